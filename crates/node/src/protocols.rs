@@ -8,8 +8,8 @@ use sinew_link::{Identity, ServerTls, WebAcceptor};
 use sinew_observe::{Readings, Route};
 use sinew_peers::{Gateway, WebEntrance};
 use sinew_protocols::{
-    Console, ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig, SessionFileError, Survey,
-    TlsConfig,
+    CertificateField, Console, ListenAddress, Listener, MqttConfig, OfflineLimits, Server, ServerConfig,
+    SessionFileError, Survey, TlsConfig,
 };
 use tracing::warn;
 
@@ -134,5 +134,9 @@ async fn load_tls(settings: &Settings) -> io::Result<Option<TlsConfig>> {
     let client_ca = settings.tls_client_ca.clone();
     let verifies_clients = client_ca.is_some();
     let loading = tokio::task::spawn_blocking(move || ServerTls::load(&certificate, &key, client_ca.as_deref()));
-    Ok(Some(TlsConfig { server: loading.await??, verifies_clients }))
+
+    let fields = settings.tls_login.iter().map(|field| CertificateField::parse(field));
+    let login = fields.collect::<Result<_, _>>().map_err(io::Error::other)?;
+    let login_ports = settings.tls_login_ports.as_slice().into();
+    Ok(Some(TlsConfig { server: loading.await??, verifies_clients, login, login_ports }))
 }

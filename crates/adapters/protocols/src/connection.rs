@@ -16,6 +16,7 @@ use sinew_wire::Refusal;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::{debug, info};
 
+use crate::certificate::Names;
 use crate::shared_payload::SharedPayload;
 
 /// Bytes per read. It starts small, because most clients send little, and grows while reads fill it.
@@ -54,6 +55,8 @@ pub(crate) struct Connection {
     /// Pays for `input` while that holds a large message.
     pub(crate) input_memory: Option<Reservation>,
     pub(crate) remote: Remote,
+    /// On a listener where the certificate is the login, until the client has logged in.
+    pub(crate) certified: Option<Names>,
     stream: Box<dyn ByteStream>,
     /// The part of `output` that the stream has taken.
     written: usize,
@@ -68,6 +71,7 @@ impl Connection {
     pub(crate) fn new(
         stream: Box<dyn ByteStream>,
         remote: Remote,
+        certified: Option<Names>,
         pending: Option<Queued>,
         metrics: Metrics,
     ) -> Box<Self> {
@@ -78,6 +82,7 @@ impl Connection {
             payload,
             input_memory,
             remote,
+            certified,
             stream,
             written: 0,
             read_size: MIN_READ,

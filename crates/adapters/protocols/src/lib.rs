@@ -12,6 +12,7 @@
 #![warn(missing_docs)]
 
 mod address;
+mod certificate;
 mod connect_urls;
 mod connection;
 mod context;
@@ -31,6 +32,7 @@ mod start;
 mod survey;
 
 pub use address::{HTTP_PORT, ListenAddress, ListenAddressError};
+pub use certificate::CertificateField;
 pub use http::Console;
 pub use http::origin::check_origin_entry;
 pub use listener::{Listener, TlsConfig};

@@ -13,6 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, info, warn};
 
 use crate::address::ListenAddress;
+use crate::certificate::{self, CertificateField, Names};
 use crate::connection::{Connection, Remote};
 use crate::context::Context;
 
@@ -26,6 +27,18 @@ pub struct TlsConfig {
     pub server: ServerTls,
     /// Whether clients need a certificate too.
     pub verifies_clients: bool,
+    /// The fields of a client's certificate that are its login. If empty, it logs in as without a certificate.
+    pub login: Arc<[CertificateField]>,
+    /// The ports to which `login` applies. If empty, all.
+    pub login_ports: Arc<[u16]>,
+}
+
+impl TlsConfig {
+    /// `None` if certificates are no logins on this port.
+    fn names_in(&self, certificate: Option<Vec<u8>>, port: u16) -> Option<Names> {
+        let applies = !self.login.is_empty() && (self.login_ports.is_empty() || self.login_ports.contains(&port));
+        applies.then(|| certificate::names(&certificate.unwrap_or_default(), &self.login))
+    }
 }
 
 /// A bound port. [`Server::serve`](crate::Server::serve) accepts its clients.
@@ -132,9 +145,9 @@ impl Accepted {
     }
 
     /// Runs the TLS handshake if the listener has TLS. A failure is counted and logged. Also returns the connection's
-    /// place among those that have not logged in.
-    pub(crate) async fn into_stream(self, context: &Context) -> Option<(Box<dyn ByteStream>, Queued)> {
-        let Some(tls) = self.tls else { return Some((Box::new(self.stream), self.pending)) };
+    /// place among those that have not logged in, and the names of a certificate that is a login.
+    pub(crate) async fn into_stream(self, context: &Context) -> Option<(Box<dyn ByteStream>, Queued, Option<Names>)> {
+        let Some(tls) = self.tls else { return Some((Box::new(self.stream), self.pending, None)) };
         let remote = self.remote.address;
         // Boxed, so that an idle session does not keep the memory of its handshake.
         let stream = self.stream;
@@ -145,7 +158,9 @@ impl Accepted {
         match Box::pin(context.handshake_step(remote, handshake)).await {
             // A health check.
             Ok(None) => return None,
-            Ok(Some(Ok(stream))) => return Some((Box::new(stream), self.pending)),
+            Ok(Some(Ok((stream, certificate)))) => {
+                return Some((stream, self.pending, tls.names_in(certificate, self.remote.local.port())));
+            }
             Ok(Some(Err(error))) => info!(%remote, %error, "TLS handshake failed"),
             Err(reason) => debug!(%remote, %reason, "TLS handshake failed"),
         }
@@ -156,7 +171,7 @@ impl Accepted {
     /// As [`Accepted::into_stream`], for a codec.
     pub(crate) async fn into_connection(self: Box<Self>, context: &Context) -> Option<Box<Connection>> {
         let remote = self.remote;
-        let (stream, pending) = self.into_stream(context).await?;
-        Some(Connection::new(stream, remote, Some(pending), context.metrics.clone()))
+        let (stream, pending, certified) = self.into_stream(context).await?;
+        Some(Connection::new(stream, remote, certified, Some(pending), context.metrics.clone()))
     }
 }

@@ -80,7 +80,7 @@ pub use proxy::{Proxies, read_proxy_header};
 pub use reader::{Fill, LinkReader};
 pub use server_tls::{ServerTls, listen_tcp};
 pub use signs::Signs;
-pub use web::dial::{Plane, REFUSAL_HEADER, open_websocket};
+pub use web::dial::{Plane, REFUSAL_HEADER, connect_to_web, open_websocket};
 pub use web::frame::websocket_accept;
 pub use web::stream::WebSocketStream;
 pub use writer::LinkWriter;

@@ -11,11 +11,11 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tracing::{info, warn};
 
+use crate::carrier::ByteStream;
 use crate::socket::{self, Families};
 
 /// Listens on a TCP port. Of a name's addresses, IPv4 is preferred. Without `v6_only`, `::` includes IPv4.
@@ -63,8 +63,9 @@ impl ServerTls {
         Ok(Self { config: Arc::new(files.load()?.into()), files: Arc::new(files.into()) })
     }
 
-    /// Runs the handshake. It has no timeout of its own.
-    pub async fn accept(&self, stream: TcpStream) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
+    /// Runs the handshake. It has no timeout of its own. Also returns the client's verified certificate in DER, if
+    /// clients need one.
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<(Box<dyn ByteStream>, Option<Vec<u8>>)> {
         let due =
             Arc::clone(&self.files).try_lock_owned().ok().filter(|files| files.checked.elapsed() >= CHECK_INTERVAL);
         if let Some(mut files) = due {
@@ -72,7 +73,10 @@ impl ServerTls {
             tokio::task::spawn_blocking(move || tls.renew(&mut files)).await?;
         }
         let acceptor = TlsAcceptor::from(Arc::clone(&self.config.lock()));
-        acceptor.accept(stream).await
+        let stream = acceptor.accept(stream).await?;
+
+        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|own| own.to_vec());
+        Ok((Box::new(stream), certificate))
     }
 
     fn renew(&self, files: &mut Files) {

@@ -255,6 +255,40 @@ pub enum Control {
         /// Milliseconds between two messages of a topic: 0 for every message, 10 to 300,000, or `u32::MAX` for a pause.
         every_ms: u32,
     },
+    /// Node to a client with [`Features::LOGIN`], in place of [`Control::NodeProof`].
+    LoginWanted {
+        /// As in [`Control::NodeProof`].
+        proof: String,
+        /// As in [`Control::NodeProof`].
+        certificate: Option<String>,
+    },
+    /// Answer to [`Control::LoginWanted`], once the client trusts the node.
+    Login(SecretLogin),
+    /// Answer to [`Control::Login`]. The welcome follows.
+    LoggedIn {
+        /// The id under which the client publishes.
+        id: PeerId,
+    },
+}
+
+/// A user and password, or a token. `Debug` shows no secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretLogin {
+    /// `None` for a token.
+    pub user: Option<String>,
+    /// The password or token.
+    pub secret: String,
+}
+
+impl SecretLogin {
+    /// The most bytes of both fields, so that they fit in a frame.
+    pub const MAX_BYTES: usize = 12 << 10;
+}
+
+impl std::fmt::Debug for SecretLogin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SecretLogin").field("user", &self.user).finish_non_exhaustive()
+    }
 }
 
 impl Control {
@@ -340,6 +374,9 @@ impl Features {
     /// The client asks for [`Control::NodeProof`]. It is not among [`Features::OURS`], because only a client that knows
     /// the realm's key can check the proof.
     pub const CERTIFICATE: Self = Self(1 << 5);
+
+    /// The client has a password or token, and asks for [`Control::LoginWanted`]. Not among [`Features::OURS`].
+    pub const LOGIN: Self = Self(1 << 28);
 
     /// Supports subscriptions with a minimum interval between messages.
     pub const EVERY: Self = Self(1 << 6);

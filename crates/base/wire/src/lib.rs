@@ -53,7 +53,9 @@ mod service;
 pub mod stream;
 mod trace;
 
-pub use control::{Control, Features, Goodbye, Hello, Policy, PublishResult, RefusedRun, Role, Subscribe, Welcome};
+pub use control::{
+    Control, Features, Goodbye, Hello, Policy, PublishResult, RefusedRun, Role, SecretLogin, Subscribe, Welcome,
+};
 pub use error::DecodeError;
 pub use frame::{Frame, FrameHeader, FrameKind, HEADER_LEN, encode_control};
 pub use frame_limits::FrameLimits;

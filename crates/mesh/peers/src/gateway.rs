@@ -1,9 +1,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sinew_access::report::DeniedRow;
-use sinew_access::{Login, Refusal};
+use sinew_access::{Access, Login, Refusal};
 use sinew_link::{Incoming, Listener};
 use sinew_observe::{Metrics, Pulse};
 use tokio::task::JoinHandle;
@@ -18,7 +18,7 @@ use crate::access::denials::{Line, Source, now};
 use crate::client::config::GatewayConfig;
 use crate::client::context::{Context, Services};
 use crate::client::entry::{ClientEntry, LoginError, NewClient};
-use crate::client::table::ClientInfo;
+use crate::client::table::{ClientInfo, Dismissal};
 
 /// Accepts links, serves clients and drains them. Clones share one gateway.
 #[derive(Debug, Clone)]
@@ -48,11 +48,11 @@ impl Gateway {
         ClientEntry::login(&self.0, client, login).await
     }
 
-    /// The login that a token stands for. Waits until the node has its list. Cancel safe.
-    pub async fn token_login<'a>(&self, token: &'a str) -> Login<'a> {
+    /// The access list, once the node has it. Cancel safe.
+    pub async fn access(&self) -> Arc<Access> {
         let access = &self.0.config.access;
         self.0.draining.run_until_cancelled(access.started.cancelled()).await;
-        access.shared.load().token_login(token)
+        access.shared.load()
     }
 
     /// Admits a saved MQTT session, without a place in the client table. `saved` comes from
@@ -144,9 +144,18 @@ impl Gateway {
     /// Closes the connection of a client. Returns whether the session exists.
     pub fn disconnect(&self, session: u64) -> bool {
         let Some(client) = self.0.clients.find(session) else { return false };
-        client.dismissed.cancel();
+        client.dismiss(Dismissal::Operator);
         self.0.monitor.wake_all();
         true
+    }
+
+    /// Disconnects the clients whose tokens have ended, and returns their number.
+    pub(crate) fn end_tokens(&self) -> usize {
+        let ended = self.0.config.access.tokens.sweep(Instant::now());
+        if ended.iter().any(|client| client.endpoint.protocol == "sinew") {
+            self.0.monitor.wake_all();
+        }
+        ended.len()
     }
 
     /// What this node has refused, most recent first, each with the line of the access list that decided it.

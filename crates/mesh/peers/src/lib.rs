@@ -46,7 +46,7 @@ pub use ask::{AskError, Effort, Exchange, Subject};
 pub use client::config::GatewayConfig;
 pub use client::context::Services;
 pub use client::entry::{ClientEntry, ClientEvent, LoginError, NewClient};
-pub use client::table::{ClientInfo, SlowSubscription, dismissal};
+pub use client::table::{ClientInfo, Dismissal, SlowSubscription};
 pub use gateway::Gateway;
 pub use mesh::{Mesh, MeshParts};
 pub use node::channel::ChannelError;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sinew_link::{Address, AddressError, Proxies};
-use sinew_protocols::{ListenAddress, check_origin_entry};
+use sinew_protocols::{CertificateField, ListenAddress, check_origin_entry};
 use sinew_replica::Offer;
 
 use self::Parser::{List, Single};
@@ -203,6 +203,12 @@ pub(super) const NETWORKS: Kind<Vec<String>> = Kind {
         list.iter().try_for_each(|entry| short_address(entry).map(drop))?;
         Proxies::new(list, &[]).map(drop)
     },
+    ..MULTIADDRESSES
+};
+
+pub(super) const CERTIFICATE_FIELDS: Kind<Vec<String>> = Kind {
+    name: "list of fields",
+    check: |list| list.iter().try_for_each(|field| CertificateField::parse(field).map(drop).map_err(str::to_owned)),
     ..MULTIADDRESSES
 };
 

@@ -46,6 +46,14 @@ impl Settings {
             let problem = "it needs the addresses of the load balancers: add --set proxy.from=ADDRESS".to_owned();
             return Err(Invalid { key: "proxy.ports", problem });
         }
+        if !self.tls_login.is_empty() && self.tls_client_ca.is_none() {
+            let problem = "it needs the authority of the certificates: add --set tls.client_ca=FILE".to_owned();
+            return Err(Invalid { key: "tls.login", problem });
+        }
+        if self.tls_login.is_empty() && !self.tls_login_ports.is_empty() {
+            let problem = "it needs the field that is the login: add --set tls.login=common_name".to_owned();
+            return Err(Invalid { key: "tls.login_ports", problem });
+        }
         let lacks_certificate = self.tls_certificate.is_none() || self.tls_key.is_none();
         if let Some(address) = self.protocol_listeners.iter().find(|address| address.is_tls() && lacks_certificate) {
             let problem = format!("{address} needs a certificate: add --set tls.certificate=FILE --set tls.key=FILE");

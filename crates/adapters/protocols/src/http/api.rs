@@ -9,7 +9,7 @@ use futures::FutureExt;
 use sinew_observe::Readings;
 
 use super::asked::Asked;
-use super::client::{HttpClient, Login, credentials};
+use super::client::{HttpClient, Login};
 use super::console::Console;
 use super::error::HttpError;
 use super::parameters::Parameters;
@@ -43,7 +43,7 @@ impl Api {
             None if route.action == Action::WhoAmI && client.lacks_login(request.headers()) => {
                 return Err(HttpError(StatusCode::UNAUTHORIZED, "this node needs a login".to_owned()));
             }
-            None => client.log_in(credentials(request.headers())?, request.headers()).await?,
+            None => client.log_in(client.credentials(request.headers())?, request.headers()).await?,
             Some(ticket) => {
                 match self.log_in_with(ticket, client, request.method(), request.uri(), request.headers()).await {
                     Ok(login) => login,

@@ -15,6 +15,7 @@ use sinew_wire::Refusal;
 
 use super::console::Console;
 use super::error::HttpError;
+use crate::certificate::Names;
 use crate::connection::Remote;
 use crate::context::Context;
 use crate::session::{ClientSession, Credentials, Hello};
@@ -23,6 +24,8 @@ pub(super) struct HttpClient {
     pub(super) context: Arc<Context>,
     pub(super) console: Arc<Console>,
     pub(super) remote: Remote,
+    /// On a listener where the certificate is the login.
+    pub(super) certified: Option<Names>,
     /// Bounds the connections that have not logged in.
     pub(super) pending: Mutex<Option<Queued>>,
     /// Between two requests.
@@ -36,13 +39,24 @@ pub(super) struct Login {
 }
 
 impl HttpClient {
-    pub(super) fn new(context: Arc<Context>, console: Arc<Console>, remote: Remote, pending: Queued) -> Self {
-        Self { context, console, remote, pending: Mutex::new(Some(pending)), idle: Mutex::default() }
+    pub(super) fn new(
+        context: Arc<Context>,
+        console: Arc<Console>,
+        remote: Remote,
+        certified: Option<Names>,
+        pending: Queued,
+    ) -> Self {
+        Self { context, console, remote, certified, pending: Mutex::new(Some(pending)), idle: Mutex::default() }
+    }
+
+    pub(super) fn credentials(&self, headers: &HeaderMap) -> Result<Credentials, HttpError> {
+        self.certified.clone().map_or_else(|| credentials(headers), |names| Ok(Credentials::Certificate(names)))
     }
 
     /// Takes the session of the previous request if its login is the same and still valid, or opens a new one.
     pub(super) async fn log_in(&self, credentials: Credentials, headers: &HeaderMap) -> Result<Box<Login>, HttpError> {
         let idle = self.idle.lock().take();
+        let idle = idle.filter(|login| !login.session.dismissed().is_cancelled());
         if let Some(login) = idle.filter(|login| login.credentials == credentials && login.session.is_admitted()) {
             return Ok(login);
         }
@@ -63,6 +77,7 @@ impl HttpClient {
     /// Whether a request has no login, and the access list admits nobody without one.
     pub(super) fn lacks_login(&self, headers: &HeaderMap) -> bool {
         !headers.contains_key(header::AUTHORIZATION)
+            && self.certified.is_none()
             && self.context.gateway.login_required(self.remote.address, self.remote.tls)
     }
 
@@ -72,7 +87,7 @@ impl HttpClient {
         *self.idle.lock() = Some(login);
     }
 
-    /// Ready once if an operator disconnects the client between two requests.
+    /// Ready once if the client is dismissed between two requests.
     pub(super) fn poll_dismissed(&self, cx: &mut std::task::Context<'_>) -> Poll<()> {
         self.idle.lock().as_mut().map_or(Poll::Pending, |login| login.dismissed.poll_unpin(cx))
     }
@@ -83,7 +98,7 @@ impl HttpClient {
     }
 }
 
-pub(super) fn credentials(headers: &HeaderMap) -> Result<Credentials, HttpError> {
+fn credentials(headers: &HeaderMap) -> Result<Credentials, HttpError> {
     let Some(value) = headers.get(header::AUTHORIZATION) else { return Ok(Credentials::Anonymous) };
     value.to_str().ok().and_then(parse_authorization).ok_or_else(|| {
         let text = "the Authorization header must be `Basic` with a user and password, or `Bearer NAME.SECRET`";

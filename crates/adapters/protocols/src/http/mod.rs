@@ -82,8 +82,8 @@ impl HttpServer {
         let probes = TcpKeepalive::new().with_time(context.limits.idle_timeout);
         let _optional = SockRef::from(&accepted.stream).set_tcp_keepalive(&probes);
         let Ok(Ok(1)) = context.handshake_step(remote.address, accepted.stream.peek(&mut [0])).await else { return };
-        let Some((stream, pending)) = accepted.into_stream(context).await else { return };
-        let client = Arc::new(HttpClient::new(Arc::clone(context), console, remote, pending));
+        let Some((stream, pending, certified)) = accepted.into_stream(context).await else { return };
+        let client = Arc::new(HttpClient::new(Arc::clone(context), console, remote, certified, pending));
 
         let (stream, linger) = lend(stream);
         let serving = self.serve_requests(stream, Arc::clone(&client), Arc::clone(&linger.has_body));
@@ -178,9 +178,13 @@ impl HttpServer {
         let protocol = if mqtt.is_some() { Protocol::Mqtt } else { Protocol::Nats };
         let remote = Remote { websocket: true, ..client.remote };
         let pending = client.pending.lock().take();
+        let certified = client.certified.clone();
 
         let serve = move |stream| {
-            (self.upgraded)(protocol, Connection::new(stream, remote, pending, self.context.metrics.clone()));
+            (self.upgraded)(
+                protocol,
+                Connection::new(stream, remote, certified, pending, self.context.metrics.clone()),
+            );
         };
         upgrade::accept(request, mqtt, Box::new(serve))
     }

@@ -189,8 +189,8 @@ impl MqttServer {
             "" => format!("auto-{:032x}", rand::random::<u128>()),
             chosen => chosen.to_owned(),
         };
-        let hello =
-            Hello { protocol: "mqtt", name: id.clone(), credentials: credentials(&connect), remote: connection.remote };
+        let credentials = connection.certified.take().map_or_else(|| credentials(&connect), Credentials::Certificate);
+        let hello = Hello { protocol: "mqtt", name: id.clone(), credentials, remote: connection.remote };
         let session =
             self.log_in(hello, &connect).await.inspect_err(|reason| connect.refuse(reason, &mut connection.output))?;
         connection.end_handshake();

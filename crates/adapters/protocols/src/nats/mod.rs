@@ -122,7 +122,8 @@ impl NatsServer {
         let connect = connect.inspect_err(|reason| connection.count_failed_handshake(reason))?;
         let (name, no_responders) = (connect.name.clone().unwrap_or_default(), connect.wants_no_responders());
         let mut client = Client::new(info.client_id, &connect, &connection.remote);
-        let credentials = credentials(connect, &info.nonce);
+        let credentials =
+            connection.certified.take().map_or_else(|| credentials(connect, &info.nonce), Credentials::Certificate);
         let hello = Hello { protocol: "nats", name, credentials, remote: connection.remote };
         let opened = ClientSession::open(&self.context, hello).await;
         let mut session = opened.inspect_err(|reason| write_goodbye(reason, &mut connection.output))?;

@@ -2,8 +2,9 @@
 
 use sinew_access::Login;
 use sinew_peers::{ClientEntry, Gateway, LoginError, NewClient};
-use sinew_wire::{Limit, Refusal};
+use sinew_wire::Refusal;
 
+use crate::certificate::Names;
 use crate::connection::Remote;
 
 /// Has no `Debug`, so that no secret reaches a log.
@@ -14,8 +15,9 @@ pub(crate) enum Credentials {
         user: String,
         password: String,
     },
-    /// `name.secret`.
+    /// `name.secret`, or a JWT.
     Token(String),
+    Certificate(Names),
     Nkey {
         nkey: String,
         nonce: String,
@@ -39,15 +41,15 @@ impl Hello {
             Credentials::Anonymous => Login::Anonymous,
             Credentials::Password { user, .. } if user.is_empty() => Login::Anonymous,
             Credentials::Password { user, password } => Login::Secret { name: user, secret: password },
-            Credentials::Token(token) => gateway.token_login(token).await,
+            Credentials::Token(token) => gateway.access().await.token_login(token),
+            Credentials::Certificate(names) => gateway.access().await.tls_login(names),
             Credentials::Nkey { nkey, nonce, signature } => Login::Nkey { nkey, nonce: nonce.as_bytes(), signature },
         };
         let client =
             NewClient { protocol, transport: remote.transport(), remote: remote.address, encrypted: remote.tls, name };
         gateway.login(client, login).await.map_err(|error| match error {
             LoginError::Access(refusal) => access_refused(refusal),
-            LoginError::Full(allowed) => Refusal::Limit { limit: Limit::Clients, allowed: allowed as u64 },
-            LoginError::Draining => Refusal::Draining,
+            error => error.into(),
         })
     }
 }
@@ -55,9 +57,9 @@ impl Hello {
 /// Clients give up after a denial. If the fault is this node's, they should try again or elsewhere.
 pub(super) fn access_refused(refusal: sinew_access::Refusal) -> Refusal {
     match refusal {
-        sinew_access::Refusal::NoList | sinew_access::Refusal::NodeExpelled => {
-            Refusal::Unavailable(refusal.to_string())
-        }
+        sinew_access::Refusal::NoList
+        | sinew_access::Refusal::NodeExpelled
+        | sinew_access::Refusal::IssuerUnavailable => Refusal::Unavailable(refusal.to_string()),
         _ => Refusal::Denied(refusal.to_string()),
     }
 }

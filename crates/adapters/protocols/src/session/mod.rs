@@ -257,7 +257,7 @@ impl ClientSession {
                 self.phase = Phase::LeavingAt(Instant::now() + delay);
             }
             ClientEvent::Abort => return Err(Refusal::Draining),
-            ClientEvent::Dismissed => return Err(sinew_peers::dismissal()),
+            ClientEvent::Dismissed(dismissal) => return Err(dismissal.into()),
         }
         Ok(())
     }

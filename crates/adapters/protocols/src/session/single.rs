@@ -23,7 +23,7 @@ impl ClientSession {
         &self.presence.admission
     }
 
-    /// Cancelled when an operator disconnects the client.
+    /// Cancelled when an operator disconnects the client, or its token ends.
     pub(crate) fn dismissed(&self) -> CancellationToken {
         self.presence.entry.as_ref().map(ClientEntry::dismissed).unwrap_or_default()
     }

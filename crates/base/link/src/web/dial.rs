@@ -54,17 +54,33 @@ type Opening<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> 
 /// It has no timeout. Dropping the future closes the connection.
 pub fn open_websocket(target: WebAddress<'_>, plane: Plane) -> Opening<'_> {
     Box::pin(async move {
-        let stream = match ForwardProxy::of_environment(target)? {
-            Some(proxy) => tunnel(&proxy, target).await.map_err(|error| {
-                io::Error::other(format!("the proxy {} of HTTPS_PROXY: {error}", authority(&proxy.host, proxy.port)))
-            })?,
-            None => connect(target.host, target.port).await?,
-        };
-
-        let mut stream = secure(stream, target.host).await?;
+        let mut stream = connect_securely(target).await?;
         upgrade(&mut stream, target, plane).await?;
         Ok(Box::new(WebSocketStream::client(Box::new(stream))) as Box<dyn ByteStream>)
     })
+}
+
+/// Connects to a web server. With `tls`, the proxy and the trusted certificates are those of [`open_websocket`].
+///
+/// It has no timeout. Dropping the future closes the connection.
+pub fn connect_to_web(host: &str, port: u16, tls: bool) -> Opening<'_> {
+    Box::pin(async move {
+        let stream = match tls {
+            true => connect_securely(WebAddress { host, port, path: "/" }).await?,
+            false => connect(host, port).await?,
+        };
+        Ok(Box::new(stream) as Box<dyn ByteStream>)
+    })
+}
+
+async fn connect_securely(target: WebAddress<'_>) -> io::Result<Carrier> {
+    let stream = match ForwardProxy::of_environment(target)? {
+        Some(proxy) => tunnel(&proxy, target).await.map_err(|error| {
+            io::Error::other(format!("the proxy {} of HTTPS_PROXY: {error}", authority(&proxy.host, proxy.port)))
+        })?,
+        None => connect(target.host, target.port).await?,
+    };
+    secure(stream, target.host).await
 }
 
 async fn connect(host: &str, port: u16) -> io::Result<Carrier> {

@@ -1,4 +1,4 @@
-//! The proxy that `HTTPS_PROXY` and `NO_PROXY` choose for a `wss://` address. No other address uses one.
+//! The proxy that `HTTPS_PROXY` and `NO_PROXY` choose for a `wss://` or `https://` address. No other uses one.
 
 use std::io;
 use std::net::IpAddr;

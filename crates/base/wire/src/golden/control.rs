@@ -67,9 +67,12 @@ const fn place(control: &Control) -> usize {
         Control::ServicesFound { .. } => 37,
         Control::SubscribeEvery { .. } => 38,
         Control::Every { .. } => 39,
+        Control::LoginWanted { .. } => 40,
+        Control::Login(_) => 41,
+        Control::LoggedIn { .. } => 42,
     }
 }
-const CONTROLS: usize = 40;
+const CONTROLS: usize = 43;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -306,6 +309,15 @@ fn controls() -> Vec<(Control, &'static str)> {
             "28000000 01 26000000 01000000 0100000000000000 61 00 00000000 02000000 00 0300000000000000 00 f4010000",
         ),
         (Control::Every { subscription: 1, every_ms: u32::MAX }, "0c000000 01 27000000 01000000 ffffffff"),
+        (Control::LoginWanted { proof: "p".into(), certificate: None }, "0e000000 01 28000000 0100000000000000 70 00"),
+        (
+            Control::Login(crate::SecretLogin { user: None, secret: "s".into() }),
+            "0e000000 01 29000000 00 0100000000000000 73",
+        ),
+        (
+            Control::LoggedIn { id: PeerId::from_public_key([7; 32]) },
+            "24000000 01 2a000000 0707070707070707070707070707070707070707070707070707070707070707",
+        ),
     ]
 }
 

@@ -4,11 +4,18 @@ use std::sync::Arc;
 
 use sinew_access::{Certificate, Login, Refusal};
 use sinew_connection::{End, Greeting};
-use sinew_wire::{ACCESS_PREFIX, Control, Features, Hello, encode_control};
+use sinew_wire::{ACCESS_PREFIX, Control, Features, Hello, Role, SecretLogin, encode_control};
 
 use crate::access::control::{AccessControl, origin_of_link};
 use crate::access::denials::Source;
+use crate::client::entry::admit;
 use crate::client::table::{Client, Endpoint};
+
+/// What a client sends after its hello.
+enum Presented {
+    Certificate(Option<Box<Certificate>>),
+    Secret(SecretLogin),
+}
 
 /// Admits a client whose hello has been accepted.
 pub(crate) async fn login(
@@ -18,27 +25,52 @@ pub(crate) async fn login(
     (session, protocol): (u64, &'static str),
 ) -> Result<Arc<Client>, sinew_wire::Refusal> {
     access.started.cancelled().await;
-    let mut certificate = None;
-    if hello.features.contains(Features::CERTIFICATE) && !access.shared.load().is_unrestricted() {
-        certificate = exchange_proofs(access, greeting).await.map_err(|end| end.goodbye())?;
-    }
+    let presented = exchange_proofs(access, greeting, &hello).await.map_err(|end| end.goodbye())?;
+    let login = match &presented {
+        Presented::Certificate(certificate) => Login::Key(greeting.peer, certificate.as_deref()),
+        Presented::Secret(SecretLogin { user: Some(name), secret }) => Login::Secret { name, secret },
+        Presented::Secret(SecretLogin { user: None, secret }) => access.shared.load().token_login(secret),
+    };
+
     let source = Source { protocol, address: greeting.remote.clone() };
-    let login = Login::Key(greeting.peer, certificate.as_ref());
-    let admission = access.clients.admit(&login, None, origin_of_link(greeting), source)?;
+    let (admission, validity) = admit(access, login, None, origin_of_link(greeting), source).await?;
+
+    // The id of the login, not of the link, so that a revocation also covers what the client has published.
+    let id = admission.permit().permissions().id().unwrap_or(greeting.peer);
+    if matches!(presented, Presented::Secret(_)) {
+        greeting.send(|out| encode_control(&Control::LoggedIn { id }, out)).await.map_err(|end| end.goodbye())?;
+    }
+
     let endpoint = Endpoint { protocol, transport: greeting.transport.as_str(), remote: greeting.remote.clone() };
-    Ok(Client::new(session, greeting.peer, hello.instance, hello.name, endpoint, admission))
+    let client = Client::new(session, id, hello.instance, hello.name, endpoint, admission);
+    access.tokens.watch(&client, validity);
+    Ok(client)
 }
 
-/// Proves that this node belongs to the realm, and reads the client's certificate.
-async fn exchange_proofs(access: &AccessControl, greeting: &mut Greeting) -> Result<Option<Certificate>, End> {
+/// Proves that this node belongs to the realm, if the client asks for that, and reads the client's answer.
+async fn exchange_proofs(access: &AccessControl, greeting: &mut Greeting, hello: &Hello) -> Result<Presented, End> {
+    if !hello.features.contains(Features::CERTIFICATE) || access.shared.load().is_unrestricted() {
+        return Ok(Presented::Certificate(None));
+    }
+
     let proof = access.proof.lock().clone().map_err(|refusal| match refusal {
         Refusal::NoList => refusal.into(),
         Refusal::Revoked => Refusal::NodeExpelled.into(),
         _ => sinew_wire::Refusal::Unavailable(format!("{ACCESS_PREFIX}the list does not admit this node: {refusal}")),
     })?;
-    greeting.send(|out| encode_control(&proof, out)).await?;
-    let Some(Control::Certificate(text)) = greeting.read_control().await? else {
-        return Err(End::violation("no certificate frame after the node's proof"));
+    let has_secret = hello.role == Role::Client && hello.features.contains(Features::LOGIN);
+    let proof = match proof {
+        Control::NodeProof { proof, certificate } if has_secret => Control::LoginWanted { proof, certificate },
+        proof => proof,
     };
-    text.map(|text| text.parse()).transpose().map_err(|_| End::Refused(Refusal::Certificate("is damaged").into()))
+    greeting.send(|out| encode_control(&proof, out)).await?;
+
+    match greeting.read_control().await? {
+        Some(Control::Login(login)) if has_secret => Ok(Presented::Secret(login)),
+        Some(Control::Certificate(text)) => {
+            let certificate = text.map(|text| text.parse().map(Box::new)).transpose();
+            certificate.map(Presented::Certificate).map_err(|_| End::Refused(Refusal::Certificate("is damaged").into()))
+        }
+        _ => Err(End::violation("no certificate frame after the node's proof")),
+    }
 }

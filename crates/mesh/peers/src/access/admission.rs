@@ -90,7 +90,7 @@ impl Admissions {
         let permissions = self.access.load().admit_as(login, client_id, origin, now()).inspect_err(|refusal| {
             let peer = match login {
                 Login::Key(key, certificate) => (Some(*key), certificate.map(|certificate| certificate.name.as_str())),
-                Login::Secret { name, .. } => (None, Some(*name)),
+                Login::Secret { name, .. } | Login::Issued(name) | Login::Tls(name) => (None, Some(*name)),
                 _ => (None, None),
             };
             self.record(peer, &source, None, *refusal);

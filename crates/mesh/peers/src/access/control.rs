@@ -18,6 +18,7 @@ use super::admission::Admissions;
 use super::denials::Denials;
 use super::joining::{InviteHosts, Joining};
 use super::nodes::{CERTIFICATE_TAG, NodeGate, REALM_TAG, certify};
+use super::tokens::Tokens;
 use crate::realm::tags::Tags;
 
 /// Admits the clients and nodes of one node. Clones share their state. An [`AccessService`](crate::AccessService)
@@ -27,6 +28,7 @@ pub struct AccessControl {
     pub(crate) shared: SharedAccess,
     pub(crate) denials: Arc<Denials>,
     pub(crate) clients: Arc<Admissions>,
+    pub(crate) tokens: Arc<Tokens>,
     pub(crate) nodes: Arc<NodeGate>,
     /// This node's [`Control::NodeProof`], or why the list does not admit this node.
     pub(crate) proof: Arc<Mutex<Result<Control, Refusal>>>,
@@ -66,6 +68,7 @@ impl AccessControl {
         let (shared, denials) = (SharedAccess::new(access), Arc::<Denials>::default());
         Self {
             clients: Admissions::new(shared.clone(), Arc::clone(&denials)),
+            tokens: Tokens::new(shared.clone()),
             nodes: NodeGate::new(shared.clone(), Arc::clone(&denials)),
             proof: Arc::new(Mutex::new(Err(Refusal::NoList))),
             started: CancellationToken::new(),

@@ -2,6 +2,7 @@
 //!
 //! * `control` is what listeners and the mesh consult. It holds the admitted clients (`admission`), the admitted nodes
 //!   (`nodes`) and the table of refusals (`denials`).
+//! * `tokens` verifies the tokens of identity providers.
 //! * `state` holds the node's copy of the list, and applies each change to all of them.
 //! * `service` runs the tasks that keep the list current: `sync` with members, `contact` with nodes that are not
 //!   members yet, `server` for requests from operators and nodes, and `save` for the disk.
@@ -22,3 +23,4 @@ pub(crate) mod state;
 pub(crate) mod store;
 mod sync;
 mod targets;
+pub(crate) mod tokens;

@@ -139,6 +139,10 @@ impl AccessStatus {
         gauge("access_nodes", "Other nodes whose admission is remembered", |status| {
             status.0.control.nodes.known().len() as u64
         });
+        gauge("access_issuer_keys", "Keys of identity providers", |status| status.0.control.tokens.keys() as u64);
+        gauge("access_issuers_unreachable", "Identity providers whose keys could not be fetched", |status| {
+            status.0.control.tokens.unreachable() as u64
+        });
         let counter = |name, help, value| readings.counter(name, help, read(value));
         counter("access_closed", "Clients disconnected by a change or an expiry", |status| status.0.closed_total.get());
         counter("access_overlay_refused", "Overlay connections refused by the list", |status| {

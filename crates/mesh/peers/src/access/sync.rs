@@ -94,11 +94,13 @@ pub(super) async fn greet_members(state: Arc<State>) {
     }
 }
 
-/// Admits everybody again when a certificate or the open period ends.
+/// Admits everybody again when a certificate or the open period ends. Disconnects the clients whose tokens have ended.
 pub(super) async fn expire(state: Arc<State>) {
     let mut was_open = true;
     loop {
         tokio::time::sleep(EXPIRY_INTERVAL).await;
+        state.closed_total.inc_by(state.parts.gateway.end_tokens() as u64);
+
         let is_open = state.access().is_open(now());
         if std::mem::replace(&mut was_open, is_open) != is_open || state.control.clients.has_expired(now()) {
             let state = Arc::clone(&state);

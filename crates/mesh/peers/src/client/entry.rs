@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use sinew_access::{Login, Permit, Refusal};
+use sinew_access::{Login, Origin, Permit, Refusal};
 use sinew_observe::CloseReason;
 use sinew_wire::{Limit, MAX_NAME, PeerId};
 use tokio::sync::Semaphore;
@@ -12,10 +12,11 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::{debug, info};
 
 use crate::access::admission::Admission;
-use crate::access::control::origin_of_socket;
+use crate::access::control::{AccessControl, origin_of_socket};
 use crate::access::denials::Source;
+use crate::access::tokens::Validity;
 use crate::client::context::Context;
-use crate::client::table::{Client, ClientInfo, ClientSlot, Endpoint};
+use crate::client::table::{Client, ClientInfo, ClientSlot, Dismissal, Endpoint};
 
 /// Passwords that are hashed at once, so that wrong logins cannot occupy every core.
 static HASHING: Semaphore = Semaphore::const_new(2);
@@ -50,6 +51,17 @@ pub enum LoginError {
     Draining,
 }
 
+/// For a client of Sinew's own protocol.
+impl From<LoginError> for sinew_wire::Refusal {
+    fn from(error: LoginError) -> Self {
+        match error {
+            LoginError::Access(refusal) => refusal.into(),
+            LoginError::Full(allowed) => Self::Limit { limit: Limit::Clients, allowed: allowed as u64 },
+            LoginError::Draining => Self::Draining,
+        }
+    }
+}
+
 /// What a session has to act on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientEvent {
@@ -61,8 +73,8 @@ pub enum ClientEvent {
     Drain,
     /// The drain has timed out. Close at once.
     Abort,
-    /// An operator has disconnected the client. Close at once, with the reason [`dismissal`](crate::dismissal).
-    Dismissed,
+    /// Close at once, with this reason.
+    Dismissed(Dismissal),
 }
 
 /// A connected client of another protocol. It counts against `max_clients`, and a drain waits until it is dropped.
@@ -137,7 +149,9 @@ impl ClientEntry {
                 self.generation = admission.permit().generation();
                 admission.refusal().map_or(ClientEvent::Permissions, ClientEvent::Refused)
             }
-            () = self.slot.client.dismissed.cancelled() => ClientEvent::Dismissed,
+            () = self.slot.client.dismissed.cancelled() => {
+                ClientEvent::Dismissed(self.slot.client.dismissal().unwrap_or(Dismissal::Operator))
+            }
             () = next_phase.cancelled() => match std::mem::replace(&mut self.draining, true) {
                 true => ClientEvent::Abort,
                 false => ClientEvent::Drain,
@@ -178,23 +192,46 @@ impl Drop for ClientEntry {
 
 async fn enter(context: &Context, new: &NewClient, login: Login<'_>) -> Result<ClientSlot, LoginError> {
     context.streams_opened().await;
-    let admission = admit(context, new, login).await?;
+    let access = &context.config.access;
+    let origin = origin_of_socket(new.remote, new.encrypted);
+    let source = Source { protocol: new.protocol, address: new.remote.to_string() };
+    let client_id = (new.protocol == "mqtt").then(|| new.name.clone());
+    let (admission, validity) = admit(access, login, client_id, origin, source).await?;
+
     let peer = admission.permit().permissions().id().unwrap_or_else(|| PeerId::from_public_key(rand::random()));
     let start = new.name.char_indices().take_while(|(at, c)| at + c.len_utf8() <= MAX_NAME);
     let name = start.map(|(_, c)| c).filter(|c| !c.is_control()).collect();
     let endpoint = Endpoint { protocol: new.protocol, transport: new.transport, remote: new.remote.to_string() };
     let client = Client::new(context.clients.next_session(), peer, rand::random(), name, endpoint, admission);
+    access.tokens.watch(&client, validity);
+
     context.slot(client).await.ok_or_else(|| {
         context.metrics.limit_refused(Limit::Clients).inc();
         LoginError::Full(context.config.max_clients)
     })
 }
 
-async fn admit(context: &Context, new: &NewClient, login: Login<'_>) -> Result<Admission, LoginError> {
-    let (access, origin) = (&context.config.access, origin_of_socket(new.remote, new.encrypted));
-    let source = Source { protocol: new.protocol, address: new.remote.to_string() };
-    let client_id = (new.protocol == "mqtt").then(|| new.name.clone());
+/// Does the slow parts of a login, for every protocol: verifying a token, or hashing a password.
+pub(crate) async fn admit(
+    access: &AccessControl,
+    login: Login<'_>,
+    client_id: Option<String>,
+    origin: Origin,
+    source: Source,
+) -> Result<(Admission, Option<Validity>), LoginError> {
     access.started.cancelled().await;
+
+    let verified = match login {
+        // Boxed, so that an HTTP request keeps no room for it.
+        Login::Secret { secret, .. } => Box::pin(access.tokens.verify(secret)).await,
+        _ => None,
+    };
+    let login = match &verified {
+        Some(Ok((user, _))) => Login::Issued(user),
+        Some(Err(refusal)) => Login::Rejected(*refusal),
+        None => login,
+    };
+
     let admitted = match login {
         Login::Secret { name, secret } if access.shared.load().has_password(name) => {
             let (clients, name, secret) = (Arc::clone(&access.clients), name.to_owned(), secret.to_owned());
@@ -207,5 +244,5 @@ async fn admit(context: &Context, new: &NewClient, login: Login<'_>) -> Result<A
         }
         _ => access.clients.admit(&login, client_id.as_deref(), origin, source),
     };
-    admitted.map_err(LoginError::Access)
+    Ok((admitted.map_err(LoginError::Access)?, verified.and_then(Result::ok).map(|(_, validity)| validity)))
 }

@@ -27,7 +27,7 @@ use crate::client::monitor::{Findings, Registration};
 use crate::client::provider::{ProviderCheck, Trigger, Verdict};
 use crate::client::requests::Requests;
 use crate::client::subscriptions::Subscriptions;
-use crate::client::table::{Client, ClientSlot, dismissal};
+use crate::client::table::{Client, ClientSlot};
 
 /// A client that pauses this long between frames is idle, and its buffers are freed after each read.
 const IDLE: Duration = Duration::from_secs(1);
@@ -308,8 +308,8 @@ impl Session {
         if self.context.abort.is_cancelled() {
             return Err(Refusal::Draining.into());
         }
-        if self.client.dismissed.is_cancelled() {
-            return Err(dismissal().into());
+        if let Some(dismissal) = self.client.dismissal() {
+            return Err(Refusal::from(dismissal).into());
         }
         let generation = self.client.permit().generation();
         if std::mem::replace(&mut self.permit_generation, generation) != generation {

@@ -1,8 +1,8 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
@@ -39,9 +39,23 @@ type Stripe = Mutex<BTreeMap<(u64, u64), Arc<Client>>>;
 /// Most clients that wait for a slot. Further ones are refused at once.
 const MAX_WAITING: usize = 64;
 
-/// What a client is told when an operator disconnects it. It may connect again.
-pub fn dismissal() -> Refusal {
-    Refusal::Unavailable("an operator has disconnected this client".to_owned())
+/// Why a client that is still admitted loses its connection. It may connect again, and an MQTT session stays.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dismissal {
+    /// An operator has asked for it.
+    Operator,
+    /// Its token has expired, or the key that has signed it no longer counts.
+    TokenEnded,
+}
+
+impl From<Dismissal> for Refusal {
+    fn from(dismissal: Dismissal) -> Self {
+        let text = match dismissal {
+            Dismissal::Operator => "an operator has disconnected this client",
+            Dismissal::TokenEnded => "the token has expired or its key has changed: connect with a new one",
+        };
+        Self::Unavailable(text.to_owned())
+    }
 }
 
 /// The state of a session that other tasks can read.
@@ -58,8 +72,9 @@ pub(crate) struct Client {
     pub(crate) subscriptions: Mutex<HashMap<u32, Arc<Subscription>>>,
     pub(crate) admission: Admission,
     pub(crate) listing: Listing,
-    /// Cancelled when an operator disconnects the client.
+    /// Cancelled by [`Client::dismiss`].
     pub(crate) dismissed: CancellationToken,
+    dismissal: OnceLock<Dismissal>,
 }
 
 /// How a client is connected.
@@ -93,7 +108,29 @@ impl Client {
     ) -> Arc<Self> {
         let (since, subscriptions, listing) = (Instant::now(), Mutex::default(), Listing::default());
         let dismissed = CancellationToken::new();
-        Arc::new(Self { session, peer, instance, name, endpoint, since, subscriptions, admission, listing, dismissed })
+        Arc::new(Self {
+            session,
+            peer,
+            instance,
+            name,
+            endpoint,
+            since,
+            subscriptions,
+            admission,
+            listing,
+            dismissed,
+            dismissal: OnceLock::new(),
+        })
+    }
+
+    /// The session of an SDK client notices this when the monitor wakes it.
+    pub(crate) fn dismiss(&self, reason: Dismissal) {
+        self.dismissal.get_or_init(|| reason);
+        self.dismissed.cancel();
+    }
+
+    pub(crate) fn dismissal(&self) -> Option<Dismissal> {
+        self.dismissal.get().copied()
     }
 
     pub(crate) fn permit(&self) -> &Permit {

@@ -1,0 +1,126 @@
+//! Keeps the keys of one provider current. While it does not answer, the last ones stay.
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use sinew_access::{Keys, Provider, Refusal};
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{info, warn};
+
+use super::fetch;
+use super::jwt::{Key, Token};
+
+/// How soon a withdrawn key stops to count.
+const REFRESH: Duration = Duration::from_secs(300);
+const RETRY: Duration = Duration::from_secs(10);
+
+/// The least time between two fetches, however many tokens with unknown keys arrive.
+const PAUSE: Duration = Duration::from_secs(2);
+
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a client waits for a fetch. The SDK gives up after 5 s.
+const PATIENCE: Duration = Duration::from_secs(4);
+
+#[derive(Debug)]
+pub(super) struct KeyCache {
+    pub(super) provider: Arc<Provider>,
+    known: watch::Receiver<Known>,
+    wanted: Arc<Notify>,
+    _task: AbortOnDropHandle<()>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    keys: Vec<Arc<Key>>,
+    /// When the last finished fetch began.
+    asked: Option<Instant>,
+    has_failed: bool,
+}
+
+impl KeyCache {
+    pub(super) fn start(provider: &Arc<Provider>) -> Arc<Self> {
+        let (sender, known) = watch::channel(Known::default());
+        let wanted = Arc::new(Notify::new());
+        let task = tokio::spawn(refresh(Arc::clone(provider), sender, Arc::clone(&wanted)));
+        Arc::new(Self { provider: Arc::clone(provider), known, wanted, _task: AbortOnDropHandle::new(task) })
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.known.borrow().keys.len()
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.known.borrow().has_failed
+    }
+
+    /// The key that has signed the token. It lives until the provider withdraws it, or this cache is dropped.
+    pub(super) async fn signer(&self, token: &Token<'_>) -> Result<Weak<Key>, Refusal> {
+        let arrived = Instant::now();
+        let is_fixed = matches!(self.provider.keys, Keys::Listed(_));
+        let mut known = self.known.clone();
+
+        // The provider may have a new key, so only a fetch that began after the token's arrival can refute it.
+        let search = async {
+            loop {
+                let verdict = known.borrow_and_update().verdict(token, (!is_fixed).then_some(arrived));
+                if let Some(verdict) = verdict {
+                    return verdict;
+                }
+
+                self.wanted.notify_one();
+                known.changed().await.map_err(|_| Refusal::IssuerUnavailable)?;
+            }
+        };
+        timeout(PATIENCE, search).await.unwrap_or(Err(Refusal::IssuerUnavailable))
+    }
+}
+
+impl Known {
+    /// `None` if no key fits, and none was fetched after `since`.
+    fn verdict(&self, token: &Token<'_>, since: Option<Instant>) -> Option<Result<Weak<Key>, Refusal>> {
+        match self.keys.iter().find(|key| key.has_signed(token)) {
+            Some(key) => Some(Ok(Arc::downgrade(key))),
+            None if self.asked <= since => None,
+            None if self.has_failed => Some(Err(Refusal::IssuerUnavailable)),
+            None => Some(Err(Refusal::Token("is not signed by a key of its issuer"))),
+        }
+    }
+
+    /// A key that stays keeps its allocation, on which the connections of its tokens depend.
+    fn replace(&mut self, keys: Vec<Key>) {
+        let old = std::mem::take(&mut self.keys);
+        let kept = |key: Key| old.iter().find(|old| old.jwk == key.jwk).map_or_else(|| Arc::new(key), Arc::clone);
+        self.keys = keys.into_iter().map(kept).collect();
+    }
+}
+
+async fn refresh(provider: Arc<Provider>, known: watch::Sender<Known>, wanted: Arc<Notify>) {
+    let issuer = provider.issuer.as_str();
+    loop {
+        let asked = Instant::now();
+        let fetched = timeout(FETCH_TIMEOUT, fetch::keys(&provider)).await.unwrap_or_else(|late| Err(late.into()));
+
+        let has_failed = fetched.is_err();
+        known.send_modify(|known| {
+            match &fetched {
+                Err(error) if !known.has_failed => warn!(issuer, %error, "cannot fetch the keys of an issuer"),
+                Ok(_) if known.has_failed => info!(issuer, "the issuer answers again"),
+                _ => {}
+            }
+            if let Ok(keys) = fetched {
+                known.replace(keys);
+            }
+            known.asked = Some(asked);
+            known.has_failed = has_failed;
+        });
+        if matches!(provider.keys, Keys::Listed(_)) {
+            return;
+        }
+
+        sleep(PAUSE).await;
+        let _due = timeout(if has_failed { RETRY } else { REFRESH }, wanted.notified()).await;
+    }
+}

@@ -1,0 +1,137 @@
+//! Turns the tokens of identity providers into logins, and ends a connection with its token.
+
+mod cache;
+mod fetch;
+mod jwt;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
+use sinew_access::{Name, Refusal, SharedAccess, issued_login};
+use tracing::info;
+
+use self::cache::KeyCache;
+use self::jwt::{Key, Token};
+use crate::client::table::{Client, Dismissal};
+
+#[derive(Debug)]
+pub(crate) struct Tokens {
+    access: SharedAccess,
+    caches: Mutex<Caches>,
+    /// Bounded by the connected clients, and those that have left since the last sweep.
+    holders: Mutex<Vec<(Weak<Client>, Validity)>>,
+}
+
+/// One for each provider in the list.
+#[derive(Debug, Default)]
+struct Caches {
+    generation: u64,
+    by_name: Arc<BTreeMap<Name, Arc<KeyCache>>>,
+}
+
+/// How long a verified token counts.
+#[derive(Debug)]
+pub(crate) struct Validity {
+    until: Instant,
+    signer: Weak<Key>,
+}
+
+impl Tokens {
+    pub(crate) fn new(access: SharedAccess) -> Arc<Self> {
+        Arc::new(Self { access, caches: Mutex::default(), holders: Mutex::default() })
+    }
+
+    /// The login of a token's user. `None` if the secret is no JWT, or the list has no provider. Cancel safe.
+    pub(crate) async fn verify(&self, secret: &str) -> Option<Result<(String, Validity), Refusal>> {
+        let caches = Some(self.caches()).filter(|caches| !caches.is_empty())?;
+        let token = Token::parse(secret)?;
+
+        let verdict = self.check(&token, &caches).await;
+        if let Err(reason) = &verdict {
+            let claim = |name: &str| format!("{:.200}", token.claims[name].to_string());
+            info!(iss = %claim("iss"), aud = %claim("aud"), sub = %claim("sub"), %reason, "token refused");
+        }
+        Some(verdict)
+    }
+
+    async fn check(
+        &self,
+        token: &Token<'_>,
+        caches: &BTreeMap<Name, Arc<KeyCache>>,
+    ) -> Result<(String, Validity), Refusal> {
+        let (name, cache) = line_for(token, caches)?;
+        token.algorithm()?;
+        let until = Instant::now() + token.time_left(self.clock())?;
+        let user = token.user(&cache.provider.claim)?;
+
+        // Last, because it may ask the provider.
+        let signer = cache.signer(token).await?;
+        Ok((issued_login(name, user.as_bytes()), Validity { until, signer }))
+    }
+
+    /// As for the dates in the list, a clock that is behind counts as the time at which the list was signed.
+    fn clock(&self) -> Duration {
+        let signed_at = self.access.load().signed().map_or(0, |signed| signed.head().note().at.unix());
+        SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().max(Duration::from_secs(signed_at))
+    }
+
+    /// Lets [`Self::sweep`] disconnect a client that has logged in with a token.
+    pub(crate) fn watch(&self, client: &Arc<Client>, validity: Option<Validity>) {
+        if let Some(validity) = validity {
+            self.holders.lock().push((Arc::downgrade(client), validity));
+        }
+    }
+
+    /// Dismisses the clients whose tokens have ended, and returns them.
+    pub(crate) fn sweep(&self, now: Instant) -> Vec<Arc<Client>> {
+        // A new provider's keys are fetched before its first user comes, and those of a changed line are dropped.
+        self.caches();
+
+        let is_over = |(client, validity): &mut (Weak<Client>, Validity)| {
+            client.strong_count() == 0 || validity.until <= now || validity.signer.strong_count() == 0
+        };
+        let ended: Vec<_> =
+            self.holders.lock().extract_if(.., is_over).filter_map(|(client, _)| client.upgrade()).collect();
+        ended.iter().for_each(|client| client.dismiss(Dismissal::TokenEnded));
+        ended
+    }
+
+    /// The keys of all providers.
+    pub(crate) fn keys(&self) -> usize {
+        self.caches.lock().by_name.values().map(|cache| cache.count()).sum()
+    }
+
+    /// The providers whose last fetch has failed.
+    pub(crate) fn unreachable(&self) -> usize {
+        self.caches.lock().by_name.values().filter(|cache| cache.has_failed()).count()
+    }
+
+    /// Brings the caches in line with the current list.
+    fn caches(&self) -> Arc<BTreeMap<Name, Arc<KeyCache>>> {
+        let mut caches = self.caches.lock();
+        let generation = self.access.generation();
+        if caches.generation != generation {
+            let access = self.access.load();
+            let issuers = access.signed().into_iter().flat_map(|signed| signed.list().issuers());
+            let current = issuers.filter_map(|(_, name, issuer)| {
+                let provider = issuer.provider.as_ref()?;
+                let unchanged = caches.by_name.get(name).filter(|cache| cache.provider == *provider);
+                Some((name.clone(), unchanged.map_or_else(|| KeyCache::start(provider), Arc::clone)))
+            });
+            let by_name = Arc::new(current.collect());
+            *caches = Caches { generation, by_name };
+        }
+        Arc::clone(&caches.by_name)
+    }
+}
+
+fn line_for<'a>(
+    token: &Token<'_>,
+    caches: &'a BTreeMap<Name, Arc<KeyCache>>,
+) -> Result<(&'a Name, &'a Arc<KeyCache>), Refusal> {
+    let mut lines = caches.iter().filter(|(_, cache)| token.claims["iss"] == cache.provider.issuer).peekable();
+    lines.peek().ok_or(Refusal::UNKNOWN_ISSUER)?;
+    lines.find(|(_, cache)| token.is_for(&cache.provider.audience)).ok_or(Refusal::Token("is for another audience"))
+}
