@@ -119,7 +119,7 @@ pub fn sdk_code(error: &(dyn std::error::Error + 'static)) -> Option<Code> {
 fn connect_code(error: &ConnectError) -> Code {
     match (error, error.refusal()) {
         (ConnectError::Address(_) | ConnectError::Options(_), _) => Code::Usage,
-        (ConnectError::Identity(_) | ConnectError::Context(_), _) => Code::Usage,
+        (ConnectError::Identity(_) | ConnectError::Context(_) | ConnectError::Login(_), _) => Code::Usage,
         _ if error.is_denied() => Code::Denied,
         (_, Some(Refusal::Realm(_))) => Code::Denied,
         _ => Code::CannotConnect,

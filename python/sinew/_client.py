@@ -433,13 +433,23 @@ async def _connect(style: Style, destination: Any, options: dict[str, Any], node
 async def open_connected(style: Style, servers: str | Sequence[str] | None, options: ConnectOptions) -> Client:
     _session.prepare()
     rest: dict[str, Any] = dict(options)
-    if rest.keys() & {"user", "password", "token"}:
-        raise TypeError(
-            "passwords are for NATS, MQTT and HTTP clients: pass identity='NAME.id', the file from `sinew grant NAME`"
-        )
+    user = rest.pop("user", None)
+    if (user is None) != (rest.get("password") is None):
+        raise TypeError("pass both user and password")
+    secrets = sum(rest.get(key) is not None for key in ("password", "token", "token_file"))
+    if secrets > 1:
+        raise TypeError("pass only one of password, token and token_file")
+    if user is not None:
+        rest["password"] = (user, rest["password"])
     context, realm, identity = (
         rest.pop(key, None) or _variable(f"SINEW_{key.upper()}") for key in ("context", "realm", "identity")
     )
+    rest["pin"] = rest.get("pin") or _variable("SINEW_PIN")
+    if secrets and not (rest["pin"] or identity):
+        raise TypeError(
+            "a password or token needs pin=, the output of `sinew realm pin`; "
+            "or pass identity='NAME.id', the file from `sinew grant NAME`"
+        )
     urls = [
         url.strip()
         for given in as_list(servers or _variable("SINEW_SERVER"))

@@ -68,6 +68,14 @@ class ConnectOptions(ClientOptions, total=False):
     context: str | None
     """A context saved by `sinew context`, or "none". Default: SINEW_CONTEXT, else the one in use."""
     realm: str | None
+    pin: str | None
+    """The output of `sinew realm pin`, or the keys of nodes. A password or token goes only to a node that matches."""
+    user: str | None
+    password: str | None
+    token: str | None
+    """From `sinew grant --secret`, or from an identity provider."""
+    token_file: Path | None
+    """Holds the token. It is read for each connection, so the token can be renewed."""
     wait: bool
     """Waits for a node that is not up yet."""
     max_reconnects: int | None

@@ -53,6 +53,13 @@ fn set(
 ) -> PyResult<(Builder, Reconnect)> {
     let builder = match name {
         "name" => builder.name(given.extract::<String>()?),
+        "pin" => builder.pin(given.extract::<String>()?),
+        "password" => {
+            let (user, password): (String, String) = given.extract()?;
+            builder.password(user, password)
+        }
+        "token" => builder.token(given.extract::<String>()?),
+        "token_file" => builder.token_file(given.extract::<std::path::PathBuf>()?),
         "wait" => flag(builder, given, Builder::retry_first)?,
         "compression" => builder.compression(given.is_truthy()?),
         "connect_timeout" => builder.connect_timeout(time(given)?),

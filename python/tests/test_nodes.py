@@ -134,11 +134,24 @@ def test_an_identity_enters_a_secured_realm_and_is_held_to_its_permissions(start
             client.subscribe("doors.>")
     with pytest.raises(sinew.Denied):
         sinew.blocking.connect(url, realm="demo")
+
+    login = json.loads(command("grant", "plug", "--secret", "--publish", "a", "--subscribe", "a", "--json"))
+    pin = command("realm", "pin")
+    with open("token", "w") as file:
+        print(login["token"], file=file)
+    for secret in ({"user": "plug", "password": login["secret"]}, {"token": login["token"]}, {"token_file": "token"}):
+        with sinew.blocking.connect(url, pin=pin, **secret) as client:
+            messages = client.subscribe("a")
+            client.publish("a")
+            assert next(iter(messages)).publisher == client.id
+    with pytest.raises(sinew.Denied):
+        sinew.blocking.connect(url, pin=pin, user="plug", password="wrong")
+
     node.send_signal(signal.SIGINT)
     assert node.wait() == 0
 
 
-def test_a_password_is_refused_with_the_way_to_log_in():
+def test_a_password_without_a_pin_is_refused_with_the_way_to_log_in():
     with pytest.raises(TypeError, match="identity='NAME.id'"):
         sinew.blocking.connect(user="hall", password="secret")
 

@@ -22,7 +22,7 @@ def properties(packet, **values):
 class Client:
     """Connects and waits for the CONNACK. Further keywords are properties of the CONNECT."""
 
-    def __init__(self, node, version=V5, id="", clean=True, will=None, login=None, scheme="mqtt", ca=None, **connect):
+    def __init__(self, node, version=V5, id="", clean=True, will=None, login=None, scheme="mqtt", ca=None, identity=(), **connect):
         self.version = version
         self.messages, self.answers, self.disconnects = queue.Queue(), queue.Queue(), queue.Queue()
         self.paho = client = paho.Client(paho.CallbackAPIVersion.VERSION2, id, clean if version == V3 else None, protocol=version,
@@ -35,7 +35,7 @@ class Client:
         if login:
             client.username_pw_set(*login)
         if ca:
-            client.tls_set(ca)
+            client.tls_set(ca, *identity)
         options = {"clean_start": clean, "properties": properties("CONNECT", **connect)} if version == V5 else {}
         client.connect("127.0.0.1", node.port(scheme), **options)
         client.loop_start()

@@ -3,11 +3,49 @@
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
-use sinew_access::{Certificate, Error, NodeVerifier, Realm, Timestamp, Version};
+use sinew_access::{Certificate, Error, NodeVerifier, Realm, RealmPin, Timestamp, Version};
 use sinew_link::RealmProfile;
 use sinew_wire::PeerId;
 
-/// The realm that an identity file names. It outlives reconnects, because the verifier remembers the newest list.
+use crate::error::messages::ConnectError;
+use crate::login::Credentials;
+
+/// What a node has to prove.
+#[derive(Debug)]
+pub(crate) struct Trust {
+    pub(crate) realm: Option<TrustedRealm>,
+    /// Unless this is empty, the node has one of these keys.
+    pub(crate) nodes: Vec<PeerId>,
+}
+
+impl Trust {
+    /// Fails if a password or token could go to any server that answers.
+    pub(crate) fn new(profile: Option<&RealmProfile>, credentials: &Credentials) -> Result<Self, ConnectError> {
+        let realm = profile.map(TrustedRealm::new).transpose();
+        let realm = realm.map_err(|error| ConnectError::Identity(error.to_string()))?;
+
+        let Some(pin) = &credentials.pin else {
+            if realm.is_none() && credentials.login.is_some() {
+                let text = "a password or token needs a pin, so that no impostor gets it: `sinew realm pin` prints one";
+                return Err(ConnectError::Login(text.to_owned()));
+            }
+            return Ok(Self { realm, nodes: Vec::new() });
+        };
+        if let Ok(nodes) = pin.split(',').map(|key| key.trim().parse::<PeerId>()).collect() {
+            return Ok(Self { realm, nodes });
+        }
+
+        let pin = pin.trim().parse::<RealmPin>().map_err(|error| ConnectError::Login(error.to_string()))?;
+        let pinned = TrustedRealm {
+            name: pin.realm.name().to_owned(),
+            certificate: realm.and_then(|realm| realm.certificate),
+            verifier: Mutex::new(NodeVerifier::new(pin.realm, pin.oldest)),
+        };
+        Ok(Self { realm: Some(pinned), nodes: Vec::new() })
+    }
+}
+
+/// The realm of an identity file or pin. It outlives reconnects, because the verifier remembers the newest list.
 #[derive(Debug)]
 pub(crate) struct TrustedRealm {
     pub(crate) name: String,
@@ -16,7 +54,7 @@ pub(crate) struct TrustedRealm {
 }
 
 impl TrustedRealm {
-    pub(crate) fn new(profile: &RealmProfile) -> Result<Self, Error> {
+    fn new(profile: &RealmProfile) -> Result<Self, Error> {
         let realm: Realm = profile.realm.parse()?;
         let certificate = profile.certificate.as_deref().map(str::parse::<Certificate>).transpose()?;
         let (signer, list) = profile.oldest;

@@ -1,15 +1,18 @@
-use std::path::Path;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures::TryFutureExt;
 use sinew_link::{Address, AddressError, Dialer, Identity, LinkConfig};
 use sinew_wire::{Features, FrameLimits, Hello, MAX_LARGE_PAYLOAD, MAX_PAYLOAD, PROTOCOL_VERSION, Role};
 
-use crate::access::TrustedRealm;
+use crate::access::Trust;
 use crate::client::Client;
 use crate::config::{Config, Reconnect};
 use crate::defaults::{Defaults, Variables, this_host};
 use crate::dial::Connector;
 use crate::error::messages::ConnectError;
+use crate::login::{Credentials, Login};
 use crate::reconnect::connect_and_spawn;
 use crate::search::{Servers, parse_servers};
 
@@ -37,6 +40,7 @@ pub struct Builder {
     name: String,
     identity: Option<Identity>,
     dialer: Option<Dialer>,
+    credentials: Credentials,
     config: Config,
 }
 
@@ -50,6 +54,7 @@ impl Client {
             name: process_name(),
             identity: None,
             dialer: None,
+            credentials: Credentials::default(),
             config: Config {
                 compression: false,
                 connect_timeout: Duration::from_secs(5),
@@ -123,13 +128,60 @@ impl Builder {
         self
     }
 
+    /// Connects only to nodes that match the pin: the output of `sinew realm pin`, which also supplies the realm's
+    /// name, or the keys of nodes, separated by commas.
+    ///
+    /// A password or token needs a pin, or an [identity](Builder::identity) from `sinew grant`. It is sent only after
+    /// the node has passed this check.
+    pub fn pin(mut self, pin: impl Into<String>) -> Self {
+        self.credentials.pin = Some(pin.into());
+        self
+    }
+
+    /// Logs in as a user of the access list, instead of by the client's key. Needs a [pin](Builder::pin).
+    pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
+        self.credentials.login = Some(Login::fixed(Some(user.into()), password.into()));
+        self
+    }
+
+    /// Logs in with a token from `sinew grant --secret` or from an identity provider. Needs a [pin](Builder::pin).
+    ///
+    /// The connection ends when the token expires. To go on with a new one, use [`Builder::token_with`].
+    pub fn token(mut self, token: impl Into<String>) -> Self {
+        self.credentials.login = Some(Login::fixed(None, token.into()));
+        self
+    }
+
+    /// Asks `source` for a [token](Builder::token) before each attempt to connect. If it fails, or takes longer than
+    /// the [connect timeout](Builder::connect_timeout), that attempt fails with [`ConnectError::NoToken`].
+    pub fn token_with<F, E>(mut self, source: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<String, E>> + Send + 'static,
+        E: Display + 'static,
+    {
+        let login = Login::new(None, Box::new(move || Box::pin(source().map_err(|error| error.to_string()))));
+        self.credentials.login = Some(login);
+        self
+    }
+
+    /// Reads the [token](Builder::token) from a file before each attempt to connect, so another program can renew it.
+    pub fn token_file(self, path: impl Into<PathBuf>) -> Self {
+        let path = path.into();
+        self.token_with(move || {
+            let path = path.clone();
+            async move { tokio::fs::read_to_string(&path).await.map_err(|error| format!("{}: {error}", path.display())) }
+        })
+    }
+
     /// Shares another client's identity and, over QUIC, its UDP socket. A socket's buffers take megabytes, so this
     /// saves memory in a process with hundreds of clients.
     ///
     /// Overrides [`Builder::identity`]. The [`Builder::connect_timeout`] of `other` also limits this client's
-    /// handshakes.
+    /// handshakes, and its pin and its password or token apply unless this builder has its own.
     pub fn beside(mut self, other: &Client) -> Self {
         self.dialer = Some(other.dialer().clone());
+        self.credentials.pin = self.credentials.pin.or_else(|| other.credentials().pin.clone());
+        self.credentials.login = self.credentials.login.or_else(|| other.credentials().login.clone());
         self
     }
 
@@ -219,11 +271,10 @@ impl Builder {
     /// Of several failures the most informative is returned, such as a node's limit in preference to a failed link.
     pub async fn connect(mut self) -> Result<Client, ConnectError> {
         let servers = self.choose_servers()?;
-        let Self { realm, name, identity, dialer, mut config, .. } = self;
+        let Self { realm, name, identity, dialer, credentials, mut config, .. } = self;
         let profile = dialer.as_ref().map(Dialer::identity).or(identity.as_ref()).and_then(Identity::profile);
-        let trusted = profile.map(TrustedRealm::new).transpose();
-        let trusted = trusted.map_err(|error| ConnectError::Identity(error.to_string()))?;
-        let realm = realm.unwrap_or_else(|| trusted.as_ref().map_or("default", |realm| &realm.name).to_owned());
+        let trust = Trust::new(profile, &credentials)?;
+        let realm = realm.unwrap_or_else(|| trust.realm.as_ref().map_or("default", |realm| &realm.name).to_owned());
         let takes_large = config.max_payload > MAX_PAYLOAD;
         let features =
             if takes_large { Features::OURS } else { Features(Features::OURS.0 & !Features::LARGE_PAYLOADS.0) };
@@ -233,7 +284,11 @@ impl Builder {
             realm,
             instance: rand::random(),
             name,
-            features: if trusted.is_some() { features.with(Features::CERTIFICATE) } else { features },
+            features: match (&credentials.login, &trust.realm) {
+                (Some(_), _) => features.with(Features::CERTIFICATE).with(Features::LOGIN),
+                (None, Some(_)) => features.with(Features::CERTIFICATE),
+                (None, None) => features,
+            },
         };
         hello.validate().map_err(ConnectError::Options)?;
         config.frame_limits = FrameLimits::for_payload(config.max_received());
@@ -243,9 +298,10 @@ impl Builder {
             ..LinkConfig::default()
         };
         let dialer = dialer.unwrap_or_else(|| Dialer::new(identity.unwrap_or_else(Identity::generate), link));
-        let connector = Connector { dialer: dialer.clone(), hello, trusted, limit: config.connect_timeout };
+        let login = credentials.login.clone();
+        let connector = Connector { dialer: dialer.clone(), hello, trust, login, limit: config.connect_timeout };
         let shared = connect_and_spawn(servers, connector, config).await?;
-        Ok(Client::new(shared, dialer))
+        Ok(Client::new(shared, dialer, credentials))
     }
 
     /// If the environment chooses the servers, it also fills in the realm and the identity.

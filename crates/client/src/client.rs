@@ -6,6 +6,7 @@ use sinew_wire::PeerId;
 use tokio::sync::broadcast;
 
 use crate::events::{Connection, Events};
+use crate::login::Credentials;
 use crate::state::Shared;
 
 /// A connection to the mesh that reconnects automatically. Cheap to clone; all clones share the connection.
@@ -23,6 +24,7 @@ pub struct Client(Arc<Handle>);
 struct Handle {
     shared: Arc<Shared>,
     dialer: Dialer,
+    credentials: Credentials,
 }
 
 impl Drop for Handle {
@@ -32,12 +34,16 @@ impl Drop for Handle {
 }
 
 impl Client {
-    pub(crate) fn new(shared: Arc<Shared>, dialer: Dialer) -> Self {
-        Self(Arc::new(Handle { shared, dialer }))
+    pub(crate) fn new(shared: Arc<Shared>, dialer: Dialer, credentials: Credentials) -> Self {
+        Self(Arc::new(Handle { shared, dialer, credentials }))
     }
 
     pub(crate) fn dialer(&self) -> &Dialer {
         &self.0.dialer
+    }
+
+    pub(crate) fn credentials(&self) -> &Credentials {
+        &self.0.credentials
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -45,8 +51,10 @@ impl Client {
     }
 
     /// This client's identity, which subscribers see as [`Message::publisher`](crate::Message::publisher).
+    /// With a password or token, it is the id of that login.
     pub fn peer_id(&self) -> PeerId {
-        self.dialer().peer_id()
+        let of_login = self.credentials().login.as_ref().and_then(|login| *login.id.lock());
+        of_login.unwrap_or_else(|| self.dialer().peer_id())
     }
 
     /// The current connection, or `None` while disconnected.

@@ -1,14 +1,18 @@
 //! Opens a link to one server and exchanges the greeting; closes a link.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_connection::{CLOSE_TIMEOUT, End, Greeting, Handler};
 use sinew_link::{Address, Dialer, LinkError, LinkReader, LinkWriter};
-use sinew_wire::{Control, Frame, FrameKind, Hello, PROTOCOL_VERSION, PeerId, Refusal, Welcome, encode_control};
+use sinew_wire::{
+    Control, Frame, FrameKind, Hello, PROTOCOL_VERSION, PeerId, Refusal, SecretLogin, Welcome, encode_control,
+};
 use tokio::time::timeout;
 
-use crate::access::TrustedRealm;
+use crate::access::Trust;
 use crate::error::messages::ConnectError;
+use crate::login::Login;
 
 const NO_ANSWER: &str = "its first frame is no answer to the hello";
 
@@ -17,8 +21,8 @@ const NO_ANSWER: &str = "its first frame is no answer to the hello";
 pub(crate) struct Connector {
     pub(crate) dialer: Dialer,
     pub(crate) hello: Hello,
-    /// The realm that nodes must prove to belong to.
-    pub(crate) trusted: Option<TrustedRealm>,
+    pub(crate) trust: Trust,
+    pub(crate) login: Option<Arc<Login>>,
     /// The timeout for one server.
     pub(crate) limit: Duration,
 }
@@ -36,24 +40,57 @@ pub(crate) struct Established {
 
 /// Dials a server and exchanges the greeting, within the connect timeout or six round trips.
 pub(crate) async fn establish(connector: &Connector, server: &Address) -> Result<Established, ConnectError> {
+    // Before the dial, so that the node does not wait for an identity provider.
+    let mut secret = None;
+    if let Some(login) = &connector.login {
+        let too_late = |_| ConnectError::NoToken(format!("no answer within {:?}", connector.limit));
+        secret = Some(timeout(connector.limit, login.current()).await.map_err(too_late)??);
+    }
+
     let (begun, timed_out) = (Instant::now(), |limit| ConnectError::Timeout { server: server.clone(), limit });
     let link =
         timeout(connector.limit, connector.dialer.dial(server)).await.map_err(|_| timed_out(connector.limit))??;
     let greeting = Greeting::new(link, connector.limit);
     let limit = greeting.timeout();
-    let greeted = timeout(limit.saturating_sub(begun.elapsed()), greet(connector, server.clone(), greeting)).await;
+    let greeted =
+        timeout(limit.saturating_sub(begun.elapsed()), greet(connector, server.clone(), greeting, secret)).await;
     greeted.map_err(|_| timed_out(limit))?
 }
 
-async fn greet(connector: &Connector, server: Address, mut greeting: Greeting) -> Result<Established, ConnectError> {
-    let Connector { hello, trusted, .. } = connector;
+async fn greet(
+    connector: &Connector,
+    server: Address,
+    mut greeting: Greeting,
+    secret: Option<SecretLogin>,
+) -> Result<Established, ConnectError> {
+    let Connector { hello, trust, login, .. } = connector;
+    if !trust.nodes.is_empty() && !trust.nodes.contains(&greeting.peer) {
+        let problem = format!("its key {} is not pinned", greeting.peer);
+        return Err(ConnectError::UntrustedNode { server, realm: hello.realm.clone(), problem });
+    }
+
     let started = Instant::now();
     let mut answer = exchange(&mut greeting, &server, &Control::Hello(hello.clone())).await?;
     let round_trip = started.elapsed();
-    if let Some(realm) = trusted {
-        check_proof(realm, answer, greeting.peer, &server)?;
+
+    if let Some((login, secret)) = login.as_ref().zip(secret) {
+        let takes_logins = matches!(answer, Control::LoginWanted { .. });
+        check_proof(connector, answer, greeting.peer, &server)?;
+        if !takes_logins {
+            let refusal = Refusal::Unavailable("a password or token needs a node of 0.1.3 or later".to_owned());
+            return Err(ConnectError::Refused { server, refusal });
+        }
+
+        answer = exchange(&mut greeting, &server, &Control::Login(secret)).await?;
+        if let Control::LoggedIn { id } = answer {
+            *login.id.lock() = Some(id);
+            answer = read_answer(&mut greeting, &server, Ok(())).await?;
+        }
+    } else if let Some(realm) = &trust.realm {
+        check_proof(connector, answer, greeting.peer, &server)?;
         answer = exchange(&mut greeting, &server, &Control::Certificate(realm.certificate.clone())).await?;
     }
+
     let welcome = match answer {
         Control::Welcome(welcome) => welcome,
         Control::Goodbye(goodbye) => return Err(ConnectError::Refused { server, refusal: goodbye.reason }),
@@ -67,6 +104,14 @@ async fn greet(connector: &Connector, server: Address, mut greeting: Greeting) -
 /// Sends one frame of the greeting and reads the answer.
 async fn exchange(greeting: &mut Greeting, server: &Address, request: &Control) -> Result<Control, ConnectError> {
     let sent = greeting.send(|out| encode_control(request, out)).await;
+    read_answer(greeting, server, sent).await
+}
+
+async fn read_answer(
+    greeting: &mut Greeting,
+    server: &Address,
+    sent: Result<(), End>,
+) -> Result<Control, ConnectError> {
     // A full node may refuse and hang up before it reads the hello. Its reason is more useful than our write error.
     match (greeting.read_frame().await, sent) {
         (Ok(Some(Frame { kind: FrameKind::Control, body, .. })), _) => {
@@ -82,17 +127,20 @@ async fn exchange(greeting: &mut Greeting, server: &Address, request: &Control) 
 }
 
 /// Requires the answer to the hello to prove that `node` belongs to the realm.
-fn check_proof(realm: &TrustedRealm, answer: Control, node: PeerId, server: &Address) -> Result<(), ConnectError> {
-    let untrusted =
-        |problem| ConnectError::UntrustedNode { server: server.clone(), realm: realm.name.clone(), problem };
+fn check_proof(connector: &Connector, answer: Control, node: PeerId, server: &Address) -> Result<(), ConnectError> {
+    let realm = connector.trust.realm.as_ref();
+    let name = realm.map_or(&connector.hello.realm, |realm| &realm.name);
+    let untrusted = |problem| ConnectError::UntrustedNode { server: server.clone(), realm: name.clone(), problem };
     match answer {
-        Control::NodeProof { proof, certificate } => {
-            realm.verify(node, &proof, certificate.as_deref()).map_err(|error| untrusted(error.to_string()))
+        Control::NodeProof { proof, certificate } | Control::LoginWanted { proof, certificate } => {
+            // Without a realm, the node's own key is pinned.
+            let verified = realm.map_or(Ok(()), |realm| realm.verify(node, &proof, certificate.as_deref()));
+            verified.map_err(|error| untrusted(error.to_string()))
         }
         Control::Goodbye(goodbye) => {
             let error = ConnectError::Refused { server: server.clone(), refusal: goodbye.reason.clone() };
             // An impostor must not be able to make the client give up.
-            Err(if error.is_final() { untrusted(goodbye.reason.to_string()) } else { error })
+            Err(if error.is_final() && realm.is_some() { untrusted(goodbye.reason.to_string()) } else { error })
         }
         _ => Err(untrusted("it sent no proof; if it is yours, run `sinew realm join` on its host".to_owned())),
     }

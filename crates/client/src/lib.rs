@@ -162,6 +162,7 @@ mod in_place;
 mod inbox;
 mod lifecycle;
 mod liveness;
+mod login;
 mod messages;
 mod outgoing;
 mod publisher;

@@ -150,7 +150,7 @@ impl Search {
                 dialled = self.dials.join_next() => match dialled {
                     Some(Ok(Ok(established))) => return Ok(established),
                     // A proven node reports a revocation, which holds on every other node too.
-                    Some(Ok(Err(error))) if self.connector.trusted.is_some() && error.is_final() => return Err(error),
+                    Some(Ok(Err(error))) if self.connector.trust.realm.is_some() && error.is_final() => return Err(error),
                     Some(Ok(Err(error @ ConnectError::Refused { .. }))) if self.best.is_some() => return Err(error),
                     Some(Ok(Err(error))) => self.note(error),
                     // A panic counts as a failed dial.

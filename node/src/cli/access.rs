@@ -74,7 +74,7 @@ pub(crate) enum AccessCommand {
     },
     /// Permanently shut out a client, certificate, invite or node
     Revoke {
-        /// A name such as hall or clients.hall, or a key
+        /// A name such as hall or clients.hall, a key, or ISSUER:USER
         target: String,
         /// Nodes that stay although their invite ends, or "none" [default: ask; with --yes, all after revoking a node
         /// and none after revoking an invite]
@@ -107,6 +107,8 @@ pub(crate) struct OperatorFlags {
 pub(crate) enum RealmCommand {
     /// Show the nodes and their versions of the access list (the default)
     Status,
+    /// Print the pin by which a client with a password or token recognizes the realm. It is no secret
+    Pin,
     /// Create a realm: its key, recovery code, access list and first invite
     New(NewRealm),
     /// Make this host's node a member of the realm
@@ -213,7 +215,7 @@ pub(crate) struct Grant {
     /// Admit this existing key, as printed by `sinew key show`
     #[arg(long, value_name = "KEY", group = "login")]
     pub(crate) peer: Option<PeerId>,
-    /// Generate and print a password for MQTT, NATS or HTTP. It replaces an earlier one
+    /// Generate and print a password. It replaces an earlier one
     #[arg(long, group = "login")]
     pub(crate) secret: bool,
     /// Admit this public NATS user key

@@ -27,6 +27,16 @@ pub(crate) struct Common {
     /// Key file, such as the NAME.id from `sinew grant`; without it a client gets a new identity on each run
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) identity: Option<PathBuf>,
+    /// Log in with USER:PASSWORD or a token, instead of a key. Needs --pin. Other users of this host can see a flag, so
+    /// prefer SINEW_LOGIN
+    #[arg(long = "login", global = true, value_name = "LOGIN")]
+    pub(crate) secret_login: Option<Token>,
+    /// Log in with the token in this file, which is read for each connection. Needs --pin
+    #[arg(long, global = true, value_name = "FILE", conflicts_with = "secret_login")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Connect only to these nodes: the output of `sinew realm pin`, or the keys of nodes
+    #[arg(long, global = true)]
+    pub(crate) pin: Option<String>,
     /// How long to wait for the node [default: 5s]. If given, it also limits `call` and `sub --count`; use --for to end
     /// `sub` after a fixed time
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]

@@ -111,6 +111,10 @@ pub(super) fn run(command: ContextCommand, common: &Common, output: Output) -> a
                 Some(_) if !replace => Err(failure(Code::Usage, format!("context {name} exists: add --replace"))),
                 _ => Ok(()),
             })?;
+            if common.secret_login.is_some() || common.token_file.is_some() || common.pin.is_some() {
+                output
+                    .say_always("a context holds no login or pin: set SINEW_LOGIN or SINEW_TOKEN_FILE, and SINEW_PIN");
+            }
             output.hint(format_args!("saved: pass --context {name}, or run `sinew context use {name}`"));
         }
         ContextCommand::Use { name } => contexts::update(|contexts| {

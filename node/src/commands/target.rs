@@ -64,8 +64,18 @@ impl Target {
             .connect_timeout(common.timeout())
             .stream_timeout(common.timeout())
             .close_timeout(common.timeout() + MAX_BLOCKED);
+        let builder = with_login(builder, common);
         let builder = self.servers.iter().map(ToString::to_string).fold(builder, Builder::server);
         self.realm.into_iter().fold(self.identity.into_iter().fold(builder, Builder::identity), Builder::realm)
+    }
+}
+
+fn with_login(builder: Builder, common: &Common) -> Builder {
+    let builder = common.pin.iter().fold(builder, Builder::pin);
+    let Some(login) = &common.secret_login else { return common.token_file.iter().fold(builder, Builder::token_file) };
+    match login.as_str().split_once(':') {
+        Some((user, password)) => builder.password(user, password),
+        None => builder.token(login.as_str()),
     }
 }
 

@@ -98,7 +98,7 @@ fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     })
 }
 
-/// An admin token. `Debug` hides it.
+/// A token or password. `Debug` hides it.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Token(String);
 

@@ -58,7 +58,7 @@ pub enum ConnectError {
     /// The identity file is unreadable, or its realm or certificate is damaged.
     #[error("identity file: {0}")]
     Identity(String),
-    /// The identity names a realm, and the server did not prove that it is one of its nodes. It received only the hello.
+    /// The server did not prove that it is a node that the identity or the pin names. It received only the hello.
     #[error("{server} cannot prove that it is a node of {realm}: {problem}")]
     UntrustedNode {
         /// The server that was dialled.
@@ -71,6 +71,12 @@ pub enum ConnectError {
     /// The saved context is unknown or invalid.
     #[error("{0}")]
     Context(String),
+    /// The [pin](crate::Builder::pin) is invalid, or a password or token has no pin or is too long.
+    #[error("{0}")]
+    Login(String),
+    /// The function or file that supplies the token has failed.
+    #[error("cannot get a token: {0}")]
+    NoToken(String),
 }
 
 impl ConnectError {
@@ -85,6 +91,7 @@ impl ConnectError {
             | Self::Options(_)
             | Self::GivenUp
             | Self::Identity(_)
+            | Self::Login(_)
             | Self::Context(_) => true,
             Self::Refused { refusal, .. } => {
                 matches!(refusal, Refusal::Realm(_) | Refusal::Version { .. } | Refusal::Denied(_))

@@ -40,6 +40,7 @@ pub(super) async fn run(command: AccessCommand, common: Common, output: Output) 
 async fn realm(command: RealmCommand, invocation: &Invocation) -> Result<Code> {
     match command {
         RealmCommand::Status => status::run(invocation.reader().await?, invocation.output).await,
+        RealmCommand::Pin => status::pin(&invocation.reader().await?, invocation.output),
         RealmCommand::New(new) => create::run(&new, invocation).await,
         RealmCommand::Join { invite, host } => join::join(&invite, &host, invocation.output),
         RealmCommand::Confirm => invite::confirm(invocation.operator().await?).await,

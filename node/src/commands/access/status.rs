@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 use sinew_access::report::{NodeReport, NodeState};
-use sinew_access::{Entry, Head};
+use sinew_access::{Entry, Head, RealmPin};
 
 use crate::commands::table::Listing;
 use crate::exit::Code;
@@ -61,6 +61,12 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
             ),
         )?;
     }
+    Ok(Code::Ok)
+}
+
+pub(super) fn pin(session: &Session, output: Output) -> Result<Code> {
+    let pin = RealmPin::of(session.signed().head()).to_string();
+    output.result(&json!({ "pin": pin }), &pin)?;
     Ok(Code::Ok)
 }
 
