@@ -25,7 +25,7 @@ pub use crate::commands::defaults::{Destination, client_builder};
 pub use crate::exit::{Code, sdk_code};
 
 /// Runs a command line, whose first word is the program's name. Call it once: it sets up the process's log and signals,
-/// and exits the process after `--help` or a usage error.
+/// and exits the process after `--help`, a usage error or `sinew lock`.
 pub fn run(arguments: &[OsString]) -> Code {
     memory::use_small_pages();
     cli::secrets::refuse_misplaced(arguments);

@@ -7,6 +7,7 @@ mod common;
 mod context;
 mod find;
 mod import;
+mod lock;
 mod messages;
 mod node;
 mod objects;
@@ -33,6 +34,7 @@ pub(crate) use self::common::{AdminFlags, Common};
 pub(crate) use self::context::ContextCommand;
 pub(crate) use self::find::Find;
 pub(crate) use self::import::{Import, Server};
+pub(crate) use self::lock::Lock;
 pub(crate) use self::messages::{Field, Format, Level, Publish, Subscribe};
 pub(crate) use self::node::{Config, ConfigFlags, Key, NodeFlags, Up};
 pub(crate) use self::objects::{ObjectCommand, ObjectPath};
@@ -58,8 +60,8 @@ Commands:
   stream   store and replay messages     grant    admit a client
   kv       read and write keys           revoke   shut out a client or node
   queue    share jobs among workers      acl      check and edit permissions
-  also:    req  invite  role  key  context  config  healthcheck  check  drain
-           object  uplinks  import  bench  completions  man  version  help
+  also:  req  invite  role  key  context  config  healthcheck  check  drain
+         lock  object  uplinks  import  bench  completions  man  version  help
 
 Options: --server URL  --context NAME  --realm REALM  --identity FILE  --json
          --login USER:PASSWORD|TOKEN  --token-file FILE  --pin PIN
@@ -119,6 +121,8 @@ pub(crate) enum Command {
     /// Share stored jobs among workers
     #[command(subcommand)]
     Queue(QueueCommand),
+    /// Run a command while holding a lock, so that it runs on one host at a time
+    Lock(Lock),
     /// Measure throughput and latency
     #[command(subcommand)]
     Bench(Bench),
@@ -267,6 +271,8 @@ mod tests {
                     ("import", "format") => "import-format",
                     ("import", "user") => "broker-user",
                     ("find", "wait") => "find-wait",
+                    ("lock", "wait") => "lock-wait",
+                    ("lock", "ttl") => "lock-ttl",
                     _ => long,
                 };
                 let expected = format!("SINEW_{}", name.replace('-', "_").to_uppercase());

@@ -384,6 +384,12 @@ pub(crate) struct Work {
     /// Jobs to run at once
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub(crate) parallel: u16,
+    /// Kill the command after this time, and fail its delivery [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) time_limit: Option<Duration>,
+    /// Pauses after a job's first, second and later failures; the last repeats [default: 0s,1s,5s,30s,2m]
+    #[arg(long, value_name = "TIMES", value_delimiter = ',', value_parser = parse_duration)]
+    pub(crate) backoff: Vec<Duration>,
     /// Stop after running N jobs, whether they succeed or not
     #[arg(long, value_name = "N", value_parser = parse_count)]
     pub(crate) count: Option<u64>,

@@ -73,6 +73,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         Command::Object(command) => block_on(streams::object::run(command, common, output)),
         Command::Kv(command) => block_on(streams::kv::run(command, common, output)),
         Command::Queue(command) => block_on(streams::queue::run(command, common, output)),
+        Command::Lock(lock) => block_on(streams::lock::run(lock, common, output)),
         Command::Bench(Bench::Replay { stream }) => block_on(bench::streams::replay(&stream, &common, output)),
         Command::Bench(Bench::Fill(fill)) => block_on(bench::growth::fill(&fill, &common, output)),
         Command::Bench(Bench::Read(read)) => block_on(bench::growth::read(&read, &common, output)),

@@ -9,5 +9,6 @@ mod healing;
 mod import;
 mod index;
 mod leases;
+mod runner;
 mod sdk;
 mod support;

@@ -9,6 +9,8 @@
 //! | share messages among workers | [`Stream::consumer`], [`Client::queue`](crate::Client::queue) |
 //! | requeue or drop dead letters | [`Client::dead_letters`](crate::Client::dead_letters) |
 //! | read and write keys | [`Client::bucket`](crate::Client::bucket) |
+//! | run a handler for each job | [`Worker::runner`] |
+//! | let one process at a time do something | [`Client::lock`](crate::Client::lock) |
 //! | store files | [`Client::objects`](crate::Client::objects) |
 //!
 //! The client repeats each request after a reconnect or a change of leader, until
@@ -20,7 +22,9 @@
 mod bucket;
 mod dead;
 pub(crate) mod error;
+mod handler;
 mod lease;
+mod lock;
 mod manage;
 mod message;
 mod objects;
@@ -31,6 +35,7 @@ mod queue;
 mod reader;
 mod receipt;
 mod requests;
+mod runner;
 mod scope;
 mod staleness;
 mod stream;
@@ -41,6 +46,8 @@ mod writes;
 pub use bucket::{Bucket, Entry, Put, Watch, WatchEvent};
 pub use dead::DeadLetters;
 pub use error::{StreamError, UnknownOutcome};
+pub use handler::{Attempt, JobError};
+pub use lock::{Lock, LockLost, Locking};
 pub use manage::Replicas;
 pub use message::StoredMessage;
 pub use objects::{ObjectError, ObjectInfo, Objects};
@@ -48,6 +55,7 @@ pub use purge::Purge;
 pub use queue::{Push, Queue};
 pub use reader::{ReadEvent, Reader};
 pub use receipt::{Confirmation, Receipt, Stored};
+pub use runner::Runner;
 pub use sinew_wire::stream::{
     ConsumerConfig, ConsumerInfo, CopyDirection, DEAD_LETTERS, JobInfo, JobState, OrderBy, Rejection, Start,
     StreamConfig, StreamInfo, StreamKind, StreamLimit, TopicInfo, WhenFull,

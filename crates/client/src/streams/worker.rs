@@ -349,7 +349,6 @@ impl Delivery {
     }
 
     /// Drops it without a verdict.
-    #[allow(dead_code)]
     pub(super) fn forget(mut self) {
         self.settled = true;
     }

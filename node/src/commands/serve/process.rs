@@ -2,6 +2,7 @@
 
 use std::process::ExitStatus;
 
+use rustix::process::{Signal, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, Command};
 
 /// Largest result in bytes: the SDK's default limit.
@@ -32,6 +33,18 @@ impl Group {
         Self { leader: id.and_then(rustix::process::Pid::from_raw) }
     }
 
+    /// Also wakes the processes, because a stopped one handles no signal.
+    pub(crate) fn signal(&self, signal: Signal) {
+        if let Some(leader) = self.leader {
+            // It may have ended by itself.
+            let _ = kill_process_group(leader, signal).and_then(|()| kill_process_group(leader, Signal::CONT));
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.leader.is_none_or(|leader| test_kill_process_group(leader).is_err())
+    }
+
     pub(crate) fn ended(mut self) {
         self.leader = None;
     }
@@ -39,9 +52,6 @@ impl Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        if let Some(leader) = self.leader {
-            // It may have ended by itself.
-            let _ = rustix::process::kill_process_group(leader, rustix::process::Signal::KILL);
-        }
+        self.signal(Signal::KILL);
     }
 }

@@ -1,8 +1,9 @@
-//! `sinew stream`, `sinew kv`, `sinew object` and `sinew queue`.
+//! `sinew stream`, `sinew kv`, `sinew object`, `sinew queue` and `sinew lock`.
 
 mod import;
 mod jobs;
 pub(super) mod kv;
+pub(super) mod lock;
 pub(super) mod manage;
 mod messages;
 pub(super) mod object;

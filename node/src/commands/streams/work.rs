@@ -1,99 +1,166 @@
 //! `sinew queue work`: runs a command for each job.
 
-use std::collections::HashMap;
 use std::io;
 use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
-use futures::stream::FuturesUnordered;
-use futures::{StreamExt, TryStreamExt};
+use anyhow::Result;
+use parking_lot::Mutex;
 use serde_json::json;
 use sinew_client::Client;
-use sinew_client::streams::{Delivery, StreamError};
-use tokio::io::AsyncWriteExt;
+use sinew_client::streams::{Attempt, JobError, Runner};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::{Child, ChildStderr};
+use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
 use super::session::configured;
 use crate::cli::Work;
 use crate::commands::serve::process::{Group, code, shell};
 use crate::commands::signals::Signals;
+use crate::exit::usage;
 use crate::output::Output;
+
+/// How much of the end of a failed command's stderr is stored with its job.
+const MAX_STDERR: usize = 900;
+
+/// How long the end of stderr is awaited after the command's. A process that it has left behind may keep it open.
+const STDERR_WAIT: Duration = Duration::from_millis(500);
+
+/// The exit code after SIGKILL.
+const KILLED: u16 = 137;
 
 pub(super) async fn run(client: &Client, flags: &Work, output: Output) -> Result<()> {
     if flags.exec.trim().is_empty() {
-        return Err(crate::exit::usage("--exec is empty, which would finish every job without doing it"));
+        return Err(usage("--exec is empty, which would finish every job without doing it"));
+    }
+    if flags.time_limit == Some(Duration::ZERO) {
+        return Err(usage("--time-limit 0 would fail every job: leave it out for no limit"));
     }
     let mut signals = Signals::listen()?;
-    // A prefetched job could wait behind a long one, while other workers are idle.
+
+    // Starting a process takes longer than fetching a job, and a kill costs each prefetched job an attempt.
     let consumer = client.queue(&flags.queue).await?.consumer().prefetch(1);
-    let mut worker = configured(consumer, &flags.redelivery).messages().await?;
+    let worker = configured(consumer, &flags.redelivery).messages().await?;
     output.say(format_args!("working on {}", flags.queue));
-    let (mut running, mut left) = (FuturesUnordered::new(), flags.count.unwrap_or(u64::MAX));
-    // After a reconnect, a running job can be delivered again. Holding that delivery keeps it from other workers.
-    let mut repeats = HashMap::<u64, Vec<Delivery>>::new();
-    while left > 0 || !running.is_empty() {
-        tokio::select! {
-            job = worker.next(), if left > 0 && running.len() < flags.parallel.into() => {
-                let job = job.ok_or_else(|| worker.end_reason().unwrap_or(StreamError::Closed))?;
-                if let Some(held) = repeats.get_mut(&job.seq()) {
-                    held.push(job);
-                    continue;
-                }
-                repeats.insert(job.seq(), Vec::new());
-                running.push(process(job, flags, output));
-                left -= 1;
-            }
-            Some(seq) = running.next() => drop(repeats.remove(&seq?)),
-            () = signals.next() => break,
-        }
+
+    let (fatal, mut problems) = mpsc::channel(1);
+    let exec = Arc::new(Exec { line: flags.exec.clone(), queue: flags.queue.clone(), output, fatal });
+    let reporter = Arc::clone(&exec);
+    let runner = (flags.time_limit.into_iter().fold(worker.runner(), Runner::time_limit))
+        .concurrency(flags.parallel.into())
+        .backoff(flags.backoff.iter().copied())
+        .max_jobs(flags.count.unwrap_or(u64::MAX))
+        .on_end(move |job, error| reporter.report(job, error));
+
+    let stop = Notify::new();
+    let mut running = pin!(runner.run_until(stop.notified(), move |job| Arc::clone(&exec).run(job)));
+    let result = tokio::select! {
+        ended = &mut running => return problems.try_recv().map_or_else(|_| Ok(ended?), Err),
+        Some(problem) = problems.recv() => Err(problem),
+        () = signals.next() => Ok(()),
+    };
+
+    stop.notify_one();
+    if let Some(ended) = futures::future::poll_immediate(&mut running).await {
+        return result.and_then(|()| Ok(ended?));
     }
-    drop(worker);
-    if !running.is_empty() {
-        output.say("finishing the running jobs; interrupt again to kill them");
-    }
-    signals.unless(running.map_ok(drop).try_collect()).await
+    output.say("finishing the running jobs; interrupt again to kill them");
+    signals.unless(async { Ok(running.await?) }).await?;
+    result
 }
 
-/// Returns the job's sequence number.
-async fn process(job: Delivery, flags: &Work, output: Output) -> Result<u64> {
-    let status = execute(&job, flags, output).await.context("cannot run the command")?;
-    let (seq, deliveries) = (job.seq(), job.deliveries());
-    if !status.success() {
-        output.say(format_args!("job {seq} failed in delivery {deliveries}: {status}"));
-    } else if let Err(error) = job.ack().await {
-        output.say_always(format_args!("job {seq} is done, but may be delivered again: {error}"));
-    }
-    if output.is_json() {
-        output.result(
-            &json!({ "queue": flags.queue, "seq": seq, "deliveries": deliveries, "exit_code": code(status) }),
-            "",
-        )?;
-    }
-    Ok(seq)
+#[derive(Debug, thiserror::Error)]
+#[error("{status}{}{stderr}", if .stderr.is_empty() { "" } else { ": " })]
+struct Exited {
+    status: ExitStatus,
+    stderr: String,
 }
 
-/// Runs the command, and keeps the job from timing out meanwhile. Dropping the future kills the process group.
-async fn execute(job: &Delivery, flags: &Work, output: Output) -> io::Result<ExitStatus> {
-    let mut child = shell(&flags.exec)
-        .env("SINEW_JOB_QUEUE", &flags.queue)
-        .env("SINEW_JOB_SEQ", job.seq().to_string())
-        .env("SINEW_JOB_DELIVERIES", job.deliveries().to_string())
-        .stdin(Stdio::piped())
-        .stdout(if output.is_json() { io::stderr().into() } else { Stdio::inherit() })
-        .spawn()?;
-    let group = Group::of(&child);
-    let mut finished = pin!(async {
+struct Exec {
+    line: String,
+    queue: String,
+    output: Output,
+    /// Takes the first problem that is the worker's, not a job's.
+    fatal: mpsc::Sender<anyhow::Error>,
+}
+
+impl Exec {
+    /// Dropping the future kills the command's process group.
+    async fn run(self: Arc<Self>, job: Attempt) -> Result<(), JobError> {
+        let mut child = self.start(&job).inspect_err(|error| {
+            job.set_begun(false);
+            let _not_the_first = self.fatal.try_send(anyhow::anyhow!("cannot run the command: {error}"));
+        })?;
+        let group = Group::of(&child);
+
+        let tail = Arc::new(Mutex::new(Vec::new()));
+        let stderr = child.stderr.take().ok_or("the command has no stderr")?;
+        let copying = tokio::spawn(copy_stderr(stderr, Arc::clone(&tail)));
         if let Some(mut stdin) = child.stdin.take() {
             let _need_not_read = stdin.write_all(job.payload()).await;
         }
-        child.wait().await
-    });
-    loop {
-        if let Ok(status) = timeout(job.ack_wait() / 3, &mut finished).await {
-            group.ended();
-            return status;
+
+        let status = child.wait().await?;
+        group.ended();
+        let _left_open = timeout(STDERR_WAIT, copying).await;
+        if status.success() {
+            return Ok(());
         }
-        job.progress();
+
+        let stderr = String::from_utf8_lossy(&tail.lock()).trim().to_owned();
+        Err(Exited { status, stderr }.into())
     }
+
+    fn start(&self, job: &Attempt) -> io::Result<Child> {
+        shell(&self.line)
+            .env("SINEW_JOB_QUEUE", &self.queue)
+            .env("SINEW_JOB_SEQ", job.seq().to_string())
+            .env("SINEW_JOB_DELIVERIES", job.deliveries().to_string())
+            .env("SINEW_JOB_KEY", job.key().unwrap_or_default())
+            .stdin(Stdio::piped())
+            .stdout(if self.output.is_json() { io::stderr().into() } else { Stdio::inherit() })
+            .stderr(Stdio::piped())
+            .spawn()
+    }
+
+    fn report(&self, job: &Attempt, error: Option<&JobError>) {
+        let seq = job.seq();
+        let deliveries = job.deliveries();
+
+        let mut exit_code = 0;
+        if let Some(error) = error {
+            let status = error.cause().downcast_ref::<Exited>().map(|exited| exited.status);
+            let reason = status.map_or_else(|| error.reason(), |status| status.to_string());
+            self.output.say(format_args!("job {seq} failed in delivery {deliveries}: {reason}"));
+            exit_code = status.map_or(KILLED, code);
+        }
+
+        let row = json!({ "queue": self.queue, "seq": seq, "deliveries": deliveries, "exit_code": exit_code });
+        if self.output.is_json()
+            && let Err(error) = self.output.result(&row, "")
+        {
+            let _not_the_first = self.fatal.try_send(error.into());
+        }
+    }
+}
+
+/// Passes the command's stderr on, and keeps its last bytes.
+async fn copy_stderr(mut from: ChildStderr, tail: Arc<Mutex<Vec<u8>>>) {
+    let mut to = tokio::io::stderr();
+    let mut part = Vec::with_capacity(8 << 10);
+    while let Ok(1..) = from.read_buf(&mut part).await {
+        {
+            let mut tail = tail.lock();
+            tail.extend_from_slice(&part);
+            let excess = tail.len().saturating_sub(MAX_STDERR);
+            tail.drain(..excess);
+        }
+
+        let _nobody_reads = to.write_all(&part).await;
+        part.clear();
+    }
+    let _nobody_reads = to.flush().await;
 }
