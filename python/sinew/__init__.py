@@ -8,10 +8,13 @@ from ._client import Answer, Client, connect, embedded
 from ._codec import Json
 from ._feeds import Demand, Feed, Subscription
 from ._handlers import Request
+from ._lock import Lock
 from ._native import Message
 from ._node import Node
+from ._objects import Objects
+from ._runner import Attempt, Runner
 from ._services import Announcement, Serving
-from ._streams import Bucket, Job, Queue, Receipt, Stream
+from ._streams import Bucket, DeadLetters, Job, Queue, Receipt, Stream
 from .errors import (
     AppError,
     Conflict,
@@ -20,10 +23,13 @@ from .errors import (
     Ended,
     Error,
     Forked,
+    GiveUp,
     InvalidArgument,
+    LockLost,
     NoProvider,
     NotFound,
     Overloaded,
+    Retry,
     TimedOut,
     UnknownOutcome,
     WrongRevision,
@@ -38,8 +44,10 @@ from .records import (
     Event,
     Found,
     Instance,
+    JobInfo,
     Lagged,
     Match,
+    ObjectInfo,
     Reply,
     Report,
     Resumed,
@@ -51,14 +59,16 @@ from .records import (
     Stored,
     StoredMessage,
     StreamInfo,
+    TopicInfo,
 )
 
 __version__ = _native.VERSION
 __all__ = [
-    "Announcement", "Answer", "AppError", "Attention", "Bucket", "Cache", "CaughtUp", "Client", "Conflict",
-    "ConnectError", "Connection", "ConnectionEvent", "ConsumerInfo", "Demand", "Denied", "Ended", "Entry", "Error",
-    "Event", "Feed", "Forked", "Found", "Instance", "InvalidArgument", "Job", "Json", "Lagged", "Match", "Message",
-    "NoProvider", "Node", "NotFound", "Overloaded", "Queue", "Receipt", "Reply", "Report", "Request", "Resumed",
-    "Resync", "Service", "ServiceChange", "Serving", "Settled", "Stale", "Stored", "StoredMessage", "Stream",
-    "StreamInfo", "Subscription", "TimedOut", "UnknownOutcome", "WrongRevision", "blocking", "connect", "embedded",
+    "Announcement", "Answer", "AppError", "Attempt", "Attention", "Bucket", "Cache", "CaughtUp", "Client", "Conflict",
+    "ConnectError", "Connection", "ConnectionEvent", "ConsumerInfo", "DeadLetters", "Demand", "Denied", "Ended",
+    "Entry", "Error", "Event", "Feed", "Forked", "Found", "GiveUp", "Instance", "InvalidArgument", "Job", "JobInfo",
+    "Json", "Lagged", "Lock", "LockLost", "Match", "Message", "NoProvider", "Node", "NotFound", "ObjectInfo", "Objects",
+    "Overloaded", "Queue", "Receipt", "Reply", "Report", "Request", "Resumed", "Resync", "Retry", "Runner", "Service",
+    "ServiceChange", "Serving", "Settled", "Stale", "Stored", "StoredMessage", "Stream", "StreamInfo", "Subscription",
+    "TimedOut", "TopicInfo", "UnknownOutcome", "WrongRevision", "blocking", "connect", "embedded",
 ]  # fmt: skip

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import re
 import sys
@@ -11,17 +12,21 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, Unpack, overload
 
 from . import _codec, _native, _node, _session
-from ._codec import BYTES, Result
+from ._codec import BYTES, Kind, Result
 from ._feeds import Demand, Feed, Subscription
+from ._lock import Lock
 from ._node import Node
+from ._objects import Objects
+from ._rows import stream_info
 from ._services import Announcement, Serving
 from ._session import Session, log
-from ._streams import Bucket, Queue, Receipt, Stream, as_list, stream_info
+from ._streams import Bucket, DeadLetters, Queue, Receipt, Stream, as_list
 from ._waiting import ASYNCIO, Closing, Opening, Style, opens
 from .errors import ConnectError, Error, InvalidArgument, TimedOut, UnknownOutcome
 from .options import (
     CallOptions,
     ConnectOptions,
+    LockOptions,
     NodeOptions,
     PublishOptions,
     ServeOptions,
@@ -48,7 +53,7 @@ from .records import (
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-_DEFAULTS = {"close_timeout": 5.0, "stream_timeout": 10.0}
+_DEFAULTS = {"close_timeout": 5.0, "stream_timeout": 10.0, "send_timeout": 20.0}
 
 
 @dataclass(frozen=True)
@@ -69,14 +74,18 @@ class Answer(Generic[Result]):
         return result
 
 
-def _reader(kind: Any) -> Callable[[bytes], Any]:
+def _reply(body: bytes, headers: _codec.RawHeaders) -> Reply:
+    return Reply(body, _codec.text_headers(headers))
+
+
+def _reader(kind: Any) -> Callable[[bytes, _codec.RawHeaders], Any]:
     """Decodes results. Made before the call, so that a type that cannot be read fails without executing anything."""
-    return Reply if kind is Reply else _codec.decoder(kind)
+    return _reply if kind is Reply else _codec.marked_decoder(kind)
 
 
-def _read(decode: Callable[[bytes], Any], body: bytes) -> Any:
+def _read(decode: Callable[[bytes, _codec.RawHeaders], Any], body: bytes, headers: _codec.RawHeaders = ()) -> Any:
     try:
-        return decode(body)
+        return decode(body, headers)
     except ValueError as problem:
         error = InvalidArgument(f"invalid result: {problem}")
         error.executed = "yes"
@@ -89,10 +98,11 @@ class Client(Closing):
     In payloads, arguments and results, bytes stay bytes, a `str` is UTF-8, and anything else is JSON.
     """
 
-    def __init__(self, session: Session, close_timeout: Time, node: Node | None = None) -> None:
+    def __init__(self, session: Session, close_timeout: Time, send_timeout: Time, node: Node | None = None) -> None:
         self._session, self._native, self._run = session, session.native, session.run
         self._try_publish = session.native.try_publish
         self._close_timeout, self._node = close_timeout, node
+        self._send_timeout = send_timeout
 
     def __repr__(self) -> str:
         return f"<sinew.Client {'closed' if self._session.is_closed else 'open'}>"
@@ -120,7 +130,7 @@ class Client(Closing):
         return Feed(self._session, "events", self._native.events(), lambda row: ConnectionEvent(*row))
 
     async def publish(self, topic: str, payload: object = b"", **options: Unpack[PublishOptions]) -> None:
-        """Queues a message, which each subscriber gets at most once. Waits while the node is behind or away."""
+        """Queues a message, which each subscriber gets at most once. Waits up to `send_timeout` for room."""
         if options or not self._try_publish(topic, payload):
             await self._publish(topic, payload, options)
 
@@ -128,16 +138,25 @@ class Client(Closing):
         encoded = _codec.encode(payload)
         if not options and not isinstance(payload, bytes | str) and self._try_publish(topic, encoded):
             return
-        await self._run(_native.publish(self._native, topic, encoded, options, False, None))
+        publish = _native.publish(self._native, topic, encoded, options, False, None)
+        await self._send(publish, awaits_answer=bool(options.get("require_subscribers")))
         if not options:
             # The fast way refuses now and then, so that a loop of publishes does not starve the other tasks.
             await self._session.style.sleep(0)
 
+    async def _send(self, operation: _native.Operation[Any], awaits_answer: bool, timeout: Time | None = None) -> Any:
+        try:
+            return await self._session.within(self._send_timeout if timeout is None else timeout, operation)
+        except TimedOut as error:
+            error.args = (f"{error}: {'the node is behind' if self.connection else 'the client is not connected'}",)
+            if awaits_answer:
+                error.executed = "maybe"
+            raise
+
     async def publish_reported(self, topic: str, payload: object = b"", **options: Unpack[PublishOptions]) -> Report:
         """Like `publish`, and reports for how many subscribers the message was queued."""
-        return Report(
-            *await self._run(_native.publish(self._native, topic, _codec.encode(payload), options, True, None))
-        )
+        publish = _native.publish(self._native, topic, _codec.encode(payload), options, True, None)
+        return Report(*await self._send(publish, awaits_answer=True))
 
     async def publish_acked(
         self, topic: str, payload: object = b"", *, timeout: Time = 5.0, **options: Unpack[PublishOptions]
@@ -152,9 +171,8 @@ class Client(Closing):
 
     async def send_durable(self, topic: str, payload: object = b"", **options: Unpack[StoreOptions]) -> Receipt:
         """Like `publish_durable`, but returns once the message is queued. Keep many receipts open for a high rate."""
-        return Receipt(
-            self._session, await self._run(_native.store(self._native, topic, _codec.encode(payload), options))
-        )
+        store = _native.store(self._native, topic, _codec.encode(payload), options)
+        return Receipt(self._session, await self._run(store))
 
     async def outcome(self, error: UnknownOutcome) -> Stored:
         """Goes on waiting for an unanswered write. Unlike writing again, this cannot store it twice."""
@@ -162,7 +180,7 @@ class Client(Closing):
 
     async def flush(self, timeout: Time | None = None) -> None:
         """Waits until the node has processed all that was published. Raises if some of it was denied or may be lost."""
-        await self._session.within(timeout, self._native.flush())
+        await self._send(self._native.flush(), awaits_answer=True, timeout=timeout)
 
     @opens
     async def subscribe(self, pattern: str, **options: Unpack[SubscribeOptions]) -> Subscription:
@@ -179,35 +197,40 @@ class Client(Closing):
         return Demand(self._session, await self._run(_native.follow_demand(self._native, topic)))
 
     async def call(
-        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+        self, name: str, argument: object = b"", *, result: Kind[Result] = BYTES, **options: Unpack[CallOptions]
     ) -> Result:
         """Calls one provider, and reads its answer as `result`. An error says whether the call was `executed`."""
         if result is bytes:
-            return (await self._run(_native.call(self._native, name, _codec.encode(argument), options, False)))[0]  # type: ignore[return-value]
+            call = _native.call(self._native, name, _codec.encode(argument), _codec.marked(argument, options), False)
+            return (await self._run(call))[0]  # type: ignore[return-value]
         return await self._call(name, argument, result, options, asks_subscribers=False)
 
     async def request(
-        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+        self, name: str, argument: object = b"", *, result: Kind[Result] = BYTES, **options: Unpack[CallOptions]
     ) -> Result:
         """Like `call`, but without a provider it asks the topic's subscribers, such as NATS and MQTT responders."""
         return await self._call(name, argument, result, options, asks_subscribers=True)
 
     async def _call(
-        self, name: str, argument: object, kind: type[Result], options: CallOptions, asks_subscribers: bool
+        self, name: str, argument: object, kind: Kind[Result], options: CallOptions, asks_subscribers: bool
     ) -> Result:
         decode = _reader(kind)
         body, headers = await self._run(
-            _native.call(self._native, name, _codec.encode(argument), options, asks_subscribers)
+            _native.call(
+                self._native, name, _codec.encode(argument), _codec.marked(argument, options), asks_subscribers
+            )
         )
-        result: Any = Reply(body, _codec.text_headers(headers)) if decode is Reply else _read(decode, body)
+        result: Any = _read(decode, body, headers)
         return result  # type: ignore[no-any-return]
 
     async def call_stream(
-        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+        self, name: str, argument: object = b"", *, result: Kind[Result] = BYTES, **options: Unpack[CallOptions]
     ) -> AsyncGenerator[Result, None]:
         """Sends one argument, and yields the answers. Closing the generator cancels the call."""
         decode = _reader(result)
-        answers, _ = await self._run(_native.open_call(self._native, name, _codec.encode(argument), options))
+        answers, _ = await self._run(
+            _native.open_call(self._native, name, _codec.encode(argument), _codec.marked(argument, options))
+        )
         with contextlib.closing(answers):
             while (answer := await self._run(answers.next())) is not None:
                 yield _read(decode, answer)
@@ -217,7 +240,7 @@ class Client(Closing):
         name: str,
         items: Iterable[object] | AsyncIterable[object],
         *,
-        result: type[Result] = BYTES,
+        result: Kind[Result] = BYTES,
         **options: Unpack[CallOptions],
     ) -> AsyncGenerator[Result, None]:
         """Sends items and yields answers at the same time. An exception in `items` cancels the call."""
@@ -260,7 +283,7 @@ class Client(Closing):
         name: str,
         items: Iterable[object] | AsyncIterable[object],
         *,
-        result: type[Result] = BYTES,
+        result: Kind[Result] = BYTES,
         **options: Unpack[CallOptions],
     ) -> Result:
         """Sends items, and returns the one result."""
@@ -275,13 +298,15 @@ class Client(Closing):
         name: str,
         argument: object = b"",
         *,
-        result: type[Result] = BYTES,
+        result: Kind[Result] = BYTES,
         answers: int = 0,
         **options: Unpack[CallOptions],
     ) -> AsyncGenerator[Answer[Result], None]:
         """Calls all providers, and yields their answers as they arrive: all, or the first `answers`."""
         decode = _reader(result)
-        rows = await self._run(_native.gather(self._native, name, _codec.encode(argument), answers, options))
+        rows = await self._run(
+            _native.gather(self._native, name, _codec.encode(argument), answers, _codec.marked(argument, options))
+        )
         with contextlib.closing(rows):
             while (row := await self._run(rows.next())) is not None:
                 node, provider, outcome = row
@@ -360,6 +385,20 @@ class Client(Closing):
         """A work queue by its name."""
         return Queue(self._session, name)
 
+    def objects(self, name: str) -> Objects:
+        """An object store by its name."""
+        return Objects(self._session, name)
+
+    def dead_letters(self, name: str) -> DeadLetters:
+        """The dead letters of the queue or stream of this name."""
+        return DeadLetters(self._session, name)
+
+    @opens
+    async def lock(self, name: str, *, timeout: Time | None = None, **options: Unpack[LockOptions]) -> Lock:
+        """Waits until it has the lock, or raises `TimedOut` after the timeout. With 0 it tries once."""
+        taking = _native.take_lock(self._native, name, math.inf if timeout is None else timeout, options)
+        return Lock(self._session, name, *await self._run(taking))
+
     async def streams(self, pattern: str | None = None) -> list[StreamInfo]:
         """The streams, buckets and queues: all, or those that store a topic that matches the pattern."""
         return [stream_info(row) for row in await self._run(_native.list_streams(self._native, pattern))]
@@ -382,18 +421,19 @@ class Client(Closing):
         if session.is_closed or session not in _session.sessions:
             return
         try:
-            await self._withdraw_all()
+            await self._finish_all([withdrawal for offer in list(session.offers) if (withdrawal := offer._withdraw())])
+            # Only now, because the handlers may have worked under them.
+            await self._finish_all([lock.release() for lock in list(session.locks)])
         finally:
             await self._disconnect()
 
-    async def _withdraw_all(self) -> None:
-        """Each withdrawal starts at once, so they share the time."""
-        withdrawals = [withdrawal for offer in list(self._session.offers) if (withdrawal := offer._withdraw())]
-        for withdrawal in withdrawals:
-            withdrawal.limit(self._close_timeout)
-        for withdrawal in withdrawals:
-            with contextlib.suppress(TimedOut, ConnectError):
-                await self._run(withdrawal)
+    async def _finish_all(self, operations: list[_native.Operation[None]]) -> None:
+        """They have all begun, so they share the time."""
+        for operation in operations:
+            operation.limit(self._close_timeout)
+        for operation in operations:
+            with contextlib.suppress(Error):
+                await self._run(operation)
 
     async def _disconnect(self) -> None:
         session = self._session
@@ -427,7 +467,7 @@ async def _connect(style: Style, destination: Any, options: dict[str, Any], node
     program = re.sub(r"[^\w.-]", "?", os.path.basename(sys.argv[0] if sys.argv else ""), flags=re.ASCII)[:100]
     program = "python" if program[:1] in ("", "-") else program
     native = await style.run(_native.connect(destination, program, options))
-    return Client(Session(native, style), options["close_timeout"], node)
+    return Client(Session(native, style), options["close_timeout"], options["send_timeout"], node)
 
 
 async def open_connected(style: Style, servers: str | Sequence[str] | None, options: ConnectOptions) -> Client:

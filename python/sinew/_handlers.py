@@ -57,7 +57,7 @@ def _is_stream(kind: Any) -> bool:
     return (get_origin(kind) or kind) in _STREAMS
 
 
-def _is(test: Callable[[Any], bool], function: Any) -> bool:
+def is_function(test: Callable[[Any], bool], function: Any) -> bool:
     """Also looks into an object with `__call__`."""
     return test(function) or test(type(function).__call__)
 
@@ -65,18 +65,20 @@ def _is(test: Callable[[Any], bool], function: Any) -> bool:
 class Handler:
     def __init__(self, name: str, function: Callable[..., Any]) -> None:
         self._name, self._function = name, function
-        yields_async = _is(inspect.isasyncgenfunction, function)
-        self.is_async = yields_async or _is(inspect.iscoroutinefunction, function)
+        yields_async = is_function(inspect.isasyncgenfunction, function)
+        self.is_async = yields_async or is_function(inspect.iscoroutinefunction, function)
         self._run = (ASYNCIO if self.is_async else BLOCKING).run
-        self._yields = yields_async or _is(inspect.isgeneratorfunction, function)
+        self._yields = yields_async or is_function(inspect.isgeneratorfunction, function)
         self.streams = self._yields
         try:
             signature = inspect.signature(function, eval_str=True)
         except ValueError:  # Some built-in functions have none.
             signature = inspect.signature(lambda argument: None)
+        self.reads_mark = any(_codec.needs_mark(parameter.annotation) for parameter in signature.parameters.values())
         self._arguments = self._readers(signature)
         returns = bytes if signature.return_annotation is signature.empty else signature.return_annotation
-        self._encode = _codec.encoder(_item_kind(returns) if self._yields else returns)
+        self._quotes_text = returns == _codec.Json[str]
+        self._encode = _codec.item_encoder(_item_kind(returns)) if self._yields else _codec.encoder(returns)
 
     def _readers(self, signature: inspect.Signature) -> list[Callable[[_native.Call], Any]]:
         """For each parameter that a call fills, the function that makes its value."""
@@ -107,13 +109,13 @@ class Handler:
 
         async def in_task(call: _native.Call) -> AsyncIterator[Any]:
             if body := call.body():
-                yield decode(body)
+                yield decode(body, call.details()[0])
             while (item := await ASYNCIO.run(call.receive())) is not None:
                 yield decode(item)
 
         def in_thread(call: _native.Call) -> Iterator[Any]:
             if body := call.body():
-                yield decode(body)
+                yield decode(body, call.details()[0])
             while (item := block(call.receive())) is not None:
                 yield decode(item)
 
@@ -131,7 +133,7 @@ class Handler:
             elif type(result) is Reply:
                 call.reply(_codec.encode(result.body), result.headers)
             else:
-                call.reply(self._encode(result))
+                call.reply(self._encode(result), None if self._quotes_text else _codec.text_mark(result))
         except AppError as error:
             call.fail(error.code, error.body)
         except Exception as error:
@@ -157,12 +159,12 @@ class Handler:
         return b""
 
 
-def _checked(kind: Any) -> Callable[[bytes], Any]:
-    decode = _codec.decoder(kind)
+def _checked(kind: Any) -> Callable[..., Any]:
+    decode = _codec.marked_decoder(kind)
 
-    def checked(payload: bytes) -> Any:
+    def checked(payload: bytes, headers: _codec.RawHeaders = ()) -> Any:
         try:
-            return decode(payload)
+            return decode(payload, headers)
         except ValueError as problem:
             raise AppError(_BAD_ARGUMENT, f"invalid argument: {problem}") from None
 
@@ -173,4 +175,6 @@ def _argument(kind: Any) -> Callable[[_native.Call], Any]:
     if kind is bytes:
         return _native.Call.body
     decode = _checked(kind)
+    if _codec.needs_mark(kind):
+        return lambda call: decode(call.body(), call.details()[0])
     return lambda call: decode(call.body())

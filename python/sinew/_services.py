@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import dataclasses
+import inspect
 import itertools
 import threading
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from typing import Any, Literal
 
-from . import _native
+from . import _codec, _native
 from ._feeds import TURN
 from ._handlers import Handler
 from ._session import Session, log
@@ -69,9 +71,31 @@ class Serving(Announcement):
         self._handler = Handler(name, function)
         if self._handler.is_async and session.style is not ASYNCIO:
             raise TypeError(f"the handler of {name} is `async def`, which needs the client of sinew.connect")
+        if self._handler.reads_mark and (cache := options.get("cache")):
+            options = {**options, "cache": dataclasses.replace(cache, vary=[*cache.vary, _codec.TEXT_HEADER])}
+
+        self._code: types.CodeType | None = getattr(inspect.unwrap(function), "__code__", None)
+        self._module = getattr(function, "__module__", None)
         self._calls, self._announcing = _native.serve(session.native, name, self._handler.streams, options)
         self._max_threads = options.get("concurrency") or _DEFAULT_CONCURRENCY
         super().__init__(session, name, None)
+        self._replace_earlier()
+
+    def _replace_earlier(self) -> None:
+        """A function that was defined again, as in a notebook, takes the place of its earlier self."""
+        for other in list(self._session.offers):
+            if not isinstance(other, Serving) or other.name != self.name or other._code is self._code:
+                continue
+
+            if self._defined_as() is not None and other._defined_as() == self._defined_as():
+                other._abandon()
+            else:
+                log.warning("this client already serves %s with another function: both will get calls", self.name)
+
+    def _defined_as(self) -> tuple[object, str] | None:
+        return (
+            None if self._code is None or self._code.co_name == "<lambda>" else (self._module, self._code.co_qualname)
+        )
 
     def set_health(self, health: Literal["good", "degraded", "down"]) -> None:
         """Nodes prefer other providers to a degraded one, and send no calls to one that is down."""
@@ -111,7 +135,7 @@ class Serving(Announcement):
         if self._handler.is_async:
             start_task(self._read())
         else:
-            _Threads(self.name, self._calls, self._handler, self._max_threads).add()
+            Threads(self.name, self._calls, self._handler.execute, self._max_threads).add()
 
     def _abandon(self) -> None:
         super()._abandon()
@@ -139,13 +163,13 @@ class Serving(Announcement):
         while other := calls.take():
             start_task(self._execute_in_task(other))
         start_task(self._read())
-        await _until_ended(call, _resume(steps, awaited, context))
+        await until_ended(call, _resume(steps, awaited, context))
 
     async def _execute_in_task(self, call: _native.Call) -> None:
-        await _until_ended(call, self._handler.execute(call))
+        await until_ended(call, self._handler.execute(call))
 
 
-async def _until_ended(call: _native.Call, work: Awaitable[None]) -> None:
+async def until_ended(call: _native.Call | _native.Attempt, work: Awaitable[None]) -> None:
     """Cancels the current task if the caller gives up or the deadline passes."""
     task = asyncio.current_task()
     assert task is not None
@@ -171,14 +195,18 @@ def _resume(steps: Coroutine[Any, Any, None], awaited: Any, context: contextvars
         return
 
 
-class _Threads:
+class Threads:
     """One thread waits for the next call while the others execute theirs. They are added as needed, up to a limit.
 
     Not a ThreadPoolExecutor, whose threads would keep the process from exiting.
     """
 
-    def __init__(self, name: str, calls: _native.Source, handler: Handler, limit: int) -> None:
-        self._name, self._calls, self._handler = name, calls, handler
+    def __init__(
+        self, name: str, calls: _native.Source, execute: Callable[[Any], Coroutine[Any, Any, None]], limit: int
+    ) -> None:
+        self._name = name
+        self._calls = calls
+        self._execute = execute
         self._reading, self._counting = threading.Lock(), threading.Lock()
         self._spare, self._idle = limit, 0
 
@@ -201,7 +229,7 @@ class _Threads:
                 self._idle -= 1
             try:
                 self.add()
-                contextvars.Context().run(finish, self._handler.execute(call))
+                contextvars.Context().run(finish, self._execute(call))
             except BaseException:
                 log.exception("the handler of %s was interrupted", self._name)
             with self._counting:

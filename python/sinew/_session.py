@@ -27,7 +27,7 @@ _QUIET = "libp2p_kad=error,quinn_udp=error,sinew_client::flush=error"
 
 
 class Offer(Protocol):
-    """A service of the session."""
+    """A service or a runner of the session."""
 
     def _withdraw(self) -> _native.Operation[None] | None: ...
 
@@ -46,6 +46,7 @@ class Session:
     def __init__(self, native: _native.Client, style: Style) -> None:
         self.native, self.style, self.run = native, style, style.run
         self.offers: set[Offer] = set()
+        self.locks: set[_native.Lock] = set()
         self.is_closed = False
         sessions.add(self)
 
@@ -107,6 +108,7 @@ def _at_exit() -> None:
             session.is_closed = True
             for offer in list(session.offers):
                 offer._abandon()
+        _all_within(_EXIT_SECONDS, [lock.release for session in closing for lock in list(session.locks)])
         _all_within(_EXIT_SECONDS, [session.native.close for session in closing])
         _all_within(_EXIT_SECONDS, [node._node.shutdown for node in list(nodes)])
         if _log is not None:

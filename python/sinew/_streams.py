@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import Any, ClassVar, Self, Unpack
 
-from . import _codec, _native
+from . import _codec, _native, _rows
 from ._feeds import Feed
+from ._runner import Runner, reason_of, work_options
 from ._session import Session
 from ._waiting import opens
-from .options import PushOptions, PutOptions, Start, StreamOptions, Time, WorkOptions
-from .records import ConsumerInfo, Entry, Stored, StoredMessage, StreamInfo
+from .errors import GiveUp, NotFound, Retry
+from .options import PurgeOptions, PushOptions, PutOptions, RunOptions, Start, StreamOptions, Time, WorkOptions
+from .records import ConsumerInfo, Entry, JobInfo, JobState, Stored, StoredMessage, StreamInfo, TopicInfo
 
 
 def as_list(texts: str | Sequence[str] | None) -> list[str]:
@@ -25,21 +27,6 @@ def _position(start: Start) -> tuple[str, int]:
         seconds = start.timestamp() if isinstance(start, datetime) else time.time() - start.total_seconds()
         return "time", max(0, int(seconds * 1000))
     return ("seq", start) if isinstance(start, int) else (str(start), 0)
-
-
-def _stored_fields(row: Any) -> tuple[str, bytes, Any, bytes | None, int, datetime, bool, Any]:
-    message, stored, deleted, source = row
-    when = datetime.fromtimestamp(stored, UTC)
-    return message.topic, message.payload, message.raw_headers, message.id, message.seq, when, deleted, source
-
-
-def _entry(row: Any) -> Entry:
-    key, value, revision, stored, deleted = row
-    return Entry(key, value, revision, datetime.fromtimestamp(stored, UTC), deleted)
-
-
-def stream_info(row: Any) -> StreamInfo:
-    return StreamInfo(*(column for part in row for column in part))
 
 
 class Receipt:
@@ -60,13 +47,32 @@ class Delivery(StoredMessage):
     deliveries: int
     """Including this one."""
     ack_wait: float
-    """Call `progress` more often than this during a longer job."""
+    """Call `progress` more often than this during a longer job, unless `with job` renews it."""
     _native: _native.Delivery = field(repr=False, compare=False)
     _session: Session = field(repr=False, compare=False)
+    _renews: bool = field(repr=False, compare=False)
+
+    def _enter(self) -> None:
+        if self._renews:
+            self._native.keep()
+
+    async def _exit(self, error: BaseException | None) -> None:
+        if self._native.is_settled():
+            return
+
+        if error is None:
+            await self._session.run(self._native.ack())
+        elif isinstance(error, GiveUp):
+            self._native.reject(reason_of(error))
+        else:
+            self._native.fail(reason_of(error), error.delay if isinstance(error, Retry) else None)
 
 
 class Job(Delivery):
-    """A message for a worker. `async with job` acknowledges it, or reports a failure if the block raises."""
+    """A message for a worker. `async with job` acknowledges it, or reports a failure if the block raises.
+
+    The block keeps the job from other workers for up to an hour, unless this worker was given an `ack_wait`.
+    """
 
     __slots__ = ()
 
@@ -76,30 +82,35 @@ class Job(Delivery):
         if wait:
             await self._session.run(confirmation)
 
-    async def nak(self, delay: Time = 0) -> None:
-        """Reports a failure, and has it delivered again after the delay."""
-        await self._session.run(self._native.nak(delay))
+    async def nak(self, delay: Time | None = 0, *, reason: str = "") -> None:
+        """Reports a failure, and has it delivered again after the delay, or with `None` after the usual pause."""
+        await self._session.run(self._native.fail(reason, delay))
 
-    async def term(self) -> None:
+    async def term(self, reason: str = "") -> None:
         """Makes it a dead letter now."""
-        await self._session.run(self._native.term())
+        await self._session.run(self._native.reject(reason))
+
+    async def release(self) -> None:
+        """Returns a job that was not begun, without using one of its attempts."""
+        await self._session.run(self._native.release())
 
     async def progress(self) -> None:
         """Restarts its `ack_wait`."""
         await self._session.run(self._native.progress())
 
     async def __aenter__(self) -> Self:
+        self._enter()
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind is not None:
-            self._native.fail()
-        elif not self._native.is_settled():
-            await self.ack()
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None = None, *_: object) -> None:
+        await self._exit(error)
 
 
-def _jobs(session: Session, name: str, source: _native.Source) -> Feed[Job]:
-    return Feed(session, name, source, lambda row: Job(*_stored_fields(row[0]), row[1], row[2], row[3], session))
+async def _work(session: Session, name: str, consumer: _native.Consumer, options: WorkOptions) -> Feed[Job]:
+    # A program that sets `ack_wait` may count on it as a time limit.
+    renews = options.get("ack_wait") is None
+    source = await session.run(consumer.work())
+    return Feed(session, name, source, lambda row: _rows.stored(Job, row[0], row[1], row[2], row[3], session, renews))
 
 
 class Managed:
@@ -124,7 +135,7 @@ class Managed:
 
     async def info(self) -> StreamInfo:
         """Its settings and size."""
-        return stream_info(await self._session.run(self._stream.info()))
+        return _rows.stream_info(await self._session.run(self._stream.info()))
 
     async def consumers(self) -> list[ConsumerInfo]:
         """Its consumers and their progress."""
@@ -146,15 +157,74 @@ class Stream(Managed):
     ) -> Feed[StoredMessage]:
         """The stored messages and then, with `follow`, the new ones: each once and in order, across reconnects."""
         source = await self._session.run(self._stream.read(_position(start), as_list(filter)))
-        return Feed(self._session, self.name, source, lambda row: StoredMessage(*_stored_fields(row)), follow)
+        return Feed(self._session, self.name, source, _rows.message, follow)
 
     @opens
     async def consume(
         self, consumer: str, *, start: Start = "first", filter: str | Sequence[str] = (), **options: Unpack[WorkOptions]
     ) -> Feed[Job]:
         """Shares the messages with the other workers that name this consumer. `start` applies only to a new one."""
-        work = _native.consume(self._stream, consumer, as_list(filter), {**options, "start": _position(start)})
-        return _jobs(self._session, self.name, await self._session.run(work))
+        return await _work(self._session, self.name, self._consumer(consumer, start, filter, **options), options)
+
+    async def run(
+        self,
+        consumer: str,
+        handler: Callable[..., Any],
+        *,
+        start: Start = "first",
+        filter: str | Sequence[str] = (),
+        **options: Unpack[RunOptions],
+    ) -> None:
+        """Like `Queue.run`, for the messages of a consumer."""
+        runner = Runner(self._session, self.name, handler)
+        await runner._run(self._consumer(consumer, start, filter, **work_options(options)), options)
+
+    @opens
+    async def runner(
+        self,
+        consumer: str,
+        handler: Callable[..., Any],
+        *,
+        start: Start = "first",
+        filter: str | Sequence[str] = (),
+        **options: Unpack[RunOptions],
+    ) -> Runner:
+        """Like `Queue.runner`, for the messages of a consumer."""
+        runner = Runner(self._session, self.name, handler)
+        return await runner._open(self._consumer(consumer, start, filter, **work_options(options)), options)
+
+    def _consumer(
+        self, name: str, start: Start = "first", filter: str | Sequence[str] = (), /, **options: object
+    ) -> _native.Consumer:
+        return _native.Consumer(self._stream, name, as_list(filter), {**options, "start": _position(start)})
+
+    async def jobs(self, consumer: str, state: JobState | None = None, *, limit: int = 100) -> list[JobInfo]:
+        """A consumer's unfinished messages, oldest first."""
+        return [_rows.job_info(row) for row in await self._session.run(self._consumer(consumer).jobs(state, limit))]
+
+    async def order(self, consumer: str) -> str:
+        """A consumer's `order_by`: "none", "topic", or tokens such as "2,3"."""
+        return await self._session.run(self._consumer(consumer).order())
+
+    async def get(self, seq: int, *, filter: str | Sequence[str] = ()) -> StoredMessage | None:
+        """The message with this number."""
+        row = await self._session.run(self._stream.get(seq, as_list(filter)))
+        return None if row is None else _rows.message(row)
+
+    async def last(self, filter: str | Sequence[str] = ()) -> StoredMessage | None:
+        """The newest message that matches."""
+        row = await self._session.run(self._stream.get(None, as_list(filter)))
+        return None if row is None else _rows.message(row)
+
+    async def topics(self, filter: str | Sequence[str] = ()) -> list[TopicInfo]:
+        """The topics that match and have messages, sorted."""
+        return [TopicInfo(*row) for row in await self._session.run(self._stream.topics(as_list(filter)))]
+
+    async def purge(self, filter: str | Sequence[str] | None = None, **options: Unpack[PurgeOptions]) -> int:
+        """Removes the messages that match, or without a filter all, and returns their number."""
+        if filter is not None and not as_list(filter):
+            return 0
+        return await self._session.run(self._stream.purge(as_list(filter), options))
 
     async def remove_consumer(self, consumer: str) -> None:
         """Removes a consumer, and ends its workers."""
@@ -175,7 +245,7 @@ class Bucket(Managed):
     async def get(self, key: str, *, stale: bool = False) -> Entry | None:
         """The key's value, after all acknowledged writes. `stale` skips the check with the leader."""
         row = await self._session.run((await self._open()).get(key, stale))
-        return None if row is None else _entry(row)
+        return None if row is None else _rows.entry(row)
 
     async def put(self, key: str, value: object, **options: Unpack[PutOptions]) -> int:
         """Sets the key's value, and returns its new revision."""
@@ -185,18 +255,22 @@ class Bucket(Managed):
         """Deletes the key, and returns the revision of that."""
         return await self._session.run((await self._open()).put(key, None, {"if_revision": if_revision}))
 
+    async def purge(self, key: str, *, if_revision: int | None = None) -> int:
+        """Like `delete`, and also removes the key's history."""
+        return await self._session.run((await self._open()).purge(key, if_revision))
+
     async def entries(self, pattern: str = ">") -> list[Entry]:
         """The current values of the keys that match, sorted by key."""
-        return [_entry(row) for row in await self._session.run((await self._open()).entries(pattern))]
+        return [_rows.entry(row) for row in await self._session.run((await self._open()).entries(pattern))]
 
     async def history(self, key: str) -> list[Entry]:
         """The stored revisions of a key, oldest first."""
-        return [_entry(row) for row in await self._session.run((await self._open()).history(key))]
+        return [_rows.entry(row) for row in await self._session.run((await self._open()).history(key))]
 
     @opens
     async def watch(self, pattern: str = ">") -> Feed[Entry]:
         """The current values of the keys that match, and then each change."""
-        return Feed(self._session, self.name, await self._session.run((await self._open()).watch(pattern)), _entry)
+        return Feed(self._session, self.name, await self._session.run((await self._open()).watch(pattern)), _rows.entry)
 
 
 class Queue(Managed):
@@ -216,10 +290,71 @@ class Queue(Managed):
 
     async def send(self, payload: object, **options: Unpack[PushOptions]) -> Receipt:
         """Like `push`, but returns once the job is queued. Keep many receipts open for a high rate."""
-        push = (await self._open()).push(_codec.encode(payload), options)
+        push = (await self._open()).push(_codec.encode(payload), _codec.marked(payload, options))
         return Receipt(self._session, await self._session.run(push))
 
     @opens
     async def work(self, **options: Unpack[WorkOptions]) -> Feed[Job]:
         """Starts a worker, which gets a share of the jobs, each at least once."""
-        return _jobs(self._session, self.name, await self._session.run((await self._open()).work(options)))
+        return await _work(self._session, self.name, (await self._open()).consumer(options), options)
+
+    async def run(self, handler: Callable[..., Any], **options: Unpack[RunOptions]) -> None:
+        """Runs the handler for each job until SIGTERM or Ctrl-C, and then finishes the jobs that have begun.
+
+        The handler gets the payload as its annotation says, or without one an `Attempt`. A `def` runs in a thread.
+        If it raises, the exception is logged and stored with the job, which is retried.
+        """
+        runner = Runner(self._session, self.name, handler)
+        await runner._run((await self._open()).consumer(work_options(options)), options)
+
+    @opens
+    async def runner(self, handler: Callable[..., Any], **options: Unpack[RunOptions]) -> Runner:
+        """Like `run`, but in the background of a program, and until it is closed. It leaves signals alone."""
+        runner = Runner(self._session, self.name, handler)
+        return await runner._open((await self._open()).consumer(work_options(options)), options)
+
+    async def jobs(self, state: JobState | None = None, *, limit: int = 100) -> list[JobInfo]:
+        """The unfinished jobs, oldest first."""
+        consumer = (await self._open()).consumer({})
+        return [_rows.job_info(row) for row in await self._session.run(consumer.jobs(state, limit))]
+
+    async def order(self) -> str:
+        """Its `order_by`. The order by key is called "topic"."""
+        return await self._session.run((await self._open()).consumer({}).order())
+
+    async def purge(self, **options: Unpack[PurgeOptions]) -> int:
+        """Removes the jobs, and returns their number."""
+        return await self._session.run(self._stream.purge([], options))
+
+
+class DeadLetters:
+    """The messages of one queue or stream that have used up their attempts, or were given up."""
+
+    def __init__(self, session: Session, name: str) -> None:
+        self.name = name
+        self._session = session
+        self._source = _native.Stream(session.native, name)
+
+    def __repr__(self) -> str:
+        return f"<sinew.DeadLetters {self.name}>"
+
+    async def requeue(self, seq: int | None = None) -> int:
+        """Stores all letters again on their topics, or the one with this `seq`. Returns their number."""
+        return await self._session.run(self._source.clear_dead(seq, True))
+
+    async def discard(self, seq: int | None = None) -> int:
+        """Removes all letters, or the one with this `seq`. Returns their number."""
+        return await self._session.run(self._source.clear_dead(seq, False))
+
+    async def list(self, *, limit: int | None = None) -> list[StoredMessage]:
+        """The letters, oldest first, each with its `attempts` and its last `error`."""
+        try:
+            reader = await Stream(self._session, "dead-letters").read(filter=f"$dead.{self.name}.>", follow=False)
+        except NotFound:  # The realm has never had a consumer.
+            return []
+
+        letters: list[StoredMessage] = []
+        async with reader:
+            while len(letters) != limit and (letter := await anext(reader, None)):
+                letters.append(letter)
+        return letters

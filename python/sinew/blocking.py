@@ -9,8 +9,8 @@ import functools
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, overload
 
-from . import _client, _feeds, _services, _streams
-from ._codec import BYTES, Result
+from . import _client, _feeds, _lock, _objects, _runner, _services, _streams
+from ._codec import BYTES, Kind, Result
 from ._native import Message
 from ._node import Node
 from ._waiting import BLOCKING, Closing, finish
@@ -18,8 +18,8 @@ from .options import CallOptions, ConnectOptions, NodeOptions, PublishOptions, S
 from .records import Connection, Event
 
 __all__ = [
-    "Announcement", "Bucket", "Client", "Demand", "Feed", "Job", "Queue", "Receipt", "Serving", "Stream",
-    "Subscription", "connect", "embedded",
+    "Announcement", "Bucket", "Client", "DeadLetters", "Demand", "Feed", "Job", "Lock", "Objects", "Queue", "Receipt",
+    "Runner", "Serving", "Stream", "Subscription", "connect", "embedded",
 ]  # fmt: skip
 
 T = TypeVar("T")
@@ -180,25 +180,77 @@ class Job(_streams.Delivery):
     ack = _blocks(_streams.Job.ack)
     nak = _blocks(_streams.Job.nak)
     term = _blocks(_streams.Job.term)
+    release = _blocks(_streams.Job.release)
     progress = _blocks(_streams.Job.progress)
 
     @property
-    def _inner(self) -> _streams.Job:
-        return _copy(self, _streams.Job)
-
-    def __enter__(self) -> Self:
+    def _inner(self) -> _streams.Delivery:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, *rest: object) -> None:
-        _wait(self._inner.__aexit__(kind, *rest))
+    def __enter__(self) -> Self:
+        self._enter()
+        return self
 
-
-def _copy(delivery: _streams.Delivery, kind: Callable[..., T]) -> T:
-    return kind(*(getattr(delivery, name) for name in delivery.__dataclass_fields__))
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None = None, *_: object) -> None:
+        finish(self._exit(error))
 
 
 def _jobs(inner: _feeds.Feed[_streams.Job]) -> Feed[Job]:
-    return Feed(inner, lambda job: _copy(job, Job))
+    return Feed(inner, lambda job: Job(**{name: getattr(job, name) for name in job.__dataclass_fields__}))
+
+
+class Runner(_Closing[_runner.Runner]):
+    __doc__ = _runner.Runner.__doc__
+
+    stop = _same(_runner.Runner.stop)
+    wait_closed = _blocks(_runner.Runner.wait_closed)
+
+
+class Lock(_Closing[_lock.Lock]):
+    __doc__ = _lock.Lock.__doc__
+
+    check = _same(_lock.Lock.check)
+    lost = _blocks(_lock.Lock.lost)
+
+    @property
+    def name(self) -> str:
+        return self._inner.name
+
+    @property
+    def fence(self) -> int:
+        return self._inner.fence
+
+    @property
+    def held(self) -> bool:
+        return self._inner.held
+
+
+class Objects(_Wrapper[_objects.Objects]):
+    __doc__ = _objects.Objects.__doc__
+
+    put = _blocks(_objects.Objects.put)
+    put_file = _blocks(_objects.Objects.put_file)
+    get = _blocks(_objects.Objects.get)
+    get_file = _blocks(_objects.Objects.get_file)
+    info = _blocks(_objects.Objects.info)
+    delete = _blocks(_objects.Objects.delete)
+    list = _blocks(_objects.Objects.list)
+
+    @property
+    def name(self) -> str:
+        return self._inner.name
+
+
+class DeadLetters(_Wrapper[_streams.DeadLetters]):
+    __doc__ = _streams.DeadLetters.__doc__
+
+    requeue = _blocks(_streams.DeadLetters.requeue)
+    discard = _blocks(_streams.DeadLetters.discard)
+    list = _blocks(_streams.DeadLetters.list)
+
+    @property
+    def name(self) -> str:
+        return self._inner.name
 
 
 class _Managed(_Wrapper[_streams.Managed]):
@@ -222,6 +274,14 @@ class Stream(_Managed):
 
     read = _opens(_streams.Stream.read, _feed)
     consume = _opens(_streams.Stream.consume, _jobs)
+    runner = _opens(_streams.Stream.runner, Runner)
+    run = _blocks(_streams.Stream.run)
+    jobs = _blocks(_streams.Stream.jobs)
+    order = _blocks(_streams.Stream.order)
+    get = _blocks(_streams.Stream.get)
+    last = _blocks(_streams.Stream.last)
+    topics = _blocks(_streams.Stream.topics)
+    purge = _blocks(_streams.Stream.purge)
     remove_consumer = _blocks(_streams.Stream.remove_consumer)
 
 
@@ -231,6 +291,7 @@ class Bucket(_Managed):
     get = _blocks(_streams.Bucket.get)
     put = _blocks(_streams.Bucket.put)
     delete = _blocks(_streams.Bucket.delete)
+    purge = _blocks(_streams.Bucket.purge)
     entries = _blocks(_streams.Bucket.entries)
     history = _blocks(_streams.Bucket.history)
     watch = _opens(_streams.Bucket.watch, _feed)
@@ -242,6 +303,11 @@ class Queue(_Managed):
     push = _blocks(_streams.Queue.push)
     send = _opens(_streams.Queue.send, Receipt)
     work = _opens(_streams.Queue.work, _jobs)
+    runner = _opens(_streams.Queue.runner, Runner)
+    run = _blocks(_streams.Queue.run)
+    jobs = _blocks(_streams.Queue.jobs)
+    order = _blocks(_streams.Queue.order)
+    purge = _blocks(_streams.Queue.purge)
 
 
 class Client(_Closing[_client.Client]):
@@ -266,7 +332,7 @@ class Client(_Closing[_client.Client]):
         return self._inner.node
 
     def publish(self, topic: str, payload: object = b"", **options: Unpack[PublishOptions]) -> None:
-        """Queues a message, which each subscriber gets at most once. Waits while the node is behind or away."""
+        """Queues a message, which each subscriber gets at most once. Waits up to `send_timeout` for room."""
         if options or not self._try_publish(topic, payload):
             finish(self._inner._publish(topic, payload, options))
 
@@ -288,36 +354,39 @@ class Client(_Closing[_client.Client]):
     stream = _wraps(_client.Client.stream, Stream)
     bucket = _wraps(_client.Client.bucket, Bucket)
     queue = _wraps(_client.Client.queue, Queue)
+    objects = _wraps(_client.Client.objects, Objects)
+    dead_letters = _wraps(_client.Client.dead_letters, DeadLetters)
+    lock = _opens(_client.Client.lock, Lock)
     streams = _blocks(_client.Client.streams)
     wait_closed = _blocks(_client.Client.wait_closed)
 
     # Spelled out, because a derived signature would lose the default of `Result`.
     def call(
-        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+        self, name: str, argument: object = b"", *, result: Kind[Result] = BYTES, **options: Unpack[CallOptions]
     ) -> Result:
         """Like `sinew.Client.call`."""
         return finish(self._inner.call(name, argument, result=result, **options))
 
     def request(
-        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+        self, name: str, argument: object = b"", *, result: Kind[Result] = BYTES, **options: Unpack[CallOptions]
     ) -> Result:
         """Like `sinew.Client.request`."""
         return finish(self._inner.request(name, argument, result=result, **options))
 
     def upload(
-        self, name: str, items: Iterable[object], *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+        self, name: str, items: Iterable[object], *, result: Kind[Result] = BYTES, **options: Unpack[CallOptions]
     ) -> Result:
         """Like `sinew.Client.upload`."""
         return finish(self._inner.upload(name, items, result=result, **options))
 
     def call_stream(
-        self, name: str, argument: object = b"", *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+        self, name: str, argument: object = b"", *, result: Kind[Result] = BYTES, **options: Unpack[CallOptions]
     ) -> Generator[Result, None, None]:
         """Like `sinew.Client.call_stream`."""
         return _iterate(self._inner.call_stream(name, argument, result=result, **options))
 
     def exchange(
-        self, name: str, items: Iterable[object], *, result: type[Result] = BYTES, **options: Unpack[CallOptions]
+        self, name: str, items: Iterable[object], *, result: Kind[Result] = BYTES, **options: Unpack[CallOptions]
     ) -> Generator[Result, None, None]:
         """Like `sinew.Client.exchange`."""
         return _iterate(self._inner.exchange(name, items, result=result, **options))
@@ -327,7 +396,7 @@ class Client(_Closing[_client.Client]):
         name: str,
         argument: object = b"",
         *,
-        result: type[Result] = BYTES,
+        result: Kind[Result] = BYTES,
         answers: int = 0,
         **options: Unpack[CallOptions],
     ) -> Generator[_client.Answer[Result], None, None]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import Any, Literal
 
 from . import _codec, _native
-from ._codec import T
+from ._codec import Kind, T
 
 
 class Error(Exception):
@@ -70,6 +71,25 @@ class Ended(Error):
     """`next` was called after the last item."""
 
 
+class LockLost(Error):
+    """The lock was not held to the end, so somebody else may have worked at the same time."""
+
+    executed = "maybe"
+
+
+class Retry(Exception):
+    """A job's handler raises it to choose the pause before the next attempt."""
+
+    def __init__(self, reason: str = "", *, delay: float | timedelta | None = None) -> None:
+        super().__init__(reason)
+        seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        self.delay = None if seconds is None else max(0.0, seconds)
+
+
+class GiveUp(Exception):
+    """A job's handler raises it to make the job a dead letter now."""
+
+
 class Forked(Error, RuntimeError):
     """The object was inherited from a parent process. Connect again in the child."""
 
@@ -89,7 +109,7 @@ class AppError(Error):
             raise InvalidArgument(f"the code of an AppError is from 0 to 65535, not {code}")
         self.code, self.body = code, _codec.encode(body)
 
-    def json(self, kind: type[T] = Any) -> T:  # type: ignore[assignment]
+    def json(self, kind: Kind[T] = Any) -> T:
         """The body, parsed as JSON."""
         return _codec.parse(self.body, kind)
 

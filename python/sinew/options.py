@@ -16,8 +16,8 @@ Time: TypeAlias = float | timedelta
 Headers: TypeAlias = Mapping[str, str | bytes]
 Path: TypeAlias = str | PathLike[str]
 
-Start: TypeAlias = Literal["first", "new"] | int | datetime | timedelta
-"""The oldest message, the next one, a sequence number, a time, or an age."""
+Start: TypeAlias = Literal["first", "last", "new"] | int | datetime | timedelta
+"""The oldest message, the last of each topic, the next one, a sequence number, a time, or an age."""
 
 
 class Attention(float, enum.Enum):
@@ -54,6 +54,8 @@ class ClientOptions(TypedDict, total=False):
     """For calls without a `timeout`. Default 10 s."""
     stream_timeout: Time | None
     """How long a request to a stream, bucket or queue is repeated. Default 10 s."""
+    send_timeout: Time | None
+    """How long `publish`, `publish_reported` and `flush` wait for a node that is away or behind. Default 20 s."""
     max_calls: int | None
     """Open calls; further ones wait. Default 256."""
     max_in_flight: int | None
@@ -188,6 +190,24 @@ class StreamOptions(TypedDict, total=False):
     replicas: Literal[1, 3, 5] | None
     without: Sequence[str] | None
     """Creates the realm's first stream although these nodes do not answer."""
+    no_ack: bool | None
+    """Acknowledges a stream's publishers without waiting for the store, so their messages can be lost."""
+    copy: Literal["to-hub", "from-hub", "none"] | None
+    """In a leaf realm: copies it across the uplink."""
+
+
+class PurgeOptions(TypedDict, total=False):
+    from_seq: int | None
+    to_seq: int | None
+    keep_newest: int | None
+    """Spares this many of the messages that would be removed."""
+
+
+class LockOptions(TypedDict, total=False):
+    ttl: Time | None
+    """How long the lock outlasts a holder that has died: from 1 s to a day. Default 30 s."""
+    bucket: str | None
+    """Default "locks"."""
 
 
 class PutOptions(TypedDict, total=False):
@@ -198,6 +218,8 @@ class PutOptions(TypedDict, total=False):
 
 
 class PushOptions(TypedDict, total=False):
+    key: str | None
+    """Written like a topic. With `order_by="key"`, the jobs of one key run one after another."""
     delay: Time | None
     id: str | bytes | None
     """A second job with this id is not stored, within the queue's `dedup` time."""
@@ -206,8 +228,21 @@ class PushOptions(TypedDict, total=False):
 
 class WorkOptions(TypedDict, total=False):
     ack_wait: Time | None
-    """How long any worker may hold a message before it is delivered again. Default 30 s."""
+    """How long any worker may be silent about a message before it is delivered again. Default 30 s."""
     max_deliveries: int | None
     """After this many failures a message becomes a dead letter. Default 20."""
     prefetch: int | None
     """The most messages that this worker fetches at once. Default 500."""
+    order_by: Literal["key", "topic", "none"] | Sequence[int] | None
+    """All workers together get one message at a time for each key, topic, or these tokens of it, counted from 1."""
+
+
+class RunOptions(WorkOptions, total=False):
+    concurrency: int | None
+    """Jobs that run at once, from 1 to 1,000. Default 1."""
+    time_limit: Time | None
+    """Fails an attempt after this time. Default: no limit."""
+    backoff: Time | Sequence[Time] | None
+    """The pauses after a job's first, second and later failures. The last repeats. Default 0, 1, 5, 30 and 120 s."""
+    max_jobs: int | None
+    """Stops after this many attempts."""

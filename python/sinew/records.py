@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any, Literal, TypeAlias
 
 from . import _codec
-from ._codec import T
+from ._codec import Kind, T
 from ._native import Message
 
 
@@ -45,7 +45,7 @@ class Readable:
         """The content as text."""
         return self._bytes().decode()
 
-    def json(self, kind: type[T] = Any) -> T:  # type: ignore[assignment]
+    def json(self, kind: Kind[T] = Any) -> T:
         """The content, parsed as JSON. Raises ValueError unless it is a `kind`."""
         return _codec.parse(self._bytes(), kind)
 
@@ -196,6 +196,12 @@ class StoredMessage(Readable):
     """It marks a key of a bucket as deleted."""
     source: tuple[str, int] | None
     """A dead letter's original topic and number."""
+    key: str | None = field(default=None, kw_only=True)
+    """The key that a job was pushed with."""
+    attempts: int | None = field(default=None, kw_only=True)
+    """How often a dead letter was delivered."""
+    error: str | None = field(default=None, kw_only=True)
+    """Why a dead letter's last attempt has failed."""
 
     @property
     def headers(self) -> dict[str, str]:
@@ -237,6 +243,8 @@ class StreamInfo:
     keep_last: int | None
     full: Literal["drop-oldest", "refuse"]
     dedup: float
+    id: int = field(default=0, compare=False)
+    """Tells it from earlier streams of the same name."""
 
 
 @dataclass(frozen=True)
@@ -250,3 +258,36 @@ class ConsumerInfo:
     retrying: int
     dead: int
     missed: int
+
+
+@dataclass(frozen=True)
+class TopicInfo:
+    topic: str
+    messages: int
+    last_seq: int
+
+
+JobState: TypeAlias = Literal["waiting", "blocked", "delayed", "running", "retrying"]
+"""A blocked job waits for an earlier one with its key."""
+
+
+@dataclass(frozen=True)
+class JobInfo:
+    seq: int
+    topic: str
+    key: str | None
+    state: JobState
+    attempts: int
+    due: datetime | None
+    """The end of its lease or its delay."""
+    error: str | None
+    """Why its last attempt has failed."""
+
+
+@dataclass(frozen=True)
+class ObjectInfo:
+    name: str
+    size: int
+    digest: str
+    """`SHA-256=` and the hash in Base64 for URLs."""
+    time: datetime

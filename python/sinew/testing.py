@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tempfile
 from collections.abc import Iterator
 
 import pytest
@@ -14,9 +15,13 @@ from ._node import Node
 def sinew_client(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[blocking.Client]:
-    """A blocking client of a new node with an empty store. During the test, `sinew.connect()` reaches that node too."""
-    with blocking.embedded(data_dir=tmp_path_factory.mktemp("sinew")) as client:
-        monkeypatch.setenv("SINEW_SERVER", client.node.url)
+    """A blocking client of a new node with an empty store. `sinew.connect()` reaches it too, also in a subprocess."""
+    # pytest's own directories can be too deep for the path of a socket.
+    with (
+        tempfile.TemporaryDirectory(prefix="sinew-") as sockets,
+        blocking.embedded(data_dir=tmp_path_factory.mktemp("sinew"), listen=f"unix://{sockets}/node") as client,
+    ):
+        monkeypatch.setenv("SINEW_SERVER", f"unix://{sockets}/node")
         monkeypatch.setenv("SINEW_CONTEXT", "none")
         monkeypatch.delenv("SINEW_REALM", raising=False)
         monkeypatch.delenv("SINEW_IDENTITY", raising=False)

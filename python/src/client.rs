@@ -66,6 +66,8 @@ fn set(
         "close_timeout" => builder.close_timeout(time(given)?),
         "stream_timeout" => builder.stream_timeout(time(given)?),
         "call_timeout" => builder.call_deadline(time(given)?),
+        // Python applies it, so it is only checked here.
+        "send_timeout" => time(given).map(|_| builder)?,
         "max_in_flight" => builder.max_in_flight(given.extract()?),
         "max_calls" => builder.max_calls(given.extract()?),
         "max_call_bytes" => builder.max_call_bytes(given.extract()?),

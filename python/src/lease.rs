@@ -28,6 +28,15 @@ impl Offer {
     }
 }
 
+impl Drop for Lease {
+    /// A wait for its end would otherwise keep the service announced.
+    fn drop(&mut self) {
+        if let Ok((_, stopped)) = self.0.get() {
+            stopped.cancel();
+        }
+    }
+}
+
 #[pymethods]
 impl Lease {
     fn is_announced(&self) -> PyResult<bool> {

@@ -9,12 +9,15 @@ mod client;
 mod demand;
 mod failure;
 mod lease;
+mod lock;
 mod log;
 mod messages;
 mod node;
+mod objects;
 mod operation;
 mod process;
 mod receipt;
+mod runner;
 mod serve;
 mod services;
 mod source;
@@ -36,7 +39,8 @@ fn command(py: Python<'_>, arguments: Vec<OsString>) -> u8 {
     code as u8
 }
 
-#[pymodule]
+// Starting the runtime, and the tables in `_waiting.py`, rely on the interpreter's lock.
+#[pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]
     use crate::{
@@ -45,17 +49,20 @@ mod _native {
         command,
         demand::{Demand, follow_demand},
         lease::Lease,
+        lock::{Lock, take_lock},
         log::log_lines,
         messages::{Message, Subscription, publish, subscribe},
         node::{Node, start_node},
+        objects::{Objects, open_objects},
         operation::{Operation, Port},
         process::after_fork,
         receipt::{Receipt, store},
+        runner::{Attempt, Runner, start_runner},
         serve::{Call, serve},
         services::{announce, find, lookup, services, settle, watch_services},
         source::Source,
         streams::{Bucket, Stream, list_streams, open_bucket},
-        work::{Delivery, Queue, consume, open_queue},
+        work::{Consumer, Delivery, Queue, open_queue},
     };
 
     #[pymodule_export]

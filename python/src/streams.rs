@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use sinew_client::streams::{
-    self, Entry, ReadEvent, Replicas, Start, StoredMessage, StreamConfig, StreamInfo, WatchEvent, WhenFull,
+    self, CopyDirection, DeadLetters, Entry, ReadEvent, Replicas, Start, StoredMessage, StreamConfig, StreamInfo,
+    WatchEvent, WhenFull,
 };
 
 use crate::arguments::{Options, configure, one_of, texts, time, unknown};
@@ -42,6 +43,8 @@ struct Changes {
     dedup: Option<Duration>,
     replicas: Option<u8>,
     without: Vec<String>,
+    no_ack: Option<bool>,
+    copy: Option<Option<CopyDirection>>,
 }
 
 impl Changes {
@@ -56,6 +59,13 @@ impl Changes {
             "dedup" => self.dedup = Some(time(given)?),
             "replicas" => self.replicas = Some(given.extract()?),
             "without" => self.without = texts(given)?,
+            "no_ack" => self.no_ack = Some(given.is_truthy()?),
+            "copy" => match given.extract()? {
+                "to-hub" => self.copy = Some(Some(CopyDirection::ToHub)),
+                "from-hub" => self.copy = Some(Some(CopyDirection::FromHub)),
+                "none" => self.copy = Some(None),
+                _ => return one_of("to-hub, from-hub or none"),
+            },
             "full" => match given.extract()? {
                 "drop-oldest" => self.full = Some(WhenFull::DropOldest),
                 "refuse" => self.full = Some(WhenFull::Refuse),
@@ -85,6 +95,12 @@ impl Changes {
         } else {
             client.update_stream(config).await?
         }
+        if let Some(no_ack) = self.no_ack {
+            client.set_no_ack(&name, no_ack).await?;
+        }
+        if let Some(direction) = self.copy {
+            client.copy_stream(&name, direction).await?;
+        }
         if let Some(count) = self.replicas {
             client.replicate(&name, Replicas::at_least(count)).await?;
         }
@@ -92,7 +108,7 @@ impl Changes {
     }
 }
 
-/// The stream's name, kind and topics, its size, and its limits.
+/// The stream's name, kind and topics, its size, its limits, and its id.
 fn info_row(info: StreamInfo) -> impl for<'py> IntoPyObject<'py> + Send + 'static {
     let StreamConfig { name, kind, topics, keep, keep_bytes, keep_count, keep_last, full, dedup, .. } = info.config;
     let full = if full == WhenFull::Refuse { "refuse" } else { "drop-oldest" };
@@ -100,6 +116,7 @@ fn info_row(info: StreamInfo) -> impl for<'py> IntoPyObject<'py> + Send + 'stati
         (name, kind.to_string(), topics),
         (info.messages, info.bytes, info.first_seq, info.last_seq, info.consumers),
         (keep.map(|keep| keep.as_secs_f64()), keep_bytes, keep_count, keep_last, full, dedup.as_secs_f64()),
+        (info.id,),
     )
 }
 
@@ -112,24 +129,28 @@ pub(crate) fn list_streams(client: &Client, pattern: Option<String>) -> PyResult
     })
 }
 
-/// `first`, `new`, `seq` with a number, or `time` with milliseconds since 1970.
+/// `first`, `last`, `new`, `seq` with a number, or `time` with milliseconds since 1970.
 pub(crate) fn start(given: &Bound<'_, PyAny>) -> PyResult<Start> {
     let (kind, number): (String, u64) = given.extract()?;
     match &*kind {
         "first" => Ok(Start::First),
+        "last" => Ok(Start::Last),
         "new" => Ok(Start::New),
         "seq" => Ok(Start::Seq(number)),
         "time" => Ok(Start::TimeMs(number)),
-        _ => one_of("first, new, a sequence number, a datetime or a timedelta"),
+        _ => one_of("first, last, new, a sequence number, a datetime or a timedelta"),
     }
 }
 
-/// The message, when it was stored, whether it is a deletion, and where a dead letter came from.
-pub(crate) type StoredRow = (Message, f64, bool, Option<(String, u64)>);
+/// The message, when it was stored, whether it is a deletion, a dead letter's source, a job's key, and a dead letter's
+/// attempts and error.
+pub(crate) type StoredRow = (Message, f64, bool, Option<(String, u64)>, Option<String>, Option<u32>, Option<String>);
 
 pub(crate) fn stored_row(py: Python<'_>, stored: &StoredMessage) -> StoredRow {
     let source = stored.source().map(|(topic, seq)| (topic.to_owned(), seq));
-    (Message::copy(py, stored), timestamp(stored.time()), stored.is_deletion(), source)
+    let key = stored.key().map(str::to_owned);
+    let error = stored.error().map(str::to_owned);
+    (Message::copy(py, stored), timestamp(stored.time()), stored.is_deletion(), source, key, stored.attempts(), error)
 }
 
 #[pymethods]
@@ -169,6 +190,41 @@ impl Stream {
                 (name, filter, ack_wait, max_deliveries, of.pending, of.in_progress, of.retrying, of.dead, of.missed)
             });
             Ok(value(rows.collect::<Vec<_>>()))
+        })
+    }
+
+    /// The message with this number, or else the last one.
+    fn get(&self, seq: Option<u64>, filter: Vec<String>) -> PyResult<Operation> {
+        let stream = self.filtered(filter)?;
+        Operation::new(async move {
+            let found = if let Some(seq) = seq { stream.get(seq).await? } else { stream.last().await? };
+            Ok(made(|py| Ok(found.map(|stored| stored_row(py, &stored)))))
+        })
+    }
+
+    fn topics(&self, filter: Vec<String>) -> PyResult<Operation> {
+        let stream = self.filtered(filter)?;
+        Operation::new(async move {
+            let rows = stream.topics().await?.into_iter().map(|of| (of.topic, of.messages, of.last_seq));
+            Ok(value(rows.collect::<Vec<_>>()))
+        })
+    }
+
+    fn purge(&self, filter: Vec<String>, options: &Options<'_>) -> PyResult<Operation> {
+        let purge = configure(self.filtered(filter)?.purge(), options, |purge, name, given| match name {
+            "from_seq" => Ok(purge.from_seq(given.extract()?)),
+            "to_seq" => Ok(purge.to_seq(given.extract()?)),
+            "keep_newest" => Ok(purge.keep_newest(given.extract()?)),
+            _ => unknown(),
+        })?;
+        Operation::new(async { Ok(value(purge.await?)) })
+    }
+
+    /// Requeues or discards one dead letter, or all.
+    fn clear_dead(&self, seq: Option<u64>, requeues: bool) -> PyResult<Operation> {
+        let letters = seq.into_iter().fold(self.client.get()?.dead_letters(&self.name), DeadLetters::only);
+        Operation::spawned(async move {
+            Ok(value(if requeues { letters.requeue().await? } else { letters.discard().await? }))
         })
     }
 
@@ -245,6 +301,11 @@ impl Bucket {
             _ => unknown(),
         })?;
         Operation::new(async { Ok(self::value(put.await.map_err(write_failure)?)) })
+    }
+
+    fn purge(&self, key: &str, if_revision: Option<u64>) -> PyResult<Operation> {
+        let purge = if_revision.into_iter().fold(self.0.get()?.purge(key), streams::Put::if_revision);
+        Operation::new(async { Ok(value(purge.await?)) })
     }
 
     fn entries(&self, pattern: String) -> PyResult<Operation> {

@@ -240,3 +240,9 @@ async def test_unusable_handlers_are_refused_at_once(client, sinew_client):
         client.serve("a b")(count)
     with pytest.raises(TypeError, match="async def"):
         sinew_client.serve("count", count)
+
+
+async def test_a_function_that_is_defined_again_replaces_itself(client: sinew.Client) -> None:
+    for answer in (b"old", b"new"):
+        exec(f"@client.serve('price')\nasync def price(): return {answer!r}", {"client": client})
+        assert {await client.call("price") for _ in range(30)} == {answer}

@@ -1,9 +1,10 @@
 import enum
 import uuid
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from typing import Any, Literal, NotRequired, TypedDict
+from pathlib import Path
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 
 import msgspec
 import pydantic
@@ -120,3 +121,80 @@ def test_a_union_gives_the_type_that_was_sent(kind: Any, value: object) -> None:
 
 def test_a_union_ignores_the_fields_of_a_newer_sender() -> None:
     assert decoder(Created | Refunded | dict)(b'{"order":7,"cents":5,"new":1}') == Refunded(7, 5)
+
+
+class Point(NamedTuple):
+    x: int
+    y: int = 0
+
+
+@pydantic.dataclasses.dataclass
+class Upload:
+    content: bytes
+    link: pydantic.AnyUrl
+
+
+@dataclass
+class Cancelled:
+    order: Annotated[int, pydantic.Field(gt=0)]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Size, Size.BIG),
+        (Point, Point(1, 2)),
+        (float, 2**60 + 1),
+        (Decimal | float, 0.1),
+        (Literal[Colour.RED], Colour.RED),
+        (dict[uuid.UUID, dict[Colour, bytes]], {uuid.uuid4(): {Colour.RED: b"\xff"}}),
+        (dict[int | None, Path], {1: Path("a.png"), None: Path("/")}),
+        (list[timedelta], [timedelta(0), timedelta(microseconds=-1), timedelta.max, timedelta.min]),
+        (list[datetime | str], [NOW, "soon"]),
+        (Upload, Upload(b"abcd", pydantic.AnyUrl("https://example.com/a"))),
+        (list[pydantic.AnyUrl], [pydantic.AnyUrl("https://example.com/a")]),
+        (list[Annotated[bytes, pydantic.Field(min_length=1)]], [b"\xff\xfe"]),
+        (list[Annotated[timedelta, msgspec.Meta(title="t")]], [timedelta(-3, 5, 70)]),
+        (Annotated[int, []], 1),
+    ],
+)
+def test_everyday_values_arrive_equal(kind: Any, value: object) -> None:
+    assert repr(sinew.Message("a", encode(value)).json(kind)) == repr(value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "words"),
+    [
+        (Created | Cancelled, Cancelled(7), "fits both"),
+        (Created | Cancelled | str, Cancelled(7), "fits both"),
+        (list[str | datetime], [NOW], "fits both"),
+        (list[bytes | str], ["abcd"], "fits both"),
+        (dict[int | str, int], {1: 1}, "fits both"),
+        (Cancelled, Cancelled(0), "greater than 0"),
+        (Annotated[int, msgspec.Meta(gt=0)], 0, ">= 1"),
+        (bytes | None, b'"abcd"', "as they are"),
+        (str, pydantic.SecretStr("a"), "cannot send"),
+    ],
+)
+def test_what_would_arrive_changed_is_refused(kind: Any, value: object, words: str) -> None:
+    with pytest.raises((ValueError, TypeError), match=words):
+        decoder(kind)(encode(value))
+
+
+def test_text_that_looks_like_json_stays_text(sinew_client: sinew.blocking.Client) -> None:
+    values = ["42", 42, "null", None, '"Hi"', ""]
+    received = []
+
+    def echo(value: int | str | None) -> int | str | None:
+        received.append(value)
+        return value
+
+    sinew_client.serve("echo", echo, cache=sinew.Cache(ttl=300))
+    for value in values * 2:
+        assert sinew_client.call("echo", value, result=int | str | None) == value
+
+    received.clear()
+    for value in values:
+        sinew_client.queue("jobs").push(value)
+    sinew_client.queue("jobs").run(echo, max_jobs=len(values))
+    assert sorted(map(repr, received)) == sorted(map(repr, values))

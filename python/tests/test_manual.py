@@ -21,7 +21,14 @@ def interrupt(process):
 
 
 @pytest.mark.parametrize(
-    "page", ["README.md", "python/README.md", "docs/guides/python.md", "docs/start/python-tutorial.md"]
+    "page",
+    [
+        "README.md",
+        "python/README.md",
+        "docs/guides/python.md",
+        "docs/guides/python-worker.md",
+        "docs/start/python-tutorial.md",
+    ],
 )
 def test_the_programs_print_what_the_page_says(page, hub, start, meeting_point, tmp_path):
     programs, running = PROGRAM.findall((REPOSITORY / page).read_text()), []
@@ -31,7 +38,7 @@ def test_the_programs_print_what_the_page_says(page, hub, start, meeting_point, 
         path.write_text(text.replace("mesh=True", f'mesh="{meeting_point}"'))
         if text.startswith("def test_"):
             assert "1 passed" in output(start("-m", "pytest", "-p", "no:asyncio", path))
-        elif "KeyboardInterrupt" in text:
+        elif "KeyboardInterrupt" in text or (").run(" in text and not printed):
             running.append(start(path))
             assert running[-1].stdout.readline()
         else:
@@ -62,10 +69,10 @@ def test_the_job_queue_retries_and_gives_up(hub, start):
     assert output(start(EXAMPLES / "jobs.py", "failed")) == ""
     output(start(EXAMPLES / "jobs.py", "push", "cat.png", "notes.txt"))
     worker = start(EXAMPLES / "jobs.py", "work")
-    lines = [worker.stdout.readline() for _ in range(4)]
-    assert "resized cat.png" in lines[0] and "attempt 3 of 3" in lines[3]
-    wait_until(lambda: "notes.txt" in output(start(EXAMPLES / "jobs.py", "failed")))
-    interrupt(worker)
+    assert "resized cat.png" in worker.stdout.readline()
+    wait_until(lambda: "3 attempts: OSError: cannot read notes.txt" in output(start(EXAMPLES / "jobs.py", "failed")))
+    worker.send_signal(signal.SIGINT)
+    assert worker.wait() == 0
 
 
 def test_the_sensor_follows_its_subscriber(hub, start):

@@ -167,3 +167,15 @@ def test_a_client_reconnects_and_says_so(tmp_path, caplog):
         other.publish("a", "back")
         assert messages.next().text == "back"
     assert "a: resumed" in caplog.text
+
+
+def test_a_send_without_a_node_has_a_deadline() -> None:
+    with sinew.blocking.embedded() as host:
+        client = sinew.blocking.connect(host.node.url, send_timeout=0.05)
+    wait_until(lambda: client.connection is None)
+
+    with client:
+        for send, executed in [(client.publish, "no"), (client.publish_reported, "maybe")]:
+            with pytest.raises(sinew.TimedOut, match="not connected") as raised:
+                send("a", "b")
+            assert raised.value.executed == executed

@@ -1,6 +1,7 @@
 import inspect
 import math
 import os
+import pathlib
 import signal
 from datetime import UTC, datetime, timedelta
 
@@ -144,3 +145,43 @@ def test_a_last_attempt_does_not_wait_in_a_worker(sinew_client: sinew.blocking.C
                 assert job.deliveries == attempts
                 wait_until(lambda: queue.consumers()[0].in_progress == 1)
     assert queue.consumers()[0].dead == 0
+
+
+def test_messages_are_found_and_purged(sinew_client: sinew.blocking.Client) -> None:
+    orders = sinew_client.stream("orders")
+    orders.create(no_ack=True)
+    for number in range(6):
+        sinew_client.publish_durable(f"orders.{number % 2}", number)
+
+    assert (orders.get(2).text, orders.get(9), orders.last("orders.0").text) == ("1", None, "4")
+    assert [message.seq for message in orders.read("last", follow=False)] == [5, 6]
+    assert (orders.purge([]), orders.purge("orders.0", keep_newest=1), orders.purge(to_seq=2)) == (0, 2, 1)
+    assert orders.topics() == [sinew.TopicInfo("orders.0", 1, 5), sinew.TopicInfo("orders.1", 2, 6)]
+
+    orders.run("billing", lambda: None, order_by=[2], max_jobs=3)
+    assert (orders.order("billing"), orders.jobs("billing")) == ("2", [])
+    with pytest.raises(sinew.Conflict, match="uplink"):
+        orders.update(copy="to-hub")
+
+
+def test_a_purged_key_has_no_history(sinew_client: sinew.blocking.Client) -> None:
+    config = sinew_client.bucket("config")
+    config.create(keep_last=5)
+    config.purge("a", if_revision=config.put("a", 1))
+    assert [entry.deleted for entry in config.history("a")] == [True]
+
+
+def test_objects_go_through_memory_and_files(sinew_client: sinew.blocking.Client, tmp_path: pathlib.Path) -> None:
+    models = sinew_client.objects("models")
+    content = os.urandom(300_000)
+    file = tmp_path / "copy"
+
+    stored = models.put("a", content)
+    assert stored.size == len(content) and models.info("a") == models.get_file("a", file)
+    assert models.put_file("b", file).digest == stored.digest and models.get("b") == content
+    assert (models.delete("a"), models.delete("a"), models.get("a")) == (True, False, None)
+    assert [info.name for info in models.list()] == ["b"]
+
+    with pytest.raises(sinew.NotFound):
+        models.get_file("a", file)
+    assert file.read_bytes() == content and not list(tmp_path.glob(".sinew-*"))

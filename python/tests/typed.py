@@ -17,6 +17,8 @@ def blocking() -> None:
     with sinew.blocking.embedded() as client:
         assert_type(client.call("a"), bytes)
         assert_type(client.call("a", result=float), float)
+        assert_type(client.call("a", result=float | None), float | None)
+        assert_type(client.lock("a").fence, int)
         assert_type(next(client.call_stream("a", result=int)), int)
         assert_type(client.subscribe("a").next(), sinew.Message)
         assert_type(client.stream("a").read().next(), sinew.StoredMessage)
