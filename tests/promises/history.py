@@ -110,6 +110,38 @@ class Grant:
     released: float = math.inf
 
 
+@dataclass
+class Job:
+    """One whose push was acknowledged. `buried` is when it was first seen as a dead letter."""
+
+    queue: str
+    seq: int
+    key: str | None
+    sent: float
+    buried: float = math.inf
+
+
+@dataclass
+class Execution:
+    """One run of a job. It never ends if its worker is killed."""
+
+    queue: str
+    seq: int
+    began: float
+    ended: float = math.inf
+
+
+@dataclass
+class Jobs:
+    # Of each worker, for each queue.
+    handlers: int = 2
+    pushed: list[Job] = field(default_factory=list)
+    executions: list[Execution] = field(default_factory=list)
+    kills: list[float] = field(default_factory=list)
+    # When a worker lost its connection, or the store did not answer.
+    outages: list[float] = field(default_factory=list)
+
+
 class Call(NamedTuple):
     """A call to all: the names of the nodes whose providers have `answered`, and the ids of those with a `failed` answer."""
 
@@ -175,6 +207,7 @@ class History:
     readings: dict[str, Reading] = field(default_factory=dict)
     key_operations: list[KeyOperation] = field(default_factory=list)
     grants: list[Grant] = field(default_factory=list)
+    jobs: Jobs = field(default_factory=Jobs)
     calls: list[Call] = field(default_factory=list)
     health: list[Health] = field(default_factory=list)
     errors: list[Error] = field(default_factory=list)

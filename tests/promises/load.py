@@ -19,7 +19,8 @@ class Load:
         self.clients: list[Client] = []
         for name in sorted({*names, *sources}):
             kind: type[Client] = parts.load("clients", name).CLIENT
-            self.clients += [kind(name, cluster, host, rate) for host in cluster.hosts[: kind.most]]
+            if not (kind.needs_new_nodes and cluster.history.old_nodes):
+                self.clients += [kind(name, cluster, host, rate) for host in cluster.hosts[: kind.most]]
 
     def start(self) -> None:
         for client in self.clients:

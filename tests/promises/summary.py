@@ -1,6 +1,7 @@
 """The tables and the verdict at the end of a run."""
 
 import collections
+import math
 import time
 from collections.abc import Sequence
 
@@ -49,6 +50,19 @@ def other_clients(history: History) -> str:
     return table(rows)
 
 
+def job_queues(history: History) -> str:
+    runs = collections.Counter((run.queue, run.seq) for run in history.jobs.executions)
+
+    rows: list[Sequence[object]] = [["queue", "jobs", "ran twice", "dead", "dead, unstarted", "kills", "outages"]]
+    for queue in sorted({job.queue for job in history.jobs.pushed}):
+        jobs = [job for job in history.jobs.pushed if job.queue == queue]
+        twice = sum(runs[queue, job.seq] > 1 for job in jobs)
+        dead = [runs[queue, job.seq] for job in jobs if job.buried < math.inf]
+        rows.append([queue, len(jobs), twice, len(dead), dead.count(0), len(history.jobs.kills), len(history.jobs.outages)])
+
+    return table(rows)
+
+
 def verdict(history: History, violations: list[Violation]) -> str:
     groups: dict[tuple[str, str, str], list[Violation]] = collections.defaultdict(list)
     for violation in sorted(violations, key=lambda violation: violation.at):
@@ -68,4 +82,6 @@ def verdict(history: History, violations: list[Violation]) -> str:
 
 def text(history: History, violations: list[Violation]) -> str:
     tables = [publishers(history), other_clients(history)] if history.streams else []
+    if history.jobs.pushed:
+        tables.append(job_queues(history))
     return "\n" + "\n\n".join([*tables, verdict(history, violations)])

@@ -3,7 +3,7 @@
 import unittest
 
 from .checks import judge
-from .history import Call, Error, Event, Grant, Health, History, KeyOperation, Life, Notice, Reading, Stored, Subscription, Write
+from .history import Call, Error, Event, Execution, Grant, Health, History, Job, KeyOperation, Life, Notice, Reading, Stored, Subscription, Write
 
 
 def history_with(*stored: int) -> History:
@@ -21,6 +21,39 @@ class Checks(unittest.TestCase):
 
     def test_a_sound_history(self) -> None:
         self.expect(history_with(0, 1, 2))
+
+    def test_a_job_runs_once_unless_something_fails(self) -> None:
+        history = history_with(0, 1, 2)
+        history.jobs.pushed = [Job("q", 1, None, 1)]
+        history.jobs.executions = [Execution("q", 1, 2)]
+        self.expect(history, "neither finished nor a dead letter")
+
+        history.jobs.executions.append(Execution("q", 1, 4, 5))
+        self.expect(history, "ran twice without a fault")
+
+        history.jobs.kills = [3]
+        self.expect(history)
+
+    def test_a_kill_buries_one_unstarted_job_per_handler(self) -> None:
+        history = history_with(0, 1, 2)
+        history.jobs.pushed = [Job("q", seq, None, 1, buried=5) for seq in range(3)]
+        self.expect(history, *["a dead letter without a fault"] * 3)
+
+        history.jobs.kills = [3]
+        self.expect(history, "kills buried more than one unstarted job per handler")
+
+        history.jobs.executions = [Execution("q", 0, 2)]
+        self.expect(history)
+
+    def test_the_jobs_of_a_key_overlap_only_as_repeats_after_an_outage(self) -> None:
+        history = history_with(0, 1, 2)
+        history.jobs.pushed = [Job("q", 1, "k", 1), Job("q", 2, "k", 1)]
+        history.jobs.executions = [Execution("q", 1, 2, 9), Execution("q", 2, 6, 7)]
+        history.jobs.outages = [3]
+        self.expect(history, "began before an earlier job of its key had finished")
+
+        history.jobs.executions.append(Execution("q", 1, 4, 5))
+        self.expect(history)
 
     def test_loss(self) -> None:
         history = history_with(0, 2)

@@ -24,6 +24,8 @@ class Client(abc.ABC):
     is_stored = True
     # Whether it moves to another node when its own fails.
     roams = False
+    # Whether it is left out of a run with nodes of an earlier release.
+    needs_new_nodes = False
     # The most clients of this kind.
     most: int | None = None
     # The errors after which `work` is called again. Any other fails the run.

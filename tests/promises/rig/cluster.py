@@ -5,7 +5,7 @@ import re
 import time
 from typing import Any
 
-from suite.process import Failed, Run, wait_until
+from suite.process import Failed, Process, Run, wait_until
 
 from ..history import History, Stored, Violation, now
 from .host import PATIENCE_SECS, Host
@@ -33,6 +33,8 @@ class Cluster:
     def __init__(self, run: Run, history: History, options: argparse.Namespace, on_images: bool) -> None:
         self.run = run
         self.history = history
+        # The processes that run jobs.
+        self.workers: dict[int, Process] = {}
         make_bridge()
 
         old = options.old_nodes if options.old else 0
