@@ -129,7 +129,8 @@ fn connect_code(error: &ConnectError) -> Code {
 const fn publish_code(error: &PublishError) -> Code {
     match error {
         PublishError::Topic(_) | PublishError::Header(_) | PublishError::IdTooLong { .. } => Code::Usage,
-        PublishError::Reserved | PublishError::Refused(RefusedRun::Denied) => Code::Denied,
+        PublishError::Reserved
+        | PublishError::Refused(RefusedRun::Denied | RefusedRun::RetainedQuota | RefusedRun::RateQuota) => Code::Denied,
         PublishError::Refused(RefusedRun::NoSubscribers) => Code::NobodyThere,
         PublishError::NotSent(_) | PublishError::Unanswered(_) => Code::TimedOut,
         PublishError::Disconnected | PublishError::Closed => Code::CannotConnect,

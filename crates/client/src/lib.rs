@@ -208,8 +208,8 @@ pub use sinew_link::{Address, AddressError, DialError, Identity, IdentityError, 
 pub use sinew_topic::{NameError, Pattern};
 pub use sinew_wire::call::Strategy;
 pub use sinew_wire::{
-    CachePolicy, DecodeError, HeaderIter, Headers, Limit, PeerId, Policy, ProviderHealth, Refusal, RefusedRun,
-    ServiceInstance, ServiceSummaryRow,
+    CachePolicy, DecodeError, HeaderIter, Headers, Limit, OverQuota, PeerId, Policy, ProviderHealth, Quota, Refusal,
+    RefusedRun, ServiceInstance, ServiceSummaryRow,
 };
 
 /// Connects to a node with the defaults of [`Client::builder`]. `servers` is one URL, or several separated by commas,

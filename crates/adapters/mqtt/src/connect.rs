@@ -144,6 +144,7 @@ impl Connect {
     /// Writes the CONNACK that refuses this client.
     pub fn refuse(&self, refusal: &Refusal, output: &mut BytesMut) {
         let reason = match Reason::of_refusal(refusal) {
+            _ if refusal.quota().is_some() => Reason::QuotaExceeded,
             Reason::UnspecifiedError => Reason::ServerUnavailable,
             reason => reason,
         };

@@ -60,7 +60,7 @@ enum Answer {
 impl Answer {
     /// The answer to one message of a run.
     fn of(result: &PublishResult, seq: u64, version: Version) -> Self {
-        use RefusedRun::{Denied, RetainedFull, StoreFull, StoreRefused, StoreUnavailable};
+        use RefusedRun::{Denied, RetainedFull, RetainedQuota, StoreFull, StoreRefused, StoreUnavailable};
         match result.refusal {
             // A message without subscribers is a success too: some clients treat code 0x10 as an error.
             None => Self::Ack(Reason::Success),
@@ -69,7 +69,10 @@ impl Answer {
             }
             Some(StoreUnavailable) => Self::SendAgain,
             // MQTT 3 has no error codes. It gets an acknowledgement only if sending again would not help.
-            Some(refusal) if version == Version::V5 || matches!(refusal, Denied | RetainedFull | StoreRefused) => {
+            Some(refusal)
+                if version == Version::V5
+                    || matches!(refusal, Denied | RetainedFull | RetainedQuota | StoreRefused) =>
+            {
                 Self::Ack(Reason::of_refused_run(refusal))
             }
             Some(_) => Self::SendAgain,

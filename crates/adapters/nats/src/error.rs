@@ -39,6 +39,11 @@ impl Violation {
 
 /// Writes the error, if any, that precedes closing a connection for `reason`.
 pub fn write_goodbye(reason: &Refusal, output: &mut BytesMut) {
+    // Only a login meets a quota here. The start is nats-server's text for the limit of an account.
+    if let Some(over) = reason.quota() {
+        return write_error(&format!("maximum account active connections exceeded: {over}"), output);
+    }
+
     let text = match reason {
         Refusal::Denied(_) => "Authorization Violation",
         Refusal::Idle(_) => "Stale Connection",

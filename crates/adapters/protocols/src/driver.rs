@@ -126,7 +126,7 @@ impl<C: Codec> Driver<'_, C> {
     /// The most bytes to read now.
     fn input_room(&mut self) -> usize {
         let may_read = !self.codec.is_paused() && self.connection.output.len() < MAX_OUTPUT;
-        if may_read { self.session.input_room() } else { 0 }
+        if may_read { self.session.input_room().min(self.session.rate_room()) } else { 0 }
     }
 
     /// Runs before the codec's timeouts, because a client is not silent if its ping lies unread: the node may be
@@ -151,6 +151,8 @@ impl<C: Codec> Driver<'_, C> {
         self.shrink_later(now);
         let used = self.codec.read(&self.connection.input, self.session, &mut self.connection.output, now);
         self.session.flush(now);
+        // A client that says goodbye has sent its bytes too.
+        self.session.charge(*used.as_ref().unwrap_or(&self.connection.input.len()), now);
         self.connection.input.advance(used.map_err(ended_by_codec)?);
         if self.connection.input.len() > LARGE_BUFFER || self.connection.input_memory.is_some() {
             self.charge_input()?;

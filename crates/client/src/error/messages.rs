@@ -182,6 +182,8 @@ const fn refused(run: RefusedRun) -> &'static str {
         RefusedRun::QueueMemory => "limit queue_memory of the node reached",
         RefusedRun::OpenAcks => "limit max_open_acks of the node reached",
         RefusedRun::Denied => "the access list does not allow publishing on this topic",
+        RefusedRun::RetainedQuota => "quota retained of this login reached",
+        RefusedRun::RateQuota => "quota rate of this login reached",
         RefusedRun::Draining => "the node is shutting down",
         _ => "for a reason this client does not know",
     }

@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 
 use futures::future::try_join_all;
 use sinew_wire::stream::{
-    DEAD_LETTERS, DEAD_PREFIX, Rejection, Scope, Start, StreamInfo, check_name, is_cause_header, requeue_id,
+    DEAD_LETTERS, DEAD_PREFIX, Rejection, Request, Response, Scope, Start, StreamInfo, check_name, is_cause_header,
+    requeue_id,
 };
 
 use super::error::StreamError;
@@ -19,7 +20,7 @@ const BATCH: usize = 256;
 
 /// The dead letters of one queue or stream. Created by [`Client::dead_letters`].
 ///
-/// Its requests need the permission `manage` for that queue or stream, and leave alone the letters that arrive meanwhile.
+/// Its requests leave alone the letters that arrive meanwhile.
 /// After an error or a cancellation some letters may be done; repeat the request for the rest.
 #[derive(Clone)]
 pub struct DeadLetters {
@@ -42,7 +43,7 @@ impl DeadLetters {
         Self { numbers: seq..=seq, ..self }
     }
 
-    /// Removes the letters, and returns their number.
+    /// Removes the letters, and returns their number. This needs the permission `manage` for their queue or stream.
     #[doc(alias = "drop", alias = "purge")]
     pub async fn discard(&self) -> Result<u64, StreamError> {
         let Some((_, scope, numbers)) = self.find().await? else { return Ok(0) };
@@ -50,27 +51,48 @@ impl DeadLetters {
     }
 
     /// Stores each letter again on its original topic, for all consumers, and then removes it. Returns their number. This
-    /// also needs the permissions to read the letters and to publish them.
+    /// needs the permissions to read the letters and to publish them.
     ///
     /// Within the stream's `dedup` time a letter is stored once, even if the request is repeated or made by two clients.
     #[doc(alias = "redrive", alias = "retry")]
     pub async fn requeue(&self) -> Result<u64, StreamError> {
         let Some((info, scope, numbers)) = self.find().await? else { return Ok(0) };
-        self.client.check_purge(&scope).await?;
+
+        // A client that may not drop letters has its node requeue them, one at a time.
+        let denial = match self.client.check_purge(&scope).await {
+            Ok(()) => None,
+            Err(StreamError::Rejected(denial @ Rejection::Denied(_))) => Some(denial),
+            Err(error) => return Err(error),
+        };
+
         let fetch = first_fetch(info, scope.topics.clone(), Start::Seq(*numbers.start()));
         let mut reader = Reader::open(self.client.clone(), fetch, true, false).await?;
         let (mut batch, mut requeued) = (Vec::new(), 0);
         loop {
             match reader.next().await? {
-                ReadEvent::Message(letter) if numbers.contains(&letter.seq()) => {
-                    batch.push((letter.seq(), self.store_again(&letter, scope.stream_id).await?));
-                }
+                ReadEvent::Message(letter) if numbers.contains(&letter.seq()) => match &denial {
+                    None => batch.push((letter.seq(), self.store_again(&letter, scope.stream_id).await?)),
+                    Some(denial) => requeued += self.requeue_at_node(scope.stream_id, letter.seq(), denial).await?,
+                },
                 ReadEvent::Message(_) | ReadEvent::CaughtUp => return Ok(requeued + self.remove(&scope, batch).await?),
                 _ => {}
             }
             if batch.len() == BATCH {
                 requeued += self.remove(&scope, std::mem::take(&mut batch)).await?;
             }
+        }
+    }
+
+    /// At an older node the `denial` stands.
+    async fn requeue_at_node(&self, stream_id: u64, seq: u64, denial: &Rejection) -> Result<u64, StreamError> {
+        let request = Request::Requeue { stream_id, seq };
+        match self.client.shared().ask(&request).await {
+            Ok((Response::Purged { messages, .. }, _)) => Ok(messages),
+            Ok(_) => Err(StreamError::Protocol),
+            Err(StreamError::Rejected(rejection)) if rejection == Rejection::lacks("the node", request.needs()) => {
+                Err(denial.clone().into())
+            }
+            Err(error) => Err(error),
         }
     }
 

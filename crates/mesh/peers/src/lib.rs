@@ -42,6 +42,7 @@ pub use access::joining::{InviteHosts, Joining};
 pub use access::service::{AccessService, AccessStatus};
 pub use access::state::AccessParts;
 pub use access::store::{AccessStore, KnownNode, StoredAccess};
+pub use access::usage::Seat;
 pub use ask::{AskError, Effort, Exchange, Subject};
 pub use client::config::GatewayConfig;
 pub use client::context::Services;

@@ -31,6 +31,8 @@ pub struct ClientState {
     pub(crate) silent: AtomicBool,
     /// See [`crate::SessionQueue::filter_wide_patterns`].
     pub(crate) filters_wide_patterns: AtomicBool,
+    /// See [`crate::SessionQueue::expect_push_consumers`].
+    pub(crate) has_push_consumers: AtomicBool,
     /// It stands for [another realm](crate::FarSide).
     pub(crate) is_far: AtomicBool,
     /// Set if its subscriptions are the [captures](crate::stored::capture) of a stream.
@@ -52,6 +54,7 @@ impl ClientState {
             pending_acks: Mutex::new(PendingAcks::after(0)),
             silent: AtomicBool::new(false),
             filters_wide_patterns: AtomicBool::new(false),
+            has_push_consumers: AtomicBool::new(false),
             is_far: AtomicBool::new(false),
             capture: OnceLock::new(),
         })

@@ -45,7 +45,7 @@ pub(crate) struct Hub {
     pub(crate) shared: Arc<Shared>,
     pub(crate) shards: Vec<Shard>,
     pub(crate) started: Instant,
-    retained: Arc<RetainedTotals>,
+    pub(crate) retained: Arc<RetainedTotals>,
     pub(crate) persistence: Arc<Persistence>,
     /// Locked after a shard's state, and only for runs with ids.
     pub(crate) dedup: Mutex<Dedup>,
@@ -292,10 +292,10 @@ impl Hub {
     /// Evicts the least recently updated retained values until the limits hold. The caller must not hold a shard lock.
     pub(crate) fn bound_retained(&self, now: Instant) {
         let all = &self.retained;
-        while all.is_over() {
-            let oldest = |shard: usize| Some((self.shards[shard].state.lock().retained.oldest()?, shard));
+        while let Some(holder) = all.over_by() {
+            let oldest = |shard: usize| Some((self.shards[shard].state.lock().retained.oldest(holder)?, shard));
             let Some((_, shard)) = (0..self.shards.len()).filter_map(oldest).min() else { return };
-            let forgotten = self.shards[shard].state.lock().retained.pop_oldest();
+            let forgotten = self.shards[shard].state.lock().retained.pop_oldest(holder);
             if let Some(value) = forgotten {
                 self.shared.metrics.retained_evicted.inc();
                 all.warn_evicted(value.topic(), now);

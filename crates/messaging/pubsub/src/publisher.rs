@@ -3,6 +3,7 @@
 mod access;
 mod admit;
 mod lag;
+mod quotas;
 mod requests;
 mod results;
 mod store;
@@ -308,6 +309,10 @@ impl Publisher {
                 Err(reason) => return self.deny(&work, reason),
             }
         }
+        let not_retained = match self.check_quotas(&mut work) {
+            Ok(not_retained) => not_retained,
+            Err(over) => return self.deny(&work, over.into()),
+        };
         let PendingRun { mut run, wants, deadline, retain, require_subscribers, audience, token } = work;
         let (messages, received, any_headers) = (run.messages, run.received, run.any_headers);
         let has_memory = run.memory.is_some();
@@ -316,6 +321,9 @@ impl Publisher {
         if refused && matches!(self.sender, Sender::Client(_)) {
             // `open_ack` has sent the refusal.
             return self.cut(run.first_seq);
+        }
+        if let Some((ack, refusal)) = ack.as_ref().zip(not_retained) {
+            ack.note_refusal(refusal);
         }
         run.ack.clone_from(&ack);
         let is_traced =

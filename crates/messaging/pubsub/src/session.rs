@@ -118,6 +118,11 @@ impl SessionQueue {
         self.client.filters_wide_patterns.store(true, Ordering::Relaxed);
     }
 
+    /// Lets the client join a queue group on an inbox without an allow, as the workers of a JetStream consumer do.
+    pub fn expect_push_consumers(&self) {
+        self.client.has_push_consumers.store(true, Ordering::Relaxed);
+    }
+
     /// Whether no message or answer is queued.
     pub fn is_empty(&self) -> bool {
         self.lagging().queued == 0 && self.queue.answers() == 0

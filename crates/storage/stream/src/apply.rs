@@ -7,7 +7,7 @@ use sinew_wire::stream::{Breach, Operation, Rejection, Response};
 
 use crate::append::Block;
 use crate::common::STEP;
-use crate::item::{FormatError, Item, take_record};
+use crate::item::{Account, FormatError, Item, take_record};
 use crate::read::Selection;
 use crate::run::Location;
 use crate::state::State;
@@ -89,6 +89,15 @@ impl State {
                     response
                 })
             }
+            Item::Charged { client, sequence, operation, account } => {
+                sequence.and_then(|sequence| self.clients.intercept(&client, sequence)).unwrap_or_else(|| {
+                    let response = self.execute_charged(operation, *account, client.peer, block);
+                    if let Some(sequence) = sequence {
+                        self.clients.record(client, sequence, response.clone(), self.common.now);
+                    }
+                    response
+                })
+            }
             Item::Plain { writer, number, runs } => self.write_plain(writer, number, &runs, block),
             Item::Unnumbered(peer, operation) => self.execute(operation, peer, block),
             Item::Pull(pull) if !self.has_rules() && pull.consumer.needs_rules() => {
@@ -104,6 +113,19 @@ impl State {
                 Response::Done
             }
         })
+    }
+
+    fn execute_charged(&mut self, operation: Operation, account: Account, peer: PeerId, block: Block<'_>) -> Response {
+        let gain = match self.check_quotas(&operation, &account) {
+            Ok(gain) => gain,
+            Err(rejection) => return Response::Rejected(rejection),
+        };
+
+        let response = self.execute(operation, peer, block);
+        if let Some(gain) = gain.filter(|_| response == Response::Done) {
+            self.assign(gain, account.login);
+        }
+        response
     }
 
     pub(crate) fn execute(&mut self, operation: Operation, peer: PeerId, block: Block<'_>) -> Response {

@@ -55,6 +55,8 @@ pub(crate) struct SetAside {
 pub(crate) struct Consumer {
     pub(crate) config: ConsumerConfig,
     pub(crate) filter: Vec<Pattern>,
+    /// The login against whose quotas it counts.
+    pub(crate) login: Option<String>,
     pub(crate) progress: Progress,
     pub(crate) open: OpenMessages,
     /// The numbers whose runs a new consumer has yet to add to its backlog.
@@ -76,6 +78,7 @@ impl Consumer {
             uncounted: None,
             aside: None,
             tally: None,
+            login: None,
             lines: None,
         }
     }

@@ -54,6 +54,30 @@ pub enum Item {
         /// Their entries follow the head, in this order.
         runs: Vec<PlainRun>,
     },
+    /// A write that counts against the quotas of a login. It needs format 6 of the log.
+    Charged {
+        /// The client.
+        client: ClientId,
+        /// As in [`Self::Write`]. Without it, the item is like [`Self::Unnumbered`].
+        sequence: Option<Sequence>,
+        /// The change, which stores no message.
+        operation: Operation,
+        /// The login.
+        account: Box<Account>,
+    },
+}
+
+/// A login with its quotas. The log knows no access list, so each write brings them along.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    /// Its name.
+    pub login: String,
+    /// The most streams.
+    pub streams: Option<u64>,
+    /// The most consumers.
+    pub consumers: Option<u64>,
+    /// The most `keep_bytes` of all its streams together.
+    pub stored: Option<u64>,
 }
 
 /// Consecutive messages of one publisher on one topic.
@@ -82,7 +106,9 @@ impl Item {
     /// The change that it carries, if it is a write.
     pub const fn operation(&self) -> Option<&Operation> {
         match self {
-            Self::Write { operation, .. } | Self::Unnumbered(_, operation) => Some(operation),
+            Self::Write { operation, .. } | Self::Unnumbered(_, operation) | Self::Charged { operation, .. } => {
+                Some(operation)
+            }
             Self::Pull(_) | Self::Closed(_) | Self::Copy(..) | Self::Plain { .. } => None,
         }
     }
@@ -97,6 +123,7 @@ impl Item {
     /// What a replica must support in order to read it, beyond streams.
     pub fn needs(&self) -> Features {
         match self {
+            Self::Charged { .. } => Features::RIGHTS,
             Self::Copy(..) => Features::STREAM_COPIES,
             Self::Plain { .. } => Features::PLAIN_WRITES,
             _ => self.operation().map(Operation::needs).unwrap_or_default(),

@@ -41,6 +41,7 @@ mod order;
 mod pairs;
 mod plain;
 mod purge;
+mod quota;
 mod read;
 pub mod references;
 mod refill;
@@ -65,7 +66,7 @@ pub use common::{
 };
 pub use copy_step::{CopyStep, CopyTarget};
 pub use incarnation::incarnation;
-pub use item::{ClientId, FormatError, Item, PlainRun};
+pub use item::{Account, ClientId, FormatError, Item, PlainRun};
 pub use objects::ObjectStore;
 pub use read::Selection;
 pub use refill::Refill;

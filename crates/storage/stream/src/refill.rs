@@ -84,6 +84,9 @@ impl Refill {
             Item::Write { client, sequence, operation, .. } if self.is_new(client, sequence) => {
                 self.execute(operation, client.peer, block);
             }
+            Item::Charged { client, sequence, operation, .. } if sequence.is_none_or(|it| self.is_new(client, it)) => {
+                self.execute(operation, client.peer, block);
+            }
             Item::Unnumbered(peer, operation) => self.execute(operation, peer, block),
             Item::Plain { writer, number, runs }
                 if self.is_new(writer, Sequence { number, previous: 0, oldest: number }) =>

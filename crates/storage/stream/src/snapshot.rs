@@ -37,6 +37,8 @@ const LINEAGE: u8 = 10;
 /// These occur from format 6 on.
 const REMOVED: u8 = 11;
 const LINES: u8 = 12;
+const STREAM_LOGIN: u8 = 20;
+const CONSUMER_LOGIN: u8 = 21;
 
 #[derive(Serialize, Deserialize)]
 struct StreamNumbers {
@@ -78,6 +80,7 @@ impl State {
             let Stream { id, last_seq, trimmed, keys, config, index, sweep, expiries, .. } = stream;
             let numbers = StreamNumbers { id: *id, last_seq: *last_seq, trimmed: *trimmed, keys: *keys };
             put(out, STREAM, &(numbers, config, index, sweep, expiries));
+            stream.login.iter().for_each(|login| put(out, STREAM_LOGIN, login));
             if let Some(lineage) = &stream.lineage {
                 put(out, LINEAGE, &(lineage, stream.copy));
             }
@@ -85,12 +88,15 @@ impl State {
                 put(out, STREAM_RULES, ruled);
                 ruled.chores.iter().for_each(|chore| put(out, CHORE, chore));
             }
-            for Consumer { config, progress, open, uncounted, aside, tally, lines, .. } in stream.consumers.values() {
+            for Consumer { config, progress, open, uncounted, aside, tally, login, lines, .. } in
+                stream.consumers.values()
+            {
                 put(out, CONSUMER, &(config, progress, open, uncounted, aside));
                 open.leased.iter().collect::<Vec<_>>().chunks(CHUNK).for_each(|leases| put(out, LEASES, &leases));
                 if let Some(lines) = lines {
                     put(out, LINES, &(lines, open.blocked));
                 }
+                login.iter().for_each(|login| put(out, CONSUMER_LOGIN, login));
                 if let Some(tally) = tally {
                     put(out, TALLY, tally);
                     let unacknowledged: Vec<_> = tally.unacknowledged.iter().collect();
@@ -167,7 +173,17 @@ impl State {
                 let filter = if config.filter.is_empty() { Vec::new() } else { parse_patterns(&config.filter).ok()? };
                 stream?.consumers.insert(
                     config.name.clone(),
-                    Consumer { config, filter, progress, open, uncounted, aside, tally: None, lines: None },
+                    Consumer {
+                        config,
+                        filter,
+                        progress,
+                        open,
+                        uncounted,
+                        aside,
+                        tally: None,
+                        login: None,
+                        lines: None,
+                    },
                 );
             }
             LEASES => {
@@ -187,6 +203,8 @@ impl State {
                 let (stream, (lineage, copy)) = (stream?, decode(record)?);
                 (stream.lineage, stream.copy) = (Some(lineage), copy);
             }
+            STREAM_LOGIN => stream?.login = Some(decode(record)?),
+            CONSUMER_LOGIN => last_added(stream?)?.login = Some(decode(record)?),
             STREAM_RULES => stream?.ruled = Some(decode(record)?),
             CHORE => stream?.ruled.as_mut()?.chores.push_back(decode(record)?),
             TALLY => last_added(stream?)?.tally = Some(decode(record)?),

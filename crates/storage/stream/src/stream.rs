@@ -53,6 +53,8 @@ pub(crate) struct Stream {
     pub(crate) id: u64,
     pub(crate) config: StreamConfig,
     pub(crate) patterns: Vec<Pattern>,
+    /// The login against whose quotas it counts.
+    pub(crate) login: Option<String>,
     pub(crate) last_seq: u64,
     /// The last message that was removed for the stream's age, count or size.
     pub(crate) trimmed: u64,
@@ -77,6 +79,7 @@ impl Stream {
         Self {
             id,
             patterns,
+            login: None,
             last_seq: 0,
             trimmed: 0,
             index: Index::new(id),

@@ -177,7 +177,7 @@ async fn add_reader(
     }
     let (push, start) = (config.push(), start_of(call, stream, &config).await?);
     let reader = Reader::open(call.log, stream, config, start).await?;
-    let reader = call.shared.consumers.add_reader(reader).ok_or_else(ApiError::too_many_consumers)?;
+    let reader = call.shared.consumers.add_reader(reader, call.log.store.permit())?;
     call.port.note_reader(reader.stream_id, &reader.name, &reader.removed);
     let description = describe_reader(call, &reader);
     if let Some(push) = push {

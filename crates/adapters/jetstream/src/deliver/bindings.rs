@@ -30,6 +30,8 @@ struct Listener {
     port: Arc<Port>,
     subscription: u32,
     group: Option<Box<str>>,
+    /// The access list has kept it from a consumer. It keeps trying, but displaces nobody.
+    was_denied: bool,
 }
 
 /// What there is on one topic.
@@ -71,8 +73,10 @@ impl Bindings {
     pub(crate) fn listen(&self, topic: &str, group: Option<&str>, port: &Arc<Port>, subscription: u32) -> Binding {
         let table = &mut *self.table.lock();
         table.last_listener += 1;
-        let (listener, new) =
-            (table.last_listener, Listener { port: Arc::clone(port), subscription, group: group.map(Into::into) });
+        let (listener, new) = (
+            table.last_listener,
+            Listener { port: Arc::clone(port), subscription, group: group.map(Into::into), was_denied: false },
+        );
         self.change(table, topic, |slot| drop(slot.listeners.insert(listener, Box::new(new))));
         Binding { bindings: self.clone(), topic: topic.into(), listener }
     }
@@ -121,10 +125,12 @@ impl Bindings {
                 .rev()
                 .filter(|(_, listener)| listener.group.as_deref() == target.group.as_deref());
             // Outside a queue group the newest subscriber wins, because an older one may be a connection that is dead.
-            let served: HashMap<_, _> = matching.take(if target.group.is_some() { usize::MAX } else { 1 }).collect();
+            let newest = matching.clone().find(|(_, listener)| !listener.was_denied).map_or(0, |(id, _)| *id);
+            let served: HashMap<_, _> =
+                matching.take_while(|(id, _)| target.group.is_some() || **id >= newest).collect();
             tasks.retain(|listener, _| served.contains_key(listener));
             for (id, listener) in served {
-                tasks.entry(*id).or_insert_with(|| self.start(target, listener));
+                tasks.entry(*id).or_insert_with(|| self.start(target, *id, listener));
             }
         }
         if slot.listeners.is_empty() && slot.targets.is_empty() {
@@ -132,13 +138,21 @@ impl Bindings {
         }
     }
 
-    fn start(&self, target: &Target, listener: &Listener) -> DropGuard {
+    fn start(&self, target: &Target, id: u64, listener: &Listener) -> DropGuard {
         let to = Address {
             subject: sinew_nats::subject_of(&target.topic).into(),
             subscriptions: [listener.subscription].into(),
         };
         let (port, stop) = (Arc::clone(&listener.port), listener.port.closed.child_token());
-        tokio::spawn(push::serve(port, Arc::clone(&self.consumers), target.name.clone(), to, stop.clone()));
+        let this = self.clone();
+        let topic = target.topic.clone();
+        let on_denied = move || {
+            this.change(&mut this.table.lock(), &topic, |slot| {
+                slot.listeners.entry(id).and_modify(|listener| listener.was_denied = true);
+            });
+        };
+
+        tokio::spawn(push::serve(port, Arc::clone(&self.consumers), target.name.clone(), to, stop.clone(), on_denied));
         stop.drop_guard()
     }
 }

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use sinew_access::{Permit, Quota};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
 use super::reader::Reader;
+use crate::format::error::ApiError;
 
 /// Further readers are refused.
 const MAX_READERS: usize = 100_000;
@@ -52,11 +54,15 @@ impl Consumers {
     }
 
     /// Holds a reader until it is unused or removed, in place of any other of its name. Fails at the limit.
-    pub(crate) fn add_reader(self: &Arc<Self>, reader: Reader) -> Option<Arc<Reader>> {
+    pub(crate) fn add_reader(self: &Arc<Self>, reader: Reader, permit: &Permit) -> Result<Arc<Reader>, ApiError> {
         let (mut readers, reader) = (self.readers.lock(), Arc::new(reader));
         if readers.len() >= MAX_READERS {
-            return None;
+            return Err(ApiError::too_many_consumers());
         }
+        permit.check_quota(Quota::Consumers, || {
+            readers.values().filter(|it| it.login == reader.login).count() as u64 + 1
+        })?;
+
         readers
             .insert((reader.stream_id, reader.name.clone()), Arc::clone(&reader))
             .inspect(|former| former.removed.cancel());
@@ -70,7 +76,7 @@ impl Consumers {
                 }
             }
         }));
-        Some(reader)
+        Ok(reader)
     }
 
     pub(crate) fn remove_reader(&self, reader: &Reader) {

@@ -24,13 +24,14 @@ const WINDOW_BYTES: usize = 1 << 20;
 
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Returns when `stop` is cancelled.
+/// Returns when `stop` is cancelled. Calls `on_denied` at the first refusal by the access list.
 pub(super) async fn serve(
     port: Arc<Port>,
     consumers: Arc<Consumers>,
     name: ConsumerName,
     to: Address,
     stop: CancellationToken,
+    on_denied: impl Fn(),
 ) {
     let mut has_warned = false;
     while !stop.is_cancelled() {
@@ -41,6 +42,7 @@ pub(super) async fn serve(
         match pushed {
             Ok(()) | Err(Rejection::Conflict(_)) => continue,
             Err(Rejection::Denied(reason)) if !std::mem::replace(&mut has_warned, true) => {
+                on_denied();
                 tracing::warn!(
                     stream = name.stream,
                     consumer = name.consumer,

@@ -39,6 +39,8 @@ pub(crate) struct Reader {
     pub(crate) has_rules: bool,
     pub(crate) name: String,
     pub(crate) created_ms: u64,
+    /// The login against whose quota it counts.
+    pub(super) login: Option<sinew_access::Name>,
     started_at: u64,
     last_per_topic: bool,
     state: Mutex<State>,
@@ -74,6 +76,7 @@ impl Reader {
             stream_id: stream.id,
             has_rules: stream.rules.is_some(),
             name: config.name.clone(),
+            login: log.store.permit().permissions().name().cloned(),
             created_ms: time::now_ms(),
             started_at: counts.last_seq,
             last_per_topic,

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 use sinew_wire::stream::{Breach, Rejection, StreamLimit};
+use sinew_wire::{OverQuota, Quota};
 
 /// Why a request has failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -99,10 +100,23 @@ impl From<Breach> for ApiError {
     }
 }
 
+impl From<OverQuota> for ApiError {
+    fn from(over: OverQuota) -> Self {
+        match over.quota {
+            Quota::Streams => Self::invalid(10_027, over),
+            Quota::Consumers => Self::invalid(10_026, over),
+            _ => Self::invalid(10_002, over),
+        }
+    }
+}
+
 impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
         if let Some(breach) = Breach::of(&rejection) {
             return breach.into();
+        }
+        if let Some(over) = rejection.quota() {
+            return over.into();
         }
         match rejection {
             Rejection::NoLog | Rejection::NoSuchStream(_) | Rejection::NoStreamFor(_) => Self::no_stream(),

@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Value, json};
-use sinew_access::{Permit, Reason, Verb};
+use sinew_access::{Operation, Permit, Target};
 use sinew_connection::End;
 use sinew_observe::{View, Viewers};
 
@@ -15,19 +15,16 @@ use crate::session::ClientSession;
 use crate::survey::Survey;
 use crate::survey::question::{Question, Rows};
 
-/// The name for which these paths need the permission `manage`. The pattern `>` does not match it.
-const ADMIN: &str = "$admin";
-
 /// Where no list is enforced, other hosts get only what a line grants them: the admin server asks them for its token.
 pub(super) fn is_admin(permit: &Permit, remote: Remote) -> bool {
     let is_local = remote.address.ip().to_canonical().is_loopback();
-    matches!(permit.permissions().check(Verb::Manage, ADMIN).reason, Reason::Allowed(..))
-        || is_local && permit.may(Verb::Manage, ADMIN)
+    let is_granted = !permit.is_unrestricted() && permit.permissions().grants(Operation::Admin, Target::REALM);
+    is_granted || is_local && !permit.is_enforced()
 }
 
 pub(super) fn refusal(permit: &Permit) -> HttpError {
-    let reason = permit.check(Verb::Manage, ADMIN).err().map(|denied| denied.0);
-    let otherwise = || format!("from another host this needs a login of the access list with manage for {ADMIN}");
+    let reason = permit.authorize(Operation::Admin, Target::REALM).err().map(|denied| denied.0);
+    let otherwise = || "from another host this needs a login of the access list with manage for $admin".to_owned();
     HttpError(StatusCode::FORBIDDEN, reason.unwrap_or_else(otherwise))
 }
 

@@ -15,7 +15,7 @@ use super::error::HttpError;
 use super::parameters::Parameters;
 use super::routes::{self, Action};
 use super::tickets::{Target, Tickets};
-use super::{admin, exchange, login, services, store, subscribe, topics};
+use super::{admin, exchange, login, message, services, store, subscribe, topics};
 
 const USAGE: &str =
     "use POST /pub/TOPIC, GET /sub/PATTERN, POST /req/NAME or GET /last/TOPIC; GET /openapi.json lists all";
@@ -49,6 +49,13 @@ impl Api {
                     Ok(login) => login,
                     Err(error) => return Ok(without_prompt(error.into_response())),
                 }
+            }
+        };
+        let request = match message::metered(request, login.session.permit()) {
+            Ok(request) => request,
+            Err(error) => {
+                client.keep(login);
+                return Err(error);
             }
         };
         self.handle(route.action, client, login, Asked { name, second, parameters, request }).await

@@ -23,6 +23,7 @@ impl HttpError {
 impl From<Rejection> for HttpError {
     fn from(rejection: Rejection) -> Self {
         let status = match &rejection {
+            _ if rejection.quota().is_some() => StatusCode::TOO_MANY_REQUESTS,
             Rejection::NoLog
             | Rejection::NoStreamFor(_)
             | Rejection::NoSuchStream(_)
@@ -53,6 +54,7 @@ impl From<AppendError> for HttpError {
 impl From<Refusal> for HttpError {
     fn from(refusal: Refusal) -> Self {
         let status = match &refusal {
+            _ if refusal.quota().is_some() => StatusCode::TOO_MANY_REQUESTS,
             Refusal::Denied(_) | Refusal::Reserved => StatusCode::FORBIDDEN,
             Refusal::Limit { limit: Limit::MessageBytes, .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Refusal::Limit { limit: Limit::HeaderBytes, .. } => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,

@@ -70,6 +70,10 @@ fn published(topic: &str, result: &PublishResult, is_acked: bool) -> Result<Resp
                     format!("published on {topic}, but not retained: the node's retained values are at their limit");
                 return Err(HttpError(StatusCode::INSUFFICIENT_STORAGE, text));
             }
+            RefusedRun::RetainedQuota => {
+                let text = format!("published on {topic}, but not retained: quota retained of this login reached");
+                return Err(HttpError(StatusCode::TOO_MANY_REQUESTS, text));
+            }
             RefusedRun::Draining => (StatusCode::SERVICE_UNAVAILABLE, "the node is shutting down"),
             _ => (StatusCode::SERVICE_UNAVAILABLE, "the node has no room for the message"),
         };

@@ -1,17 +1,19 @@
 //! A message as an HTTP request or response.
 
 use std::error::Error;
+use std::time::Instant;
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
-use http_body_util::LengthLimitError;
+use http_body_util::{BodyExt, LengthLimitError};
 use hyper::body::Body as _;
+use sinew_access::Permit;
 use sinew_core::session::{CONTENT_TYPE, CORRELATION_ID};
 use sinew_nats::header_text;
-use sinew_wire::{DecodeError, Headers, Limit, TRACEPARENT, encode_header};
+use sinew_wire::{DecodeError, Headers, Limit, Refusal, TRACEPARENT, encode_header};
 
 use super::error::HttpError;
 use super::parameters::Parameters;
@@ -56,6 +58,27 @@ pub(super) async fn read(
     let payload = read_body(request.into_body(), context).await?;
     context.metrics.bytes_in.inc_by(payload.len() as u64);
     Ok((headers, payload))
+}
+
+/// Counts the body against the quota `rate` as it arrives. Fails while the login has sent too much.
+pub(super) fn metered(request: Request, permit: &Permit) -> Result<Request, HttpError> {
+    if permit.rate().is_none() || request.method().is_safe() {
+        return Ok(request);
+    }
+
+    // A message can also consist of headers.
+    let headers = request.headers().iter().filter(|(name, _)| name.as_str().starts_with(PREFIX));
+    let url = request.uri().path_and_query().map_or(0, |url| url.as_str().len());
+    let head = url + headers.map(|(_, value)| value.len()).sum::<usize>();
+    permit.spend(head, Instant::now()).map_err(Refusal::from)?;
+
+    let permit = permit.clone();
+    Ok(request.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            permit.charge(frame.data_ref().map_or(0, Bytes::len), Instant::now());
+            frame
+        }))
+    }))
 }
 
 pub(super) async fn read_body(body: Body, context: &Context) -> Result<Bytes, HttpError> {

@@ -191,7 +191,7 @@ impl MqttServer {
         };
         let credentials = connection.certified.take().map_or_else(|| credentials(&connect), Credentials::Certificate);
         let hello = Hello { protocol: "mqtt", name: id.clone(), credentials, remote: connection.remote };
-        let session =
+        let mut session =
             self.log_in(hello, &connect).await.inspect_err(|reason| connect.refuse(reason, &mut connection.output))?;
         connection.end_handshake();
 
@@ -201,6 +201,10 @@ impl MqttServer {
         if let Some(foreign) = resumed.take_if(|client| !client.session.has_permissions_of(&session)) {
             foreign.finish().await;
         }
+        if resumed.is_none() && !connect.session_expiry.is_zero() {
+            session.keep().inspect_err(|reason| connect.refuse(reason, &mut connection.output))?;
+        }
+
         let now = Instant::now();
         let mut client = match resumed {
             Some(mut client) => {

@@ -13,6 +13,7 @@ impl ClientSession {
     /// Call it before the client's first message.
     pub(crate) async fn serve_jetstream(&mut self) {
         let Some(jetstream) = &self.context.jetstream else { return };
+        self.queue.expect_push_consumers();
         jetstream.ready().await;
         self.jetstream = Some(Box::new(jetstream.connection(self.peer(), self.permit().clone(), &self.queue)));
     }

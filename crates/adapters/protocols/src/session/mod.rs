@@ -8,6 +8,7 @@ mod login;
 mod overlap;
 mod pace;
 mod presence;
+mod quotas;
 mod requests;
 mod resume;
 mod runs;
@@ -242,6 +243,8 @@ impl ClientSession {
     fn apply(&mut self, event: ClientEvent) -> Result<(), Refusal> {
         match event {
             ClientEvent::Permissions => {
+                // The quota `rate` may have been raised.
+                self.runs.pace.paused_until = None;
                 self.subscriptions.recheck();
                 if let Some(jetstream) = &mut self.jetstream {
                     self.subscriptions.revoked.iter().for_each(|(number, _)| jetstream.unsubscribed(*number));

@@ -2,7 +2,7 @@
 //! in between.
 
 use futures::future::OptionFuture;
-use sinew_peers::{Admission, ClientEntry, ClientEvent};
+use sinew_peers::{Admission, ClientEntry, ClientEvent, Seat};
 
 #[derive(Debug)]
 pub(super) struct Presence {
@@ -11,15 +11,17 @@ pub(super) struct Presence {
     pub(super) admission: Admission,
     /// The last seen generation of that permit, once the first entry is gone and no longer watches it.
     generation: Option<u64>,
+    /// Counts against the quota `sessions`.
+    pub(super) seat: Option<Seat>,
 }
 
 impl Presence {
     pub(super) fn new(entry: ClientEntry) -> Self {
-        Self { admission: entry.admission(), entry: Some(entry), generation: None }
+        Self { admission: entry.admission(), entry: Some(entry), generation: None, seat: None }
     }
 
-    pub(super) const fn offline(admission: Admission) -> Self {
-        Self { admission, entry: None, generation: Some(0) }
+    pub(super) fn offline(admission: Admission) -> Self {
+        Self { seat: admission.saved_session(), admission, entry: None, generation: Some(0) }
     }
 
     pub(super) fn replace(&mut self, entry: Option<ClientEntry>) {

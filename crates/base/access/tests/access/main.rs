@@ -6,6 +6,7 @@ mod formats;
 mod issuers;
 mod lists;
 mod logins;
+mod operations;
 mod placeholders;
 mod properties;
 mod simulation;

@@ -73,6 +73,7 @@ impl Rejection {
     #[doc(hidden)]
     pub fn lacks(node: &str, feature: crate::Features) -> Self {
         let what = match feature {
+            crate::Features::RIGHTS => "for quotas, or to requeue without the permission manage",
             crate::Features::STREAM_TOPICS => "to get single messages, list topics or purge",
             crate::Features::STREAM_COPIES => "to copy streams across an uplink",
             crate::Features::STREAM_JOBS => "to order or list jobs",

@@ -77,6 +77,13 @@ pub enum Request {
     FetchPages(Fetch, u8),
     /// Lists the unfinished messages of a consumer, one page at a time.
     Jobs(JobQuery),
+    /// Stores a dead letter again on its topic, and removes it. The client's node does both.
+    Requeue {
+        /// The id of the stream of dead letters.
+        stream_id: u64,
+        /// The letter's number there.
+        seq: u64,
+    },
 }
 
 impl Request {
@@ -84,6 +91,7 @@ impl Request {
     pub fn needs(&self) -> Features {
         match self {
             Self::Write(_, operation) => operation.needs(),
+            Self::Requeue { .. } => Features::RIGHTS,
             Self::Select(..) | Self::Topics(..) => Features::STREAM_TOPICS,
             Self::StreamDetails { .. } | Self::ConsumerDetails { .. } | Self::Scan(_) => Features::STREAM_RULES,
             Self::Copies(_) => Features::STREAM_COPIES,

@@ -180,9 +180,11 @@ async fn enter(
         context.draining.run_until_cancelled(context.streams_opened()).await.ok_or(Refusal::Draining)?;
     }
 
+    let seat = client.admission.connect(client.instance)?;
     context
         .slot(client)
         .await
+        .map(|slot| slot.with(seat))
         .ok_or(Refusal::Limit { limit: Limit::Clients, allowed: context.config.max_clients as u64 })
 }
 

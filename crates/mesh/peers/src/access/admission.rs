@@ -1,16 +1,22 @@
 //! The admitted clients of all protocols, whose permits follow the list.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::report::Closing;
 use sinew_access::{Login, Origin, Permissions, Permit, Preview, Refusal, SharedAccess, Timestamp};
-use sinew_wire::PeerId;
+use sinew_wire::{OverQuota, PeerId, Quota};
 use tokio::sync::Notify;
 
 use super::denials::{CONNECT, ClientSink, Denial, Denials, Source, now, shortened, shown_name};
+use super::usage::{Seat, Usage, Usages};
+
+/// The first input of a NATS or MQTT client is read at once. So a login this far ahead of its rate cannot connect.
+const MAX_DEBT: Duration = Duration::from_secs(10);
 
 /// A client's admission. Its permit follows the access list until the last clone is dropped.
 #[derive(Debug, Clone)]
@@ -25,6 +31,34 @@ impl Admission {
     /// Why the client is no longer admitted, if so.
     pub fn refusal(&self) -> Option<Refusal> {
         self.permit().permissions().refusal()
+    }
+
+    /// Counts a new session that outlives its connection.
+    pub fn new_session(&self) -> Result<Option<Seat>, OverQuota> {
+        self.seat(Quota::Sessions, rand::random(), Some(self.permit()))
+    }
+
+    /// Counts a session from the file or another node, even beyond the quota: it may hold messages.
+    pub fn saved_session(&self) -> Option<Seat> {
+        self.seat(Quota::Sessions, rand::random(), None).ok().flatten()
+    }
+
+    /// Counts a connection. `client` is the same for one that replaces another.
+    pub(crate) fn connect(&self, client: impl Hash) -> Result<Option<Seat>, OverQuota> {
+        let now = Instant::now();
+        if matches!(self.0.client.source.protocol, "nats" | "mqtt") && self.permit().charge(0, now) > MAX_DEBT {
+            self.permit().spend(0, now)?;
+        }
+
+        self.seat(
+            Quota::Connections,
+            BuildHasherDefault::<DefaultHasher>::default().hash_one(client),
+            Some(self.permit()),
+        )
+    }
+
+    fn seat(&self, quota: Quota, client: u64, permit: Option<&Permit>) -> Result<Option<Seat>, OverQuota> {
+        self.0.usage.as_ref().map(|usage| usage.take(quota, client, permit)).transpose()
     }
 
     /// Waits until the permit's generation differs from `seen`. Cancel safe.
@@ -45,6 +79,8 @@ struct Registration {
     id: u64,
     client: Arc<Admitted>,
     table: Arc<Admissions>,
+    /// `None` for a client to which no line applies.
+    usage: Option<Arc<Usage>>,
 }
 
 impl Drop for Registration {
@@ -68,6 +104,7 @@ pub(crate) struct Admissions {
     access: SharedAccess,
     denials: Arc<Denials>,
     clients: Mutex<HashMap<u64, Arc<Admitted>>>,
+    pub(crate) usages: Mutex<Usages>,
     last_id: AtomicU64,
     /// No permissions expire before this Unix time.
     next_expiry: AtomicU64,
@@ -75,7 +112,14 @@ pub(crate) struct Admissions {
 
 impl Admissions {
     pub(crate) fn new(access: SharedAccess, denials: Arc<Denials>) -> Arc<Self> {
-        Arc::new(Self { access, denials, clients: Mutex::default(), last_id: 0.into(), next_expiry: u64::MAX.into() })
+        Arc::new(Self {
+            access,
+            denials,
+            clients: Mutex::default(),
+            usages: Mutex::default(),
+            last_id: 0.into(),
+            next_expiry: u64::MAX.into(),
+        })
     }
 
     /// The one place where a client of any listener is admitted.
@@ -98,6 +142,11 @@ impl Admissions {
         let source = Arc::new(source);
         let sink = ClientSink(Arc::clone(&self.denials), Arc::clone(&source));
         let permit = Permit::new(Arc::clone(&permissions), Some(Box::new(sink)));
+        let usage = permissions.name().map(|name| self.usages.lock().of(name, Instant::now()));
+        if let Some(usage) = &usage {
+            permit.share_meter(Arc::clone(&usage.meter));
+        }
+
         let client = Arc::new(Admitted { permit, changed: Notify::new(), source, updating: Mutex::default() });
         let id = self.last_id.fetch_add(1, Relaxed);
         self.clients.lock().insert(id, Arc::clone(&client));
@@ -106,7 +155,7 @@ impl Admissions {
         if self.access.generation() != generation {
             self.readmit(&client);
         }
-        Ok(Admission(Arc::new(Registration { id, client, table: Arc::clone(self) })))
+        Ok(Admission(Arc::new(Registration { id, client, table: Arc::clone(self), usage })))
     }
 
     /// Whether some client's permissions may have expired.

@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 use lru::LruCache;
 use parking_lot::Mutex;
 use sinew_access::report::DeniedRow;
-use sinew_access::{Access, Decision, DenialSink, Permissions, Reason, Timestamp, Verb};
+use sinew_access::{Access, Decision, DenialSink, Extent, OverQuota, Permissions, Reason, Timestamp, Verb};
 use sinew_observe::wall_clock_ms;
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
@@ -19,6 +19,9 @@ const MAX_ROWS: usize = 1_024;
 /// The actions besides the verbs: a client connects, a node joins.
 pub(crate) const CONNECT: &str = "connect";
 pub(crate) const JOIN: &str = "join";
+
+/// The action of a client that meets a quota. The subject is the quota's name.
+const QUOTA: &str = "quota";
 
 /// The wall clock, for the dates in the list.
 pub(crate) fn now() -> Timestamp {
@@ -146,7 +149,10 @@ impl Denials {
         let explain = |(mut row, before): (DeniedRow, Option<Arc<Permissions>>)| {
             let current = before.filter(|_| row.action != CONNECT).map(|before| access.readmit(&before, now()));
             let reason = current.as_ref().and_then(|current| reason(current, &row.action, &row.subject));
-            let Some(reason @ (Reason::Denied(number, _) | Reason::NotAllowed(number))) = reason else {
+            let Some(
+                reason @ (Reason::Denied(number, _) | Reason::DeniedPrefix(number, _) | Reason::NotAllowed(number)),
+            ) = reason
+            else {
                 return (row, None);
             };
             row.reason = reason.to_string();
@@ -164,14 +170,16 @@ impl Denials {
         let table = self.0.lock();
         let total =
             |action: &'static str| ([action.to_owned()], table.totals.get(&(action, enforced)).map_or(0, |n| *n));
-        Verb::ALL.map(Verb::as_str).into_iter().chain([CONNECT, JOIN]).map(total).collect()
+        Verb::ALL.map(Verb::as_str).into_iter().chain([CONNECT, JOIN, QUOTA]).map(total).collect()
     }
 }
 
 /// `None` for the actions that are no verbs.
 fn reason<'a>(permissions: &'a Permissions, action: &str, subject: &str) -> Option<Reason<'a>> {
     Some(match (action.parse().ok()?, Pattern::parse(subject)) {
-        (Verb::Subscribe, Ok(pattern)) => permissions.check_subscription(&pattern, false).reason,
+        (verb @ (Verb::Subscribe | Verb::Read), Ok(pattern)) => {
+            permissions.check_pattern(verb, &pattern, Extent::Covered).reason
+        }
         (verb, _) => permissions.check(verb, subject).reason,
     })
 }
@@ -189,14 +197,16 @@ pub struct Line {
     pub text: String,
 }
 
-/// Replaces the string after each `secret` or `password`, however it is spaced and quoted.
+/// Replaces the string after each `secret`, `password` or `bcrypt`, however it is spaced and quoted.
 fn without_secrets(line: &str) -> String {
     const QUOTES: [char; 2] = ['"', '\''];
     let mut parts = line.split('=').peekable();
     let mut shown = String::new();
     while let Some(mut part) = parts.next() {
         let key = shown.trim_end_matches(['=', ' ', '\t', '"', '\'']);
-        if (key.ends_with("secret") || key.ends_with("password")) && part.trim_start().starts_with(QUOTES) {
+        if ["secret", "password", "bcrypt"].iter().any(|field| key.ends_with(field))
+            && part.trim_start().starts_with(QUOTES)
+        {
             // Base64 may contain `=`.
             part = part.trim_start().trim_start_matches(QUOTES);
             while !part.contains(QUOTES)
@@ -228,6 +238,18 @@ impl DenialSink for ClientSink {
             enforced: !decision.allowed,
         });
     }
+
+    fn record_quota(&self, permissions: &Arc<Permissions>, over: OverQuota) {
+        self.0.record(Denial {
+            key: permissions.id(),
+            source: &self.1,
+            permissions: Some(permissions),
+            action: QUOTA,
+            subject: over.quota.as_str(),
+            reason: over.to_string(),
+            enforced: true,
+        });
+    }
 }
 
 #[cfg(test)]
@@ -237,8 +259,9 @@ mod tests {
     #[test]
     fn a_shown_line_has_no_hash() {
         for hash in [r#" "$7$a==$b==""#, "'abc'", r#" """abc""""#] {
-            let line = format!(r#"clients.a = {{ password ={hash}, "secret" ={hash}, publish = ["a=b"] }}"#);
-            let shown = r#"clients.a = { password = "...", "secret" = "...", publish = ["a=b"] }"#;
+            let line =
+                format!(r#"clients.a = {{ password ={hash}, "secret" ={hash}, bcrypt ={hash}, publish = ["a=b"] }}"#);
+            let shown = r#"clients.a = { password = "...", "secret" = "...", bcrypt = "...", publish = ["a=b"] }"#;
             assert_eq!(without_secrets(&line), shown);
         }
     }

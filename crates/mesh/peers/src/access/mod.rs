@@ -24,3 +24,4 @@ pub(crate) mod store;
 mod sync;
 mod targets;
 pub(crate) mod tokens;
+pub(crate) mod usage;

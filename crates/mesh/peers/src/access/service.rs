@@ -136,6 +136,9 @@ impl AccessStatus {
         gauge("access_carried", "Known revocations that the list lacks", |status| {
             status.0.access().carried().len() as u64
         });
+        gauge("access_logins", "Logins whose use of this node is counted for quotas", |status| {
+            status.0.control.clients.usages.lock().len() as u64
+        });
         gauge("access_nodes", "Other nodes whose admission is remembered", |status| {
             status.0.control.nodes.known().len() as u64
         });

@@ -46,6 +46,9 @@ pub enum LoginError {
     /// The node already has this many clients.
     #[error("limit max_clients reached: at most {0}")]
     Full(usize),
+    /// The login has reached a quota.
+    #[error(transparent)]
+    Quota(#[from] sinew_wire::OverQuota),
     /// The node is draining.
     #[error("the node is shutting down")]
     Draining,
@@ -57,6 +60,7 @@ impl From<LoginError> for sinew_wire::Refusal {
         match error {
             LoginError::Access(refusal) => refusal.into(),
             LoginError::Full(allowed) => Self::Limit { limit: Limit::Clients, allowed: allowed as u64 },
+            LoginError::Quota(over) => over.into(),
             LoginError::Draining => Self::Draining,
         }
     }
@@ -205,7 +209,11 @@ async fn enter(context: &Context, new: &NewClient, login: Login<'_>) -> Result<C
     let client = Client::new(context.clients.next_session(), peer, rand::random(), name, endpoint, admission);
     access.tokens.watch(&client, validity);
 
-    context.slot(client).await.ok_or_else(|| {
+    let seat = match new.protocol {
+        "mqtt" => client.admission.connect(&new.name)?,
+        _ => client.admission.connect(client.instance)?,
+    };
+    context.slot(client).await.map(|slot| slot.with(seat)).ok_or_else(|| {
         context.metrics.limit_refused(Limit::Clients).inc();
         LoginError::Full(context.config.max_clients)
     })

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::admission::Admission;
+use crate::access::usage::Seat;
 
 /// Locks of the table. Sessions take one only when they start and end, so a few are enough.
 const STRIPES: usize = 16;
@@ -276,6 +277,15 @@ pub(crate) struct ClientSlot {
     table: Arc<ClientTable>,
     pub(crate) client: Arc<Client>,
     _permit: OwnedSemaphorePermit,
+    _seat: Option<Seat>,
+}
+
+impl ClientSlot {
+    /// Holds the client's seat for as long as its slot.
+    pub(crate) fn with(mut self, seat: Option<Seat>) -> Self {
+        self._seat = seat;
+        self
+    }
 }
 
 impl ClientTable {
@@ -315,7 +325,7 @@ impl ClientTable {
         let key = (client.instance, client.session);
         self.stripe(client.instance).lock().insert(key, Arc::clone(client));
         *self.counts.lock().entry(client.endpoint.protocol).or_default() += 1;
-        ClientSlot { table: Arc::clone(self), client: Arc::clone(client), _permit: permit }
+        ClientSlot { table: Arc::clone(self), client: Arc::clone(client), _permit: permit, _seat: None }
     }
 
     /// Other sessions of the same client: it opens a new link before it leaves a silent one.

@@ -34,10 +34,11 @@ impl Hub {
     ) {
         let last = state.persistent.values.get(route.topic.as_str().as_bytes());
         let from_sdk = client.is_some_and(|client| client.queue.is_none());
+        let has_login = client.is_some_and(|client| !client.permit.is_unrestricted());
         let replaces = last.as_ref().is_some_and(|last| !last.is_deletion());
         let is_persistent = !from_sdk || replaces || self.persistence.includes_sdk.load(Relaxed);
         let Some(&node) = self.shared.node.get().filter(|_| is_persistent) else {
-            return state.retained.keep(slice, now);
+            return state.retained.keep(slice, has_login, now);
         };
         let earliest = last.as_ref().map_or(0, |last| last.stamp().time.saturating_add(1));
         let mut value = Value::new(slice, Stamp { time: wall_clock().max(earliest), node }, now);
@@ -56,7 +57,7 @@ impl Hub {
             if replaces {
                 state.persistent.delete(&value, value.stamp());
             }
-            state.retained.keep(slice, now);
+            state.retained.keep(slice, has_login, now);
         } else if let Some(ack) = &slice.run().ack {
             ack.note_refusal(RefusedRun::RetainedFull);
         }

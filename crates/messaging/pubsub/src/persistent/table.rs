@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-use parking_lot::RwLock;
+use hashbrown::HashMap;
+use parking_lot::{Mutex, RwLock};
+use sinew_core::request::node_tag;
+use sinew_wire::PeerId;
 use sinew_wire::retained::Stamp;
 
 use super::digest::Sums;
@@ -27,6 +30,8 @@ pub(crate) struct Persistence {
     pub(super) values: AtomicUsize,
     pub(super) bytes: AtomicUsize,
     deletions: AtomicUsize,
+    /// The number of values by the start of their publisher's id, for the quota `retained`.
+    by_publisher: Mutex<HashMap<u64, usize>>,
     /// Of values and deletions.
     pub(super) record_bytes: AtomicUsize,
     pub(super) sums: Sums,
@@ -41,6 +46,30 @@ pub(crate) struct Persistence {
 impl Persistence {
     pub(crate) fn new(config: &PubSubConfig) -> Self {
         Self { max_values: config.retained_values.max(1), max_bytes: config.retained_bytes, ..Self::default() }
+    }
+
+    pub(crate) fn values_of(&self, login: PeerId) -> usize {
+        self.by_publisher.lock().get(&node_tag(login)).copied().unwrap_or(0)
+    }
+
+    /// Counts a topic for the publisher of its new value. Most updates come from the same one, and take no lock.
+    fn hand_over(&self, old: Option<&Value>, new: &Value) {
+        let publisher = |value: &Value| (!value.is_deletion()).then(|| node_tag(value.record().publisher));
+        let old = old.and_then(publisher);
+        let new = publisher(new);
+        if old == new {
+            return;
+        }
+
+        let mut counts = self.by_publisher.lock();
+        if let Some(old) = old
+            && let Some(count @ 2..) = counts.remove(&old)
+        {
+            counts.insert(old, count - 1);
+        }
+        if let Some(new) = new {
+            *counts.entry(new).or_default() += 1;
+        }
     }
 }
 
@@ -137,7 +166,9 @@ impl Table {
     }
 
     fn replace(&mut self, mut value: Value) {
-        if let Some(old) = self.values.put(&mut value) {
+        let old = self.values.put(&mut value);
+        self.all.hand_over(old.as_ref(), &value);
+        if let Some(old) = old {
             self.uncount(&old);
         }
         let all = &self.all;

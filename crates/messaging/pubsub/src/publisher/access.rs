@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sinew_access::Verb;
 use sinew_observe::DropReason;
 use sinew_topic::Topic;
-use sinew_wire::{Control, Features, Refusal, RefusedRun};
+use sinew_wire::{Control, Features, Quota, Refusal, RefusedRun};
 
 use super::{PendingRun, Publisher, Sender};
 use crate::confirm::{Outcome, ResultSink};
@@ -72,13 +72,21 @@ impl Publisher {
             Sender::Node(_) => return,
         };
         let (understands, generation) = (client.features.contains(Features::ACCESS), client.permit.generation());
-        let is_new = work.wants.is_some() || !self.denied.covers(&run.topic, generation);
+        let quota = reason.quota().map(|over| over.quota);
+        let refusal = match quota.filter(|_| client.features.contains(Features::RIGHTS)) {
+            Some(Quota::Rate) => RefusedRun::RateQuota,
+            Some(_) => RefusedRun::RetainedQuota,
+            None => RefusedRun::Denied,
+        };
+
+        // A quota refuses some runs of a topic and not others, so the client must hear of each.
+        let is_new = work.wants.is_some() || quota.is_some() || !self.denied.covers(&run.topic, generation);
         if understands && is_new && client.queue.is_none() && client.outgoing.has_room() {
             self.denied.set(&run.topic, generation);
             client.outgoing.control(&Control::PublishDenied { topic: run.topic.to_string(), reason });
         }
         match work.wants.and_then(|wants| self.open_ack(wants, run, work.token, work.deadline)) {
-            Some(ack) if understands => ack.refuse(RefusedRun::Denied),
+            Some(ack) if understands => ack.refuse(refusal),
             Some(ack) => {
                 ack.begin(messages, 0);
                 ack.dropped(messages);

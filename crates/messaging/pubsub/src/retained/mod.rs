@@ -2,5 +2,6 @@
 
 pub(crate) mod local;
 pub(crate) mod replay;
+pub(crate) mod shares;
 pub(crate) mod value;
 pub(crate) mod values;

@@ -16,6 +16,14 @@ pub(crate) fn check(spec: &SubscriptionSpec, client: &ClientState) -> Result<(),
     match spec.kind(client.queue.is_some()) {
         // A member of a queue group could not pass on the topics that it may not receive.
         Kind::Topics if spec.group.is_none() && client.may_filter(&spec.pattern) => Ok(()),
+        // The workers of a push consumer meet like this. Without an allow they get no other message.
+        Kind::Topics
+            if client.has_push_consumers.load(Ordering::Relaxed)
+                && spec.pattern.is_literal()
+                && sinew_topic::is_inbox(spec.pattern.as_str()) =>
+        {
+            permit.check_inbox(&spec.pattern)
+        }
         Kind::Topics => permit.check_subscription(&spec.pattern, spec.group.is_some()),
         Kind::Inbox(_) => permit.check_inbox(&spec.pattern),
         Kind::Demand(_) if permit.may(Verb::Subscribe, spec.pattern.as_str()) => Ok(()),

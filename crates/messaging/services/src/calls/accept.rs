@@ -13,7 +13,7 @@ use tracing::debug;
 
 use crate::calls::entry::{Caching, CallEntry, CallRoute, ReplyTo};
 use crate::calls::id::CallId;
-use crate::calls::link::CallLink;
+use crate::calls::link::{CallLink, PeerKind};
 use crate::calls::provider::LocalProvider;
 use crate::calls::replies::{BUSY_MS, OUT_OF_MEMORY, TABLE_FULL, overloaded, refused};
 use crate::calls::router::Router;
@@ -123,6 +123,12 @@ impl Router {
             Topic::parse(request.name).map_err(|error| Rejection::Refused(Refusal::InvalidName(error.to_string())))?;
         }
         link.permit.check(Verb::Call, request.name).map_err(|denied| Rejection::Refused(denied.into()))?;
+        // The other protocols count their bytes as they read them.
+        if matches!(link.kind, PeerKind::Client { .. }) {
+            let bytes = request.name.len() + request.body.len();
+            link.permit.spend(bytes, now).map_err(|over| Rejection::Refused(over.into()))?;
+        }
+
         let procedure = known.unwrap_or_else(|| self.procedures.get_or_insert(request.name, now));
         // The cache does not distinguish callers.
         let bypasses_cache = request.flags.contains(Flags::FRESH) || link.permit.is_personal_call(request.name);

@@ -1,251 +1,224 @@
-//! Checks a client's permissions for requests, and removes what it may not see from responses.
+//! Finds the row of the table of permissions for each request, whatever its protocol.
 
-use bytes::BytesMut;
-use sinew_access::{Denied, Permit, Verb};
+use sinew_access::{Denied, Operation as Row, Permit, Target};
 use sinew_stream::parse_patterns;
-use sinew_topic::{overlaps, validate_topic};
+use sinew_topic::validate_topic;
 use sinew_wire::stream::{
-    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Import, List, Operation, Put, Rejection, Request, Response, Rollup, Scope,
-    Start, StreamConfig, StreamDefinition, TopicQuery, Which, check_name,
+    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Import, Operation, Purge, Put, Rejection, Request, Rollup, Scope, Start,
+    StreamConfig, StreamDefinition, Which, check_name,
 };
-
-use super::errand::Answer;
-
-/// The name for which `sinew store` needs the permission `manage`. The pattern `>` does not match it.
-const STORE: &str = "$store";
-
-fn denied(Denied(reason): Denied) -> Rejection {
-    Rejection::Denied(reason)
-}
-
-/// Also validates the names in the request.
-pub(super) fn check_request(permit: &Permit, request: &Request) -> Result<(), Rejection> {
-    match request {
-        Request::Write(_, operation) => check_operation(permit, operation),
-        Request::Fetch(fetch) | Request::FetchPages(fetch, _) => check_patterns(permit, &fetch.topics, false),
-        Request::Select(scope, _) | Request::Topics(scope, _) => check_patterns(permit, &scope.topics, false),
-        Request::Scan(scan) => check_patterns(permit, &scan.scope.topics, false),
-        Request::Pull(pull) => check_consumer(permit, &pull.consumer),
-        Request::Jobs(query) => check_consumer(permit, &query.consumer),
-        Request::Get { topic, .. } => check_topic(permit, Verb::Subscribe, topic),
-        Request::List(list) | Request::StreamDetails { list, .. } | Request::Copies(list) => {
-            list.name.as_deref().map_or(Ok(()), check_name)
-        }
-        Request::Consumers { stream, .. } | Request::ConsumerDetails { stream, .. } => check_name(stream),
-        Request::Prepare { stream, replicas: 0 | 1, without } if without.is_empty() => check_manage(permit, stream),
-        // Replicas belong to the whole realm.
-        Request::Prepare { .. } | Request::Store => permit.check(Verb::Manage, STORE).map_err(denied),
-    }
-}
 
 /// The number of a `Prepare` that counts. Anyone may ask for one replica, but only an operator keeps the realm at one.
 pub(super) fn allowed_replicas(permit: &Permit, asked: u8) -> u8 {
-    if asked == 1 && !permit.may(Verb::Manage, STORE) { 0 } else { asked }
+    if asked == 1 && !Gate::new(permit).allows(Row::Store, Target::REALM) { 0 } else { asked }
 }
 
-pub(super) fn check_operation(permit: &Permit, operation: &Operation) -> Result<(), Rejection> {
-    match operation {
-        Operation::Append(append) | Operation::Put(append, _) if append.topic.starts_with(DEAD_PREFIX) => {
-            Err(Rejection::Denied("only consumers add dead letters".to_owned()))
+/// Checks the requests of one client, and records its refusals. It also validates their names.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Gate<'a> {
+    pub(super) permit: &'a Permit,
+    /// See [`Target::is_jetstream`].
+    pub(super) is_jetstream: bool,
+}
+
+impl<'a> Gate<'a> {
+    pub(super) const fn new(permit: &'a Permit) -> Self {
+        Self { permit, is_jetstream: false }
+    }
+
+    pub(super) fn request(self, request: &Request) -> Result<(), Rejection> {
+        match request {
+            Request::Write(_, operation) => self.operation(operation),
+            Request::Fetch(fetch) | Request::FetchPages(fetch, _) => {
+                self.on_topics(Row::Read, Target::stream(&fetch.stream), &fetch.topics)
+            }
+            Request::Select(scope, Which::Numbers(_)) => self.on_scope(Row::Get, scope),
+            Request::Select(scope, Which::Last(_)) => self.on_scope(Row::Read, scope),
+            Request::Topics(scope, _) => self.on_scope(Row::ListTopics, scope),
+            Request::Scan(scan) => self.on_scope(Row::Read, &scan.scope),
+            Request::Pull(pull) => self.on_consumer(Row::Consume, &pull.consumer),
+            Request::Jobs(query) => self.on_consumer(Row::Consume, &query.consumer),
+            Request::Get { topic, .. } => self.read(topic),
+            // Publishers need the listings too, and they hold no messages. Their answers are filtered.
+            Request::List(list) | Request::StreamDetails { list, .. } | Request::Copies(list) => {
+                list.name.as_deref().map_or(Ok(()), check_name)
+            }
+            Request::Consumers { stream, .. } | Request::ConsumerDetails { stream, .. } => check_name(stream),
+            Request::Prepare { stream, replicas: 0 | 1, without } if without.is_empty() => {
+                self.on_stream(Row::Manage, stream)
+            }
+            // Replicas belong to the whole realm.
+            Request::Prepare { .. } | Request::Store => Ok(self.check(Row::Store, Target::REALM)?),
+            // It is checked once the letter's topics are known.
+            Request::Requeue { .. } => Ok(()),
         }
-        Operation::Append(append) => check_topic(permit, Verb::Publish, &append.topic),
-        Operation::Put(append, put) => check_put(permit, &append.topic, put),
-        Operation::Clear(purge)
-            if purge.is_of_one_topic() && purge.scope.topics.iter().all(|topic| permit.may(Verb::Publish, topic)) =>
+    }
+
+    /// A change of a consumer must pass [`super::consumer_change`] as well.
+    pub(super) fn operation(self, operation: &Operation) -> Result<(), Rejection> {
+        match operation {
+            Operation::Append(append) | Operation::Put(append, _) if append.topic.starts_with(DEAD_PREFIX) => {
+                Err(Rejection::Denied("only consumers add dead letters".to_owned()))
+            }
+            Operation::Append(append) => self.publish(&append.topic),
+            Operation::Put(append, put) => self.put(&append.topic, put),
+            Operation::Create(config) => self.on_config(Row::Create, config),
+            Operation::Update(config) => self.on_config(Row::Update, config),
+            Operation::Define(definition) => self.define(definition),
+            Operation::Remove(stream) => self.on_stream(Row::Remove, stream),
+            Operation::SetCopy { stream, .. } => self.on_stream(Row::Copy, stream),
+            Operation::Import(import) => self.import(import),
+            Operation::Clear(purge) if self.may_clear(purge) => Ok(()),
+            Operation::Purge(purge) | Operation::Clear(purge) => self.purge(&purge.scope),
+            Operation::Consume { start: Start::Last, .. } => Err(Rejection::consumer_from_last()),
+            Operation::Consume { consumer, .. } => {
+                let row = if self.grants(Row::AddConsumer, consumer) { Row::AddConsumer } else { Row::Consume };
+                self.on_consumer(row, consumer)
+            }
+            Operation::DefineConsumer(consumer, definition) => {
+                self.on_consumer(Row::AddConsumer, consumer)?;
+                definition
+                    .replaces
+                    .iter()
+                    .try_for_each(|old| self.on_topics(Row::AddConsumer, target_of(consumer), old))
+            }
+            Operation::Order(consumer, _) => self.on_consumer(Row::AddConsumer, consumer),
+            Operation::Dismiss(consumer) => self.on_consumer(Row::Dismiss, consumer),
+            Operation::RemoveConsumer { stream, name } => {
+                check_name(name)?;
+                check_name(stream)?;
+                Ok(self.check(Row::RemoveConsumer, Target { consumer: name, ..Target::stream(stream) })?)
+            }
+            Operation::Ack { consumer, .. }
+            | Operation::Fail { consumer, .. }
+            | Operation::Release { consumer, .. }
+            | Operation::Return { consumer, .. } => self.on_consumer(Row::Ack, consumer),
+        }
+    }
+
+    pub(super) fn publish(self, topic: &str) -> Result<(), Rejection> {
+        check_topic(topic)?;
+        Ok(self.check(Row::Publish, Target::name(topic))?)
+    }
+
+    pub(super) fn read(self, topic: &str) -> Result<(), Rejection> {
+        check_topic(topic)?;
+        if self.permit.is_unrestricted() {
+            return Ok(());
+        }
+        self.on_topics(Row::Read, Target::name(topic), &[topic.to_owned()])
+    }
+
+    pub(super) fn on_consumer(self, row: Row, consumer: &ConsumerRef) -> Result<(), Rejection> {
+        check_name(&consumer.stream)?;
+        check_name(&consumer.name)?;
+        self.on_topics(row, target_of(consumer), &consumer.topics)
+    }
+
+    /// Whether a closed list would allow it. Records nothing.
+    pub(super) fn grants(self, row: Row, consumer: &ConsumerRef) -> bool {
+        parse_patterns(&consumer.topics).is_ok_and(|topics| {
+            let target = Target { topics: &topics, is_jetstream: self.is_jetstream, ..target_of(consumer) };
+            self.permit.permissions().grants(row, target)
+        })
+    }
+
+    /// Records nothing.
+    pub(super) fn allows(self, row: Row, target: Target<'_>) -> bool {
+        !self.permit.is_enforced()
+            || self.permit.permissions().grants(row, Target { is_jetstream: self.is_jetstream, ..target })
+    }
+
+    pub(super) fn on_topics(self, row: Row, target: Target<'_>, topics: &[String]) -> Result<(), Rejection> {
+        Ok(self.check(row, Target { topics: &parse_patterns(topics)?, ..target })?)
+    }
+
+    fn on_scope(self, row: Row, scope: &Scope) -> Result<(), Rejection> {
+        self.on_topics(row, Target::stream(&scope.stream), &scope.topics)
+    }
+
+    fn on_stream(self, row: Row, stream: &str) -> Result<(), Rejection> {
+        check_name(stream)?;
+        Ok(self.check(row, Target::stream(stream))?)
+    }
+
+    fn check(self, row: Row, target: Target<'_>) -> Result<(), Denied> {
+        self.permit.authorize(row, Target { is_jetstream: self.is_jetstream, ..target })
+    }
+
+    fn put(self, topic: &str, put: &Put) -> Result<(), Rejection> {
+        self.publish(topic)?;
+        if let Some((pattern, _)) = put.if_last_on.as_ref().filter(|(pattern, _)| pattern != topic) {
+            self.on_topics(Row::Compare, Target::REALM, std::slice::from_ref(pattern))?;
+        }
+        match &put.rollup {
+            Some(Rollup::Stream(stream)) => self.on_stream(Row::Manage, stream),
+            _ => Ok(()),
+        }
+    }
+
+    /// An import names the publishers and times of its messages, so it is for those who could also restore a backup.
+    fn import(self, import: &Import) -> Result<(), Rejection> {
+        self.on_stream(Row::Import, &import.stream)?;
+
+        let Some(message) = &import.message else { return Ok(()) };
+        let topic = &message.label.topic;
+        match (message.label.source.as_deref(), topic.starts_with(DEAD_PREFIX)) {
+            (None, false) => self.publish(topic),
+            // A requeue publishes it there.
+            (Some((original, 1..)), true) if validate_topic(topic).is_ok() => self.publish(original),
+            _ => Err(Rejection::Invalid("the dead letter is malformed".to_owned())),
+        }
+    }
+
+    /// NATS clients find a stream by its alias, so that name needs the permission too.
+    fn define(self, StreamDefinition { config, rules, exists, .. }: &StreamDefinition) -> Result<(), Rejection> {
+        self.on_config(if *exists { Row::Update } else { Row::Create }, config)?;
+
+        let is_own = rules.alias == config.name || rules.alias.strip_prefix("KV_") == Some(&config.name);
+        if is_own { Ok(()) } else { self.on_stream(Row::Manage, &rules.alias) }
+    }
+
+    fn on_config(self, row: Row, config: &StreamConfig) -> Result<(), Rejection> {
+        let name = &config.name;
+        self.on_stream(row, name)?;
+
+        // The state accepts each of these only for its kind of stream.
+        let own = [format!("$kv.{name}.>"), format!("$queue.{name}.>"), format!("{DEAD_PREFIX}>")];
+        for topic in parse_patterns(&config.topics)?.iter().filter(|topic| !own.iter().any(|own| own == topic.as_str()))
         {
-            Ok(())
+            let target = Target { topics: std::slice::from_ref(topic), ..Target::stream(name) };
+            self.check(row, target).map_err(|Denied(reason)| {
+                Rejection::Denied(format!("storing {topic} needs the permission to subscribe to all of it: {reason}"))
+            })?;
         }
-        Operation::Define(definition) => check_definition(permit, definition),
-        Operation::DefineConsumer(consumer, definition) => {
-            check_consumer(permit, consumer)?;
-            definition.replaces.iter().try_for_each(|topics| check_patterns(permit, topics, true))
+        Ok(())
+    }
+
+    fn may_clear(self, purge: &Purge) -> bool {
+        let stream = Target::stream(&purge.scope.stream);
+        purge.is_of_one_topic()
+            && purge.scope.topics.iter().all(|name| self.allows(Row::Clear, Target { name, ..stream }))
+    }
+
+    /// Whoever may purge a stream may also remove its dead letters.
+    fn purge(self, scope: &Scope) -> Result<(), Rejection> {
+        parse_patterns(&scope.topics)?;
+        if scope.stream != DEAD_LETTERS || !scope.filtered || self.allows(Row::Purge, Target::stream(DEAD_LETTERS)) {
+            return self.on_stream(Row::Purge, &scope.stream);
         }
-        Operation::Dismiss(consumer) | Operation::Return { consumer, .. } => check_consumer(permit, consumer),
-        Operation::Create(config) | Operation::Update(config) => check_config(permit, config),
-        // A copy sends the stream's messages out of the realm, or fills it with those of another.
-        Operation::SetCopy { stream, .. } => {
-            check_manage(permit, stream).and_then(|()| permit.check(Verb::Manage, STORE).map_err(denied))
-        }
-        Operation::Fail { consumer, .. } | Operation::Order(consumer, _) => check_consumer(permit, consumer),
-        Operation::Import(import) => check_import(permit, import),
-        Operation::Remove(stream) => check_manage(permit, stream),
-        Operation::RemoveConsumer { stream, name } => check_name(name).and_then(|()| check_manage(permit, stream)),
-        Operation::Purge(purge) | Operation::Clear(purge) => check_purge(permit, &purge.scope),
-        Operation::Consume { start: Start::Last, .. } => Err(Rejection::consumer_from_last()),
-        Operation::Consume { consumer, .. } | Operation::Ack { consumer, .. } | Operation::Release { consumer, .. } => {
-            check_consumer(permit, consumer)
-        }
+
+        scope.topics.iter().try_for_each(|pattern| {
+            let source = pattern.strip_prefix(DEAD_PREFIX).and_then(|rest| rest.split('.').next());
+            self.on_stream(Row::Purge, source.filter(|name| check_name(name).is_ok()).unwrap_or(DEAD_LETTERS))
+        })
     }
 }
 
-fn check_put(permit: &Permit, topic: &str, put: &Put) -> Result<(), Rejection> {
-    check_topic(permit, Verb::Publish, topic)?;
-    if let Some((pattern, _)) = put.if_last_on.as_ref().filter(|(pattern, _)| pattern != topic) {
-        check_patterns(permit, std::slice::from_ref(pattern), true)?;
-    }
-    match &put.rollup {
-        Some(Rollup::Stream(stream)) => check_manage(permit, stream),
-        _ => Ok(()),
-    }
+fn target_of(consumer: &ConsumerRef) -> Target<'_> {
+    Target { consumer: &consumer.name, ..Target::stream(&consumer.stream) }
 }
 
-/// An import names the publishers and times of its messages, so it is for those who could also restore a backup.
-fn check_import(permit: &Permit, import: &Import) -> Result<(), Rejection> {
-    permit.check(Verb::Manage, STORE).map_err(denied)?;
-    check_manage(permit, &import.stream)?;
-
-    let Some(message) = &import.message else { return Ok(()) };
-    let topic = &message.label.topic;
-    match (message.label.source.as_deref(), topic.starts_with(DEAD_PREFIX)) {
-        (None, false) => check_topic(permit, Verb::Publish, topic),
-        // A requeue publishes it there.
-        (Some((original, 1..)), true) if validate_topic(topic).is_ok() => check_topic(permit, Verb::Publish, original),
-        _ => Err(Rejection::Invalid("the dead letter is malformed".to_owned())),
-    }
-}
-
-/// NATS clients find a stream by its alias, so that name needs the permission too.
-fn check_definition(
-    permit: &Permit,
-    StreamDefinition { config, rules, .. }: &StreamDefinition,
-) -> Result<(), Rejection> {
-    check_config(permit, config)?;
-    let is_own = rules.alias == config.name || rules.alias.strip_prefix("KV_") == Some(&config.name);
-    if is_own { Ok(()) } else { check_manage(permit, &rules.alias) }
-}
-
-fn check_manage(permit: &Permit, stream: &str) -> Result<(), Rejection> {
-    check_name(stream)?;
-    permit.check(Verb::Manage, stream).map_err(denied)
-}
-
-/// Whoever manages a stream may also remove its dead letters.
-fn check_purge(permit: &Permit, scope: &Scope) -> Result<(), Rejection> {
-    parse_patterns(&scope.topics)?;
-    if scope.stream != DEAD_LETTERS || !scope.filtered || permit.may(Verb::Manage, DEAD_LETTERS) {
-        return check_manage(permit, &scope.stream);
-    }
-    scope.topics.iter().try_for_each(|pattern| {
-        let source = pattern.strip_prefix(DEAD_PREFIX).and_then(|rest| rest.split('.').next());
-        check_manage(permit, source.filter(|name| check_name(name).is_ok()).unwrap_or(DEAD_LETTERS))
-    })
-}
-
-/// A stream receives every message on its topics, so no `deny` may overlap them.
-fn check_config(permit: &Permit, config: &StreamConfig) -> Result<(), Rejection> {
-    check_manage(permit, &config.name)?;
-    let name = &config.name;
-    let own = [format!("$kv.{name}.>"), format!("$queue.{name}.>"), format!("{DEAD_PREFIX}>")];
-    // The state accepts each of these only for its kind of stream.
-    for pattern in
-        parse_patterns(&config.topics)?.iter().filter(|pattern| !own.iter().any(|own| own == pattern.as_str()))
-    {
-        permit.check_subscription(pattern, true).map_err(|Denied(reason)| {
-            Rejection::Denied(format!("storing {pattern} needs the permission to subscribe to all of it: {reason}"))
-        })?;
-    }
-    Ok(())
-}
-
-pub(super) fn check_topic(permit: &Permit, verb: Verb, topic: &str) -> Result<(), Rejection> {
-    validate_topic(topic).map_err(|error| Rejection::Invalid(format!("invalid topic: {error}")))?;
-    permit.check(verb, topic).map_err(denied)
-}
-
-/// A worker may be given any message of its consumer, so the rules of queue groups apply.
-fn check_consumer(permit: &Permit, consumer: &ConsumerRef) -> Result<(), Rejection> {
-    check_name(&consumer.stream)?;
-    check_name(&consumer.name)?;
-    check_patterns(permit, &consumer.topics, true)
-}
-
-fn check_patterns(permit: &Permit, patterns: &[String], as_group: bool) -> Result<(), Rejection> {
-    parse_patterns(patterns)?
-        .iter()
-        .try_for_each(|pattern| permit.check_subscription(pattern, as_group).map_err(denied))
-}
-
-/// Returns a request to make in place of answering, if the answer could only tell the client to continue at a topic that
-/// it may not see.
-pub(super) fn filter_answer(
-    permit: &Permit,
-    request: &Request,
-    answer: &mut Answer,
-) -> Result<Option<Request>, Rejection> {
-    if permit.is_unrestricted() {
-        return Ok(None);
-    }
-    match (&mut answer.response, request) {
-        (Response::Page(page) | Response::Counted(page, _), _) => {
-            let (mut allowed, rest) = (BytesMut::new(), &mut answer.entries);
-            let found = page.runs.first().map(|run| run.first_seq);
-            page.runs.retain(|run| {
-                let entries = rest.split_to(rest.len().min(run.bytes as usize));
-                // A dead letter has the content of its original, so it needs the permission for both topics.
-                let mut topics = run.label.source.iter().map(|source| &source.0).chain([&run.label.topic]);
-                topics
-                    .all(|topic| permit.may(Verb::Subscribe, topic))
-                    .then(|| allowed.extend_from_slice(&entries))
-                    .is_some()
-            });
-            answer.entries = allowed.freeze();
-            if let (Request::Select(_, Which::Last(_)), Some(hidden), []) = (request, found, page.runs.as_slice()) {
-                (page.next, page.at_end) = (hidden.saturating_sub(1), hidden <= 1);
-            }
-        }
-        (Response::Topics(rows, next), Request::Topics(scope, query)) => {
-            rows.retain(|row| permit.may(Verb::Subscribe, &row.topic));
-            if let Some(hidden) = next.take_if(|(topic, _)| !permit.may(Verb::Subscribe, topic)) {
-                let Some(last) = rows.last() else {
-                    let query = TopicQuery { after: Some(hidden), ..*query };
-                    return Ok(Some(Request::Topics(scope.clone(), query)));
-                };
-                *next = Some((last.topic.clone(), u64::MAX));
-            }
-        }
-        (Response::Streams(streams, _), Request::List(list)) => {
-            filter_streams(permit, list, streams, |stream| &stream.config)?
-        }
-        (Response::Copies(copies, _), Request::Copies(list)) => {
-            filter_streams(permit, list, copies, |copy| &copy.stream.config)?;
-        }
-        (Response::StreamDetails(streams, _), Request::StreamDetails { list, .. }) => {
-            filter_streams(permit, list, streams, |stream| &stream.config)?;
-        }
-        (Response::Consumers(stream, ..), _) if !may_see(permit, &stream.config) => {
-            check_patterns(permit, &stream.config.topics, false)?
-        }
-        (Response::ConsumerDetails(stream, ..), _) if !may_see(permit, &stream.config) => {
-            check_patterns(permit, &stream.config.topics, false)?
-        }
-        _ => {}
-    }
-    Ok(None)
-}
-
-/// A client that has asked for certain streams, and may see none of them, is told why.
-fn filter_streams<T>(
-    permit: &Permit,
-    list: &List,
-    streams: &mut Vec<T>,
-    config: fn(&T) -> &StreamConfig,
-) -> Result<(), Rejection> {
-    let is_visible = |stream: &T| may_see(permit, config(stream));
-    match streams.first() {
-        Some(first) if (list.name.is_some() || list.pattern.is_some()) && !streams.iter().any(is_visible) => {
-            check_patterns(permit, &config(first).topics, false)
-        }
-        _ => {
-            streams.retain(is_visible);
-            Ok(())
-        }
-    }
-}
-
-/// Whether the client may manage the stream, or use some of its topics.
-fn may_see(permit: &Permit, config: &StreamConfig) -> bool {
-    let (permissions, topics) = (permit.permissions(), parse_patterns(&config.topics).unwrap_or_default());
-    let mut allowed = permissions.allowed(Verb::Subscribe).chain(permissions.allowed(Verb::Publish));
-    permit.may(Verb::Manage, &config.name)
-        || allowed.any(|(_, pattern)| topics.iter().any(|topic| overlaps(pattern, topic)))
+fn check_topic(topic: &str) -> Result<(), Rejection> {
+    validate_topic(topic).map(drop).map_err(|error| Rejection::Invalid(format!("invalid topic: {error}")))
 }

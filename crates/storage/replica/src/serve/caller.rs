@@ -16,12 +16,13 @@ use sinew_wire::stream::{Append, ConsumerRef, Operation, Pull, Rejection, Reques
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::authorize::{allowed_replicas, check_operation, check_request, filter_answer};
-use super::consumer_change::ConsumerChange;
+use super::authorize::{Gate, allowed_replicas};
+use super::consumer_change;
+use super::context::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
 use super::errand::{Answer, Errand, accepted};
-use super::jetstream_denies;
+use super::quotas;
 use super::republish::Republisher;
-use super::session::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
+use super::visible::filter_answer;
 
 /// Makes requests in the name of one client. It repeats none: after [`Response::Interrupted`] a write may be executed.
 #[derive(Debug, Clone)]
@@ -62,7 +63,7 @@ impl Caller {
     }
 
     async fn answer(&self, request: &Request, wait_ms: Option<u32>) -> Result<Answer, Rejection> {
-        self.check(request)?;
+        self.gate().request(request)?;
         let generation = self.permit.generation();
         let answer = match request.clone() {
             Request::Prepare { replicas, without, .. } => {
@@ -76,14 +77,13 @@ impl Caller {
             read => self.send(Errand::Read(read), Bytes::new()).await,
         };
         if self.permit.generation() != generation {
-            self.check(request)?;
+            self.gate().request(request)?;
         }
         Ok(answer)
     }
 
-    fn check(&self, request: &Request) -> Result<(), Rejection> {
-        check_request(&self.permit, request)?;
-        if self.is_jetstream { Ok(()) } else { jetstream_denies::check_request(&self.permit, request) }
+    pub(super) const fn gate(&self) -> Gate<'_> {
+        Gate { permit: &self.permit, is_jetstream: self.is_jetstream }
     }
 
     /// Executes an operation that carries no message.
@@ -130,18 +130,16 @@ impl Caller {
         runtime.spawn(async move { timeout(CLEANUP_TIME, context.router.propose_until_applied(item)).await });
     }
 
-    async fn write(&self, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
-        check_operation(&self.permit, &operation)?;
-        if !self.is_jetstream {
-            jetstream_denies::check_operation(&self.permit, &operation)?;
-        }
-
-        if let Some(change) = ConsumerChange::of(&self.permit, &operation) {
+    async fn write(&self, mut operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
+        self.gate().operation(&operation)?;
+        if consumer_change::needs_lookup(self.gate(), &operation) {
             // Boxed, so that an append does not pay for its size.
-            Box::pin(change.check(&self.context.router)).await?;
+            operation = Box::pin(consumer_change::check(self.gate(), operation, &self.context.router)).await?;
         }
 
-        let answer = self.send(Errand::Propose(Item::Unnumbered(self.peer, operation)), entries).await;
+        let item = quotas::charged(&self.permit, Item::Unnumbered(self.peer, operation));
+        let answer = self.send(Errand::Propose(item), entries).await;
+        quotas::note_response(&self.permit, &answer.response);
         self.context.local.metrics.failures.note_response(&answer.response);
         accepted(answer.response)
     }

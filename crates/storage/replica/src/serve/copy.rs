@@ -3,12 +3,10 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use sinew_access::Verb;
 use sinew_stream::{CopyStep, Item};
 use sinew_wire::entry::{self, EntryLimits, Summary};
 use sinew_wire::stream::{Append, Appended, CopiedRun, DEAD_PREFIX, Rejection, Response};
 
-use super::authorize::check_topic;
 use super::caller::Caller;
 use super::errand::{Errand, accepted};
 use super::republish::Republisher;
@@ -43,7 +41,7 @@ impl Caller {
         let invalid =
             |problem: &dyn std::fmt::Display| Rejection::Invalid(format!("invalid page of a copy: {problem}"));
         let check = |run: &CopiedRun| {
-            check_topic(&self.permit, Verb::Publish, &run.topic)?;
+            self.gate().publish(&run.topic)?;
             let entries = rest.split_to(rest.len().min(run.bytes as usize));
             let summary = entry::validate(&entries, &EntryLimits::default()).map_err(|error| invalid(&error))?;
             if (summary.messages, entries.len()) != (run.messages as usize, run.bytes as usize) {

@@ -72,6 +72,14 @@ impl Executor {
 
     /// Never waits. Writes enter the log in the order of these calls.
     pub(super) fn execute(self: &Arc<Self>, errand: Errand, entries: &[u8], reply: Reply) {
+        // The client's node has checked the permissions for the name, and the state goes by the id.
+        if let Some((id, name)) = errand.stream()
+            && self.local.state.read().is_misnamed(id, name)
+        {
+            tracing::debug!(stream = name, id, "refused a request with the id of another stream");
+            return reply.send(Rejection::NoSuchStream(name.to_owned()));
+        }
+
         let mut item = match errand {
             Errand::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
             Errand::Catalog { known, offset } => return reply.spawn(Arc::clone(&self.local).catalog(known, offset)),
@@ -112,7 +120,7 @@ impl Executor {
     fn is_in_format(&self, item: &Item) -> bool {
         let state = &self.local.state;
         match item.needs() {
-            Features::PLAIN_WRITES => state.read().has_plain_writes(),
+            Features::PLAIN_WRITES | Features::RIGHTS => state.read().has_plain_writes(),
             Features::STREAM_COPIES => state.read().has_copies(),
             Features::STREAM_JOBS => state.read().has_jobs(),
             _ => !item.operation().is_some_and(Operation::needs_rules) || state.read().has_rules(),

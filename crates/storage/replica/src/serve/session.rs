@@ -8,46 +8,33 @@ use bytes::Bytes;
 use sinew_access::Permit;
 use sinew_connection::Outgoing;
 use sinew_core::{Budget, Reservation};
-use sinew_pubsub::PubSub;
 use sinew_stream::{ClientId, Item};
 use sinew_wire::entry::{self, EntryLimits, Summary};
 use sinew_wire::stream::{self, ConsumerRef, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response};
 use sinew_wire::{DecodeError, Refusal};
 use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 
-use super::authorize::{allowed_replicas, check_request, filter_answer};
-use super::consumer_change::ConsumerChange;
+use super::authorize::{Gate, allowed_replicas};
+use super::caller::Caller;
+use super::client::{AppendError, StoreClient};
+use super::consumer_change;
+use super::context::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
 use super::errand::{Answer, Errand, Reply};
-use super::jetstream_denies;
-use super::local::Local;
 use super::outbox::Outbox;
+use super::quotas;
 use super::republish::Republisher;
-use super::route::Router;
+use super::visible::filter_answer;
 
 /// The memory of one client's open requests. Further requests are declined, and the client repeats them.
 const WINDOW_BYTES: usize = 16 << 20;
-
-/// Bytes of memory charged for each request in addition to its size.
-pub(super) const REQUEST_OVERHEAD: usize = 2 << 10;
 
 const MAX_OPEN: usize = WINDOW_BYTES / REQUEST_OVERHEAD;
 
 /// Workers whose messages are released when the connection ends. Those of further workers time out instead.
 const MAX_WORKERS: usize = 4_096;
 
-/// How long a session tries to finish its work after its connection has ended.
-pub(super) const CLEANUP_TIME: Duration = Duration::from_secs(10);
-
-/// What the sessions of a node share.
-#[derive(Debug)]
-pub(super) struct Context {
-    pub(super) router: Router,
-    pub(super) local: Arc<Local>,
-    pub(super) pubsub: PubSub,
-    pub(super) budget: Arc<Budget>,
-    pub(super) stopped: CancellationToken,
-}
+/// How long each step of a requeue may take.
+const REQUEUE_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 struct Open {
@@ -221,7 +208,7 @@ impl Task {
 
     fn request(&mut self, mut open: Box<Open>) {
         open.generation = self.permit.generation();
-        if let Err(rejection) = check(&self.permit, &open.request) {
+        if let Err(rejection) = admit(&self.permit, &open) {
             return self.outbox.send(open.id, &Response::NotExecuted(rejection), Bytes::new());
         }
         self.last_errand += 1;
@@ -231,19 +218,23 @@ impl Task {
         let log = || self.context.local.log.clone();
         let errand = match request {
             Request::Write(sequence, operation) => {
-                let change = ConsumerChange::of(&self.permit, &operation);
-                let errand =
-                    Errand::Propose(Item::Write { client: self.client, session: self.session, sequence, operation });
-                if let Some(change) = change {
+                let client = self.client;
+                let session = self.session;
+                let propose = move |permit: &Permit, operation| {
+                    Errand::Propose(quotas::charged(permit, Item::Write { client, session, sequence, operation }))
+                };
+
+                if consumer_change::needs_lookup(Gate::new(&self.permit), &operation) {
                     // The log declines the writes that overtake this one, and the client repeats them.
                     let context = Arc::clone(&self.context);
+                    let permit = self.permit.clone();
                     return reply.spawn(async move {
-                        change.check(&context.router).await?;
-                        Ok(context.router.ask(errand, entries).await)
+                        let operation = consumer_change::check(Gate::new(&permit), operation, &context.router).await?;
+                        Ok(context.router.ask(propose(&permit, operation), entries).await)
                     });
                 }
 
-                errand
+                propose(&self.permit, operation)
             }
             Request::Pull(pull) => {
                 if self.workers.len() < MAX_WORKERS {
@@ -256,6 +247,12 @@ impl Task {
                 let log = log();
                 return reply
                     .spawn(async move { Ok(Response::Replicas(log.ensure(replicas, &without).await?).into()) });
+            }
+            Request::Requeue { stream_id, seq } => {
+                let context = Arc::clone(&self.context);
+                let caller =
+                    Caller { context, peer: self.client.peer, permit: self.permit.clone(), is_jetstream: false };
+                return reply.spawn(requeue(StoreClient::new(caller, REQUEUE_TIME), stream_id, seq));
             }
             Request::Store => {
                 let log = log();
@@ -293,6 +290,7 @@ impl Task {
         }
         let Request::Write(_, operation) = &open.request else { return };
         self.context.local.metrics.failures.note_response(&answer.response);
+        quotas::note_response(&self.permit, &answer.response);
         self.has_written |= !matches!(answer.response, Response::NotExecuted(_));
         match (operation, answer.response, open.summary) {
             (Operation::Append(append) | Operation::Put(append, _), Response::Appended(stored), Some(summary)) => {
@@ -354,9 +352,24 @@ impl Task {
     }
 }
 
-fn check(permit: &Permit, request: &Request) -> Result<(), Rejection> {
-    check_request(permit, request)?;
-    jetstream_denies::check_request(permit, request)
+fn admit(permit: &Permit, open: &Open) -> Result<(), Rejection> {
+    Gate::new(permit).request(&open.request)?;
+    if !open.entries.is_empty() {
+        permit.spend(open.entries.len(), open.received)?;
+    }
+    Ok(())
+}
+
+/// Answers with the number of letters that it has removed.
+async fn requeue(store: StoreClient, stream_id: u64, seq: u64) -> Result<Answer, Rejection> {
+    let letter = store.dead_letter(seq).await?.filter(|letter| letter.stream_id() == stream_id);
+    let Some(letter) = letter else { return Ok(Response::Purged { messages: 0, next: None }.into()) };
+
+    match letter.requeue().await {
+        Ok(_) => Ok(Response::Purged { messages: 1, next: None }.into()),
+        Err(AppendError::Refused(rejection)) => Err(rejection),
+        Err(AppendError::Replaced | AppendError::Unknown) => Ok(Response::Interrupted.into()),
+    }
 }
 
 /// Checks a read again if the permissions have changed since it arrived.
@@ -371,5 +384,5 @@ fn still_allowed(permit: &Permit, open: &Open) -> Result<(), Rejection> {
             | Request::Scan(_)
             | Request::Jobs(_)
     );
-    if is_read && open.generation != permit.generation() { check(permit, &open.request) } else { Ok(()) }
+    if is_read && open.generation != permit.generation() { Gate::new(permit).request(&open.request) } else { Ok(()) }
 }

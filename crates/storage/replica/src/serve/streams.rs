@@ -21,12 +21,13 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::caller::Caller;
 use super::capture::Settle;
+use super::context::Context;
 use super::errand::Errand;
 use super::execute::{Executor, RELOAD_CATALOG, RELOAD_COPIES};
 use super::local::Local;
 use super::metrics::{STREAM_GAUGES, by_stream, consumer_lag, is_full, table_limits, table_sizes};
 use super::route::Router;
-use super::session::{Context, StreamSession};
+use super::session::StreamSession;
 use super::topics::TopicTracker;
 use super::{orphans, plain};
 use crate::channel::Channel;

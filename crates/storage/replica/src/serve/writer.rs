@@ -12,11 +12,10 @@ use sinew_wire::stream::{Append, Appended, Operation, Rejection, Response, STORI
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::authorize::check_operation;
 use super::caller::Caller;
+use super::context::CLEANUP_TIME;
 use super::errand::{Answer, Errand, Reply};
 use super::republish::Republisher;
-use super::session::CLEANUP_TIME;
 
 /// The writes that the log has at once. It refuses a client that exceeds its limit.
 const MAX_SENT: usize = StreamLimit::OpenWrites.allowed() - 1;
@@ -110,7 +109,7 @@ impl<T> Writer<T> {
 
     /// Queues an operation. The caller must have validated its entries. Live subscribers get them once they are stored.
     pub fn push(&mut self, operation: Operation, entries: Bytes, tag: T) {
-        let response = check_operation(&self.caller.permit, &operation).err().map(Response::NotExecuted);
+        let response = self.caller.gate().operation(&operation).err().map(Response::NotExecuted);
         self.add(Some(operation), entries, response, tag);
     }
 

@@ -8,6 +8,7 @@ mod large;
 mod model;
 mod order;
 mod plain;
+mod quotas;
 mod ruled;
 mod rules;
 mod support;

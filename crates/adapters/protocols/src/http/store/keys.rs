@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use sinew_access::Verb;
+use sinew_access::{Operation, Target};
 use sinew_replica::serve::{AppendError, Cursor, StoreClient, StoredMessage, of_kind};
 use sinew_topic::validate_topic;
 use sinew_wire::entry::Entry;
@@ -54,7 +54,6 @@ pub(super) async fn get(store: &StoreClient, context: &Context, asked: Asked) ->
     }
     asked.parameters.refuse(&["from", "limit", "preview"], "it needs history")?;
 
-    store.permit().check(Verb::Subscribe, &topic).map_err(Refusal::from)?;
     let Some((value, bucket)) = store.get_with_incarnation(&topic).await? else {
         return Err(HttpError(StatusCode::NOT_FOUND, format!("{}/{} has no value", asked.name, asked.second)));
     };
@@ -77,7 +76,7 @@ pub(super) async fn write(
     let Asked { name: bucket, second: key, parameters, request } = asked;
     let conditions = Conditions::of(request.headers());
     let timeout = parameters.timeout(context)?;
-    store.permit().check(Verb::Publish, &append.topic).map_err(Refusal::from)?;
+    store.permit().authorize(Operation::Publish, Target::name(&append.topic)).map_err(Refusal::from)?;
 
     let (headers, payload) =
         if delete { Default::default() } else { message::read(request, &parameters, context).await? };

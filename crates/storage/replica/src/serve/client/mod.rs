@@ -4,6 +4,7 @@
 //! deadline, follows pages, and gives each response its type.
 
 mod cursor;
+mod dead;
 mod listings;
 mod message;
 mod reads;
@@ -11,6 +12,7 @@ mod requests;
 mod writes;
 
 pub use cursor::{Cursor, Incarnation};
+pub use dead::DeadLetter;
 pub use listings::of_kind;
 pub use message::{Found, StoredMessage};
 pub use requests::StoreClient;

@@ -39,6 +39,8 @@ impl StoreClient {
 
     /// The current value of a key, and the incarnation of its bucket.
     pub async fn get_with_incarnation(&self, topic: &str) -> Result<Option<(StoredMessage, Incarnation)>, Rejection> {
+        self.caller.gate().read(topic)?;
+
         // The get brings this node's replica up to date, so looking there before and after saves a trip to the leader.
         let is_local = self.caller.context.local.has_replica();
         loop {
@@ -79,7 +81,8 @@ impl StoreClient {
     /// A scan that returns and counts nothing yet. It leaves out what the client may not read.
     pub fn scan_of(&self, scope: Scope, from: Start) -> Scan {
         let permissions = self.permit().permissions();
-        let except = permissions.denied(Verb::Subscribe).map(ToString::to_string).take(MAX_PATTERNS).collect();
+        let denied = permissions.denied(Verb::Subscribe).chain(permissions.denied(Verb::Read));
+        let except = denied.map(ToString::to_string).take(MAX_PATTERNS).collect();
         Scan {
             scope,
             except,

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use self::backlog::Backlog;
 use self::write::PlainWriter;
-use super::session::Context;
+use super::context::Context;
 
 /// A round that has had no answer for this long counts as failing. That is longer than a slow disk takes.
 const SILENCE: Duration = Duration::from_secs(3);

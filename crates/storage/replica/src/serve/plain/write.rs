@@ -16,8 +16,8 @@ use sinew_wire::stream::{Breach, Operation, Rejection, Response, Sequence, SkipR
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use crate::serve::context::Context;
 use crate::serve::errand::{Errand, Reply};
-use crate::serve::session::Context;
 
 /// The pause between two tries grows with the time that a write has taken.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);

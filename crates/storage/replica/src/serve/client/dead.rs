@@ -1,0 +1,88 @@
+//! Requeues and drops single dead letters.
+
+use sinew_access::{Operation as Row, Target};
+use sinew_stream::parse_patterns;
+use sinew_wire::entry::Entry;
+use sinew_wire::stream::{
+    Append, Appended, DEAD_LETTERS, Operation, Purge, Rejection, Scope, Which, requeue_id, without_cause,
+};
+
+use super::message::StoredMessage;
+use super::requests::StoreClient;
+use super::writes::AppendError;
+
+/// A dead letter that its client may read or drop.
+#[derive(Debug)]
+pub struct DeadLetter {
+    store: StoreClient,
+    scope: Scope,
+    message: StoredMessage,
+    source: String,
+}
+
+impl StoreClient {
+    /// A dead letter has the content of its original, so it needs the permission for both topics.
+    pub fn may_read_letter(&self, topics: [&str; 2]) -> bool {
+        parse_patterns(&topics.map(str::to_owned)).is_ok_and(|topics| {
+            self.caller.gate().allows(Row::Read, Target { topics: &topics, ..Target::stream(DEAD_LETTERS) })
+        })
+    }
+
+    /// `None` also for a letter that is hidden from the client.
+    pub async fn dead_letter(&self, seq: u64) -> Result<Option<DeadLetter>, Rejection> {
+        // Fails for a client that may see no dead letter at all.
+        let info = self.find(DEAD_LETTERS).await?;
+        let scope = Scope { stream: info.config.name, stream_id: info.id, topics: info.config.topics, filtered: false };
+        let Some(message) = self.as_node().select(scope.clone(), Which::Numbers(vec![seq])).await? else {
+            return Ok(None);
+        };
+        let Some((source, _)) = message.run.label.source.as_deref().cloned() else { return Ok(None) };
+
+        let topic = &message.run.label.topic;
+        let origin = topic.split('.').nth(1).unwrap_or(DEAD_LETTERS);
+        let may_purge = |stream| self.caller.gate().allows(Row::Purge, Target::stream(stream));
+        if !(self.may_read_letter([topic, &source]) || may_purge(origin) || may_purge(DEAD_LETTERS)) {
+            return Ok(None);
+        }
+
+        let scope = Scope { topics: vec![topic.clone()], filtered: true, ..scope };
+        Ok(Some(DeadLetter { store: self.clone(), scope, message, source }))
+    }
+}
+
+impl DeadLetter {
+    /// The id of the stream of dead letters.
+    pub const fn stream_id(&self) -> u64 {
+        self.scope.stream_id
+    }
+
+    /// Stores it again on its topic, and then removes it. Returns that topic and its new place.
+    pub async fn requeue(self) -> Result<(String, Appended), AppendError> {
+        let topics = [self.message.run.label.topic.clone(), self.source.clone()];
+        let target = Target { name: &self.source, ..Target::stream(DEAD_LETTERS) };
+        self.store.caller.gate().on_topics(Row::Requeue, target, &topics)?;
+
+        // A log that cannot remove the letter must not store it again.
+        let node = self.store.as_node();
+        node.execute(self.removal(0)).await?;
+
+        let id = requeue_id(self.scope.stream_id, self.message.seq);
+        let append = Append { topic: self.source.clone(), ..Append::default() };
+        let headers = without_cause(&self.message.headers);
+        let entry = Entry { id: id.as_bytes(), headers: &headers, ..self.message.entry() };
+        let appended = self.store.append(&append, entry, None).await?;
+
+        node.execute(self.removal(1)).await?;
+        Ok((self.source, appended))
+    }
+
+    /// Removes it.
+    pub async fn discard(self) -> Result<(), Rejection> {
+        self.store.execute(self.removal(1)).await
+    }
+
+    fn removal(&self, limit: u64) -> Operation {
+        let seq = self.message.seq;
+        Operation::Purge(Purge { scope: self.scope.clone(), from: seq, through: seq, limit })
+    }
+}

@@ -1,0 +1,95 @@
+//! Counts streams and consumers against the quotas of the login that has created them.
+//!
+//! A stream counts with its `keep_bytes`, not with its size. So no write has to look at a quota, and no other login can
+//! use one up by publishing.
+
+use sinew_wire::Quota;
+use sinew_wire::stream::{ConsumerRef, Operation, Rejection, StreamConfig};
+
+use crate::item::Account;
+use crate::state::State;
+
+/// What becomes a login's if its operation succeeds.
+pub(crate) enum Gain {
+    Stream(String),
+    Consumer { stream_id: u64, name: String },
+}
+
+impl Account {
+    /// Whether the operation can count against one of its quotas.
+    pub const fn limits(&self, operation: &Operation) -> bool {
+        match operation {
+            Operation::Create(_) | Operation::Update(_) | Operation::Define(_) => {
+                self.streams.is_some() || self.stored.is_some()
+            }
+            Operation::Consume { .. } | Operation::DefineConsumer(..) => self.consumers.is_some(),
+            _ => false,
+        }
+    }
+}
+
+impl State {
+    /// Fails if the operation would take the login past a quota.
+    pub(crate) fn check_quotas(&self, operation: &Operation, account: &Account) -> Result<Option<Gain>, Rejection> {
+        match operation {
+            Operation::Create(config) => self.gain_stream(config, false, account),
+            Operation::Update(config) => self.gain_stream(config, true, account),
+            Operation::Define(definition) => self.gain_stream(&definition.config, definition.exists, account),
+            Operation::Consume { consumer, .. } | Operation::DefineConsumer(consumer, _) => {
+                self.gain_consumer(consumer, account)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    pub(crate) fn assign(&mut self, gain: Gain, login: String) {
+        let holder = match gain {
+            Gain::Stream(name) => {
+                let stream = self.names.get(&name).and_then(|id| self.streams.get_mut(id));
+                stream.map(|stream| &mut stream.login)
+            }
+            Gain::Consumer { stream_id, name } => {
+                let consumer = self.streams.get_mut(&stream_id).and_then(|stream| stream.consumers.get_mut(&name));
+                consumer.map(|consumer| &mut consumer.login)
+            }
+        };
+
+        if let Some(holder) = holder {
+            *holder = Some(login);
+        }
+    }
+
+    /// A login that enlarges a stream takes it over.
+    fn gain_stream(&self, config: &StreamConfig, exists: bool, account: &Account) -> Result<Option<Gain>, Rejection> {
+        let grows = match self.named(&config.name) {
+            Ok(old) => exists && account.stored.is_some() && reserved(config) > reserved(&old.config),
+            Err(_) => !exists,
+        };
+        if !grows {
+            return Ok(None);
+        }
+
+        let others = || {
+            let own = self.streams.values().filter(|stream| stream.login.as_ref() == Some(&account.login));
+            own.map(|stream| &stream.config).filter(|other| other.name != config.name)
+        };
+        Quota::Streams.admit(account.streams, || others().count() as u64 + 1)?;
+        Quota::Stored.admit(account.stored, || others().map(reserved).fold(reserved(config), u64::saturating_add))?;
+        Ok(Some(Gain::Stream(config.name.clone())))
+    }
+
+    fn gain_consumer(&self, named: &ConsumerRef, account: &Account) -> Result<Option<Gain>, Rejection> {
+        if self.with_id(named.stream_id, &named.stream)?.consumers.contains_key(&named.name) {
+            return Ok(None);
+        }
+
+        let all = self.streams.values().flat_map(|stream| stream.consumers.values());
+        let own = all.filter(|consumer| consumer.login.as_ref() == Some(&account.login));
+        Quota::Consumers.admit(account.consumers, || own.count() as u64 + 1)?;
+        Ok(Some(Gain::Consumer { stream_id: named.stream_id, name: named.name.clone() }))
+    }
+}
+
+fn reserved(config: &StreamConfig) -> u64 {
+    config.keep_bytes.unwrap_or(u64::MAX)
+}
