@@ -1,0 +1,245 @@
+"""Every operation, through every protocol that has it, for several roles. `sinew acl check` must agree."""
+
+import itertools
+import json
+import re
+import shlex
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from jetstream_support import HOUR, Connect
+from nats_support import flush
+from nodes import HERE, PATIENCE, Node, Nodes, sinew, wait_until
+from realm_support import Login, start
+
+READS = "read get list-topics"
+WORKS = "consume ack add-consumer dismiss"
+MANAGES = "create update remove purge manage remove-consumer change-consumer"
+
+# The flags of each role, and all that it may do.
+ROLES = {
+    "writer": ("--publish t.> --call t.>", "publish clear call"),
+    "subscriber": ("--subscribe t.> --serve t.>", f"subscribe serve {READS} {WORKS}"),
+    "watcher": ("--subscribe t.> --no-consume", f"subscribe {READS}"),
+    "live": ("--subscribe t.> --no-read", "subscribe"),
+    "worker": ("--consume *.work", "consume ack"),
+    "mender": ("--read t.> --read $dead.> --publish t.>", f"publish clear compare requeue {READS} {WORKS}"),
+    "team": ("--subscribe t.> --publish t.> --manage t-*", f"publish subscribe clear compare {READS} {WORKS} {MANAGES}"),
+    "core": ("--everything --deny publish=$JS.>", "publish subscribe call serve compare manage import store admin"),
+}
+
+
+def consumer(name: str, **settings: Any) -> str:
+    config = {"durable_name": name, "ack_policy": "explicit", **settings}
+    return f"$JS.API.CONSUMER.CREATE.@S.{name} " + json.dumps({"stream_name": "@S", "config": config})
+
+
+# The arguments of `acl check`, and the operation in each protocol. Each attempt gets a new stream @S on @T.>.
+OPERATIONS = {
+    "publish": ("@T.a", "cli pub @T.a x --level durable", "http POST /pub/@T.a", "nats @T.a x", "mqtt publish"),
+    "subscribe": ("@T.>", "cli sub @T.> --for 1ms", "http GET /sub/@T.a", "nats SUB @T.>", "mqtt subscribe"),
+    "call": ("t.echo", "cli call t.echo x", "http POST /req/t.echo", "nats t.echo x"),
+    "serve": ("@T", "serve @T"),
+    "read": ("@T.>", "cli sub @T.> --from first --count 1", "http GET /streams/@S/messages", 'nats $JS.API.STREAM.MSG.GET.@S {"last_by_subj":"@T.a"}'),
+    "get": ("@T.a", "cli stream get @S 1", 'nats $JS.API.STREAM.MSG.GET.@S {"seq":1}'),
+    "list-topics": ("@T.>", "cli stream topics @S", 'nats $JS.API.STREAM.INFO.@S {"subjects_filter":">"}'),
+    "compare": ("@T.b", "header Nats-Expected-Last-Subject-Sequence=0 Nats-Expected-Last-Subject-Sequence-Subject=@T.b"),
+    "consume": ("@S.work --topic @T.>", "cli sub @T.> --consumer work --count 1", "http POST /take/@S?consumer=work", "nats $JS.API.CONSUMER.MSG.NEXT.@S.work 1"),
+    "ack": ("@S.work --topic @T.>", "http POST /ack/@R", "ack @R"),
+    "add-consumer": ("@S.new --topic @T.>", "cli sub @T.> --consumer new --count 1", "http POST /take/@S?consumer=new", "nats " + consumer("new")),
+    "change-consumer": (
+        "@S.work --topic @T.>",
+        "cli sub @T.> --consumer work --max-deliveries 2 --count 1",
+        "http POST /take/@S?consumer=work&max-deliveries=2",
+        "nats " + consumer("work", max_deliver=2),
+    ),
+    "dismiss": ("@S.brief --topic @T.>", "nats $JS.API.CONSUMER.DELETE.@S.brief"),
+    "remove-consumer": ("@S.work", "cli stream rm @S --consumer work", "http DELETE /streams/@S/consumers/work", "nats $JS.API.CONSUMER.DELETE.@S.work"),
+    "create": (
+        "@Sn --topic @Tn",
+        "cli stream create @Sn --topics @Tn",
+        "http PUT /streams/@Sn?topics=@Tn",
+        'nats $JS.API.STREAM.CREATE.@Sn {"name":"@Sn","subjects":["@Tn"]}',
+    ),
+    "update": (
+        "@S --topic @T.>",
+        "cli stream set @S --keep-count 9",
+        "http PATCH /streams/@S?keep-count=9",
+        'nats $JS.API.STREAM.UPDATE.@S {"name":"@S","subjects":["@T.>"],"max_msgs":9}',
+    ),
+    "remove": ("@S", "cli stream rm @S", "http DELETE /streams/@S", "nats $JS.API.STREAM.DELETE.@S"),
+    "purge": ("@S", "cli stream purge @S", "nats $JS.API.STREAM.PURGE.@S"),
+    "clear": ("@T.a", 'nats $JS.API.STREAM.PURGE.@S {"filter":"@T.a"}'),
+    "manage": ("@S", "header Nats-Rollup=all"),
+    "requeue": ("@T.a --topic $dead.@S.work", "cli queue requeue @S", "http POST /dead/@D/requeue"),
+    "copy": ("@S", "cli stream set @S --to-hub"),
+    # It takes a second store. The tests of the SDK send its operation.
+    "import": ("@S",),
+    "store": ("", "cli store"),
+    "admin": ("", "http GET /denials"),
+}
+STREAMS = (f"t-{number}" for number in itertools.count())
+
+
+@pytest.fixture(scope="module")
+def admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Login]:
+    with Nodes(tmp_path_factory.mktemp("realm")) as nodes:
+        login = Login(start(nodes, 4491), "admin", "--everything")
+        with login.node.running("serve", "t.echo", login.identity):
+            wait_until(lambda: is_served(login.node, "t.echo"), "the service runs")
+            yield login
+
+
+def is_served(node: Node, name: str) -> bool:
+    return any(row["name"] == name for row in node.api("services")["services"])
+
+
+async def prepare(admin: Login, client: Any, text: str) -> tuple[str, str]:
+    """Creates a stream with a message and what else `text` names. Returns the stream, and the text filled in."""
+    stream = next(STREAMS)
+    js = client.jetstream(timeout=PATIENCE)
+    await js.add_stream(name=stream, subjects=[f"t.{stream}.>"], allow_rollup_hdrs=True)
+    await js.publish(f"t.{stream}.a", b"x")
+    await js.add_consumer(stream, durable_name="work", ack_wait=HOUR)
+
+    if "brief" in text:
+        await js.add_consumer(stream, name="brief", inactive_threshold=HOUR)
+    if "@R" in text:
+        text = text.replace("@R", admin.ok(f"POST /take/{stream}?consumer=work")["receipt"])
+    if "requeue" in text:
+        admin.ok(f"POST /ack/{admin.ok(f'POST /take/{stream}?consumer=own')['receipt']}?as=dead")
+        text = text.replace("@D", str(admin.ok(f"GET /dead?stream={stream}")["messages"][0]["seq"]))
+    return stream, fill(text, stream)
+
+
+def fill(text: str, stream: str) -> str:
+    return text.replace("@S", stream).replace("@T", f"t.{stream}")
+
+
+async def has_violation(client: Any) -> bool:
+    await flush(client)
+    errors = [str(client.errors.get_nowait()) for _ in range(client.errors.qsize())]
+    assert all("permissions violation" in error for error in errors), errors
+    return bool(errors)
+
+
+async def ask(client: Any, subject: str, body: str = "", headers: dict[str, str] | None = None) -> bool:
+    """Whether a NATS request is allowed. Any other failure than a denial fails the test."""
+    if subject == "SUB":
+        await client.subscribe(body)
+        return not await has_violation(client)
+
+    replies = await client.subscribe(client.new_inbox())
+    await client.publish(subject, body.encode(), replies.subject, headers)
+    if await has_violation(client):
+        return False
+
+    reply = await replies.next_msg(PATIENCE)
+    text = f"{reply.headers} {reply.data!r}"
+    assert "may not" in text or not re.search("error|Status", text), f"{subject}: {text}"
+    return "may not" not in text
+
+
+async def attempt(way: str, stream: str, admin: Login, login: Login, client: Any, device: Any) -> bool:
+    match way.split(" ", 1):
+        case ["cli", line]:
+            done = login.cli(line)
+            assert done.returncode in (0, 6), f"{way}: {done.stderr!r}"
+            return done.returncode == 0
+        case ["http", line]:
+            status, text = login.http(line)
+            # A dead letter that a client may not read is hidden.
+            assert status in (200, 201, 204, 403) or (status == 404 and "/dead/" in line), f"{way}: {text}"
+            return status < 300
+        case ["nats", line]:
+            return await ask(client, *line.split(" ", 1))
+        case ["header", pairs]:
+            return await ask(client, f"t.{stream}.a", "x", dict(pair.split("=") for pair in pairs.split()))
+        case ["mqtt", method]:
+            return {0: True, 1: True, 0x87: False}[getattr(device, method)(f"t/{stream}/a")]
+        case ["ack", _]:
+            return await acknowledge(client, stream, admin)
+        case ["serve", name]:
+            with login.node.running("serve", name, login.identity) as process:
+                wait_until(lambda: process.poll() == 6 or is_served(login.node, name), "it serves or is denied")
+                return process.poll() is None
+    raise AssertionError(way)
+
+
+async def acknowledge(client: Any, stream: str, admin: Login) -> bool:
+    if not await ask(client, f"$JS.ACK.{stream}.work.1.1.1.1.0", "+ACK"):
+        return False
+    return admin.ok(f"GET /streams/{stream}/consumers")["consumers"][0]["pending"] == 0
+
+
+def test_the_operations_are_those_of_the_manual() -> None:
+    table = (HERE / "../../docs/reference/permissions.md").read_text().split("## Operations")[1].split("\n#")[0]
+    assert re.findall(r"^\| `(.+?)` ", table, re.MULTILINE) == list(OPERATIONS)
+
+
+@pytest.mark.parametrize("role", ROLES)
+async def test_every_protocol_allows_the_same(role: str, admin: Login, connect: Connect, mqtt: Any) -> None:
+    flags, allowed = ROLES[role]
+    node = admin.node
+    login = Login(node, role, flags)
+    owner = await connect(node, token=admin.token)
+    client = await connect(node, token=login.token)
+    device = mqtt(node, login=login.pair)
+
+    wrong = []
+    for operation, (subject, *ways) in OPERATIONS.items():
+        expected = operation in allowed.split()
+        answer = sinew(node.home, "acl", "check", role, operation, *shlex.split(fill(subject, "t-x")), check=False)
+        # A comparison comes with a publish, which `acl check` is asked about by itself.
+        granted = expected or (operation == "compare" and "read" in allowed.split())
+        if answer.returncode != (0 if granted else 6):
+            wrong.append(f"acl check {operation}: {answer.stdout!r} {answer.stderr!r}")
+
+        for way in ways:
+            stream, filled = await prepare(admin, owner, way)
+            if await attempt(filled, stream, admin, login, client, device) != expected:
+                wrong.append(way)
+    assert wrong == []
+
+
+async def test_a_named_consumer_gives_no_other_and_is_not_created(admin: Login, connect: Connect, name: str) -> None:
+    owner = await connect(admin.node, token=admin.token)
+    own, own_receipt = await prepare(admin, owner, "@R")
+    other, receipt = await prepare(admin, owner, "@R")
+    worker = Login(admin.node, name, f"--subscribe t.> --no-read --consume {own}.*")
+
+    assert worker.http(f"POST /ack/{receipt}")[0] == 403
+    # This receipt has the name of one stream and the id of the other.
+    assert worker.http(f"POST /ack/{receipt.replace(other, own)}")[0] == 404
+    assert worker.http(f"POST /take/{own}?consumer=new")[0] == 403
+    assert worker.cli(f"sub t.{own}.> --consumer new --count 1").returncode == 6
+    worker.ok(f"POST /ack/{own_receipt}")
+
+
+async def test_a_login_gets_only_its_own_keys_by_revision(admin: Login, jetstream: Connect, name: str) -> None:
+    for key in ("own", "other"):
+        admin.ok(f"PUT /kv/{name}/{key}", key)
+    login = Login(admin.node, name, f"--subscribe $KV.{name}.own")
+
+    bucket = await (await jetstream(admin.node, token=login.token)).key_value(name)
+    assert (await bucket.get("own", 1)).value == b"own"
+    assert login.cli(f"stream get {name} 2").returncode == 4
+
+
+@pytest.mark.parametrize(("subject", "group"), [("_INBOX.jobs", "workers"), ("t.jobs", "")])
+async def test_a_watcher_takes_nothing_from_a_push_consumer(subject: str, group: str, admin: Login, connect: Connect, name: str) -> None:
+    owner = await connect(admin.node, token=admin.token)
+    stream, _ = await prepare(admin, owner, "")
+    js = owner.jetstream(timeout=PATIENCE)
+
+    subscriptions = []
+    for number, flags in enumerate(("--subscribe t.>", "--subscribe t.> --no-consume")):
+        client = await connect(admin.node, token=Login(admin.node, f"{name}{number}", flags).token)
+        subscriptions.append(await client.subscribe(subject, group))
+        assert not await has_violation(client)
+
+    await js.add_consumer(stream, durable_name="push", deliver_subject=subject, deliver_group=group or None)
+    assert (await subscriptions[0].next_msg(PATIENCE)).data == b"x"
+    assert subscriptions[1].pending_msgs == 0
