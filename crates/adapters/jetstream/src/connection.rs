@@ -132,7 +132,7 @@ impl Connection {
     pub fn publish(&mut self, message: &Publish<'_>) -> Result<(), Refusal> {
         let topic = std::str::from_utf8(message.topic)
             .map_err(|_| Refusal::InvalidName("the topic is not UTF-8".to_owned()))?;
-        if topic.starts_with("$JS.") {
+        if topic.starts_with("$JS.") && (topic.starts_with("$JS.API.") || !self.port.is_answer(topic)) {
             // Like an inbox, these subjects need no allow, but a deny applies to them.
             self.port.log.store.permit().check_reply(Verb::Publish, topic)?;
         }

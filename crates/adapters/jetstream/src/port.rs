@@ -134,6 +134,12 @@ impl Port {
         })
     }
 
+    /// Counts a message as the reply to one that the client has received, if only that allows it.
+    pub(crate) fn is_answer(&self, topic: &str) -> bool {
+        !self.log.store.permit().is_unrestricted()
+            && self.queue.upgrade().is_some_and(|queue| queue.client().answer(topic, 1))
+    }
+
     pub(crate) fn reply(&self, inbox: &Inbox, headers: Bytes, payload: impl Into<Bytes>) {
         if let Some(address) = self.address(inbox) {
             self.send(address.message(headers, payload.into()));

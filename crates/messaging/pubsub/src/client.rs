@@ -5,13 +5,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use sinew_access::{Permit, Verb};
+use sinew_access::{Permit, Reason, Replies, Verb};
 use sinew_connection::Outgoing;
 use sinew_core::Batch;
 use sinew_topic::{Pattern, covers, overlaps};
 use sinew_wire::Features;
+use sinew_wire::entry::Entries;
 
 use crate::confirm::{Ack, Outcome, PendingAck, PendingAcks, Reply, Wants};
+use crate::open_requests::OpenRequests;
+use crate::reply;
 use crate::run::Slice;
 use crate::shared_queue::SharedQueue;
 use crate::stored::capture::Acknowledge;
@@ -27,6 +30,8 @@ pub struct ClientState {
     pub(crate) queue: Option<Arc<SharedQueue>>,
     /// Deliveries that the client has yet to confirm.
     pending_acks: Mutex<PendingAcks>,
+    /// Boxed, because few clients need it.
+    requests: Mutex<Option<Box<OpenRequests>>>,
     /// The client is not responding.
     pub(crate) silent: AtomicBool,
     /// See [`crate::SessionQueue::filter_wide_patterns`].
@@ -52,6 +57,7 @@ impl ClientState {
             queue,
             outgoing: Arc::default(),
             pending_acks: Mutex::new(PendingAcks::after(0)),
+            requests: Mutex::default(),
             silent: AtomicBool::new(false),
             filters_wide_patterns: AtomicBool::new(false),
             has_push_consumers: AtomicBool::new(false),
@@ -88,6 +94,45 @@ impl ClientState {
         let permissions = self.permit.permissions();
         let allowed = || permissions.allowed(Verb::Subscribe).map(|(_, allowed)| allowed);
         allowed().any(|allowed| overlaps(allowed, pattern)) && !allowed().any(|allowed| covers(allowed, pattern))
+    }
+
+    /// The limits of a client that may answer the requests that it receives.
+    #[inline]
+    pub(crate) fn replies(&self) -> Option<Replies> {
+        if self.permit.is_unrestricted() { None } else { self.permit.permissions().replies() }
+    }
+
+    /// Notes the reply addresses of messages that are being delivered.
+    pub(crate) fn note_requests(&self, slice: &Slice, now: Instant) {
+        if self.replies().is_none() {
+            return;
+        }
+
+        // A requester must not make the client write to a bucket, or acknowledge a job.
+        let addresses = Entries::new(slice.block()).filter_map(|(_, entry)| reply::address(&entry));
+        for address in addresses.map(reply::without_route).filter(|address| !address.starts_with('$')) {
+            self.note_request(address, now);
+        }
+    }
+
+    /// Lets the client reply to an address, if its line has the field `replies`.
+    pub fn note_request(&self, address: &str, now: Instant) {
+        if let Some(limits) = self.replies().filter(|_| self.lacks_allow(address)) {
+            self.requests.lock().get_or_insert_default().insert(address, limits, now);
+        }
+    }
+
+    /// Whether the client may publish these messages as replies to a request that it has received. If so, they are
+    /// counted. With 0 messages, this only asks about the next one.
+    pub fn answer(&self, address: &str, messages: u64) -> bool {
+        let Some(limits) = self.replies().filter(|_| self.lacks_allow(address)) else { return false };
+        self.requests.lock().as_mut().is_some_and(|open| open.answer(address, messages, limits, Instant::now()))
+    }
+
+    /// A request stands in for an allow, but lifts no deny.
+    fn lacks_allow(&self, address: &str) -> bool {
+        sinew_topic::validate_topic(address).is_ok()
+            && matches!(self.permit.permissions().check(Verb::Publish, address).reason, Reason::NotAllowed(_))
     }
 
     /// Tells apart the far sides on this node. 0 for any other client.

@@ -40,6 +40,7 @@ mod interest;
 mod last_published;
 mod node;
 mod node_queue;
+mod open_requests;
 mod overlooked;
 mod oversized;
 mod persistent;

@@ -75,6 +75,8 @@ pub struct Publisher {
     /// The only subscribers that it reaches, if it publishes for another realm.
     pub(crate) part: Option<Part>,
     allowed: LastVerdict,
+    /// The last reply that only its request has allowed.
+    answered: LastVerdict,
     /// The denial that the client was last informed of.
     denied: LastVerdict,
     /// The route used last: most publishers stay on a topic for a while.
@@ -167,6 +169,7 @@ impl Publisher {
             is_node_itself: false,
             part: None,
             allowed: LastVerdict::default(),
+            answered: LastVerdict::default(),
             denied: LastVerdict::default(),
             last_route: None,
             searched: false,
@@ -301,7 +304,7 @@ impl Publisher {
     fn dispatch(&mut self, mut work: PendingRun, now: Instant) {
         let mut reply_route = None;
         if !self.is_cleared(&work.run.topic) {
-            match self.authorize(&work.run.topic, work.retain) {
+            match self.authorize(&work.run.topic, work.retain, work.run.messages.into()) {
                 Ok(Some((node, address))) => {
                     (reply_route, work.run.topic) = (self.reply_route(node, &address), address)
                 }

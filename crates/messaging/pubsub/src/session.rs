@@ -81,6 +81,7 @@ impl SessionQueue {
             metrics.delivered.inc_by(messages);
             metrics.deliver_seconds.observe(now.saturating_duration_since(slice.run().received), messages);
             if slice.run().any_headers {
+                self.client.note_requests(slice, now);
                 trace_delivery(slice, &metrics.spans);
             }
         }

@@ -184,15 +184,17 @@ impl MqttServer {
     async fn connect(&self, connection: &mut Connection) -> Result<(Box<Client>, Hold), Refusal> {
         let from = connection.remote.address;
         let connect = self.context.handshake_step(from, read_connect(connection)).await.unwrap_or_else(Err);
-        let connect = connect.inspect_err(|reason| connection.count_failed_handshake(reason))?;
+        let mut connect = connect.inspect_err(|reason| connection.count_failed_handshake(reason))?;
         let id = match connect.client_id.as_str() {
             "" => format!("auto-{:032x}", rand::random::<u128>()),
             chosen => chosen.to_owned(),
         };
         let credentials = connection.certified.take().map_or_else(|| credentials(&connect), Credentials::Certificate);
         let hello = Hello { protocol: "mqtt", name: id.clone(), credentials, remote: connection.remote };
-        let mut session =
-            self.log_in(hello, &connect).await.inspect_err(|reason| connect.refuse(reason, &mut connection.output))?;
+        let mut session = self
+            .log_in(hello, &mut connect)
+            .await
+            .inspect_err(|reason| connect.refuse(reason, &mut connection.output))?;
         connection.end_handshake();
 
         self.context.draining.run_until_cancelled(self.join_realm().cancelled()).await;
@@ -234,7 +236,7 @@ impl MqttServer {
         Ok((client, hold))
     }
 
-    async fn log_in(&self, hello: Hello, connect: &Connect) -> Result<ClientSession, Refusal> {
+    async fn log_in(&self, hello: Hello, connect: &mut Connect) -> Result<ClientSession, Refusal> {
         let mut session = ClientSession::open(&self.context, hello).await?;
         // A will on a topic with `$` does not fail the login, because mosquitto bridges set one under `$SYS` by default.
         // It is published only if the client may publish there.
@@ -244,6 +246,11 @@ impl MqttServer {
             .filter(|will| !will.name.starts_with(DOLLAR))
             .map(|will| session.may_publish(&will.name))
         {
+            // The devices of an imported broker were admitted with such a will. The denial has been recorded.
+            Some(Err(Refusal::Denied(_))) if session.permit().permissions().is_explicit() => {
+                connect.will = None;
+                Ok(session)
+            }
             Some(Err(reason @ (Refusal::InvalidName(_) | Refusal::Denied(_)))) => {
                 session.ended(&End::Refused(reason.clone()));
                 Err(reason)

@@ -48,6 +48,10 @@ impl ClientSession {
                 return true;
             }
             let Some(Outgoing { subscriptions, subject, reply, headers, payload }) = jetstream.pop() else { break };
+            // The client has chosen the address in the trace of its own request.
+            if let Some(address) = reply.as_ref().filter(|_| !subject.starts_with("$JS.API.")) {
+                self.queue.client().note_request(address, now);
+            }
             for &subscription in &*subscriptions {
                 let message = Direct {
                     subscription,

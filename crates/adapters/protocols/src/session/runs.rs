@@ -89,8 +89,9 @@ impl Runs {
         now: Instant,
     ) -> Result<u64, Refusal> {
         self.check_size(&entry)?;
-        let continues =
-            matches!(&self.open, Some((topic, open)) if topic.as_str().as_bytes() == name && *open == options);
+        let continues = self.open.as_ref().is_some_and(|(topic, open)| {
+            topic.as_str().as_bytes() == name && *open == options && !self.publisher.counts_replies(topic)
+        });
         if !continues || self.entries.len() + entry.encoded_len() > MAX_RUN_BYTES {
             self.flush(now);
             self.open = Some((self.allowed_topic(name)?, options));

@@ -18,7 +18,14 @@ impl Publisher {
     /// The topic is reserved, or the access list does not allow it. The second kind is recorded.
     #[inline]
     pub fn check(&mut self, topic: &Topic) -> Result<(), Refusal> {
-        if self.is_cleared(topic) { Ok(()) } else { self.authorize(topic, false).map(drop) }
+        if self.is_cleared(topic) { Ok(()) } else { self.authorize(topic, false, 0).map(drop) }
+    }
+
+    /// Whether the messages on a [checked](Self::check) topic are counted as replies. Each then needs a run of its own,
+    /// or one too many would have all of them refused.
+    #[inline]
+    pub fn counts_replies(&self, topic: &Topic) -> bool {
+        matches!(&self.sender, Sender::Client(client) if self.answered.covers(topic, client.permit.generation()))
     }
 
     /// Whether the topic is known to be allowed, and is no reply address.
@@ -35,8 +42,14 @@ impl Publisher {
     }
 
     /// Checks a topic that is not cleared. For a reply address, checks and returns the address behind the prefix.
+    /// `messages` is 0 unless they are published now.
     #[inline(never)]
-    pub(super) fn authorize(&mut self, topic: &Topic, retain: bool) -> Result<Option<(u64, Topic)>, Refusal> {
+    pub(super) fn authorize(
+        &mut self,
+        topic: &Topic,
+        retain: bool,
+        messages: u64,
+    ) -> Result<Option<(u64, Topic)>, Refusal> {
         let Sender::Client(client) = &self.sender else {
             return Err(Refusal::Denied("the publisher is revoked".to_owned()));
         };
@@ -45,9 +58,14 @@ impl Publisher {
         if sinew_topic::is_read_only(name) && !self.is_node_itself {
             return Err(Refusal::Reserved);
         }
+
         // Answering a request needs no allow, but storing a value does.
-        if retain || !sinew_topic::is_inbox(name) {
-            let generation = client.permit.generation();
+        let generation = client.permit.generation();
+        if !retain && client.answer(name, messages) {
+            // A run that is published goes on under the address behind the prefix.
+            let published = reply.as_ref().filter(|_| messages > 0).map(|(_, address)| address);
+            self.answered.set(published.unwrap_or(topic), generation);
+        } else if retain || !sinew_topic::is_inbox(name) || client.replies().is_some() {
             client.permit.check(Verb::Publish, name)?;
             if reply.is_none() {
                 self.allowed.set(topic, generation);
@@ -98,7 +116,7 @@ impl Publisher {
     /// Drops the blocked run if its publisher has lost the permission while it waited.
     pub(super) fn recheck_blocked(&mut self) {
         let Some(topic) = self.delivery.blocked_slice().map(|slice| slice.run().topic.clone()) else { return };
-        if self.check(&topic).is_err() {
+        if !self.counts_replies(&topic) && self.check(&topic).is_err() {
             self.delivery.miss_blocked(DropReason::Denied);
         }
     }
