@@ -275,12 +275,12 @@ async def observe_jetstream():
     return allowed
 
 
-async def test_jetstream_permissions_never_widen_and_narrow_only_where_listed(nodes, tmp_path):
+async def test_jetstream_permissions_carry_over(nodes, tmp_path):
     users = "\n".join(f"{{ user: {user}, password: pw, permissions: {{ publish: {rule} }} }}" for user, rule in JETSTREAM_USERS.items())
     config = tmp_path / "nats.conf"
     config.write_text(f'listen: 127.0.0.1:4524\njetstream {{ store_dir: "{tmp_path}/js" }}\nauthorization {{ users: [\n{users}\n] }}\n')
     with running(NATS_SERVER, config, 4524):
         before = await observe_jetstream()
-    assert b"$JS.API.STREAM.MSG.GET.orders is refused" in run_import(nodes, config, "--at", "127.0.0.1:4525").stdout
+    run_import(nodes, config, "--at", "127.0.0.1:4525")
     nodes.node("--config", nodes.home / "new/sinew.toml", listen=("quic://127.0.0.1:4525",))
-    assert await observe_jetstream() == before - {("single", "read")}
+    assert await observe_jetstream() == before

@@ -30,7 +30,9 @@ impl Logins {
                 );
             }
         }
-        if self.users.is_empty() && !self.roles.iter().any(|role| matches!(role.name.as_str(), "anonymous" | "local")) {
+        if self.users.is_empty()
+            && !self.roles.iter().any(|role| matches!(role.name.as_str(), "anonymous" | "local" | Self::CERTIFICATES))
+        {
             plan.differs(&self.at, "no client can log in yet: add them with sinew grant");
         }
         plan.logins = Some(self);

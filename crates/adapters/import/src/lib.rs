@@ -1,7 +1,7 @@
 //! Translates the configuration of Mosquitto or nats-server into Sinew's settings and access list.
 //!
 //! [`import`] returns a [`Plan`], with a [`Remark`] for each line that has no equivalent. Where a restriction cannot be
-//! translated exactly, the plan allows less rather than more, or says so.
+//! translated exactly, the plan allows less and says so, or the import fails.
 //!
 //! The crate is pure: it reads files and variables through a [`Host`]. Errors and remarks never quote a password.
 
@@ -16,6 +16,7 @@ mod mosquitto;
 mod nats;
 mod place;
 mod plan;
+mod via;
 
 use std::path::Path;
 

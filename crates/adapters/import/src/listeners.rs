@@ -24,6 +24,8 @@ pub(crate) struct Listener {
     pub(crate) host: Option<String>,
     pub(crate) port: u16,
     pub(crate) tls: Option<Tls>,
+    /// It has a `no_auth_user` in place of the server's.
+    pub(crate) has_own_guest: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -32,6 +34,8 @@ pub(crate) struct Tls {
     pub(crate) key: Given,
     /// Set if clients need a certificate.
     pub(crate) client_ca: Option<Given>,
+    /// The fields of that certificate that are the login, as `tls.login` names them.
+    pub(crate) login: &'static [&'static str],
 }
 
 impl Listener {
@@ -39,6 +43,16 @@ impl Listener {
         self.host
             .as_deref()
             .is_some_and(|host| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
+    }
+
+    /// Whether everybody who reaches the host can try a password.
+    pub(crate) fn is_public(&self) -> bool {
+        matches!(self.host.as_deref(), None | Some("0.0.0.0" | "::"))
+            && self.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none())
+    }
+
+    pub(crate) fn maps_certificates(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| !tls.login.is_empty())
     }
 
     /// Whether logins cross the network unencrypted.
@@ -83,7 +97,7 @@ pub(crate) fn parse_host(text: &str, at: &Place) -> Result<String, Error> {
 }
 
 /// Sets the listeners and the TLS files. `plan.logins` must be final.
-pub(crate) fn translate(listeners: &[Listener], files: &mut Files<'_>, plan: &mut Plan) {
+pub(crate) fn translate(listeners: &[Listener], files: &mut Files<'_>, plan: &mut Plan) -> Result<(), Error> {
     let any = if files.host.has_ipv6() { "::" } else { "0.0.0.0" };
     let url = |listener: &Listener| {
         format!("{}://{}", listener.scheme(), authority(listener.host.as_deref().unwrap_or(any), listener.port))
@@ -95,7 +109,7 @@ pub(crate) fn translate(listeners: &[Listener], files: &mut Files<'_>, plan: &mu
 
     let secured: Vec<_> =
         listeners.iter().filter_map(|listener| Some((&listener.at, listener.tls.as_ref()?))).collect();
-    let Some((_, first)) = secured.first() else { return };
+    let Some((_, first)) = secured.first() else { return Ok(()) };
     let client_ca = secured.iter().find_map(|(_, tls)| tls.client_ca.as_ref());
     let paths =
         [("tls.certificate", Some(&first.certificate)), ("tls.key", Some(&first.key)), ("tls.client_ca", client_ca)];
@@ -111,13 +125,37 @@ pub(crate) fn translate(listeners: &[Listener], files: &mut Files<'_>, plan: &mu
             let used = &first.certificate.1;
             plan.differs(&tls.certificate.1, format_args!("all TLS listeners use one certificate, that of {used}"));
         }
-        if let Some((named, used)) = client_ca
-            && tls.client_ca.as_ref().is_none_or(|(own, _)| own != named)
-        {
-            plan.differs(
-                at,
-                format_args!("clients of all TLS listeners need a certificate from the authority of {used}"),
-            );
+        match (client_ca, &tls.client_ca) {
+            (Some((named, used)), Some((own, at))) if own != named => {
+                return Err(at.error(format_args!("all listeners trust the same authorities: use the file of {used}")));
+            }
+            (Some((_, used)), None) => {
+                plan.differs(
+                    at,
+                    format_args!("clients of all TLS listeners need a certificate from the authority of {used}"),
+                );
+            }
+            _ => {}
         }
     }
+
+    certificate_logins(listeners, plan)
+}
+
+fn certificate_logins(listeners: &[Listener], plan: &mut Plan) -> Result<(), Error> {
+    let secured = || listeners.iter().filter_map(|listener| Some((listener, listener.tls.as_ref()?.login)));
+    let Some((first, fields)) = secured().find(|(_, fields)| !fields.is_empty()) else { return Ok(()) };
+    let mapping = listeners.iter().filter(|listener| listener.maps_certificates());
+    let ports: Vec<_> = mapping.map(|listener| i64::from(listener.port)).collect();
+
+    plan.require("tls.login", fields.to_vec());
+    for (other, _) in secured().filter(|(_, own)| *own != fields) {
+        if ports.contains(&i64::from(other.port)) {
+            return Err(other
+                .at
+                .error(format_args!("this listener must take the login from a certificate as {} does", first.at)));
+        }
+        plan.require("tls.login_ports", ports.clone());
+    }
+    Ok(())
 }

@@ -53,6 +53,9 @@ pub(crate) fn name(text: &str) -> Name {
 }
 
 impl Logins {
+    /// The role of the client certificates that have no line.
+    pub(crate) const CERTIFICATES: &'static str = "certificates";
+
     pub(crate) const fn new(at: Place) -> Self {
         Self { at, users: BTreeMap::new(), roles: Vec::new() }
     }
@@ -68,12 +71,19 @@ impl Logins {
     /// The list or one of its lines would be too long.
     pub fn add_to(&self, list: &List, mut seed: impl FnMut() -> [u8; 32]) -> Result<List, Error> {
         let mut list = list.clone();
+        let mut parts = Vec::new();
         for Role { at, name, rules, plain } in &self.roles {
-            let edited = if *plain { list.anonymous_role(rules, true) } else { list.role(name, rules) };
-            list = edited.map_err(|error| at.error(format_args!("the role {name}: {error}; {USE_WILDCARDS}")))?;
+            let failed = |error| at.error(format_args!("the role {name}: {error}; {USE_WILDCARDS}"));
+            let rules = shorten(rules, &mut parts, &mut list).map_err(failed)?;
+            list = if *plain { list.anonymous_role(&rules, true) } else { list.role(name, &rules) }.map_err(failed)?;
+            if name.as_str() == Self::CERTIFICATES {
+                list = list.certificate_issuer(name, name).map_err(failed)?;
+            }
         }
-        let mut text = list.to_string();
+
+        let mut text = String::new();
         for ((login, user), name) in self.users.iter().zip(self.names()) {
+            let failed = |error| user.at.error(format_args!("the rules of {login:?}: {error}; {USE_WILDCARDS}"));
             let credential = match &user.secret {
                 Secret::Stored(credential) => **credential,
                 Secret::Clear(password) => Credential::hash_password(password, seed()),
@@ -81,9 +91,9 @@ impl Logins {
             let client = Client {
                 credential,
                 role: user.role.clone(),
-                rules: user.rules.clone(),
+                rules: shorten(&user.rules, &mut parts, &mut list).map_err(failed)?,
                 plain: user.plain,
-                user: (credential.is_password() && login != name.as_str()).then(|| login.clone()),
+                user: (!matches!(credential, Credential::Nkey(_)) && login != name.as_str()).then(|| login.clone()),
             };
             let line = client.line(&name);
             if line.len() > MAX_LINE_BYTES {
@@ -92,7 +102,7 @@ impl Logins {
             }
             let _ = writeln!(text, "{line}");
         }
-        text.parse().map_err(|error| self.at.error(format_args!("the new access list: {error}")))
+        format!("{list}{text}").parse().map_err(|error| self.at.error(format_args!("the new access list: {error}")))
     }
 
     /// A name for each user's line. None is the login of another user.
@@ -106,6 +116,26 @@ impl Logins {
         let names = self.users.keys().map(|login| login.parse().ok().or_else(|| choose(login.as_str())));
         names.map(|name| name.expect("the names never run out")).collect()
     }
+}
+
+/// Moves rules that exceed a line into roles. `parts` has the roles so far, which users with the same rules share.
+fn shorten(rules: &Rules, parts: &mut Vec<Rules>, list: &mut List) -> Result<Rules, sinew_access::Error> {
+    let split = rules.clone().split();
+    if split.len() == 1 {
+        return Ok(rules.clone());
+    }
+
+    let mut short = Rules::default();
+    for part in split {
+        let known = parts.iter().position(|known| *known == part);
+        let role = name(&format!("part-{}", known.unwrap_or(parts.len()) + 1));
+        if known.is_none() {
+            *list = list.role(&role, &part)?;
+            parts.push(part);
+        }
+        short = short.include(role);
+    }
+    Ok(short)
 }
 
 const USE_WILDCARDS: &str = "combine topics with wildcards";

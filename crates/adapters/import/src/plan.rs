@@ -84,6 +84,25 @@ impl Plan {
         Self { format, settings: Vec::new(), logins: None, remarks: Vec::new(), broker: None, files: Vec::new() }
     }
 
+    /// What Sinew refuses and the server has allowed, whatever the lines of the configuration say.
+    pub const fn notes(&self) -> &'static [&'static str] {
+        match (&self.logins, self.format) {
+            (None, _) => &[],
+            (_, Format::Mosquitto) => &[
+                "a subscription that can match no allowed topic is refused",
+                "a shared subscription needs one line that allows all of its topics, and no deny for any",
+                "a topic under _INBOX/ reaches only the first user who subscribes to it by its first two levels",
+                "for a client identifier with a /, a pattern with %c allows nothing, and denies for every identifier",
+            ],
+            (_, Format::Nats) => &[
+                "a subscription needs one permission that covers all of its subjects",
+                "a user receives nothing from an inbox under _INBOX. that another user has subscribed to first",
+                "a push consumer delivers only to users who may send requests to JetStream, or subscribe to its subjects",
+                "Nats-Rollup: all needs manage for the stream, and more than one replica needs manage for $store",
+            ],
+        }
+    }
+
     pub(crate) fn require(&mut self, key: &'static str, value: impl Into<toml::Value>) {
         self.put(Setting { key, value: value.into(), optional: None });
     }

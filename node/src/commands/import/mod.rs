@@ -112,7 +112,7 @@ fn describe(plan: &Plan) -> Value {
         json!({ "file": &*at.file, "line": at.line, "differs": differs, "text": remark.text })
     });
     let files: Vec<_> = plan.files.iter().map(PathBuf::as_path).map(Path::to_string_lossy).collect();
-    json!({ "read": files, "remarks": remarks.collect::<Vec<_>>(), "users": plan.logins.as_ref().map(|logins| logins.users()) })
+    json!({ "read": files, "notes": plan.notes(), "remarks": remarks.collect::<Vec<_>>(), "users": plan.logins.as_ref().map(|logins| logins.users()) })
 }
 
 fn preview(plan: &Plan, realm: &str, output: Output) -> Result<Code> {

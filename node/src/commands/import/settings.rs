@@ -55,5 +55,10 @@ pub(super) fn remarks(plan: &Plan, prefix: &str) -> String {
         }
         remarks.for_each(|remark| _ = writeln!(text, "{prefix}  {remark}"));
     }
+
+    if !plan.notes().is_empty() {
+        let _ = writeln!(text, "\n{prefix}For all users, Sinew is stricter in this:");
+    }
+    plan.notes().iter().for_each(|note| _ = writeln!(text, "{prefix}  {note}"));
     text
 }

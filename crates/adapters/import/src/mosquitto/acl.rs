@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sinew_access::{Rules, Verb};
-use sinew_mqtt::names::Filter;
+use sinew_mqtt::names::{DOLLAR, Filter};
 use sinew_topic::{Pattern, overlaps};
 
 use crate::files::{File, check_encoding, first_word};
@@ -11,6 +11,9 @@ use crate::place::{Error, Place};
 use crate::plan::{Impact, Plan};
 
 const BOTH: &[Verb] = &[Verb::Publish, Verb::Subscribe];
+
+/// Further denies are listed without a search for the lines that they override, which takes quadratic time.
+const MAX_COMPARED: usize = 64;
 
 /// One `topic` or `pattern` line.
 #[derive(Debug, Clone)]
@@ -56,13 +59,28 @@ impl Acl {
             let client = (key == "pattern").then_some(if id_is_user { "{user}" } else { "{client}" });
             lines.extend(Line::read(value, client, at, plan)?);
         }
-        for deny in acl.patterns.iter().filter(|line| line.is_deny).take(64) {
-            let own = acl.users.values().flat_map(|(_, lines)| lines).chain(&acl.anonymous);
-            if let Some(allow) = own.filter(|line| !line.is_deny).find(|allow| allow.overlaps(deny)) {
+
+        acl.name_stronger_denies(plan);
+        Ok(acl)
+    }
+
+    /// In Sinew a deny always wins. Mosquitto asks the `topic` lines first, and its wildcards skip a leading `$`.
+    fn name_stronger_denies(&self, plan: &mut Plan) {
+        let sections = || self.users.values().map(|(_, lines)| lines).chain([&self.anonymous]);
+        for (index, deny) in self.patterns.iter().filter(|line| line.is_deny).enumerate() {
+            if index >= MAX_COMPARED {
+                plan.differs(&deny.at, "this deny also overrides topic lines");
+            } else if let Some(allow) = sections().flatten().find(|allow| !allow.is_deny && allow.overlaps(deny)) {
                 plan.differs(&deny.at, format_args!("this deny also overrides topic lines, such as {}", allow.at));
             }
         }
-        Ok(acl)
+
+        let has_dollar = |lines: &[Line]| lines.iter().any(|line| !line.is_deny && line.pattern.starts_with(DOLLAR));
+        let all_have_dollar = has_dollar(&self.patterns);
+        let lines = sections().chain([&self.patterns]).filter(|lines| all_have_dollar || has_dollar(lines)).flatten();
+        for deny in lines.filter(|line| line.is_deny && line.pattern.starts_with(['*', '>'])) {
+            plan.differs(&deny.at, "this deny also applies to topics that start with $");
+        }
     }
 
     /// The lines for clients without a login.
@@ -109,9 +127,14 @@ impl Line {
         Ok(Some(Self { at, is_deny, verbs, pattern: tokens.join(".") }))
     }
 
+    /// `a/#` also matches `a`.
+    fn patterns(&self) -> impl Iterator<Item = &str> {
+        [self.pattern.as_str()].into_iter().chain(self.pattern.strip_suffix(".>"))
+    }
+
     fn overlaps(&self, other: &Self) -> bool {
-        let parse = |line: &Self| Pattern::parse(&line.pattern.replace("{user}", "*").replace("{client}", "*")).ok();
-        parse(self).zip(parse(other)).is_some_and(|(a, b)| overlaps(&a, &b))
+        let parse = |pattern: &str| Pattern::parse(&pattern.replace("{user}", "*").replace("{client}", "*")).ok();
+        self.patterns().filter_map(parse).any(|a| other.patterns().filter_map(parse).any(|b| overlaps(&a, &b)))
     }
 }
 
@@ -121,10 +144,9 @@ fn leave_out(problem: &str, at: &Place, plan: &mut Plan) -> Option<Line> {
 }
 
 pub(super) fn rules<'a>(lines: impl IntoIterator<Item = &'a Line>) -> Result<Rules, Error> {
-    let mut rules = Rules::default();
-    for Line { at, is_deny, verbs, pattern } in lines {
-        // `a/#` also matches `a`.
-        for pattern in [pattern.as_str()].into_iter().chain(pattern.strip_suffix(".>")) {
+    let mut rules = Rules::default().explicit();
+    for line @ Line { at, is_deny, verbs, .. } in lines {
+        for pattern in line.patterns() {
             for &verb in *verbs {
                 let added = if *is_deny { rules.deny(verb, pattern) } else { rules.allow(verb, pattern) };
                 rules = added.map_err(|error| at.error(error))?;

@@ -37,11 +37,10 @@ const ADVICE: &[Advice] = &[
     ),
     ("plugin* auth_plugin* auth_opt_* global_plugin", Differs, "plugins are not run; add their users with sinew grant"),
     (
-        "use_identity_as_username use_subject_as_username",
+        "psk_* mount_point bind_interface crlfile enable_proxy_protocol",
         Differs,
-        "a certificate is no login; its clients need a password",
+        "no equivalent, so the listener that uses it is left out",
     ),
-    ("psk_* mount_point bind_interface crlfile", Differs, "no equivalent, so the listener that uses it is left out"),
     ("http_dir", Differs, "the node serves no files"),
 ];
 
@@ -56,7 +55,11 @@ pub(super) struct Security {
 }
 
 impl Security {
-    fn add_plugins<'a>(&mut self, plugins: impl Iterator<Item = &'a Plugin>) -> Result<(), Error> {
+    fn add_plugins<'a>(
+        &mut self,
+        plugins: impl Iterator<Item = &'a Plugin>,
+        maps_certificates: bool,
+    ) -> Result<(), Error> {
         let mut unknown = None;
         for plugin in plugins {
             match plugin.kind {
@@ -69,9 +72,9 @@ impl Security {
 
         self.has_plugin = unknown.is_some();
         match unknown {
-            Some(at) if self.password_file.is_some() => Err(at.error(
-                "this plugin may restrict the users of the password file: put its rules into an acl_file, and remove it",
-            )),
+            Some(at) if self.password_file.is_some() || maps_certificates => {
+                Err(at.error("this plugin may restrict the users: put its rules into an acl_file, and remove it"))
+            }
             _ => Ok(()),
         }
     }
@@ -97,6 +100,8 @@ struct Section {
     is_websocket: bool,
     is_left_out: bool,
     id_is_user: bool,
+    uses_identity: bool,
+    uses_subject: bool,
     certificate: Option<Given>,
     key: Option<Given>,
     ca: Option<Given>,
@@ -224,13 +229,15 @@ impl Config {
                 );
             }
             "include_dir" => plan.remark(Unneeded, at, "include_dir: Mosquitto ignores it in an included file too"),
+            "use_identity_as_username" => self.section().uses_identity = flag()?,
+            "use_subject_as_username" => self.section().uses_subject = flag()?,
+            "clientid_prefixes" => {
+                return Err(
+                    at.error("clientid_prefixes: Sinew accepts every identifier; remove this line to allow that")
+                );
+            }
             // These values say what Sinew does anyway.
-            "use_identity_as_username"
-            | "use_subject_as_username"
-            | "use_username_as_clientid"
-            | "queue_qos0_messages"
-            | "upgrade_outgoing_qos"
-                if !flag()? => {}
+            "use_username_as_clientid" | "queue_qos0_messages" | "upgrade_outgoing_qos" if !flag()? => {}
             "allow_zero_length_clientid" | "retain_available" | "check_retain_source" if flag()? => {}
             _ if !key.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "_.-".contains(c))
                 && !key.contains("_opt_") =>
@@ -242,7 +249,9 @@ impl Config {
                 match key {
                     "use_username_as_clientid" => self.section().id_is_user = true,
                     // Without these options the listener would admit or show more.
-                    "psk_hint" | "mount_point" | "bind_interface" | "crlfile" => self.section().is_left_out = true,
+                    "psk_hint" | "mount_point" | "bind_interface" | "crlfile" | "enable_proxy_protocol" => {
+                        self.section().is_left_out = true
+                    }
                     _ => {}
                 }
             }
@@ -331,7 +340,8 @@ impl Config {
             }
 
             let positions = self.global_plugins.iter().chain(&section.plugins);
-            section.security.add_plugins(positions.map(|position| self.plugins.get(*position)))?;
+            let plugins = positions.map(|position| self.plugins.get(*position));
+            section.security.add_plugins(plugins, section.uses_identity || section.uses_subject)?;
         }
 
         self.sections.into_iter().map(|section| section.finish(file)).collect()
@@ -340,6 +350,16 @@ impl Config {
 
 impl Section {
     fn finish(self, file: &Place) -> Result<Entrance, Error> {
+        let at = self.at.unwrap_or_else(|| file.clone());
+        let login: &[&str] = match (self.uses_identity, self.uses_subject) {
+            (true, _) => &["common_name"],
+            (_, true) => &["subject"],
+            _ => &[],
+        };
+        if !login.is_empty() && (self.require_certificate.is_none() || self.certificate.is_none()) {
+            return Err(at.error("a certificate as the login needs certfile and require_certificate true"));
+        }
+
         let tls = match (self.certificate, self.key) {
             (Some(certificate), Some(key)) => {
                 let client_ca = self.require_certificate.map(|at| {
@@ -347,7 +367,7 @@ impl Section {
                         at.error("require_certificate needs a cafile; join the files of capath into one")
                     })
                 });
-                Some(Tls { certificate, key, client_ca: client_ca.transpose()? })
+                Some(Tls { certificate, key, client_ca: client_ca.transpose()?, login })
             }
             (Some((_, at)), None) | (None, Some((_, at))) => {
                 return Err(at.error("TLS needs both certfile and keyfile"));
@@ -355,11 +375,12 @@ impl Section {
             (None, None) => None,
         };
         let listener = Listener {
-            at: self.at.unwrap_or_else(|| file.clone()),
+            at,
             protocol: if self.is_websocket { Protocol::WebSocket } else { Protocol::Mqtt },
             host: self.host.or_else(|| self.all_addresses.map(str::to_owned)),
             port: self.port.unwrap_or(DEFAULT_PORT),
             tls,
+            has_own_guest: false,
         };
         Ok(Entrance { listener, security: self.security, id_is_user: self.id_is_user })
     }

@@ -31,7 +31,7 @@ pub(crate) fn translate(main: &File, files: &mut Files<'_>, plan: &mut Plan) -> 
     plan.broker = best.map(|entrance| entrance.listener.local_address());
 
     let listeners: Vec<_> = entrances.into_iter().map(|entrance| entrance.listener).collect();
-    listeners::translate(&listeners, files, plan);
+    listeners::translate(&listeners, files, plan)?;
     let has_origins = plan.settings.iter().any(|setting| setting.key == "http.origins");
     if !has_origins && listeners.iter().any(|listener| listener.protocol == Protocol::WebSocket) {
         // Without `websockets_origin`, Mosquitto accepts pages of any origin.

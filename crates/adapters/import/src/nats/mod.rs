@@ -2,6 +2,7 @@
 
 mod jetstream;
 mod permissions;
+mod responses;
 mod scanner;
 mod syntax;
 mod users;
@@ -16,6 +17,12 @@ use crate::plan::{Advice, Plan};
 
 const DEFAULT_PORT: u16 = 4222;
 
+/// The largest value of `limits.max_message_bytes`.
+const MAX_PAYLOAD: i64 = 64 << 20;
+
+/// The largest message of a stream.
+const MAX_STORED: i64 = 1 << 20;
+
 const ADVICE: &[Advice] = &[
     ("jetstream store_dir storedir", Differs, "these settings are not used; copy the streams with sinew stream import"),
     ("cluster gateway leaf leafnodes", Differs, "nodes form a mesh instead; set mesh.bootstrap"),
@@ -24,7 +31,6 @@ const ADVICE: &[Advice] = &[
         Differs,
         "there are no JWTs; add the users with sinew grant",
     ),
-    ("verify_and_map", Differs, "a certificate is no login; its clients need a password"),
     (
         "allow_non_tls handshake_first first immediate",
         Differs,
@@ -72,8 +78,8 @@ pub(crate) fn translate(
             all.extend(other_listener(value, protocol, plan)?);
         }
     }
-    users::translate(&mut config, account, &all, main.whole(), plan)?;
-    listeners::translate(&all, files, plan);
+    users::translate(&mut config, account, &mut all, main.whole(), plan)?;
+    listeners::translate(&all, files, plan)?;
 
     if let Some((name, at)) = config.read("server_name", Value::text)? {
         plan.set("name", name, &at);
@@ -84,7 +90,13 @@ pub(crate) fn translate(
     }
     monitoring(&mut config, nats.and_then(|nats| nats.host), plan)?;
     if let Some((bytes, at)) = config.read("max_payload", Value::number)?.filter(|(bytes, _)| *bytes > 0) {
-        plan.set("limits.max_message_bytes", format!("{bytes}B"), &at);
+        plan.set("limits.max_message_bytes", format!("{}B", bytes.min(MAX_PAYLOAD)), &at);
+        if bytes > MAX_PAYLOAD {
+            plan.differs(&at, "max_payload: a message has at most 64 MiB");
+        }
+        if bytes > MAX_STORED && jetstream::is_enabled(&config) {
+            plan.differs(&at, "max_payload: a stream holds no message above 1 MiB");
+        }
     }
     let counts = [
         ("max_connections max_conn", "limits.max_clients"),
@@ -136,7 +148,12 @@ fn listener(block: &mut Map, protocol: Protocol, mut at: Place, plan: &mut Plan)
     let port = port.or_else(|| (protocol == Protocol::Nats).then_some(DEFAULT_PORT));
     // For nats-server, 0.0.0.0 includes IPv6.
     let host = host.filter(|host| host != "0.0.0.0");
-    Ok(port.map(|port| Listener { at, protocol, host, port, tls }))
+
+    let guest = if protocol == Protocol::Nats { None } else { block.take("no_auth_user") };
+    if let Some(guest) = &guest {
+        plan.differs(&guest.at, "no_auth_user: only that of the server is imported, so this listener needs a login");
+    }
+    Ok(port.map(|port| Listener { at, protocol, host, port, tls, has_own_guest: guest.is_some() }))
 }
 
 fn tls(value: Value, plan: &mut Plan) -> Result<Tls, Error> {
@@ -149,22 +166,20 @@ fn tls(value: Value, plan: &mut Plan) -> Result<Tls, Error> {
     }
     let files = block.read("cert_file", Value::text)?.zip(block.read("key_file", Value::text)?);
     let (certificate, key) = files.ok_or_else(|| at.error("tls needs cert_file and key_file"))?;
-    let mut verifies = block.read("verify", Value::flag)?.unwrap_or(false);
-    if let Some(value) = block.take("verify_and_map") {
-        let at = value.at.clone();
-        verifies |= value.flag()? && plan.leave_out("verify_and_map", &at, ADVICE);
-    }
-    if let Some(pinned) = block.take("pinned_certs") {
-        return Err(pinned
-            .at
-            .error("pinned_certs: Sinew accepts every certificate of ca_file; remove this key to allow that"));
+    let maps = block.read("verify_and_map", Value::flag)?.unwrap_or(false);
+    let verifies = block.read("verify", Value::flag)?.unwrap_or(false) || maps;
+    for key in ["pinned_certs", "ocsp_peer"] {
+        if let Some(value) = block.take(key).filter(|value| value.clone().flag() != Ok(false)) {
+            let problem = "Sinew accepts every certificate of ca_file; remove this key to allow that";
+            return Err(value.at.error(format_args!("{key}: {problem}")));
+        }
     }
     let client_ca = block.read("ca_file", Value::text)?.filter(|_| verifies);
     if verifies && client_ca.is_none() {
         return Err(at.error("verifying clients needs a ca_file: Sinew does not use the system's authorities"));
     }
     block.rest().for_each(|(key, at)| _ = plan.leave_out(&key, &at, ADVICE));
-    Ok(Tls { certificate, key, client_ca })
+    Ok(Tls { certificate, key, client_ca, login: if maps { &["email", "dns", "uri", "subject"] } else { &[] } })
 }
 
 /// The block `websocket` or `mqtt`.
@@ -172,7 +187,7 @@ fn other_listener(value: Value, protocol: Protocol, plan: &mut Plan) -> Result<O
     let (at, mut block) = (value.at.clone(), value.map()?);
     let listener = listener(&mut block, protocol, at.clone(), plan)?;
     if let Some(own) = block.take("authorization authentication") {
-        plan.differs(&own.at, "all listeners share their logins, so this listener is left out");
+        plan.differs(&own.at, "this listener has a login of its own, so it is left out");
         return Ok(None);
     }
     if protocol == Protocol::Mqtt {

@@ -1,117 +1,118 @@
 //! Translates the `permissions` of a NATS user.
 
 use sinew_access::{Rules, Verb};
-use sinew_topic::{Pattern, overlaps};
+use sinew_topic::{Pattern, covers};
 
-use super::jetstream::{self, Requests};
 use super::value::{Kind, Map, Value};
+use super::{jetstream, responses};
 use crate::listeners::Given;
 use crate::place::{Error, Place};
 use crate::plan::{Impact, Plan};
 
-const INBOXES: &str = "_INBOX.>";
+/// An allow that a deny covers is left out, but the search for it must not take quadratic time.
+const MAX_COMPARED: usize = 64;
 
 /// The reserved subjects that mean the same in Sinew.
 const SERVED: [&str; 4] = ["$SRV.", "$KV.", "$O.", "$JS."];
 
-/// An empty block allows everything.
-pub(super) fn translate(mut permissions: Map, has_jetstream: bool, plan: &mut Plan) -> Result<Rules, Error> {
-    let mut may_respond = false;
-    if let Some(value) = permissions.take("allow_responses publish_allow_responses") {
-        let at = value.at.clone();
-        may_respond = matches!(value.kind, Kind::Map(_)) || value.flag()?;
-        if may_respond {
-            plan.differs(&at, "allow_responses: any number of replies under _INBOX. is allowed, and none elsewhere");
-        }
-    }
-    let publish = Subjects::read(permissions.take("publish pub import"))?;
-    let subscribe = Subjects::read(permissions.take("subscribe sub export"))?;
-    permissions.finish()?;
-
-    let (rules, requests) = publish.add_to(Rules::default(), Verb::Publish, may_respond, plan)?;
-    let (rules, _) = subscribe.add_to(rules, Verb::Subscribe, false, plan)?;
-
-    let uses_streams = has_jetstream && (requests.allows_all || !requests.allowed.is_empty());
-    let limit = subscribe.allow.iter().chain(&subscribe.deny).find(|(subject, _)| subject != ">");
-    if let Some((_, at)) = limit.filter(|_| uses_streams) {
-        plan.differs(at, "this user can only use the streams and buckets whose subjects it may subscribe to");
-    }
-
-    Ok(requests.add_to(rules, has_jetstream, plan))
+#[derive(Clone)]
+pub(super) struct Permissions {
+    pub(super) rules: Rules,
+    /// Only the subjects of JetStream limit its rights on streams, so HTTP and the SDK must not accept the login.
+    pub(super) needs_subjects: bool,
 }
 
-#[derive(Default)]
+/// An empty block allows everything.
+pub(super) fn translate(mut block: Map, has_jetstream: bool, plan: &mut Plan) -> Result<Permissions, Error> {
+    let replies = block.take("allow_responses publish_allow_responses");
+    let replies = replies.map(|value| responses::read(value, plan)).transpose()?.flatten();
+    let publish = Subjects::read(block.take("publish pub import"), Verb::Publish, replies.is_none(), plan)?;
+    let subscribe = Subjects::read(block.take("subscribe sub export"), Verb::Subscribe, true, plan)?;
+    block.finish()?;
+
+    let mut rules = subscribe.add_to(publish.add_to(Rules::default())?)?;
+    if !publish.is_everything() || !subscribe.is_everything() {
+        rules = rules.explicit();
+    }
+    if let Some(replies) = replies {
+        rules = rules.with_replies(replies);
+        for (subject, at) in &publish.named_denies {
+            plan.differs(at, format_args!("the deny of {subject} also applies to replies"));
+        }
+    }
+
+    let is_request = |pattern: &&Pattern| pattern.as_str().starts_with("$JS.");
+    let requests: Vec<_> = publish.allow.iter().filter(is_request).collect();
+    let uses_streams = has_jetstream && !requests.is_empty();
+    if uses_streams {
+        rules = jetstream::add_rights(rules, &requests, subscribe.is_everything());
+    }
+    for (subject, at) in &subscribe.named_denies {
+        let streams = if uses_streams { "stored messages, and the streams, consumers and " } else { "" };
+        plan.differs(at, format_args!("the deny of {subject} also refuses {streams}queue groups that overlap it"));
+    }
+
+    let has_all_requests = requests.iter().any(|request| request.as_str() == jetstream::ALL)
+        && !publish.deny.iter().any(|deny| is_request(&deny));
+    Ok(Permissions { rules, needs_subjects: uses_streams && !has_all_requests })
+}
+
+/// The permission to publish, or to subscribe.
 struct Subjects {
-    allow: Vec<Given>,
-    deny: Vec<Given>,
+    verb: Verb,
+    allow: Vec<Pattern>,
+    deny: Vec<Pattern>,
+    /// As the file has them.
+    named_denies: Vec<Given>,
+    at: Option<Place>,
 }
 
 impl Subjects {
-    fn read(value: Option<Value>) -> Result<Self, Error> {
-        let texts = |value: Value| value.list().into_iter().map(Value::text).collect::<Result<Vec<_>, _>>();
-        match value {
-            Some(Value { kind: Kind::Map(mut map), .. }) => {
-                let (allow, deny) = (map.read("allow", texts)?, map.read("deny", texts)?);
-                map.finish().map(|()| Self { allow: allow.unwrap_or_default(), deny: deny.unwrap_or_default() })
-            }
-            Some(value) => Ok(Self { allow: texts(value)?, deny: Vec::new() }),
-            None => Ok(Self::default()),
+    /// `is_open` says that an empty list allows everything.
+    fn read(value: Option<Value>, verb: Verb, is_open: bool, plan: &mut Plan) -> Result<Self, Error> {
+        let at = value.as_ref().map(|value| value.at.clone());
+        let mut subjects = Self { verb, allow: Vec::new(), deny: Vec::new(), named_denies: Vec::new(), at };
+        let (allow, deny) = lists(value)?;
+
+        // Allowing nothing says the same, and leaves the replies of `allow_responses` alone.
+        if deny.iter().any(|(subject, _)| subject == ">") {
+            return Ok(subjects);
         }
+
+        subjects.allow = if allow.is_empty() && is_open {
+            everything(verb).map(|all| Pattern::parse(all).expect("the constants are patterns")).to_vec()
+        } else {
+            parse(&allow, verb, false, plan)?
+        };
+        subjects.deny = parse(&deny, verb, true, plan)?;
+        subjects.allow.retain(|allow| !subjects.deny.iter().take(MAX_COMPARED).any(|deny| covers(deny, allow)));
+        subjects.named_denies = deny;
+        Ok(subjects)
     }
 
-    /// `only_replies` says that an empty list allows replies instead of everything.
-    fn add_to(
-        &self,
-        mut rules: Rules,
-        verb: Verb,
-        only_replies: bool,
-        plan: &mut Plan,
-    ) -> Result<(Rules, Requests), Error> {
-        let constant = "the constants are patterns";
-        let mut allowed = parse(&self.allow, verb, false, plan)?;
-        let mut denied = parse(&self.deny, verb, true, plan)?;
+    fn is_everything(&self) -> bool {
+        self.named_denies.is_empty() && self.allow.iter().any(|allow| allow.as_str() == ">")
+    }
 
-        // Replies need no allow in Sinew, but a deny of everything would apply to them.
-        let denies_all = self.deny.iter().any(|(subject, _)| subject == ">");
-        if denies_all {
-            allowed.clear();
-            denied.clear();
-        }
+    fn add_to(&self, rules: Rules) -> Result<Rules, Error> {
+        let allowed = self.allow.iter().try_fold(rules, |rules, allow| rules.allow(self.verb, allow.as_str()));
+        let all = allowed
+            .and_then(|rules| self.deny.iter().try_fold(rules, |rules, deny| rules.deny(self.verb, deny.as_str())));
+        all.map_err(|error| self.at.as_ref().expect("without a value the patterns are constants").error(error))
+    }
+}
 
-        let allows_all = self.allow.is_empty() && !only_replies && !denies_all;
-        let mut requests = Requests { allows_all, ..Requests::default() };
-        let is_request = |pattern: &str| verb == Verb::Publish && pattern.starts_with("$JS.");
-        for pattern in everything(verb).into_iter().filter(|pattern| allows_all && !is_request(pattern)) {
-            rules = rules.allow(verb, pattern).expect(constant);
+/// The allowed and the denied subjects.
+fn lists(value: Option<Value>) -> Result<(Vec<Given>, Vec<Given>), Error> {
+    let texts = |value: Value| value.list().into_iter().map(Value::text).collect::<Result<Vec<_>, _>>();
+    match value {
+        Some(Value { kind: Kind::Map(mut map), .. }) => {
+            let allow = map.read("allow", texts)?.unwrap_or_default();
+            let deny = map.read("deny", texts)?.unwrap_or_default();
+            map.finish().map(|()| (allow, deny))
         }
-
-        let inboxes = Pattern::parse(INBOXES).expect(constant);
-        let allows_inboxes = only_replies || allows_all || allowed.iter().any(|(allow, _)| overlaps(allow, &inboxes));
-        for (pattern, at) in denied {
-            // The line of a user is short, so it gets no deny for reserved names that nothing allows.
-            let is_needed = allows_all
-                || !pattern.as_str().starts_with('$')
-                || allowed.iter().any(|(allow, _)| overlaps(allow, &pattern));
-            if is_needed {
-                rules = rules.deny(verb, pattern.as_str()).map_err(|error| at.error(error))?;
-            }
-            if is_request(pattern.as_str()) {
-                requests.denied.push((pattern, at));
-            }
-        }
-
-        for (pattern, at) in allowed {
-            if is_request(pattern.as_str()) {
-                requests.allowed.push((pattern, at));
-            } else {
-                rules = rules.allow(verb, pattern.as_str()).map_err(|error| at.error(error))?;
-            }
-        }
-
-        if !allows_inboxes {
-            rules = rules.deny(verb, INBOXES).expect(constant);
-        }
-        Ok((rules, requests))
+        Some(value) => Ok((texts(value)?, Vec::new())),
+        None => Ok(Default::default()),
     }
 }
 
@@ -120,13 +121,13 @@ fn everything(verb: Verb) -> [&'static str; 5] {
     [">", "$SRV.>", "$kv.>", "$O.>", if verb == Verb::Publish { jetstream::ALL } else { "$JS.EVENT.>" }]
 }
 
-fn parse(subjects: &[Given], verb: Verb, is_deny: bool, plan: &mut Plan) -> Result<Vec<(Pattern, Place)>, Error> {
+fn parse(subjects: &[Given], verb: Verb, is_deny: bool, plan: &mut Plan) -> Result<Vec<Pattern>, Error> {
     let mut parsed = Vec::new();
     for given @ (_, at) in subjects {
         for text in patterns(given, verb, is_deny, plan) {
             let pattern =
                 Pattern::parse(&text).map_err(|error| at.error(format_args!("{verb} pattern {text:?}: {error}")))?;
-            parsed.push((pattern, at.clone()));
+            parsed.push(pattern);
         }
     }
 
@@ -143,7 +144,8 @@ fn patterns((text, at): &Given, verb: Verb, is_deny: bool, plan: &mut Plan) -> V
 
     let mut pattern = sinew_nats::escape_subject(subject, true);
     if pattern.starts_with('$') && !SERVED.iter().any(|prefix| subject.starts_with(prefix)) {
-        plan.remark(Impact::Unneeded, at, format_args!("{subject}: Sinew does not serve these subjects"));
+        let impact = if is_deny { Impact::Unneeded } else { Impact::Differs };
+        plan.remark(impact, at, format_args!("{subject}: Sinew does not serve these subjects"));
         return Vec::new();
     }
 
@@ -158,7 +160,7 @@ fn patterns((text, at): &Given, verb: Verb, is_deny: bool, plan: &mut Plan) -> V
         Vec::new()
     } else if pattern == ">" {
         everything(verb).map(str::to_owned).to_vec()
-    } else if is_deny && subject.starts_with("*.") {
+    } else if subject.starts_with("*.") {
         // In NATS this wildcard also matches a token that starts with `$`.
         let reserved = SERVED.map(|prefix| pattern.replacen("*.", &prefix.replace("$KV", "$kv"), 1));
         reserved.into_iter().chain([pattern]).collect()

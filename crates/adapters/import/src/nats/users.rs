@@ -2,6 +2,7 @@
 
 use sinew_access::{Credential, MAX_LINES, Rules, TOKEN_USER};
 
+use super::permissions::Permissions;
 use super::value::{Kind, Map, Value};
 use super::{jetstream, permissions};
 use crate::listeners::{Given, Listener, Protocol};
@@ -9,18 +10,21 @@ use crate::logins::{Logins, Secret, User};
 use crate::place::{Error, Place};
 use crate::plan::Impact::{Differs, Unneeded};
 use crate::plan::{Advice, Plan};
+use crate::via;
 
 /// The account of the users in `authorization`.
 const GLOBAL: &str = "$G";
 
-/// Each user gets a copy of the default permissions, and a line of the list holds fewer than this many.
+/// Each user gets a copy of the default permissions.
 const MAX_DEFAULT_BYTES: usize = 64 << 10;
 
 const ADVICE: &[Advice] = &[
     ("timeout", Unneeded, "the node has its own value"),
     ("jetstream", Differs, "these settings are not used; copy the streams with sinew stream import"),
     ("exports imports", Differs, "no message crosses from one realm to another"),
-    ("auth_callout auth_hook", Differs, "logins are not delegated; add the users with sinew grant"),
+    ("mappings maps", Differs, "subjects are not rewritten"),
+    ("limits", Differs, "give the users quotas with sinew acl edit"),
+    ("nkey msg_trace trace_dest", Differs, "no equivalent"),
 ];
 
 struct Account {
@@ -36,7 +40,7 @@ struct Account {
 pub(super) fn translate(
     config: &mut Map,
     chosen: Option<&str>,
-    listeners: &[Listener],
+    listeners: &mut [Listener],
     main: Place,
     plan: &mut Plan,
 ) -> Result<(), Error> {
@@ -46,10 +50,21 @@ pub(super) fn translate(
         key.starts_with("operator") || key.starts_with("trusted") || matches!(key.as_str(), "root" | "roots")
     });
     let mut accounts = Vec::new();
+    let mut exempt = None;
+    let mut has_single_login = false;
     if let Some(value) = config.take("authorization") {
         let (at, mut block) = (value.at.clone(), value.map()?);
-        needs_login |= block.0.keys().any(|key| matches!(key.to_lowercase().as_str(), "auth_callout" | "auth_hook"));
+        if let Some(callout) = block.take("auth_callout auth_hook") {
+            plan.differs(
+                &callout.at,
+                "auth_callout: only its auth_users are imported; add the others with sinew grant",
+            );
+            let users = callout.map()?.take("auth_users users").map(Value::list).unwrap_or_default();
+            exempt = Some(users.into_iter().map(|user| Ok(user.text()?.0)).collect::<Result<Vec<_>, Error>>()?);
+            needs_login = true;
+        }
         let single = single_login(&mut block, &at);
+        has_single_login = single.is_some();
         let mut account = Account::read(GLOBAL.to_owned(), at, block, plan)?;
         account.users.extend(single);
         accounts.push(account);
@@ -84,16 +99,29 @@ pub(super) fn translate(
         );
     }
     let no_auth_user = config.read("no_auth_user", Value::text)?;
+
+    // nats-server maps a certificate only to one of `users`.
+    if has_single_login || !needs_login {
+        listeners.iter_mut().filter_map(|listener| listener.tls.as_mut()).for_each(|tls| tls.login = &[]);
+    }
     if !needs_login {
         return Ok(());
     }
-    let plain = listeners.iter().any(Listener::is_plain);
+
     let mut logins = Logins::new(main);
     let anonymous =
         account.map(|account| account.add_to(&mut logins, no_auth_user.as_ref(), listeners, plan)).transpose()?;
+
+    // The service may have refused the others, or have given them other permissions.
+    let is_imported = |login: &String| exempt.as_ref().is_none_or(|exempt| exempt.contains(login));
+    logins.users.retain(|login, _| is_imported(login));
     match (no_auth_user, anonymous.flatten()) {
-        (Some((_, at)), Some(rules)) => logins.admit_without_login("anonymous", rules, plain, &at, plan),
-        (Some((_, at)), None) => plan.differs(&at, "no_auth_user: this user is not imported, so clients need a login"),
+        (Some((login, at)), Some((rules, plain))) if is_imported(&login) => {
+            logins.admit_without_login("anonymous", rules, plain, &at, plan)
+        }
+        (Some((_, at)), _) => {
+            plan.differs(&at, "no_auth_user: this user is left out or has a hashed password, so clients need a login")
+        }
         (None, _) => {}
     }
     logins.finish(plan)
@@ -133,8 +161,8 @@ impl Account {
         let users = block.take("users").map(Value::list).unwrap_or_default();
         let defaults = block.take("default_permissions default_permission permissions");
         for (key, at) in block.rest() {
-            if !plan.leave_out(&key, &at, ADVICE) && users.is_empty() && name == GLOBAL {
-                // A misspelt key must not leave the node open.
+            if !plan.leave_out(&key, &at, ADVICE) {
+                // It may be a restriction, or the misspelt name of one.
                 return Err(at.error(format_args!("unknown key {key:.64}")));
             }
         }
@@ -145,72 +173,134 @@ impl Account {
         Ok(Self { name, at, users, defaults, has_jetstream })
     }
 
-    /// Returns the rules of `no_auth_user`, if that is one of these users.
+    /// Returns the rules of `no_auth_user` and its `plain`, if that is one of these users.
     fn add_to(
         self,
         logins: &mut Logins,
         no_auth_user: Option<&Given>,
         listeners: &[Listener],
         plan: &mut Plan,
-    ) -> Result<Option<Rules>, Error> {
-        let plain = listeners.iter().any(Listener::is_plain);
+    ) -> Result<Option<(Rules, bool)>, Error> {
         let defaults = self.defaults.map(Value::map).transpose()?.unwrap_or_default();
         let defaults = permissions::translate(defaults, self.has_jetstream, plan)?;
         let mut anonymous = None;
         for value in self.users {
-            let (at, mut block) = (value.at.clone(), value.map()?);
-            let (user, nkey) = (block.read("user username", Value::text)?, block.read("nkey", Value::text)?);
-            let password = block.read("password pass", Value::text)?.filter(|(password, _)| !password.is_empty());
-            let own = block.read("permissions permission authorization", Value::map)?;
-            let rules =
-                own.map_or_else(|| Ok(defaults.clone()), |own| permissions::translate(own, self.has_jetstream, plan))?;
-            if let Some(types) = block.take("allowed_connection_types connection_types clients") {
-                plan.differs(&types.at, "allowed_connection_types: a login works with every protocol");
-                check_connection_types(types, listeners)?;
+            let entry = Entry::read(value, &defaults, self.has_jetstream, plan)?;
+            let is_anonymous = no_auth_user.is_some_and(|(name, _)| *name == entry.login);
+            // nats-server tries the user's stored password for such a client, which fails if that is a hash.
+            let is_hashed = !entry.is_nkey && matches!(entry.secret, Some(Secret::Stored(_)));
+            if is_anonymous && !is_hashed {
+                let accepts = |listener: &Listener| !listener.maps_certificates() && !listener.has_own_guest;
+                anonymous = entry.rules(listeners, accepts, plan)?;
             }
-            block.finish()?;
-            let (login, secret) = match (nkey, user) {
-                (Some((nkey, at)), _) => {
-                    let credential = Credential::parse_nkey(&nkey).map_err(|error| at.error(error))?;
-                    (nkey, Some(Secret::Stored(credential.into())))
-                }
-                (None, Some((user, _))) if !user.is_empty() => (user, password.map(secret).transpose()?),
-                _ => return Err(at.error("a user needs the key user or nkey")),
-            };
-            let is_anonymous = no_auth_user.is_some_and(|(name, _)| *name == login);
-            if is_anonymous {
-                anonymous = Some(rules.clone());
-            }
-            match secret {
-                Some(_) if logins.users.contains_key(&login) => {
-                    return Err(at.error(format_args!("{login:?} is defined twice")));
-                }
-                Some(secret) => _ = logins.users.insert(login, User { at, secret, rules, role: None, plain }),
-                None if is_anonymous => {}
-                None => plan.differs(&at, format_args!("the user {login:?} has no password, so it cannot log in")),
+
+            if let Some(user) = entry.user(listeners, is_anonymous, plan)?
+                && logins.users.insert(entry.login.clone(), user).is_some()
+            {
+                return Err(entry.at.error(format_args!("{:?} is defined twice", entry.login)));
             }
         }
         Ok(anonymous)
     }
 }
 
-/// Fails if the types keep a user from one of the listeners.
-fn check_connection_types(types: Value, listeners: &[Listener]) -> Result<(), Error> {
-    let at = types.at.clone();
-    let types = types.list().into_iter().map(Value::text).collect::<Result<Vec<_>, _>>()?;
-    let is_allowed = |listener: &Listener| {
+/// The block of one user.
+struct Entry {
+    at: Place,
+    login: String,
+    secret: Option<Secret>,
+    is_nkey: bool,
+    permissions: Permissions,
+    /// `allowed_connection_types`. Empty for all.
+    types: Vec<Given>,
+}
+
+impl Entry {
+    fn read(value: Value, defaults: &Permissions, has_jetstream: bool, plan: &mut Plan) -> Result<Self, Error> {
+        let at = value.at.clone();
+        let mut block = value.map()?;
+        let user = block.read("user username", Value::text)?;
+        let nkey = block.read("nkey", Value::text)?;
+        let password = block.read("password pass", Value::text)?.filter(|(password, _)| !password.is_empty());
+        let permissions = match block.read("permissions permission authorization", Value::map)? {
+            Some(own) => permissions::translate(own, has_jetstream, plan)?,
+            None => defaults.clone(),
+        };
+        let types = block.take("allowed_connection_types connection_types clients").map(Value::list);
+        let types = types.into_iter().flatten().map(Value::text).collect::<Result<Vec<_>, _>>()?;
+        block.finish()?;
+
+        if let Some((_, at)) = types.iter().find(|(name, _)| name.eq_ignore_ascii_case("MQTT_WS")) {
+            plan.differs(at, "MQTT_WS: to allow it, add mqtt and the port of the listener to this user's via");
+        }
+
+        let is_nkey = nkey.is_some();
+        let (login, secret) = match (nkey, user) {
+            (Some((nkey, at)), _) => {
+                let credential = Credential::parse_nkey(&nkey).map_err(|error| at.error(error))?;
+                (nkey, Some(Secret::Stored(credential.into())))
+            }
+            (None, Some((user, _))) if !user.is_empty() => (user, password.map(secret).transpose()?),
+            _ => return Err(at.error("a user needs the key user or nkey")),
+        };
+        Ok(Self { at, login, secret, is_nkey, permissions, types })
+    }
+
+    fn may_use(&self, listener: &Listener) -> bool {
         let needed = match listener.protocol {
             Protocol::Nats => "STANDARD",
             Protocol::WebSocket => "WEBSOCKET",
             Protocol::Mqtt => "MQTT",
         };
-        types.iter().any(|(name, _)| name.eq_ignore_ascii_case(needed))
-    };
-
-    if types.is_empty() || listeners.iter().all(is_allowed) {
-        return Ok(());
+        self.types.is_empty() || self.types.iter().any(|(name, _)| name.eq_ignore_ascii_case(needed))
     }
-    Err(at.error("allowed_connection_types: a login works on every listener; remove this key or the user"))
+
+    /// A line has either a password or a certificate. The password wins if a listener asks for it.
+    fn user(&self, listeners: &[Listener], is_anonymous: bool, plan: &mut Plan) -> Result<Option<User>, Error> {
+        let Self { at, login, .. } = self;
+        let usable = || listeners.iter().filter(|listener| self.may_use(listener));
+        let has_mapping = usable().any(Listener::maps_certificates);
+        let has_others = !usable().all(Listener::maps_certificates);
+        let own = self.secret.clone().filter(|_| has_others || self.is_nkey);
+
+        let problem = match own {
+            _ if !has_mapping && !has_others => Some("may use none of the listeners, so it is left out"),
+            Some(_) if has_mapping => Some("has one login, so it is refused where verify_and_map is set"),
+            None if has_mapping && has_others => Some("has no password, so it can only log in by its certificate"),
+            None if has_others && !is_anonymous => Some("has no password, so it cannot log in"),
+            _ => None,
+        };
+        if let Some(problem) = problem {
+            plan.differs(at, format_args!("the user {login:?} {problem}"));
+        }
+        if own.is_none() && has_mapping && login.contains('=') {
+            plan.differs(at, "a subject must be written as openssl x509 -noout -subject -nameopt RFC2253 prints it");
+        }
+
+        let rules = self.rules(listeners, |listener| listener.maps_certificates() == own.is_none(), plan)?;
+        let secret = own.unwrap_or_else(|| Secret::Stored(Credential::tls(login).into()));
+        Ok(rules.map(|(rules, plain)| User { at: at.clone(), secret, rules, role: None, plain }))
+    }
+
+    /// The rules with their `via`, and `plain`. `None` if no listener accepts the login.
+    fn rules(
+        &self,
+        listeners: &[Listener],
+        accepts: impl Fn(&Listener) -> bool,
+        plan: &mut Plan,
+    ) -> Result<Option<(Rules, bool)>, Error> {
+        let accepted: Vec<_> = listeners.iter().map(|listener| self.may_use(listener) && accepts(listener)).collect();
+        let Permissions { rules, needs_subjects } = self.permissions.clone();
+        let rules = if accepted.contains(&false) || !self.types.is_empty() {
+            via::only(rules, listeners, &accepted, plan)?
+        } else if needs_subjects {
+            Some(via::protocols(rules, &["mqtt", "nats"]))
+        } else {
+            Some(via::everywhere(rules, listeners))
+        };
+
+        Ok(rules.map(|rules| (rules, via::is_plain(listeners, &accepted))))
+    }
 }
 
 fn secret((password, at): Given) -> Result<Secret, Error> {

@@ -105,19 +105,27 @@ fn only_a_broker_that_admits_everybody_gets_no_list() {
 
 #[test]
 fn an_anonymous_listener_does_not_open_one_that_asks_for_a_login() {
-    for (host, is_local, remark) in
-        [("127.0.0.1", true, "the role local"), ("10.0.0.1", false, "clients without a login are refused")]
-    {
+    for (host, is_local) in [("127.0.0.1", true), ("10.0.0.1", false)] {
         let main = format!(
             "per_listener_settings true\nlistener 1883 {host}\nallow_anonymous true\nlistener 1884\npassword_file passwd"
         );
         let plan = plan(&[("a.conf", main), ("passwd", format!("a:{HASH}"))]);
         let node = Node::new(&plan);
-        assert!(node.admit(Login::Anonymous, Origin::Encrypted).is_none());
-        assert_eq!(node.admit(Login::Anonymous, Origin::Loopback).is_some(), is_local);
+        let guest = node.admit(Login::Anonymous, Origin::Loopback).unwrap();
+        assert!(guest.may_enter("mqtt", 1883) && !guest.may_enter("mqtt", 1884));
+        assert_eq!(node.admit(Login::Anonymous, Origin::Encrypted).is_none(), is_local);
         assert_eq!(rights(&node.user("a", "open sesame").unwrap(), ["x"]), ["rw"]);
-        assert!(plan.remarks.iter().any(|is| is.at.line == 3 && is.text.contains(remark)), "{:#?}", plan.remarks);
     }
+}
+
+#[test]
+fn a_password_of_a_loopback_listener_does_not_work_from_elsewhere() {
+    let user = |main: &str| Node::new(&plan(&[("a.conf", main), ("passwd", &format!("a:{HASH}"))]));
+    let login = Login::Secret { name: "a", secret: "open sesame" };
+    let main = "per_listener_settings true\nlistener 1883 127.0.0.1\npassword_file passwd";
+
+    assert!(!user(main).admit(login, Origin::Loopback).unwrap().may_enter("sinew", 0));
+    assert!(user(&format!("{main}\nlistener 1883 10.0.0.1")).admit(login, Origin::Encrypted).is_none());
 }
 
 #[test]
@@ -189,6 +197,8 @@ fn an_error_names_the_file_and_line() {
         ("listener 1\npassword_file other\nplugin /auth.so", "", "a.conf:3: this plugin may restrict"),
         ("listener 1\nplugin mosquitto_acl_file.so", "", "a.conf:2: no plugin_opt_ line"),
         ("acl_file other\nplugin mosquitto_acl_file.so\nplugin_opt_acl_file b", "", "a.conf:2: a listener has two"),
+        ("listener 1\nclientid_prefixes a-", "", "a.conf:2: clientid_prefixes"),
+        ("listener 1\nuse_identity_as_username true", "", "a.conf:1: a certificate as the login needs"),
         ("listener 1\nplugin_use acl", "", "a.conf:2: no plugin_load"),
         ("listener_allow_anonymous false\nlistener 1", "", "a.conf:1: this applies to no listener"),
         ("acl_file other", "user a\ntopic raed a", "other:2: the access is read"),

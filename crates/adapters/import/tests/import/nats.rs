@@ -51,14 +51,14 @@ fn listeners_limits_users_and_permissions_carry_over() {
         r#"limits.max_message_bytes = "524288B""#,
     ];
     assert_eq!(settings(&plan), expected);
-    assert_remarks(&plan, Differs, &["auth/users.conf:7: allow_responses", "server.conf:6: jetstream"]);
+    assert_remarks(&plan, Differs, &["auth/users.conf:3: the deny of news.secret", "server.conf:6: jetstream"]);
     assert_remarks(&plan, Unneeded, &["server.conf:5: debug", "server.conf:9: timeout"]);
 
     let node = Node::new(&plan);
     let topics = ["orders.1", "news.a", "news.secret", "_INBOX.a.1", "$SRV.PING"];
     assert_eq!(rights(&node.user("admin", "open sesame").unwrap(), topics), ["rw"; 5]);
     assert_eq!(rights(&node.user("shop@example.com", "from env").unwrap(), topics), ["w", "", "", "r", ""]);
-    assert_eq!(rights(&node.user("worker", "a\"b#c").unwrap(), topics), ["r", "", "", "w", ""]);
+    assert_eq!(rights(&node.user("worker", "a\"b#c").unwrap(), topics), ["r", "", "", "", ""]);
     assert_eq!(rights(&node.admit(Login::Anonymous, Origin::Plaintext).unwrap(), topics), ["", "r", "", "", ""]);
     assert!(node.user("admin", "open").is_none() && node.user("worker", "a").is_none());
     let list = list(&plan).to_string();
@@ -111,7 +111,33 @@ fn a_queue_group_in_a_permission_never_widens_it() {
     let text = "authorization { users: [{ user: a, pass: b, permissions { sub { allow: ['x.*', 'jobs q'], deny: 'x.y q' } } }] }";
     let plan = plan(&[("nats.conf", text)]);
     assert_eq!(rights(&Node::new(&plan).user("a", "b").unwrap(), ["x.a", "x.y", "jobs"]), ["rw", "w", "w"]);
-    assert_remarks(&plan, Differs, &["nats.conf:1: permissions cannot name a queue group"; 2]);
+    let group = "nats.conf:1: permissions cannot name a queue group";
+    assert_remarks(&plan, Differs, &[group, group, "nats.conf:1: the deny of x.y q"]);
+}
+
+#[test]
+fn the_limits_of_responses_carry_over() {
+    for (value, expected) in [
+        ("false", None),
+        ("{ max: 0, expires: '0s' }", Some((1, 120))),
+        ("{ max: 3, expires: '1m1.5s' }", Some((3, 61))),
+        ("{ max: -1, ttl: '3000ms' }", Some((u32::MAX.into(), 3))),
+    ] {
+        let text =
+            format!("authorization {{ users: [{{ user: a, pass: b, permissions {{ allow_responses: {value} }} }}] }}");
+        let user = Node::new(&plan(&[("nats.conf", text)])).user("a", "b").unwrap();
+        assert_eq!(user.replies().map(|replies| (replies.max, replies.seconds)), expected, "{value}");
+    }
+}
+
+#[test]
+fn a_login_is_not_accepted_where_the_server_decided_otherwise() {
+    let text = "no_auth_user: a\nwebsocket { port: 80, no_auth_user: b }\n\
+                authorization { auth_callout { auth_users: [a] }, users: [{ user: a, pass: x }, { user: b, pass: x }] }";
+    let node = Node::new(&plan(&[("nats.conf", text)]));
+    let guest = node.admit(Login::Anonymous, Origin::Plaintext).unwrap();
+    assert!(guest.may_enter("nats", 4222) && !guest.may_enter("nats", 80));
+    assert!(node.user("b", "x").is_none());
 }
 
 #[test]
@@ -126,7 +152,8 @@ fn an_error_names_the_file_and_line() {
         ("authorization { tokn: hunter2 }", "nats.conf:1: unknown key tokn"),
         ("authorization { users: [\n{ user: a, pass: b, permisions: {} }] }", "nats.conf:2: unknown key permisions"),
         ("authorization { token: '$2a$11$hunter2' }", "nats.conf:1: a bcrypt hash has 60 characters"),
-        ("authorization { users: [{ user: a, pass: b, allowed_connection_types: [MQTT] }] }", "on every listener"),
+        ("authorization { users: [{ user: a, pass: b }], proxy_required: true }", "unknown key proxy_required"),
+        ("tls { cert_file: a, key_file: b, ocsp_peer: true }", "nats.conf:1: ocsp_peer"),
         ("tls { cert_file: a, key_file: b, pinned_certs: [c] }", "nats.conf:1: pinned_certs"),
         ("# nothing", "nats.conf: it has no settings"),
         ("max_payload: lots", "nats.conf:1: expected a whole number"),
