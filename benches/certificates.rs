@@ -53,7 +53,8 @@ async fn log_in(gateway: Gateway, invite: Invite, numbers: Range<u64>) -> Result
     for number in numbers {
         let key = PeerId::from_public_key(rand::random());
         let certificate = invite.certify(format!("dev-{number}").parse()?, key, None);
-        let client = NewClient { protocol: "sinew", transport: "tls", remote, encrypted: true, name: String::new() };
+        let client =
+            NewClient { protocol: "sinew", transport: "tls", remote, port: 0, encrypted: true, name: String::new() };
         let entry = gateway.login(client, Login::Key(key, Some(&certificate))).await?;
         assert!(entry.permit().check(Verb::Publish, "secret").is_err(), "the list is enforced");
     }

@@ -169,14 +169,29 @@ impl Access {
         origin: Origin,
         clock: Timestamp,
     ) -> Result<Arc<Permissions>, Refusal> {
-        let permissions = self.judge(Claim::new(login), client_id, origin, clock);
+        self.admit_on(None, login, client_id, origin, clock)
+    }
+
+    /// [Admits](Self::admit_as) a client on the listener with this protocol and port, which its `via` must allow. A saved
+    /// session has no listener.
+    pub fn admit_on(
+        &self,
+        listener: Option<(&'static str, u16)>,
+        login: &Login<'_>,
+        client_id: Option<&str>,
+        origin: Origin,
+        clock: Timestamp,
+    ) -> Result<Arc<Permissions>, Refusal> {
+        let permissions = self.judge(Claim::new(login), client_id, origin, clock).on(listener);
         permissions.refusal().map_or_else(|| Ok(Arc::new(permissions)), Err)
     }
 
     /// Admits a connected client again, under another list of the same realm or at a later time. If it is no longer
     /// admitted, the result allows nothing and has a [`refusal`](Permissions::refusal).
     pub fn readmit(&self, client: &Permissions, clock: Timestamp) -> Arc<Permissions> {
-        Arc::new(self.judge(client.claim.clone(), client.client_id.as_deref(), client.origin, clock))
+        Arc::new(
+            self.judge(client.claim.clone(), client.client_id.as_deref(), client.origin, clock).on(client.listener),
+        )
     }
 
     fn judge(&self, mut claim: Claim, client_id: Option<&str>, origin: Origin, clock: Timestamp) -> Permissions {
@@ -479,6 +494,7 @@ fn permissions(grant: Grant, id: Option<PeerId>) -> Permissions {
         claim: Claim::Invalid,
         origin: Origin::Plaintext,
         client_id: None,
+        listener: None,
     }
 }
 

@@ -24,6 +24,7 @@ pub struct Permissions {
     pub(crate) claim: Claim,
     pub(crate) origin: Origin,
     pub(crate) client_id: Option<Box<str>>,
+    pub(crate) listener: Option<(&'static str, u16)>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -222,6 +223,17 @@ impl Permissions {
     pub fn may_enter(&self, protocol: &str, port: u16) -> bool {
         let matches = |listener: &String| listener == protocol || *listener == format!("{protocol}:{port}");
         self.open || self.terms().is_none_or(|terms| terms.via.iter().all(|line| line.iter().any(matches)))
+    }
+
+    /// Refuses a client that may not use its listener.
+    pub(crate) fn on(mut self, listener: Option<(&'static str, u16)>) -> Self {
+        if let Grant::Rules { line, .. } = self.grant
+            && listener.is_some_and(|(protocol, port)| !self.may_enter(protocol, port))
+        {
+            self.grant = Grant::Nothing(Refusal::WrongListener(line));
+        }
+
+        Self { listener, ..self }
     }
 
     fn terms(&self) -> Option<&Terms> {

@@ -61,6 +61,9 @@ pub enum Refusal {
     /// The node has no line, and the invite that it shows to clients has expired.
     #[error("its invite was valid until {0}; if it joined in time, the operator can keep it: sinew realm confirm")]
     Unconfirmed(Timestamp),
+    /// The field `via` of the line with this number, or of its roles, does not name the listener.
+    #[error("line {0} does not allow this protocol or port; the operator can add it to via: sinew acl edit")]
+    WrongListener(usize),
 }
 
 impl Refusal {

@@ -237,9 +237,12 @@ impl Rules {
     /// Adds `PROTOCOL` or `PROTOCOL:PORT` to the only listeners that accept the login.
     pub fn via(mut self, listener: &str) -> Result<Self, Error> {
         let mut parts = listener.splitn(2, ':');
-        let is_valid = matches!(parts.next(), Some("mqtt" | "nats" | "http" | "sinew"))
+        let is_valid = matches!(parts.next(), Some("mqtt" | "nats" | "http"))
             && parts.all(|text| text.parse::<u16>().is_ok_and(|port| port.to_string() == text));
-        ensure!(is_valid, "via {listener:?}: write mqtt, nats, http or sinew, optionally with a port, like mqtt:1883");
+        ensure!(
+            is_valid || listener == "sinew",
+            "via {listener:?}: write sinew, or mqtt, nats or http with an optional port, like mqtt:1883"
+        );
 
         let mut listeners = self.terms.via.pop().unwrap_or_default();
         listeners.push(listener.to_owned());

@@ -59,7 +59,7 @@ impl Gateway {
     /// [`sinew_access::Permissions::saved_login`].
     pub fn readmit(&self, client_id: &str, saved: &[u8]) -> Result<Admission, Refusal> {
         let (login, origin) = Login::from_saved(saved).ok_or(Refusal::WrongLogin)?;
-        let source = Source { protocol: "mqtt", address: "a saved session".to_owned() };
+        let source = Source { protocol: "mqtt", address: "a saved session".to_owned(), listener: None };
         self.0.config.access.clients.admit(&login, Some(client_id), origin, source)
     }
 
@@ -68,9 +68,16 @@ impl Gateway {
         !self.0.config.access.shared.load().is_unrestricted()
     }
 
-    /// Whether a client of another protocol would be refused without a login.
-    pub fn login_required(&self, remote: SocketAddr, encrypted: bool) -> bool {
-        self.0.config.access.shared.load().admit(&Login::Anonymous, origin_of_socket(remote, encrypted), now()).is_err()
+    /// Whether an HTTP client on this port would be refused without a login.
+    pub fn login_required(&self, remote: SocketAddr, port: u16, encrypted: bool) -> bool {
+        let origin = origin_of_socket(remote, encrypted);
+        self.0
+            .config
+            .access
+            .shared
+            .load()
+            .admit_on(Some(("http", port)), &Login::Anonymous, None, origin, now())
+            .is_err()
     }
 
     /// Makes pub/sub, calls and all sessions act on the current list and permits.

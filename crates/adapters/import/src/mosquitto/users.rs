@@ -21,6 +21,9 @@ type Passwords = BTreeMap<String, (Place, Credential)>;
 /// What a client may do on a listener: its own rules, and the role for the `pattern` lines.
 type Rights = (Rules, Option<Name>);
 
+/// The listener that has decided some rules, these rules, and for each listener whether it accepts them.
+type Common<'a> = (&'a Entrance, Rules, Vec<bool>);
+
 /// The listeners, with the content of their files.
 struct Broker<'a> {
     entrances: Vec<&'a Entrance>,
@@ -183,14 +186,14 @@ impl<'a> Broker<'a> {
         }
     }
 
-    /// The rules for clients that have no line, from the first listener that `admits` them, and who accepts these.
+    /// The rules for clients that have no line, from the first listener that `admits` them.
     fn common_rules(
         &self,
         who: &str,
         admits: fn(&Entrance) -> bool,
         select: fn(&Acl) -> Result<Rules, Error>,
         plan: &mut Plan,
-    ) -> Result<Option<(&'a Entrance, Rules, Vec<bool>)>, Error> {
+    ) -> Result<Option<Common<'a>>, Error> {
         let Some(first) = self.entrances.iter().copied().find(|entrance| admits(entrance)) else { return Ok(None) };
         let rules_of = |entrance| self.acl(entrance).map_or_else(|| Ok(acl::everything()), |(acl, _)| select(acl));
 

@@ -78,7 +78,7 @@ impl HttpClient {
     pub(super) fn lacks_login(&self, headers: &HeaderMap) -> bool {
         !headers.contains_key(header::AUTHORIZATION)
             && self.certified.is_none()
-            && self.context.gateway.login_required(self.remote.address, self.remote.tls)
+            && self.context.gateway.login_required(self.remote.address, self.remote.local.port(), self.remote.tls)
     }
 
     /// Keeps the session for the next request.

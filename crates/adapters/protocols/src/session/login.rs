@@ -45,8 +45,14 @@ impl Hello {
             Credentials::Certificate(names) => gateway.access().await.tls_login(names),
             Credentials::Nkey { nkey, nonce, signature } => Login::Nkey { nkey, nonce: nonce.as_bytes(), signature },
         };
-        let client =
-            NewClient { protocol, transport: remote.transport(), remote: remote.address, encrypted: remote.tls, name };
+        let client = NewClient {
+            protocol,
+            transport: remote.transport(),
+            remote: remote.address,
+            port: remote.local.port(),
+            encrypted: remote.tls,
+            name,
+        };
         gateway.login(client, login).await.map_err(|error| match error {
             LoginError::Access(refusal) => access_refused(refusal),
             error => error.into(),

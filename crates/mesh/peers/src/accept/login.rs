@@ -32,7 +32,7 @@ pub(crate) async fn login(
         Presented::Secret(SecretLogin { user: None, secret }) => access.shared.load().token_login(secret),
     };
 
-    let source = Source { protocol, address: greeting.remote.clone() };
+    let source = Source { protocol, address: greeting.remote.clone(), listener: Some(("sinew", 0)) };
     let (admission, validity) = admit(access, login, None, origin_of_link(greeting), source).await?;
 
     // The id of the login, not of the link, so that a revocation also covers what the client has published.

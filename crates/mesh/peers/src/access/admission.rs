@@ -131,14 +131,17 @@ impl Admissions {
         source: Source,
     ) -> Result<Admission, Refusal> {
         let generation = self.access.generation();
-        let permissions = self.access.load().admit_as(login, client_id, origin, now()).inspect_err(|refusal| {
-            let peer = match login {
-                Login::Key(key, certificate) => (Some(*key), certificate.map(|certificate| certificate.name.as_str())),
-                Login::Secret { name, .. } | Login::Issued(name) | Login::Tls(name) => (None, Some(*name)),
-                _ => (None, None),
-            };
-            self.record(peer, &source, None, *refusal);
-        })?;
+        let permissions =
+            self.access.load().admit_on(source.listener, login, client_id, origin, now()).inspect_err(|refusal| {
+                let peer = match login {
+                    Login::Key(key, certificate) => {
+                        (Some(*key), certificate.map(|certificate| certificate.name.as_str()))
+                    }
+                    Login::Secret { name, .. } | Login::Issued(name) | Login::Tls(name) => (None, Some(*name)),
+                    _ => (None, None),
+                };
+                self.record(peer, &source, None, *refusal);
+            })?;
         let source = Arc::new(source);
         let sink = ClientSink(Arc::clone(&self.denials), Arc::clone(&source));
         let permit = Permit::new(Arc::clone(&permissions), Some(Box::new(sink)));
@@ -174,7 +177,7 @@ impl Admissions {
         let closing = |client: Arc<Admitted>| {
             let permissions = client.permit.permissions();
             let reason = preview.refuses_client(&permissions, now())?.to_string();
-            let (key, Source { protocol, address }) = (permissions.id(), &*client.source);
+            let (key, Source { protocol, address, .. }) = (permissions.id(), &*client.source);
             let name = shown_name(key, &permissions);
             Some(Closing { key, name, protocol: (*protocol).to_owned(), address: address.clone(), node: false, reason })
         };

@@ -44,6 +44,8 @@ pub(crate) fn shown_name(key: Option<PeerId>, permissions: &Permissions) -> Opti
 pub(crate) struct Source {
     pub(crate) protocol: &'static str,
     pub(crate) address: String,
+    /// The protocol and port that the field `via` must allow. `None` for a node or a saved session.
+    pub(crate) listener: Option<(&'static str, u16)>,
 }
 
 /// One refusal.
@@ -92,7 +94,7 @@ impl Default for Denials {
 
 impl Denials {
     pub(crate) fn record(&self, denial: Denial<'_>) {
-        let Denial { key, source: Source { protocol, address }, permissions, action, subject, reason, enforced } =
+        let Denial { key, source: Source { protocol, address, .. }, permissions, action, subject, reason, enforced } =
             denial;
         let name = permissions.and_then(|permissions| shown_name(key, permissions));
         let ip = address.rsplit_once(':').map_or(address.as_str(), |(ip, _)| ip);
@@ -271,7 +273,7 @@ mod tests {
         let denials = Denials::default();
         for n in 0..2 * (MAX_ROWS + 3) {
             let (source, subject) =
-                (&Source { protocol: "nats", address: format!("10.0.0.1:{n}") }, &(n / 2).to_string());
+                (&Source { protocol: "nats", address: format!("10.0.0.1:{n}"), listener: None }, &(n / 2).to_string());
             let reason = String::new();
             denials.record(Denial {
                 key: None,

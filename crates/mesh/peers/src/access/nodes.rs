@@ -116,7 +116,8 @@ impl NodeGate {
     }
 
     pub(crate) fn record(&self, key: PeerId, address: String, refusal: Refusal, enforced: bool) {
-        let (source, key, reason) = (&Source { protocol: "sinew", address }, Some(key), refusal.to_string());
+        let (source, key, reason) =
+            (&Source { protocol: "sinew", address, listener: None }, Some(key), refusal.to_string());
         self.denials.record(Denial { key, source, permissions: None, action: JOIN, subject: "", reason, enforced });
     }
 }

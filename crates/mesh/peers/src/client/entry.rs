@@ -30,6 +30,8 @@ pub struct NewClient {
     pub transport: &'static str,
     /// The source address of its connection.
     pub remote: SocketAddr,
+    /// The port of the listener.
+    pub port: u16,
     /// Whether the connection uses TLS.
     pub encrypted: bool,
     /// The name that it gives itself; in MQTT, its client identifier. Listings show it shortened, without control
@@ -198,7 +200,8 @@ async fn enter(context: &Context, new: &NewClient, login: Login<'_>) -> Result<C
     context.streams_opened().await;
     let access = &context.config.access;
     let origin = origin_of_socket(new.remote, new.encrypted);
-    let source = Source { protocol: new.protocol, address: new.remote.to_string() };
+    let source =
+        Source { protocol: new.protocol, address: new.remote.to_string(), listener: Some((new.protocol, new.port)) };
     let client_id = (new.protocol == "mqtt").then(|| new.name.clone());
     let (admission, validity) = admit(access, login, client_id, origin, source).await?;
 
