@@ -212,7 +212,7 @@ def test_a_session_and_retained_values_outlast_the_token_and_a_restart(node: Nod
     first.subscribe("users/acme:ben/inbox")
     first.disconnect()
 
-    end = time.time() + 4
+    end = time.time() + 6
     feed = get(node, "/sub/users.acme:ben.inbox", provider.token("ben", exp=end))
     brief = resume(exp=end)
     assert brief.session_present
@@ -223,6 +223,7 @@ def test_a_session_and_retained_values_outlast_the_token_and_a_restart(node: Nod
     mqtt(node, login=("any", provider.token("ben"))).publish("users/acme:ben/inbox", b"while away")
     node.stop()
     node.start()
+    wait_until(lambda: whoami(node, provider.token("ben")) == "acme:ben", "the node has the keys")
     assert resume().payloads(1) == ["while away"]
     assert get(node, "/last/users.acme:ben.state", provider.token("ben")).read() == b"kept"
 
@@ -239,7 +240,7 @@ def test_one_user_can_be_revoked(node: Node, provider: Provider, mqtt: Mqtt) -> 
 
 def test_keys_stay_through_an_outage_and_end_when_they_are_withdrawn(node: Node, provider: Provider, tmp_path: Path) -> None:
     def sessions() -> set[int]:
-        return {row["session"] for row in node.api("clients")["clients"] if row["access_name"] == "acme:dora"}
+        return {row["session"] for row in node.api("clients") if row["access_name"] == "acme:dora"}
 
     file = tmp_path / "token"
     file.write_text(provider.token("dora") + "\r\n")
@@ -312,3 +313,8 @@ def test_a_certificate_is_the_login(node: Node, provider: Provider, certificate:
     sinew(node.home, "revoke", "hall", "--yes")
     assert [client.closed() for client in clients] == [NOT_AUTHORIZED] * 2
     assert "revoked" in whoami(node, ignored, hall)
+
+    # On other ports, a certificate only opens the connection.
+    node.stop()
+    node.start("--listen=mqtts://127.0.0.1:8859", "--set=tls.login_ports=8859")
+    wait_until(lambda: whoami(node, ignored, hall) == "acme:anna", "the token counts")
