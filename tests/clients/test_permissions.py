@@ -169,9 +169,13 @@ async def attempt(way: str, stream: str, admin: Login, login: Login, client: Any
 
 
 async def acknowledge(client: Any, stream: str, admin: Login) -> bool:
-    if not await ask(client, f"$JS.ACK.{stream}.work.1.1.1.1.0", "+ACK"):
-        return False
-    return admin.ok(f"GET /streams/{stream}/consumers")["consumers"][0]["pending"] == 0
+    """A refused acknowledgement gets no reason, so this looks at its effect."""
+    replies = await client.subscribe(client.new_inbox())
+    await client.publish(f"$JS.ACK.{stream}.work.1.1.1.1.0", b"+ACK", replies.subject)
+    is_confirmed = not await has_violation(client) and not (await replies.next_msg(PATIENCE)).headers
+
+    assert admin.ok(f"GET /streams/{stream}/consumers")["consumers"][0]["pending"] == (0 if is_confirmed else 1)
+    return is_confirmed
 
 
 def test_the_operations_are_those_of_the_manual() -> None:
@@ -243,3 +247,14 @@ async def test_a_watcher_takes_nothing_from_a_push_consumer(subject: str, group:
     await js.add_consumer(stream, durable_name="push", deliver_subject=subject, deliver_group=group or None)
     assert (await subscriptions[0].next_msg(PATIENCE)).data == b"x"
     assert subscriptions[1].pending_msgs == 0
+
+
+async def test_a_watcher_uses_only_its_own_unacknowledged_consumers(admin: Login, connect: Connect, name: str) -> None:
+    owner = await connect(admin.node, token=admin.token)
+    stream, _ = await prepare(admin, owner, "")
+    watcher = await connect(admin.node, token=Login(admin.node, name, "--subscribe t.> --no-consume").token)
+
+    for client in (owner, watcher):
+        made = await client.jetstream(timeout=PATIENCE).add_consumer(stream, ack_policy="none", inactive_threshold=HOUR)
+        for operation in ("MSG.NEXT", "DELETE"):
+            assert await ask(watcher, f"$JS.API.CONSUMER.{operation}.{stream}.{made.name}") == (client is watcher)

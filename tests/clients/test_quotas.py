@@ -19,7 +19,7 @@ QUOTA_EXCEEDED = 0x97
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     with Nodes(tmp_path_factory.mktemp("realm")) as nodes:
-        yield start(nodes, 4492, "--set=limits.retained_values=8")
+        yield start(nodes, 4492)
 
 
 def logins(node: Node, name: str, quotas: str) -> list[Login]:
@@ -94,11 +94,14 @@ def test_retained_values(node: Node, name: str, mqtt: Any) -> None:
     assert_over(greedy, "retained", f"pub {name}.d 1 --retain")
 
 
-def test_the_login_with_most_local_values_loses_one_at_the_limit(node: Node, name: str) -> None:
+def test_the_login_with_most_local_values_loses_one_at_the_limit(nodes: Nodes, name: str) -> None:
+    node = start(nodes, 4493, "--set=limits.retained_values=3")
     greedy, other = logins(node, name, "retained=100")
-    for number, login in enumerate([other] + [greedy] * 9):
+
+    # The first three values are persistent, and the others local.
+    for number, login in enumerate([greedy] * 3 + [other] + [greedy] * 3):
         assert login.cli(f"pub {name}.{number} 1 --retain").returncode == 0
-    assert [other.http(f"GET /last/{name}.{number}")[0] for number in (0, 1, 9)] == [200, 404, 200]
+    assert [other.http(f"GET /last/{name}.{number}")[0] for number in (3, 4, 6)] == [200, 404, 200]
 
 
 def test_beyond_the_rate_requests_are_refused(node: Node, name: str, mqtt: Any) -> None:

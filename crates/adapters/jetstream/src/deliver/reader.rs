@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use sinew_access::{Name, Operation, Target};
 use sinew_replica::serve::Found;
 use sinew_wire::stream::{Mark, Rejection, Scan, Scope, Start, StreamDetails};
 use tokio_util::sync::CancellationToken;
@@ -40,7 +41,7 @@ pub(crate) struct Reader {
     pub(crate) name: String,
     pub(crate) created_ms: u64,
     /// The login against whose quota it counts.
-    pub(super) login: Option<sinew_access::Name>,
+    pub(super) login: Option<Name>,
     started_at: u64,
     last_per_topic: bool,
     state: Mutex<State>,
@@ -130,8 +131,21 @@ impl Reader {
         (Scan { started_at: Some(self.started_at), last_per_topic: self.last_per_topic, ..scan }, *position)
     }
 
-    /// Fails unless the client may read its topics.
+    /// For any other login than its own it is a consumer, whose messages can be taken away. Each scan checks the topics.
+    fn check_login(&self, log: &Log) -> Result<(), Rejection> {
+        let permit = log.store.permit();
+        if permit.is_unrestricted() || permit.permissions().name() == self.login.as_ref() {
+            return Ok(());
+        }
+
+        let stream = self.state.lock().scope.stream.clone();
+        let target = Target { consumer: &self.name, is_jetstream: true, ..Target::stream(&stream) };
+        Ok(permit.authorize(Operation::Consume, target)?)
+    }
+
+    /// Fails unless the client may use it.
     pub(crate) async fn check_permission(&self, log: &Log) -> Result<(), Rejection> {
+        self.check_login(log)?;
         log.store.scan(&Scan { from: Start::New, ..self.scan(log).0 }).await.map(drop)
     }
 
@@ -148,6 +162,8 @@ impl Reader {
 
     /// Clients end a listing at the message whose pending count is 0. So that is exact, while others may be too high.
     pub(crate) async fn read(&self, log: &Log, max: u32, wait: Duration) -> Result<Read, Rejection> {
+        self.check_login(log)?;
+
         let (scan, before) = self.scan(log);
         let (mut scan, mut after, mut messages) =
             (Scan { max, wait_ms: wait.as_millis() as u32, ..scan }, before, Vec::new());
