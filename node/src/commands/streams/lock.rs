@@ -23,8 +23,9 @@ use crate::output::Output;
 /// The most time between SIGTERM and SIGKILL.
 const MAX_GRACE: Duration = Duration::from_secs(5);
 
-/// Reads the id of a process group, and kills that group when its input ends: so also when this process is killed.
-const WATCHDOG: &str = "trap '' HUP INT TERM; read group && { read end; kill -9 -$group; }";
+/// Reads ids of process groups, and kills them when its input ends: so also when this process is killed.
+const WATCHDOG: &str =
+    r#"trap '' HUP INT TERM; groups=; while read id; do groups="$groups -$id"; done; kill -9 $groups"#;
 
 pub(crate) async fn run(flags: cli::Lock, common: Common, output: Output) -> Result<Code> {
     let mut exit_code = 0;
@@ -63,34 +64,37 @@ async fn supervise(lock: &Lock, flags: &cli::Lock, signals: &mut Signals) -> Res
     // Ctrl-Z would stop the renewals, but not the command.
     let _ignored = signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?;
 
-    let watchdog = shell(WATCHDOG).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let mut watchdog = watchdog.context("cannot run sh")?;
-    let mut lifeline = watchdog.stdin.take().context("sh has no input")?;
+    // The watchdog must know the command's group before the command runs, so an idle shell founds that group.
+    let mut watchdog = helper(WATCHDOG)?;
+    let mut founder = helper("read end")?;
+    let group_id = entrust(&mut watchdog, &founder).await?;
 
-    let mut child = start(lock, flags)?;
-    let group = Group::of(&child);
-    let id = child.id().context("the command has no process id")?;
-    lifeline.write_all(format!("{id}\n").as_bytes()).await.context("sh has ended")?;
+    // A command such as `timeout` leaves for a group of its own.
+    let mut child = start(lock, flags, group_id)?;
+    let groups = [Group::of(&founder), Group::of(&child)];
+    let send = |signal| groups.iter().for_each(|group| group.signal(signal));
+    entrust(&mut watchdog, &child).await?;
 
     let mut is_interrupted = false;
     loop {
         tokio::select! {
             _ = child.wait() => break,
-            _ = lock.lost() => break group.signal(Signal::TERM),
+            _ = lock.lost() => break send(Signal::TERM),
             () = signals.next() => {
-                group.signal(if is_interrupted { Signal::KILL } else { Signal::TERM });
+                send(if is_interrupted { Signal::KILL } else { Signal::TERM });
                 is_interrupted = true;
             }
         }
     }
 
     let held = lock.check();
+    founder.kill().await?;
     if is_interrupted || held.is_err() {
         // Half of the time that a lock has left when its renewals fail.
-        let _killed_then = timeout(MAX_GRACE.min(flags.ttl / 6), all_ended(&mut child, &group)).await;
-        drop(group);
+        let _killed_then = timeout(MAX_GRACE.min(flags.ttl / 6), all_ended(&mut child, &groups)).await;
+        drop(groups);
     } else {
-        group.ended();
+        groups.into_iter().for_each(Group::ended);
     }
     let status = child.wait().await?;
     watchdog.kill().await?;
@@ -101,7 +105,19 @@ async fn supervise(lock: &Lock, flags: &cli::Lock, signals: &mut Signals) -> Res
     Ok(code(status))
 }
 
-fn start(lock: &Lock, flags: &cli::Lock) -> Result<Child> {
+fn helper(script: &str) -> Result<Child> {
+    shell(script).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("cannot run sh")
+}
+
+/// Tells the watchdog of the group that this process may lead, and returns its id.
+async fn entrust(watchdog: &mut Child, leader: &Child) -> Result<i32> {
+    let id = leader.id().context("a new process has no id")?;
+    let input = watchdog.stdin.as_mut().context("sh has no input")?;
+    input.write_all(format!("{id}\n").as_bytes()).await.context("sh has ended")?;
+    Ok(i32::try_from(id)?)
+}
+
+fn start(lock: &Lock, flags: &cli::Lock, group_id: i32) -> Result<Child> {
     let (program, arguments) = flags.command.split_first().context("the command is missing")?;
 
     // A process group in the background is stopped when it reads from the terminal.
@@ -110,15 +126,15 @@ fn start(lock: &Lock, flags: &cli::Lock) -> Result<Child> {
         .args(arguments)
         .env("SINEW_LOCK_FENCE", lock.fence().to_string())
         .stdin(input)
-        .process_group(0)
+        .process_group(group_id)
         .spawn()
         .with_context(|| format!("cannot run {}", program.to_string_lossy()))
 }
 
 /// A shell ends at once on SIGTERM, while its children may still be cleaning up.
-async fn all_ended(child: &mut Child, group: &Group) {
+async fn all_ended(child: &mut Child, groups: &[Group]) {
     let _status = child.wait().await;
-    while !group.is_empty() {
+    while !groups.iter().all(Group::is_empty) {
         sleep(Duration::from_millis(20)).await;
     }
 }
