@@ -56,17 +56,6 @@ class Delivery(StoredMessage):
         if self._renews:
             self._native.keep()
 
-    async def _exit(self, error: BaseException | None) -> None:
-        if self._native.is_settled():
-            return
-
-        if error is None:
-            await self._session.run(self._native.ack())
-        elif isinstance(error, GiveUp):
-            self._native.reject(reason_of(error))
-        else:
-            self._native.fail(reason_of(error), error.delay if isinstance(error, Retry) else None)
-
 
 class Job(Delivery):
     """A message for a worker. `async with job` acknowledges it, or reports a failure if the block raises.
@@ -103,7 +92,16 @@ class Job(Delivery):
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None = None, *_: object) -> None:
-        await self._exit(error)
+        if self._native.is_settled():
+            return
+
+        if kind is None:
+            await self._session.run(self._native.ack())
+        elif isinstance(error, GiveUp):
+            self._native.reject(reason_of(error))
+        else:
+            reason = kind.__name__ if error is None else reason_of(error)
+            self._native.fail(reason, error.delay if isinstance(error, Retry) else None)
 
 
 async def _work(session: Session, name: str, consumer: _native.Consumer, options: WorkOptions) -> Feed[Job]:

@@ -182,6 +182,7 @@ class Job(_streams.Delivery):
     term = _blocks(_streams.Job.term)
     release = _blocks(_streams.Job.release)
     progress = _blocks(_streams.Job.progress)
+    _exit = _blocks(_streams.Job.__aexit__)
 
     @property
     def _inner(self) -> _streams.Delivery:
@@ -192,7 +193,7 @@ class Job(_streams.Delivery):
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None = None, *_: object) -> None:
-        finish(self._exit(error))
+        self._exit(kind, error)
 
 
 def _jobs(inner: _feeds.Feed[_streams.Job]) -> Feed[Job]:
