@@ -19,7 +19,9 @@ def sinew_client(
     # pytest's own directories can be too deep for the path of a socket.
     with (
         tempfile.TemporaryDirectory(prefix="sinew-") as sockets,
-        blocking.embedded(data_dir=tmp_path_factory.mktemp("sinew"), listen=f"unix://{sockets}/node") as client,
+        blocking.embedded(
+            data_dir=tmp_path_factory.mktemp("sinew"), listen=f"unix://{sockets}/node", settings={"mesh.listen": "off"}
+        ) as client,
     ):
         monkeypatch.setenv("SINEW_SERVER", f"unix://{sockets}/node")
         monkeypatch.setenv("SINEW_CONTEXT", "none")

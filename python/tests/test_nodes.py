@@ -170,3 +170,7 @@ def test_closing_without_a_node_fails_only_if_messages_may_be_lost(start, tmp_pa
     with pytest.raises(sinew.Error) as raised:
         busy.close()
     assert raised.value.executed == "maybe"
+
+
+def test_the_fixture_joins_no_mesh(sinew_node: sinew.Node) -> None:
+    assert sinew_node.mesh_addresses == []
