@@ -8,6 +8,8 @@ import sys
 
 from . import build
 
+SOURCES = build.ROOT / "python/sinew"
+
 
 def module(options: argparse.Namespace) -> pathlib.Path:
     """The native module: that of `--module`, or else a build."""
@@ -18,7 +20,7 @@ def module(options: argparse.Namespace) -> pathlib.Path:
     return built / "libsinew_python.so"
 
 
-def install(name: str, peers: list[str], native: pathlib.Path, sources: pathlib.Path = build.ROOT / "python/sinew") -> pathlib.Path:
+def install(name: str, peers: list[str], native: pathlib.Path, sources: pathlib.Path = SOURCES) -> pathlib.Path:
     """Returns its Python."""
     environment = build.ROOT / "target/benches" / name
     python = environment / "bin/python"
