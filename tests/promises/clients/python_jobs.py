@@ -19,7 +19,7 @@ from ._python import SdkClient
 WORKERS = 2
 ACK_WAIT_SECS = 6
 # Further attempts would come only after 5 s, 30 s and 2 min.
-QUEUES = {
+QUEUES: dict[str, dict[str, object]] = {
     "ordered": {"ack_wait": ACK_WAIT_SECS, "max_deliveries": 3, "order_by": "key"},
     "once": {"ack_wait": ACK_WAIT_SECS, "max_deliveries": 1},
 }
