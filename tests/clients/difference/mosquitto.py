@@ -51,7 +51,8 @@ class Client(Connection):
         self.ask(0x82, b"\0\1" + b"".join(field(wanted) + b"\0" for wanted in ("#", "$app/#", "a/+", "_INBOX/k/x")))
 
     def flush(self) -> list[str]:
-        return self.ask(0xC0)
+        # The answer to a ping can overtake the queued messages that go out in the same write.
+        return self.ask(0xC0) + self.ask(0xC0)
 
     def publish_all(self) -> None:
         for topic in TOPICS:

@@ -88,6 +88,8 @@ def permissions(dice: random.Random) -> dict[str, object]:
             block[verb] = form
     if dice.random() < 0.4:
         block["allow_responses"] = dice.choice([True, True, False, {"max": 2, "expires": "1m30s"}, {"max": -1}])
+        if dice.random() < 0.2:
+            block["publish"] = {"deny": dice.choice([">", "_INBOX.>"])}
     return block
 
 
@@ -216,12 +218,18 @@ def exchange(user: str, client: Client, admin: Client) -> Iterator[Action]:
     client.flush()
     for subject in sources:
         admin.publish(subject)
-    for address in addresses:
-        admin.publish("a.x", reply=address)
     admin.flush()
     for message in client.flush():
         verb, pattern = message.sid.split(":")
         yield Action(user, PORT, verb, message.subject, pattern)
+
+    # nats-server counts a second delivery of a request as one of its replies.
+    client.send("UNSUB receive:a.*\r\nUNSUB share:a.*")
+    client.flush()
+    for address in addresses:
+        admin.publish("a.x", reply=address)
+    admin.flush()
+    client.flush()
 
     for address in addresses:
         client.send("\r\n".join(f"PUB {address} 1\r\n{number}" for number in range(3)))

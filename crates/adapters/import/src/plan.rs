@@ -89,7 +89,7 @@ impl Plan {
         match (&self.logins, self.format) {
             (None, _) => &[],
             (_, Format::Mosquitto) => &[
-                "a subscription that can match no allowed topic is refused",
+                "a subscription that can match no allowed topic is refused, and so is a/# if only a is allowed",
                 "a shared subscription needs one line that allows all of its topics, and no deny for any",
                 "a topic under _INBOX/ reaches only the first user who subscribes to it by its first two levels",
                 "for a client identifier with a /, a pattern with %c allows nothing, and denies for every identifier",

@@ -92,7 +92,11 @@ impl ClientState {
             return false;
         }
         let permissions = self.permit.permissions();
-        let allowed = || permissions.allowed(Verb::Subscribe).map(|(_, allowed)| allowed);
+
+        // For an explicit login, a wildcard does not allow MQTT's topics with `$`, which start with `/24`.
+        let needs_literal = permissions.is_explicit() && pattern.as_str().starts_with("/24");
+        let reaches = |allowed: &&Pattern| !needs_literal || allowed.first_token().is_some();
+        let allowed = || permissions.allowed(Verb::Subscribe).map(|(_, allowed)| allowed).filter(reaches);
         allowed().any(|allowed| overlaps(allowed, pattern)) && !allowed().any(|allowed| covers(allowed, pattern))
     }
 
