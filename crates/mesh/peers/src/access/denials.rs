@@ -189,14 +189,16 @@ pub struct Line {
     pub text: String,
 }
 
-/// Replaces the string after each `secret` or `password`, however it is spaced and quoted.
+/// Replaces the string after each `secret`, `password` or `bcrypt`, however it is spaced and quoted.
 fn without_secrets(line: &str) -> String {
     const QUOTES: [char; 2] = ['"', '\''];
     let mut parts = line.split('=').peekable();
     let mut shown = String::new();
     while let Some(mut part) = parts.next() {
         let key = shown.trim_end_matches(['=', ' ', '\t', '"', '\'']);
-        if (key.ends_with("secret") || key.ends_with("password")) && part.trim_start().starts_with(QUOTES) {
+        if ["secret", "password", "bcrypt"].iter().any(|field| key.ends_with(field))
+            && part.trim_start().starts_with(QUOTES)
+        {
             // Base64 may contain `=`.
             part = part.trim_start().trim_start_matches(QUOTES);
             while !part.contains(QUOTES)
@@ -237,8 +239,9 @@ mod tests {
     #[test]
     fn a_shown_line_has_no_hash() {
         for hash in [r#" "$7$a==$b==""#, "'abc'", r#" """abc""""#] {
-            let line = format!(r#"clients.a = {{ password ={hash}, "secret" ={hash}, publish = ["a=b"] }}"#);
-            let shown = r#"clients.a = { password = "...", "secret" = "...", publish = ["a=b"] }"#;
+            let line =
+                format!(r#"clients.a = {{ password ={hash}, "secret" ={hash}, bcrypt ={hash}, publish = ["a=b"] }}"#);
+            let shown = r#"clients.a = { password = "...", "secret" = "...", bcrypt = "...", publish = ["a=b"] }"#;
             assert_eq!(without_secrets(&line), shown);
         }
     }
