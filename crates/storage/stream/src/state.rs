@@ -149,6 +149,11 @@ impl State {
         self.names.get(name).map(|id| &self.streams[id]).ok_or_else(|| Rejection::NoSuchStream(name.to_owned()))
     }
 
+    /// Whether the id is that of a stream with another name.
+    pub fn is_misnamed(&self, id: u64, name: &str) -> bool {
+        self.streams.get(&id).is_some_and(|stream| stream.config.name != name)
+    }
+
     pub(crate) fn with_id(&self, id: u64, name: &str) -> Result<&Stream, Rejection> {
         self.streams.get(&id).ok_or_else(|| match self.names.get(name) {
             Some(current) if current >> COUNTER_BITS != id >> COUNTER_BITS => Rejection::Store(format!(

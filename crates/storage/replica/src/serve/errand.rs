@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sinew_stream::Item;
-use sinew_wire::stream::{Counts, Pull, Rejection, Request, Response};
+use sinew_wire::stream::{Counts, Operation, Pull, Rejection, Request, Response, Scan};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::error::LogError;
@@ -22,6 +22,30 @@ pub(super) enum Errand {
         known: Option<u64>,
         offset: u64,
     },
+}
+
+impl Errand {
+    /// The id and the name of the stream that it reads, or whose consumer it uses.
+    pub(super) fn stream(&self) -> Option<(u64, &str)> {
+        let consumer = match self {
+            Self::Read(Request::Fetch(fetch)) => return Some((fetch.stream_id, &fetch.stream)),
+            Self::Read(Request::Select(scope, _) | Request::Topics(scope, _) | Request::Scan(Scan { scope, .. })) => {
+                return Some((scope.stream_id, &scope.stream));
+            }
+            Self::Take(pull, _) | Self::Propose(Item::Pull(pull)) => &pull.consumer,
+            Self::Propose(item) => match item.operation()? {
+                Operation::Consume { consumer, .. }
+                | Operation::DefineConsumer(consumer, _)
+                | Operation::Dismiss(consumer)
+                | Operation::Ack { consumer, .. }
+                | Operation::Release { consumer, .. }
+                | Operation::Return { consumer, .. } => consumer,
+                _ => return None,
+            },
+            Self::Read(_) | Self::Catalog { .. } => return None,
+        };
+        Some((consumer.stream_id, &consumer.stream))
+    }
 }
 
 #[derive(Debug)]

@@ -72,6 +72,14 @@ impl Executor {
 
     /// Never waits. Writes enter the log in the order of these calls.
     pub(super) fn execute(self: &Arc<Self>, errand: Errand, entries: &[u8], reply: Reply) {
+        // The client's node has checked the permissions for the name, and the state goes by the id.
+        if let Some((id, name)) = errand.stream()
+            && self.local.state.read().is_misnamed(id, name)
+        {
+            tracing::debug!(stream = name, id, "refused a request with the id of another stream");
+            return reply.send(Rejection::NoSuchStream(name.to_owned()));
+        }
+
         let item = match errand {
             Errand::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
             Errand::Catalog { known, offset } => return reply.spawn(Arc::clone(&self.local).catalog(known, offset)),
