@@ -29,12 +29,8 @@ impl State {
     pub(crate) fn purge(&mut self, purge: Purge, batch: u64) -> Result<Response, Rejection> {
         let Purge { scope, from, through, limit } = purge;
         self.check_purge()?;
-        let (named, filter) =
-            (self.with_id(scope.stream_id, &scope.stream)?, Filter::new(&scope.topics, scope.filtered)?);
-        // The client's node has checked the permission for the name, and not for the id.
-        if named.config.name != scope.stream {
-            return Err(Rejection::NoSuchStream(scope.stream));
-        }
+        let named = self.with_id_and_name(scope.stream_id, &scope.stream)?;
+        let filter = Filter::new(&scope.topics, scope.filtered)?;
         named.check_removal(from == through && !scope.filtered)?;
         let (stream, common) = self.edit(scope.stream_id);
         let (mut runs, mut next, mut messages) = (Vec::new(), None, 0);

@@ -85,7 +85,7 @@ impl State {
             // This replica has not applied the stream's creation yet.
             return Ok(Selection::new(Vec::new(), page));
         }
-        let stream = self.with_id(fetch.stream_id, &fetch.stream)?;
+        let stream = self.with_id_and_name(fetch.stream_id, &fetch.stream)?;
         let (filter, tables) = (Filter::new(&fetch.topics, fetch.filtered)?, &*self.common.tables);
         let first_live = fetch.live_after.saturating_add(1);
         if fetch.since_ms > 0 {

@@ -23,8 +23,9 @@ impl State {
     /// Selects a reader's next page, and counts some of its messages.
     pub fn scan(&self, scan: &Scan) -> Result<Selection, Rejection> {
         let scope = &scan.scope;
-        let stream =
-            (scope.stream_id <= self.last_id).then(|| self.with_id(scope.stream_id, &scope.stream)).transpose()?;
+        let stream = (scope.stream_id <= self.last_id)
+            .then(|| self.with_id_and_name(scope.stream_id, &scope.stream))
+            .transpose()?;
         let Some(stream) = stream.filter(|stream| scan.started_at.is_none_or(|seq| seq <= stream.last_seq)) else {
             // This replica has not applied all that the reader knows of.
             return Ok(Selection::default());

@@ -25,7 +25,7 @@ const PASSED: u64 = 1 << 63;
 impl State {
     /// Selects single messages.
     pub fn select(&self, scope: &Scope, which: &Which) -> Result<Selection, Rejection> {
-        let index = &self.with_id(scope.stream_id, &scope.stream)?.index;
+        let index = &self.with_id_and_name(scope.stream_id, &scope.stream)?.index;
         let (filter, tables) = (Filter::new(&scope.topics, scope.filtered)?, &*self.common.tables);
         let (pieces, next) = match which {
             Which::Numbers(numbers) => by_number(index, &filter, numbers, tables),
@@ -36,7 +36,7 @@ impl State {
 
     /// One page of a stream's topics.
     pub fn topics(&self, scope: &Scope, query: &TopicQuery) -> Result<Response, Rejection> {
-        let index = &self.with_id(scope.stream_id, &scope.stream)?.index;
+        let index = &self.with_id_and_name(scope.stream_id, &scope.stream)?.index;
         let (filter, tables) = (Filter::new(&scope.topics, scope.filtered)?, &*self.common.tables);
         let (prefix, mut listing) = (index.topics(), Listing::new(query, &filter));
         let matching = prefix.clone().bytes(common_prefix(&filter.0));

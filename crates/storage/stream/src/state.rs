@@ -154,6 +154,15 @@ impl State {
         self.streams.get(&id).is_some_and(|stream| stream.config.name != name)
     }
 
+    /// Refuses the id of another stream, because the client's node has checked the permissions only for the name.
+    pub(crate) fn with_id_and_name(&self, id: u64, name: &str) -> Result<&Stream, Rejection> {
+        if self.is_misnamed(id, name) {
+            return Err(Rejection::NoSuchStream(name.to_owned()));
+        }
+
+        self.with_id(id, name)
+    }
+
     pub(crate) fn with_id(&self, id: u64, name: &str) -> Result<&Stream, Rejection> {
         self.streams.get(&id).ok_or_else(|| match self.names.get(name) {
             Some(current) if current >> COUNTER_BITS != id >> COUNTER_BITS => Rejection::Store(format!(

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sinew_stream::Item;
-use sinew_wire::stream::{Counts, Operation, Pull, Rejection, Request, Response, Scan};
+use sinew_wire::stream::{ConsumerRef, Counts, Operation, Pull, Rejection, Request, Response};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::error::LogError;
@@ -25,13 +25,9 @@ pub(super) enum Errand {
 }
 
 impl Errand {
-    /// The id and the name of the stream that it reads, or whose consumer it uses.
-    pub(super) fn stream(&self) -> Option<(u64, &str)> {
+    /// The consumer that it uses.
+    pub(super) fn consumer(&self) -> Option<&ConsumerRef> {
         let consumer = match self {
-            Self::Read(Request::Fetch(fetch)) => return Some((fetch.stream_id, &fetch.stream)),
-            Self::Read(Request::Select(scope, _) | Request::Topics(scope, _) | Request::Scan(Scan { scope, .. })) => {
-                return Some((scope.stream_id, &scope.stream));
-            }
             Self::Take(pull, _) | Self::Propose(Item::Pull(pull)) => &pull.consumer,
             Self::Propose(item) => match item.operation()? {
                 Operation::Consume { consumer, .. }
@@ -44,7 +40,7 @@ impl Errand {
             },
             Self::Read(_) | Self::Catalog { .. } => return None,
         };
-        Some((consumer.stream_id, &consumer.stream))
+        Some(consumer)
     }
 }
 

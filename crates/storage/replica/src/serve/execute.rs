@@ -72,12 +72,13 @@ impl Executor {
 
     /// Never waits. Writes enter the log in the order of these calls.
     pub(super) fn execute(self: &Arc<Self>, errand: Errand, entries: &[u8], reply: Reply) {
-        // The client's node has checked the permissions for the name, and the state goes by the id.
-        if let Some((id, name)) = errand.stream()
-            && self.local.state.read().is_misnamed(id, name)
+        // The client's node has checked the permissions only for the name. The state cannot refuse this as it does a read,
+        // because replicas of 0.1.2 would apply it.
+        if let Some(consumer) = errand.consumer()
+            && self.local.state.read().is_misnamed(consumer.stream_id, &consumer.stream)
         {
-            tracing::debug!(stream = name, id, "refused a request with the id of another stream");
-            return reply.send(Rejection::NoSuchStream(name.to_owned()));
+            tracing::debug!(stream = consumer.stream, "refused a request with the id of another stream");
+            return reply.send(Rejection::NoSuchStream(consumer.stream.clone()));
         }
 
         let item = match errand {

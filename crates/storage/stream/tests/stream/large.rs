@@ -183,3 +183,22 @@ fn a_purge_cannot_reach_a_stream_under_the_name_of_another() {
     let refusal = log.execute(Operation::Purge(purge), &[]);
     assert_eq!((refusal, messages(&log)), (Response::Rejected(Rejection::NoSuchStream("notes".to_owned())), 1));
 }
+
+#[test]
+fn a_read_cannot_reach_a_stream_under_the_name_of_another() {
+    let mut log = TestLog::with(StreamConfig::new("s", ["s.>"]));
+    fill(&mut log, "s.a", 1);
+    let refusal = Some(Rejection::NoSuchStream("notes".to_owned()));
+
+    let mut misnamed = scope("s.>");
+    misnamed.stream = "notes".to_owned();
+    let query = TopicQuery { after: None, through: u64::MAX, counted: false };
+    assert_eq!(log.state.select(&misnamed, &Which::Last(u64::MAX)).err(), refusal);
+    assert_eq!(log.state.topics(&misnamed, &query).err(), refusal);
+
+    // A reader may wait for a stream that the replica does not have yet.
+    let early = Fetch { stream: "notes".to_owned(), ..fetch(2) };
+    assert!(log.read(&early).is_empty());
+    log.execute(Operation::Create(StreamConfig::new("later", ["later"])), &[]);
+    assert_eq!(log.state.fetch(&early).err(), refusal);
+}

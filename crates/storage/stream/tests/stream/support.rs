@@ -165,7 +165,8 @@ impl TestLog {
     }
 
     pub(crate) fn read_all(&self, stream_id: u64) -> Vec<(u64, String)> {
-        self.read(&fetch(stream_id))
+        let stream = self.state.streams().find(|stream| stream.id == stream_id).map(|stream| stream.config.name);
+        self.read(&Fetch { stream: stream.unwrap_or_default(), ..fetch(stream_id) })
     }
 
     pub(crate) fn read(&self, fetch: &Fetch) -> Vec<(u64, String)> {
@@ -186,11 +187,10 @@ pub(crate) fn scope(pattern: &str) -> Scope {
 }
 
 pub(crate) fn fetch(stream_id: u64) -> Fetch {
-    let (stream, topics) = (String::new(), Vec::new());
     Fetch {
-        stream,
+        stream: "s".to_owned(),
         stream_id,
-        topics,
+        topics: Vec::new(),
         filtered: false,
         from: 1,
         since_ms: 0,
