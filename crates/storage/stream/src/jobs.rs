@@ -27,6 +27,8 @@ impl Candidates {
 impl State {
     /// One page of a consumer's unfinished messages.
     pub fn jobs(&self, query: &JobQuery) -> Result<JobPage, Rejection> {
+        self.with_id_and_name(query.consumer.stream_id, &query.consumer.stream)?;
+
         let consumer = self.consumer(&query.consumer)?;
         let index = &self.streams[&query.consumer.stream_id].index;
         let Candidates { mut found, horizon } = self.candidates(consumer, index, query);
