@@ -9,6 +9,7 @@ declare -A covers=(
   ['dashboard in a browser']='tests/browser examples/wall crates/monitoring crates/node/src/live
     crates/node/src/snapshots.rs'
   ['console in a browser']='tests/browser crates/monitoring/console/web crates/adapters/protocols/src/http crates/adapters/protocols/src/survey docs/guides/web.md'
+  ['login in a browser']='tests/browser examples/login crates/mesh/peers/src/access'
   ['OpenAPI description']='.ci/http crates/adapters/protocols/src/http crates/adapters/protocols/src/survey'
   ['alerts fire and clear']='docs/operating/prometheus crates/monitoring/observe/src crates/node/src/metrics.rs crates/node/src/health'
   ['exits of Python programs']='.ci/wheel python/sinew python/src python/tests/test_process.py'
