@@ -64,6 +64,8 @@ fn errors_of_connections_and_messages_say_their_cause_once() {
         Protocol => ConnectError::Protocol { server: server(), problem: "none".to_owned() },
         GivenUp => ConnectError::GivenUp,
         Identity => ConnectError::Identity("damaged".to_owned()),
+        Login => ConnectError::Login("no pin".to_owned()),
+        NoToken => ConnectError::NoToken("no file".to_owned()),
         UntrustedNode => ConnectError::UntrustedNode { server: server(), realm: "a".into(), problem: "none".into() },
     });
     every!(PublishError {
