@@ -221,8 +221,10 @@ class Threads:
 
     def _work(self) -> None:
         while True:
-            with self._reading:
-                call = self._calls.take() or block(self._calls.next())
+            # Leaving a ready call to the thread that waits would cost a switch of threads.
+            if (call := self._calls.take()) is None:
+                with self._reading:
+                    call = block(self._calls.next())
             if call is None:
                 return
             with self._counting:

@@ -22,6 +22,7 @@ mod serve;
 mod services;
 mod source;
 mod streams;
+mod task;
 mod value;
 mod work;
 

@@ -1,5 +1,6 @@
 //! The SDK's runner. Its handler only passes each job to Python and waits for the result.
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, Shared};
@@ -13,9 +14,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::arguments::{Options, configure, one_of, time, unknown};
 use crate::operation::Operation;
-use crate::process::{Owned, spawn};
+use crate::process::Owned;
 use crate::source::Source;
 use crate::streams::{StoredRow, stored_row};
+use crate::task::Task;
 use crate::value::{made, none};
 use crate::work::Consumer;
 
@@ -56,16 +58,20 @@ impl Settings {
         let runner = runner.concurrency(self.concurrency).backoff(self.backoff).max_jobs(self.max_jobs);
 
         let (waiting, mut taken) = mpsc::channel::<Incoming>(self.concurrency);
-        let attempts = futures::stream::poll_fn(move |cx| taken.poll_recv(cx))
-            .filter(|job| std::future::ready(!job.ended.is_cancelled()))
-            .map(|job| Ok(made(|_| Ok(Attempt(Owned::new(job)?)))));
-
         let stop = CancellationToken::new();
         let handler = move |attempt| hand_over(attempt, waiting.clone());
-        let running = runner.on_end(log_timeout).run_until(stop.clone().cancelled_owned(), handler);
-        let task = spawn(running.inspect(log_end))?;
-        let abort = task.abort_handle();
-        let ended = task.map(|ended| ended.unwrap_or(Err(StreamError::Closed))).boxed().shared();
+        let running = runner.without_tasks().on_end(log_timeout).run_until(stop.clone().cancelled_owned(), handler);
+        let (task, handle) = Task::spawn(running.inspect(log_end))?;
+
+        let attempts = futures::stream::poll_fn(move |cx| taken.poll_recv(cx))
+            .filter(|job| std::future::ready(!job.ended.is_cancelled()))
+            .map(move |job| {
+                let runner = Weak::clone(&task);
+                Ok(made(|_| Ok(Attempt { job: Owned::new(job)?, runner })))
+            });
+
+        let abort = handle.abort_handle();
+        let ended = handle.map(|ended| ended.unwrap_or(Err(StreamError::Closed))).boxed().shared();
         Ok((Source::new(attempts)?, Runner(Owned::new(Running { stop, abort, ended })?)))
     }
 }
@@ -148,12 +154,18 @@ struct Incoming {
 }
 
 #[pyclass(frozen, module = "sinew._native")]
-pub(crate) struct Attempt(Owned<Incoming>);
+pub(crate) struct Attempt {
+    job: Owned<Incoming>,
+    runner: Weak<Task>,
+}
 
 impl Attempt {
+    /// Also lets the runner take its next step, so that the next job is there when Python asks for it.
     fn answer(&self, result: Result<(), JobError>) -> PyResult<()> {
-        if let Some(answer) = self.0.get()?.answer.lock().take() {
-            let _too_late = answer.send(result);
+        let (job, _runtime) = self.job.enter()?;
+        let answer = job.answer.lock().take();
+        if let Some((answer, runner)) = answer.zip(self.runner.upgrade()) {
+            runner.advance_after(|| drop(answer.send(result)));
         }
         Ok(())
     }
@@ -163,17 +175,17 @@ impl Attempt {
 impl Attempt {
     /// The job and its number of deliveries, or `None` if it has waited for Python until its time limit.
     fn begin(&self, py: Python<'_>) -> PyResult<Option<(StoredRow, u32)>> {
-        let Incoming { attempt, ended, .. } = self.0.get()?;
+        let Incoming { attempt, ended, .. } = self.job.get()?;
         attempt.set_begun(true);
         Ok((!ended.is_cancelled()).then(|| (stored_row(py, attempt), attempt.deliveries())))
     }
 
     fn has_ended(&self) -> PyResult<bool> {
-        Ok(self.0.get()?.ended.is_cancelled())
+        Ok(self.job.get()?.ended.is_cancelled())
     }
 
     fn ended(&self) -> PyResult<Operation> {
-        Operation::new(self.0.get()?.ended.clone().cancelled_owned().map(|()| Ok(none())))
+        Operation::new(self.job.get()?.ended.clone().cancelled_owned().map(|()| Ok(none())))
     }
 
     fn finish(&self) -> PyResult<()> {

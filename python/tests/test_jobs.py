@@ -104,6 +104,30 @@ def test_a_running_job_is_renewed(sinew_client: Client) -> None:
         wait_for_renewal()
 
 
+@pytest.mark.parametrize("concurrency", [1, 8])
+def test_a_long_job_holds_back_neither_results_nor_other_jobs(sinew_client: Client, concurrency: int) -> None:
+    begun: list[tuple[int, int]] = []
+    over = threading.Event()
+
+    def handle(number: int, job: sinew.Attempt) -> None:
+        begun.append((number, job.deliveries))
+        if number == 500:
+            over.wait(2 * PATIENCE)
+
+    queue = sinew_client.queue("jobs")
+    for receipt in [queue.send(number) for number in range(1000)]:
+        receipt.wait()
+
+    with queue.runner(handle, concurrency=concurrency, ack_wait=3600):
+        wait_until(lambda: (500, 1) in begun and queue.info().messages <= 500)
+        with queue.runner(handle):
+            wait_until(lambda: queue.info().messages == 1)
+        over.set()
+
+    assert sorted(begun) == [(number, 1) for number in range(1000)]
+    assert queue.jobs() == []
+
+
 def test_with_job_does_not_renew_a_chosen_ack_wait(sinew_client: Client) -> None:
     queue = sinew_client.queue("jobs")
     queue.push("a")

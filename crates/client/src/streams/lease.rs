@@ -114,6 +114,10 @@ impl Lease {
         None
     }
 
+    pub(super) fn has_unread(&self) -> bool {
+        !self.held.lock().unread.is_empty()
+    }
+
     /// Returns the unread messages to the consumer.
     pub(super) fn give_back(&self) {
         let mut held = self.held.lock();
@@ -159,7 +163,7 @@ async fn fetch(shared: &Shared, pull: &Request) -> Result<(Unread, Duration), St
     let (unread, ack_wait) = ask(shared, pull).await?;
 
     // After a long wait, nobody knows how long the answer was under way. Repeating a pull renews its messages.
-    if unread.len() > 0 && asked.elapsed() > ack_wait / 4 {
+    if !unread.is_empty() && asked.elapsed() > ack_wait / 4 {
         return ask(shared, pull).await;
     }
     Ok((unread, ack_wait))

@@ -93,6 +93,10 @@ impl Unread {
         self.0.iter().skip(first_is_alone.into()).map(|(_, head)| head.deliveries).max().unwrap_or(0)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.iter().all(|(run, _)| run.len() == 0)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.0.iter().map(|(run, _)| run.len()).sum()
     }

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::stream::FuturesOrdered;
+use futures::stream::{FuturesOrdered, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
-use tokio::task::JoinSet;
+use tokio::task::JoinError;
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
 use super::handler::{Attempt, JobError, Retry, TimeLimit};
@@ -37,6 +38,7 @@ pub struct Runner {
     backoff: Vec<Duration>,
     max_jobs: u64,
     on_end: Observer,
+    spawns: bool,
 }
 
 impl Worker {
@@ -49,6 +51,7 @@ impl Worker {
             backoff: Vec::new(),
             max_jobs: u64::MAX,
             on_end: Box::new(log_failure),
+            spawns: true,
         }
     }
 }
@@ -81,6 +84,12 @@ impl Runner {
         Self { on_end: Box::new(observer), ..self }
     }
 
+    /// Polls the handlers within the runner's own future. For handlers that only pass their jobs on.
+    #[doc(hidden)]
+    pub fn without_tasks(self) -> Self {
+        Self { spawns: false, ..self }
+    }
+
     /// Like [`Runner::run_until`], until SIGTERM or Ctrl-C. From now on these signals no longer end the process.
     pub async fn run<F>(self, handler: impl Fn(Attempt) -> F + Send + Sync + 'static) -> Result<(), StreamError>
     where
@@ -108,10 +117,10 @@ impl Runner {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let Self { worker, concurrency, time_limit, backoff, max_jobs: mut jobs_left, mut on_end } = self;
+        let Self { worker, concurrency, time_limit, backoff, max_jobs: mut jobs_left, mut on_end, spawns } = self;
         let handler = Arc::new(handler);
         let mut worker = Some(worker).filter(|_| jobs_left > 0);
-        let mut jobs = Jobs { backoff, ..Jobs::default() };
+        let mut jobs = Jobs { backoff, spawns, ..Jobs::default() };
         let mut stop = pin!(stop);
         let mut renewal = pin!(sleep(Duration::MAX));
         let mut result = Ok(());
@@ -123,7 +132,7 @@ impl Runner {
                 () = &mut renewal => renewal.as_mut().reset(deadline_in(jobs.renew())),
                 Some((attempt, error)) = jobs.reports.next() => on_end(&attempt, error.as_ref()),
                 // Panics are caught, so a task fails only when the runtime shuts down.
-                Some(ended) = jobs.handlers.join_next() => jobs.settle(ended.map_err(|_| StreamError::Closed)?),
+                Some(ended) = jobs.handlers.next() => jobs.settle(ended.map_err(|_| StreamError::Closed)?),
                 Some(next) = next_of(&mut worker), if jobs.held.len() < concurrency => match next {
                     Ok(delivery) => {
                         let due = deadline_in(delivery.ack_wait() / RENEWALS);
@@ -132,7 +141,7 @@ impl Runner {
                         }
 
                         if let Some(attempt) = jobs.hold(delivery) {
-                            jobs.handlers.spawn(execute(Arc::clone(&handler), attempt, time_limit));
+                            jobs.start(execute(Arc::clone(&handler), attempt, time_limit));
                             jobs_left -= 1;
                             worker.take_if(|_| jobs_left == 0);
                         }
@@ -153,7 +162,8 @@ type Ended = (Attempt, Option<JobError>);
 /// The jobs from their delivery until the node has their result. The node limits how many a worker holds.
 #[derive(Default)]
 struct Jobs {
-    handlers: JoinSet<Ended>,
+    handlers: FuturesUnordered<BoxFuture<'static, Result<Ended, JoinError>>>,
+    spawns: bool,
     /// Those whose handlers run, by sequence number.
     held: HashMap<u64, Delivery>,
     reports: FuturesOrdered<BoxFuture<'static, Ended>>,
@@ -169,6 +179,14 @@ impl Jobs {
         None
     }
 
+    fn start(&self, handler: impl Future<Output = Ended> + Send + 'static) {
+        if self.spawns {
+            self.handlers.push(AbortOnDropHandle::new(tokio::spawn(handler)).boxed());
+        } else {
+            self.handlers.push(handler.map(Ok).boxed());
+        }
+    }
+
     /// Returns the time until the next renewal.
     fn renew(&self) -> Duration {
         for delivery in self.held.values() {
@@ -181,7 +199,7 @@ impl Jobs {
         let Some(delivery) = self.held.remove(&attempt.seq()) else { return };
         let pause = self.backoff.iter().take(delivery.deliveries() as usize).next_back().copied();
         let confirmation = match &error {
-            None => delivery.ack(),
+            None => delivery.ack_with_next(),
             Some(_) if !attempt.has_begun() => return drop(delivery.release()),
             Some(error) => match error.retry {
                 Retry::WithBackoff => delivery.fail(&error.reason(), pause),

@@ -14,6 +14,7 @@ use super::lease::{Lease, Pulling};
 use super::message::StoredMessage;
 use super::publish::long_millis;
 use super::receipt::{Confirmation, Receipt};
+use super::writes::Pace;
 use crate::client::Client;
 
 /// A worker fetches about as many messages as it processes in this time. More would wait in its buffer, while
@@ -348,6 +349,13 @@ impl Delivery {
         self.report(Verdict::Progress)
     }
 
+    /// Like [`Delivery::ack`], but shares a write with the next ones while the worker has unread messages. A write costs
+    /// more than a short job.
+    pub(super) fn ack_with_next(mut self) -> Confirmation {
+        self.settled = true;
+        self.report_at(if self.lease.has_unread() { Pace::WhenIdle } else { Pace::Now }, Verdict::Done)
+    }
+
     /// Drops it without a verdict.
     pub(super) fn forget(mut self) {
         self.settled = true;
@@ -372,10 +380,14 @@ impl Delivery {
     }
 
     fn report(&self, verdict: Verdict) -> Confirmation {
+        self.report_at(Pace::Now, verdict)
+    }
+
+    fn report_at(&self, pace: Pace, verdict: Verdict) -> Confirmation {
         let Lease { client, consumer, worker, .. } = &*self.lease;
         let shared = client.shared();
         Confirmation(
-            shared.with(|state| shared.write(state, |writes| writes.ack(consumer, *worker, verdict, self.seq()))),
+            shared.with(|state| shared.write(state, |writes| writes.ack(consumer, *worker, verdict, self.seq(), pace))),
         )
     }
 }

@@ -42,6 +42,25 @@ pub(super) fn backoff(failures: u32) -> Duration {
     sinew_core::backoff(Duration::from_millis(5), failures.saturating_add(1), Duration::from_millis(80))
 }
 
+/// When a write that can still grow is sent.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) enum Pace {
+    /// At once, unless [`BUSY`] writes are in flight.
+    #[default]
+    Now,
+    /// When no other write is in flight.
+    WhenIdle,
+}
+
+impl Pace {
+    const fn holds(self, in_flight: usize) -> bool {
+        match self {
+            Self::Now => in_flight >= BUSY,
+            Self::WhenIdle => in_flight > 0,
+        }
+    }
+}
+
 #[derive(Debug)]
 struct Write {
     operation: Operation,
@@ -63,6 +82,8 @@ pub(super) struct Writes {
     last_number: u64,
     /// The ticket of the last write, while more can be added to it.
     growing: Option<Ticket>,
+    /// That of the latest addition to the last write.
+    pace: Pace,
     bytes: usize,
     /// The first number to send.
     next: u64,
@@ -102,6 +123,7 @@ impl Writes {
         let (result, ticket) = oneshot::channel();
         let ticket = ticket.shared();
         self.growing = may_grow.then(|| ticket.clone());
+        self.pace = Pace::Now;
         self.bytes += entries.len();
         self.last_number += 1;
         let write = Write {
@@ -144,7 +166,14 @@ impl Writes {
     }
 
     /// Queues an acknowledgement. It needs no room, because the node limits the messages that a worker holds.
-    pub(super) fn ack(&mut self, consumer: &ConsumerRef, worker: u64, verdict: Verdict, seq: u64) -> Receipt {
+    pub(super) fn ack(
+        &mut self,
+        consumer: &ConsumerRef,
+        worker: u64,
+        verdict: Verdict,
+        seq: u64,
+        pace: Pace,
+    ) -> Receipt {
         if let Some((ticket, write)) = self.growing.as_ref().zip(self.open.get_mut(&self.last_number))
             && let Operation::Ack { worker: its_worker, verdict: its_verdict, ranges, .. } = &mut write.operation
             && (*its_worker, *its_verdict) == (worker, verdict)
@@ -154,10 +183,14 @@ impl Writes {
                 Some((_, last)) if seq.checked_sub(*last).is_some_and(|step| step <= 1) => *last = seq,
                 _ => ranges.push((seq, seq)),
             }
+            self.pace = pace;
             return Receipt { ticket: ticket.clone(), position: 0 };
         }
+
         let ack = Operation::Ack { consumer: consumer.clone(), worker, verdict, ranges: vec![(seq, seq)] };
-        self.push(ack, None, true, Instant::now())
+        let receipt = self.push(ack, None, true, Instant::now());
+        self.pace = pace;
+        receipt
     }
 
     /// Keeps the last write from being held back.
@@ -172,7 +205,7 @@ impl Writes {
         let held = self.paused_until.is_some()
             || (self.failures > 0 && self.in_flight > 0)
             || number - oldest >= MAX_WRITES as u64
-            || (number == self.last_number && self.growing.is_some() && self.in_flight >= BUSY);
+            || (number == self.last_number && self.growing.is_some() && self.pace.holds(self.in_flight));
         let previous = || self.open.range(..number).next_back().map_or(0, |(previous, _)| *previous);
         (!held).then(|| Sequence { number, previous: previous(), oldest })
     }
