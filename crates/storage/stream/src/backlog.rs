@@ -51,6 +51,10 @@ impl Consumer {
             // A delayed job that is due must not get into its line before the rest of the backlog.
             .filter(|()| self.lines.is_none() || self.has_no_backlog())
             .and_then(|()| self.take_open(u64::MAX, &mut taken, common));
+
+        if let Some(lines) = &mut self.lines {
+            lines.flush(&mut *common.tables);
+        }
         self.open.ready.first(&*common.tables);
         taken.pieces
     }
@@ -151,7 +155,7 @@ impl Consumer {
             };
 
             if let Some((lines, place)) = self.lines.as_mut().zip(place) {
-                lines.append(seq, &place, &mut *common.tables);
+                lines.append(seq, place, &mut *common.tables);
             }
             self.open.insert(seq, open, &mut *common.tables);
             self.progress.next = seq + 1;

@@ -19,9 +19,13 @@ pub(crate) struct Lines {
     owner: u64,
     /// The messages in all lines.
     pub(crate) len: u64,
+    /// The end of the line that a pull is extending. Keeping it here saves four of the five accesses for each message.
+    #[serde(skip)]
+    unwritten: Option<(u64, Place)>,
 }
 
 /// Where a message is in its line, or would be.
+#[derive(Debug)]
 pub(crate) struct Place {
     before: u64,
     after: u64,
@@ -40,7 +44,7 @@ impl Place {
 
 impl Lines {
     pub(crate) const fn new(by: OrderBy, owner: u64) -> Self {
-        Self { by, owner, len: 0 }
+        Self { by, owner, len: 0, unwritten: None }
     }
 
     /// The place that a further message on this topic would get.
@@ -51,7 +55,10 @@ impl Lines {
             _ => Fields::default().text(topic),
         };
 
-        let before = tables.get(&self.end_entry(&key)).map_or(NOBODY, |value| Reader(&value).number());
+        let before = match &self.unwritten {
+            Some((last, place)) if *place.key == *key => *last,
+            _ => tables.get(&self.end_entry(&key)).map_or(NOBODY, |value| Reader(&value).number()),
+        };
         Place { before, after: NOBODY, key }
     }
 
@@ -62,33 +69,50 @@ impl Lines {
         Some(Place { before, after, key: Fields::default().bytes(fields.0) })
     }
 
-    /// Adds a message that is in no line. `end` must be the latest result of [`Lines::end_for`].
-    pub(crate) fn append(&mut self, seq: u64, end: &Place, tables: &mut dyn Tables) {
-        tables.insert(&self.place_entry(seq), &end.encode());
+    /// Adds a message that is in no line. `end` must be the latest result of [`Lines::end_for`], and [`Lines::flush`]
+    /// must follow the last of these calls.
+    pub(crate) fn append(&mut self, seq: u64, end: Place, tables: &mut dyn Tables) {
         self.len += 1;
-
-        let last = Fields::default().number(seq);
         if end.is_first() {
-            tables.insert(&self.end_entry(&end.key), &last);
+            tables.insert(&self.place_entry(seq), &end.encode());
+            tables.insert(&self.end_entry(&end.key), &Fields::default().number(seq));
+            return;
+        }
+
+        if let Some((last, place)) = self.unwritten.take_if(|(last, _)| *last == end.before) {
+            tables.insert(&self.place_entry(last), &Place { after: seq, ..place }.encode());
         } else {
-            tables.replace(&self.end_entry(&end.key), &last);
+            self.flush(tables);
             self.edit(end.before, tables, |place| place.after = seq);
+        }
+        self.unwritten = Some((seq, end));
+    }
+
+    /// Brings the tables up to date.
+    pub(crate) fn flush(&mut self, tables: &mut dyn Tables) {
+        if let Some((seq, place)) = self.unwritten.take() {
+            tables.insert(&self.place_entry(seq), &place.encode());
+            tables.replace(&self.end_entry(&place.key), &Fields::default().number(seq));
         }
     }
 
     /// Adds a message unless it is in its line. Returns whether it is the first there.
     pub(crate) fn join(&mut self, seq: u64, topic: &str, tables: &mut dyn Tables) -> bool {
+        self.flush(tables);
         if let Some(place) = self.place_of(seq, tables) {
             return place.is_first();
         }
 
         let end = self.end_for(topic, tables);
-        self.append(seq, &end, tables);
-        end.is_first()
+        let is_first = end.is_first();
+        self.append(seq, end, tables);
+        self.flush(tables);
+        is_first
     }
 
     /// Takes a message out of its line, if it is in one. Returns the message that has become the first.
     pub(crate) fn leave(&mut self, seq: u64, tables: &mut dyn Tables) -> Option<u64> {
+        self.flush(tables);
         let Place { before, after, key } = self.place_of(seq, tables)?;
         tables.remove(&self.place_entry(seq));
         self.len = self.len.saturating_sub(1);
