@@ -72,6 +72,21 @@ def test_an_event_id_never_matches_a_stream_that_was_created_again(mesh: list[No
         assert [ask(node, "GET", replay, None, {**EVENTS, "Last-Event-ID": last}).status for last in ids] == [409, 200]
 
 
+@pytest.mark.parametrize(
+    "added, messages",
+    [("_=123", 3), ("lastEventId=&r=5", 3), ("lastEventId=2", 1), ("evs_preamble=2056&evs_last_event_id=1", 2)],
+)
+def test_a_replay_takes_what_libraries_add_to_its_url(mesh: list[Node], name: str, added: str, messages: int) -> None:
+    ask(mesh[0], "PUT", f"/streams/{name}?topics={name}")
+    for _ in range(3):
+        ask(mesh[0], "POST", f"/pub/{name}?level=durable&_=1", "x")
+    assert ask(mesh[0], "POST", f"/pub/{name}?r=1", "x").status == 400
+
+    replay = f"/sub/{name}?from=first&follow=false"
+    for url in replay, json.loads(ask(mesh[0], "POST", "/ticket", replay).text)["url"]:
+        assert ask(mesh[0], "GET", f"{url}&{added}", None, EVENTS).text.count('"payload"') == messages
+
+
 @pytest.mark.parametrize("path, status", [("/pub/a", 413), ("/push/a", 413), ("/nowhere", 404), ("/pub/a?typo", 400)])
 def test_a_client_that_is_still_sending_gets_its_refusal(mesh: list[Node], path: str, status: int) -> None:
     assert ask(mesh[0], "POST", path, "x" * (16 << 20)).status == status

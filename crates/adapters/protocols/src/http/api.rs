@@ -37,7 +37,8 @@ impl Api {
         let Some(route) = routes::matching(path).find(|route| route.accepts(request.method())) else {
             return Ok(no_route(path));
         };
-        let ([name, second], parameters) = (route.names(path)?, Parameters::parse(request.uri(), route.parameters)?);
+        let [name, second] = route.names(path)?;
+        let parameters = Parameters::parse(request.uri(), route.parameters, route.action.sends_events())?;
         let login = match parameters.text("ticket") {
             // A page that asks whether it needs a login is no denied client.
             None if route.action == Action::WhoAmI && client.lacks_login(request.headers()) => {

@@ -2,6 +2,7 @@
 
 use axum::body::HttpBody;
 use axum::extract::Request;
+use axum::http::HeaderValue;
 
 use super::error::HttpError;
 use super::message::read_body;
@@ -19,6 +20,12 @@ pub(super) struct Asked {
 }
 
 impl Asked {
+    /// The last event that a client had seen before it reconnected.
+    pub(super) fn last_event_id(&self) -> Option<&[u8]> {
+        let header = self.request.headers().get("last-event-id").filter(|id| !id.is_empty());
+        header.map(HeaderValue::as_bytes).or_else(|| self.parameters.last_event_id().map(str::as_bytes))
+    }
+
     /// Reads a body that is no content, so that no parameter in it is ignored.
     pub(super) async fn read_parameters(&mut self, action: Action, context: &Context) -> Result<(), HttpError> {
         if action.takes_content() || self.request.body().is_end_stream() {

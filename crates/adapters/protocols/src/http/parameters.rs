@@ -28,6 +28,14 @@ const MAX_NAME: usize = 64;
 /// These may be given several times.
 const LISTS: [&str; 3] = ["header", "topic", "topics"];
 
+/// What polyfills of `EventSource` send in place of the header `Last-Event-ID`.
+const EVENT_IDS: [&str; 2] = ["lastEventId", "evs_last_event_id"];
+
+/// Whether such a polyfill adds this parameter to the URL that it was given. `r` defeats caches.
+pub(super) fn is_from_polyfill(name: &[u8]) -> bool {
+    matches!(name, b"lastEventId" | b"r") || name.starts_with(b"evs_")
+}
+
 /// Has no `Debug`, because one may be a ticket.
 pub(super) struct Parameters {
     pairs: Vec<(String, String)>,
@@ -38,12 +46,19 @@ pub(super) struct Parameters {
 
 impl Parameters {
     /// `known` are separated by spaces. In names, `_` may stand for `-`.
-    pub(super) fn parse(uri: &Uri, known: &'static str) -> Result<Self, HttpError> {
+    pub(super) fn parse(uri: &Uri, known: &'static str, sends_events: bool) -> Result<Self, HttpError> {
         let Query(pairs): Query<Vec<(String, String)>> =
             Query::try_from_uri(uri).map_err(|error| HttpError::bad_request(error.body_text()))?;
         let mut parameters =
             Self { pairs: Vec::new(), known: known.split_whitespace().collect(), has_other_body: false };
-        pairs.into_iter().try_for_each(|(name, value)| parameters.add(&name, value))?;
+
+        for (name, value) in pairs {
+            if sends_events && is_from_polyfill(name.as_bytes()) {
+                parameters.pairs.push((name, value));
+            } else {
+                parameters.add(&name, value)?;
+            }
+        }
         Ok(parameters)
     }
 
@@ -139,6 +154,10 @@ impl Parameters {
     pub(super) fn id(&self) -> Result<&[u8], HttpError> {
         let id = Some(self.text("id").unwrap_or_default().as_bytes()).filter(|id| id.len() <= MAX_ID);
         id.ok_or_else(|| HttpError::bad_request(format!("parameter id is longer than {MAX_ID} bytes")))
+    }
+
+    pub(super) fn last_event_id(&self) -> Option<&str> {
+        EVENT_IDS.into_iter().find_map(|name| self.text(name))
     }
 
     pub(super) fn limit(&self) -> Result<usize, HttpError> {

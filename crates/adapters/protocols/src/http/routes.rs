@@ -27,6 +27,10 @@ pub(super) enum Action {
 }
 
 impl Action {
+    pub(super) const fn sends_events(self) -> bool {
+        matches!(self, Self::Subscribe | Self::Watch | Self::Live)
+    }
+
     /// Whether the body of its request is content. Any other body can only hold parameters.
     pub(super) const fn takes_content(self) -> bool {
         matches!(

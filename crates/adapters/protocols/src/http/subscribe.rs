@@ -34,7 +34,7 @@ pub(super) fn subscribe(mut session: ClientSession, asked: &Asked) -> Result<Res
     session.subscribe(Subscribe { pattern, group, last, every, ..Subscribe::default() }, Instant::now())?;
     // A browser that has seen an id sends it when it reconnects. Its value does not matter: nothing is replayed.
     events.position(0);
-    if events.is_sse() && asked.request.headers().contains_key("last-event-id") {
+    if events.is_sse() && asked.last_event_id().is_some() {
         events.event(&json!({ "event": "lagged" }));
     }
     Ok(respond(Subscription { session, events }))

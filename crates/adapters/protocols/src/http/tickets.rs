@@ -11,6 +11,7 @@ use percent_encoding::percent_decode_str;
 use sinew_observe::Counter;
 use sinew_wire::PeerId;
 
+use super::parameters::is_from_polyfill;
 use crate::session::Credentials;
 use crate::shares::Shares;
 
@@ -30,13 +31,14 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Leaves out the parameter `ticket`.
+    /// Leaves out the parameter `ticket`, and those that libraries add.
     pub(super) fn of(url: &str) -> Self {
         let decode = |text: &str| percent_decode_str(text).collect::<Vec<u8>>();
         let (path, query) = url.split_once('?').unwrap_or((url, ""));
         let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let pairs = pairs.map(|(name, value)| [name, value].map(|part| decode(&part.replace('+', " "))));
-        let query = pairs.filter(|[name, _]| !matches!(&name[..], b"" | b"_" | b"ticket")).collect();
+        let query =
+            pairs.filter(|[name, _]| !matches!(&name[..], b"" | b"_" | b"ticket") && !is_from_polyfill(name)).collect();
         Self { path: path.split('/').map(decode).collect(), query }
     }
 

@@ -51,8 +51,8 @@ pub(in crate::http) async fn watch(session: ClientSession, asked: Asked) -> Resu
 }
 
 fn resumed(asked: &Asked, info: &StreamInfo, incarnation: Incarnation) -> Result<Option<Start>, HttpError> {
-    let Some(id) = asked.request.headers().get("last-event-id").filter(|id| !id.is_empty()) else { return Ok(None) };
-    let cursor = id.to_str().ok().and_then(|id| id.parse::<Cursor>().ok());
+    let Some(id) = asked.last_event_id() else { return Ok(None) };
+    let cursor = str::from_utf8(id).ok().and_then(|id| id.parse::<Cursor>().ok());
     let cursor = cursor.ok_or_else(|| HttpError::bad_request("Last-Event-ID must be the id of an event"))?;
 
     let name = &info.config.name;
