@@ -138,7 +138,7 @@ async fn an_order_and_the_causes_of_failures_survive_a_kill() -> Result<()> {
     script(&user, &node, &before).await?;
 
     let after = [
-        ("queue order jobs", 0, "order by topic"),
+        ("queue order jobs", 0, "order by topic (in a queue, by key)"),
         ("queue order jobs none", 1, "begun or blocked"),
         ("queue jobs jobs", 0, "1    retrying  1"),
         ("queue jobs jobs --state blocked --json", 0, r#""seq":2"#),

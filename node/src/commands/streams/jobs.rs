@@ -62,7 +62,8 @@ pub(super) async fn order(client: &Client, of: &ConsumerName, by: Option<OrderBy
     }
 
     let json = json!({ "queue": queue, "consumer": name, "order_by": order.to_string() });
-    Ok(output.result(&json, format_args!("{name} of {queue}: order by {order}"))?)
+    let alias = if order == OrderBy::Topic { " (in a queue, by key)" } else { "" };
+    Ok(output.result(&json, format_args!("{name} of {queue}: order by {order}{alias}"))?)
 }
 
 pub(super) async fn dead(client: &Client, queue: &str, limit: usize, output: Output) -> Result<()> {
