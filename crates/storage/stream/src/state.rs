@@ -169,8 +169,10 @@ impl State {
         self.with_id(id, name)
     }
 
+    /// From format 6 on, the name must fit too. In older logs a replica of 0.1.2 may apply the same item by its id alone.
     pub(crate) fn with_id(&self, id: u64, name: &str) -> Result<&Stream, Rejection> {
-        self.streams.get(&id).ok_or_else(|| match self.names.get(name) {
+        let stream = self.streams.get(&id).filter(|stream| !self.has_plain_writes() || stream.config.name == name);
+        stream.ok_or_else(|| match self.names.get(name) {
             Some(current) if current >> COUNTER_BITS != id >> COUNTER_BITS => Rejection::Store(format!(
                 "{name} was recovered or restored, and may reuse sequence numbers; start reading it again"
             )),

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sinew_wire::stream::{Append, Fetch, Operation, Purge, Rejection, Response, StreamConfig, TopicQuery, Which};
+use sinew_stream::{Item, PLAIN_WRITES_FORMAT};
+use sinew_wire::stream::{
+    Append, ConsumerRef, Fetch, Operation, Pull, Purge, Rejection, Response, StreamConfig, TopicQuery, Verdict, Which,
+};
 
 use crate::support::{TestLog, fetch, on, scope};
 
@@ -201,4 +204,34 @@ fn a_read_cannot_reach_a_stream_under_the_name_of_another() {
     assert!(log.read(&early).is_empty());
     log.execute(Operation::Create(StreamConfig::new("later", ["later"])), &[]);
     assert_eq!(log.state.fetch(&early).err(), refusal);
+}
+
+#[test]
+fn from_format_6_on_a_consumer_cannot_be_reached_under_the_name_of_another_stream() {
+    let mut log = TestLog::with(StreamConfig::new("s", ["s.>"]));
+    fill(&mut log, "s.a", 1);
+    let proper = log.consumer.clone();
+    let misnamed = || ConsumerRef { stream: "notes".to_owned(), ..proper.clone() };
+
+    // Before, only the leader refuses it, and all replicas must apply it as those of 0.1.2 do.
+    log.consumer = misnamed();
+    assert!(log.state.is_misnamed(1, "notes") && !log.state.is_misnamed(1, "s"));
+    assert_eq!(log.consume(3), Response::Done);
+
+    log.state.switch_format(PLAIN_WRITES_FORMAT);
+    let refusal = Response::Rejected(Rejection::NoSuchStream("notes".to_owned()));
+    let pull = Pull { consumer: misnamed(), worker: 1, number: 1, max: 1 };
+    assert_eq!(log.consume(1), refusal);
+    assert_eq!(log.respond(&Item::Pull(pull), &[]), refusal);
+    for operation in [
+        Operation::Ack { consumer: misnamed(), worker: 1, verdict: Verdict::Done, ranges: vec![(1, 1)] },
+        Operation::Release { consumer: misnamed(), worker: 1, failed: true },
+        Operation::Return { consumer: misnamed(), worker: 1, seqs: vec![1] },
+        Operation::Dismiss(misnamed()),
+    ] {
+        assert_eq!(log.execute(operation.clone(), &[]), refusal, "{operation:?}");
+    }
+
+    log.consumer = proper;
+    assert_eq!(log.pull(2, 1, 1).len(), 1);
 }
