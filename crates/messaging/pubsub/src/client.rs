@@ -121,8 +121,11 @@ impl ClientState {
 
     /// Lets the client reply to an address, if its line has the field `replies`.
     pub fn note_request(&self, address: &str, now: Instant) {
-        if let Some(limits) = self.replies().filter(|_| self.lacks_allow(address)) {
-            self.requests.lock().get_or_insert_default().insert(address, limits, now);
+        let Some(limits) = self.replies().filter(|_| self.lacks_allow(address)) else { return };
+
+        let has_evicted = self.requests.lock().get_or_insert_default().insert(address, limits, now);
+        if has_evicted && let Some(queue) = &self.queue {
+            queue.shared.metrics.replies_evicted.inc();
         }
     }
 

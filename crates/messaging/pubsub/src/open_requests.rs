@@ -32,12 +32,15 @@ impl Request {
 }
 
 impl OpenRequests {
-    /// Another request with the same address starts the count again.
-    pub(crate) fn insert(&mut self, address: &str, limits: Replies, now: Instant) {
+    /// Another request with the same address starts the count again. Returns whether an open one had to make room.
+    pub(crate) fn insert(&mut self, address: &str, limits: Replies, now: Instant) -> bool {
         self.remove(address);
+
+        let mut has_evicted = false;
         while let Some(oldest) = self.by_number.values().next().cloned()
             && (self.by_number.len() >= MAX_REQUESTS || !self.allows(&oldest, 1, limits, now))
         {
+            has_evicted |= self.allows(&oldest, 1, limits, now);
             self.remove(&oldest);
         }
 
@@ -45,6 +48,7 @@ impl OpenRequests {
         self.last_number += 1;
         self.by_number.insert(self.last_number, Arc::clone(&address));
         self.by_address.insert(address, Request { number: self.last_number, received: now, replies: 0 });
+        has_evicted
     }
 
     /// Counts replies, if they are allowed. With no messages it only tells whether one would be.
@@ -81,14 +85,14 @@ mod tests {
         let now = Instant::now();
         let mut open = OpenRequests::default();
         for number in 0..=MAX_REQUESTS {
-            open.insert(&number.to_string(), LIMITS, now);
+            assert_eq!(open.insert(&number.to_string(), LIMITS, now), number == MAX_REQUESTS);
         }
         assert!(!open.answer("0", 1, LIMITS, now));
         assert_eq!([0, 3, 1, 1, 0].map(|count| open.answer("1", count, LIMITS, now)), [true, false, true, true, false]);
 
         let later = now + Duration::from_secs(11);
         assert!(!open.answer("2", 1, LIMITS, later));
-        open.insert("new", LIMITS, later);
+        assert!(!open.insert("new", LIMITS, later));
         assert_eq!(open.by_address.len(), 1);
     }
 }

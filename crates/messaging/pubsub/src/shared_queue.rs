@@ -32,7 +32,7 @@ pub(crate) struct SharedQueue {
     pub(crate) ready: Notify,
     /// The last pop came to the end of a page of retained values. The reader lets other tasks run, and pops again.
     is_searching: AtomicBool,
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     state: Mutex<State>,
     /// Has its own lock, because a result may be settled under the lock of this or any other queue.
     results: Mutex<VecDeque<PublishResult>>,

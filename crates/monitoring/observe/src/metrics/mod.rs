@@ -66,6 +66,8 @@ pub struct Handles {
     pub retained_evicted: Counter,
     /// Suspended subscriptions that were evicted from a full table.
     pub suspended_evicted: Counter,
+    /// Allowed replies that were evicted from a client's full table.
+    pub replies_evicted: Counter,
     /// Bytes read from client links, including frame headers but not the overhead of encryption.
     pub bytes_in: Counter,
     /// Bytes written to client links, counted like `bytes_in`.
@@ -146,6 +148,7 @@ impl Metrics {
                 "suspended_evicted",
                 "Suspended subscriptions evicted from a full table",
             ),
+            replies_evicted: register(registry, "replies_evicted", "Allowed replies evicted from a full table"),
             bytes_in: register(registry, "bytes_in", "Bytes read from client links"),
             bytes_out: register(registry, "bytes_out", "Bytes written to client links"),
             peer_bytes_in: register(registry, "peer_bytes_in", "Bytes read from links to other nodes"),
