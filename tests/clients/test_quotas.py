@@ -59,6 +59,20 @@ async def test_connections(node: Node, name: str, mqtt: Any, connect: Connect) -
     assert_over(greedy, "connections", "pub a x")
 
 
+def test_a_refusal_is_listed_until_its_quota_is_raised(node: Node, name: str) -> None:
+    login = Login(node, name, "--everything --quota connections=0")
+    assert_over(login, "connections", "GET /whoami")
+
+    def is_listed() -> bool:
+        return name in sinew(node.home, "acl", "denied").stdout.decode()
+
+    login.change("--everything --quota connections=0,sessions=1")
+    assert is_listed()
+
+    login.change("--everything --quota connections=1")
+    wait_until(lambda: not is_listed(), "the row is gone")
+
+
 def test_sessions_also_count_after_a_restart(node: Node, name: str, mqtt: Any) -> None:
     greedy, other = logins(node, name, "sessions=1")
 

@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 use lru::LruCache;
 use parking_lot::Mutex;
 use sinew_access::report::DeniedRow;
-use sinew_access::{Access, Decision, DenialSink, Extent, OverQuota, Permissions, Reason, Timestamp, Verb};
+use sinew_access::{Access, Decision, DenialSink, Extent, OverQuota, Permissions, Quota, Reason, Timestamp, Verb};
 use sinew_observe::wall_clock_ms;
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
@@ -124,6 +124,7 @@ impl Denials {
         let rows: Vec<_> = self.0.lock().rows.iter().map(|(id, row)| (id.clone(), row.permissions.clone())).collect();
         for (id, permissions) in rows {
             let allowed = match (&id, permissions) {
+                ((_, QUOTA, name), Some(before)) => is_raised(name, &before, &access.readmit(&before, now())),
                 ((_, action, subject), Some(before)) => allows(&access.readmit(&before, now()), action, subject),
                 ((Peer::Key(key), CONNECT, _), None) => {
                     access.signed().is_some_and(|list| list.list().by_key(*key).is_some())
@@ -188,6 +189,11 @@ fn reason<'a>(permissions: &'a Permissions, action: &str, subject: &str) -> Opti
 
 fn allows(permissions: &Permissions, action: &str, subject: &str) -> bool {
     reason(permissions, action, subject).map_or_else(|| permissions.tolerated().is_none(), |why| !why.is_refusal())
+}
+
+fn is_raised(quota: &str, before: &Permissions, after: &Permissions) -> bool {
+    let allowed = |permissions: &Permissions| permissions.quota(Quota::named(quota)?);
+    allowed(after).is_none() || allowed(after) > allowed(before)
 }
 
 /// A line of the access list.
