@@ -47,8 +47,11 @@ impl Listener {
 
     /// Whether everybody who reaches the host can try a password.
     pub(crate) fn is_public(&self) -> bool {
-        matches!(self.host.as_deref(), None | Some("0.0.0.0" | "::"))
-            && self.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none())
+        matches!(self.host.as_deref(), None | Some("0.0.0.0" | "::")) && !self.needs_certificate()
+    }
+
+    fn needs_certificate(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some())
     }
 
     pub(crate) fn maps_certificates(&self) -> bool {
@@ -139,7 +142,24 @@ pub(crate) fn translate(listeners: &[Listener], files: &mut Files<'_>, plan: &mu
         }
     }
 
+    close_own_ports(listeners, plan);
     certificate_logins(listeners, plan)
+}
+
+/// A node's own ports ask for no certificate, and every user of its host can reach them.
+fn close_own_ports(listeners: &[Listener], plan: &mut Plan) {
+    let Some(first) = listeners.first().filter(|_| listeners.iter().all(Listener::needs_certificate)) else { return };
+    plan.require("http.local_port", "off");
+
+    // An access list would guard the ports for the SDK and for other nodes.
+    if plan.logins.is_none() {
+        plan.require("mesh.listen", "off");
+        plan.needs_socket_only = true;
+        plan.differs(
+            &first.at,
+            "all clients need a certificate, so no node can join, and sinew needs --server with the socket in listen",
+        );
+    }
 }
 
 fn certificate_logins(listeners: &[Listener], plan: &mut Plan) -> Result<(), Error> {
@@ -147,6 +167,13 @@ fn certificate_logins(listeners: &[Listener], plan: &mut Plan) -> Result<(), Err
     let Some((first, fields)) = secured().find(|(_, fields)| !fields.is_empty()) else { return Ok(()) };
     let mapping = listeners.iter().filter(|listener| listener.maps_certificates());
     let ports: Vec<_> = mapping.map(|listener| i64::from(listener.port)).collect();
+
+    if fields.contains(&"subject") {
+        plan.differs(
+            &first.at,
+            "a subject with a private or rare attribute cannot be a login; the node logs its number",
+        );
+    }
 
     plan.require("tls.login", fields.to_vec());
     for (other, _) in secured().filter(|(_, own)| *own != fields) {

@@ -25,6 +25,8 @@ pub struct Plan {
     pub settings: Vec<Setting>,
     /// The content of the access list. `None` if the server admits everybody.
     pub logins: Option<Logins>,
+    /// Only client certificates keep strangers out. So the caller must set `listen` to the node's Unix socket alone.
+    pub needs_socket_only: bool,
     /// The lines without an equivalent, sorted by impact and place.
     pub remarks: Vec<Remark>,
     /// `HOST:PORT` of a Mosquitto listener without TLS, from which to copy the retained messages.
@@ -81,7 +83,15 @@ pub(crate) type Advice = (&'static str, Impact, &'static str);
 
 impl Plan {
     pub(crate) const fn new(format: Format) -> Self {
-        Self { format, settings: Vec::new(), logins: None, remarks: Vec::new(), broker: None, files: Vec::new() }
+        Self {
+            format,
+            settings: Vec::new(),
+            logins: None,
+            needs_socket_only: false,
+            remarks: Vec::new(),
+            broker: None,
+            files: Vec::new(),
+        }
     }
 
     /// What Sinew refuses and the server has allowed, whatever the lines of the configuration say.
@@ -93,6 +103,7 @@ impl Plan {
                 "a shared subscription needs one line that allows all of its topics, and no deny for any",
                 "a topic under _INBOX/ reaches only the first user who subscribes to it by its first two levels",
                 "for a client identifier with a /, a pattern with %c allows nothing, and denies for every identifier",
+                "the same holds for %u and a certificate with a / in its name",
             ],
             (_, Format::Nats) => &[
                 "a subscription needs one permission that covers all of its subjects",

@@ -1,5 +1,6 @@
 //! Reads the names in a client's TLS certificate.
 
+use std::fmt::Write;
 use std::sync::Arc;
 
 use x509_parser::certificate::X509Certificate;
@@ -10,7 +11,7 @@ use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 pub(crate) type Names = Arc<[String]>;
 
 /// The attributes of a subject, as OpenSSL abbreviates them.
-const ATTRIBUTES: [(&str, &str); 15] = [
+const ATTRIBUTES: &[(&str, &str)] = &[
     ("2.5.4.3", "CN"),
     ("2.5.4.4", "SN"),
     ("2.5.4.5", "serialNumber"),
@@ -21,11 +22,27 @@ const ATTRIBUTES: [(&str, &str); 15] = [
     ("2.5.4.10", "O"),
     ("2.5.4.11", "OU"),
     ("2.5.4.12", "title"),
+    ("2.5.4.13", "description"),
+    ("2.5.4.15", "businessCategory"),
     ("2.5.4.17", "postalCode"),
+    ("2.5.4.18", "postOfficeBox"),
+    ("2.5.4.20", "telephoneNumber"),
+    ("2.5.4.41", "name"),
     ("2.5.4.42", "GN"),
+    ("2.5.4.43", "initials"),
+    ("2.5.4.44", "generationQualifier"),
+    ("2.5.4.46", "dnQualifier"),
+    ("2.5.4.65", "pseudonym"),
+    ("2.5.4.72", "role"),
+    ("2.5.4.97", "organizationIdentifier"),
     ("0.9.2342.19200300.100.1.1", "UID"),
     ("0.9.2342.19200300.100.1.25", "DC"),
     ("1.2.840.113549.1.9.1", "emailAddress"),
+    ("1.2.840.113549.1.9.2", "unstructuredName"),
+    ("1.2.840.113549.1.9.8", "unstructuredAddress"),
+    ("1.3.6.1.4.1.311.60.2.1.1", "jurisdictionL"),
+    ("1.3.6.1.4.1.311.60.2.1.2", "jurisdictionST"),
+    ("1.3.6.1.4.1.311.60.2.1.3", "jurisdictionC"),
 ];
 
 /// A part of a certificate that names its holder.
@@ -94,13 +111,22 @@ fn distinguished(name: &X509Name<'_>) -> Option<String> {
     Some(parts.join(","))
 }
 
+/// Exactly OpenSSL's text, or none. In any other spelling a certificate would miss its line, and so the line's denies.
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let id = attribute.attr_type().to_id_string();
-    let name = ATTRIBUTES.iter().find(|(known, _)| *known == id).map_or(id.as_str(), |(_, name)| name);
-    let value = attribute.as_str().ok()?;
+    let known = ATTRIBUTES.iter().find(|(known, _)| *known == id);
+    let Some(((_, name), value)) = known.zip(attribute.as_str().ok()) else {
+        tracing::info!(attribute = id, "a certificate's subject is no login: unknown attribute or type of string");
+        return None;
+    };
 
     let mut text = format!("{name}=");
-    for (at, c) in value.char_indices() {
+    for (at, c) in value.bytes().map(char::from).enumerate() {
+        if !matches!(c, ' '..='~') {
+            let _ = write!(text, "\\{:02X}", u32::from(c));
+            continue;
+        }
+
         let is_at_an_end = (at == 0 && matches!(c, ' ' | '#')) || (at + 1 == value.len() && c == ' ');
         if is_at_an_end || ",+\"\\<>;".contains(c) {
             text.push('\\');

@@ -20,7 +20,13 @@ pub(crate) struct User<'a> {
 
 impl User<'_> {
     pub(crate) fn grant(&self, list: &List, client_id: ClientId<'_>) -> Result<Grant, Refusal> {
-        grant(list, self.line, Holder::of_role(&self.name, &self.issuer.role), client_id)
+        match grant(list, self.line, Holder::of_role(&self.name, &self.issuer.role), client_id)? {
+            // An imported role holds Mosquitto's patterns, of which none applies to such a name. A token's is escaped.
+            Grant::Rules { terms, .. } if terms.is_explicit && self.name.as_str().contains(['+', '#']) => {
+                Err(Refusal::Certificate("has + or # in its name, so it needs a line of its own"))
+            }
+            granted => Ok(granted),
+        }
     }
 }
 

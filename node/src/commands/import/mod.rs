@@ -13,7 +13,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use sinew_access::{List, Verb};
 use sinew_import::{Format, Impact, Options, Plan, Setting};
-use sinew_node::Settings;
+use sinew_node::{Address, SOCKET_NAME, Settings};
 use sinew_topic::Pattern;
 
 use self::broker::Retained;
@@ -43,6 +43,11 @@ pub(super) async fn run(import: &Import, common: &Common, output: Output) -> Res
     ];
     let own = own.into_iter().filter_map(|(key, value)| Some(Setting { key, value: value?.into(), optional: None }));
     plan.settings.splice(..0, own);
+    if plan.needs_socket_only {
+        let socket = Address::Unix(data_dir.join(SOCKET_NAME));
+        plan.settings.push(Setting { key: "listen", value: vec![socket.to_string()].into(), optional: None });
+    }
+
     let settings = settings::check(&mut plan, &config_file)?;
     if import.dry_run {
         return preview(&plan, &settings.realm, output);
