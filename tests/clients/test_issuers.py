@@ -45,6 +45,7 @@ class Provider(ThreadingHTTPServer):
 
         self.url = f"https://localhost:{self.server_port}"
         self.keys = [SigningKey.generate()]
+        self.other_keys: list[dict[str, str]] = []
         self.is_down = False
 
     def token(self, sub: str, header: Any = None, sign: Callable[[bytes], bytes] | None = None, **changes: Any) -> str:
@@ -62,6 +63,7 @@ class KeyHandler(BaseHTTPRequestHandler):
         documents = {
             "/.well-known/openid-configuration": {"issuer": self.server.url, "jwks_uri": f"{self.server.url}/keys"},
             "/keys": {"keys": [{"kty": "oct", "k": encoded(b"shared")}, *keys]},
+            "/other": {"keys": self.server.other_keys},
         }
         body = json.dumps(documents[self.path]).encode()
 
@@ -161,7 +163,13 @@ def test_a_user_has_the_same_topics_in_every_protocol_and_no_others(node: Node, 
         ({"exp": None}, "no expiry"),
         ({"exp": "9999999999"}, "no expiry"),
         ({"nbf": 9999999999}, "not valid yet"),
-        ({"nbf": "9999999999"}, "not valid yet"),
+        ({"nbf": "9999999999"}, "not a number"),
+        ({"nbf": "1"}, "not a number"),
+        ({"nbf": [1]}, "not a number"),
+        ({"exp": [9999999999]}, "no expiry"),
+        ({"iss": 7}, "not in the list"),
+        ({"aud": {"app": True}}, "another audience"),
+        ({"sub": 7}, "as a string"),
         ({"iss": "other"}, "not in the list"),
         ({"aud": "other"}, "another audience"),
         ({"aud": None}, "another audience"),
@@ -201,6 +209,21 @@ def test_a_line_can_hold_the_key(node: Node, provider: Provider, tmp_path: Path,
     assert whoami(node, provider.token("anna", {"alg": algorithm}, sign, iss=kind)) == f"{kind}:anna"
     assert "not signed by a key" in whoami(node, provider.token("anna", {"alg": algorithm}, lambda text: sign(text + b"x"), iss=kind))
     assert "not signed by a key" in whoami(node, provider.token("anna", iss=kind))
+
+
+def test_a_modulus_may_have_a_leading_zero_and_padding(node: Node, provider: Provider, tmp_path: Path) -> None:
+    key = tmp_path / "key"
+    openssl("genrsa", "-out", key, 2048)
+    modulus = bytes.fromhex(openssl("rsa", "-in", key, "-noout", "-modulus").decode().replace("Modulus=", "00"))
+    provider.other_keys = [{"kty": "RSA", "kid": "a", "n": base64.urlsafe_b64encode(modulus).decode(), "e": "AQAB"}]
+    add_lines(node, f'issuers.java = {{ issuer = "java", audience = "app", role = "user", keys = "{provider.url}/other" }}')
+
+    def login(kid: str | None) -> str:
+        header = {"alg": "RS256", "kid": kid}
+        return whoami(node, provider.token("anna", header, lambda text: openssl("dgst", "-sha256", "-sign", key, data=text), iss="java"))
+
+    wait_until(lambda: login("a") == "java:anna", "the node has the key")
+    assert login(None) == "java:anna"
 
 
 def test_a_session_and_retained_values_outlast_the_token_and_a_restart(node: Node, provider: Provider, mqtt: Mqtt) -> None:
@@ -299,6 +322,7 @@ def test_a_certificate_is_the_login(node: Node, provider: Provider, certificate:
     ignored = provider.token("anna")
     assert whoami(node, ignored, certified("/CN=1", "-addext", "subjectAltName=email:gate@example.com")) == "gate"
     assert whoami(node, ignored, certified("/O=Plant/OU=Pumps/CN=7")) == "pump"
+    assert "no name that can be" in whoami(node, ignored, certified("/O=Plant/houseIdentifier=7"))
     stranger = certified("/O=Plant/CN=7,OU=Pumps")
     assert "no client with this name" in whoami(node, ignored, stranger) and not nats_admits(node, stranger)
 

@@ -56,17 +56,18 @@ impl<'a> Token<'a> {
     pub(super) fn time_left(&self, now: Duration) -> Result<Duration, Refusal> {
         let now = now.as_secs_f64();
         let start = self.claims.get("nbf").map_or(Some(now), Value::as_f64);
-        if start.is_none_or(|start| start > now + CLOCK_AHEAD_SECONDS) {
+        let start = start.ok_or(Refusal::Token("has an nbf that is not a number"))?;
+        if start > now + CLOCK_AHEAD_SECONDS {
             return Err(Refusal::Token("is not valid yet; check the clocks"));
         }
 
-        let end = self.claims["exp"].as_f64().ok_or(Refusal::Token("has no expiry time"))?;
+        let end = self.claims["exp"].as_f64().ok_or(Refusal::Token("has no expiry time as a number"))?;
         Duration::try_from_secs_f64((end - now).min(u32::MAX.into())).map_err(|_| Refusal::Token("has expired"))
     }
 
     pub(super) fn user(&self, claim: &str) -> Result<&str, Refusal> {
         let user = self.claims[claim].as_str().filter(|user| !user.is_empty());
-        let user = user.ok_or(Refusal::Token("lacks the claim that names its user"))?;
+        let user = user.ok_or(Refusal::Token("lacks the claim that names its user as a string"))?;
 
         // Anybody can enter another's address in a profile. Some providers write the flag as a string.
         let verified = &self.claims[format!("{claim}_verified")];
@@ -105,10 +106,16 @@ impl Key {
 
     /// `None` for a key of another type or purpose, which a set may have among its others.
     pub(super) fn from_jwk(jwk: &Value) -> Option<Self> {
-        let text = |field: &str| jwk[field].as_str();
+        let text = |field: &str| jwk[field].as_str().map(|text| text.trim_end_matches('='));
+
+        // Java puts a zero byte in front of a modulus, with which ring would accept no signature.
+        let number = |field: &str| -> Option<Vec<u8>> {
+            Some(BASE64.decode(text(field)?).ok()?.into_iter().skip_while(|byte| *byte == 0).collect())
+        };
+
         let (algorithms, key) = match (text("kty")?, text("crv")) {
             _ if text("use").is_some_and(|purpose| purpose != "sig") => return None,
-            ("RSA", _) => (RSA, DecodingKey::from_rsa_components(text("n")?, text("e")?)),
+            ("RSA", _) => (RSA, Ok(DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?))),
             ("EC", Some("P-256" | "P-384")) => (ECDSA, DecodingKey::from_ec_components(text("x")?, text("y")?)),
             ("OKP", Some("Ed25519")) => (EDDSA, DecodingKey::from_ed_components(text("x")?)),
             _ => return None,
@@ -120,7 +127,7 @@ impl Key {
         let Ok(algorithm) = token.algorithm() else { return false };
         let fits = self.algorithms.contains(&algorithm)
             && (self.jwk["alg"].is_null() || algorithm_in(&self.jwk) == Some(algorithm))
-            && self.jwk.get("kid").zip(token.header.get("kid")).is_none_or(|(own, named)| own == named);
+            && self.jwk["kid"].as_str().zip(token.header["kid"].as_str()).is_none_or(|(own, named)| own == named);
 
         let verify = || jsonwebtoken::crypto::verify(token.signature, token.signed.as_bytes(), &self.key, algorithm);
         fits && verify().unwrap_or(false)
