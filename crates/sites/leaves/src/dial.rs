@@ -10,7 +10,7 @@ use sinew_connection::{Channel, End, Greeting};
 use sinew_link::{Address, DialError, Dialer, Identity, Link, LinkConfig};
 use sinew_peers::UPLINK_CHANNEL;
 use sinew_uplink::Filters;
-use sinew_uplink::message::{Hello, Welcome, decode, encode};
+use sinew_uplink::message::{FEATURES, Hello, Welcome, decode, encode};
 use sinew_wire::{Control, Features, PROTOCOL_VERSION, Refusal, Role, encode_control};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -79,6 +79,7 @@ impl From<End> for Failure {
 pub(crate) struct Welcomed {
     pub(crate) channel: Channel,
     pub(crate) server: usize,
+    pub(crate) features: u64,
     pub(crate) session: u64,
     pub(crate) received: u64,
     pub(crate) above: Vec<u64>,
@@ -192,11 +193,14 @@ impl HubDialer {
         let mut channel = Channel::new(greeting, closed);
         let [send, receive] =
             [&self.filters.0, &self.filters.1].map(|all| all.iter().map(ToString::to_string).collect());
-        channel.sender.send(encode(&Hello { features: 0, process: self.process, resume, send, receive }, &[])).await?;
+        channel
+            .sender
+            .send(encode(&Hello { features: FEATURES, process: self.process, resume, send, receive }, &[]))
+            .await?;
         let welcome = timeout(limit, channel.receiver.recv(64 << 10)).await.map_err(|_| End::Silent(limit))??;
         match decode(&welcome).map_err(|violation| Failure::Refused(violation.to_string()))?.0 {
-            Welcome::Open { session, received, above, .. } => {
-                Ok(Welcomed { channel, server, session, received, above })
+            Welcome::Open { features, session, received, above } => {
+                Ok(Welcomed { channel, server, features, session, received, above })
             }
             Welcome::Refused(problem) => Err(Failure::Refused(format!("the hub says: {problem}"))),
         }

@@ -10,7 +10,7 @@ use sinew_connection::{Channel, Greeting};
 use sinew_observe::CloseReason;
 use sinew_peers::{ClientEntry, ClientEvent};
 use sinew_topic::overlaps;
-use sinew_uplink::message::{Hello, Welcome, decode, encode};
+use sinew_uplink::message::{FEATURES, Hello, Welcome, decode, encode};
 use sinew_uplink::{Claimant, Filters};
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;
@@ -87,8 +87,8 @@ impl Hub {
         }
         // A login's name outlasts its keys.
         let copies = Copies::of_hub(name.into_iter().chain([key.to_string()]).collect());
-        let mut session =
-            Box::new(Session::new(own.session, &self.board, (visit.terms.clone(), permit.clone()), copies, status));
+        let terms = (visit.terms.clone(), permit.clone());
+        let mut session = Box::new(Session::new(own.session, visit.hello.features, &self.board, terms, copies, status));
         unpermitted(&visit.terms, permit).into_iter().for_each(|problem| session.complain(problem));
         let entry = self.welcome(&mut session, *visit, 0);
         let entry = self.serve(&mut session, entry, (claim, permit), visitors).await;
@@ -136,7 +136,7 @@ impl Hub {
     ) -> Option<ClientEntry> {
         session.detach();
         let (received, above) = (session.resumable()?, self.board.context.keys_above());
-        channel.sender.queue(encode(&Welcome::Open { features: 0, session: session.id, received, above }, &[]));
+        channel.sender.queue(encode(&Welcome::Open { features: FEATURES, session: session.id, received, above }, &[]));
         session.attach(channel, has).ok()?;
         session.status.lock().remote = remote;
         let status = Arc::clone(&session.status);

@@ -2,12 +2,16 @@
 //!
 //! A session starts with a digest of what each end has received. The other end sends the buckets that differ, and from
 //! then on each change.
+//!
+//! A value that the sender lacks was either deleted, or lost with the sender's files. Its remembered deletions are set
+//! back together with its values, so they tell which. The receiver asks, and keeps what was lost.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_access::{Permit, Verb};
+use sinew_observe::wall_clock_ms;
 use sinew_pubsub::PubSub;
 use sinew_topic::{Pattern, Topic};
 use sinew_uplink::message::{Message, Violation, encode};
@@ -24,11 +28,17 @@ const BUCKETS: usize = 64;
 /// A value that changed this soon after its topic was wanted may not have crossed as a message.
 const NEW_WANT: Duration = Duration::from_secs(3);
 
-/// With more values in one comparison, those that the other realm has lost are not removed.
+/// With more values in one comparison, those that the other realm has deleted long ago are not removed.
 const MAX_SEEN: usize = 1 << 21;
 
 /// The values that one turn of the session looks at.
 const VALUES_PER_TURN: usize = 1_024;
+
+/// The most topics in one [`Message::Absent`].
+const ABSENT_PER_MESSAGE: usize = 256;
+
+/// A comparison leaves out older deletions, which the other end has most likely got. It asks for those that it lacks.
+const RECENT_DELETION_MS: u64 = 24 * 3_600_000;
 
 /// FNV-1a, which is the same in every version.
 fn hash(parts: &[&[u8]]) -> u64 {
@@ -46,6 +56,18 @@ fn decoded(record: &Bytes) -> Record<'_> {
 
 fn is_deletion(record: &Record<'_>) -> bool {
     Entries::new(record.entry).all(|(_, entry)| entry.payload.is_empty())
+}
+
+/// Whether only the other realm decides on this value.
+fn is_theirs(record: &Record<'_>, terms: &Terms) -> bool {
+    let is_one_way = terms.inbound.allows(record.topic) && !terms.outbound.allows(record.topic);
+    is_one_way && !is_deletion(record) && came_by(terms.key, (record.publisher, record.instance))
+}
+
+fn is_compared(record: &Record<'_>, buckets: u64, terms: &Terms) -> bool {
+    let is_old = || record.stamp.time / 1_000 + RECENT_DELETION_MS < wall_clock_ms();
+    buckets >> bucket(record.topic) & 1 == 1
+        && !(is_deletion(record) && is_old() && !terms.inbound.allows(record.topic))
 }
 
 /// The records that pass the filters, each once, and that `permit` allows `verb` for.
@@ -90,12 +112,26 @@ pub(crate) struct RetainedSync {
     pub(crate) news_until: Instant,
     /// The hashes of the topics that the other end has sent in its comparison, until that ends.
     seen: Option<HashSet<u64>>,
+    /// The topics to ask the other end about. There is at most one for each value of this realm.
+    absent: Vec<String>,
+    /// The values that the other end has from this realm, and that this one has lost.
+    lost: usize,
 }
 
 impl RetainedSync {
     pub(crate) fn new(pubsub: PubSub, permit: Permit, terms: &Terms, pipe: &mut Pipe, now: Instant) -> Self {
         let (comparing, changed, is_changed) = (None, BTreeSet::new(), HashSet::new());
-        let this = Self { pubsub, permit, comparing, changed, is_changed, news_until: now, seen: Some(HashSet::new()) };
+        let this = Self {
+            pubsub,
+            permit,
+            comparing,
+            changed,
+            is_changed,
+            news_until: now,
+            seen: Some(HashSet::new()),
+            absent: Vec::new(),
+            lost: 0,
+        };
         this.send_digest(terms, pipe);
         this
     }
@@ -138,11 +174,14 @@ impl RetainedSync {
             if !pipe.has_room(Lane::Topics) {
                 return None;
             }
+            if !self.absent.is_empty() {
+                let topics = self.absent.split_off(self.absent.len().saturating_sub(ABSENT_PER_MESSAGE));
+                pipe.send(Lane::Topics, encode(&Message::Absent(topics), &[]));
+                continue;
+            }
             if let Some((records, buckets)) = &mut self.comparing {
                 match records.next().filter(|_| *buckets != 0) {
-                    Some(record) if *buckets >> bucket(decoded(&record).topic) & 1 == 1 => {
-                        send(&record, true, terms, pipe)
-                    }
+                    Some(record) if is_compared(&decoded(&record), *buckets, terms) => send(&record, true, terms, pipe),
                     Some(_) => {}
                     None => {
                         pipe.send(Lane::Topics, encode(&Message::RetainedEnd(*buckets), &[]));
@@ -181,16 +220,63 @@ impl RetainedSync {
         Ok(())
     }
 
-    /// Removes the values that came only from the other realm, and that it no longer has.
-    pub(crate) fn compared(&mut self, buckets: u64, outflow: &Outflow, terms: &Terms, now: Instant) {
+    /// Finds the values that came only from the other realm, and that it no longer has.
+    ///
+    /// Release 0.1.2 forgets its deletions and cannot be asked. There, absence has to mean deletion.
+    pub(crate) fn compared(&mut self, buckets: u64, may_ask: bool, outflow: &Outflow, terms: &Terms, now: Instant) {
         let Some(seen) = self.seen.take().filter(|_| buckets != 0) else { return };
-        for record in passing(&self.pubsub, &terms.inbound, &self.permit, Verb::Publish) {
-            let record @ Record { topic, publisher, instance, .. } = decoded(&record);
+
+        let absent = passing(&self.pubsub, &terms.inbound, &self.permit, Verb::Publish).filter_map(|record| {
+            let record @ Record { topic, .. } = decoded(&record);
             let is_gone = buckets >> bucket(topic) & 1 == 1 && !seen.contains(&hash(&[topic.as_bytes()]));
-            if is_gone && came_by(terms.key, (publisher, instance)) && !terms.outbound.allows(topic) {
+            (is_gone && is_theirs(&record, terms)).then(|| topic.to_owned())
+        });
+        if may_ask {
+            self.absent = absent.collect();
+        } else {
+            self.delete(absent, outflow, terms, now);
+        }
+    }
+
+    /// Answers [`Message::Absent`]. If this realm has lost some of the values, it describes all such so far.
+    pub(crate) fn explain(&mut self, topics: Vec<String>, terms: &Terms, pipe: &mut Pipe) -> Option<String> {
+        let mut deleted = Vec::new();
+        let mut example = None;
+        for topic in topics.into_iter().take(ABSENT_PER_MESSAGE) {
+            let may_cross = terms.outbound.allows(&topic) && self.permit.may(Verb::Subscribe, &topic);
+            match self.last_on(&topic).map(|record| is_deletion(&decoded(&record))) {
+                Some(false) if may_cross => {}
+                None if may_cross => {
+                    self.lost += 1;
+                    example = Some(topic);
+                }
+                _ => deleted.push(topic),
+            }
+        }
+
+        // No later value overtakes this lane.
+        pipe.send(Lane::Control, encode(&Message::Deleted(deleted), &[]));
+        example.map(|topic| format!("retained values ({}, such as {topic})", self.lost))
+    }
+
+    /// Removes values that came only from the other realm.
+    pub(crate) fn delete(
+        &self,
+        topics: impl IntoIterator<Item = String>,
+        outflow: &Outflow,
+        terms: &Terms,
+        now: Instant,
+    ) {
+        for record in topics.into_iter().filter_map(|topic| self.last_on(&topic)) {
+            let record = decoded(&record);
+            if is_theirs(&record, terms) {
                 outflow.far.adopt(&Record { entry: &[0; FIXED_LEN], expires: 0, ..record }, true, true, now);
             }
         }
+    }
+
+    fn last_on(&self, topic: &str) -> Option<Bytes> {
+        self.pubsub.retained_on(&Topic::parse(topic).ok()?.into()).next()
     }
 }
 

@@ -188,7 +188,10 @@ impl Uplink {
         Ok(())
     }
 
-    fn attach(&mut self, Welcomed { channel, server, session: id, received, above }: Welcomed) -> Result<(), Failure> {
+    fn attach(
+        &mut self,
+        Welcomed { channel, server, features, session: id, received, above }: Welcomed,
+    ) -> Result<(), Failure> {
         self.check_above(above)?;
         let is_resumed = self.session.as_ref().is_some_and(|session| session.id == id);
         let mut session = self.session.take().filter(|_| is_resumed).unwrap_or_else(|| {
@@ -197,7 +200,14 @@ impl Uplink {
                 Terms { key: self.hub.dialer.peer_id(), inbound, outbound },
                 Copies::of_leaf(self.copies.plans.subscribe()),
             );
-            Box::new(Session::new(id, &self.board, (terms, Permit::unrestricted()), copies, Arc::clone(&self.status)))
+            Box::new(Session::new(
+                id,
+                features,
+                &self.board,
+                (terms, Permit::unrestricted()),
+                copies,
+                Arc::clone(&self.status),
+            ))
         });
         session.attach(channel, received).map_err(|violation| Failure::Refused(violation.to_string()))?;
         self.board.context.counters.resumed.inc_by(is_resumed.into());

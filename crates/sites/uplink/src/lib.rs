@@ -27,7 +27,7 @@ pub use holder::{Duty, MAX_DEPTH, Standing, State};
 pub use liveness::{Liveness, Side, Verdict};
 pub use pipe::{Lane, MAX_FRAME, MAX_MESSAGE, Pipe, Received};
 pub use redial::{Redial, Setback};
-pub use resume::{Resume, resume};
+pub use resume::{Resume, Source};
 pub use wanted::{MAX_WANTS, Want, Wanted};
 
 use std::time::Duration;

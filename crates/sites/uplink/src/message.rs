@@ -6,7 +6,13 @@
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use sinew_wire::stream::{CopiedRun, Position};
+use sinew_wire::stream::{CopiedRun, Held, Place, Position};
+
+/// The feature of an end that knows [`Message::Absent`], [`Ask::Held`] and the variants after these.
+pub const HISTORIES: u64 = 1;
+
+/// The features of this release.
+pub const FEATURES: u64 = HISTORIES;
 
 /// The other end has broken the protocol.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,7 +42,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &Bytes) -> Result<(T, Bytes), Violatio
 /// The leaf's first message on each connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Optional parts of the protocol. There are none yet.
+    /// Optional parts of the protocol. See [`FEATURES`].
     pub features: u64,
     /// A random number for the process that dials.
     pub process: u64,
@@ -137,6 +143,10 @@ pub enum Message {
     Problem(String),
     /// The sender has no more messages, and the session ends when the receiver has said the same.
     Finish,
+    /// The sender has retained values of the receiver on these topics, which the comparison has not brought.
+    Absent(Vec<String>),
+    /// Answers [`Message::Absent`] with the topics whose values were deleted. The others were lost.
+    Deleted(Vec<String>),
 }
 
 /// What a leaf asks of its hub, in order to copy a stream.
@@ -155,6 +165,40 @@ pub enum Ask {
     },
     /// List the revisions of a bucket on these topics, from this one on.
     Revisions(Vec<String>, u64),
+    /// Tell what the hub has of the copy: everything, or what matters [since](Held::since) a position.
+    Held(Option<Position>),
+    /// Like [`Ask::Store`], for a page of one epoch. Answered with [`Answer::Place`].
+    Put {
+        /// The place that the copy must have.
+        expected: Option<Place>,
+        /// The page.
+        page: Page,
+        /// Its epoch.
+        epoch: u64,
+        /// All messages that the hub has missed before its first run.
+        missed: u64,
+    },
+    /// Like [`Ask::Read`], but after the last message that both share. Answered with [`Answer::Followed`].
+    Follow(Follow),
+}
+
+/// Asks for the next page of a copy from the hub.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Follow {
+    /// The topics of the leaf's stream.
+    pub topics: Vec<String>,
+    /// What the leaf has.
+    pub held: Held,
+    /// It has left out receipts. If they are needed, the answer is [`Answer::Unknown`].
+    pub is_partial: bool,
+    /// Its stream starts empty after a restart.
+    pub starts_empty: bool,
+    /// Answer even without a message.
+    pub at_once: bool,
+    /// See [`Page::messages`].
+    pub messages: Option<u64>,
+    /// All messages that the leaf has missed.
+    pub missed: u64,
 }
 
 /// What a hub answers.
@@ -166,6 +210,14 @@ pub enum Answer {
     Page(Page),
     /// Inclusive ranges of revisions, and the last revision that the answer is about.
     Revisions(Vec<(u64, u64)>, u64),
+    /// What the hub has of a copy.
+    Held(Held),
+    /// The place of a copy.
+    Place(Option<Place>),
+    /// A page, whose entries are the body, and its epoch.
+    Followed(Page, u64),
+    /// The leaf's place is not in the hub's history.
+    Unknown,
 }
 
 /// Consecutive messages of a stream.

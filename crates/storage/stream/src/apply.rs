@@ -55,11 +55,16 @@ impl State {
     /// An item cannot be decoded. The state must not be used after that.
     pub fn apply(&mut self, batch: u64, time_ms: u64, content: &[u8]) -> Result<Effects, FormatError> {
         self.common.now = self.common.now.max(time_ms);
+        if self.common.has_incarnations {
+            self.common.term.note_batch(batch, time_ms);
+        }
+
         self.expire(STEP);
         let mut rest = content;
         let mut outcomes = Vec::new();
         while !rest.is_empty() {
             let (ticket, item, block) = take_item(batch, content, &mut rest)?;
+            self.common.term.note_ticket(ticket);
             outcomes.push((ticket, self.apply_item(item, block)));
         }
         self.catch_up();

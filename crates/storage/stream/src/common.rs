@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::epochs::Term;
 use crate::run::Run;
 use crate::tables::Tables;
 
@@ -37,6 +38,7 @@ const MAX_RECENT: usize = 65_536;
 #[derive(Debug)]
 pub(crate) struct Common {
     pub(crate) tables: Box<dyn Tables>,
+    pub(crate) term: Term,
     /// Whether the log has switched to [`UNBOUNDED_FORMAT`]. Until then each item must have the effect that it has in
     /// release 0.1.1.
     pub(crate) is_unbounded: bool,
@@ -70,6 +72,7 @@ impl Common {
         let (recent, recent_order) = Default::default();
         Self {
             tables,
+            term: Term::default(),
             is_unbounded: false,
             has_rules: false,
             has_copies: false,

@@ -1,29 +1,47 @@
 //! Copies of streams between a leaf realm and its hub.
 //!
 //! The receiving log stores a page together with the position after it, and only if the position before it is the
-//! expected one. So a page may be sent any number of times.
+//! expected one. So a page may be sent any number of times. From format 6 on it also keeps receipts, by which a source
+//! with another history finds the last message that both share.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sinew_wire::PeerId;
+use sinew_wire::entry::Entries;
 use sinew_wire::stream::{
-    Breach, Copied, CopiedRun, CopyDirection, CopyInfo, CopyState, DEAD_LETTERS, Label, List, Position, Rejection,
-    Response, StreamConfig, StreamKind,
+    Breach, Copied, CopiedRun, CopyDirection, CopyInfo, CopyState, DEAD_LETTERS, Label, List, Place, Position,
+    Rejection, Response, StreamConfig, StreamKind,
 };
+use sinew_wire::{PeerId, codec};
 
 use crate::append::Block;
 use crate::common::STEP;
-use crate::copy_step::{CopyStep, CopyTarget};
+use crate::copy_step::{CopyPage, CopyStep, CopyTarget, starts_empty};
 use crate::key::{Fields, Reader, Section};
 use crate::read::{page_of, size_of_texts};
+use crate::receipts::Receipts;
+use crate::ruled::Ruled;
 use crate::run::Location;
 use crate::state::State;
+use crate::stream::Stream;
 
 /// The most streams of a realm that are copied across its uplink.
 const MAX_COPIES: usize = 256;
 
 fn key_of(source: &str) -> Fields {
     Fields::section(Section::Positions).text(source)
+}
+
+fn info_of(stream: &Stream) -> CopyInfo {
+    CopyInfo { stream: stream.info(), lineage: stream.lineage.clone().unwrap_or_default(), copy: stream.copy }
+}
+
+/// What a run of a page has become.
+struct Taken {
+    /// The first number that it has got, and how many of its messages were stored.
+    stored: (u64, u32),
+    /// How many of its messages are done with. That includes those that were stored before.
+    passed: u32,
 }
 
 impl State {
@@ -34,13 +52,19 @@ impl State {
         }
         let is_asked_for = list.name.is_some() || list.pattern.is_some();
         let streams = self.listed(list)?.filter(|stream| is_asked_for || stream.copy.is_some());
-        let rows = streams.map(|stream| CopyInfo {
-            stream: stream.info(),
-            lineage: stream.lineage.clone().unwrap_or_default(),
-            copy: stream.copy,
-        });
+        let rows = streams.map(info_of);
         let (rows, more) = page_of(rows, |row| (&row.stream.config.name, size_of_texts(&row.stream.config.topics)));
         Ok(Response::Copies(rows, more))
+    }
+
+    /// A stream as the source of a copy.
+    pub fn history(&self, name: &str) -> Result<Response, Rejection> {
+        if !self.has_copies() {
+            return Err(Breach::Format.into());
+        }
+
+        let stream = self.named(name)?;
+        Ok(Response::History(Box::new(info_of(stream)), stream.epochs.history.clone()))
     }
 
     pub(crate) fn set_copy(&mut self, name: &str, direction: Option<CopyDirection>) -> Result<(), Rejection> {
@@ -60,7 +84,11 @@ impl State {
             Some(_) if stream.last_seq > 0 => return refuse("only a new stream can be filled from the hub"),
             Some(_) => None,
         };
-        self.edit(stream.id).0.copy = direction.map(|direction| CopyState { direction, position, missed: 0 });
+
+        let (stream, common) = self.edit(stream.id);
+        let start = position.filter(|_| common.term.is_known());
+        stream.epochs.history.offered = start.map(|start| (start.seq, stream.last_seq));
+        stream.copy = direction.map(|direction| CopyState { direction, position, missed: 0 });
         self.topics_changed = true;
         Ok(())
     }
@@ -68,17 +96,107 @@ impl State {
     pub(crate) fn copy(&mut self, step: CopyStep, peer: PeerId, block: Block<'_>) -> Result<Response, Rejection> {
         match step {
             _ if !self.has_copies() => Err(Breach::Format.into()),
+            _ if step.needs_histories() && !self.has_plain_writes() => Err(Breach::Format.into()),
             CopyStep::Store { target, expected, next, runs } => {
                 let position = self.position(&target)?;
                 let copied = match position == expected {
-                    true => self.store_page(&target, (position, next), runs, peer, block)?,
+                    true => self.store_page(&target, (position, next.into()), runs, None, peer, block)?,
                     false => Copied { position, stored: Vec::new() },
                 };
                 Ok(Response::Copied(Box::new(copied)))
             }
             CopyStep::Confirm { stream, position, missed } => self.confirm(&stream, position, missed),
             CopyStep::Prune { stream, within, kept } => self.prune(&stream, within, &kept),
+            CopyStep::Held(target) => {
+                let mut receipts = self.receipts(&target)?;
+                self.note_removed(&mut receipts);
+                Ok(Response::Held(Box::new(receipts.0)))
+            }
+            CopyStep::Receive(page) => self.receive(page, peer, block).map(Box::new).map(Response::Copied),
+            CopyStep::Settle { stream, expected, position, missed } => {
+                self.settle_copy(&stream, expected, position, missed)
+            }
+            CopyStep::Fork { stream, random } => {
+                let (id, copy) = self.copied(&stream, CopyDirection::ToHub)?;
+                let (stream, common) = self.edit(id);
+                stream.epochs.fork(common.term, copy.position.map_or(0, |position| position.seq), random);
+                Ok(Response::Purged { messages: 0, next: None })
+            }
         }
+    }
+
+    /// The receipts are stored under the first key, and found under any.
+    fn receipt_keys(&self, target: &CopyTarget) -> Result<Vec<Fields>, Rejection> {
+        Ok(match target {
+            CopyTarget::Mirror { stream, .. } => vec![Fields::of(Section::Receipts, self.named(stream)?.index.owner)],
+            CopyTarget::Topics { source } => {
+                source.iter().map(|it| Fields::of(Section::Receipts, 0).text(it)).collect()
+            }
+        })
+    }
+
+    fn receipts(&self, target: &CopyTarget) -> Result<Receipts, Rejection> {
+        let stored = self.receipt_keys(target)?.iter().find_map(|key| self.common.tables.get(key));
+        Ok(Receipts::load(stored, self.position(target)?))
+    }
+
+    fn note_removed(&self, receipts: &mut Receipts) {
+        let targets = receipts.0.receipts.iter().map(|receipt| receipt.target);
+        let mut removed: BTreeSet<u64> = targets.filter(|id| *id != 0 && !self.streams.contains_key(id)).collect();
+        if !removed.is_empty() {
+            // A restore changes the ids.
+            self.streams.values().for_each(|stream| _ = removed.remove(&stream.index.owner));
+        }
+        receipts.0.receipts.iter_mut().for_each(|receipt| receipt.is_removed |= removed.contains(&receipt.target));
+    }
+
+    fn receive(&mut self, page: CopyPage, peer: PeerId, block: Block<'_>) -> Result<Copied, Rejection> {
+        let CopyPage { target, expected, next, runs, missed } = page;
+        let mut receipts = self.receipts(&target)?;
+        if receipts.0.place != expected {
+            return Err(Rejection::Conflict("the copy has moved since it was last asked".to_owned()));
+        }
+
+        if let CopyTarget::Mirror { stream, is_restart: true, .. } = &target
+            && starts_empty(&self.named(stream)?.config)
+        {
+            self.empty_mirror(stream)?;
+            receipts = Receipts::default();
+        }
+
+        let position = expected.map(|place| place.position);
+        let copied = self.store_page(&target, (position, next), runs, Some(&mut receipts), peer, block)?;
+        if let Some(position) = copied.position
+            && let Some(key) = self.receipt_keys(&target)?.first()
+        {
+            let has_mirrored = matches!(target, CopyTarget::Mirror { .. }) && !copied.stored.is_empty();
+            receipts.reach(Place { position, ..next }, has_mirrored || next.epoch == 0);
+            receipts.0.missed = missed;
+            self.common.tables.replace(key, &codec::encode(&receipts.0));
+        }
+        Ok(copied)
+    }
+
+    /// Creates a copy from the hub again, so that it can have the hub's numbers.
+    fn empty_mirror(&mut self, name: &str) -> Result<(), Rejection> {
+        let old = self.named(name)?;
+        if old.last_seq == 0 {
+            return Ok(());
+        }
+
+        let config = old.config.clone();
+        let login = old.login.clone();
+        let copy = old.copy.map(|copy| CopyState { position: None, ..copy });
+        let ruled =
+            old.ruled.as_ref().map(|it| Ruled { rules: it.rules.clone(), created: it.created, ..Ruled::default() });
+        self.remove(name)?;
+        self.create(config)?;
+
+        let (new, _) = self.edit(self.named(name)?.id);
+        new.login = login;
+        new.copy = copy;
+        new.ruled = ruled.map(Box::new);
+        Ok(())
     }
 
     fn copied(&self, name: &str, direction: CopyDirection) -> Result<(u64, CopyState), Rejection> {
@@ -105,38 +223,84 @@ impl State {
     fn store_page(
         &mut self,
         target: &CopyTarget,
-        (position, next): (Option<Position>, Position),
+        (position, next): (Option<Position>, Place),
         runs: Vec<CopiedRun>,
+        mut receipts: Option<&mut Receipts>,
         peer: PeerId,
         mut block: Block<'_>,
     ) -> Result<Copied, Rejection> {
         let mirror = self.prepare_mirror(target)?;
         // A leaf that stores nothing needs no permission, so it must not add a position either.
-        let reaches_next = mirror.is_some() || !runs.is_empty();
+        let reaches_next = mirror.is_some() || !runs.is_empty() || (receipts.is_some() && position.is_some());
         let (mut copied, mut is_whole) = (Copied { position, stored: Vec::new() }, true);
         for run in runs {
             let (entries, rest) = block.entries.split_at(block.entries.len().min(run.bytes as usize));
             let at = Location { len: entries.len() as u32, ..block.at };
             block = Block { entries: rest, at: Location { offset: at.offset + at.len, ..at } };
             let (first_seq, messages) = (run.first_seq, run.messages);
-            let stored = match self.store_run(run, mirror, peer, Block { entries, at }) {
-                Err(rejection) if copied.stored.is_empty() => return Err(rejection),
-                stored => stored.ok(),
+            let own = Block { entries, at };
+            let taken = match receipts.as_deref_mut().filter(|_| mirror.is_none() && next.epoch != 0) {
+                Some(receipts) => self.store_once(run, next, receipts, peer, own),
+                None => self.store_run(run, mirror, peer, own).map(|stored| Taken { stored, passed: stored.1 }),
             };
-            if let Some((_, count)) = stored {
-                copied.position = Some(Position { seq: first_seq.saturating_add(u64::from(count) - 1), ..next });
+            let taken = match taken {
+                Err(rejection) if copied.stored.is_empty() => return Err(rejection),
+                taken => taken.ok(),
+            };
+
+            if let Some(Taken { stored, passed }) = taken {
+                let seq = first_seq.saturating_add(u64::from(passed) - 1);
+                copied.position = Some(Position { seq, ..next.position });
+                copied.stored.push(stored);
             }
-            copied.stored.extend(stored);
-            is_whole = stored.is_some_and(|(_, count)| count == messages);
+            is_whole = taken.is_some_and(|taken| taken.passed == messages);
             if !is_whole {
                 break;
             }
         }
         if is_whole && reaches_next {
-            copied.position = Some(next);
+            copied.position = Some(next.position);
         }
         self.set_position(target, mirror, copied.position);
         Ok(copied)
+    }
+
+    /// Stores the start of a run in the hub, or passes it if its stream has had it. So a refill repeats nothing.
+    fn store_once(
+        &mut self,
+        run: CopiedRun,
+        next: Place,
+        receipts: &mut Receipts,
+        peer: PeerId,
+        mut block: Block<'_>,
+    ) -> Result<Taken, Rejection> {
+        let stream = self.storing(&run.topic)?;
+        let target = stream.index.owner;
+        let has_values = stream.config.keep_last.is_some();
+        if !receipts.0.receipts.iter().any(|receipt| receipt.target == target) {
+            self.note_removed(receipts);
+        }
+
+        let first = run.first_seq;
+        let (is_known, through) = receipts.has(target, next.epoch, first);
+        let messages = (through - first).saturating_add(1).min(run.messages.into()) as u32;
+        if is_known && messages > 0 {
+            return Ok(Taken { stored: (0, 0), passed: messages });
+        }
+
+        if messages < run.messages
+            && let Some((len, _)) = Entries::new(block.entries).nth(messages as usize)
+        {
+            block = Block { entries: &block.entries[..len], at: Location { len: len as u32, ..block.at } };
+        }
+        let stored @ (_, passed) = self.store_run(CopiedRun { messages, ..run }, None, peer, block)?;
+
+        let position = Position { seq: first + u64::from(passed) - 1, ..next.position };
+        receipts.add(target, first, Place { position, ..next });
+        if has_values {
+            receipts.void_after(target, next.epoch, first);
+        }
+        Ok(Taken { stored, passed })
     }
 
     /// Returns the id of the stream, if the target is a mirror.
@@ -203,6 +367,28 @@ impl State {
             }
             _ => {}
         }
+    }
+
+    fn settle_copy(
+        &mut self,
+        name: &str,
+        expected: Option<Position>,
+        position: Position,
+        missed: u64,
+    ) -> Result<Response, Rejection> {
+        let (id, copy) = self.copied(name, CopyDirection::ToHub)?;
+        let (stream, _) = self.edit(id);
+        let is_expected = copy.position == expected || copy.position == Some(position);
+        if !is_expected || position.stream_id != id || position.seq > stream.last_seq {
+            return Err(Rejection::Conflict(format!("the copy of {name} was just set anew")));
+        }
+
+        stream.copy = Some(CopyState { position: Some(position), missed, ..copy });
+        if stream.sends_jobs_away() {
+            // A hub that is set back then counts these jobs as missed.
+            stream.trimmed = stream.trimmed.max(position.seq);
+        }
+        self.confirm(name, position, 0)
     }
 
     fn confirm(&mut self, name: &str, position: Position, missed: u64) -> Result<Response, Rejection> {

@@ -1,7 +1,7 @@
 //! The items by which an uplink copies streams.
 
 use serde::{Deserialize, Serialize};
-use sinew_wire::stream::{CopiedRun, Position};
+use sinew_wire::stream::{CopiedRun, Place, Position, StreamConfig, StreamKind};
 
 /// A change that an uplink makes. This is a stored format: add variants at the end, and never change one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +35,63 @@ pub enum CopyStep {
         /// The revisions to keep, as ascending inclusive ranges.
         kept: Vec<(u64, u64)>,
     },
+    /// Asks what the copy has. This step and the later ones need format 6 of the log.
+    Held(CopyTarget),
+    /// Like [`Self::Store`], but keeps receipts, and fails unless the copy is at the expected place.
+    Receive(CopyPage),
+    /// Like [`Self::Confirm`], but also goes back if the hub has.
+    Settle {
+        /// The stream's name.
+        stream: String,
+        /// What was confirmed before. Otherwise the copy was set anew, and the step fails.
+        expected: Option<Position>,
+        /// What the hub has.
+        position: Position,
+        /// All messages that the hub has missed.
+        missed: u64,
+    },
+    /// Gives the unconfirmed messages of the present leader a new epoch, because a twin of it has sent others.
+    Fork {
+        /// The stream's name.
+        stream: String,
+        /// Tells the twins apart.
+        random: u64,
+    },
+}
+
+impl CopyStep {
+    /// The runs that it stores.
+    pub fn runs(&self) -> &[CopiedRun] {
+        match self {
+            Self::Store { runs, .. } | Self::Receive(CopyPage { runs, .. }) => runs,
+            _ => &[],
+        }
+    }
+
+    pub(crate) const fn needs_histories(&self) -> bool {
+        !matches!(self, Self::Store { .. } | Self::Confirm { .. } | Self::Prune { .. })
+    }
+}
+
+/// Messages of one epoch, whose entries are those of the item. This is a stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyPage {
+    /// Where they go.
+    pub target: CopyTarget,
+    /// The place that the copy must have.
+    pub expected: Option<Place>,
+    /// The place after the last run.
+    pub next: Place,
+    /// The runs, in the order of their entries.
+    pub runs: Vec<CopiedRun>,
+    /// For a hub: all messages that it has missed before the first run.
+    pub missed: Option<u64>,
+}
+
+/// Whether [`CopyStep::Receive`] empties a copy from the hub when it restarts. Values and objects that the hub has lost
+/// would otherwise stay current.
+pub fn starts_empty(config: &StreamConfig) -> bool {
+    config.kind == StreamKind::Bucket || config.name.starts_with("OBJ_")
 }
 
 /// Where the messages of a copy go. This is a stored format.

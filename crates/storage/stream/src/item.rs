@@ -124,6 +124,7 @@ impl Item {
     pub fn needs(&self) -> Features {
         match self {
             Self::Charged { .. } => Features::RIGHTS,
+            Self::Copy(_, step) if step.needs_histories() => Features::PLAIN_WRITES,
             Self::Copy(..) => Features::STREAM_COPIES,
             Self::Plain { .. } => Features::PLAIN_WRITES,
             _ => self.operation().map(Operation::needs).unwrap_or_default(),

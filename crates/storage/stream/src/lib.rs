@@ -23,6 +23,7 @@ mod copy_step;
 mod dead;
 mod define;
 mod details;
+mod epochs;
 pub mod erasures;
 mod expire;
 mod filter;
@@ -43,6 +44,7 @@ mod plain;
 mod purge;
 mod quota;
 mod read;
+mod receipts;
 pub mod references;
 mod refill;
 mod retention;
@@ -64,7 +66,7 @@ pub use apply::{Effects, Outcome};
 pub use common::{
     COPIES_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT,
 };
-pub use copy_step::{CopyStep, CopyTarget};
+pub use copy_step::{CopyPage, CopyStep, CopyTarget, starts_empty};
 pub use incarnation::incarnation;
 pub use item::{Account, ClientId, FormatError, Item, PlainRun};
 pub use objects::ObjectStore;

@@ -11,7 +11,7 @@ use sinew_wire::stream::{
 use crate::common::STEP;
 use crate::consumer::{Consumer, Progress, millis};
 use crate::incarnation::MARK;
-use crate::key::Section;
+use crate::key::{Fields, Section};
 use crate::open;
 use crate::state::State;
 use crate::stream::{Stream, parse_patterns};
@@ -76,6 +76,12 @@ impl State {
         if self.common.has_incarnations {
             self.removed.insert(&stream.config);
         }
+
+        let receipts = Fields::of(Section::Receipts, stream.index.owner);
+        if self.common.tables.get(&receipts).is_some() {
+            self.common.tables.remove(&receipts);
+        }
+
         self.common.keys -= stream.counted_keys();
         self.common.runs -= stream.index.runs;
         self.trash.add(stream.index.owner, &[Section::Runs, Section::Topics, Section::Expiries, Section::Keys]);

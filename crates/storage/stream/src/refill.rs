@@ -14,7 +14,9 @@ use sinew_wire::stream::{
 use crate::append::Block;
 use crate::apply::take_item;
 use crate::clients::Clients;
-use crate::copy_step::CopyStep;
+use crate::common::Common;
+use crate::copy_step::{CopyPage, CopyStep};
+use crate::epochs::Epochs;
 use crate::ids::Ids;
 use crate::index::Index;
 use crate::item::{ClientId, FormatError, Item};
@@ -45,7 +47,7 @@ impl Refill {
         let saved_time = std::mem::take(&mut state.common.now);
         let clock_ms = clock_ms.max(saved_time);
 
-        state.streams.values_mut().for_each(|stream| stream.start_anew(clock_ms));
+        state.streams.values_mut().for_each(|stream| stream.start_anew(clock_ms, &state.common));
         state.ids = Ids::default();
         state.common.runs = 0;
         state.common.keys = 0;
@@ -94,7 +96,7 @@ impl Refill {
                 self.store_all(runs.iter().map(|run| (run.append(), run.publisher, run.bytes)), block);
             }
             Item::Copy(peer, step) => {
-                let CopyStep::Store { runs, .. } = *step else { return };
+                let (CopyStep::Store { runs, .. } | CopyStep::Receive(CopyPage { runs, .. })) = *step else { return };
                 let append = |CopiedRun { topic, messages, ttl_ms, delay_ms, deleted, bytes, .. }| {
                     (Append { topic, messages, ttl_ms, delay_ms, delete: deleted, ..Append::default() }, peer, bytes)
                 };
@@ -175,7 +177,7 @@ impl Refill {
 
         // It was created after the snapshot.
         if stream.last_seq == 0 {
-            stream.skip_ahead(self.clock_ms);
+            stream.skip_ahead(self.clock_ms, common);
         }
 
         // No value is better than a wrong one. A missing batch may have replaced it, and a condition may have failed.
@@ -205,7 +207,7 @@ impl Refill {
 
 impl Stream {
     /// Forgets all that was in the tables.
-    fn start_anew(&mut self, clock_ms: u64) {
+    fn start_anew(&mut self, clock_ms: u64, common: &Common) {
         self.index = Index::new(self.index.owner);
         self.expiries = Pairs::new(Section::Expiries, self.index.owner);
         self.keys = self.keys.map(|_| 0);
@@ -216,9 +218,10 @@ impl Stream {
         if let Some(copy) = self.copy.as_mut().filter(|copy| copy.direction == CopyDirection::FromHub) {
             copy.position = None;
             self.last_seq = 0;
+            self.epochs = Epochs::default();
         }
         self.trimmed = self.last_seq;
-        self.skip_ahead(clock_ms);
+        self.skip_ahead(clock_ms, common);
 
         for consumer in self.consumers.values_mut() {
             consumer.open = OpenMessages::new(consumer.open.owner);

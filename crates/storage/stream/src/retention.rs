@@ -44,6 +44,7 @@ impl Stream {
     ) -> u64 {
         let first = self.last_seq + 1;
         self.last_seq += u64::from(span.messages);
+        self.note_numbers(first, false, common);
         common.stored = (common.stored.0 + u64::from(span.messages), common.stored.1 + 1);
         let run = Run { last: self.last_seq, time, span, label: Arc::clone(label), cause };
         self.consumers.values_mut().for_each(|consumer| consumer.on_stored(&run, &mut *common.tables));

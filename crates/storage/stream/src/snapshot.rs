@@ -8,6 +8,7 @@ use sinew_wire::codec;
 use sinew_wire::stream::{ConsumerConfig, Response, StreamConfig};
 
 use crate::consumer::{Consumer, Progress, SetAside};
+use crate::epochs::Epochs;
 use crate::index::Index;
 use crate::item::{ClientId, FormatError, put_record, take_record};
 use crate::open::{Open, OpenMessages, Phase};
@@ -37,6 +38,8 @@ const LINEAGE: u8 = 10;
 /// These occur from format 6 on.
 const REMOVED: u8 = 11;
 const LINES: u8 = 12;
+const TERM: u8 = 13;
+const EPOCHS: u8 = 14;
 const STREAM_LOGIN: u8 = 20;
 const CONSUMER_LOGIN: u8 = 21;
 
@@ -84,6 +87,9 @@ impl State {
             if let Some(lineage) = &stream.lineage {
                 put(out, LINEAGE, &(lineage, stream.copy));
             }
+            if stream.epochs != Epochs::default() {
+                put(out, EPOCHS, &stream.epochs);
+            }
             if let Some(ruled) = &stream.ruled {
                 put(out, STREAM_RULES, ruled);
                 ruled.chores.iter().for_each(|chore| put(out, CHORE, chore));
@@ -103,6 +109,9 @@ impl State {
                     unacknowledged.chunks(CHUNK).for_each(|chunk| put(out, UNACKNOWLEDGED, &chunk));
                 }
             }
+        }
+        if self.common.term.is_known() {
+            put(out, TERM, &self.common.term);
         }
         for (client, known) in &self.clients.known {
             known
@@ -203,6 +212,8 @@ impl State {
                 let (stream, (lineage, copy)) = (stream?, decode(record)?);
                 (stream.lineage, stream.copy) = (Some(lineage), copy);
             }
+            EPOCHS => stream?.epochs = decode(record)?,
+            TERM => self.common.term = decode(record)?,
             STREAM_LOGIN => stream?.login = Some(decode(record)?),
             CONSUMER_LOGIN => last_added(stream?)?.login = Some(decode(record)?),
             STREAM_RULES => stream?.ruled = Some(decode(record)?),

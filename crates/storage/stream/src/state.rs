@@ -183,6 +183,7 @@ impl State {
     /// Gives every stream a new id, which ends its open readers and workers. After a forced recovery they would
     /// otherwise skip or acknowledge new messages that reuse the numbers of lost ones.
     pub fn renew_stream_ids(&mut self, clock_ms: u64) {
+        self.common.term.renew(clock_ms);
         self.last_id = clock_ms.max((self.last_id >> COUNTER_BITS) + 1) << COUNTER_BITS;
         let renewed: BTreeMap<u64, u64> = self.streams.keys().copied().zip(self.last_id + 1..).collect();
         self.last_id += renewed.len() as u64;
@@ -202,7 +203,7 @@ impl State {
     /// After a forced recovery, makes every stream go on above the numbers that clients may have seen.
     pub fn skip_ahead(&mut self, clock_ms: u64) {
         let clock_ms = clock_ms.max(self.common.now);
-        self.streams.values_mut().for_each(|stream| stream.skip_ahead(clock_ms));
+        self.streams.values_mut().for_each(|stream| stream.skip_ahead(clock_ms, &self.common));
     }
 
     /// Whether both have the same streams and consumers, with the same numbers and counts. It reads no tables.

@@ -10,6 +10,7 @@ use sinew_wire::stream::{
 
 use crate::common::Common;
 use crate::consumer::Consumer;
+use crate::epochs::{Epochs, Numbers};
 use crate::index::Index;
 use crate::key::{Fields, Reader, Section};
 use crate::pairs::Pairs;
@@ -69,6 +70,7 @@ pub(crate) struct Stream {
     pub(crate) ruled: Option<Box<Ruled>>,
     /// Every stream has one from format 5 of the log on.
     pub(crate) lineage: Option<Lineage>,
+    pub(crate) epochs: Epochs,
     pub(crate) copy: Option<CopyState>,
     /// The deadline under which this stream is listed in `State::timers`, if any.
     pub(crate) due: Option<u64>,
@@ -89,6 +91,7 @@ impl Stream {
             consumers: BTreeMap::new(),
             ruled: None,
             lineage: None,
+            epochs: Epochs::default(),
             copy: None,
             due: None,
             config,
@@ -126,11 +129,21 @@ impl Stream {
 
     /// Goes on above all numbers that a lost part of its history can have given: at the time in microseconds. Unlike a
     /// fixed distance, that also holds if one backup is restored twice. JavaScript still counts exactly there.
-    pub(crate) fn skip_ahead(&mut self, clock_ms: u64) {
+    pub(crate) fn skip_ahead(&mut self, clock_ms: u64, common: &Common) {
         // These get their numbers from elsewhere.
         if self.direction() != Some(CopyDirection::FromHub) && !self.rules().is_some_and(|rules| rules.importing) {
+            let first = self.last_seq + 1;
             self.last_seq = clock_ms.saturating_mul(1_000).max(self.last_seq + MIN_SKIP);
+            self.note_numbers(first, true, common);
         }
+    }
+
+    /// Adds the numbers from `first` to its last one to its history.
+    pub(crate) fn note_numbers(&mut self, first: u64, is_skipped: bool, common: &Common) {
+        let to_hub = self.copy.filter(|copy| copy.direction == CopyDirection::ToHub);
+        let confirmed = to_hub.and_then(|copy| copy.position).map(|position| position.seq);
+        let numbers = Numbers { owner: self.index.owner, first, last: self.last_seq, is_skipped, confirmed };
+        self.epochs.note(numbers, common.term, common.now);
     }
 
     pub(crate) fn seq_of(&self, start: Start, tables: &dyn Tables) -> u64 {

@@ -13,6 +13,7 @@ mod config;
 mod copy;
 mod details;
 mod error;
+mod history;
 mod import;
 mod instances;
 mod jobs;
@@ -28,6 +29,7 @@ pub use config::{
 pub use copy::{Copied, CopiedRun, CopyDirection, CopyState, Lineage, Position};
 pub use details::{CatalogPage, CatalogRow, CatalogStream, ConsumerDetails, Counts, Mark, StreamDetails};
 pub use error::{Rejection, StreamLimit};
+pub use history::{Epoch, Held, History, MAX_EPOCHS, Place, Receipt};
 pub use import::{Import, ImportRole, Imported};
 pub use instances::{DURABLE_INSTANCE, STORING_INSTANCE, is_stored_by_sender};
 pub use jobs::{

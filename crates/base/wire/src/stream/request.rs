@@ -84,6 +84,8 @@ pub enum Request {
         /// The letter's number there.
         seq: u64,
     },
+    /// Describes the stream that is named, with its history.
+    History(List),
 }
 
 impl Request {
@@ -95,6 +97,7 @@ impl Request {
             Self::Select(..) | Self::Topics(..) => Features::STREAM_TOPICS,
             Self::StreamDetails { .. } | Self::ConsumerDetails { .. } | Self::Scan(_) => Features::STREAM_RULES,
             Self::Copies(_) => Features::STREAM_COPIES,
+            Self::History(_) => Features::PLAIN_WRITES,
             Self::FetchPages(..) => Features::STREAM_PAGES,
             Self::Jobs(_) => Features::STREAM_JOBS,
             _ => Features::default(),

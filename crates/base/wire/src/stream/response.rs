@@ -6,6 +6,7 @@ use super::config::{ConsumerConfig, StreamConfig};
 use super::copy::{Copied, CopyState, Lineage, Position};
 use super::details::{CatalogPage, ConsumerDetails, Counts, StreamDetails};
 use super::error::Rejection;
+use super::history::{Held, History};
 use super::jobs::JobPage;
 use super::rules::Breach;
 use crate::PeerId;
@@ -56,6 +57,10 @@ pub enum Response {
     Skipped(Vec<Skipped>, Rejection),
     /// Unfinished messages of a consumer.
     Jobs(JobPage),
+    /// A stream and its history.
+    History(Box<CopyInfo>, History),
+    /// Only nodes ask for this.
+    Held(Box<Held>),
 }
 
 /// The stored messages of one topic.

@@ -16,10 +16,12 @@ use crate::node::Remote;
 use crate::retained::value::{Value, wall_clock};
 use crate::retained::values::Values;
 
-/// How long a deletion is remembered, in microseconds. A node that was away for longer brings the value back.
+/// How long the deletions beyond a shard's own are remembered, in microseconds. A node that was away for longer brings
+/// the value back, and a leaf keeps it.
 const DELETION_LIFE: u64 = 24 * 3_600 * 1_000_000;
 
-/// A shard may remember this many deletions however many the others have, unless the limit on values is lower.
+/// A shard may remember this many deletions however old they are and however many the others have, unless the limit
+/// on values is lower.
 const OWN_DELETIONS: usize = 10_000;
 
 /// What the shards of a node share.
@@ -151,7 +153,8 @@ impl Table {
     /// Forgets one deletion that is too old. Returns whether there was one.
     pub(super) fn forget_outdated(&mut self) -> bool {
         let oldest = wall_clock().saturating_sub(DELETION_LIFE);
-        let is_outdated = self.deletions.first_key_value().is_some_and(|((time, _), _)| *time < oldest);
+        let is_outdated = self.deletions.len() > OWN_DELETIONS
+            && self.deletions.first_key_value().is_some_and(|((time, _), _)| *time < oldest);
         if is_outdated {
             self.forget_oldest();
         }

@@ -1,11 +1,11 @@
 //! The hub's part: answers one request of a leaf, with the leaf's permissions.
 
 use bytes::Bytes;
-use sinew_replica::serve::{CopyStep, CopyTarget, StoreClient};
-use sinew_uplink::message::{Answer, Ask};
-use sinew_wire::stream::{Rejection, check_name};
+use sinew_replica::serve::{CopyPage, CopyStep, CopyTarget, StoreClient};
+use sinew_uplink::message::{Answer, Ask, Follow};
+use sinew_wire::stream::{Place, Position, Rejection, check_name};
 
-use super::source::{fetch, read};
+use super::source::{fetch, follow};
 
 /// `leaf` has the names under which its positions may be stored, the current one first.
 pub(crate) async fn answer(
@@ -16,14 +16,37 @@ pub(crate) async fn answer(
     body: Bytes,
 ) -> Result<(Answer, Bytes), Rejection> {
     check_name(stream)?;
+
+    let target = CopyTarget::Topics { source: leaf.iter().map(|leaf| format!("{leaf}/{stream}")).collect() };
     match ask {
+        Ask::Held(since) => {
+            let held = match (store.held(target.clone()).await?, since) {
+                (Some(held), Some(position)) => held.since(position),
+                (Some(held), None) => held,
+                (None, _) => {
+                    let step = CopyStep::Store { target, expected: None, next: Position::default(), runs: Vec::new() };
+                    store.store_copy(step, Bytes::new()).await?.position.into()
+                }
+            };
+            Ok((Answer::Held(held), Bytes::new()))
+        }
+        Ask::Put { expected, page, epoch, missed } => {
+            let next = Place { position: page.next, epoch };
+            let page = CopyPage { target, expected, next, runs: page.runs, missed: Some(missed) };
+            Ok((Answer::Place(store.receive_copy(page, body).await?), Bytes::new()))
+        }
+        Ask::Follow(asked) => Ok(match follow(store, stream, &asked).await? {
+            Some((page, epoch, entries)) => (Answer::Followed(page, epoch), entries),
+            None => (Answer::Unknown, Bytes::new()),
+        }),
+        // A leaf of 0.1.2 uses these two.
         Ask::Store(expected, page) => {
-            let target = CopyTarget::Topics { source: leaf.iter().map(|leaf| format!("{leaf}/{stream}")).collect() };
             let step = CopyStep::Store { target, expected, next: page.next, runs: page.runs };
             Ok((Answer::Position(store.store_copy(step, body).await?.position), Bytes::new()))
         }
         Ask::Read { topics, position, messages } => {
-            let (page, entries) = read(store, (stream, Some(&topics)), (position, messages)).await?;
+            let asked = Follow { topics, held: position.into(), messages, ..Follow::default() };
+            let (page, _, entries) = follow(store, stream, &asked).await?.expect("the request is not partial");
             Ok((Answer::Page(page), entries))
         }
         Ask::Revisions(topics, from) => {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_replica::serve::StoreClient;
-use sinew_uplink::message::{Answer, Ask, Message, Violation, encode};
+use sinew_uplink::message::{Answer, Ask, Follow, Message, Violation, encode};
 use sinew_uplink::{Lane, MAX_MESSAGE, Pipe};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
@@ -75,7 +75,12 @@ impl Copies {
     }
 
     /// Starts and ends the tasks of a leaf. Returns the patterns of all its copies, if they may have changed.
-    pub(crate) fn follow_plans(&mut self, store: &StoreClient, status: &Arc<Mutex<LinkStatus>>) -> Option<Vec<String>> {
+    pub(crate) fn follow_plans(
+        &mut self,
+        store: &StoreClient,
+        status: &Arc<Mutex<LinkStatus>>,
+        features: u64,
+    ) -> Option<Vec<String>> {
         let Self::Leaf { plans, has_new_plans, tasks, asked, .. } = self else { return None };
         if !(std::mem::take(has_new_plans) | plans.has_changed().unwrap_or(false)) {
             return None;
@@ -86,7 +91,7 @@ impl Copies {
         for plan in &plans {
             tasks.entry(plan.name.clone()).or_insert_with(|| {
                 let (store, hub, status) = (store.clone(), asked.0.clone(), Arc::clone(status));
-                let task = CopyTask { plan: plan.clone(), store, hub, status, failures: 0 };
+                let task = CopyTask { plan: plan.clone(), store, hub, status, features, failures: 0 };
                 (plan.clone(), AbortOnDropHandle::new(tokio::spawn(task.run())))
             });
         }
@@ -110,8 +115,11 @@ impl Copies {
             (Self::Hub { open, .. }, Event::Answered(stream, number, answered)) => {
                 open.retain(|_, (asked, _)| *asked != number);
                 if let Some(copy) = status.lock().copies.get_mut(&stream) {
-                    copy.problem = answered.as_ref().err().map(|problem| printable(problem));
-                    if let Ok((Answer::Page(page), _)) = &answered {
+                    // A stalled copy asks what the hub has before each attempt.
+                    if !matches!(answered, Ok((Answer::Held(_), _))) {
+                        copy.problem = answered.as_ref().err().map(|problem| printable(problem));
+                    }
+                    if let Ok((Answer::Page(page) | Answer::Followed(page, _), _)) = &answered {
                         copy.backlog = page.behind;
                     }
                 }
@@ -139,9 +147,14 @@ impl Copies {
             copies.clear();
         }
         let copy: &mut CopyStatus = copies.entry(stream.clone()).or_default();
-        if let Ask::Store(_, page) = &ask {
-            (copy.is_to_hub, copy.backlog) = (true, page.behind);
+        copy.is_to_hub = matches!(ask, Ask::Store(..) | Ask::Held(_) | Ask::Put { .. });
+        if let Ask::Store(_, page) | Ask::Put { page, .. } = &ask {
+            copy.backlog = page.behind;
         }
+        if let Ask::Put { missed, .. } | Ask::Follow(Follow { missed, .. }) = &ask {
+            copy.missed = *missed;
+        }
+
         let (store, leaf, answered, name) = (store.clone(), Arc::clone(leaf), answered.0.clone(), stream.clone());
         let task = tokio::spawn(async move {
             let result = answer(&store, &leaf, &name, ask, body).await.map_err(|rejection| rejection.to_string());

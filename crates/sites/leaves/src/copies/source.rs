@@ -4,10 +4,10 @@ use bytes::Bytes;
 use sinew_observe::wall_clock_ms;
 use sinew_replica::serve::{StoreClient, parse_patterns};
 use sinew_topic::overlaps;
-use sinew_uplink::message::Page;
-use sinew_uplink::{Resume, resume};
+use sinew_uplink::message::{Follow, Page};
+use sinew_uplink::{Resume, Source};
 use sinew_wire::entry::Entries;
-use sinew_wire::stream::{self, CopiedRun, CopyInfo, Fetch, Position, Rejection, StoredRun, StreamKind};
+use sinew_wire::stream::{self, CopiedRun, CopyInfo, Fetch, Rejection, StoredRun, StreamKind};
 
 /// The stored messages after a number. With `topics`, only those that match.
 pub(super) async fn fetch(
@@ -31,57 +31,98 @@ pub(super) async fn fetch(
     store.fetch_runs(fetch).await
 }
 
-/// Waits until there is a page after `position`, or a bucket no longer has this many `messages`.
+/// A page, its epoch and its entries.
+pub(super) type Read = (Page, u64, Bytes);
+
+/// With `stale`, any replica may answer.
+pub(super) async fn look_up(store: &StoreClient, name: &str, stale: bool) -> Result<Source, Rejection> {
+    let (info, history) = store.history(name, stale).await?;
+    Ok(Source { info, history })
+}
+
+/// Reads for a leaf. `None` if that takes the receipts which the leaf has left out.
+pub(super) async fn follow(store: &StoreClient, name: &str, asked: &Follow) -> Result<Option<Read>, Rejection> {
+    let Follow { topics, held, .. } = asked;
+    let mut source = look_up(store, name, true).await?;
+    if held.place.is_some_and(|place| !source.has(place)) {
+        // It may be only this replica that lacks the copied messages.
+        source = look_up(store, name, false).await?;
+    }
+
+    let wanted = parse_patterns(topics)?;
+    let stored = parse_patterns(&source.info.stream.config.topics)?;
+    if !wanted.iter().any(|wanted| stored.iter().any(|stored| overlaps(wanted, stored))) {
+        return Err(Rejection::Invalid(format!("{name} stores nothing that matches {}", topics.join(" "))));
+    }
+
+    let resume = source.resume_from_hub(held, asked.starts_empty);
+    if resume.is_restart && asked.is_partial {
+        return Ok(None);
+    }
+
+    // Only a copy with a position can tell what it misses.
+    let at_once = asked.at_once || resume.is_restart || held.place.is_none();
+    read(store, &mut source, Some(asked), resume, at_once).await.map(Some)
+}
+
+/// Waits until there is a page, or a mirrored bucket no longer has as many messages. Keeps `source` current.
 ///
-/// With `topics` it reads for a mirror, and otherwise for the hub.
+/// Without a `mirror`, it reads for the hub.
 pub(super) async fn read(
     store: &StoreClient,
-    (name, topics): (&str, Option<&[String]>),
-    (position, messages): (Option<Position>, Option<u64>),
-) -> Result<(Page, Bytes), Rejection> {
-    let mut source = store.copy_info(name, true).await?;
-    if resume(&source, position).is_restart {
-        // It may be only this replica that lacks the copied messages.
-        source = store.copy_info(name, false).await?;
-    }
-    if let Some(topics) = topics {
-        let (wanted, stored) = (parse_patterns(topics)?, parse_patterns(&source.stream.config.topics)?);
-        if !wanted.iter().any(|wanted| stored.iter().any(|stored| overlaps(wanted, stored))) {
-            return Err(Rejection::Invalid(format!("{name} stores nothing that matches {}", topics.join(" "))));
-        }
-    }
-    let is_mirrored_bucket = topics.is_some() && source.stream.config.kind == StreamKind::Bucket;
-    let Resume { mut after, is_restart } = resume(&source, position);
-    if is_restart && is_mirrored_bucket {
-        after = 0;
-    }
+    source: &mut Source,
+    mirror: Option<&Follow>,
+    mut resume: Resume,
+    at_once: bool,
+) -> Result<Read, Rejection> {
+    let topics = mirror.map(|mirror| &mirror.topics[..]);
+    let messages = mirror.and_then(|mirror| mirror.messages);
+    let is_mirrored_bucket = mirror.is_some() && source.info.stream.config.kind == StreamKind::Bucket;
+    let count = |source: &Source, seq| {
+        (is_mirrored_bucket && seq == source.info.stream.last_seq).then_some(source.info.stream.messages)
+    };
+
+    let start = resume.after;
     let mut missed = 0;
     loop {
-        let count = |source: &CopyInfo, seq| {
-            (is_mirrored_bucket && seq == source.stream.last_seq).then_some(source.stream.messages)
-        };
-        let must_answer = is_restart || count(&source, after).is_some_and(|count| Some(count) != messages);
-        let (page, entries) = fetch(store, &source, topics, (after, !must_answer)).await?;
-        let id = source.stream.id;
-        after = page.next.saturating_sub(1);
+        let must_answer = at_once || count(source, resume.after).is_some_and(|count| Some(count) != messages);
+        let (mut page, mut entries) = fetch(store, &source.info, topics, (resume.after, !must_answer)).await?;
+        refresh(store, source, resume.after, page.next.saturating_sub(1)).await?;
+
+        entries.truncate(source.cut(resume, &mut page));
+        resume.after = page.next.saturating_sub(1);
         missed += page.missed;
 
-        source = store.copy_info(name, true).await?;
-        if source.stream.id != id {
-            return Err(Rejection::Unavailable(format!("{name} was just created again")));
-        } else if must_answer || !page.runs.is_empty() || (missed > 0 && page.at_end) {
+        // Numbers without messages must leave a leaf's backlog too.
+        let has_news = missed > 0 || (mirror.is_none() && resume.after > start);
+        if must_answer || !page.runs.is_empty() || (has_news && page.at_end) {
+            let next = source.place(resume.after);
             let page = Page {
                 runs: described(page.runs, &entries),
-                next: source.at(after),
-                is_restart,
+                next: next.position,
+                is_restart: resume.is_restart,
                 missed,
-                behind: source.stream.last_seq.saturating_sub(after),
-                keep_last: source.stream.config.keep_last.filter(|_| is_mirrored_bucket),
-                messages: count(&source, after),
+                behind: source.given(resume.after, source.info.stream.last_seq),
+                keep_last: source.info.stream.config.keep_last.filter(|_| is_mirrored_bucket),
+                messages: count(source, resume.after),
             };
-            return Ok((page, entries));
+            return Ok((page, next.epoch, entries));
         }
     }
+}
+
+/// Learns the history of the numbers up to `last`. Fails unless it continues the known one up to `after`.
+async fn refresh(store: &StoreClient, source: &mut Source, after: u64, last: u64) -> Result<(), Rejection> {
+    let name = source.info.stream.config.name.clone();
+    for stale in [true, false] {
+        let new = look_up(store, &name, stale).await?;
+        let is_same = new.info.stream.id == source.info.stream.id && new.has(source.place(after));
+        if is_same && new.info.stream.last_seq >= last {
+            *source = new;
+            return Ok(());
+        }
+    }
+    Err(Rejection::Unavailable(format!("{name} was just created again or set back")))
 }
 
 fn described(runs: Vec<StoredRun>, mut entries: &[u8]) -> Vec<CopiedRun> {

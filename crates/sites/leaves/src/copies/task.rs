@@ -1,4 +1,5 @@
-//! The leaf's part: copies one stream, page by page. After any failure it asks for the position, and goes on from there.
+//! The leaf's part: copies one stream, page by page. After any failure it finds the last message that both
+//! sides share, and goes on from there.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -7,14 +8,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_core::backoff;
-use sinew_replica::serve::{CopyStep, CopyTarget, StoreClient};
-use sinew_uplink::message::{Answer, Ask, Page};
-use sinew_uplink::{Resume, resume};
-use sinew_wire::stream::{CopyDirection, Position, Rejection};
+use sinew_replica::serve::{CopyPage, CopyStep, CopyTarget, StoreClient, starts_empty};
+use sinew_uplink::Source;
+use sinew_uplink::message::{Answer, Ask, Follow, HISTORIES, Page};
+use sinew_wire::stream::{Breach, CopyDirection, CopyState, Held, Place, Position, Rejection};
 use tokio::sync::{mpsc, oneshot};
 
 use super::list::Plan;
-use super::source::read;
+use super::source::{Read, look_up, read};
 use crate::status::{CopyStatus, LinkStatus, printable};
 
 /// The pause after a first failure, and after many.
@@ -36,6 +37,8 @@ pub(crate) struct CopyTask {
     pub(crate) store: StoreClient,
     pub(crate) hub: mpsc::Sender<Asked>,
     pub(crate) status: Arc<Mutex<LinkStatus>>,
+    /// Those of the hub.
+    pub(crate) features: u64,
     pub(crate) failures: u32,
 }
 
@@ -78,7 +81,7 @@ impl CopyTask {
         if page.is_restart {
             tracing::warn!(
                 stream = self.plan.name,
-                "the source of the copy was recreated or restored; the copy goes on"
+                "the source of the copy was set back, replaced or created again; the copy goes on"
             );
         }
         if page.missed > 0 {
@@ -99,72 +102,179 @@ impl CopyTask {
             .map_err(|problem| format!("the hub says: {problem}"))
     }
 
-    async fn store_in_hub(
-        &self,
-        expected: Option<Position>,
-        page: Page,
-        entries: Bytes,
-    ) -> Result<Option<Position>, String> {
-        match self.ask(Ask::Store(expected, page), entries).await? {
-            (Answer::Position(position), _) => Ok(position),
+    const fn is_hub_old(&self) -> bool {
+        self.features & HISTORIES == 0
+    }
+
+    async fn held_in_hub(&self, since: Option<Position>) -> Result<Held, String> {
+        let ask = if self.is_hub_old() { Ask::Store(None, Page::default()) } else { Ask::Held(since) };
+        match self.ask(ask, Bytes::new()).await?.0 {
+            Answer::Held(held) => Ok(held),
+            Answer::Position(position) => Ok(position.into()),
             _ => Err(unexpected()),
         }
     }
 
+    async fn store_in_hub(&self, expected: Option<Place>, read: Read, missed: u64) -> Result<Option<Place>, String> {
+        let (page, epoch, entries) = read;
+        let ask = match self.is_hub_old() {
+            true if page.runs.is_empty() => return Ok(expected),
+            true => Ask::Store(expected.map(|place| place.position), page),
+            false => Ask::Put { expected, page, epoch, missed },
+        };
+        match self.ask(ask, entries).await?.0 {
+            Answer::Place(place) => Ok(place),
+            Answer::Position(position) => Ok(position.map(Place::from)),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Learns both histories. Confirming deletes jobs, so this comes first.
+    async fn compare(&self) -> Result<(Source, Held), String> {
+        let name = &self.plan.name;
+        let mut source = look_up(&self.store, name, false).await.map_err(here)?;
+
+        let confirmed = source.confirmed();
+        let mut held = self.held_in_hub(Some(source.info.at(confirmed))).await?;
+        if !source.shares(&held, confirmed) {
+            held = self.held_in_hub(None).await?;
+        }
+
+        if source.is_overtaken(&held) {
+            // The last holder of the uplink may just have sent more.
+            source = look_up(&self.store, name, false).await.map_err(here)?;
+        }
+        if source.is_overtaken(&held) {
+            let step = CopyStep::Fork { stream: name.clone(), random: rand::random() };
+            self.store.trim_copy(step).await.map_err(here)?;
+            source = look_up(&self.store, name, false).await.map_err(here)?;
+        }
+        Ok((source, held))
+    }
+
     async fn send(&mut self) -> Result<Infallible, String> {
-        let mut in_hub = self.store_in_hub(None, Page::default(), Bytes::new()).await?;
-        // It is ahead of the hub's position after pages without messages.
-        let mut read_to = self.check_position(in_hub).await?;
+        let (mut source, held) = self.compare().await?;
+        let (mut resume, mut missed) = source.resume_to_hub(&held);
+        let mut own = source.info.copy.ok_or("the stream is no longer copied")?;
+        if source.confirmed() > resume.after.max(source.info.stream.first_seq - 1) {
+            tracing::warn!(stream = self.plan.name, after = resume.after, "the hub lacks messages that it had");
+        }
+        self.confirm(&mut own, source.info.at(resume.after), missed).await?;
+
+        let mut in_hub = held.place;
+        // Even an empty page tells the hub of this history, and ends a warning on both sides.
+        let mut at_once = true;
         loop {
-            let (page, entries) = read(&self.store, (&self.plan.name, None), (read_to, None)).await.map_err(here)?;
-            if !page.runs.is_empty() {
-                in_hub = self.store_in_hub(in_hub, page.clone(), entries).await?;
-                if !in_hub.is_some_and(|position| is_within(position, page.next)) {
-                    return Err("the hub's position is not among the messages that were sent".to_owned());
-                }
+            let (page, epoch, entries) = read(&self.store, &mut source, None, resume, at_once).await.map_err(here)?;
+            missed = missed.saturating_add(page.missed);
+            in_hub = self.store_in_hub(in_hub, (page.clone(), epoch, entries), missed).await?;
+
+            let reached = if page.runs.is_empty() { Some(page.next) } else { in_hub.map(|place| place.position) };
+            let Some(reached) = reached.filter(|reached| is_within(*reached, page.next)) else {
+                return Err("the hub's position is not among the messages that were sent".to_owned());
+            };
+            if own.position != Some(reached) {
+                self.confirm(&mut own, reached, missed).await?;
             }
-            read_to = if page.runs.is_empty() { Some(page.next) } else { in_hub };
+
             self.advanced(&page);
-            self.confirm(read_to, page.missed).await?;
+            resume.after = reached.seq;
+            resume.is_restart = false;
+            at_once = false;
         }
     }
 
-    /// Returns where to read on. Confirming deletes jobs, so the hub's position must first be one that this stream has had.
-    async fn check_position(&mut self, in_hub: Option<Position>) -> Result<Option<Position>, String> {
-        let own = self.store.copy_info(&self.plan.name, false).await.map_err(here)?;
-        let Resume { after, is_restart } = resume(&own, in_hub);
-        if !is_restart {
-            self.confirm(in_hub, 0).await?;
-            return Ok(in_hub);
+    /// Notes in the log, and in `own`, what the hub has and how many messages it has `missed` in all.
+    async fn confirm(&self, own: &mut CopyState, position: Position, missed: u64) -> Result<(), String> {
+        let stream = &self.plan.name;
+        let mut step = CopyStep::Settle { stream: stream.clone(), expected: own.position, position, missed };
+        loop {
+            match self.store.trim_copy(step.clone()).await {
+                Ok(None) => break,
+                Ok(Some(_)) => {}
+                Err(old) if old == Breach::Format.into() && matches!(step, CopyStep::Settle { .. }) => {
+                    let missed = missed.saturating_sub(own.missed);
+                    step = CopyStep::Confirm { stream: stream.clone(), position, missed };
+                }
+                Err(rejection) => return Err(here(rejection)),
+            }
         }
 
-        // Release 0.1.2 has confirmed positions beyond the end. Then any message may be unsent.
-        let after = if after > own.stream.last_seq { own.stream.first_seq - 1 } else { after };
-        self.advanced(&Page { is_restart, behind: own.stream.last_seq.saturating_sub(after), ..Page::default() });
-        Ok(Some(own.at(after)))
-    }
-
-    async fn confirm(&self, position: Option<Position>, missed: u64) -> Result<(), String> {
-        let Some(position) = position.filter(|position| position.stream_id == self.plan.id) else { return Ok(()) };
-        let step = CopyStep::Confirm { stream: self.plan.name.clone(), position, missed };
-        while self.store.trim_copy(step.clone()).await.map_err(here)?.is_some() {}
+        own.position = Some(position);
+        own.missed = missed;
         Ok(())
     }
 
+    /// `None` before format 6 of the log.
+    async fn held_here(&self) -> Result<Option<Held>, String> {
+        let stream = self.plan.name.clone();
+        let target = CopyTarget::Mirror { stream, keep_last: None, is_restart: false, missed: 0 };
+        self.store.held(target).await.map_err(here)
+    }
+
+    async fn read_in_hub(&self, mut asked: Follow) -> Result<Read, String> {
+        if self.is_hub_old() {
+            return self.read_in_old_hub(asked).await;
+        }
+
+        loop {
+            match self.ask(Ask::Follow(asked.clone()), Bytes::new()).await? {
+                (Answer::Followed(page, epoch), entries) => return Ok((page, epoch, entries)),
+                (Answer::Unknown, _) if asked.is_partial => {
+                    asked.held.receipts = self.held_here().await?.unwrap_or_default().receipts;
+                    asked.is_partial = false;
+                }
+                _ => return Err(unexpected()),
+            }
+        }
+    }
+
+    async fn read_in_old_hub(&self, Follow { topics, held, messages, .. }: Follow) -> Result<Read, String> {
+        let ask = Ask::Read { topics, position: held.place.map(|place| place.position), messages };
+        let (Answer::Page(page), entries) = self.ask(ask, Bytes::new()).await? else { return Err(unexpected()) };
+        Ok((page, 0, entries))
+    }
+
     async fn receive(&mut self) -> Result<Infallible, String> {
+        let held = self.held_here().await?;
         let own = self.store.copy_info(&self.plan.name, false).await.map_err(here)?;
-        let (mut position, mut messages) = (own.copy.and_then(|copy| copy.position), None);
+        let copy = own.copy.ok_or("the stream is no longer copied")?;
+
+        let starts_empty = starts_empty(&own.stream.config);
+        let mut asked = Follow {
+            topics: self.plan.topics.clone(),
+            is_partial: held.is_some() && !starts_empty,
+            starts_empty: held.is_some() && starts_empty && !self.is_hub_old(),
+            held: held.map_or_else(|| copy.position.into(), |held| held.since(copy.position.unwrap_or_default())),
+            at_once: true,
+            messages: None,
+            missed: copy.missed,
+        };
+
+        let mut messages = None;
         // How many more messages the hub's bucket is known to have, because the leaf may not read them.
         let (mut hidden, mut pruned) = (None, None::<Instant>);
         loop {
-            let ask = Ask::Read { topics: self.plan.topics.clone(), position, messages };
-            let (Answer::Page(page), entries) = self.ask(ask, Bytes::new()).await? else { return Err(unexpected()) };
-            let Page { next, is_restart, missed, keep_last, .. } = page;
-            let target = CopyTarget::Mirror { stream: self.plan.name.clone(), keep_last, is_restart, missed };
-            let step = CopyStep::Store { target, expected: position, next, runs: page.runs.clone() };
-            let copied = self.store.store_copy(step, entries).await.map_err(here)?;
+            let (page, epoch, entries) = self.read_in_hub(Follow { messages, ..asked.clone() }).await?;
+            let Page { next, missed, keep_last, .. } = page;
+
+            // Only what the hub sends again from its start may be emptied.
+            let is_restart = page.is_restart && (asked.starts_empty || keep_last.is_some());
+            let received = CopyPage {
+                target: CopyTarget::Mirror { stream: self.plan.name.clone(), keep_last, is_restart, missed },
+                expected: asked.held.place,
+                next: Place { position: next, epoch },
+                runs: page.runs.clone(),
+                missed: None,
+            };
+            let place = self.store.receive_copy(received, entries).await.map_err(here)?;
             self.advanced(&page);
-            (position, messages) = (copied.position, page.messages.filter(|_| copied.position == Some(next)));
+
+            asked.held = Held { place, ..Held::default() };
+            asked.missed = asked.missed.saturating_add(missed);
+            asked.at_once = false;
+            messages = page.messages.filter(|_| place.is_some_and(|place| place.position == next));
+
             // A purge leaves no marker, and a deletion only for an hour. So the counts are compared too.
             let Some(theirs) = messages else { continue };
             let mut lacking = self.lacking(theirs).await?;

@@ -58,6 +58,8 @@ struct Finish {
 
 pub(crate) struct Session {
     pub(crate) id: u64,
+    /// Those of the other end.
+    features: u64,
     board: Arc<Board>,
     mailbox: Arc<Mailbox>,
     pub(crate) status: Arc<Mutex<LinkStatus>>,
@@ -87,6 +89,7 @@ pub(crate) struct Session {
 impl Session {
     pub(crate) fn new(
         id: u64,
+        features: u64,
         board: &Arc<Board>,
         (terms, permit): (Terms, Permit),
         copies: Copies,
@@ -104,6 +107,7 @@ impl Session {
         let retained = RetainedSync::new(services.pubsub.clone(), permit.clone(), &mailbox.terms, &mut pipe, now);
         Self {
             id,
+            features,
             board: Arc::clone(board),
             mailbox,
             status,
@@ -253,7 +257,7 @@ impl Session {
     fn flush(&mut self, now: Instant) -> Result<Option<Option<Instant>>, Event> {
         let absent_at = self.check_absence(now)?;
         // A message may follow at once on the answer to a new copy, so the plans come first.
-        if let Some(patterns) = self.copies.follow_plans(&self.store, &self.status) {
+        if let Some(patterns) = self.copies.follow_plans(&self.store, &self.status, self.features) {
             self.outflow.set_copied(&patterns);
             let told = patterns.into_iter().take(2_048).collect();
             self.pipe.send(Lane::Control, encode(&Message::Copied(told), &[]));

@@ -8,7 +8,7 @@ use sinew_connection::End;
 use sinew_core::Interval;
 use sinew_pubsub::{Arrival, FarSide};
 use sinew_topic::{Pattern, Topic};
-use sinew_uplink::message::{Message, Run, To, Violation, WantName, decode, encode};
+use sinew_uplink::message::{HISTORIES, Message, Run, To, Violation, WantName, decode, encode};
 use sinew_uplink::{Lane, Received, Want};
 use sinew_wire::entry::Entries;
 
@@ -72,7 +72,18 @@ impl Session {
             Message::Digest(_) if !self.is_leaf && std::mem::replace(&mut self.has_digest, true) => {}
             Message::Digest(theirs) => self.retained.compare(&theirs, terms),
             Message::Retained { is_news } => self.retained.receive(&body, is_news, &self.outflow, terms, now)?,
-            Message::RetainedEnd(buckets) => self.retained.compared(buckets, &self.outflow, terms, now),
+            Message::RetainedEnd(buckets) => {
+                self.retained.compared(buckets, self.features & HISTORIES != 0, &self.outflow, terms, now)
+            }
+            Message::Absent(topics) => {
+                if let Some(lost) = self.retained.explain(topics, terms, &mut self.pipe) {
+                    let (own, other) = if self.is_leaf { ("leaf", "hub") } else { ("hub", "leaf") };
+                    self.complain(format!(
+                        "the {own} has lost {lost}, which the {other} keeps: set or clear them again"
+                    ));
+                }
+            }
+            Message::Deleted(topics) => self.retained.delete(topics, &self.outflow, terms, now),
             Message::Copied(patterns) if !self.is_leaf => self.outflow.set_copied(&patterns),
             Message::Ask(stream, number, ask) => {
                 self.copies.asked((stream, number, ask, body), &self.store, &self.status)?

@@ -7,10 +7,11 @@ use sinew_uplink::message::{Hello, Message, encode};
 use sinew_uplink::origin::{Source, came_by};
 use sinew_uplink::{
     Backlog, Duty, Filters, Liveness, Pipe, Received, Redial, Resume, Setback, Side, Standing, State, Verdict, Wanted,
-    resume,
 };
 use sinew_wire::PeerId;
-use sinew_wire::stream::{CopyDirection, CopyInfo, CopyState, Lineage, Position, StreamConfig, StreamInfo};
+use sinew_wire::stream::{
+    CopyDirection, CopyInfo, CopyState, Held, History, Lineage, Position, StreamConfig, StreamInfo,
+};
 
 fn filters(texts: &[&str]) -> Result<Filters, String> {
     Filters::parse(&texts.iter().map(ToString::to_string).collect::<Vec<_>>())
@@ -159,24 +160,23 @@ fn a_message_stops_after_fifteen_links_and_never_returns_by_its_own() {
 }
 
 #[test]
-fn a_copy_continues_after_its_source_was_recreated_or_restored() {
+fn a_copy_without_epochs_continues_after_its_source_was_recreated_or_restored() {
     let mut stream = StreamInfo::new(StreamConfig::new("s", ["s"]));
     (stream.id, stream.first_seq, stream.last_seq) = (9, 11, 100);
-    let mut source = CopyInfo { stream, lineage: Lineage { born: 5, restores: vec![(1, 40), (8, 60)] }, copy: None };
-    let after = |source: &CopyInfo, born, stream_id, seq| {
-        let Resume { after, is_restart } = resume(source, Some(Position { born, stream_id, seq }));
+    let info = CopyInfo { stream, lineage: Lineage { born: 5, restores: vec![(1, 40), (8, 60)] }, copy: None };
+    let mut source = sinew_uplink::Source { info, history: History::default() };
+
+    let after = |born, stream_id, seq| {
+        let (Resume { after, is_restart, .. }, _) =
+            source.resume_to_hub(&Some(Position { born, stream_id, seq }).into());
         (after, is_restart)
     };
-    assert_eq!(after(&source, 5, 9, 70), (70, false));
-    assert_eq!(
-        [after(&source, 5, 1, 30), after(&source, 5, 1, 50), after(&source, 5, 8, 70)],
-        [(30, false), (40, true), (60, true)]
-    );
-    assert_eq!(
-        [after(&source, 4, 9, 70), after(&source, 5, 3, 70), after(&source, 5, 9, 200)],
-        [(10, true), (10, true), (100, true)]
-    );
-    assert_eq!(resume(&source, None).after, 10);
-    source.copy = Some(CopyState { direction: CopyDirection::ToHub, position: Some(source.at(3)), missed: 0 });
-    assert_eq!(resume(&source, None).after, 3, "what retention has removed since counts as missed");
+    assert_eq!(after(5, 9, 70), (70, false));
+    assert_eq!([after(5, 1, 30), after(5, 1, 50), after(5, 8, 70)], [(30, false), (40, true), (60, true)]);
+    assert_eq!([after(4, 9, 70), after(5, 3, 70), after(5, 9, 200)], [(10, true); 3]);
+    assert_eq!(source.resume_from_hub(&Held::default(), false).after, 10);
+
+    let position = Some(source.info.at(3));
+    source.info.copy = Some(CopyState { direction: CopyDirection::ToHub, position, missed: 0 });
+    assert_eq!(source.resume_to_hub(&Held::default()).0.after, 3, "what retention has removed since counts as missed");
 }

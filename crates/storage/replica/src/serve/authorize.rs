@@ -40,9 +40,10 @@ impl<'a> Gate<'a> {
             Request::Jobs(query) => self.on_consumer(Row::Consume, &query.consumer),
             Request::Get { topic, .. } => self.read(topic),
             // Publishers need the listings too, and they hold no messages. Their answers are filtered.
-            Request::List(list) | Request::StreamDetails { list, .. } | Request::Copies(list) => {
-                list.name.as_deref().map_or(Ok(()), check_name)
-            }
+            Request::List(list)
+            | Request::StreamDetails { list, .. }
+            | Request::Copies(list)
+            | Request::History(list) => list.name.as_deref().map_or(Ok(()), check_name),
             Request::Consumers { stream, .. } | Request::ConsumerDetails { stream, .. } => check_name(stream),
             Request::Prepare { stream, replicas: 0 | 1, without } if without.is_empty() => {
                 self.on_stream(Row::Manage, stream)

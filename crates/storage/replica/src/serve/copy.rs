@@ -17,15 +17,14 @@ impl Caller {
     /// It checks the runs and the permission for their topics. The step's target is the caller's to choose, so it must
     /// not come from a leaf. After [`Response::Interrupted`] the step may be repeated.
     pub async fn copy(&self, step: CopyStep, entries: Bytes) -> Result<Response, Rejection> {
-        let runs = match &step {
-            CopyStep::Store { runs, .. } => self.checked(runs, entries.clone())?,
-            _ => Vec::new(),
-        };
+        let runs = self.checked(step.runs(), entries.clone())?;
         let errand = Errand::Propose(Item::Copy(self.peer, Box::new(step)));
         let response = accepted(self.context.router.ask(errand, entries).await.response)?;
         if let Response::Copied(copied) = &response {
             let mut republisher = Republisher::new(&self.context.pubsub, self.peer);
-            for ((append, entries, summary), &(first_seq, messages)) in runs.into_iter().zip(&copied.stored) {
+            // A refill passes the runs that were stored before.
+            let stored = runs.into_iter().zip(&copied.stored).filter(|(_, (_, messages))| *messages > 0);
+            for ((append, entries, summary), &(first_seq, messages)) in stored {
                 let stored = Appended { first_seq, messages, ..Appended::default() };
                 republisher.publish(&append, stored, entries, summary, Instant::now());
             }

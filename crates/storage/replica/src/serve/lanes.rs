@@ -5,7 +5,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
-use sinew_stream::{ClientId, CopyStep, Item};
+use sinew_stream::{ClientId, Item};
 use sinew_topic::is_reserved;
 use sinew_wire::PeerId;
 use sinew_wire::stream::Operation;
@@ -56,10 +56,7 @@ pub(super) fn entries_of(item: &Item) -> usize {
     let length = |first: u64, last: u64| last.saturating_sub(first).saturating_add(1);
     let entries = match (item, item.operation()) {
         (Item::Pull(pull), _) => pull.max.into(),
-        (Item::Copy(_, step), _) => match &**step {
-            CopyStep::Store { runs, .. } => runs.len() as u64,
-            _ => 1,
-        },
+        (Item::Copy(_, step), _) => step.runs().len().max(1) as u64,
         (Item::Plain { runs, .. }, _) => {
             runs.iter().map(|run| index_entries(&run.topic, run.any_id, run.messages)).sum()
         }

@@ -45,6 +45,6 @@ pub use capture::Settle;
 pub use client::{AppendError, Cursor, DeadLetter, Found, Incarnation, StoreClient, StoredMessage, of_kind};
 pub use metrics::is_full;
 pub use session::StreamSession;
-pub use sinew_stream::{ANY_WORKER, CopyStep, CopyTarget, parse_patterns};
+pub use sinew_stream::{ANY_WORKER, CopyPage, CopyStep, CopyTarget, parse_patterns, starts_empty};
 pub use streams::Streams;
 pub use writer::Writer;

@@ -23,6 +23,7 @@ pub(super) const fn may_be_stale(request: &Request) -> bool {
             | Request::Get { stale: true, .. }
             | Request::List(List { stale: true, .. })
             | Request::Copies(List { stale: true, .. })
+            | Request::History(List { stale: true, .. })
             | Request::Scan(Scan { wait_ms: 1.., .. })
     )
 }
@@ -48,6 +49,7 @@ impl Local {
                 self.checked(|state| state.consumer_details(&stream, name.as_deref(), &after)).map(Answer::from)
             }
             Request::Jobs(query) => self.checked(|state| state.jobs(&query)).map(|page| Response::Jobs(page).into()),
+            Request::History(list) => self.state.read().history(&list.name.unwrap_or_default()).map(Answer::from),
             Request::Scan(scan) => self.scan(scan).await,
             _ => Err(Rejection::Invalid("the request is not a read".to_owned())),
         }

@@ -58,6 +58,9 @@ pub(super) fn filter_answer(
         (Response::StreamDetails(streams, _), Request::StreamDetails { list, .. }) => {
             filter_streams(permit, list, streams, |stream| &stream.config)?;
         }
+        (Response::History(info, _), _) if !may_see(permit, &info.stream.config) => {
+            explain_hidden(permit, &info.stream.config)?
+        }
         (Response::Consumers(stream, ..), _) if !may_see(permit, &stream.config) => {
             explain_hidden(permit, &stream.config)?
         }

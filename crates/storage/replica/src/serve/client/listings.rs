@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use sinew_wire::stream::{
-    ConsumerDetails, ConsumerInfo, CopyInfo, JobPage, JobQuery, List, Rejection, Request, Response, Scope,
-    StreamDetails, StreamInfo, StreamKind, TopicInfo, TopicQuery,
+    Breach, ConsumerDetails, ConsumerInfo, CopyInfo, History, JobPage, JobQuery, List, Rejection, Request, Response,
+    Scope, StreamDetails, StreamInfo, StreamKind, TopicInfo, TopicQuery,
 };
 
 use super::cursor::Incarnation;
@@ -174,6 +174,16 @@ impl StoreClient {
         match self.ask(Request::Copies(List { stale, ..named(name) })).await?.0 {
             Response::Copies(found, _) => only(found, name),
             _ => Err(unexpected()),
+        }
+    }
+
+    /// Like [`Self::copy_info`], with the stream's history. That is empty before format 6 of the log.
+    pub async fn history(&self, name: &str, stale: bool) -> Result<(CopyInfo, History), Rejection> {
+        match self.ask(Request::History(List { stale, ..named(name) })).await {
+            Ok((Response::History(info, history), _)) => Ok((*info, history)),
+            Ok(_) => Err(unexpected()),
+            Err(old) if old == Breach::Format.into() => Ok((self.copy_info(name, stale).await?, History::default())),
+            Err(rejection) => Err(rejection),
         }
     }
 

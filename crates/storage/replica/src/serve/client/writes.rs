@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use sinew_stream::CopyStep;
+use sinew_stream::{CopyPage, CopyStep, CopyTarget};
 use sinew_wire::entry::Entry;
-use sinew_wire::stream::{Append, Appended, Copied, Operation, Rejection, Request, Response, StreamConfig, StreamInfo};
+use sinew_wire::stream::{
+    Append, Appended, Breach, Copied, Held, Operation, Place, Rejection, Request, Response, StreamConfig, StreamInfo,
+};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::cursor::Incarnation;
@@ -110,6 +112,35 @@ impl StoreClient {
             Response::Copied(copied) => Ok(*copied),
             _ => Err(unexpected()),
         }
+    }
+
+    /// What a copy has. `None` before format 6 of the log.
+    pub async fn held(&self, target: CopyTarget) -> Result<Option<Held>, Rejection> {
+        match self.write(|| self.caller.copy(CopyStep::Held(target.clone()), Bytes::new())).await {
+            Ok(Response::Held(held)) => Ok(Some(*held)),
+            Ok(_) => Err(unexpected()),
+            Err(old) if old == Breach::Format.into() => Ok(None),
+            Err(rejection) => Err(rejection),
+        }
+    }
+
+    /// Stores a page, with receipts if the log's format has them. Returns the copy's place after that.
+    pub async fn receive_copy(&self, page: CopyPage, entries: Bytes) -> Result<Option<Place>, Rejection> {
+        match self.store_copy(CopyStep::Receive(page.clone()), entries.clone()).await {
+            Err(old) if old == Breach::Format.into() => {}
+            copied => return Ok(copied?.position.map(|position| Place { position, ..page.next })),
+        }
+
+        let CopyPage { target, expected, next, runs, .. } = page;
+        let has_runs = !runs.is_empty();
+        let expected = expected.map(|place| place.position);
+        let copied = self.store_copy(CopyStep::Store { target, expected, next: next.position, runs }, entries).await?;
+
+        let is_in_place = !has_runs && [expected, Some(next.position)].contains(&copied.position);
+        if copied.stored.is_empty() && !is_in_place {
+            return Err(Rejection::Conflict("the copy has moved since it was last asked".to_owned()));
+        }
+        Ok(copied.position.map(Place::from))
     }
 
     /// Executes one of the other steps of a copy. Returns where the next one starts, if one is needed.
