@@ -104,7 +104,14 @@ impl State {
         put.map_or(Ok(()), |put| stream.check_conditions(put, tables))?;
         // Deleting a value must work at the limits, because that is how to get below them.
         if !(label.deleted && stream.current(&label.topic, tables).is_some()) {
-            self.check_room(stream, &label.topic, span)?;
+            match self.check_room(stream, &label.topic, span) {
+                Err(Rejection::Full(_)) if stream.copy.is_some() => {
+                    let (stream, common) = self.edit(stream_id);
+                    stream.make_room(span, common);
+                    self.check_room(&self.streams[&stream_id], &label.topic, span)?;
+                }
+                room => room?,
+            }
         }
         let (stream, common) = self.edit(stream_id);
         let time = original.map_or(common.now, |(seq, time)| stream.skip_to(seq, time, common));

@@ -39,6 +39,7 @@ mod manage;
 mod objects;
 mod open;
 mod order;
+mod outbox;
 mod pairs;
 mod plain;
 mod purge;
