@@ -411,6 +411,9 @@ impl Features {
     /// Supports order per key, the errors of failed messages, and listing a consumer's messages.
     pub const STREAM_JOBS: Self = Self(1 << 29);
 
+    /// Supports [`crate::stream::Request::CopyHealth`].
+    pub const COPY_HEALTH: Self = Self(1 << 31);
+
     /// A node that knows [`crate::forward::Flags::PASSED_ON`].
     pub const PASSED_ON: Self = Self(1 << 16);
 
@@ -454,6 +457,7 @@ impl Features {
         .with(Self::STREAM_RULES)
         .with(Self::STREAM_COPIES)
         .with(Self::STREAM_PAGES)
+        .with(Self::COPY_HEALTH)
         .with(Self::STREAM_JOBS)
         .with(Self::UNCOUNTED_GAPS)
         .with(Self::OVERLOOKED)

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use sinew_topic::validate_topic;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    ConsumerInfo, CopyDirection, CopyInfo, List, Operation, Rejection, Request, Response, StreamConfig,
+    ConsumerInfo, CopyDirection, CopyHealth, CopyInfo, List, Operation, Rejection, Request, Response, StreamConfig,
     StreamDefinition, StreamDetails, StreamInfo, StreamKind, StreamRules, check_name,
 };
 
@@ -154,6 +154,15 @@ impl Client {
     pub async fn copy_info(&self, name: &str) -> Result<Option<CopyInfo>, StreamError> {
         match self.shared().ask(&Request::Copies(List { name: Some(name.to_owned()), ..List::default() })).await? {
             (Response::Copies(mut copies, _), _) => Ok(copies.pop()),
+            _ => Err(StreamError::Protocol),
+        }
+    }
+
+    /// How the copy of a stream is doing, if it is copied.
+    #[doc(hidden)]
+    pub async fn copy_health(&self, name: &str) -> Result<Option<CopyHealth>, StreamError> {
+        match self.shared().ask_within(&Request::CopyHealth(name.to_owned()), LEADER_WAIT).await? {
+            (Response::CopyHealth(health), _) => Ok(health),
             _ => Err(StreamError::Protocol),
         }
     }

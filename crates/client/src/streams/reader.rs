@@ -33,9 +33,9 @@ pub enum ReadEvent {
     /// The reader has reached the end of the stream for the first time.
     CaughtUp,
     /// No leader has been reachable for 2 s, so the stream may have messages that the reader does not get yet. This is
-    /// checked at the start, and then every 5 s.
+    /// checked at the start, and then every 5 s. The later checks also find a copy that does not follow its hub.
     Stale,
-    /// The leader is reachable again, after [`ReadEvent::Stale`]. No message is skipped.
+    /// The leader or the hub is reachable again, after [`ReadEvent::Stale`]. No message is skipped.
     Resumed,
 }
 

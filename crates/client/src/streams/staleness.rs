@@ -1,9 +1,10 @@
-//! Finds out whether a reader's replica still follows the leader.
+//! Finds out whether a reader's replica still follows the leader, and its stream the hub.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_wire::stream::{List, Rejection, Request};
+use sinew_wire::Features;
+use sinew_wire::stream::{CopyHealth, List, Rejection, Request, Response};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
@@ -12,17 +13,26 @@ use crate::state::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// While a copy is known to be stale.
+const COPY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Starts a task that ends when `is_stale` no longer holds. A fetch cannot tell a quiet stream from a replica that is
 /// cut off, so the task sends a read that the leader has to confirm.
 pub(super) fn next_change(shared: &Arc<Shared>, stream: &str, is_stale: bool) -> AbortOnDropHandle<()> {
-    let (client, request) =
-        (Arc::clone(shared), Request::List(List { name: Some(stream.to_owned()), ..List::default() }));
+    let client = Arc::clone(shared);
+    let stream = stream.to_owned();
     shared.clock.spawn(async move {
         loop {
             if !is_stale {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
-            match client.ask_within(&request, LEADER_WAIT).await {
+            match client.ask_within(&question(&client, &stream), LEADER_WAIT).await {
+                Ok((Response::CopyHealth(Some(CopyHealth { is_to_hub: false, problem: Some(_), .. })), _)) => {
+                    if !is_stale {
+                        return;
+                    }
+                    tokio::time::sleep(COPY_INTERVAL).await;
+                }
                 Ok(_) if is_stale => return,
                 Err(StreamError::Rejected(Rejection::Unavailable(_))) if !is_stale => return,
                 Ok(_) | Err(StreamError::Rejected(Rejection::Unavailable(_))) => {}
@@ -31,4 +41,11 @@ pub(super) fn next_change(shared: &Arc<Shared>, stream: &str, is_stale: bool) ->
             }
         }
     })
+}
+
+fn question(client: &Shared, stream: &str) -> Request {
+    match client.state.lock().streams.features.contains(Features::COPY_HEALTH) {
+        true => Request::CopyHealth(stream.to_owned()),
+        false => Request::List(List { name: Some(stream.to_owned()), ..List::default() }),
+    }
 }

@@ -8,7 +8,7 @@ use sinew_client::Client;
 use sinew_client::streams::{ConsumerInfo, CopyDirection, Replicas, StreamConfig, StreamInfo, StreamKind, WhenFull};
 use sinew_node::{format_duration, format_size};
 use sinew_replica::serve::is_full;
-use sinew_wire::stream::{Retention, StreamRules};
+use sinew_wire::stream::{CopyHealth, Retention, StreamRules};
 
 use super::session::with_client;
 use super::{import, messages};
@@ -148,12 +148,16 @@ async fn remove(client: &Client, name: &str, consumer: Option<&str>, output: Out
 pub(super) async fn list(client: &Client, kind: Option<StreamKind>, output: Output) -> Result<()> {
     let mut streams = client.streams().await?;
     streams.retain(|info| kind.is_none_or(|kind| kind == info.config.kind));
-    let full: Vec<_> = streams.iter().filter(|info| is_full(info)).map(|info| info.config.clone()).collect();
+    let at_limit: Vec<_> = streams.iter().filter(|info| is_full(info)).collect();
+    let refusing = futures::future::join_all(at_limit.iter().map(|info| refuses(client, info))).await;
+    let full = at_limit.into_iter().zip(refusing).filter(|(_, refuses)| *refuses);
+    let full: Vec<_> = full.map(|(info, _)| info.config.clone()).collect();
 
     let nothing = format!("no {}s", kind.unwrap_or(StreamKind::Stream));
     let listing =
         Listing { head: ["NAME", "KIND", "MESSAGES", "SIZE", "LAST", "CONSUMERS", "TOPICS"], nothing: &nothing };
-    listing.print(output, streams, stream_json, |info| {
+    let json = |info: &StreamInfo| stream_json(info, full.contains(&info.config));
+    listing.print(output, streams, json, |info| {
         let StreamConfig { name, kind, topics, .. } = &info.config;
         let [messages, last, consumers] = [info.messages, info.last_seq, info.consumers.into()].map(|n| n.to_string());
         [name.clone(), kind.to_string(), messages, human::bytes(info.bytes as f64), last, consumers, topics.join(" ")]
@@ -165,6 +169,11 @@ pub(super) async fn list(client: &Client, kind: Option<StreamKind>, output: Outp
     Ok(())
 }
 
+/// Whether a stream is full, and has no copied messages that would make room.
+async fn refuses(client: &Client, info: &StreamInfo) -> bool {
+    is_full(info) && !matches!(client.copy_health(&info.config.name).await, Ok(Some(health)) if health.makes_room)
+}
+
 async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
     let info = client.stream(name).info().await?;
     let consumers = if info.consumers > 0 { client.stream(name).consumers().await? } else { Vec::new() };
@@ -173,6 +182,7 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
     // A node of 0.1.1 knows no rules.
     let rules = client.stream_details(name).await.ok().and_then(|details| details.rules).as_ref().map(rule_words);
     let copy = client.copy_info(name).await.ok().flatten().and_then(|info| info.copy);
+    let health = if copy.is_some() { client.copy_health(name).await.ok().flatten() } else { None };
     let copied = copy.map(|copy| {
         let way = if copy.direction == CopyDirection::ToHub { "to" } else { "from" };
         format!("copied    {way} the hub, up to {}; missed {}\n", copy.position.map_or(0, |at| at.seq), copy.missed)
@@ -184,6 +194,7 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
         format!("keeps     {}", retention(&info.config)),
         format!("dedup     {}\n", format_duration(info.config.dedup))
             + &copied.unwrap_or_default()
+            + &health.as_ref().map(health_lines).unwrap_or_default()
             + &rules.as_ref().map(|rules| format!("rules     {}\n", rules.join("; "))).unwrap_or_default(),
     ];
     let mut listed = json!({ "consumers": consumers.iter().map(consumer_json).collect::<Value>() });
@@ -194,7 +205,11 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
         listed["copy"] =
             json!({ "direction": copy.direction, "seq": copy.position.map(|at| at.seq), "missed": copy.missed });
     }
-    output.result(&merged(stream_json(&info), listed), lines.join("\n"))?;
+    if let Some(health) = health {
+        listed["copy"]["backlog"] = health.backlog.into();
+        listed["copy"]["problem"] = health.problem.into();
+    }
+    output.result(&merged(stream_json(&info, refuses(client, &info).await), listed), lines.join("\n"))?;
     if output.is_json() {
         return Ok(());
     }
@@ -204,6 +219,11 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
             [info.pending, info.in_progress, info.retrying, info.dead, info.missed].map(|n| n.to_string());
         [info.config.name.clone(), pending, busy, retrying, dead, missed, info.config.filter.join(" ")]
     })?)
+}
+
+fn health_lines(health: &CopyHealth) -> String {
+    let stalled = health.problem.as_ref().map(|problem| format!("stalled   {}\n", human::clean(problem)));
+    format!("backlog   {}\n{}", health.backlog, stalled.unwrap_or_default())
 }
 
 fn rule_words(rules: &StreamRules) -> Vec<String> {
@@ -252,10 +272,10 @@ fn config_json(config: &StreamConfig) -> Value {
     })
 }
 
-fn stream_json(info: &StreamInfo) -> Value {
+fn stream_json(info: &StreamInfo, is_full: bool) -> Value {
     let size = json!({
         "messages": info.messages, "bytes": info.bytes, "first_seq": info.first_seq, "last_seq": info.last_seq,
-        "consumer_count": info.consumers, "is_full": is_full(info),
+        "consumer_count": info.consumers, "is_full": is_full,
     });
     merged(config_json(&info.config), size)
 }

@@ -41,7 +41,8 @@ pub use request::{
     Verdict, Which,
 };
 pub use response::{
-    Appended, ConsumerInfo, CopyInfo, Label, Page, Response, SkipReason, Skipped, StoredRun, StreamInfo, TopicInfo,
+    Appended, ConsumerInfo, CopyHealth, CopyInfo, Label, Page, Response, SkipReason, Skipped, StoredRun, StreamInfo,
+    TopicInfo,
 };
 pub use rules::{
     Acks, Breach, ConsumerDefinition, ConsumerRules, Push, Put, Retention, Rollup, StreamDefinition, StreamRules,

@@ -86,6 +86,8 @@ pub enum Request {
     },
     /// Describes the stream that is named, with its history.
     History(List),
+    /// Asks how the copy of this stream is doing. The client's node answers, after the leader has confirmed the stream.
+    CopyHealth(String),
 }
 
 impl Request {
@@ -99,6 +101,7 @@ impl Request {
             Self::Copies(_) => Features::STREAM_COPIES,
             Self::History(_) => Features::PLAIN_WRITES,
             Self::FetchPages(..) => Features::STREAM_PAGES,
+            Self::CopyHealth(_) => Features::COPY_HEALTH,
             Self::Jobs(_) => Features::STREAM_JOBS,
             _ => Features::default(),
         }

@@ -61,6 +61,21 @@ pub enum Response {
     History(Box<CopyInfo>, History),
     /// Only nodes ask for this.
     Held(Box<Held>),
+    /// How the copy of a stream is doing; `None` if the stream is not copied.
+    CopyHealth(Option<CopyHealth>),
+}
+
+/// What the holder of a leaf's uplink knows about one copy.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct CopyHealth {
+    /// Whether it goes up.
+    pub is_to_hub: bool,
+    /// The sequence numbers that are known to wait.
+    pub backlog: u64,
+    /// Why it does not advance, which includes an uplink that is down.
+    pub problem: Option<String>,
+    /// Whether copied messages would make room for a new one. Only a node with a replica can tell.
+    pub makes_room: bool,
 }
 
 /// The stored messages of one topic.

@@ -45,6 +45,7 @@ impl<'a> Gate<'a> {
             | Request::Copies(list)
             | Request::History(list) => list.name.as_deref().map_or(Ok(()), check_name),
             Request::Consumers { stream, .. } | Request::ConsumerDetails { stream, .. } => check_name(stream),
+            Request::CopyHealth(stream) => check_name(stream),
             Request::Prepare { stream, replicas: 0 | 1, without } if without.is_empty() => {
                 self.on_stream(Row::Manage, stream)
             }

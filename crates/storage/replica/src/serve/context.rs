@@ -1,10 +1,13 @@
 //! What sessions and callers have in common.
 
-use std::sync::Arc;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use sinew_core::Budget;
 use sinew_pubsub::PubSub;
+use sinew_wire::stream::CopyHealth;
 use tokio_util::sync::CancellationToken;
 
 use super::local::Local;
@@ -24,4 +27,14 @@ pub(super) struct Context {
     pub(super) pubsub: PubSub,
     pub(super) budget: Arc<Budget>,
     pub(super) stopped: CancellationToken,
+    pub(super) uplink: OnceLock<AskUplink>,
+}
+
+/// Finds the backlog and the problem of the copy with this name.
+pub struct AskUplink(pub Box<dyn Fn(String) -> BoxFuture<'static, CopyHealth> + Send + Sync>);
+
+impl fmt::Debug for AskUplink {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("AskUplink")
+    }
 }

@@ -92,13 +92,20 @@ pub fn is_full(stream: &StreamInfo) -> bool {
     config.full == WhenFull::Refuse && (by_count || by_size)
 }
 
+/// Whether a stream is full, and has no copied messages that would make room.
+pub(super) fn refuses(state: &State, stream: &StreamInfo) -> bool {
+    is_full(stream) && !state.can_make_room(&stream.config.name)
+}
+
 type StreamGauge = fn(&State, &StreamInfo) -> u64;
 
 /// The name, the help and the value of each metric with the label `stream`.
 pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 4] = [
     ("stream_bytes", "Size of a stream's messages", |_, stream| stream.bytes),
     ("stream_messages", "Messages in a stream", |_, stream| stream.messages),
-    ("stream_full", "1 if a stream refuses messages, because it is at its limit", |_, stream| is_full(stream).into()),
+    ("stream_full", "1 if a stream refuses messages, because it is at its limit", |state, stream| {
+        refuses(state, stream).into()
+    }),
     ("stream_dead_letters", "Messages that a stream's consumers have given up", |state, stream| {
         state.consumers(&stream.config.name).map(|consumer| consumer.dead).sum()
     }),

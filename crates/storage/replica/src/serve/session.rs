@@ -249,11 +249,9 @@ impl Task {
                     .spawn(async move { Ok(Response::Replicas(log.ensure(replicas, &without).await?).into()) });
             }
             Request::Requeue { stream_id, seq } => {
-                let context = Arc::clone(&self.context);
-                let caller =
-                    Caller { context, peer: self.client.peer, permit: self.permit.clone(), is_jetstream: false };
-                return reply.spawn(requeue(StoreClient::new(caller, REQUEUE_TIME), stream_id, seq));
+                return reply.spawn(requeue(StoreClient::new(self.caller(), REQUEUE_TIME), stream_id, seq));
             }
+            Request::CopyHealth(stream) => return reply.spawn(self.caller().copy_health(stream)),
             Request::Store => {
                 let log = log();
                 return reply.spawn(async move { Ok(Answer::new(Response::Done, log.manage(&entries).await?.into())) });
@@ -261,6 +259,11 @@ impl Task {
             read => Errand::Read(read),
         };
         self.context.router.send(errand, entries, reply);
+    }
+
+    fn caller(&self) -> Caller {
+        let context = Arc::clone(&self.context);
+        Caller { context, peer: self.client.peer, permit: self.permit.clone(), is_jetstream: false }
     }
 
     fn answer(&mut self, errand: u64, mut answer: Answer) {

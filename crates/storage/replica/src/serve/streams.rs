@@ -1,7 +1,7 @@
 //! The streams of one node, as the log and the rest of the node see them.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,11 +21,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::caller::Caller;
 use super::capture::Settle;
-use super::context::Context;
+use super::context::{AskUplink, Context};
 use super::errand::Errand;
 use super::execute::{Executor, RELOAD_CATALOG, RELOAD_COPIES};
 use super::local::Local;
-use super::metrics::{STREAM_GAUGES, by_stream, consumer_lag, is_full, table_limits, table_sizes};
+use super::metrics::{STREAM_GAUGES, by_stream, consumer_lag, refuses, table_limits, table_sizes};
 use super::route::Router;
 use super::session::StreamSession;
 use super::topics::TopicTracker;
@@ -59,7 +59,8 @@ impl Streams {
         let tracker = Arc::new(TopicTracker::new(Arc::clone(&local), pubsub.clone()));
 
         let router = Router::start(executor, &stopped);
-        let context = Arc::new(Context { router, local, pubsub, budget, stopped: stopped.clone() });
+        let context =
+            Arc::new(Context { router, local, pubsub, budget, stopped: stopped.clone(), uplink: OnceLock::new() });
         tokio::spawn(stopped.clone().run_until_cancelled_owned(plain::run(Arc::clone(&context))));
         Self { context, opened: CancellationToken::new(), tracker, _stop: Arc::new(stopped.drop_guard()) }
     }
@@ -148,6 +149,11 @@ impl Streams {
         reload: R,
     ) -> impl Future<Output = ()> + use<R, F> {
         self.attend(RELOAD_COPIES).await.answer(reload)
+    }
+
+    /// Sets whom to ask how a copy is doing. Only the first call counts.
+    pub fn set_uplink(&self, ask: AskUplink) {
+        self.context.uplink.get_or_init(|| ask);
     }
 
     async fn attend(&self, topic: &'static str) -> Attendance {
@@ -298,7 +304,9 @@ impl Application for Applier {
     }
 
     fn full_streams(&self) -> usize {
-        self.local().map_or(0, |local| local.state.read().streams().filter(is_full).count())
+        let Some(local) = self.local() else { return 0 };
+        let state = local.state.read();
+        state.streams().filter(|stream| refuses(&state, stream)).count()
     }
 
     fn next_due(&self) -> Option<u64> {
