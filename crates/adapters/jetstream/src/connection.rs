@@ -47,7 +47,7 @@ pub enum Claim {
 #[derive(Debug)]
 pub struct Connection {
     shared: Arc<Shared>,
-    port: Arc<Port>,
+    pub(crate) port: Arc<Port>,
     /// The last topic that was published on, the generation of the catalog, and the stream that stores it.
     last: (Vec<u8>, u64, Option<Arc<catalog::Entry>>),
     /// Created by the first request or write.

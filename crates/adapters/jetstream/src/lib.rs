@@ -27,6 +27,8 @@ mod log;
 #[cfg(feature = "server")]
 mod port;
 #[cfg(feature = "server")]
+mod remote;
+#[cfg(feature = "server")]
 mod server;
 #[cfg(feature = "server")]
 mod shared;
@@ -37,5 +39,7 @@ mod writes;
 pub use connection::{Claim, Connection};
 #[cfg(feature = "server")]
 pub use port::Outgoing;
+#[cfg(feature = "server")]
+pub use remote::RemoteClients;
 #[cfg(feature = "server")]
 pub use server::JetStream;

@@ -88,7 +88,8 @@ struct Outbox {
 #[derive(Debug)]
 pub(crate) struct Port {
     pub(crate) log: Log,
-    queue: Weak<SessionQueue>,
+    /// `None` for the clients of another realm.
+    queue: Option<Weak<SessionQueue>>,
     budget: Arc<Budget>,
     outbox: Mutex<Outbox>,
     pub(crate) filled: Notify,
@@ -107,11 +108,11 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    pub(crate) fn new(log: Log, queue: &Arc<SessionQueue>, budget: Arc<Budget>) -> Self {
+    pub(crate) fn new(log: Log, queue: Option<&Arc<SessionQueue>>, budget: Arc<Budget>) -> Self {
         let (outbox, filled, emptied, unsubscribed, reconfigured, flows, known, closed) = Default::default();
         Self {
             log,
-            queue: Arc::downgrade(queue),
+            queue: queue.map(Arc::downgrade),
             budget,
             outbox,
             filled,
@@ -127,7 +128,10 @@ impl Port {
 
     /// `None` if the client does not listen there.
     pub(crate) fn address(&self, inbox: &Inbox) -> Option<Address> {
-        let subscriptions = Some(self.queue.upgrade()?.matching(&inbox.topic)).filter(|numbers| !numbers.is_empty())?;
+        let Some(queue) = &self.queue else {
+            return Some(Address { subject: inbox.topic.as_str().into(), subscriptions: Arc::default() });
+        };
+        let subscriptions = Some(queue.upgrade()?.matching(&inbox.topic)).filter(|numbers| !numbers.is_empty())?;
         Some(Address {
             subject: sinew_nats::subject_of(inbox.topic.as_str()).into(),
             subscriptions: subscriptions.into(),
@@ -137,7 +141,7 @@ impl Port {
     /// Counts a message as the reply to one that the client has received, if only that allows it.
     pub(crate) fn is_answer(&self, topic: &str) -> bool {
         !self.log.store.permit().is_unrestricted()
-            && self.queue.upgrade().is_some_and(|queue| queue.client().answer(topic, 1))
+            && self.queue.as_ref().and_then(Weak::upgrade).is_some_and(|queue| queue.client().answer(topic, 1))
     }
 
     pub(crate) fn reply(&self, inbox: &Inbox, headers: Bytes, payload: impl Into<Bytes>) {

@@ -16,6 +16,7 @@ use crate::connection::Connection;
 use crate::deliver::{Bindings, Consumers};
 use crate::log::Log;
 use crate::port::Port;
+use crate::remote::RemoteClients;
 use crate::shared::Shared;
 
 /// How long a request is repeated, so that clients see no election. By default they wait 5 s.
@@ -65,6 +66,15 @@ impl JetStream {
 
     /// Serves a client, whose subscriptions feed `queue`. Its messages are stored under the id `peer`.
     pub fn connection(&self, peer: PeerId, permit: Permit, queue: &Arc<SessionQueue>) -> Connection {
+        self.connect(peer, permit, Some(queue))
+    }
+
+    /// Serves the publishes that come from the leaf with this key. Wait for [`Self::ready`] first.
+    pub fn remote_clients(&self, key: PeerId, permit: Permit) -> RemoteClients {
+        RemoteClients { connection: self.connect(key, permit, None) }
+    }
+
+    fn connect(&self, peer: PeerId, permit: Permit, queue: Option<&Arc<SessionQueue>>) -> Connection {
         let caller = self.streams.caller(peer, permit).for_jetstream();
         let store = StoreClient::new(caller, DEADLINE).with_patience(PATIENCE);
         let log = Log { store, catalog: Arc::clone(&self.catalog) };

@@ -36,7 +36,7 @@ pub(crate) struct Context {
     budget: Arc<Budget>,
     pub(crate) pubsub: PubSub,
     /// `None` on a node without streams.
-    pub(crate) jetstream: Option<JetStream>,
+    pub(crate) jetstream: Option<Arc<JetStream>>,
     pub(crate) calls: Calls,
     pub(crate) discovery: Discovery,
     pub(crate) metrics: Metrics,
@@ -62,7 +62,7 @@ impl Context {
         let jetstream =
             |streams| JetStream::new(streams, services.pubsub.clone(), Arc::clone(&mqtt.budget), gateway.draining());
         Self {
-            jetstream: services.streams.map(jetstream),
+            jetstream: services.streams.map(jetstream).map(Arc::new),
             gateway: gateway.clone(),
             limits: gateway.config().clone(),
             max_payload: gateway.config().message.payload.max(mqtt.message.payload),

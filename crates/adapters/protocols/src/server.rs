@@ -71,6 +71,11 @@ impl Server {
         (self.context.tasks.spawn(listener.accept(Arc::clone(&self.context), pulse.beats(), serve)), pulse)
     }
 
+    /// The node's JetStream, which also serves the publishes of leaves.
+    pub fn jetstream(&self) -> Option<Arc<sinew_jetstream::JetStream>> {
+        self.context.jetstream.clone()
+    }
+
     /// Registers the server's metrics.
     pub fn export(&self, readings: &Readings) {
         let refused = self.context.refused_messages.clone();
