@@ -97,7 +97,7 @@ impl Components {
         let access = access.start(config, identity, &gateway, (health, readings)).await;
         let protocols = protocols.open(config, &gateway, &realm, &budget).await?;
         let log_guard = replicated_log::start(&log, &streams, &realm, health, readings);
-        let leaves = uplinks::start(config, &gateway, &streams, &budget)?;
+        let leaves = uplinks::start(config, &gateway, &streams, &budget, &protocols)?;
         leaves.export(readings);
         for listener in listeners {
             tasks.add_listener(health, listener.address(), gateway.serve(listener, leaves.on_leaf()));

@@ -110,6 +110,7 @@ impl Node {
             None => None,
         };
         tokio::join!(access.catch_up(), handles.streams.open());
+        handles.leaves.declared().await;
         serving.pass();
         info!(name = handles.name, node = %peer, realm = config.realm, open = config.open, "serving");
         Ok(Self {

@@ -100,7 +100,7 @@ impl ProtocolListeners {
 pub(crate) struct Protocols {
     listeners: Vec<Listener>,
     acceptor: WebAcceptor,
-    server: Option<Server>,
+    pub(crate) server: Option<Server>,
 }
 
 impl Protocols {

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use sinew_core::Budget;
-use sinew_leaves::{CopyStatus, Leaves, LinkStatus, UplinkConfig};
+use sinew_leaves::{Leaves, LeavesConfig, UplinkConfig};
 use sinew_link::Identity;
-use sinew_observe::Route;
+use sinew_observe::{Route, RouteError};
 use sinew_peers::Gateway;
 use sinew_replica::serve::Streams;
 
+use crate::config::copies::parse_copies;
+use crate::protocols::Protocols;
 use crate::{Invalid, Settings, component_config};
 
 pub(crate) fn start(
@@ -17,6 +19,7 @@ pub(crate) fn start(
     gateway: &Gateway,
     streams: &Streams,
     budget: &Arc<Budget>,
+    protocols: &Protocols,
 ) -> Result<Arc<Leaves>, Invalid> {
     let invalid = |problem: String| Invalid { key: "uplink.identity", problem };
     let identity = config.uplink_identity.as_deref().map(Identity::load).transpose();
@@ -28,39 +31,28 @@ pub(crate) fn start(
         receive: config.uplink_receive.clone(),
         link: component_config::link(config),
     });
-    Leaves::start(gateway, streams.clone(), Arc::clone(budget), uplink).map(Arc::new).map_err(invalid)
+
+    let config = LeavesConfig {
+        name: config.node_name(),
+        data_dir: config.data_dir.clone(),
+        uplink,
+        copies: parse_copies(&config.uplink_copies).map_err(|problem| Invalid { key: "uplink.copies", problem })?,
+        jetstream: protocols.server.as_ref().and_then(|server| server.jetstream()),
+    };
+    Leaves::start(gateway, streams.clone(), Arc::clone(budget), config).map(Arc::new).map_err(invalid)
 }
 
 pub(crate) fn route(leaves: &Arc<Leaves>) -> Route {
     let leaves = Arc::clone(leaves);
-    Route::with_query("/api/v1/uplinks", move |_| Ok(leaves.links().iter().map(link).collect()))
-}
+    let runtime = tokio::runtime::Handle::current();
+    Route::with_query("/api/v1/uplinks", move |query| {
+        if matches!(query.get("all").as_deref(), None | Some("false" | "0")) {
+            return Ok(json!(leaves.links()));
+        }
 
-fn link(link: &LinkStatus) -> Value {
-    json!({
-        "to": if link.is_uplink { "hub" } else { "leaf" },
-        "name": link.name,
-        "key": link.key.to_string(),
-        "state": link.state.as_str(),
-        "state_seconds": link.since.elapsed().as_secs(),
-        "remote": link.remote,
-        "rtt_us": link.round_trip.map(|time| time.as_micros() as u64),
-        "backlog": link.backlog,
-        "backlog_bytes": link.backlog_bytes,
-        "sent": link.sent,
-        "received": link.received,
-        "missed": link.missed,
-        "problem": link.problem,
-        "copies": link.copies.iter().map(copy).collect::<Value>(),
-    })
-}
-
-fn copy((stream, copy): (&String, &CopyStatus)) -> Value {
-    json!({
-        "stream": stream,
-        "direction": if copy.is_to_hub { "to-hub" } else { "from-hub" },
-        "backlog": copy.backlog,
-        "missed": copy.missed,
-        "problem": copy.problem,
+        // A task ends in good order if the runtime shuts down, while a timer on this thread would panic.
+        let leaves = Arc::clone(&leaves);
+        let roster = runtime.block_on(runtime.spawn(async move { leaves.roster().await }));
+        roster.map(|rows| json!(rows)).map_err(|_| RouteError::Unavailable("the node stops".to_owned()))
     })
 }

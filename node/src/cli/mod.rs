@@ -128,7 +128,7 @@ pub(crate) enum Command {
     Bench(Bench),
     /// List the other nodes of the realm and the paths to them
     Peers(AdminFlags),
-    /// List a node's links to its hub and its leaves, with their backlogs
+    /// List a node's link to its hub and all leaves of its realm: last seen, backlog and loss
     Uplinks(AdminFlags),
     /// List the clients of a node: who, from where, and how far behind
     Clients(Clients),

@@ -1,4 +1,4 @@
-//! `sinew uplinks`: a node's links to its hub and its leaves.
+//! `sinew uplinks`: a node's link to its hub, and the leaves of its realm.
 
 use serde_json::Value;
 
@@ -11,9 +11,12 @@ use crate::output::Output;
 
 pub(crate) async fn run(flags: AdminFlags, common: Common, output: Output) -> anyhow::Result<Code> {
     let admin = Admin::find(flags, &common).await?;
-    let view = admin::view(&admin, "/api/v1/uplinks", common.timeout()).await?;
+    let view = admin::view(&admin, "/api/v1/uplinks?all", common.timeout()).await?;
     let links = view.as_array().map(Vec::as_slice).unwrap_or_default();
-    let head = ["TO", "NAME", "STATE", "FOR", "RTT", "BACKLOG", "SENT", "RECEIVED", "MISSED", "ADDRESS", "PROBLEM"];
+    let head = [
+        "TO", "NAME", "STATE", "FOR", "RTT", "BACKLOG", "SENT", "RECEIVED", "MISSED", "ADDRESS", "SEEN", "NODE",
+        "PROBLEM",
+    ];
     Listing { head, nothing: "this node has no uplink and no leaves" }.print(
         output,
         links,
@@ -52,10 +55,15 @@ fn cell(value: &Value) -> String {
     }
 }
 
-fn line(link: &Value) -> [String; 11] {
+fn line(link: &Value) -> [String; 13] {
     let [to, name, state, backlog, sent, received, missed, remote, problem] =
         ["to", "name", "state", "backlog", "sent", "received", "missed", "remote", "problem"]
             .map(|field| cell(&link[field]));
     let (age, rtt) = (human::age(link["state_seconds"].as_u64().unwrap_or(0)), human::micros(link["rtt_us"].as_u64()));
-    [to, name, state, age, rtt, backlog, sent, received, missed, remote, problem]
+    let seen = match link["last_seen_seconds"].as_u64() {
+        _ if state == "up" => "now".to_owned(),
+        Some(seconds) => human::age(seconds),
+        None => "-".to_owned(),
+    };
+    [to, name, state, age, rtt, backlog, sent, received, missed, remote, seen, cell(&link["node"]), problem]
 }

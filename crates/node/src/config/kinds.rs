@@ -11,6 +11,7 @@ use sinew_protocols::{CertificateField, ListenAddress, check_origin_entry};
 use sinew_replica::Offer;
 
 use self::Parser::{List, Single};
+use super::copies::{parse_copies, split_entries};
 use super::values::{
     MAX_ADDRESS, parse_addresses, parse_admin, parse_count, parse_log_level, parse_path, parse_switch, parse_word,
     quoted, short_address, split,
@@ -196,6 +197,13 @@ pub(super) const ORIGINS: Kind<Vec<String>> = Kind {
 
 pub(super) const FILTERS: Kind<Vec<String>> =
     Kind { name: "list of patterns", check: |list| sinew_uplink::Filters::parse(list).map(drop), ..MULTIADDRESSES };
+
+pub(super) const COPIES: Kind<Vec<String>> = Kind {
+    check: |list| parse_copies(list).map(drop),
+    ..kind("list of copies, or one text with `;` between them", List(|texts| Ok(split_entries(texts))), |list| {
+        json!(list)
+    })
+};
 
 pub(super) const NETWORKS: Kind<Vec<String>> = Kind {
     name: "list of IP addresses, networks",

@@ -1,5 +1,6 @@
 //! A node's configuration. `table.rs` declares every key; the other files load, validate and print them.
 
+pub(crate) mod copies;
 mod declare;
 mod effective;
 mod error;

@@ -153,6 +153,9 @@ declare! {
         uplink_send as "uplink.send": Vec<String> = Vec::new(), FILTERS;
         /// Topics that may come from the hub, and services of this realm that it may call.
         uplink_receive as "uplink.receive": Vec<String> = Vec::new(), FILTERS;
+        /// Copies that the node creates or updates at its start, each in the words of its command, such as
+        /// `stream log --keep 90d --to-hub` or `kv config --from-hub`.
+        uplink_copies as "uplink.copies": Vec<String> = Vec::new(), COPIES;
     }
 
     /// The basic settings of a node. Its fields are the same in every release; [`Settings`] has the others.

@@ -30,6 +30,7 @@ impl Settings {
         self.validate_ports()?;
         let uplink_lists = [
             ("uplink.hub", self.uplink_hub.len()),
+            ("uplink.copies", self.uplink_copies.len()),
             ("uplink.send", self.uplink_send.len()),
             ("uplink.receive", self.uplink_receive.len()),
         ];

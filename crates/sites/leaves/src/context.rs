@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use sinew_access::Permit;
 use sinew_core::Budget;
+use sinew_jetstream::JetStream;
 use sinew_peers::Services;
 use sinew_replica::serve::{StoreClient, Streams};
 use sinew_uplink::Standing;
@@ -26,6 +27,7 @@ pub(crate) struct Context {
     pub(crate) services: Services,
     pub(crate) streams: Streams,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) jetstream: Arc<JetStream>,
     pub(crate) counters: Counters,
     /// `None` unless this node may dial a hub.
     pub(crate) standing: watch::Sender<Option<Standing>>,

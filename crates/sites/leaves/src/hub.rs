@@ -11,7 +11,7 @@ use sinew_observe::CloseReason;
 use sinew_peers::{ClientEntry, ClientEvent};
 use sinew_topic::overlaps;
 use sinew_uplink::message::{FEATURES, Hello, Welcome, decode, encode};
-use sinew_uplink::{Claimant, Filters};
+use sinew_uplink::{Claimant, Filters, State};
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -46,11 +46,13 @@ pub(crate) struct Hub {
     /// The most sessions, including those without a connection.
     limit: usize,
     sessions: Mutex<HashMap<(PeerId, u64), Known>>,
+    /// For the roster. If it is full, the roster keeps what it last saw of the leaf.
+    ended: mpsc::Sender<LinkStatus>,
 }
 
 impl Hub {
-    pub(crate) fn new(board: Arc<Board>, limit: usize) -> Self {
-        Self { board, limit, sessions: Mutex::default() }
+    pub(crate) fn new(board: Arc<Board>, limit: usize, ended: mpsc::Sender<LinkStatus>) -> Self {
+        Self { board, limit, sessions: Mutex::default(), ended }
     }
 
     pub(crate) fn leaves(&self) -> Vec<LinkStatus> {
@@ -69,6 +71,7 @@ impl Hub {
             }
         }
         Box::pin(self.board.open()).await;
+        Box::pin(self.board.context.jetstream.ready()).await;
 
         let own = Claimant { session: rand::random(), process: visit.hello.process };
         let Some(claim) = Box::pin(Claim::new(&self.board.context, key, own)).await else {
@@ -92,6 +95,8 @@ impl Hub {
         unpermitted(&visit.terms, permit).into_iter().for_each(|problem| session.complain(problem));
         let entry = self.welcome(&mut session, *visit, 0);
         let entry = self.serve(&mut session, entry, (claim, permit), visitors).await;
+        session.status.lock().enter(State::Offline);
+        let _full = self.ended.try_send(session.status.lock().clone());
         self.sessions.lock().remove(&(key, own.session));
         Box::pin(session.close()).await;
         drop(entry);

@@ -1,35 +1,60 @@
 //! The handle that a node keeps.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use sinew_core::Budget;
+use sinew_jetstream::JetStream;
 use sinew_observe::Readings;
 use sinew_peers::{Gateway, OnLeaf};
-use sinew_replica::serve::Streams;
+use sinew_replica::serve::{AskUplink, Streams};
 use sinew_uplink::State;
-use sinew_wire::stream::{CopyDirection, CopyInfo};
+use sinew_wire::stream::CopyHealth;
+use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::board::Board;
 use crate::context::Context;
 use crate::copies::list::CopyList;
+use crate::declared::DeclaredCopy;
 use crate::dial::{HubDialer, UplinkConfig, UplinkError};
 use crate::hub::Hub;
+use crate::roster::{CopyRow, LinkRow, Roster, RosterParts};
 use crate::status::LinkStatus;
 use crate::uplink::Uplink;
 
 /// Metrics name this many links, those with the largest backlog.
 const MAX_ROWS: usize = 100;
 
+/// How long the start of a node waits for its declared copies.
+const DECLARE_TIME: Duration = Duration::from_secs(10);
+
+/// What [`Leaves`] needs to know of its node.
+#[derive(Debug)]
+pub struct LeavesConfig {
+    /// The node's name.
+    pub name: String,
+    /// Where the roster is saved.
+    pub data_dir: Option<PathBuf>,
+    /// The hub, if this realm is a leaf.
+    pub uplink: Option<UplinkConfig>,
+    /// The copies that the leaf creates by itself.
+    pub copies: Vec<DeclaredCopy>,
+    /// The node's JetStream, if it has listeners that use one.
+    pub jetstream: Option<Arc<JetStream>>,
+}
+
 /// A node's links to other realms: its leaves, and its uplink if it has one. Dropping it ends them.
 #[derive(Debug)]
 pub struct Leaves {
     context: Arc<Context>,
     hub: Arc<Hub>,
-    uplink: Option<(Arc<Mutex<LinkStatus>>, Arc<CopyList>)>,
+    roster: Arc<Roster>,
+    copies: Option<Arc<CopyList>>,
     draining: CancellationToken,
     dialling: TaskTracker,
     _stop: DropGuard,
@@ -41,31 +66,65 @@ impl Leaves {
         gateway: &Gateway,
         streams: Streams,
         budget: Arc<Budget>,
-        uplink: Option<UplinkConfig>,
+        config: LeavesConfig,
     ) -> Result<Self, UplinkError> {
-        let (counters, standing, stopped, draining, dialling) = Default::default();
+        let jetstream = config.jetstream.unwrap_or_else(|| {
+            Arc::new(JetStream::new(
+                streams.clone(),
+                gateway.services().pubsub,
+                Arc::clone(&budget),
+                gateway.draining(),
+            ))
+        });
+        let (counters, standing, stopped) = Default::default();
         let context = Arc::new(Context {
             node: gateway.config().node,
             services: gateway.services(),
             streams,
             budget,
+            jetstream,
             counters,
             standing,
             stopped,
         });
         let board = Arc::new(Board::new(Arc::clone(&context)));
-        let hub = Arc::new(Hub::new(Arc::clone(&board), gateway.config().max_clients));
-        let mut this =
-            Self { _stop: context.stopped.clone().drop_guard(), context, hub, uplink: None, draining, dialling };
-        if let Some(dialer) = uplink.map(HubDialer::new).transpose()? {
+        let limit = gateway.config().max_clients;
+        let (ends, ended) = mpsc::channel(limit.clamp(1, 1 << 20));
+        let hub = Arc::new(Hub::new(Arc::clone(&board), limit, ends));
+
+        let draining = CancellationToken::new();
+        let dialling = TaskTracker::new();
+        let uplink = config.uplink.map(HubDialer::new).transpose()?.map(|dialer| {
             let status = Arc::new(Mutex::new(LinkStatus::new(true, dialer.realm.clone(), dialer.dialer.peer_id())));
-            let copies = Arc::new(CopyList::new(&this.context));
+            let copies = Arc::new(CopyList::new(&context, config.copies));
             let uplink = Uplink::new(board, dialer, Arc::clone(&copies), Arc::clone(&status));
-            this.context.spawn(this.dialling.track_future(uplink.run(this.draining.clone())));
-            this.uplink = Some((status, copies));
+            context.spawn(dialling.track_future(uplink.run(draining.clone())));
+            (status, copies)
+        });
+        dialling.close();
+
+        let copies = uplink.as_ref().map(|(_, copies)| Arc::clone(copies));
+        let sessions = Arc::clone(&hub);
+        let roster = Roster::start(RosterParts {
+            context: Arc::clone(&context),
+            access: gateway.config().access.clone(),
+            node: config.name,
+            data_dir: config.data_dir,
+            uplink: Box::new(move || uplink.as_ref().map(|(status, copies)| copies.describe(status))),
+            leaves: Box::new(move || sessions.leaves()),
+            ended: ended.into(),
+        });
+        context.streams.set_uplink(ask_uplink(&roster));
+        Ok(Self { _stop: context.stopped.clone().drop_guard(), context, hub, roster, copies, draining, dialling })
+    }
+
+    /// Waits a while for the declared copies, so that they store the first message of a client.
+    pub async fn declared(&self) {
+        if let Some(copies) = &self.copies
+            && tokio::time::timeout(DECLARE_TIME, copies.declared.settled()).await.is_err()
+        {
+            tracing::warn!("the copies of uplink.copies still wait for the store");
         }
-        this.dialling.close();
-        Ok(this)
     }
 
     /// What the gateway passes leaves to.
@@ -80,6 +139,7 @@ impl Leaves {
         if tokio::time::timeout(limit, self.dialling.wait()).await.is_err() {
             tracing::warn!("the drain timed out with messages still queued for the hub");
         }
+        self.roster.close().await;
         self.stop();
     }
 
@@ -88,78 +148,70 @@ impl Leaves {
         self.context.stopped.cancel();
     }
 
-    /// The uplink, if this node may dial one.
-    pub fn uplink(&self) -> Option<LinkStatus> {
-        let (status, copies) = self.uplink.as_ref()?;
-        let mut status = status.lock().clone();
-        let running = std::mem::take(&mut status.copies);
-        for CopyInfo { stream, copy, .. } in copies.latest.lock().iter() {
-            let (Some(copy), mut row) = (copy, running.get(&stream.config.name).cloned().unwrap_or_default()) else {
-                continue;
-            };
-            (row.is_to_hub, row.missed) = (copy.direction == CopyDirection::ToHub, copy.missed);
-            if row.is_to_hub {
-                row.backlog = stream.last_seq.saturating_sub(copy.position.map_or(0, |position| position.seq));
-            }
-            status.copies.insert(stream.config.name.clone(), row);
-        }
-        Some(status)
+    /// The uplink first, then this node's leaves by name.
+    pub fn links(&self) -> Vec<LinkRow> {
+        self.roster.sessions()
     }
 
-    /// The uplink first, then this node's leaves by name.
-    pub fn links(&self) -> Vec<LinkStatus> {
-        let mut leaves = self.hub.leaves();
-        leaves.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-        self.uplink().into_iter().chain(leaves).collect()
+    /// The uplink first, then all leaves that the realm's nodes have or remember. It waits up to 3 s for those nodes.
+    pub async fn roster(&self) -> Vec<LinkRow> {
+        self.roster.all().await
     }
 
     /// Registers the metrics.
-    pub fn export(self: &Arc<Self>, readings: &Readings) {
+    pub fn export(&self, readings: &Readings) {
         self.context.counters.export(readings);
-        let this = Arc::downgrade(self);
-        let links = move || this.upgrade().map(|this| this.links()).unwrap_or_default();
-        let side = |link: &LinkStatus| if link.is_uplink { "hub" } else { "leaf" }.to_owned();
-        let read = links.clone();
+        let links = |list: fn(&Roster) -> Vec<LinkRow>| {
+            let roster = Arc::downgrade(&self.roster);
+            move || roster.upgrade().map(|roster| list(&roster)).unwrap_or_default()
+        };
+
+        let read = links(Roster::sessions);
         readings.gauges_by("uplinks", "Links to the hub and to leaves, by state", ["to", "state"], move || {
             let mut counts = std::collections::BTreeMap::<[String; 2], u64>::new();
-            read()
-                .iter()
-                .for_each(|link| *counts.entry([side(link), link.state.as_str().to_owned()]).or_default() += 1);
+            read().into_iter().for_each(|link| *counts.entry([link.to, link.state]).or_default() += 1);
             counts.into_iter().collect()
         });
-        let read = links.clone();
+
+        let read = links(Roster::sessions);
         readings.gauges_by("uplink_backlog", "Live messages that wait for a link", ["to", "name"], move || {
-            largest(
-                read()
-                    .into_iter()
-                    .filter(|link| link.state != State::Standby)
-                    .map(|link| ([side(&link), link.name], link.backlog)),
-            )
+            let held = read().into_iter().filter(|link| !link.is(State::Standby));
+            largest(held.map(|link| ([link.to, link.name], link.backlog)))
         });
-        let copies = move |figure: fn(&crate::CopyStatus) -> u64| {
-            let links = links.clone();
-            move || {
-                let rows = |link: LinkStatus| {
-                    link.copies.into_iter().map(move |(stream, copy)| ([link.name.clone(), stream], figure(&copy)))
-                };
-                largest(links().into_iter().flat_map(rows))
+
+        let roster = Arc::downgrade(&self.roster);
+        readings.gauge("roster_leaves", "Leaves that this node remembers", move || {
+            roster.upgrade().map_or(0, |roster| roster.len() as u64)
+        });
+
+        let copies = |name, help, list: fn(&Roster) -> Vec<LinkRow>, figure: fn(&CopyRow) -> u64| {
+            let read = links(list);
+            let rows = move |link: LinkRow| {
+                link.copies.into_iter().map(move |copy| ([link.name.clone(), copy.stream.clone()], figure(&copy)))
+            };
+            readings.gauges_by(name, help, ["name", "stream"], move || largest(read().into_iter().flat_map(rows)));
+        };
+        copies("copy_backlog", "Stored messages that wait to be copied", Roster::sessions, |copy| copy.backlog);
+        copies("copy_missed", "Messages that were lost before they were copied", Roster::sessions, |copy| copy.missed);
+        copies("copy_stalled", "1 if a copy fails", Roster::sessions, |copy| copy.problem.is_some().into());
+        // A device that reports a loss may be gone again before the next scrape.
+        copies("copy_lossy", "1 for an hour after a copy's loss", Roster::with_losses, |copy| copy.is_lossy.into());
+    }
+}
+
+/// The roster owns the streams, so they must not own it.
+fn ask_uplink(roster: &Arc<Roster>) -> AskUplink {
+    let roster = Arc::downgrade(roster);
+    AskUplink(Box::new(move |stream| {
+        let roster = roster.upgrade();
+        let health = async move {
+            match roster {
+                Some(roster) => roster.copy_health(&stream).await,
+                None => CopyHealth { problem: Some("the node stops".to_owned()), ..CopyHealth::default() },
             }
         };
-        let labels = ["name", "stream"];
-        readings.gauges_by(
-            "copy_backlog",
-            "Stored messages that wait to be copied",
-            labels,
-            copies(|copy| copy.backlog),
-        );
-        readings.gauges_by(
-            "copy_missed",
-            "Messages that retention removed before they were copied",
-            labels,
-            copies(|copy| copy.missed),
-        );
-        readings.gauges_by("copy_stalled", "1 if a copy fails", labels, copies(|copy| copy.problem.is_some().into()));
-    }
+        health.boxed()
+    }))
 }
 
 fn largest(rows: impl Iterator<Item = ([String; 2], u64)>) -> Vec<([String; 2], u64)> {

@@ -9,48 +9,50 @@ use sinew_wire::PeerId;
 
 /// One link: this realm's uplink, or a leaf of this node.
 #[derive(Debug, Clone)]
-pub struct LinkStatus {
+pub(crate) struct LinkStatus {
     /// Whether the other end is the hub.
-    pub is_uplink: bool,
+    pub(crate) is_uplink: bool,
     /// The hub's realm, or the leaf's login.
-    pub name: String,
+    pub(crate) name: String,
     /// The leaf's key.
-    pub key: PeerId,
+    pub(crate) key: PeerId,
     /// What this node is doing about it.
-    pub state: State,
+    pub(crate) state: State,
     /// When it entered that state.
-    pub since: Instant,
+    pub(crate) since: Instant,
+    /// When it last ceased to be up.
+    pub(crate) left: Option<Instant>,
     /// The other end's last address.
-    pub remote: String,
+    pub(crate) remote: String,
     /// The time that an answer takes.
-    pub round_trip: Option<Duration>,
+    pub(crate) round_trip: Option<Duration>,
     /// The live messages that wait.
-    pub backlog: u64,
+    pub(crate) backlog: u64,
     /// Their bytes.
-    pub backlog_bytes: u64,
+    pub(crate) backlog_bytes: u64,
     /// The live messages that this session has sent.
-    pub sent: u64,
+    pub(crate) sent: u64,
     /// Those that it has received.
-    pub received: u64,
+    pub(crate) received: u64,
     /// Those that either end has dropped, as far as this one knows.
-    pub missed: u64,
+    pub(crate) missed: u64,
     /// The last thing that went wrong.
-    pub problem: Option<String>,
+    pub(crate) problem: Option<String>,
     /// By the name of the leaf's stream.
-    pub copies: BTreeMap<String, CopyStatus>,
+    pub(crate) copies: BTreeMap<String, CopyStatus>,
 }
 
 /// The copy of one stream.
 #[derive(Debug, Clone, Default)]
-pub struct CopyStatus {
+pub(crate) struct CopyStatus {
     /// Whether it goes up.
-    pub is_to_hub: bool,
+    pub(crate) is_to_hub: bool,
     /// The sequence numbers that are known to wait.
-    pub backlog: u64,
-    /// The messages that retention removed before they were copied. Only the leaf counts them.
-    pub missed: u64,
+    pub(crate) backlog: u64,
+    /// The messages that retention removed before they were copied.
+    pub(crate) missed: u64,
     /// Why it does not advance.
-    pub problem: Option<String>,
+    pub(crate) problem: Option<String>,
 }
 
 impl LinkStatus {
@@ -63,6 +65,7 @@ impl LinkStatus {
             key,
             state,
             since,
+            left: None,
             remote,
             round_trip,
             backlog,
@@ -76,6 +79,9 @@ impl LinkStatus {
     }
 
     pub(crate) fn enter(&mut self, state: State) {
+        if self.state == State::Up {
+            self.left = Some(Instant::now());
+        }
         if std::mem::replace(&mut self.state, state) != state {
             self.since = Instant::now();
         }

@@ -74,6 +74,7 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
     findings.extend(paths::lost(&after));
     findings.extend(uplinks::offline(&after));
     findings.extend(uplinks::stalled(&after));
+    findings.extend(uplinks::lossy(&after));
     findings.extend(away(check, (&before, &after), seconds));
     findings.extend(cpu_wait(check, (&before, &after), seconds));
     findings.extend(lost_log_lines((&before, &after)));

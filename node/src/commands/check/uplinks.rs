@@ -12,14 +12,28 @@ pub(super) fn offline(samples: &Samples<'_>) -> Option<Finding> {
 
 /// Copies of streams that fail, in a leaf or in its hub.
 pub(super) fn stalled(samples: &Samples<'_>) -> Option<Finding> {
-    let rows = samples.rows("sinew_copy_stalled", "stream").zip(samples.rows("sinew_copy_stalled", "name"));
-    let mut streams = rows.filter(|((_, stalled), _)| *stalled > 0.0);
-    let first = streams.next().map(|((stream, _), (link, _))| format!("{stream} (link {link})"))?;
-    let detail = match streams.count() {
-        0 => format!("the copy of {first} is stalled: see `sinew uplinks`"),
-        others => format!("the copies of {first} and {others} more are stalled: see `sinew uplinks`"),
+    let detail = match flagged(samples, "sinew_copy_stalled")? {
+        (first, 0) => format!("the copy of {first} is stalled: see `sinew uplinks`"),
+        (first, others) => format!("the copies of {first} and {others} more are stalled: see `sinew uplinks`"),
     };
     Some(Finding::new("copies", State::Warning, detail))
+}
+
+/// Copies that have found a loss in the last hour.
+pub(super) fn lossy(samples: &Samples<'_>) -> Option<Finding> {
+    let copies = match flagged(samples, "sinew_copy_lossy")? {
+        (first, 0) => format!("the copy of {first} has"),
+        (first, others) => format!("the copies of {first} and {others} more have"),
+    };
+    Some(Finding::new("copy_losses", State::Warning, format!("{copies} missed messages: see `sinew uplinks`")))
+}
+
+/// The first copy for which a metric is not 0, and the number of others.
+fn flagged(samples: &Samples<'_>, metric: &'static str) -> Option<(String, usize)> {
+    let rows = samples.rows(metric, "stream").zip(samples.rows(metric, "name"));
+    let mut streams = rows.filter(|((_, value), _)| *value > 0.0);
+    let first = streams.next().map(|((stream, _), (link, _))| format!("{stream} (link {link})"))?;
+    Some((first, streams.count()))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use sinew_wire::stream::{CopyDirection, CopyInfo, Rejection};
 use tokio::sync::watch;
 
 use crate::context::Context;
+use crate::declared::{Declared, DeclaredCopy};
 use crate::status::LinkStatus;
 
 /// How often the list is read for its figures. A change of the list itself does not wait for that.
@@ -32,15 +33,36 @@ pub(crate) struct Plan {
 pub(crate) struct CopyList {
     store: StoreClient,
     pub(crate) plans: watch::Sender<Vec<Plan>>,
-    pub(crate) latest: Mutex<Vec<CopyInfo>>,
+    pub(crate) declared: Declared,
+    latest: Mutex<Vec<CopyInfo>>,
     /// Keeps an older answer from replacing a newer one.
     loading: tokio::sync::Mutex<()>,
 }
 
 impl CopyList {
-    pub(crate) fn new(context: &Context) -> Self {
+    pub(crate) fn new(context: &Context, declared: Vec<DeclaredCopy>) -> Self {
         let (plans, latest, loading) = Default::default();
-        Self { store: context.store(context.node, Permit::unrestricted()), plans, latest, loading }
+        let store = context.store(context.node, Permit::unrestricted());
+        Self { store, declared: Declared::new(declared), plans, latest, loading }
+    }
+
+    /// The uplink's status with all copies, including those that have no task now.
+    pub(crate) fn describe(&self, status: &Mutex<LinkStatus>) -> LinkStatus {
+        let mut status = status.lock().clone();
+        let running = std::mem::take(&mut status.copies);
+        for CopyInfo { stream, copy, .. } in self.latest.lock().iter() {
+            let Some(copy) = copy else { continue };
+            let mut row = running.get(&stream.config.name).cloned().unwrap_or_default();
+            row.is_to_hub = copy.direction == CopyDirection::ToHub;
+            row.missed = copy.missed;
+            if row.is_to_hub {
+                row.backlog = stream.last_seq.saturating_sub(copy.position.map_or(0, |position| position.seq));
+            }
+            status.copies.insert(stream.config.name.clone(), row);
+        }
+
+        self.declared.add_problems(&mut status.copies);
+        status
     }
 
     /// Returns once the list is known, and keeps it current from then on. Without it, copied topics would also cross live.
@@ -53,6 +75,11 @@ impl CopyList {
         context.spawn(context.streams.on_copies_change(reload).await);
         let mut learned = context.streams.topics_learned();
         context.streams.opened().await;
+
+        let declaring = Arc::clone(self);
+        context.spawn(async move { declaring.declared.apply(&declaring.store).await });
+        self.declared.settled().await;
+
         // A replica that has just started may lack the last changes, until it hears from a leader.
         let stale_from = Instant::now() + LEADER_WAIT;
         while let Err(rejection) = self.load(Instant::now() >= stale_from).await {

@@ -1,0 +1,264 @@
+//! Keeps a node's roster current, and exchanges it with the other nodes.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use sinew_observe::wall_clock_ms;
+use sinew_peers::{AccessControl, AskError, Effort, Exchange, Subject};
+use sinew_uplink::State;
+use sinew_wire::PeerId;
+use sinew_wire::stream::CopyHealth;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use super::book::{Book, LinkRow, Record};
+use super::file;
+use crate::context::Context;
+use crate::status::LinkStatus;
+
+/// In the record of a node that has had leaves.
+const TAG: &str = "roster";
+
+const SUBJECT: Subject = Subject { channel: "roster", step: Duration::from_secs(10), max_answering: 64 };
+const MAX_ANSWER_BYTES: usize = 256 << 20;
+
+/// The questions.
+const LEAVES: &[u8] = b"leaves";
+const UPLINK: &[u8] = b"uplink";
+
+/// A reader waits 2 s for the news of its copy.
+const UPLINK_EFFORT: Effort = Effort { attempts: 2, deadline: Duration::from_secs(1) };
+const LEAVES_EFFORT: Effort = Effort { attempts: 2, deadline: Duration::from_secs(3) };
+
+/// How often the links are looked at. Each leaf adds a millisecond.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// How often a node with leaves asks the others, and saves times and backlogs.
+const REFRESH: Duration = Duration::from_secs(60);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Report {
+    sessions: Vec<LinkRow>,
+    leaves: BTreeMap<String, Record>,
+}
+
+pub(crate) struct RosterParts {
+    pub(crate) context: Arc<Context>,
+    pub(crate) access: AccessControl,
+    /// This node's name.
+    pub(crate) node: String,
+    pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) uplink: Box<dyn Fn() -> Option<LinkStatus> + Send + Sync>,
+    pub(crate) leaves: Box<dyn Fn() -> Vec<LinkStatus> + Send + Sync>,
+    /// The last status of each session that has ended.
+    pub(crate) ended: Mutex<mpsc::Receiver<LinkStatus>>,
+}
+
+pub(crate) struct Roster {
+    parts: RosterParts,
+    book: Mutex<Book>,
+    /// Held during a save.
+    path: Mutex<Option<PathBuf>>,
+    /// The holder's last answer, which all readers of this node share.
+    holder: tokio::sync::Mutex<Option<(Instant, Option<LinkRow>)>>,
+}
+
+impl std::fmt::Debug for Roster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Roster").finish_non_exhaustive()
+    }
+}
+
+impl Roster {
+    pub(crate) fn start(parts: RosterParts) -> Arc<Self> {
+        let context = Arc::clone(&parts.context);
+        let path = parts.data_dir.as_ref().map(|directory| directory.join(file::NAME));
+        let book = path.as_deref().map(file::load).unwrap_or_default();
+        let this = Arc::new(Self { parts, book: book.into(), path: path.into(), holder: Default::default() });
+
+        if let Some(mesh) = &context.services.mesh {
+            let roster = Arc::downgrade(&this);
+            mesh.answer(SUBJECT, move |exchange| {
+                let roster = roster.upgrade();
+                async move { roster.ok_or_else(|| AskError::unusable("the node stops"))?.answer(exchange).await }
+            });
+        }
+        context.spawn(Arc::clone(&this).follow());
+        this
+    }
+
+    async fn follow(self: Arc<Self>) {
+        let mut refreshed = None::<Instant>;
+        loop {
+            let has_sessions = self.sessions().iter().any(|row| !row.is_uplink());
+            let is_due = self.len() > 0 && refreshed.is_none_or(|at| at.elapsed() >= REFRESH);
+            if is_due {
+                if refreshed.replace(Instant::now()).is_none() {
+                    self.parts.context.services.mesh.iter().for_each(|mesh| mesh.set_tag(TAG, Some("1".to_owned())));
+                }
+                self.gather().await;
+            }
+
+            self.save(is_due && has_sessions).await;
+            tokio::time::sleep(PAUSE + Duration::from_millis(self.len() as u64)).await;
+        }
+    }
+
+    /// The number of leaves.
+    pub(crate) fn len(&self) -> usize {
+        self.book.lock().leaves.len()
+    }
+
+    /// Saves what the drain has changed.
+    pub(crate) async fn close(self: &Arc<Self>) {
+        self.sessions();
+        self.save(self.len() > 0).await;
+    }
+
+    async fn save(self: &Arc<Self>, even_without_news: bool) {
+        let has_news = std::mem::take(&mut self.book.lock().has_news);
+        if !has_news && !even_without_news {
+            return;
+        }
+
+        let this = Arc::clone(self);
+        let write = move || {
+            let path = this.path.lock();
+            let Some(path) = path.as_deref() else { return };
+            let book = this.book.lock().clone();
+            if let Err(error) = file::save(path, book) {
+                tracing::warn!(path = %path.display(), %error, "the roster of leaves could not be saved");
+            }
+        };
+        let _node_stops = spawn_blocking(write).await;
+    }
+
+    fn noted(&self, link: LinkStatus) -> LinkRow {
+        let now_ms = wall_clock_ms();
+        let mut row = LinkRow::new(link, &self.parts.node, now_ms);
+        self.book.lock().note(&mut row, now_ms);
+        row
+    }
+
+    fn uplink(&self) -> Option<LinkRow> {
+        (self.parts.uplink)().map(|link| self.noted(link))
+    }
+
+    /// This node's uplink, and then its sessions with leaves by name.
+    pub(crate) fn sessions(&self) -> Vec<LinkRow> {
+        let mut ended = self.parts.ended.lock();
+        let mut leaves = (self.parts.leaves)();
+        while let Ok(link) = ended.try_recv() {
+            self.noted(link);
+        }
+
+        leaves.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        self.uplink().into_iter().chain(leaves.into_iter().map(|link| self.noted(link))).collect()
+    }
+
+    /// [`Self::sessions`], and the other leaves that have had a loss.
+    pub(crate) fn with_losses(&self) -> Vec<LinkRow> {
+        let mut rows = self.sessions();
+        rows.extend(self.book.lock().absent(&rows, true, wall_clock_ms()));
+        rows
+    }
+
+    /// This node's uplink, and then all leaves of the realm by name.
+    pub(crate) async fn all(&self) -> Vec<LinkRow> {
+        let mut rows = self.sessions();
+        rows.extend(self.gather().await);
+        rows.extend(self.book.lock().absent(&rows, false, wall_clock_ms()));
+        rows.sort_by(|a, b| (&a.to, &a.name).cmp(&(&b.to, &b.name)));
+        rows
+    }
+
+    /// Merges the other nodes' records, and returns their sessions.
+    async fn gather(&self) -> Vec<LinkRow> {
+        let nodes = self.parts.context.services.mesh.as_ref().map(|mesh| mesh.tagged(TAG)).unwrap_or_default();
+        let asked: Vec<_> =
+            nodes.iter().filter(|node| node.up).map(|node| self.ask(node.peer, LEAVES, LEAVES_EFFORT)).collect();
+        let reports = join_all(asked).await;
+
+        let mut sessions = Vec::new();
+        let mut book = self.book.lock();
+        for report in reports.into_iter().flatten() {
+            book.merge(report.leaves, wall_clock_ms());
+            sessions.extend(report.sessions.into_iter().filter(|row| !row.is_uplink()));
+        }
+        book.tidy(|key| key.parse().is_ok_and(|key| self.parts.access.shared().is_revoked(key)));
+        sessions
+    }
+
+    /// `None` if the node gives no usable answer. The mesh logs and counts that.
+    async fn ask(&self, node: PeerId, question: &'static [u8], effort: Effort) -> Option<Report> {
+        let mesh = self.parts.context.services.mesh.as_ref()?;
+        let attempt = || async move {
+            let mut exchange = mesh.exchange(node, SUBJECT).await?;
+            exchange.send(Bytes::from_static(question)).await?;
+            let answer = exchange.receive(MAX_ANSWER_BYTES).await?;
+
+            let decoded = spawn_blocking(move || serde_json::from_slice::<Report>(&answer)).await;
+            decoded.map_err(AskError::unusable)?.map_err(AskError::unusable)
+        };
+        mesh.ask(node, SUBJECT, effort, attempt).await.ok()
+    }
+
+    async fn answer(self: Arc<Self>, mut exchange: Exchange) -> Result<(), AskError> {
+        let question = exchange.receive(64).await?;
+        let encode = move || {
+            let report = match &*question {
+                LEAVES => Report { sessions: self.sessions(), leaves: self.book.lock().leaves.clone() },
+                UPLINK => Report { sessions: self.uplink().into_iter().collect(), ..Report::default() },
+                _ => return Err(AskError::unusable("the question is unknown")),
+            };
+            serde_json::to_vec(&report).map_err(AskError::unusable)
+        };
+
+        let answer = spawn_blocking(encode).await.map_err(AskError::unusable)??;
+        exchange.send(answer.into()).await?;
+        exchange.finish().await;
+        Ok(())
+    }
+
+    /// The uplink, as the node that holds it sees it.
+    async fn held_uplink(&self) -> Option<LinkRow> {
+        let own = self.uplink();
+        let best = self.parts.context.candidates().into_iter().max_by_key(|(_, standing)| standing.state);
+        let Some((node, standing)) = best else { return own };
+        if own.as_ref().is_some_and(|own| own.is(State::Up) || standing.state == State::Standby) {
+            return own;
+        }
+
+        let mut holder = self.holder.lock().await;
+        if holder.as_ref().is_none_or(|(at, _)| at.elapsed() >= PAUSE) {
+            let report = self.ask(node, UPLINK, UPLINK_EFFORT).await;
+            *holder = Some((Instant::now(), report.and_then(|mut report| report.sessions.pop())));
+        }
+
+        // A node of 0.1.2 does not answer, but its record has the state.
+        let mut row = holder.as_ref().and_then(|(_, row)| row.clone()).or(own).unwrap_or_default();
+        standing.state.as_str().clone_into(&mut row.state);
+        Some(row)
+    }
+
+    pub(crate) async fn copy_health(&self, stream: &str) -> CopyHealth {
+        let Some(link) = self.held_uplink().await else {
+            let problem = Some("no running node of this realm has an --uplink".to_owned());
+            return CopyHealth { problem, ..CopyHealth::default() };
+        };
+
+        let copy = link.copies.iter().find(|copy| copy.stream == stream).cloned().unwrap_or_default();
+        let problem = match &link.problem {
+            _ if link.is(State::Up) => copy.problem,
+            Some(cause) => Some(format!("the uplink is down: {cause}")),
+            None => Some("the uplink is down".to_owned()),
+        };
+        CopyHealth { backlog: copy.backlog, problem, ..CopyHealth::default() }
+    }
+}
