@@ -362,9 +362,16 @@ impl Operator {
         Some(Step::Timeout(self.timers.remove(due).0, round))
     }
 
+    /// Whether it forms a quorum with the others that have told their height and are not ahead.
+    fn is_level_with_quorum(&self) -> bool {
+        let level = self.peers.all.iter().filter(|peer| (1..=self.tip().height).contains(&peer.height));
+        level.count() + 1 >= self.roster.quorum()
+    }
+
     pub fn poll(&mut self, now: Millis) -> Output {
         loop {
             self.advance(now);
+            self.pool.has_caught_up |= self.is_level_with_quorum();
             self.pool.seal(&self.rounds.tip, now, &mut self.out);
             if self.pool.has_work(self.tip()) {
                 self.rounds.start(&mut self.out);

@@ -1,6 +1,6 @@
 //! The entries that wait for a batch. Each operator has its own share, so none can crowd out another.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::Millis;
@@ -35,6 +35,9 @@ pub(crate) struct Pool {
     loose: VecDeque<Entry>,
     /// The number and the bytes of all own entries.
     waiting: (usize, usize),
+    /// Until then it signs only the bundle that follows its tip. A later one could be decided behind bundles that this
+    /// operator has forgotten with its directory, and repeat their ids.
+    pub(crate) has_caught_up: bool,
     next_seal: Millis,
     next_resend: Millis,
 }
@@ -42,7 +45,15 @@ pub(crate) struct Pool {
 impl Pool {
     pub(crate) fn new(signer: Signer, tip: &Tip, journal: &[Record]) -> Self {
         let (me, bundles) = (usize::from(signer.number()), vec![BTreeMap::new(); tip.next_bundle.len()]);
-        let mut pool = Self { signer, bundles, loose: VecDeque::new(), waiting: (0, 0), next_seal: 0, next_resend: 0 };
+        let mut pool = Self {
+            signer,
+            bundles,
+            loose: VecDeque::new(),
+            waiting: (0, 0),
+            has_caught_up: false,
+            next_seal: 0,
+            next_resend: 0,
+        };
         for record in journal {
             if let Record::Bundle(bundle) = record
                 && bundle.number >= tip.next_bundle[me]
@@ -50,8 +61,12 @@ impl Pool {
                 pool.bundles[me].insert(bundle.number, Arc::clone(bundle));
             }
         }
-        pool.waiting = pool.own_entries().fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.size()));
+        pool.count_waiting();
         pool
+    }
+
+    fn count_waiting(&mut self) {
+        self.waiting = self.own_entries().fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.size()));
     }
 
     pub(crate) fn own_bundles(&self) -> impl DoubleEndedIterator<Item = &Arc<Bundle>> {
@@ -80,7 +95,8 @@ impl Pool {
     pub(crate) fn next_seal(&self) -> Option<Millis> {
         let undecided = self.own_bundles().count() as u64;
         let at_once = undecided == 0 || self.loose.len() >= BUNDLE_ENTRIES;
-        (!self.loose.is_empty() && undecided < WINDOW).then_some(if at_once { 0 } else { self.next_seal })
+        let window = if self.has_caught_up { WINDOW } else { 1 };
+        (!self.loose.is_empty() && undecided < window).then_some(if at_once { 0 } else { self.next_seal })
     }
 
     /// Signs loose entries, and sends them to all operators, so that the next honest proposer has them.
@@ -153,14 +169,29 @@ impl Pool {
     pub(crate) fn remove(&mut self, decided: &Batch, now: Millis) {
         for bundle in &decided.bundles {
             let held = self.bundles[usize::from(bundle.origin)].remove(&bundle.number);
-            let Some(own) = held.filter(|_| bundle.origin == self.signer.number()) else { continue };
+            if bundle.origin != self.signer.number() {
+                continue;
+            }
+
             self.next_resend = now + RESEND;
-            if own.is_copy_of(bundle) {
-                self.waiting = (self.waiting.0 - own.entries.len(), self.waiting.1 - (own.size() - BUNDLE_OVERHEAD));
-            } else {
-                // The number was used before this operator lost its directory.
-                self.loose.extend(own.entries.iter().cloned());
+            match held {
+                Some(own) if own.is_copy_of(bundle) => {
+                    self.waiting =
+                        (self.waiting.0 - own.entries.len(), self.waiting.1 - (own.size() - BUNDLE_OVERHEAD));
+                }
+                displaced => self.recall(bundle, displaced.as_deref()),
             }
         }
+    }
+
+    /// Learns of a bundle that this operator signed before it lost its directory.
+    fn recall(&mut self, forgotten: &Bundle, displaced: Option<&Bundle>) {
+        for entry in displaced.iter().flat_map(|bundle| &bundle.entries).rev() {
+            self.loose.push_front(entry.clone());
+        }
+
+        let stored: BTreeSet<_> = forgotten.entries.iter().map(|entry| &entry.id).collect();
+        self.loose.retain(|entry| !stored.contains(&entry.id));
+        self.count_waiting();
     }
 }

@@ -95,10 +95,42 @@ fn votes_of_more_than_f_lead_to_a_far_round() {
     assert!(operator.poll(0).records.contains(&first_vote), "rule 3");
 }
 
+fn hear_height(operator: &mut Operator, height: u64) {
+    (0..3).for_each(|from| operator.receive(from, Ok(Message::Status { height, entries: 0, caught: 0 }), 0).unwrap());
+}
+
+#[test]
+fn an_id_that_is_retried_while_its_operator_catches_up_is_not_signed_into_a_free_place() {
+    let (mut operator, keys) = operator();
+    let named = |id: &str| Entry { id: id.to_owned(), ..entry(1) };
+    hear_height(&mut operator, 4);
+
+    let mut records = Vec::new();
+    for (id, now) in ["c", "new", "b", "a"].into_iter().zip((0..).step_by(100)) {
+        operator.submit(named(id)).unwrap();
+        records.extend(operator.poll(now).records);
+    }
+
+    for (id, number) in ["a", "b", "c"].into_iter().zip(0..) {
+        let batch = Batch::new(operator.tip(), vec![Bundle::new(&keys[3], number, vec![named(id)])]);
+        let certificate = Certificate(votes(&keys[..3], Kind::Precommit, number + 1, 0, Some(batch.hash)));
+        operator.receive(0, Ok(Message::Page(vec![Decided { batch, certificate }])), 400).unwrap();
+        records.extend(operator.poll(400).records);
+    }
+
+    let in_free_places = records.iter().flat_map(|record| match record {
+        Record::Bundle(bundle) if bundle.number >= 3 => bundle.entries.clone(),
+        _ => Vec::new(),
+    });
+    assert_eq!(in_free_places.collect::<Vec<_>>(), [named("new")]);
+    assert_eq!(operator.waiting(), 1);
+}
+
 #[test]
 fn waiting_entries_are_bounded_and_survive_a_restart() {
     for (bytes, most) in [(1, 10_000), (MAX_ENTRY, 255)] {
         let (mut operator, keys) = operator();
+        hear_height(&mut operator, 1);
         assert_eq!((0..).take_while(|_| operator.submit(entry(bytes)).is_ok()).count(), most);
         let records = operator.poll(0).records;
         assert_eq!(operator.submit(entry(bytes)), Err(Overloaded));
