@@ -54,6 +54,8 @@ pub(crate) enum StoreCommand {
     },
     /// Switch the log to the newest format once all replicas run this release; 0.1.2 and older cannot use it then
     Upgrade,
+    /// Confirm that the clock is right after the store was off for over 7 days; what is too old then expires
+    ConfirmTime,
     /// Copy the replica on this host, whether or not its node is running
     Backup {
         /// Directory for the backup; a node can later use it as its --data-dir

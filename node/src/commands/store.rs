@@ -25,6 +25,7 @@ pub(crate) async fn run(store: Store, common: Common, output: Output) -> Result<
         StoreCommand::Replace { old, new } => StoreRequest::Replace { old, new },
         StoreCommand::Want { replicas } => StoreRequest::Want { replicas },
         StoreCommand::Upgrade => StoreRequest::Upgrade,
+        StoreCommand::ConfirmTime => StoreRequest::ConfirmTime,
         StoreCommand::Backup { dir, host } => return backup(&dir, &host, &common, output),
         StoreCommand::Recover { force, skip_ahead } => return recover(force, skip_ahead, &common, output).await,
     };
@@ -66,6 +67,12 @@ fn print_status(status: &Status, output: Output) -> Result<()> {
     if status.replicas.iter().filter(|replica| replica.role != "read-only").count() < status.wanted.into() {
         output
             .say(format_args!("{} replicas are wanted; the others are added when suitable nodes join", status.wanted));
+    }
+    if status.unconfirmed_ms > 0 {
+        output.say(format_args!(
+            "retention by age leaves out a jump of {} days; set the clock, or run `sinew store confirm-time` if it is right",
+            status.unconfirmed_ms / 86_400_000
+        ));
     }
     if status.may_upgrade() {
         output.say("the log has an earlier format, with limits that `sinew store upgrade` lifts");

@@ -24,6 +24,10 @@ pub(super) fn warnings(store: &Value) -> Vec<String> {
         warnings.extend(names.map(|name| format!("the disk of {name} {fault}")));
     }
 
+    if store["time_unconfirmed"] == true {
+        warnings.push("retention by age waits, because the clock has jumped ahead (see `sinew store`)".to_owned());
+    }
+
     warnings.extend(store["second_log_on"].as_str().map(|nodes| format!("a second log is on {nodes}")));
     warnings
 }

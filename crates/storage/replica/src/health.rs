@@ -54,6 +54,7 @@ impl StoreHealth {
             differ: count(|replica| replica.differs),
             full: 0,
             format: status.format,
+            jump: status.unconfirmed_ms > 0,
         };
 
         // A replica of an earlier release sends no notice of its disk.
@@ -112,6 +113,7 @@ impl StoreHealth {
             "full_disks": self.disks(DiskFault::Full),
             "stalled_disks": self.disks(DiskFault::Stalled),
             "full_streams": self.counts.full,
+            "time_unconfirmed": self.counts.jump,
             "second_log_on": self.losers,
             "free_bytes": self.free_bytes,
         })
@@ -129,6 +131,7 @@ impl StoreHealth {
             ("low_disks", health.disks(DiskFault::Low).len() as u64),
             ("full_disks", health.disks(DiskFault::Full).len() as u64),
             ("stalled_disks", health.disks(DiskFault::Stalled).len() as u64),
+            ("time_unconfirmed", health.counts.jump.into()),
             ("second_log", health.losers.is_some().into()),
         ]
     }

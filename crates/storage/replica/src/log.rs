@@ -165,6 +165,15 @@ impl Log {
         locate::why_unavailable(&self.shared)
     }
 
+    /// The log's time a moment ago, if this node leads.
+    pub(crate) fn time(&self) -> u64 {
+        self.shared.time.lock().now
+    }
+
+    pub(crate) fn note_hub_clock(&self, date: u64) {
+        self.shared.time.lock().hub = Some((date, Instant::now()));
+    }
+
     /// Registers the metrics.
     pub fn export(&self, readings: &Readings) {
         crate::metrics::export(&self.shared, readings);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sinew_store::{Extent, Kind, Record, Tables};
+use sinew_stream::Calendar;
 pub use sinew_stream::Location;
 
 use crate::channel::Channel;
@@ -14,7 +15,7 @@ use crate::error::Result;
 pub struct Batch {
     /// Its position in the log. Indexes rise, with gaps.
     pub index: u64,
-    /// Log time in milliseconds since 1970. It never goes back.
+    /// Log time in milliseconds. It never goes back.
     pub time: u64,
     /// The proposed items, concatenated. Empty if only time has passed.
     pub data: Bytes,
@@ -57,6 +58,10 @@ pub trait Application: Send + Sync + 'static {
     /// How many streams refuse messages, because they are at their limit.
     fn full_streams(&self) -> usize {
         0
+    }
+    /// The dates of the log's times.
+    fn calendar(&self) -> Arc<Calendar> {
+        Arc::default()
     }
     /// The log time at which the state needs a batch, even an empty one.
     fn next_due(&self) -> Option<u64>;

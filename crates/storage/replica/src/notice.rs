@@ -56,6 +56,9 @@ pub(crate) struct Counts {
     /// Streams that refuse messages.
     pub(crate) full: u16,
     pub(crate) format: u8,
+    /// A jump of the clock waits for its confirmation.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) jump: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,7 +97,16 @@ impl Notice {
 #[test]
 fn the_longest_notice_fits_into_a_tag() {
     let claim = Claim { log: u64::MAX, standing: Standing::Guest, voters: 5 };
-    let counts = Counts { may_fail: None, copies: 16, behind: 16, missing: 16, differ: 16, full: u16::MAX, format: 99 };
+    let counts = Counts {
+        may_fail: None,
+        copies: 16,
+        behind: 16,
+        missing: 16,
+        differ: 16,
+        full: u16::MAX,
+        format: 99,
+        jump: true,
+    };
     let notice =
         Notice { lost: Some(u64::MAX), disk: Some(DiskFault::Stalled), counts: Some(counts), ..Notice::new(claim) };
 

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use sinew_observe::{Counter, Histogram};
 use sinew_store::{Record, Store, Tables, Vote};
+use sinew_stream::Calendar;
 use sinew_wire::{Features, PeerId};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
@@ -163,6 +164,18 @@ pub(crate) struct Local {
     pub(crate) vote: Option<Vote>,
 }
 
+/// What the replica's task and the rest of the node tell each other about the time.
+#[derive(Debug, Default)]
+pub(crate) struct Time {
+    /// The log's time and calendar, a moment ago.
+    pub(crate) now: u64,
+    pub(crate) calendar: Arc<Calendar>,
+    /// The hub's clock, and when it was told.
+    pub(crate) hub: Option<(u64, Instant)>,
+    /// An operator has just confirmed the date.
+    pub(crate) is_confirmed: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) fsync: Histogram,
@@ -186,6 +199,7 @@ pub(crate) struct Shared {
     pub(crate) local: Mutex<Local>,
     pub(crate) view: watch::Sender<View>,
     pub(crate) overview: Mutex<Overview>,
+    pub(crate) time: Mutex<Time>,
     pub(crate) proposals: Mutex<Proposals>,
     /// Signals that `proposals` has shrunk.
     pub(crate) room: Notify,
@@ -227,6 +241,7 @@ impl Shared {
             local: Mutex::default(),
             view: watch::Sender::default(),
             overview: Mutex::default(),
+            time: Mutex::default(),
             proposals: Mutex::default(),
             room: Notify::new(),
             wake: Notify::new(),
@@ -475,7 +490,9 @@ impl Shared {
             Phase::Stopped(_) => Status::default(),
             Phase::Running(running) => {
                 let overview = self.overview.lock().clone();
+                let unconfirmed_ms = self.time.lock().calendar.unconfirmed_ms();
                 Status {
+                    unconfirmed_ms,
                     bytes: running.store.bytes(),
                     index_bytes: running.tables.sizes().stored_bytes,
                     ..overview.status()

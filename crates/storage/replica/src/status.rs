@@ -25,6 +25,8 @@ pub enum StoreRequest {
     Recover { confirm: bool },
     /// A confirmed `Recover`, after which no stream gives a number that it may have given before.
     RecoverAhead,
+    /// Says that the clock is right, so that [`Status::unconfirmed_ms`] counts for the ages of messages.
+    ConfirmTime,
 }
 
 /// The log as one replica sees it.
@@ -50,6 +52,8 @@ pub struct Status {
     pub wanted: u8,
     /// How many more voters may fail. `None` if no majority is up and has room.
     pub may_fail: Option<u8>,
+    /// How far the clock was ahead of the log at a start, while nobody has confirmed that so much time has passed.
+    pub unconfirmed_ms: u64,
     /// What needs an operator's attention.
     pub problem: Option<String>,
     /// All replicas.

@@ -113,6 +113,10 @@ impl State {
                 Ok(selection) => return Outcome::Leased(selection),
                 Err(rejection) => Response::Rejected(rejection),
             },
+            Item::Clock(reading) => {
+                self.note_clock(reading);
+                Response::Done
+            }
             Item::Closed(client) => {
                 self.clients.close(client, self.common.now);
                 Response::Done

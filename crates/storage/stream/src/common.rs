@@ -1,7 +1,9 @@
 //! What all streams share.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
+use crate::calendar::Calendar;
 use crate::epochs::Term;
 use crate::run::Run;
 use crate::tables::Tables;
@@ -24,6 +26,9 @@ pub const JOBS_FORMAT: u8 = 6;
 
 /// The format of the log from which one write of a node can hold the messages of many publishers.
 pub const PLAIN_WRITES_FORMAT: u8 = 6;
+
+/// The format of the log from which its time is apart from the wall clock. See [`Calendar`].
+pub const CALENDAR_FORMAT: u8 = 6;
 
 /// The runs that a job such as expiry or a purge removes at once. It takes some milliseconds.
 pub(crate) const STEP: usize = 2_048;
@@ -52,8 +57,9 @@ pub(crate) struct Common {
     pub(crate) has_incarnations: bool,
     /// Whether the log has switched to [`PLAIN_WRITES_FORMAT`].
     pub(crate) has_plain_writes: bool,
-    /// The time of the last batch, in milliseconds since 1970.
+    /// The time of the last batch, in milliseconds. Clients see only its date in `calendar`.
     pub(crate) now: u64,
+    pub(crate) calendar: Arc<Calendar>,
     pub(crate) runs: u64,
     /// The keys of the streams with `keep_last`.
     pub(crate) keys: u64,
@@ -80,12 +86,17 @@ impl Common {
             has_incarnations: false,
             has_plain_writes: false,
             now: 0,
+            calendar: Arc::default(),
             runs: 0,
             keys: 0,
             stored: (0, 0),
             recent,
             recent_order,
         }
+    }
+
+    pub(crate) fn date(&self) -> u64 {
+        self.calendar.date(self.now)
     }
 
     /// How much of a job may be done now. Before the switch, that is all of it.

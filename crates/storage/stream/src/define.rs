@@ -35,7 +35,8 @@ impl State {
         }
         let (stream, common) = self.edit(self.named(&name)?.id);
         let was = stream.retention();
-        stream.ruled.get_or_insert_with(|| Box::new(Ruled { created: common.now, ..Ruled::default() })).rules = rules;
+        stream.ruled.get_or_insert_with(|| Box::new(Ruled { created: common.date(), ..Ruled::default() })).rules =
+            rules;
         stream.skip_to(next_seq, 0, common);
         if was != Retention::Interest {
             stream.drop_unneeded(common);
@@ -67,7 +68,7 @@ impl State {
         let before_start = if is_new && start == Start::Last { 0 } else { consumer.progress.next - 1 };
         let delivered = Mark { delivery: 0, seq: before_start };
         let tally = consumer.tally.get_or_insert_with(|| {
-            Box::new(Tally { created: common.now, before_start, delivered, ..Tally::default() })
+            Box::new(Tally { created: common.date(), before_start, delivered, ..Tally::default() })
         });
         let has_moved = tally.rules.push != rules.push;
         (tally.rules, tally.active) = (rules, common.now);

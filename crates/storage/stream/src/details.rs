@@ -7,7 +7,7 @@ use sinew_wire::stream::{
     CatalogPage, CatalogRow, CatalogStream, ConsumerDetails, List, Mark, PAGE_BYTES, Rejection, Response, StreamDetails,
 };
 
-use crate::common::MAX_SCAN;
+use crate::common::{Common, MAX_SCAN};
 use crate::consumer::Consumer;
 use crate::read::{after, page_of, size_of_texts};
 use crate::state::State;
@@ -24,7 +24,7 @@ impl State {
     pub fn stream_details(&self, list: &List, with_gaps: bool) -> Result<Response, Rejection> {
         let tables = &*self.common.tables;
         let streams = self.listed(list)?.map(|stream| {
-            let mut details = stream.details(tables);
+            let mut details = stream.details(&self.common);
             if list.name.is_some() {
                 details.topics = details.topics.or_else(|| stream.count_topics(tables));
                 details.gaps = if with_gaps { stream.gaps(tables) } else { Vec::new() };
@@ -46,7 +46,7 @@ impl State {
         let (consumers, more) = page_of(consumers, |details| {
             (&details.config.name, codec::encode(&details.rules).len() + size_of_texts(&details.config.filter))
         });
-        Ok(Response::ConsumerDetails(Box::new(stream.details(&*self.common.tables)), consumers, more))
+        Ok(Response::ConsumerDetails(Box::new(stream.details(&self.common)), consumers, more))
     }
 
     /// The rows of the catalog from `offset` on, as far as they fit into a response.
@@ -77,7 +77,7 @@ impl State {
 }
 
 impl Stream {
-    fn details(&self, tables: &dyn Tables) -> StreamDetails {
+    fn details(&self, common: &Common) -> StreamDetails {
         StreamDetails {
             config: self.config.clone(),
             rules: self.rules().cloned(),
@@ -85,8 +85,11 @@ impl Stream {
             created_ms: self.ruled.as_ref().map_or(0, |ruled| ruled.created),
             messages: self.index.messages,
             bytes: self.index.bytes,
-            first: self.index.oldest().map_or((self.last_seq + 1, 0), |run| (run.first(), run.time)),
-            last: (self.last_seq, self.newest(tables).map_or(0, |run| run.time)),
+            first: self
+                .index
+                .oldest()
+                .map_or((self.last_seq + 1, 0), |run| (run.first(), common.calendar.date(run.time))),
+            last: (self.last_seq, self.newest(&*common.tables).map_or(0, |run| common.calendar.date(run.time))),
             consumers: self.consumers.len() as u32,
             topics: self.keys.filter(|_| self.sweep.is_none()).or_else(|| self.index.few_topics()),
             gaps: Vec::new(),

@@ -42,7 +42,7 @@ impl State {
         let (stream, common) = self.edit(stream_id);
         let stored = message.map(|Imported { label, time_ms, .. }| {
             let time = stream.skip_to(if is_alone { seq } else { 0 }, time_ms, common);
-            let label = Arc::new(aged(label, time.saturating_sub(time_ms)));
+            let label = Arc::new(aged(label, common.calendar.date(time).saturating_sub(time_ms)));
             stream.store_at(time, Span::whole(block.at, 1), &label, common)
         });
         if is_alone {
@@ -72,11 +72,14 @@ impl State {
         Err(Rejection::Conflict(format!("{} does not store {} here", stream.config.name, label.topic)))
     }
 
-    /// The number, the time and the time to live of the last message on a topic of a stream.
+    /// The number, the date and the time to live of the last message on a topic of a stream.
     pub fn last_on(&self, stream: &str, topic: &str) -> Option<(u64, u64, u64)> {
         let stream = self.named(stream).ok()?;
         let last = stream.index.last_on(topic, stream.last_seq, self.tables())?;
-        stream.index.get(last, self.tables()).map(|run| (run.last, run.time, run.label.ttl_ms))
+        stream
+            .index
+            .get(last, self.tables())
+            .map(|run| (run.last, self.common.calendar.date(run.time), run.label.ttl_ms))
     }
 
     /// The number before which a consumer has finished all messages.

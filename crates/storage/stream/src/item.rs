@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use sinew_wire::stream::{Append, Operation, Pull, Sequence};
 use sinew_wire::{DecodeError, Features, PeerId};
 
+use crate::calendar::ClockReading;
 use crate::copy_step::CopyStep;
 
 /// Identifies a client across its reconnects. Clients that share a key differ in `instance`.
@@ -65,6 +66,8 @@ pub enum Item {
         /// The login.
         account: Box<Account>,
     },
+    /// What the leader knows of the wall clock. It needs format 6 of the log.
+    Clock(ClockReading),
 }
 
 /// A login with its quotas. The log knows no access list, so each write brings them along.
@@ -109,7 +112,7 @@ impl Item {
             Self::Write { operation, .. } | Self::Unnumbered(_, operation) | Self::Charged { operation, .. } => {
                 Some(operation)
             }
-            Self::Pull(_) | Self::Closed(_) | Self::Copy(..) | Self::Plain { .. } => None,
+            Self::Pull(_) | Self::Closed(_) | Self::Copy(..) | Self::Plain { .. } | Self::Clock(_) => None,
         }
     }
 
@@ -126,7 +129,7 @@ impl Item {
             Self::Charged { .. } => Features::RIGHTS,
             Self::Copy(_, step) if step.needs_histories() => Features::PLAIN_WRITES,
             Self::Copy(..) => Features::STREAM_COPIES,
-            Self::Plain { .. } => Features::PLAIN_WRITES,
+            Self::Plain { .. } | Self::Clock(_) => Features::PLAIN_WRITES,
             _ => self.operation().map(Operation::needs).unwrap_or_default(),
         }
     }

@@ -96,7 +96,7 @@ impl State {
         job.attempts = open.deliveries;
         job.error = consumer.open.error(seq, open, tables);
         if let Phase::Leased { until, .. } | Phase::Delayed { until } = open.phase {
-            job.due_ms = Some(until);
+            job.due_ms = Some(self.common.calendar.date(until));
         }
         Some(job)
     }

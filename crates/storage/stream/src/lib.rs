@@ -11,9 +11,11 @@
 
 #![warn(missing_docs)]
 
+mod ages;
 mod append;
 mod apply;
 mod backlog;
+mod calendar;
 mod cause;
 mod clients;
 mod common;
@@ -64,8 +66,10 @@ mod whole_snapshot;
 mod work;
 
 pub use apply::{Effects, Outcome};
+pub use calendar::{Calendar, ClockReading, FIRST_DATE, PLAUSIBLE_PAUSE_MS, Witness};
 pub use common::{
-    COPIES_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT,
+    CALENDAR_FORMAT, COPIES_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT,
+    UNBOUNDED_FORMAT,
 };
 pub use copy_step::{CopyPage, CopyStep, CopyTarget, starts_empty};
 pub use incarnation::incarnation;

@@ -58,7 +58,12 @@ impl Pairs {
 
     /// The first pair whose first number is above `number`.
     pub(crate) fn after(&self, number: u64, tables: &dyn Tables) -> Option<Pair> {
-        Self { floor: (number + 1, 0), ..self.clone() }.take(u64::MAX, 1, tables).pop()
+        self.starting_at((number + 1, 0), 1, tables).pop()
+    }
+
+    /// Up to `limit` pairs from `floor` on.
+    pub(crate) fn starting_at(&self, floor: Pair, limit: usize, tables: &dyn Tables) -> Vec<Pair> {
+        Self { floor, ..self.clone() }.take(u64::MAX, limit, tables)
     }
 
     pub(crate) fn first(&mut self, tables: &dyn Tables) -> Option<Pair> {

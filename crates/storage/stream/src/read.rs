@@ -88,8 +88,9 @@ impl State {
         let stream = self.with_id_and_name(fetch.stream_id, &fetch.stream)?;
         let (filter, tables) = (Filter::new(&fetch.topics, fetch.filtered)?, &*self.common.tables);
         let first_live = fetch.live_after.saturating_add(1);
-        if fetch.since_ms > 0 {
-            let since = stream.index.first_since(fetch.since_ms, page.next, tables);
+        let since_ms = if fetch.since_ms > 0 { self.common.calendar.time(fetch.since_ms) } else { 0 };
+        if since_ms > 0 {
+            let since = stream.index.first_since(since_ms, page.next, tables);
             page.next = page.next.max(since.unwrap_or(stream.last_seq + 1).min(first_live));
         }
         // Gaps count as missed among the live messages, so only the ones before them may be skipped by topic.
@@ -110,7 +111,7 @@ impl State {
             page.missed += missed;
             page.next = run.as_ref().map_or(first, |run| run.last + 1);
             let Some(run) = run else { break };
-            let matches = filter.matches(&run.label.topic) && run.time >= fetch.since_ms;
+            let matches = filter.matches(&run.label.topic) && run.time >= since_ms;
             let must_be_current = matches && fetch.current_only && run.last < first_live;
             // Looking up a key takes as long as reading eight runs.
             steps += if must_be_current { 8 } else { 1 };

@@ -102,6 +102,7 @@ impl Refill {
                 };
                 self.store_all(runs.into_iter().map(append), block);
             }
+            Item::Clock(reading) if block.at.batch > self.saved => self.state.note_clock(reading),
             Item::Closed(client) => self.clients.close(client, self.state.common.now),
             _ => {}
         }

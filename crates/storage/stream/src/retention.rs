@@ -117,22 +117,43 @@ impl Stream {
     /// When [`Stream::trim`], [`Stream::expire`] or a consumer has something to do.
     pub(crate) fn next_due(&mut self, common: &Common) -> Option<u64> {
         let has_chores = self.ruled.as_ref().is_some_and(|ruled| !ruled.chores.is_empty());
-        let unfinished = (has_chores || self.sweep.is_some() || self.excess().is_some()).then_some(0);
+        let unfinished =
+            (has_chores || self.sweep.is_some() || self.review.is_some() || self.excess().is_some()).then_some(0);
         let expiry = self.expiries.first(&*common.tables).map(|(due, _)| due);
-        let messages =
-            self.oldest_expiry().into_iter().chain(expiry).map(|due| due.div_ceil(STEP_MS).saturating_mul(STEP_MS));
+        let messages = self
+            .oldest_expiry(common)
+            .into_iter()
+            .chain(expiry)
+            .map(|due| due.div_ceil(STEP_MS).saturating_mul(STEP_MS));
         let consumers = self.consumers.values_mut().filter_map(|consumer| consumer.next_due(&*common.tables));
         messages.chain(unfinished).chain(consumers).min()
     }
 
     /// When the oldest run becomes too old.
-    fn oldest_expiry(&self) -> Option<u64> {
-        Some(self.index.oldest()?.time.saturating_add(millis(self.config.keep?)))
+    fn oldest_expiry(&self, common: &Common) -> Option<u64> {
+        let time = self.index.oldest()?.time;
+        Some(time.saturating_add(millis(self.config.keep?)).saturating_sub(common.calendar.paused_since(time)))
+    }
+
+    /// Goes on removing the runs whose time to live has ended in a pause of the log.
+    fn review_expiries(&mut self, steps: usize, common: &mut Common) {
+        let Some(next) = self.review else { return };
+        let expiries = self.expiries.starting_at(next, steps, &*common.tables);
+        self.review = expiries.last().map(|(due, last)| (*due, last + 1));
+
+        for (due, last) in expiries {
+            if let Some(run) = self.index.get(last, &*common.tables)
+                && due.saturating_sub(common.calendar.paused_since(run.time)) <= common.now
+            {
+                self.expire_run(&run, common);
+            }
+        }
     }
 
     pub(crate) fn expire(&mut self, mut steps: usize, common: &mut Common) {
+        self.review_expiries(steps, common);
         while steps > 0
-            && self.oldest_expiry().is_some_and(|due| due <= common.now)
+            && self.oldest_expiry(common).is_some_and(|due| due <= common.now)
             && let Some(oldest) = self.index.oldest().cloned()
         {
             (self.trimmed, steps) = (oldest.last, steps - 1);

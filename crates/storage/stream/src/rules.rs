@@ -98,10 +98,10 @@ impl Stream {
         )
     }
 
-    /// Makes `seq` the next number. Returns the time that is nearest to `time` and keeps the runs in order.
-    pub(crate) fn skip_to(&mut self, seq: u64, time: u64, common: &Common) -> u64 {
+    /// Makes `seq` the next number. Returns the time that is nearest to `date` and keeps the runs in order.
+    pub(crate) fn skip_to(&mut self, seq: u64, date: u64, common: &Common) -> u64 {
         self.last_seq = self.last_seq.max(seq.saturating_sub(1));
-        time.min(common.now).max(self.newest(&*common.tables).map_or(0, |run| run.time))
+        common.calendar.time(date).min(common.now).max(self.newest(&*common.tables).map_or(0, |run| run.time))
     }
 
     pub(crate) fn newest(&self, tables: &dyn Tables) -> Option<Run> {

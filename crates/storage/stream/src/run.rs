@@ -154,7 +154,8 @@ impl Piece {
         self.run.span.skip + self.run.span.messages < self.run.span.entries
     }
 
-    /// Appends its entries to `out` and describes them. `block` holds the bytes at [`Piece::location`].
+    /// Appends its entries to `out` and describes them. `block` holds the bytes at [`Piece::location`]. A client must
+    /// get the [date](crate::Calendar::date) of the time.
     pub fn extract(&self, block: &[u8], out: &mut Vec<u8>) -> StoredRun {
         let Span { entries, skip, messages, .. } = self.run.span;
         let block = if block.is_empty() { &[0; entry::FIXED_LEN] } else { block };

@@ -38,7 +38,7 @@ impl State {
             started_at: scan.started_at.unwrap_or(stream.last_seq),
             last_per_topic: scan.last_per_topic && stream.config.keep_last != Some(1),
         };
-        let from = stream.seq_of(scan.from, &*self.common.tables);
+        let from = stream.seq_of(scan.from, &self.common);
         let (messages, through) = view.count(scan.count_from.unwrap_or(from).max(1));
         let (pieces, next, has_more) = view.page(from, scan.max.into());
         let page = Page { next, at_end: next > stream.last_seq, ..Page::default() };

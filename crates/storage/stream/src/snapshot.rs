@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use sinew_wire::codec;
 use sinew_wire::stream::{ConsumerConfig, Response, StreamConfig};
 
+use crate::calendar::Calendar;
 use crate::consumer::{Consumer, Progress, SetAside};
 use crate::epochs::Epochs;
 use crate::index::Index;
@@ -42,6 +43,8 @@ const TERM: u8 = 13;
 const EPOCHS: u8 = 14;
 const STREAM_LOGIN: u8 = 20;
 const CONSUMER_LOGIN: u8 = 21;
+const CALENDAR: u8 = 30;
+const REVIEW: u8 = 31;
 
 #[derive(Serialize, Deserialize)]
 struct StreamNumbers {
@@ -83,6 +86,7 @@ impl State {
             let Stream { id, last_seq, trimmed, keys, config, index, sweep, expiries, .. } = stream;
             let numbers = StreamNumbers { id: *id, last_seq: *last_seq, trimmed: *trimmed, keys: *keys };
             put(out, STREAM, &(numbers, config, index, sweep, expiries));
+            stream.review.iter().for_each(|next| put(out, REVIEW, next));
             stream.login.iter().for_each(|login| put(out, STREAM_LOGIN, login));
             if let Some(lineage) = &stream.lineage {
                 put(out, LINEAGE, &(lineage, stream.copy));
@@ -118,6 +122,9 @@ impl State {
                 .responses
                 .iter()
                 .for_each(|(number, response)| put(out, RESPONSE, &(client, known.expires, number, response)));
+        }
+        if *self.common.calendar != Calendar::default() {
+            put(out, CALENDAR, &*self.common.calendar);
         }
         self.trash.0.iter().for_each(|range| put(out, TRASH, range));
         self.removed.0.iter().collect::<Vec<_>>().chunks(CHUNK).for_each(|hashes| put(out, REMOVED, &hashes));
@@ -226,6 +233,8 @@ impl State {
                 let (client, expires, number, response): (ClientId, u64, u64, Response) = decode(record)?;
                 self.clients.keep_until(client, expires).responses.push_back((number, response));
             }
+            CALENDAR => self.common.calendar = decode::<Calendar>(record)?.into(),
+            REVIEW => stream?.review = Some(decode(record)?),
             TRASH => self.trash.0.push_back(decode(record)?),
             REMOVED => self.removed.0.extend(decode::<Vec<u64>>(record)?),
             END => {

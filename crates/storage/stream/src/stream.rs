@@ -66,6 +66,8 @@ pub(crate) struct Stream {
     pub(crate) sweep: Option<String>,
     /// Expiry and last sequence number of the runs with a time to live.
     pub(crate) expiries: Pairs,
+    /// After a pause of the log was confirmed: the next of `expiries` that may have passed during it.
+    pub(crate) review: Option<(u64, u64)>,
     pub(crate) consumers: BTreeMap<String, Consumer>,
     pub(crate) ruled: Option<Box<Ruled>>,
     /// Every stream has one from format 5 of the log on.
@@ -88,6 +90,7 @@ impl Stream {
             keys: config.keep_last.map(|_| 0),
             sweep: None,
             expiries: Pairs::new(Section::Expiries, id),
+            review: None,
             consumers: BTreeMap::new(),
             ruled: None,
             lineage: None,
@@ -146,11 +149,11 @@ impl Stream {
         self.epochs.note(numbers, common.term, common.now);
     }
 
-    pub(crate) fn seq_of(&self, start: Start, tables: &dyn Tables) -> u64 {
+    pub(crate) fn seq_of(&self, start: Start, common: &Common) -> u64 {
         let seq = match start {
             Start::First => self.index.oldest().map(Run::first),
             Start::Seq(seq) => Some(seq.max(1)),
-            Start::TimeMs(time) => self.index.first_since(time, 0, tables),
+            Start::TimeMs(date) => self.index.first_since(common.calendar.time(date), 0, &*common.tables),
             _ => None,
         };
         seq.unwrap_or(self.last_seq + 1)

@@ -90,7 +90,7 @@ impl State {
         if !filtered && named.topics != stream.config.topics {
             return Err(Rejection::Conflict(format!("the topics of {} have changed", named.stream)));
         }
-        let (next, index) = (stream.seq_of(start, &*self.common.tables), &stream.index);
+        let (next, index) = (stream.seq_of(start, &self.common), &stream.index);
         let filter = filter.unwrap_or_default();
         let mut consumer = Consumer::new(
             named.config(filtered),

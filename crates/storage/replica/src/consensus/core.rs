@@ -109,7 +109,7 @@ pub(super) struct Contact {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LogClock {
     pub(super) term: u64,
-    /// The moment in milliseconds since 1970.
+    /// The moment in the log's time.
     pub(super) time: u64,
     /// The same moment as a value of [`Core::now`].
     pub(super) started: u64,
@@ -124,6 +124,8 @@ pub(crate) struct Core {
     pub(crate) report: Report,
     /// Set by the caller while it cannot apply more. The replica then takes no batches from the leader.
     pub(crate) is_busy: bool,
+    /// Set by a caller that calls [`Core::lead_from`] in a log with a calendar.
+    pub(crate) has_timekeeper: bool,
     pub(super) node: RawNode<Tail>,
     pub(super) limits: Limits,
     pub(super) writes: Writes,
@@ -165,6 +167,7 @@ impl Core {
             now: 0,
             report: Report::default(),
             is_busy: false,
+            has_timekeeper: false,
             node,
             limits,
             writes: Writes::default(),

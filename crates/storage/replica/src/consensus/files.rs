@@ -148,7 +148,8 @@ pub(crate) fn recover(
         salvage.is_index_lost.then(|| rebuild(directory, &saved, salvage.last, clock)).transpose()?.unzip();
 
     let lost = salvage.lost.iter().map(|range| (*range.start(), *range.end())).collect();
-    let recovery = Recovery { last_batch: salvage.last, last_time: salvage.time, lost, index, ..Recovery::default() };
+    let last_time = if salvage.time > 0 { application.calendar().date(salvage.time) } else { 0 };
+    let recovery = Recovery { last_batch: salvage.last, last_time, lost, index, ..Recovery::default() };
     if mode == RecoveryMode::Preview {
         if rebuilt.is_some() {
             Keeper::remove_all_but(directory, saved.tables())?;
@@ -174,7 +175,7 @@ pub(crate) fn recover(
     let checkpoint = unsaved.lock().take();
     checkpoint.map(|checkpoint| checkpoint.save(&store, application, &mut compaction(&store))).transpose()?;
     fresh.write(directory)?;
-    Ok(Recovery { done: true, last_time: applied.summary.time, ..recovery })
+    Ok(Recovery { done: true, last_time: application.calendar().date(applied.summary.time), ..recovery })
 }
 
 /// Refuses the files of another realm. Files too damaged to have a label pass.

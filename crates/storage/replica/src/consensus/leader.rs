@@ -1,11 +1,11 @@
-//! The leader's duties: batches, log time, changes of replicas, full disks and handing over.
+//! The leader's duties: batches, changes of replicas, full disks and handing over.
 
 use bytes::Bytes;
 use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
 use sinew_store::{Kind, Record};
 
-use super::core::{Core, LogClock, OLDEST};
+use super::core::{Core, OLDEST};
 use super::members::Members;
 use super::message::to_entry;
 use crate::channel::json;
@@ -18,31 +18,8 @@ pub(crate) const CAUGHT_UP: u64 = 64;
 const SLOW_WRITE_MS: u64 = 1_000;
 /// No batches are written during a handover, so a failed one is not repeated at once.
 const HANDOVER_INTERVAL_MS: u64 = 1_500;
-/// A follower's clock is late by its report's way here. The leader's own counts if it is at most this far ahead.
-const CLOCKS_AGREE_MS: u64 = 1_000;
 
 impl Core {
-    /// Log time starts at the median of the voters' clocks, and then follows the monotonic clock. So one wrong clock
-    /// does not expire messages early.
-    pub(super) fn start_log_clock(&mut self) {
-        if self.is_leader() && !self.is_leading() && self.node.raft.apply_to_current_term() {
-            let reports = self.members().voters.iter().filter_map(|id| self.report_of(*id));
-            let mut clocks: Vec<u64> = reports.map(|report| report.clock).collect();
-            clocks.sort_unstable();
-            let is_majority = clocks.len() > self.members().voters.len() / 2;
-            let median = if is_majority { clocks[(clocks.len() - 1) / 2] } else { 0 };
-            let own = self.report.clock;
-            let clock = if own.abs_diff(median) <= CLOCKS_AGREE_MS { own.max(median) } else { median };
-            let time = clock.max(self.applied().time).max(1);
-            self.log_clock = LogClock { term: self.term(), time, started: self.now };
-        }
-    }
-
-    pub(crate) fn log_time(&self) -> u64 {
-        let LogClock { time, started, .. } = self.log_clock;
-        if self.is_leading() { time.saturating_add(self.now - started) } else { self.applied().time }
-    }
-
     fn may_append(&self) -> bool {
         self.is_leading() && self.node.raft.lead_transferee.is_none()
     }

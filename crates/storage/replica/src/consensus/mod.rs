@@ -6,6 +6,7 @@
 pub(crate) mod applied;
 mod bugs;
 pub(crate) mod checkpoint;
+mod clocks;
 pub(crate) mod core;
 mod fields;
 pub(crate) mod files;

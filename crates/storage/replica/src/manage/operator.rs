@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use sinew_stream::CALENDAR_FORMAT;
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
 
@@ -31,7 +32,8 @@ pub(crate) async fn execute(shared: &Shared, request: StoreRequest) -> Result<Ve
             let status = match locate::leader(shared).await? {
                 leader if leader == shared.config.node => execute_here(shared, request).await?,
                 leader => {
-                    if matches!(request, StoreRequest::Upgrade | StoreRequest::Want { .. }) {
+                    if matches!(request, StoreRequest::Upgrade | StoreRequest::Want { .. } | StoreRequest::ConfirmTime)
+                    {
                         // An earlier release could not even read the request.
                         check_release(shared, leader, "the leader").await?;
                     }
@@ -109,6 +111,7 @@ pub(super) async fn execute_here(shared: &Shared, request: StoreRequest) -> Resu
             add(shared, Placement { read_only: old.read_only, replaces: Some(old.node), ..new }).await?;
         }
         StoreRequest::Want { replicas } => set_wanted(shared, replicas).await?,
+        StoreRequest::ConfirmTime => return confirm_time(shared).await,
         StoreRequest::Upgrade => return upgrade(shared).await,
         StoreRequest::Remove { node } => remove(shared, resolve(shared, &node, true)?.node).await?,
     }
@@ -148,6 +151,22 @@ async fn upgrade(shared: &Shared) -> Result<Status> {
         let (applied, store) = (shared.overview.lock().applied, shared.running()?.store);
         change(shared, raise).await?;
         wait_until(shared, |_| store.state_index() > applied).await;
+    }
+    status(shared).await
+}
+
+async fn confirm_time(shared: &Shared) -> Result<Status> {
+    let is_confirmed = || shared.time.lock().calendar.reading().witness.is_some();
+    if shared.members().format >= CALENDAR_FORMAT {
+        shared.time.lock().is_confirmed = true;
+        wait_until(shared, |_| {
+            let is_taken = !shared.time.lock().is_confirmed;
+            is_taken && is_confirmed()
+        })
+        .await;
+        if !is_confirmed() {
+            return Err(LogError::unavailable("the log has not stored the confirmation; see `sinew store`"));
+        }
     }
     status(shared).await
 }

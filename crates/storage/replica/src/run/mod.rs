@@ -6,6 +6,7 @@ pub(crate) mod links;
 mod maintenance;
 mod task;
 mod throttle;
+mod timekeeper;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

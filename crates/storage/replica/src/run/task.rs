@@ -17,6 +17,7 @@ use tracing::{error, info, warn};
 use super::backlog::Backlog;
 use super::links::Links;
 use super::throttle::Throttle;
+use super::timekeeper::Timekeeper;
 use crate::consensus::checkpoint::READ_BYTES;
 use crate::consensus::core::{Core, Stop, TICK_MS};
 use crate::consensus::overview::Overview;
@@ -41,6 +42,7 @@ pub(super) struct Task {
     writes: SyncSender<Write>,
     backlog: Backlog,
     throttle: Throttle,
+    timekeeper: Timekeeper,
     started: Instant,
     ticks: u64,
     first_complete: u64,
@@ -54,12 +56,13 @@ impl Task {
     pub(super) fn new(
         shared: Arc<Shared>,
         application: Arc<dyn Application>,
-        core: Core,
+        mut core: Core,
         running: Running,
         links: Links,
         writes: SyncSender<Write>,
         backlog: Backlog,
     ) -> Self {
+        core.has_timekeeper = true;
         Self {
             shared,
             application,
@@ -69,6 +72,7 @@ impl Task {
             writes,
             backlog,
             throttle: Throttle::default(),
+            timekeeper: Timekeeper::default(),
             started: start_of_millisecond(),
             ticks: 0,
             first_complete: 0,
@@ -175,6 +179,7 @@ impl Task {
             self.core.report.stalled = self.core.is_disk_stalled();
             self.check_space();
             self.seal_by_age();
+            self.keep_time();
             self.first_complete = self.running.store.first_complete();
             self.refresh_overview();
         }
@@ -183,6 +188,25 @@ impl Task {
         }
         self.ticks += 1;
         self.core.tick(self.first_complete);
+    }
+
+    fn keep_time(&mut self) {
+        let calendar = self.application.calendar();
+        self.timekeeper.watch(&self.core, &calendar, &self.shared);
+
+        let mut time = self.shared.time.lock();
+        time.now = self.core.log_time();
+        time.calendar = calendar;
+    }
+
+    /// A new leader needs the calendar, so it first applies its backlog.
+    fn start_leading(&mut self) {
+        if self.core.lacks_time() && self.core.has_calendar() && self.backlog.is_empty() {
+            let time = self.timekeeper.start(&self.core, &self.application.calendar(), &self.shared);
+            self.core.lead_from(time);
+            self.keep_time();
+            self.shared.wake.notify_one();
+        }
     }
 
     fn refresh_overview(&self) {
@@ -230,7 +254,10 @@ impl Task {
         if !self.core.wants_batch() || !self.backlog.is_empty() || !self.throttle.permits(self.core.now) {
             return false;
         }
-        let is_due = || self.application.next_due().is_some_and(|due| due <= self.core.log_time());
+        let is_due = || {
+            self.timekeeper.is_due(&self.core)
+                || self.application.next_due().is_some_and(|due| due <= self.core.log_time())
+        };
         let queued = self.shared.proposals.lock().take();
         let Some(batch) = queued.or_else(|| (check_due && self.core.unapplied() == 0 && is_due()).then(Bytes::new))
         else {
@@ -238,6 +265,7 @@ impl Task {
         };
         // A reader that starts at a time would miss a message that is dated before its publish.
         self.read_clocks();
+        let batch = self.timekeeper.add_reading(&self.core, batch);
         self.throttle.charge(batch.len(), self.core.now);
         self.core.propose(batch);
         self.shared.room.notify_waiters();
@@ -272,6 +300,7 @@ impl Task {
         if can_go_on || seals {
             self.shared.wake.notify_one();
         }
+        self.start_leading();
         self.publish(members_changed);
         if let Some(ticket) = self.backlog.take_readable() {
             self.shared.readable.send_replace(ticket);
@@ -304,9 +333,10 @@ impl Task {
             let name = core.members().placement(leader).map(|placement| placement.name.as_str());
             info!(leader = %leader.short(), name, term = view.term, "the log has a leader");
         }
-        if view.leading && !self.view.leading && core.log_time().abs_diff(core.report.clock) > CLOCK_WARNING_MS {
+        let date = || if core.has_calendar() { core.agreed_date(core.report.clock) } else { core.log_time() };
+        if view.leading && !self.view.leading && date().abs_diff(core.report.clock) > CLOCK_WARNING_MS {
             warn!(
-                log_time_ms = core.log_time(),
+                log_time_ms = date(),
                 "the log's time differs from this host's clock; stored messages get the log's time"
             );
         }

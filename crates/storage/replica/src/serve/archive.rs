@@ -65,7 +65,8 @@ impl Archive {
         };
 
         let mut entries = Vec::new();
-        let run = piece.extract(&block, &mut entries);
+        let mut run = piece.extract(&block, &mut entries);
+        run.time_ms = self.replayed.state.lock().calendar().date(run.time_ms);
         Ok(Some((run, entries)))
     }
 }

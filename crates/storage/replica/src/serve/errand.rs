@@ -22,6 +22,10 @@ pub(super) enum Errand {
         known: Option<u64>,
         offset: u64,
     },
+    /// Its entries list the numbers and dates of messages, and those of the answer their ages.
+    Ages {
+        stream_id: u64,
+    },
 }
 
 impl Errand {
@@ -40,7 +44,7 @@ impl Errand {
                 | Operation::Return { consumer, .. } => consumer,
                 _ => return None,
             },
-            Self::Read(_) | Self::Catalog { .. } => return None,
+            Self::Read(_) | Self::Catalog { .. } | Self::Ages { .. } => return None,
         };
         Some(consumer)
     }

@@ -72,7 +72,7 @@ impl Executor {
 
     /// Never waits. Writes enter the log in the order of these calls.
     pub(super) fn execute(self: &Arc<Self>, errand: Errand, entries: &[u8], reply: Reply) {
-        // The client's node has checked the permissions only for the name. The state cannot refuse this as it does a read,
+        // The client's node has checked the permissions only for the name. Before format 6 the state cannot refuse this,
         // because replicas of 0.1.2 would apply it.
         if let Some(consumer) = errand.consumer()
             && self.local.state.read().is_misnamed(consumer.stream_id, &consumer.stream)
@@ -84,6 +84,9 @@ impl Executor {
         let mut item = match errand {
             Errand::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
             Errand::Catalog { known, offset } => return reply.spawn(Arc::clone(&self.local).catalog(known, offset)),
+            Errand::Ages { stream_id } => {
+                return reply.send(self.local.ages(stream_id, entries).unwrap_or_else(Answer::from));
+            }
             Errand::Propose(Item::Pull(pull)) => return reply.spawn(self.pulls.open(&self.local, pull).serve()),
             Errand::Take(pull, wait_ms) => return reply.spawn(self.pulls.open(&self.local, pull).take(wait_ms)),
             Errand::Propose(item) => item,

@@ -48,6 +48,8 @@ pub(super) fn turn_of(item: &Item) -> Turn {
         Item::Copy(peer, _) => Source::Caller(*peer).lane(),
         Item::Plain { writer, .. } => Source::Client(writer.peer, writer.instance).lane(),
         Item::Pull(pull) => Source::Worker(pull.worker).lane(),
+        // The leader adds it to a batch directly.
+        Item::Clock(_) => Lane(0),
     };
     Turn { lane, after: released, entries: entries_of(item) }
 }

@@ -160,7 +160,10 @@ impl Local {
             self.note_new_topics();
         }
         if self.is_leading() {
-            effects.exhausted.iter().for_each(|exhausted| self.advisories.publish(exhausted, batch.time));
+            for exhausted in &effects.exhausted {
+                let date = self.state.read().calendar().date(batch.time);
+                self.advisories.publish(exhausted, date);
+            }
         }
         let voters = self.view.borrow().voters;
         let mut proposed = self.proposed.lock();

@@ -9,6 +9,7 @@
 //! reads on any replica. No node repeats a client's request: after a failure it says so, and the SDK sends it again.
 
 mod advisories;
+mod ages;
 mod archive;
 mod authorize;
 mod caller;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sinew_stream::{Piece, Selection};
+use sinew_wire::codec;
 use sinew_wire::stream::{CatalogPage, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, Start};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -68,6 +69,18 @@ impl Local {
         let has_rows = known != Some(version) && offset < u64::MAX;
         let page = if has_rows { self.state.read().catalog(offset as usize) } else { CatalogPage::default() };
         Ok(Response::Catalog(CatalogPage { version, ..page }).into())
+    }
+
+    pub(super) fn ages(&self, stream_id: u64, asked: &[u8]) -> Result<Answer, Rejection> {
+        if !self.is_leading() {
+            return Err(LogError::NotLeader.into());
+        }
+
+        let asked: Vec<(u64, u64)> = codec::decode(asked).map_err(|error| Rejection::Invalid(error.to_string()))?;
+        let now = self.log.time();
+        let ages: Vec<u64> =
+            self.checked(|state| Ok(asked.iter().map(|&(seq, date)| state.age(stream_id, seq, date, now)).collect()))?;
+        Ok(Answer::new(Response::Done, codec::encode(&ages).into()))
     }
 
     async fn scan(&self, scan: Scan) -> Result<Answer, Rejection> {
@@ -155,9 +168,12 @@ impl Local {
         };
         let mut entries = Vec::with_capacity(blocks.iter().map(|block| block.len()).sum());
         let mut blocks = blocks.into_iter();
+        let calendar = self.state.read().calendar();
         for piece in &pieces {
             let block = piece.location().and_then(|_| blocks.next()).unwrap_or_default();
-            page.runs.push(piece.extract(&block, &mut entries));
+            let mut run = piece.extract(&block, &mut entries);
+            run.time_ms = calendar.date(run.time_ms);
+            page.runs.push(run);
         }
         // A worker may get one message of a large run, and the outbox does not count spare capacity.
         entries.shrink_to_fit();

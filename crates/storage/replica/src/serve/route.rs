@@ -74,7 +74,7 @@ impl Router {
     pub(super) fn send(&self, errand: Errand, entries: Bytes, reply: Reply) {
         let local = &self.executor.local;
         let (is_here, target) = match &errand {
-            Errand::Propose(_) | Errand::Take(..) => (local.is_leading(), Target::Leader),
+            Errand::Propose(_) | Errand::Take(..) | Errand::Ages { .. } => (local.is_leading(), Target::Leader),
             Errand::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
             Errand::Read(_) | Errand::Catalog { .. } => (local.has_replica(), Target::Leader),
         };
@@ -97,6 +97,7 @@ fn needed_by(errand: &Errand) -> Features {
         Errand::Read(request) => request.needs(),
         Errand::Propose(item) => item.needs(),
         Errand::Take(..) | Errand::Catalog { .. } => Features::STREAM_RULES,
+        Errand::Ages { .. } => Features::PLAIN_WRITES,
     }
 }
 

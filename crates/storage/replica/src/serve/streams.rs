@@ -11,7 +11,7 @@ use sinew_core::Budget;
 use sinew_observe::Readings;
 use sinew_pubsub::{Attendance, Origin, PubSub};
 use sinew_store::Tables;
-use sinew_stream::{ClientId, State};
+use sinew_stream::{Calendar, ClientId, State};
 use sinew_wire::PeerId;
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::stream::{CatalogPage, ConsumerInfo, Rejection, Response, StreamInfo};
@@ -162,6 +162,11 @@ impl Streams {
         attendance
     }
 
+    /// Takes the hub's wall clock, in milliseconds since 1970. It confirms this node's if the two agree.
+    pub fn note_hub_clock(&self, date: u64) {
+        self.local().log.note_hub_clock(date);
+    }
+
     /// Signals when this node learns of other streams, or of another leader.
     pub fn topics_learned(&self) -> watch::Receiver<()> {
         self.local().topics_learned.subscribe()
@@ -229,6 +234,7 @@ impl Streams {
 fn all_table_sizes(local: &Local) -> Vec<([String; 1], u64)> {
     let mut sizes = table_sizes(&local.state.read());
     sizes.push((["patterns".to_owned()], local.metrics.patterns.load(Ordering::Relaxed)));
+    sizes.push((["clock_steps".to_owned()], local.state.read().calendar().eras() as u64));
     sizes.push((["read_ahead".to_owned()], local.read_ahead.pages() as u64));
     sizes.push((["kept_runs".to_owned()], local.read_ahead.blocks() as u64));
     sizes
@@ -307,6 +313,10 @@ impl Application for Applier {
         let Some(local) = self.local() else { return 0 };
         let state = local.state.read();
         state.streams().filter(|stream| refuses(&state, stream)).count()
+    }
+
+    fn calendar(&self) -> Arc<Calendar> {
+        self.local().map(|local| local.state.read().calendar()).unwrap_or_default()
     }
 
     fn next_due(&self) -> Option<u64> {

@@ -1,0 +1,27 @@
+//! Asks the leader how old messages are. Their dates do not tell, because a clock may have been set since.
+
+use sinew_observe::wall_clock_ms;
+use sinew_wire::codec;
+use sinew_wire::stream::{Breach, Rejection, Response, StoredRun};
+
+use super::caller::Caller;
+use super::errand::{Errand, accepted};
+
+impl Caller {
+    /// The age of each run of a page in milliseconds. Cancel safe.
+    pub async fn ages(&self, stream_id: u64, runs: &[StoredRun]) -> Result<Vec<u64>, Rejection> {
+        let asked: Vec<_> = runs.iter().map(|run| (run.first_seq, run.time_ms)).collect();
+        let answer = self.context.router.ask(Errand::Ages { stream_id }, codec::encode(&asked).into()).await;
+
+        match accepted(answer.response) {
+            Ok(Response::Done) => codec::decode(&answer.entries).map_err(|error| Rejection::Store(error.to_string())),
+            Ok(_) => Err(Rejection::Unavailable("the leader was lost".to_owned())),
+            // The leader runs an earlier release.
+            Err(rejection) if rejection == Rejection::from(Breach::Format) => {
+                let now = wall_clock_ms();
+                Ok(runs.iter().map(|run| now.saturating_sub(run.time_ms)).collect())
+            }
+            Err(rejection) => Err(rejection),
+        }
+    }
+}

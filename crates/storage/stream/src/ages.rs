@@ -1,0 +1,33 @@
+//! Applies the leader's readings of the clock, and tells how old messages are.
+
+use std::sync::Arc;
+
+use crate::calendar::{Calendar, ClockReading};
+use crate::state::State;
+
+impl State {
+    /// Turns the times of a [`crate::Piece`] into dates.
+    pub fn calendar(&self) -> Arc<Calendar> {
+        Arc::clone(&self.common.calendar)
+    }
+
+    /// The age of a message when the log's time is `now`. Its `date` is used if it is gone.
+    pub fn age(&self, stream_id: u64, seq: u64, date: u64, now: u64) -> u64 {
+        let calendar = &self.common.calendar;
+        let run = self.streams.get(&stream_id).and_then(|stream| stream.index.get(seq, self.tables()));
+        let time = run.map_or_else(|| calendar.time(date), |run| run.time);
+        now.saturating_sub(time).saturating_add(calendar.paused_since(time))
+    }
+
+    pub(crate) fn note_clock(&mut self, reading: ClockReading) {
+        let now = self.common.now;
+        let oldest = self.streams.values().map(|stream| stream.index.oldest().map_or(now, |run| run.time)).min();
+
+        if Arc::make_mut(&mut self.common.calendar).note(reading, now, oldest) {
+            for stream in self.streams.values_mut() {
+                stream.review = (stream.expiries.len > 0).then_some((0, 0));
+                self.changed.insert(stream.id);
+            }
+        }
+    }
+}
