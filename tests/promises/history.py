@@ -152,6 +152,17 @@ class Call(NamedTuple):
     failed: list[str]
 
 
+class Comparison(NamedTuple):
+    """What one end of an uplink is `owed`, and what was `found` there. If it `is_exact`, it may have nothing else."""
+
+    copy: str
+    at: float
+    owed: list[str]
+    found: list[str]
+    missed: int = 0
+    is_exact: bool = False
+
+
 class Health(NamedTuple):
     """One `sinew check`."""
 
@@ -209,6 +220,8 @@ class History:
     grants: list[Grant] = field(default_factory=list)
     jobs: Jobs = field(default_factory=Jobs)
     calls: list[Call] = field(default_factory=list)
+    # The last ones of a run with --fleet.
+    comparisons: list[Comparison] = field(default_factory=list)
     health: list[Health] = field(default_factory=list)
     errors: list[Error] = field(default_factory=list)
     # By client: how often it got what it asked for.

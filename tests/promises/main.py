@@ -15,8 +15,10 @@ from suite.process import Run, allow_many_files, say
 
 from . import checks, summary
 from .exercise import exercise
+from .fleet.exercise import exercise as exercise_fleet
 from .history import History
 from .options import parse
+from .rig.cluster import node_logs
 
 # With process ids of its own, no node or mount outlives the checker, however that ends.
 ISOLATE = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
@@ -44,7 +46,7 @@ def keep(run: Run, history: History) -> None:
     directory = pathlib.Path(tempfile.mkdtemp(prefix="sinew-promises-", dir=os.environ[OUTSIDE]))
     (directory / "history.json").write_text(json.dumps(dataclasses.asdict(history)))
 
-    files = [*run.scratch.glob("n*.err"), *run.scratch.glob("disks/*/n?")]
+    files = [*node_logs(run), *run.scratch.glob("disks/*/n?"), *run.scratch.glob("disks/fleet")]
     subprocess.run(["cp", "-r", "--sparse=always", *files, directory], check=False)
     say(f"the history, and the logs and files of the nodes, are in {directory}")
 
@@ -61,7 +63,7 @@ def main() -> int:
         if options.extension:
             use_extension(options.extension, run.scratch / "python")
 
-        history = exercise(run, options)
+        history = exercise_fleet(run, options) if options.fleet else exercise(run, options)
         violations = checks.judge(history)
         print(summary.text(history, violations), flush=True)
 

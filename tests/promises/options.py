@@ -9,14 +9,15 @@ from collections.abc import Callable
 from suite.report import program
 
 from . import parts
+from .fleet.events import EVENTS as FLEET_EVENTS
 
 ABOUT = "Checks Sinew's promises on real nodes under faults. Exits with 1 if one is broken. Needs root."
 
 
-def some_of(folder: str) -> Callable[[str], list[str]]:
+def some_of(known: list[str]) -> Callable[[str], list[str]]:
     def names(text: str) -> list[str]:
-        if unknown := set(text.split(",")) - set(parts.names(folder)):
-            raise argparse.ArgumentTypeError(f"{min(unknown)!r} is none of {', '.join(parts.names(folder))}")
+        if unknown := set(text.split(",")) - set(known):
+            raise argparse.ArgumentTypeError(f"{min(unknown)!r} is none of {', '.join(known)}")
         return text.split(",")
 
     return names
@@ -36,8 +37,9 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--extension", type=pathlib.Path, metavar="LIBRARY", help="cargo's libsinew_python.so (default: the installed package)")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="picks the events and their victims (default: a new one)")
     parser.add_argument("--seconds", type=float, default=180, help="no further event begins after this time (default 180)")
-    parser.add_argument("--events", type=some_of("events"), help=f"only these, and each at least once; comma separated, of {', '.join(events)}")
-    parser.add_argument("--clients", type=some_of("clients"), default=clients, help=f"only these; comma separated, of {', '.join(clients)}")
+    parser.add_argument("--events", type=some_of([*events, *FLEET_EVENTS]), help=f"only these, and each at least once; comma separated, of {', '.join(events)}")
+    parser.add_argument("--fleet", action="store_true", help=f"check a leaf and its hub instead, with the events {', '.join(FLEET_EVENTS)}")
+    parser.add_argument("--clients", type=some_of(clients), default=clients, help=f"only these; comma separated, of {', '.join(clients)}")
     parser.add_argument("--nodes", type=int, choices=[1, 3, 5], default=3, help="each has a replica (default 3)")
     parser.add_argument("--old", type=program, metavar="BINARY", help="the first nodes run this earlier release")
     parser.add_argument("--old-nodes", type=int, default=1, metavar="N", help="how many do (default 1)")
@@ -46,9 +48,11 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--keep", action="store_true", help="keep the logs, files and history of a run that passes, too")
     options = parser.parse_args()
 
-    possible = [name for name in events if is_possible(name, options)]
+    possible = list(FLEET_EVENTS) if options.fleet else [name for name in events if is_possible(name, options)]
     if impossible := set(options.events or []) - set(possible):
-        parser.error(f"the event {min(impossible)} needs more nodes, or only new ones")
+        parser.error(f"the event {min(impossible)} needs more nodes, only new ones, or the other choice of --fleet")
+    if options.fleet and options.old:
+        parser.error("--fleet needs new nodes at both ends")
     if options.rate <= 0:
         parser.error("--rate must be above 0")
     if options.extension and not options.extension.is_file():

@@ -82,6 +82,9 @@ def verdict(history: History, violations: list[Violation]) -> str:
 
 def text(history: History, violations: list[Violation]) -> str:
     tables = [publishers(history), other_clients(history)] if history.streams else []
+    if history.comparisons:
+        rows = [[one.copy, len(one.owed), len(one.found), one.missed] for one in history.comparisons]
+        tables.append(table([["copy", "owed", "found", "missed"], *rows]))
     if history.jobs.pushed:
         tables.append(job_queues(history))
     return "\n" + "\n\n".join([*tables, verdict(history, violations)])

@@ -3,7 +3,7 @@
 import unittest
 
 from .checks import judge
-from .history import Call, Error, Event, Execution, Grant, Health, History, Job, KeyOperation, Life, Notice, Reading, Stored, Subscription, Write
+from .history import Call, Comparison, Error, Event, Execution, Grant, Health, History, Job, KeyOperation, Life, Notice, Reading, Stored, Subscription, Write
 
 
 def history_with(*stored: int) -> History:
@@ -21,6 +21,13 @@ class Checks(unittest.TestCase):
 
     def test_a_sound_history(self) -> None:
         self.expect(history_with(0, 1, 2))
+
+    def test_a_copy_has_each_message_once_or_counts_it(self) -> None:
+        sound = Comparison("log", 1, ["a", "b"], ["b", "c"], missed=1)
+        self.expect(History(comparisons=[sound]))
+        self.expect(History(comparisons=[sound._replace(missed=0)]), "neither there nor counted as missed")
+        self.expect(History(comparisons=[sound._replace(found=["a", "b", "a"])]), "copied twice")
+        self.expect(History(comparisons=[sound._replace(is_exact=True)]), "not in the source")
 
     def test_a_job_runs_once_unless_something_fails(self) -> None:
         history = history_with(0, 1, 2)

@@ -1,6 +1,7 @@
 """Nodes that all have a replica. The clients write to `STREAM`, `BUCKET` and `LOCKS`, and the events to the stream `probe`."""
 
 import argparse
+import pathlib
 import re
 import time
 from typing import Any
@@ -27,6 +28,15 @@ def is_well(replica: dict[str, Any]) -> bool:
 
 def are_on(replicas: list[dict[str, Any]], hosts: list[Host]) -> bool:
     return all(map(is_well, replicas)) and sorted(replica["node"] for replica in replicas) == sorted(host.life.id for host in hosts)
+
+
+def panics(run: Run) -> list[Violation]:
+    found = {log.name: re.search(".*panicked.*", log.read_text(errors="replace")) for log in node_logs(run)}
+    return [Violation(name, "the node has panicked", now(), panic.group()) for name, panic in found.items() if panic]
+
+
+def node_logs(run: Run) -> list[pathlib.Path]:
+    return [log for name in ("n", "hub", "leaf") for log in run.scratch.glob(f"{name}*.err")]
 
 
 class Cluster:
@@ -135,6 +145,4 @@ class Cluster:
             host.process.child.kill()
             host.process.stop()
 
-        for log in self.run.scratch.glob("n*.err"):
-            if panic := re.search(".*panicked.*", log.read_text(errors="replace")):
-                self.history.failures.append(Violation(log.name, "the node has panicked", now(), panic.group()))
+        self.history.failures += panics(self.run)

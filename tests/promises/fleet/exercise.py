@@ -1,0 +1,136 @@
+"""Lets events happen to a leaf and its hub, and compares the two after every few."""
+
+import argparse
+import os
+import random
+import time
+
+from suite.process import Failed, Run, say
+
+from ..checks.copies import faults
+from ..exercise import noting_failure, schedule
+from ..history import Comparison, Event, History, now
+from ..rig import shell
+from ..rig.cluster import panics
+from ..rig.disk import mount_memory
+from ..rig.host import PATIENCE_SECS
+from .events import EVENTS
+from .site import TOPICS, Hub, Leaf, sinew
+
+# These leave the disk as it is.
+HARMLESS = ("killed", "clock-steps", "clock-at-boot")
+
+
+class Fleet:
+    def __init__(self, run: Run, binary: object, history: History) -> None:
+        shell("ip", "link", "set", "lo", "up")
+        mount_memory(run, run.scratch / "disks/fleet")
+        self.history = history
+        self.hub = Hub(run, binary)
+        self.leaf = Leaf(run, binary)
+        # What the leaf may have deleted, and the hub has had no reason to lose.
+        self.entrusted: set[str] = set()
+
+    def create(self, chance: random.Random) -> None:
+        binary = self.hub.binary
+        sinew(binary, "realm", "new", "fleet", "--at=127.0.0.1", "--dir=secrets")
+        sinew(binary, "realm", "join", "secrets/join", "--data-dir", self.hub.directory)
+        self.hub.start().create_streams()
+
+        sinew(binary, "grant", "leaf", "--publish=up.>", "--publish=$queue.jobs.>", "--subscribe=down.>", "--subscribe=$kv.config.>")
+        self.leaf.start().create_streams()
+        self.write(chance)
+
+        for site in (self.leaf, self.hub):
+            site.back_up()
+            site.drain()
+            site.copy_disk(site.images)
+            site.copy_disk(site.spares)
+            site.start()
+
+    def write(self, chance: random.Random) -> None:
+        self.hub.write(chance)
+        self.entrusted.update(self.leaf.write(chance))
+
+    def happen(self, name: str, chance: random.Random) -> None:
+        side, _, kind = name.partition("-")
+        site = self.hub if side == "hub" else self.leaf
+        self.history.events.append(Event(name, now()))
+        say(f"{now():6.1f} s  {name}")
+
+        if chance.random() < 0.4:
+            self.leaf.set_online(False)
+        if chance.random() < 0.3:
+            site.back_up()
+            site.drain()
+            site.copy_disk(site.images)
+            site.start()
+
+        if chance.random() < 0.7:
+            self.write(chance)
+        EVENTS[name](site, chance)
+        if site is self.hub and kind not in HARMLESS:
+            self.entrusted.clear()
+        if chance.random() < 0.7:
+            self.write(chance)
+
+    def compare(self) -> list[Comparison]:
+        ours = self.leaf.contents.messages
+        theirs = self.hub.contents.messages
+        missed = self.leaf.copies().get("brief", {}).get("missed", 0)
+        values = [row["payload"] for row in self.leaf.rows("$kv.config.>")]
+
+        def upwards(stream: str, owed: set[str], missed: int = 0) -> Comparison:
+            return Comparison(stream, now(), sorted(owed | theirs[stream]), self.hub.read(stream), missed)
+
+        return [
+            upwards("log", ours["log"]),
+            upwards("jobs", ours["jobs"] & self.entrusted),
+            upwards("brief", ours["brief"] & self.entrusted, missed),
+            Comparison("the leaf's log", now(), sorted(ours["log"]), self.leaf.read("log"), is_exact=True),
+            Comparison("orders", now(), sorted(theirs["orders"]), self.leaf.read("orders")),
+            Comparison("config", now(), sorted(self.hub.contents.keys.values()), values, is_exact=True),
+        ]
+
+    def settle(self, chance: random.Random) -> None:
+        """Each copy gets a last message, so that a repeat cannot still be on its way."""
+        self.leaf.set_online(True)
+        if self.hub.contents.was_created_again:
+            self.leaf.tell("is told to refill the hub")
+            self.leaf.must("stream", "set", "log", "--no-copy")
+            self.leaf.must("stream", "set", "log", "--to-hub")
+        self.write(chance)
+
+        end = now() + PATIENCE_SECS
+        while any(map(faults, comparisons := self.compare())) and now() < end:
+            time.sleep(0.5)
+
+        self.history.comparisons = comparisons
+        if any(map(faults, comparisons)):
+            raise Failed(f"the ends still differ after {PATIENCE_SECS} s; the leaf says {self.leaf.copies()}")
+
+        say(f"{now():6.1f} s  the ends agree")
+        for comparison in comparisons:
+            if comparison.copy in TOPICS and comparison.copy != "orders":
+                self.hub.contents.messages[comparison.copy].update(comparison.found)
+        for event in self.history.events:
+            event.ended = event.recovered = min(event.recovered, now())
+
+
+def exercise(run: Run, options: argparse.Namespace) -> History:
+    history = History()
+    fleet = Fleet(run, os.path.abspath(options.sinew), history)
+    # Keys are written to the working directory.
+    os.chdir(run.scratch)
+
+    with noting_failure(history):
+        fleet.create(random.Random(options.seed))
+        for number, name in enumerate(schedule(options)):
+            chance = random.Random(f"{options.seed}/{number}")
+            if name != "rest":
+                fleet.happen(name, chance)
+            if name == "rest" or chance.random() < 0.4:
+                fleet.settle(chance)
+
+    history.failures += panics(run)
+    return history
