@@ -83,6 +83,8 @@ pub(crate) struct Welcomed {
     pub(crate) session: u64,
     pub(crate) received: u64,
     pub(crate) above: Vec<u64>,
+    /// The hub's wall clock, unless it runs 0.1.2.
+    pub(crate) clock: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -198,9 +200,11 @@ impl HubDialer {
             .send(encode(&Hello { features: FEATURES, process: self.process, resume, send, receive }, &[]))
             .await?;
         let welcome = timeout(limit, channel.receiver.recv(64 << 10)).await.map_err(|_| End::Silent(limit))??;
-        match decode(&welcome).map_err(|violation| Failure::Refused(violation.to_string()))?.0 {
+        let (welcome, body) = decode(&welcome).map_err(|violation| Failure::Refused(violation.to_string()))?;
+        let clock = body.first_chunk().copied().map(u64::from_le_bytes);
+        match welcome {
             Welcome::Open { features, session, received, above } => {
-                Ok(Welcomed { channel, server, features, session, received, above })
+                Ok(Welcomed { channel, server, features, session, received, above, clock })
             }
             Welcome::Refused(problem) => Err(Failure::Refused(format!("the hub says: {problem}"))),
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use sinew_access::{Permissions, Permit, Verb};
 use sinew_connection::{Channel, Greeting};
-use sinew_observe::CloseReason;
+use sinew_observe::{CloseReason, wall_clock_ms};
 use sinew_peers::{ClientEntry, ClientEvent};
 use sinew_topic::overlaps;
 use sinew_uplink::message::{FEATURES, Hello, Welcome, decode, encode};
@@ -141,7 +141,8 @@ impl Hub {
     ) -> Option<ClientEntry> {
         session.detach();
         let (received, above) = (session.resumable()?, self.board.context.keys_above());
-        channel.sender.queue(encode(&Welcome::Open { features: FEATURES, session: session.id, received, above }, &[]));
+        let welcome = Welcome::Open { features: FEATURES, session: session.id, received, above };
+        channel.sender.queue(encode(&welcome, &wall_clock_ms().to_le_bytes()));
         session.attach(channel, has).ok()?;
         session.status.lock().remote = remote;
         let status = Arc::clone(&session.status);

@@ -190,9 +190,13 @@ impl Uplink {
 
     fn attach(
         &mut self,
-        Welcomed { channel, server, features, session: id, received, above }: Welcomed,
+        Welcomed { channel, server, features, session: id, received, above, clock }: Welcomed,
     ) -> Result<(), Failure> {
         self.check_above(above)?;
+        if let Some(date) = clock {
+            self.board.context.streams.note_hub_clock(date);
+        }
+
         let is_resumed = self.session.as_ref().is_some_and(|session| session.id == id);
         let mut session = self.session.take().filter(|_| is_resumed).unwrap_or_else(|| {
             let (outbound, inbound) = self.hub.filters.clone();

@@ -57,7 +57,7 @@ pub struct Hello {
 /// The hub's answer to [`Hello`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Welcome {
-    /// The link is open.
+    /// The link is open. From 0.1.3 on, the body starts with the hub's clock in milliseconds, in 8 little-endian bytes.
     Open {
         /// As in [`Hello`].
         features: u64,
@@ -177,6 +177,8 @@ pub enum Ask {
         epoch: u64,
         /// All messages that the hub has missed before its first run.
         missed: u64,
+        /// See [`Page::dates`].
+        dates: Vec<u64>,
     },
     /// Like [`Ask::Read`], but after the last message that both share. Answered with [`Answer::Followed`].
     Follow(Follow),
@@ -225,6 +227,9 @@ pub enum Answer {
 pub struct Page {
     /// Their runs.
     pub runs: Vec<CopiedRun>,
+    /// When each run was stored, in milliseconds since 1970. Only [`Ask::Put`] sends them.
+    #[serde(skip)]
+    pub dates: Vec<u64>,
     /// The position after them.
     pub next: Position,
     /// The stream was recreated or restored since the position before them.

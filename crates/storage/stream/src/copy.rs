@@ -341,7 +341,8 @@ impl State {
         if messages == 0 || first_seq > u64::MAX / 4 || (deleted && stream.config.kind != StreamKind::Bucket) {
             return Err(Rejection::Invalid(format!("{} cannot hold this run of {topic}", stream.config.name)));
         }
-        stream.check_rules(None, ttl_ms, block.entries)?;
+        stream.check_rules(None, ttl_ms, &[])?;
+        stream.check_sizes(block.entries, self.has_plain_writes())?;
         if mirror.is_some() {
             let (stream, common) = self.edit(id);
             stream.skip_to(first_seq, 0, common);

@@ -36,6 +36,7 @@ mod index;
 mod item;
 mod jobs;
 mod key;
+mod leaf_time;
 mod lines;
 mod manage;
 mod objects;
@@ -74,6 +75,7 @@ pub use common::{
 pub use copy_step::{CopyPage, CopyStep, CopyTarget, starts_empty};
 pub use incarnation::incarnation;
 pub use item::{Account, ClientId, FormatError, Item, PlainRun};
+pub use leaf_time::{LEAF_TIME_HEADER, has_leaf_time};
 pub use objects::ObjectStore;
 pub use read::Selection;
 pub use refill::Refill;

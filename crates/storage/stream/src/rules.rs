@@ -6,6 +6,7 @@ use sinew_wire::stream::{Breach, Put, Rejection, Retention, Rollup, StreamKind};
 
 use crate::common::{Common, STEP};
 use crate::filter::Filter;
+use crate::leaf_time::{LEAF_TIME_BYTES, has_leaf_time};
 use crate::ruled::Chore;
 use crate::run::Run;
 use crate::select;
@@ -37,9 +38,17 @@ impl Stream {
         unless(rules.sealed, Breach::Sealed)?;
         unless(rolls_up && !rules.allow_rollup, Breach::Rollup)?;
         unless(put.is_some() && ttl_ms > 0 && !rules.allow_ttl, Breach::Ttl)?;
-        let exceeds =
-            |max: u32| Entries::new(entries).any(|(_, entry)| entry.headers.len() + entry.payload.len() > max as usize);
-        unless(rules.max_message_bytes.is_some_and(exceeds), Breach::MessageBytes)
+        self.check_sizes(entries, false)
+    }
+
+    /// If the hub `adds_leaf_time`, that header must not make a message too large.
+    pub(crate) fn check_sizes(&self, entries: &[u8], adds_leaf_time: bool) -> Result<(), Rejection> {
+        let Some(max) = self.rules().and_then(|rules| rules.max_message_bytes) else { return Ok(()) };
+        let exceeds = Entries::new(entries).any(|(_, entry)| {
+            let added = if adds_leaf_time && has_leaf_time(entry.headers) { LEAF_TIME_BYTES } else { 0 };
+            entry.headers.len() + entry.payload.len() > max as usize + added
+        });
+        unless(exceeds, Breach::MessageBytes)
     }
 
     pub(crate) fn check_conditions(&self, put: &Put, tables: &dyn Tables) -> Result<(), Rejection> {

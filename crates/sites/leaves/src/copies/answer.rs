@@ -30,10 +30,10 @@ pub(crate) async fn answer(
             };
             Ok((Answer::Held(held), Bytes::new()))
         }
-        Ask::Put { expected, page, epoch, missed } => {
+        Ask::Put { expected, page, epoch, missed, dates } => {
             let next = Place { position: page.next, epoch };
             let page = CopyPage { target, expected, next, runs: page.runs, missed: Some(missed) };
-            Ok((Answer::Place(store.receive_copy(page, body).await?), Bytes::new()))
+            Ok((Answer::Place(store.receive_copy(page, &dates, body).await?), Bytes::new()))
         }
         Ask::Follow(asked) => Ok(match follow(store, stream, &asked).await? {
             Some((page, epoch, entries)) => (Answer::Followed(page, epoch), entries),

@@ -1,7 +1,6 @@
 //! Reads the stream that a copy is made from, in whichever realm it is.
 
 use bytes::Bytes;
-use sinew_observe::wall_clock_ms;
 use sinew_replica::serve::{StoreClient, parse_patterns};
 use sinew_topic::overlaps;
 use sinew_uplink::message::{Follow, Page};
@@ -98,7 +97,8 @@ pub(super) async fn read(
         if must_answer || !page.runs.is_empty() || (has_news && page.at_end) {
             let next = source.place(resume.after);
             let page = Page {
-                runs: described(page.runs, &entries),
+                dates: page.runs.iter().map(|run| run.time_ms).collect(),
+                runs: described(store, source.info.stream.id, page.runs, &entries).await?,
                 next: next.position,
                 is_restart: resume.is_restart,
                 missed,
@@ -125,11 +125,19 @@ async fn refresh(store: &StoreClient, source: &mut Source, after: u64, last: u64
     Err(Rejection::Unavailable(format!("{name} was just created again or set back")))
 }
 
-fn described(runs: Vec<StoredRun>, mut entries: &[u8]) -> Vec<CopiedRun> {
-    let now = wall_clock_ms();
-    let describe = |StoredRun { label, first_seq, time_ms, bytes, .. }| {
+async fn described(
+    store: &StoreClient,
+    stream_id: u64,
+    runs: Vec<StoredRun>,
+    mut entries: &[u8],
+) -> Result<Vec<CopiedRun>, Rejection> {
+    let has_deadlines = runs.iter().any(|run| run.label.ttl_ms > 0 || run.label.delay_ms > 0);
+    let mut ages = if has_deadlines { store.caller().ages(stream_id, &runs).await? } else { Vec::new() }.into_iter();
+
+    let describe = |StoredRun { label, first_seq, bytes, .. }| {
+        let age = ages.next().unwrap_or(0);
         let messages = Entries::new(entries.split_off(..bytes as usize).unwrap_or_default()).count() as u32;
-        let left = |ms: u64| ms.saturating_sub(now.saturating_sub(time_ms));
+        let left = |ms: u64| ms.saturating_sub(age);
         let ttl_ms = if label.ttl_ms > 0 { left(label.ttl_ms).max(1) } else { 0 };
         CopiedRun {
             topic: label.topic,
@@ -141,5 +149,5 @@ fn described(runs: Vec<StoredRun>, mut entries: &[u8]) -> Vec<CopiedRun> {
             deleted: label.deleted,
         }
     };
-    runs.into_iter().map(describe).collect()
+    Ok(runs.into_iter().map(describe).collect())
 }

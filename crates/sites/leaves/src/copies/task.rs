@@ -120,7 +120,7 @@ impl CopyTask {
         let ask = match self.is_hub_old() {
             true if page.runs.is_empty() => return Ok(expected),
             true => Ask::Store(expected.map(|place| place.position), page),
-            false => Ask::Put { expected, page, epoch, missed },
+            false => Ask::Put { expected, dates: page.dates.clone(), page, epoch, missed },
         };
         match self.ask(ask, entries).await?.0 {
             Answer::Place(place) => Ok(place),
@@ -267,7 +267,7 @@ impl CopyTask {
                 runs: page.runs.clone(),
                 missed: None,
             };
-            let place = self.store.receive_copy(received, entries).await.map_err(here)?;
+            let place = self.store.receive_copy(received, &[], entries).await.map_err(here)?;
             self.advanced(&page);
 
             asked.held = Held { place, ..Held::default() };

@@ -5,6 +5,7 @@
 
 mod cursor;
 mod dead;
+mod leaf_time;
 mod listings;
 mod message;
 mod reads;

@@ -11,6 +11,7 @@ use sinew_wire::stream::{
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::cursor::Incarnation;
+use super::leaf_time::stamped;
 use super::listings::of_kind;
 use super::requests::{PAUSE, StoreClient, unexpected};
 
@@ -124,9 +125,15 @@ impl StoreClient {
         }
     }
 
-    /// Stores a page, with receipts if the log's format has them. Returns the copy's place after that.
-    pub async fn receive_copy(&self, page: CopyPage, entries: Bytes) -> Result<Option<Place>, Rejection> {
-        match self.store_copy(CopyStep::Receive(page.clone()), entries.clone()).await {
+    /// Stores a page, with receipts and a leaf's `dates` if the log's format has them. Returns the copy's new place.
+    pub async fn receive_copy(
+        &self,
+        page: CopyPage,
+        dates: &[u64],
+        entries: Bytes,
+    ) -> Result<Option<Place>, Rejection> {
+        let (dated, dated_entries) = stamped(&page, dates, &entries).unwrap_or_else(|| (page.clone(), entries.clone()));
+        match self.store_copy(CopyStep::Receive(dated), dated_entries).await {
             Err(old) if old == Breach::Format.into() => {}
             copied => return Ok(copied?.position.map(|position| Place { position, ..page.next })),
         }
