@@ -34,6 +34,9 @@ const MAX_SEEN: usize = 1 << 21;
 /// The values that one turn of the session looks at.
 const VALUES_PER_TURN: usize = 1_024;
 
+/// The count of lost values stops here.
+const MAX_LOST: usize = 10_000;
+
 /// The most topics in one [`Message::Absent`].
 const ABSENT_PER_MESSAGE: usize = 256;
 
@@ -114,8 +117,8 @@ pub(crate) struct RetainedSync {
     seen: Option<HashSet<u64>>,
     /// The topics to ask the other end about. There is at most one for each value of this realm.
     absent: Vec<String>,
-    /// The values that the other end has from this realm, and that this one has lost.
-    lost: usize,
+    /// The hashes of the topics whose values the other end has from this realm, and this one has lost.
+    lost: HashSet<u64>,
 }
 
 impl RetainedSync {
@@ -130,7 +133,7 @@ impl RetainedSync {
             news_until: now,
             seen: Some(HashSet::new()),
             absent: Vec::new(),
-            lost: 0,
+            lost: HashSet::new(),
         };
         this.send_digest(terms, pipe);
         this
@@ -247,7 +250,9 @@ impl RetainedSync {
             match self.last_on(&topic).map(|record| is_deletion(&decoded(&record))) {
                 Some(false) if may_cross => {}
                 None if may_cross => {
-                    self.lost += 1;
+                    if self.lost.len() < MAX_LOST {
+                        self.lost.insert(hash(&[topic.as_bytes()]));
+                    }
                     example = Some(topic);
                 }
                 _ => deleted.push(topic),
@@ -256,7 +261,14 @@ impl RetainedSync {
 
         // No later value overtakes this lane.
         pipe.send(Lane::Control, encode(&Message::Deleted(deleted), &[]));
-        example.map(|topic| format!("retained values ({}, such as {topic})", self.lost))
+        example.map(|topic| format!("retained values ({}, such as {topic})", self.lost.len()))
+    }
+
+    /// Returns whether these changes have replaced the last of the lost values.
+    pub(crate) fn is_mended_by(&mut self, topics: &HashSet<Topic>) -> bool {
+        let lost = &mut self.lost;
+        !lost.is_empty()
+            && topics.iter().any(|topic| lost.remove(&hash(&[topic.as_str().as_bytes()])) && lost.is_empty())
     }
 
     /// Removes values that came only from the other realm.

@@ -52,7 +52,8 @@ impl Source {
     /// together with its memory.
     pub fn is_overtaken(&self, held: &Held) -> bool {
         let Some(epoch) = self.history.epochs.last() else { return false };
-        held.receipts.iter().any(|it| it.last.epoch == epoch.id && it.last.position.seq > epoch.last)
+        let mut places = held.receipts.iter().map(|receipt| receipt.last).chain(held.place);
+        places.any(|place| place.epoch == epoch.id && place.position.seq > epoch.last)
     }
 
     /// Where a leaf goes on for its hub, and how many messages the hub has missed before that.

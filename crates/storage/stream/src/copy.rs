@@ -116,6 +116,10 @@ impl State {
             CopyStep::Settle { stream, expected, position, missed } => {
                 self.settle_copy(&stream, expected, position, missed)
             }
+            CopyStep::EndEpoch(stream) => {
+                self.edit(self.named(&stream)?.id).0.epochs.end();
+                Ok(Response::Purged { messages: 0, next: None })
+            }
             CopyStep::Fork { stream, random } => {
                 let (id, copy) = self.copied(&stream, CopyDirection::ToHub)?;
                 let (stream, common) = self.edit(id);
@@ -169,8 +173,7 @@ impl State {
         if let Some(position) = copied.position
             && let Some(key) = self.receipt_keys(&target)?.first()
         {
-            let has_mirrored = matches!(target, CopyTarget::Mirror { .. }) && !copied.stored.is_empty();
-            receipts.reach(Place { position, ..next }, has_mirrored || next.epoch == 0);
+            receipts.reach(Place { position, ..next });
             receipts.0.missed = missed;
             self.common.tables.replace(key, &codec::encode(&receipts.0));
         }

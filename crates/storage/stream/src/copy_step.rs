@@ -57,6 +57,8 @@ pub enum CopyStep {
         /// Tells the twins apart.
         random: u64,
     },
+    /// Like [`Self::Fork`] in a hub, which has no confirmations: only the stream's next messages get a new epoch.
+    EndEpoch(String),
 }
 
 impl CopyStep {

@@ -86,6 +86,11 @@ impl Epochs {
         }
     }
 
+    /// The next number starts a new epoch.
+    pub(crate) const fn end(&mut self) {
+        self.term = 0;
+    }
+
     /// Moves the numbers after `confirmed` from an epoch that still grows to a new one.
     pub(crate) fn fork(&mut self, term: Term, confirmed: u64, random: u64) {
         let Some(epoch) = self.history.epochs.last_mut().filter(|_| self.term == term.id) else { return };

@@ -18,7 +18,7 @@ impl Receipts {
         let mut this = Self(stored.and_then(|stored| codec::decode(&stored).ok()).unwrap_or_default());
         if this.0.place.is_none_or(|place| place.position != position) {
             this.0.missed = None;
-            this.reach(position.into(), true);
+            this.reach(position.into());
         }
         this
     }
@@ -56,14 +56,14 @@ impl Receipts {
         }
     }
 
-    /// Notes the end of a page. If it `may_go_back`, it replaces a later number of its epoch.
-    pub(crate) fn reach(&mut self, place: Place, may_go_back: bool) {
+    /// Notes the end of a page. Without an epoch it replaces a later number, which the source will give again.
+    pub(crate) fn reach(&mut self, place: Place) {
         self.0.place = Some(place);
 
         let seq = place.position.seq;
         let receipts = &mut self.0.receipts;
         receipts.retain(|it| {
-            it.target != 0 || !is_same_epoch(it.last, place) || (it.last.position.seq > seq && !may_go_back)
+            it.target != 0 || !is_same_epoch(it.last, place) || (it.last.position.seq > seq && place.epoch != 0)
         });
         if !receipts.iter().any(|it| is_same_epoch(it.last, place) && it.last.position.seq >= seq) {
             self.push(Receipt { first: seq, last: place, target: 0, is_removed: false });

@@ -1,7 +1,7 @@
 //! Reads the stream that a copy is made from, in whichever realm it is.
 
 use bytes::Bytes;
-use sinew_replica::serve::{StoreClient, parse_patterns};
+use sinew_replica::serve::{CopyStep, StoreClient, parse_patterns};
 use sinew_topic::overlaps;
 use sinew_uplink::message::{Follow, Page};
 use sinew_uplink::{Resume, Source};
@@ -57,6 +57,10 @@ pub(super) async fn follow(store: &StoreClient, name: &str, asked: &Follow) -> R
     let resume = source.resume_from_hub(held, asked.starts_empty);
     if resume.is_restart && asked.is_partial {
         return Ok(None);
+    }
+
+    if resume.is_restart && source.is_overtaken(held) {
+        store.trim_copy(CopyStep::EndEpoch(name.to_owned())).await?;
     }
 
     // Only a copy with a position can tell what it misses.

@@ -29,6 +29,9 @@ const MAX_CONTROL_BYTES: usize = 32 << 20;
 /// The most wants in one message.
 const WANTS_PER_MESSAGE: usize = 1_024;
 
+/// Ends the warning about lost retained values.
+const MEND_RETAINED: &str = "set or clear them again";
+
 /// Why [`Session::serve`] has returned.
 #[derive(Debug)]
 pub(crate) enum Event {
@@ -185,6 +188,12 @@ impl Session {
         }
     }
 
+    fn withdraw_problem(&mut self) {
+        if self.status.lock().problem.take().is_some() {
+            self.pipe.send(Lane::Control, encode(&Message::Problem(String::new()), &[]));
+        }
+    }
+
     /// Lets across what the leaf's `permit` did not allow before.
     pub(crate) fn widen(&mut self, permit: &Permit) {
         if self.finish.is_wanted {
@@ -196,10 +205,8 @@ impl Session {
         if !self.outflow.is_absent {
             self.calls.renew(now);
         }
-        if self.status.lock().problem.take().is_some() {
-            self.pipe.send(Lane::Control, encode(&Message::Problem(String::new()), &[]));
-        }
-        if let Err(problem) = self.outflow.retry_refused(terms, now) {
+        self.withdraw_problem();
+        if let Err(problem) = self.outflow.retry_refused(&self.mailbox.terms, now) {
             self.complain(problem);
         }
     }
@@ -354,6 +361,11 @@ impl Session {
         let (retained, excess, due) =
             (news.retained.replace(Default::default()), news.wanted.excess, news.wanted.due());
         drop(news);
+        if retained.as_ref().is_some_and(|topics| self.retained.is_mended_by(topics))
+            && self.status.lock().problem.as_ref().is_some_and(|problem| problem.ends_with(MEND_RETAINED))
+        {
+            self.withdraw_problem();
+        }
         self.retained.note(retained, &self.mailbox.terms, now);
         if excess > 0 && !wants.is_empty() {
             self.complain("too many queue groups: some get no jobs across this link".to_owned());

@@ -12,7 +12,7 @@ use sinew_uplink::message::{HISTORIES, Message, Run, To, Violation, WantName, de
 use sinew_uplink::{Lane, Received, Want};
 use sinew_wire::entry::Entries;
 
-use super::{Event, Session};
+use super::{Event, MEND_RETAINED, Session};
 
 /// The frames that one turn of the session reads.
 const FRAMES_PER_TURN: usize = 256;
@@ -78,9 +78,7 @@ impl Session {
             Message::Absent(topics) => {
                 if let Some(lost) = self.retained.explain(topics, terms, &mut self.pipe) {
                     let (own, other) = if self.is_leaf { ("leaf", "hub") } else { ("hub", "leaf") };
-                    self.complain(format!(
-                        "the {own} has lost {lost}, which the {other} keeps: set or clear them again"
-                    ));
+                    self.complain(format!("the {own} has lost {lost}, which the {other} keeps: {MEND_RETAINED}"));
                 }
             }
             Message::Deleted(topics) => self.retained.delete(topics, &self.outflow, terms, now),
