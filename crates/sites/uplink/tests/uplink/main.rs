@@ -3,6 +3,8 @@
 #![allow(clippy::disallowed_methods, reason = "virtual time needs one instant to start from")]
 
 mod claim;
+mod disk;
+mod histories;
 mod pipe;
 mod rules;
 mod tree;
