@@ -6,12 +6,13 @@
 //!  session ◄─ board                  board ─► session
 //!     ├─ outflow   what the other realm wants: subscriptions, and their backlog
 //!     ├─ calls     its services, as providers here
+//!     ├─ jetstream in a hub: answers the leaf's JetStream publishes
 //!     ├─ retained  persistent values
 //!     └─ copies    streams: the leaf asks, and the hub answers
 //! ```
 //!
 //! A *session* is one end of one link, with a task of its own. The node's *board* follows the realm's subscriptions,
-//! services and retained values, and tells each session what concerns it.
+//! services and retained values, and tells each session what concerns it. Its *roster* remembers the leaves.
 
 #![warn(missing_docs)]
 
@@ -24,6 +25,7 @@ mod copies;
 mod declared;
 mod dial;
 mod hub;
+mod jetstream;
 mod leaves;
 mod outflow;
 mod retained;

@@ -12,9 +12,11 @@ use sinew_topic::{Pattern, PatternTrie};
 use sinew_uplink::message::{self, Message, To, encode};
 use sinew_uplink::origin::{Source, came_by};
 use sinew_uplink::{Backlog, Lane, MAX_MESSAGE, MAX_WANTS, Pipe, Want};
+use sinew_wire::stream::DURABLE_INSTANCE;
 
 use crate::board::Terms;
 use crate::context::Context;
+use crate::jetstream::is_only_for_hub;
 
 /// The live messages that wait for one link, within the free queue memory.
 const BACKLOG_BYTES: usize = 16 << 20;
@@ -65,13 +67,15 @@ pub(crate) struct Outflow {
     missed: BTreeMap<u32, u64>,
     /// The link has been down for too long, so messages are only counted.
     pub(crate) is_absent: bool,
+    /// The other end is a hub that knows [`To::OnlyHub`].
+    marks_requests: bool,
     pub(crate) sent: u64,
     pub(crate) dropped: u64,
     hasher: RandomState,
 }
 
 impl Outflow {
-    pub(crate) fn new(context: Arc<Context>, far: FarSide) -> Self {
+    pub(crate) fn new(context: Arc<Context>, far: FarSide, marks_requests: bool) -> Self {
         let (wishes, numbers, last_number, has_intervals, backlog, waiting, missed, is_absent, sent, dropped, hasher) =
             Default::default();
         let (direct, copied) = (PatternTrie::new(), PatternTrie::new());
@@ -89,6 +93,7 @@ impl Outflow {
             waiting,
             missed,
             is_absent,
+            marks_requests,
             sent,
             dropped,
             hasher,
@@ -222,9 +227,15 @@ impl Outflow {
         let group = wishes.first().and_then(|number| self.wishes.get(number)?.want.1.as_deref());
         let to = match (self.far.reply_address(topic), group) {
             _ if came_by(terms.key, (origin.peer, origin.instance)) || self.is_copied(topic.as_str()) => None,
+            // The leaf's own JetStream publish, which the hub has stored.
+            _ if (origin.peer, origin.instance) == (terms.key, DURABLE_INSTANCE) => None,
             (Some(_), _) => Some(To::Reply),
             (_, Some(group)) => Some(To::Group(group.to_owned())),
-            _ => self.is_chosen(topic.as_str(), &wishes).then_some(To::Direct),
+            _ if !self.is_chosen(topic.as_str(), &wishes) => None,
+            _ if self.marks_requests && is_only_for_hub(&self.context.services, topic, slice.block()) => {
+                Some(To::OnlyHub)
+            }
+            _ => Some(To::Direct),
         };
         let Some(to) = to else { return confirm.into_iter().for_each(|token| self.far.settle(token, [0; 3])) };
         self.waiting = (self.waiting.0 + slice.messages() as u64, self.waiting.1 + usize::from(confirm.is_some()));

@@ -81,6 +81,8 @@ pub enum To {
     Group(String),
     /// The inbox that a request has named.
     Reply,
+    /// Like [`To::Direct`], for requests that nobody in the leaf could answer. It needs [`HISTORIES`].
+    OnlyHub,
 }
 
 /// Describes live messages. Their entries are the body.
@@ -163,7 +165,7 @@ pub enum Ask {
         /// See [`Page::messages`].
         messages: Option<u64>,
     },
-    /// List the revisions of a bucket on these topics, from this one on.
+    /// List the revisions of a bucket or an object store on these topics, from this one on.
     Revisions(Vec<String>, u64),
     /// Tell what the hub has of the copy: everything, or what matters [since](Held::since) a position.
     Held(Option<Position>),
@@ -240,6 +242,6 @@ pub struct Page {
     pub behind: u64,
     /// Of a bucket: its history.
     pub keep_last: Option<u64>,
-    /// Of a bucket whose last page this is: the number of its messages.
+    /// Of a bucket or an object store whose last page this is: the number of its messages.
     pub messages: Option<u64>,
 }

@@ -12,13 +12,14 @@ use sinew_access::Permit;
 use sinew_connection::{Channel, End, sleep_until};
 use sinew_core::Interval;
 use sinew_replica::serve::StoreClient;
-use sinew_uplink::message::{Message, Violation, encode};
+use sinew_uplink::message::{HISTORIES, Message, Violation, encode};
 use sinew_uplink::{Lane, Pipe, SESSION_TIME, State, WAIT_TIME, Want};
 
 use crate::board::{Board, Mailbox, Terms};
 use crate::calls::CallBridge;
 use crate::connection::Connection;
 use crate::copies::link::Copies;
+use crate::jetstream::Publishes;
 use crate::outflow::Outflow;
 use crate::retained::RetainedSync;
 use crate::status::LinkStatus;
@@ -73,6 +74,8 @@ pub(crate) struct Session {
     disconnected: Instant,
     outflow: Outflow,
     calls: CallBridge,
+    /// In a hub.
+    publishes: Option<Publishes>,
     retained: RetainedSync,
     has_digest: bool,
     copies: Copies,
@@ -108,17 +111,19 @@ impl Session {
         let patterns = mailbox.news.lock().wanted.patterns();
         patterns.iter().for_each(|pattern| far.report_missed(pattern, None, None));
         let retained = RetainedSync::new(services.pubsub.clone(), permit.clone(), &mailbox.terms, &mut pipe, now);
+        let is_leaf = matches!(copies, Copies::Leaf { .. });
         Self {
             id,
             features,
             board: Arc::clone(board),
             mailbox,
             status,
-            is_leaf: matches!(copies, Copies::Leaf { .. }),
+            is_leaf,
             pipe,
             connection: None,
             disconnected: now,
-            outflow: Outflow::new(Arc::clone(context), far),
+            outflow: Outflow::new(Arc::clone(context), far, is_leaf && features & HISTORIES != 0),
+            publishes: (!is_leaf).then(|| Publishes::new(context.jetstream.remote_clients(key, permit.clone()))),
             calls: CallBridge::new(services.clone(), key, permit.clone()),
             retained,
             has_digest: false,
@@ -242,7 +247,7 @@ impl Session {
         let due = self.flush(Instant::now())?;
         let [takes_calls, takes_pages] =
             [Lane::Control, Lane::Copies].map(|lane| self.is_up() && self.pipe.has_room(lane));
-        let Self { connection, outflow, calls, copies, mailbox, settling, .. } = self;
+        let Self { connection, outflow, calls, copies, mailbox, settling, publishes, .. } = self;
         tokio::select! {
             Some(next) = async { Some(connection.as_mut()?.next().await) } => self.read(next)?,
             () = outflow.far.queue().ready() => {}
@@ -250,6 +255,7 @@ impl Session {
             () = mailbox.changed.notified() => {}
             () = calls.queue.woken(), if takes_calls => {}
             Some(event) = copies.next(takes_pages) => self.copies.handle(event, &mut self.pipe, &self.status),
+            Some(answer) = async { Some(publishes.as_mut()?.answer().await) } => self.pipe.send(Lane::Control, answer),
             Some(number) = async { Some(settling.as_mut()?.await) } => {
                 self.settling = None;
                 self.pipe.send(Lane::Control, encode(&Message::Settled(number), &[]));
@@ -321,7 +327,8 @@ impl Session {
 
     fn check_finish(&mut self) {
         let Finish { is_wanted, is_sent, .. } = &mut self.finish;
-        if *is_wanted && !*is_sent && self.outflow.is_empty() && self.calls.is_idle() {
+        let has_answered = || self.publishes.as_ref().is_none_or(|publishes| publishes.clients.is_idle());
+        if *is_wanted && !*is_sent && has_answered() && self.outflow.is_empty() && self.calls.is_idle() {
             *is_sent = true;
             self.pipe.send(Lane::Topics, encode(&Message::Finish, &[]));
         }

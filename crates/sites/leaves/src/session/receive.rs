@@ -1,5 +1,6 @@
 //! Acts on what the other end sends.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -82,7 +83,11 @@ impl Session {
                 }
             }
             Message::Deleted(topics) => self.retained.delete(topics, &self.outflow, terms, now),
-            Message::Copied(patterns) if !self.is_leaf => self.outflow.set_copied(&patterns),
+            Message::Copied(patterns) if !self.is_leaf => {
+                self.outflow.set_copied(&patterns);
+                // The leaf may have ended a stalled copy. The others try again, and so return to the list.
+                self.status.lock().copies.retain(|_, copy| copy.problem.is_none());
+            }
             Message::Ask(stream, number, ask) => {
                 self.copies.asked((stream, number, ask, body), &self.store, &self.status)?
             }
@@ -112,9 +117,11 @@ impl Session {
         now: Instant,
     ) -> Result<(), Violation> {
         let is_listed = self.mailbox.terms.inbound.allows(&topic) && !self.outflow.is_copied(&topic);
-        let (is_allowed, group) = match to {
-            To::Direct => (is_listed, None),
-            To::Group(name) => (is_listed && sinew_wire::check_group(&name).is_ok(), Some(name.into())),
+        let (is_allowed, group) = match &to {
+            To::Direct | To::OnlyHub => (is_listed, None),
+            To::Group(name) => {
+                (is_listed && sinew_wire::check_group(name).is_ok(), Some(Arc::<str>::from(name.as_str())))
+            }
             To::Reply => (FarSide::is_reply_address(&topic), None),
         };
         if !is_allowed {
@@ -125,9 +132,20 @@ impl Session {
         }
         let (topic, instance) = (Topic::parse(&topic).map_err(Violation::new)?, source.instance());
         let result = confirm.map(|(token, millis)| (token, Duration::from_millis(millis.into()).min(MAX_DEADLINE)));
-        let arrival =
-            Arrival { instance, group, topic, first_seq: first_seq.min(u64::MAX - (1 << 32)), entries, ttl_ms, result };
-        self.outflow.far.publish(arrival, now).map_err(Violation::new)?;
+
+        let others = match self.publishes.as_mut().filter(|_| confirm.is_none() && to != To::Reply) {
+            Some(publishes) => publishes.take(&self.board.context.services, (&topic, &to), entries)?,
+            None => None,
+        };
+        let whole = [(0, 0..entries.len())];
+        for (before, part) in others.as_deref().unwrap_or(&whole) {
+            let first_seq = first_seq.min(u64::MAX - (1 << 32)) + before;
+            let entries = entries.get(part.clone()).unwrap_or_default();
+            let arrival =
+                Arrival { instance, group: group.clone(), topic: topic.clone(), first_seq, entries, ttl_ms, result };
+            self.outflow.far.publish(arrival, now).map_err(Violation::new)?;
+        }
+
         let messages = Entries::new(entries).count() as u64;
         self.received.0 += messages;
         self.board.context.counters.received.inc_by(messages);
