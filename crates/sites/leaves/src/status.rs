@@ -1,10 +1,10 @@
 //! What operators see of the links.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use sinew_observe::{Counter, Readings};
-use sinew_uplink::State;
+use sinew_uplink::{PageSize, State};
 use sinew_wire::PeerId;
 
 /// One link: this realm's uplink, or a leaf of this node.
@@ -40,6 +40,8 @@ pub(crate) struct LinkStatus {
     pub(crate) problem: Option<String>,
     /// By the name of the leaf's stream.
     pub(crate) copies: BTreeMap<String, CopyStatus>,
+    /// The copies that this session has started again, and not found complete since. They are not started a third time.
+    pub(crate) refilled: BTreeSet<String>,
 }
 
 /// The copy of one stream.
@@ -51,6 +53,8 @@ pub(crate) struct CopyStatus {
     pub(crate) backlog: u64,
     /// The messages that retention removed before they were copied.
     pub(crate) missed: u64,
+    /// In a hub, for a copy that goes down.
+    pub(crate) page_size: PageSize,
     /// Why it does not advance.
     pub(crate) problem: Option<String>,
 }
@@ -75,6 +79,7 @@ impl LinkStatus {
             missed,
             problem,
             copies,
+            refilled: BTreeSet::new(),
         }
     }
 

@@ -105,7 +105,7 @@ impl Filters {
 }
 
 /// The pattern of the topics that both match, if there are any.
-pub(crate) fn common(a: &Pattern, b: &Pattern) -> Option<Pattern> {
+pub fn common(a: &Pattern, b: &Pattern) -> Option<Pattern> {
     if !overlaps(a, b) {
         return None;
     }

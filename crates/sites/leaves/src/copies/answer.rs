@@ -5,15 +5,17 @@ use sinew_replica::serve::{CopyPage, CopyStep, CopyTarget, StoreClient};
 use sinew_uplink::message::{Answer, Ask, Follow};
 use sinew_wire::stream::{Place, Position, Rejection, check_name};
 
-use super::source::{fetch, follow};
+use super::revisions;
+use super::source::follow;
 
-/// `leaf` has the names under which its positions may be stored, the current one first.
+/// `leaf` has the names under which its positions may be stored, the current one first. `limit` is for a page.
 pub(crate) async fn answer(
     store: &StoreClient,
     leaf: &[String],
     stream: &str,
     ask: Ask,
     body: Bytes,
+    limit: Option<usize>,
 ) -> Result<(Answer, Bytes), Rejection> {
     check_name(stream)?;
 
@@ -35,7 +37,7 @@ pub(crate) async fn answer(
             let page = CopyPage { target, expected, next, runs: page.runs, missed: Some(missed) };
             Ok((Answer::Place(store.receive_copy(page, &dates, body).await?), Bytes::new()))
         }
-        Ask::Follow(asked) => Ok(match follow(store, stream, &asked).await? {
+        Ask::Follow(asked) => Ok(match follow(store, stream, &asked, limit).await? {
             Some((page, epoch, entries)) => (Answer::Followed(page, epoch), entries),
             None => (Answer::Unknown, Bytes::new()),
         }),
@@ -46,21 +48,9 @@ pub(crate) async fn answer(
         }
         Ask::Read { topics, position, messages } => {
             let asked = Follow { topics, held: position.into(), messages, ..Follow::default() };
-            let (page, _, entries) = follow(store, stream, &asked).await?.expect("the request is not partial");
+            let (page, _, entries) = follow(store, stream, &asked, limit).await?.expect("the request is not partial");
             Ok((Answer::Page(page), entries))
         }
-        Ask::Revisions(topics, from) => {
-            let source = store.copy_info(stream, false).await?;
-            let (page, _) = fetch(store, &source, Some(&topics), (from.saturating_sub(1), false)).await?;
-            let mut ranges: Vec<(u64, u64)> = Vec::new();
-            // In a bucket, each value is a run of its own.
-            for seq in page.runs.iter().map(|run| run.first_seq) {
-                match ranges.last_mut() {
-                    Some((_, last)) if *last + 1 == seq => *last = seq,
-                    _ => ranges.push((seq, seq)),
-                }
-            }
-            Ok((Answer::Revisions(ranges, page.next.saturating_sub(1)), Bytes::new()))
-        }
+        Ask::Revisions(topics, from) => Ok((revisions::list(store, stream, &topics, from).await?, Bytes::new())),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,8 +13,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::answer::answer;
+use super::ask::Asked;
 use super::list::Plan;
-use super::task::{Asked, CopyTask};
+use super::task::CopyTask;
 use crate::status::{CopyStatus, LinkStatus, printable};
 
 /// The most streams that a hub serves for one leaf. A leaf has at most half as many at a time.
@@ -86,6 +88,7 @@ impl Copies {
             return None;
         }
         let plans = plans.borrow_and_update().clone();
+        status.lock().refilled.retain(|name| tasks.contains_key(name));
         tasks.retain(|_, (plan, _)| plans.contains(plan));
         status.lock().copies.retain(|name, _| tasks.contains_key(name));
         for plan in &plans {
@@ -119,7 +122,8 @@ impl Copies {
                     if !matches!(answered, Ok((Answer::Held(_), _))) {
                         copy.problem = answered.as_ref().err().map(|problem| printable(problem));
                     }
-                    if let Ok((Answer::Page(page) | Answer::Followed(page, _), _)) = &answered {
+                    if let Ok((Answer::Page(page) | Answer::Followed(page, _), entries)) = &answered {
+                        copy.page_size.sent(entries.len(), Instant::now());
                         copy.backlog = page.behind;
                     }
                 }
@@ -142,7 +146,7 @@ impl Copies {
         if open.len() >= MAX_STREAMS || sinew_wire::stream::check_name(&stream).is_err() {
             return Err(Violation::new("it copies too many streams, or one with an invalid name"));
         }
-        let copies = &mut status.lock().copies;
+        let LinkStatus { copies, round_trip, .. } = &mut *status.lock();
         if copies.len() >= MAX_STREAMS {
             copies.clear();
         }
@@ -155,9 +159,11 @@ impl Copies {
             copy.missed = *missed;
         }
 
+        let limit = copy.page_size.next(*round_trip, Instant::now());
         let (store, leaf, answered, name) = (store.clone(), Arc::clone(leaf), answered.0.clone(), stream.clone());
         let task = tokio::spawn(async move {
-            let result = answer(&store, &leaf, &name, ask, body).await.map_err(|rejection| rejection.to_string());
+            let result =
+                answer(&store, &leaf, &name, ask, body, limit).await.map_err(|rejection| rejection.to_string());
             let _session_has_ended = answered.send(Event::Answered(name, number, result)).await;
         });
         open.insert(stream, (number, AbortOnDropHandle::new(task)));

@@ -4,11 +4,13 @@ use bytes::Bytes;
 use sinew_replica::serve::{CopyStep, StoreClient, parse_patterns};
 use sinew_topic::overlaps;
 use sinew_uplink::message::{Follow, Page};
-use sinew_uplink::{Resume, Source};
+use sinew_uplink::{Resume, Source, shorten};
 use sinew_wire::entry::Entries;
 use sinew_wire::stream::{self, CopiedRun, CopyInfo, Fetch, Rejection, StoredRun, StreamKind};
 
-/// The stored messages after a number. With `topics`, only those that match.
+use super::share::{Tally, readable};
+
+/// The stored messages after a number. With `topics`, only those that match and may be read.
 pub(super) async fn fetch(
     store: &StoreClient,
     source: &CopyInfo,
@@ -18,7 +20,7 @@ pub(super) async fn fetch(
     let fetch = Fetch {
         stream: source.stream.config.name.clone(),
         stream_id: source.stream.id,
-        topics: topics.unwrap_or(&source.stream.config.topics).to_vec(),
+        topics: readable(store.permit(), &source.stream.config.name, topics.unwrap_or(&source.stream.config.topics))?,
         filtered: topics.is_some(),
         from: after.saturating_add(1),
         since_ms: 0,
@@ -28,6 +30,30 @@ pub(super) async fn fetch(
         wait,
     };
     store.fetch_runs(fetch).await
+}
+
+/// Like [`fetch`], for a page of up to `limit` bytes.
+async fn fetch_up_to(
+    store: &StoreClient,
+    source: &CopyInfo,
+    topics: Option<&[String]>,
+    start: (u64, bool),
+    limit: Option<usize>,
+) -> Result<(stream::Page, Bytes), Rejection> {
+    let (mut page, mut entries) = fetch(store, source, topics, start).await?;
+    let Some(limit) = limit else { return Ok((page, entries)) };
+
+    // After a shortened page, the store takes this for a new reader, and starts with a small one.
+    if !page.at_end && entries.len() < limit {
+        let (more, rest) = fetch(store, source, topics, (page.next.saturating_sub(1), false)).await?;
+        if more.missed == 0 {
+            page = stream::Page { runs: [page.runs, more.runs].concat(), missed: page.missed, ..more };
+            entries = [entries, rest].concat().into();
+        }
+    }
+
+    entries.truncate(shorten(&mut page, &entries, limit));
+    Ok((page, entries))
 }
 
 /// A page, its epoch and its entries.
@@ -40,7 +66,12 @@ pub(super) async fn look_up(store: &StoreClient, name: &str, stale: bool) -> Res
 }
 
 /// Reads for a leaf. `None` if that takes the receipts which the leaf has left out.
-pub(super) async fn follow(store: &StoreClient, name: &str, asked: &Follow) -> Result<Option<Read>, Rejection> {
+pub(super) async fn follow(
+    store: &StoreClient,
+    name: &str,
+    asked: &Follow,
+    limit: Option<usize>,
+) -> Result<Option<Read>, Rejection> {
     let Follow { topics, held, .. } = asked;
     let mut source = look_up(store, name, true).await?;
     if held.place.is_some_and(|place| !source.has(place)) {
@@ -65,10 +96,10 @@ pub(super) async fn follow(store: &StoreClient, name: &str, asked: &Follow) -> R
 
     // Only a copy with a position can tell what it misses.
     let at_once = asked.at_once || resume.is_restart || held.place.is_none();
-    read(store, &mut source, Some(asked), resume, at_once).await.map(Some)
+    read(store, &mut source, Some(asked), resume, at_once, limit).await.map(Some)
 }
 
-/// Waits until there is a page, or a mirrored bucket no longer has as many messages. Keeps `source` current.
+/// Waits until there is a page, or a mirrored bucket or object store no longer has as many messages. Keeps `source` current.
 ///
 /// Without a `mirror`, it reads for the hub.
 pub(super) async fn read(
@@ -77,24 +108,27 @@ pub(super) async fn read(
     mirror: Option<&Follow>,
     mut resume: Resume,
     at_once: bool,
+    limit: Option<usize>,
 ) -> Result<Read, Rejection> {
     let topics = mirror.map(|mirror| &mirror.topics[..]);
     let messages = mirror.and_then(|mirror| mirror.messages);
     let is_mirrored_bucket = mirror.is_some() && source.info.stream.config.kind == StreamKind::Bucket;
-    let count = |source: &Source, seq| {
-        (is_mirrored_bucket && seq == source.info.stream.last_seq).then_some(source.info.stream.messages)
-    };
+    // The copy of a bucket or an object store should equal it. So what was removed here is no loss.
+    let state = topics.filter(|_| is_mirrored_bucket || mirror.is_some_and(|mirror| mirror.starts_empty));
+    let mut tally = Tally::default();
 
     let start = resume.after;
     let mut missed = 0;
     loop {
-        let must_answer = at_once || count(source, resume.after).is_some_and(|count| Some(count) != messages);
-        let (mut page, mut entries) = fetch(store, &source.info, topics, (resume.after, !must_answer)).await?;
+        let counted = count(store, source, state, resume.after, &mut tally).await?;
+        let must_answer = at_once || (counted.is_some() && counted != messages);
+        let (mut page, mut entries) =
+            fetch_up_to(store, &source.info, topics, (resume.after, !must_answer), limit).await?;
         refresh(store, source, resume.after, page.next.saturating_sub(1)).await?;
 
         entries.truncate(source.cut(resume, &mut page));
         resume.after = page.next.saturating_sub(1);
-        missed += page.missed;
+        missed += if state.is_some() { 0 } else { page.missed };
 
         // Numbers without messages must leave a leaf's backlog too.
         let has_news = missed > 0 || (mirror.is_none() && resume.after > start);
@@ -108,11 +142,24 @@ pub(super) async fn read(
                 missed,
                 behind: source.given(resume.after, source.info.stream.last_seq),
                 keep_last: source.info.stream.config.keep_last.filter(|_| is_mirrored_bucket),
-                messages: count(source, resume.after),
+                messages: count(store, source, state, resume.after, &mut tally).await?,
             };
             return Ok((page, next.epoch, entries));
         }
     }
+}
+
+/// The messages on the `topics` of a mirrored state, if `seq` is the last number.
+async fn count(
+    store: &StoreClient,
+    source: &Source,
+    topics: Option<&[String]>,
+    seq: u64,
+    tally: &mut Tally,
+) -> Result<Option<u64>, Rejection> {
+    let stream = &source.info.stream;
+    let Some(topics) = topics.filter(|_| seq == stream.last_seq) else { return Ok(None) };
+    tally.count(store, stream, topics).await
 }
 
 /// Learns the history of the numbers up to `last`. Fails unless it continues the known one up to `after`.

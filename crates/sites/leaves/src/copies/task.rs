@@ -9,12 +9,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_core::backoff;
 use sinew_replica::serve::{CopyPage, CopyStep, CopyTarget, StoreClient, starts_empty};
-use sinew_uplink::Source;
 use sinew_uplink::message::{Answer, Ask, Follow, HISTORIES, Page};
+use sinew_uplink::{PageSize, Source};
 use sinew_wire::stream::{Breach, CopyDirection, CopyState, Held, Place, Position, Rejection};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
+use super::ask::{Asked, ask, here, unexpected};
 use super::list::Plan;
+use super::prune::{Pruner, Verdict};
 use super::source::{Read, look_up, read};
 use crate::status::{CopyStatus, LinkStatus, printable};
 
@@ -25,12 +27,6 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// Failures in a row that are not worth a warning, such as those of an election.
 const QUIET_FAILURES: u32 = 5;
 
-/// The least time between two comparisons of a bucket's revisions.
-const PRUNE_PAUSE: Duration = Duration::from_secs(60);
-
-/// A request for the hub, and where its answer goes.
-pub(crate) type Asked = (String, Ask, Bytes, oneshot::Sender<Result<(Answer, Bytes), String>>);
-
 #[derive(Debug)]
 pub(crate) struct CopyTask {
     pub(crate) plan: Plan,
@@ -40,14 +36,6 @@ pub(crate) struct CopyTask {
     /// Those of the hub.
     pub(crate) features: u64,
     pub(crate) failures: u32,
-}
-
-fn here(rejection: Rejection) -> String {
-    rejection.to_string()
-}
-
-fn unexpected() -> String {
-    "the hub has given an answer to another request".to_owned()
 }
 
 const fn is_within(position: Position, end: Position) -> bool {
@@ -93,13 +81,8 @@ impl CopyTask {
         }
     }
 
-    async fn ask(&self, ask: Ask, body: Bytes) -> Result<(Answer, Bytes), String> {
-        let (answer, answered) = oneshot::channel();
-        let _session_has_ended = self.hub.send((self.plan.name.clone(), ask, body, answer)).await;
-        answered
-            .await
-            .map_err(|_| "the link has ended".to_owned())?
-            .map_err(|problem| format!("the hub says: {problem}"))
+    async fn ask(&self, request: Ask, body: Bytes) -> Result<(Answer, Bytes), String> {
+        ask(&self.hub, &self.plan.name, request, body).await
     }
 
     const fn is_hub_old(&self) -> bool {
@@ -164,8 +147,12 @@ impl CopyTask {
         let mut in_hub = held.place;
         // Even an empty page tells the hub of this history, and ends a warning on both sides.
         let mut at_once = true;
+        let mut size = PageSize::default();
         loop {
-            let (page, epoch, entries) = read(&self.store, &mut source, None, resume, at_once).await.map_err(here)?;
+            let limit = size.next(self.status.lock().round_trip, Instant::now());
+            let (page, epoch, entries) =
+                read(&self.store, &mut source, None, resume, at_once, limit).await.map_err(here)?;
+            size.sent(entries.len(), Instant::now());
             missed = missed.saturating_add(page.missed);
             in_hub = self.store_in_hub(in_hub, (page.clone(), epoch, entries), missed).await?;
 
@@ -252,14 +239,15 @@ impl CopyTask {
         };
 
         let mut messages = None;
-        // How many more messages the hub's bucket is known to have, because the leaf may not read them.
-        let (mut hidden, mut pruned) = (None, None::<Instant>);
+        let mut pruner = Pruner::new(self.plan.clone(), self.store.clone(), self.hub.clone());
+        let mut refills = false;
         loop {
-            let (page, epoch, entries) = self.read_in_hub(Follow { messages, ..asked.clone() }).await?;
+            let held = if refills { Held::default() } else { asked.held.clone() };
+            let (page, epoch, entries) = self.read_in_hub(Follow { messages, held, ..asked.clone() }).await?;
             let Page { next, missed, keep_last, .. } = page;
 
             // Only what the hub sends again from its start may be emptied.
-            let is_restart = page.is_restart && (asked.starts_empty || keep_last.is_some());
+            let is_restart = (page.is_restart || refills) && (asked.starts_empty || keep_last.is_some());
             let received = CopyPage {
                 target: CopyTarget::Mirror { stream: self.plan.name.clone(), keep_last, is_restart, missed },
                 expected: asked.held.place,
@@ -267,7 +255,17 @@ impl CopyTask {
                 runs: page.runs.clone(),
                 missed: None,
             };
-            let place = self.store.receive_copy(received, &[], entries).await.map_err(here)?;
+            let stored = self.store.receive_copy(received, &[], entries).await;
+            if matches!(stored, Err(Rejection::Full(_)))
+                && let Some(place) = asked.held.place.filter(|_| asked.starts_empty && !is_restart)
+            {
+                // What the hub has removed may be in the way of what has replaced it.
+                pruner.prune(place.position.seq, false).await?;
+            }
+            let place = stored.map_err(here)?;
+            if std::mem::take(&mut refills) {
+                pruner = Pruner::new(self.plan.clone(), self.store.clone(), self.hub.clone());
+            }
             self.advanced(&page);
 
             asked.held = Held { place, ..Held::default() };
@@ -275,44 +273,20 @@ impl CopyTask {
             asked.at_once = false;
             messages = page.messages.filter(|_| place.is_some_and(|place| place.position == next));
 
-            // A purge leaves no marker, and a deletion only for an hour. So the counts are compared too.
             let Some(theirs) = messages else { continue };
-            let mut lacking = self.lacking(theirs).await?;
-            if hidden.map_or(lacking != 0, |hidden| lacking < hidden) {
-                if pruned.is_some_and(|at| at.elapsed() < PRUNE_PAUSE) {
-                    // The hub then answers at once, and the counts are compared again.
-                    tokio::time::sleep(Duration::from_secs(1)).await;
-                    messages = None;
-                    continue;
+            match pruner.compare(theirs, next.seq).await? {
+                Verdict::InStep => _ = self.status.lock().refilled.remove(&self.plan.name),
+                // The hub then answers at once.
+                Verdict::AskAgain => messages = None,
+                Verdict::Incomplete => {
+                    refills = self.status.lock().refilled.insert(self.plan.name.clone());
+                    tracing::warn!(
+                        stream = self.plan.name,
+                        refills,
+                        "the hub has earlier messages that the copy lacks"
+                    );
                 }
-                let removed = self.prune(next.seq).await?;
-                (lacking, pruned) = (self.lacking(theirs).await?, (!removed).then(Instant::now));
             }
-            hidden = Some(lacking);
         }
-    }
-
-    async fn lacking(&self, theirs: u64) -> Result<i128, String> {
-        let own = self.store.copy_info(&self.plan.name, false).await.map_err(here)?;
-        Ok(i128::from(theirs) - i128::from(own.stream.messages))
-    }
-
-    /// Removes the revisions up to `last` that the hub no longer has. Returns whether there were any.
-    async fn prune(&self, last: u64) -> Result<bool, String> {
-        let (mut from, before) = (1, self.lacking(0).await?);
-        while from <= last {
-            let ask = Ask::Revisions(self.plan.topics.clone(), from);
-            let (Answer::Revisions(kept, through), _) = self.ask(ask, Bytes::new()).await? else {
-                return Err(unexpected());
-            };
-            let mut next = Some(from);
-            while let Some(first) = next {
-                let (stream, within) = (self.plan.name.clone(), (first, through.min(last)));
-                next =
-                    self.store.trim_copy(CopyStep::Prune { stream, within, kept: kept.clone() }).await.map_err(here)?;
-            }
-            from = if through < from { u64::MAX } else { through.saturating_add(1) };
-        }
-        Ok(self.lacking(0).await? != before)
     }
 }

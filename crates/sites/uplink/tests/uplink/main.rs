@@ -5,6 +5,7 @@
 mod claim;
 mod disk;
 mod histories;
+mod pages;
 mod pipe;
 mod rules;
 mod tree;
