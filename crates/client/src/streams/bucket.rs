@@ -200,7 +200,7 @@ pub enum WatchEvent {
     CaughtUp,
     /// The values may be out of date. See [`ReadEvent::Stale`].
     Stale,
-    /// The leader is reachable again, after [`WatchEvent::Stale`].
+    /// The leader or the hub is reachable again, after [`WatchEvent::Stale`].
     Resumed,
 }
 

@@ -31,8 +31,9 @@ pub(crate) fn configured(consumer: Consumer, flags: &Redelivery) -> Consumer {
 /// Warns even with `--quiet` or `--json`, because the output looks the same as that of a quiet stream.
 pub(crate) fn report_stale(is_stale: bool, output: Output) {
     output.say_always(if is_stale {
-        "stale: no leader is reachable, so the output may be out of date; check `sinew store`, or use another --server"
+        "stale: no leader is reachable, or a copy does not follow its hub, so the output may be out of date; check \
+         `sinew store` and `sinew uplinks`, or use another --server"
     } else {
-        "resumed: the leader is reachable again"
+        "resumed: the leader is reachable again, and so is the hub of a copy"
     });
 }

@@ -1,16 +1,17 @@
-// The table of this node's links to other realms. It is hidden on a node that has none.
+// The table of this node's uplink and its realm's leaves. It is hidden on a node that has none.
 
 import { number, text, wide } from './columns.js';
 import { byId, say } from './dom.js';
-import { count, latency } from './format.js';
+import { count, duration, latency } from './format.js';
 import { badge } from './panels.js';
 import { Table } from './tables.js';
 
 /**
  * The rows of `/api/v1/uplinks`.
- * @typedef {{ stream: string, direction: string, backlog: number, missed: number, problem: string | null }} Copy
+ * @typedef {{ stream: string, direction: string, backlog: number, missed: number, is_lossy?: boolean,
+ *   problem: string | null }} Copy
  * @typedef {{ to: string, name: string, key: string, state: string, rtt_us: number | null, backlog: number,
- *   missed: number, problem: string | null, copies: Copy[] }} Link
+ *   missed: number, problem: string | null, copies: Copy[], node?: string, last_seen_seconds?: number | null }} Link
  */
 
 const POLL_MS = 2000;
@@ -25,7 +26,7 @@ const MARKS = { up: 'good', standby: 'none', offline: 'critical' };
 let latest = [];
 
 /** @param {Link | Copy} part */
-const weight = (part) => (part.problem ? TROUBLE : 0) + part.backlog;
+const weight = (part) => (part.problem || ('is_lossy' in part && part.is_lossy) ? TROUBLE : 0) + part.backlog;
 
 /** @param {Copy} copy */
 function describe({ stream, direction, backlog, missed }) {
@@ -42,10 +43,10 @@ function rowOf(link) {
   const waiting = copies.reduce((sum, copy) => sum + copy.backlog, link.backlog);
   return {
     ...link,
-    key: `${link.to} ${link.key}`,
+    key: `${link.to} ${link.name} ${link.key} ${link.node}`,
     copies: [...shown.map(describe), ...more].join('\n') || null,
     problem,
-    urgency: (problem || link.state === 'offline' ? TROUBLE : 0) + waiting,
+    urgency: (problem || link.state === 'offline' || copies.some((copy) => copy.is_lossy) ? TROUBLE : 0) + waiting,
   };
 }
 
@@ -53,6 +54,8 @@ const COLUMNS = [
   text('Name', (row) => row.name),
   text('To', (row) => row.to, wide),
   { label: 'State', value: (row) => row.urgency, cell: (td, row) => badge(td, row.state, MARKS[row.state] ?? 'warning') },
+  number('Last seen', (row) => row.last_seen_seconds, (seconds) => (seconds === 0 ? 'now' : duration(seconds))),
+  text('Node', (row) => row.node, wide),
   number('Round trip', (row) => row.rtt_us, latency, wide),
   number('Backlog', (row) => row.backlog),
   number('Missed', (row) => row.missed, count, wide),
@@ -65,11 +68,14 @@ const COLUMNS = [
  * @returns {import('./problems.js').Alarm[]}
  */
 export function uplinkAlarms() {
-  const stalled = latest.flatMap((link) => link.copies).filter((copy) => copy.problem);
+  const lossy = latest.find((link) => link.copies.some((copy) => copy.is_lossy));
+  const present = latest.filter((link) => link.to === 'hub' || link.state !== 'offline');
+  const stalled = present.flatMap((link) => link.copies).filter((copy) => copy.problem);
   const more = stalled.length > 1 ? `, and ${count(stalled.length - 1)} more` : '';
   const texts = {
     uplink: latest.some((link) => link.to === 'hub' && link.state === 'offline') && 'The uplink to the hub is offline',
     copies: stalled.length > 0 && `The copy of ${stalled[0].stream} does not advance${more}`,
+    losses: lossy && `A copy on the link to ${lossy.name} has missed messages`,
   };
   return Object.entries(texts).flatMap(([key, text]) => (text ? [{ key, level: 'warning', text, href: '#/overview' }] : []));
 }
@@ -88,11 +94,11 @@ export function watchUplinks() {
       table ??= new Table(byId('uplink-table'), { name: 'Uplinks', columns: COLUMNS, sort: 2, empty: '', limit: MAX_ROWS });
     }
     table?.update(links.map(rowOf));
-    say(byId('uplink-count'), `${links.length > MAX_ROWS ? `${MAX_ROWS} of ` : ''}${count(links.length)} on this node`);
+    say(byId('uplink-count'), `${links.length > MAX_ROWS ? `${MAX_ROWS} of ` : ''}${count(links.length)}`);
   }
 
   async function read() {
-    const response = await fetch('api/v1/uplinks');
+    const response = await fetch('api/v1/uplinks?all');
     // An older node has taken the place of the one that served the page.
     if (response.status === 404) show([]);
     else if (response.ok) show(await response.json());

@@ -241,3 +241,45 @@ fn a_stream_that_is_created_again_has_an_incarnation_from_format_6_on() {
     (0..40).for_each(|clock| log.state.renew_stream_ids(clock));
     assert_eq!(incarnation(&info(&log).lineage), Some(4));
 }
+
+/// A full stream of four messages, of which the hub has two.
+fn outbox(limit: fn(&mut StreamConfig), format: u8) -> TestLog {
+    let mut config = StreamConfig::new("s", ["s.>"]);
+    config.full = WhenFull::Refuse;
+    limit(&mut config);
+
+    let mut leaf = log(config, Some(CopyDirection::ToHub));
+    leaf.state.switch_format(format);
+    leaf.append(on("s.a"), "", &["a", "b", "c", "d"]);
+    step(&mut leaf, CopyStep::Confirm { stream: "s".to_owned(), position: at(2), missed: 0 }, &[]);
+    leaf
+}
+
+#[test]
+fn only_copied_messages_make_room_and_only_from_format_6_on() {
+    let limits: [fn(&mut StreamConfig); 2] = [|it| it.keep_count = Some(4), |it| it.keep_bytes = Some(36)];
+    for limit in limits {
+        let mut leaf = outbox(limit, INCARNATIONS_FORMAT);
+        leaf.append(on("s.a"), "", &["e"]);
+        assert_eq!(contents(&leaf), ["2=b", "3=c", "4=d", "5=e"]);
+        assert!(leaf.state.can_make_room("s"));
+
+        leaf.append(on("s.a"), "", &["f", "g"]);
+        assert_eq!(contents(&leaf), ["3=c", "4=d", "5=e", "6=f"]);
+        assert!(!leaf.state.can_make_room("s"));
+
+        let refused = outbox(limit, COPIES_FORMAT).append(on("s.a"), "", &["e"]);
+        assert_eq!(refused, Response::Rejected(Rejection::Full("s".to_owned())));
+    }
+}
+
+#[test]
+fn a_copied_message_stays_while_a_consumer_needs_it() {
+    let mut leaf = outbox(|config| config.keep_count = Some(4), INCARNATIONS_FORMAT);
+    leaf.consume(5);
+    leaf.pull(1, 1, 2);
+    leaf.ack(1, sinew_wire::stream::Verdict::Done, 1);
+
+    leaf.append(on("s.a"), "", &["e", "f"]);
+    assert_eq!(contents(&leaf), ["2=b", "3=c", "4=d", "5=e"]);
+}
