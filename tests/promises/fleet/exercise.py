@@ -30,6 +30,8 @@ class Fleet:
         self.leaf = Leaf(run, binary)
         # What the leaf may have deleted, and the hub has had no reason to lose.
         self.entrusted: set[str] = set()
+        # The part of it that was written since the leaf went offline.
+        self.unsent: set[str] = set()
 
     def create(self, chance: random.Random) -> None:
         binary = self.hub.binary
@@ -50,7 +52,9 @@ class Fleet:
 
     def write(self, chance: random.Random) -> None:
         self.hub.write(chance)
-        self.entrusted.update(self.leaf.write(chance))
+        written = set(self.leaf.write(chance))
+        self.entrusted |= written
+        self.unsent = set() if self.leaf.is_online() else self.unsent | written
 
     def happen(self, name: str, chance: random.Random) -> None:
         side, _, kind = name.partition("-")
@@ -70,7 +74,7 @@ class Fleet:
             self.write(chance)
         EVENTS[name](site, chance)
         if site is self.hub and kind not in HARMLESS:
-            self.entrusted.clear()
+            self.entrusted &= self.unsent
         if chance.random() < 0.7:
             self.write(chance)
 

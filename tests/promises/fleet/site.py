@@ -176,8 +176,11 @@ class Leaf(Site):
         self.store("log", chance, "pub", TOPICS["log"], "--level=durable", *chance.choice([[], ["--ttl=12h"]]))
         return self.store("brief", chance) + self.store("jobs", chance, "queue", "push", "jobs")
 
+    def is_online(self) -> bool:
+        return self.NO_HUB not in self.flags
+
     def set_online(self, is_online: bool) -> None:
-        if is_online == (self.NO_HUB in self.flags):
+        if is_online != self.is_online():
             self.tell("goes online" if is_online else "goes offline")
             self.drain()
             self.flags = [flag for flag in self.flags if flag != self.NO_HUB] + [self.NO_HUB] * (not is_online)

@@ -1,0 +1,104 @@
+"""A wrong clock expires nothing, and a long pause counts once it is confirmed."""
+
+import glob
+import json
+from typing import Any
+
+import pytest
+
+from nodes import Node, Nodes, sinew, wait_until
+from store_support import status, wait_for_finding, wait_for_voters
+
+
+def restart(node: Node, clock: str, *arguments: str) -> None:
+    libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1") or pytest.skip("libfaketime is not installed")
+    faked = [f"LD_PRELOAD={libraries[0]}", f"FAKETIME={clock}", "FAKETIME_DONT_FAKE_MONOTONIC=1", "FAKETIME_FORCE_MONOTONIC_FIX=0", "NO_FAKE_STAT=1"]
+
+    if node.process.poll() is None:
+        node.stop()
+    node.command = ["env", *faked, *node.command[node.command.index("up") - 1 :]]
+    node.start(*arguments)
+
+
+def rows(node: Node) -> list[Any]:
+    lines = node.sinew("sub", "log.>", "--from=first", "--no-follow", "--json", "--timeout=20s").stdout.splitlines()
+    return [row for row in map(json.loads, lines) if "seq" in row]
+
+
+def texts(node: Node) -> list[str]:
+    return [row["payload"] for row in rows(node)]
+
+
+def store(node: Node, text: str, *flags: str) -> None:
+    node.sinew("pub", "log.a", text, "--level=durable", "--timeout=20s", *flags)
+
+
+def hub_and_leaf(nodes: Nodes) -> tuple[Node, Node]:
+    hub = nodes.node(listen=())
+    sinew(nodes.home, "key", "new", "--identity", nodes.home / "leaf.id")
+    leaf = nodes.node("--uplink", nodes.home / "leaf.id", "--hub", hub.url("tls"), listen=())
+    leaf.sinew("stream", "create", "log", "--keep=90d", "--to-hub")
+    return hub, leaf
+
+
+def test_retention_waits_for_an_operator_after_a_long_pause(nodes: Nodes) -> None:
+    node = nodes.node(listen=())
+    node.sinew("stream", "create", "log", "--keep=90d")
+    store(node, "brief", "--ttl=1d")
+    store(node, "old")
+
+    restart(node, "+2d")
+    wait_until(lambda: texts(node) == ["old"], "a short pause counts at once")
+
+    restart(node, "+1y")
+    store(node, "new")
+    restart(node, "+1y")
+    wait_for_finding(node, "warning", "retention by age waits")
+    assert texts(node) == ["old", "new"]
+
+    node.sinew("store", "confirm-time")
+    wait_until(lambda: texts(node) == ["new"], "the old message expires")
+    wait_for_finding(node, "ok", "single copy")
+
+
+def test_replicas_confirm_a_pause_to_each_other(nodes: Nodes) -> None:
+    first, *others = mesh = nodes.mesh(3, listen=())
+    first.sinew("stream", "create", "log", "--keep=90d", "--replicas=3", "--timeout=20s")
+    wait_for_voters(*mesh)
+    store(first, "old")
+    first.sinew("store", "confirm-time")
+
+    for node in mesh:
+        node.kill()
+    restart(first, "+1y")
+    for node in others:
+        restart(node, "+1y", "--bootstrap", first.ready["mesh"][0])
+
+    store(first, "new")
+    wait_until(lambda: texts(first) == ["new"], "the old message expires")
+
+
+def test_only_a_hub_with_the_same_date_confirms_a_pause(nodes: Nodes) -> None:
+    hub, leaf = hub_and_leaf(nodes)
+    store(leaf, "old", "--ttl=1d")
+    leaf.sinew("store", "confirm-time")
+
+    restart(leaf, "+1y")
+    hub.sinew("stream", "create", "log")
+    store(leaf, "new")
+    wait_until(lambda: texts(hub) == ["old", "new"], "the hub has both")
+    wait_until(lambda: status(leaf)["unconfirmed_ms"], "the leaf still waits")
+    assert [row["headers"]["Sinew-Leaf-Time"] for row in rows(hub)] == [row["time"] for row in rows(leaf)]
+
+    restart(hub, "+1y", "--listen", hub.url("tls"))
+    wait_until(lambda: texts(leaf) == ["new"], "the old message expires")
+
+
+def test_a_large_run_has_room_for_the_time_of_its_leaf(nodes: Nodes) -> None:
+    hub, leaf = hub_and_leaf(nodes)
+    lines = [str(number % 10) for number in range(20_000)]
+    leaf.sinew("pub", "log.a", "--lines", "--level=durable", input="\n".join(lines).encode())
+
+    hub.sinew("stream", "create", "log")
+    wait_until(lambda: texts(hub) == lines, "the hub has all")
+    assert all("Sinew-Leaf-Time" in row["headers"] for row in rows(hub))
