@@ -86,8 +86,11 @@ impl State {
         };
 
         let (stream, common) = self.edit(stream.id);
-        let start = position.filter(|_| common.term.is_known());
-        stream.epochs.history.offered = start.map(|start| (start.seq, stream.last_seq));
+        if let Some(position) = position.filter(|_| common.term.is_known()) {
+            // Asking again must not hide what was lost since the first time.
+            let start = stream.epochs.history.offered.map_or(position.seq, |(start, _)| start);
+            stream.epochs.history.offered = Some((start, stream.last_seq));
+        }
         stream.copy = direction.map(|direction| CopyState { direction, position, missed: 0 });
         self.topics_changed = true;
         Ok(())

@@ -27,7 +27,8 @@ pub struct Epoch {
 pub struct History {
     /// Oldest first.
     pub epochs: Vec<Epoch>,
-    /// When it was last told to copy to the hub, it had the messages after the first number, up to the second.
+    /// The number before its oldest message when it was first told to copy to the hub, and its last number when it was
+    /// last told so.
     pub offered: Option<(u64, u64)>,
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct Truth {
     pub(crate) had: BTreeSet<u64>,
     /// What its removed predecessors have stored.
     pub(crate) removed: BTreeSet<u64>,
-    /// The messages that were gone when the copy was asked for.
+    /// The messages that were gone when this copy from the hub began.
     pub(crate) forgone: u64,
     pub(crate) was_told_to_refill: bool,
 }

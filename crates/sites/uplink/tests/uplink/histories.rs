@@ -114,7 +114,7 @@ impl World {
         if resume.is_restart { source.resume_from_hub(all, starts_empty) } else { resume }
     }
 
-    /// The link breaks before the answer to the last of `pages`, or when the receiver is full.
+    /// The link breaks before the answer to the last of `pages`.
     fn contact(&mut self, pages: usize) -> Verdict {
         let held = self.held();
         let mut expected = held.place;
@@ -181,7 +181,7 @@ impl World {
         let sent = &self.sender.truth;
         let got = &self.receiver.truth;
         let lacking = sent.had.difference(&got.had).filter(|it| !(self.is_up() && got.removed.contains(it)));
-        ensure(lacking.count() as u64 <= self.missed() + sent.forgone + got.forgone, "a loss was not counted")?;
+        ensure(lacking.count() as u64 <= self.missed() + got.forgone, "a loss was not counted")?;
         ensure(self.missed() <= if self.keeps_all() { 0 } else { 20 * self.written }, "a loss was made up")
     }
 
@@ -189,7 +189,6 @@ impl World {
         self.sender.set_copy(None);
         self.sender.set_copy(Some(ToHub));
         self.sender.truth.was_told_to_refill = true;
-        self.sender.truth.forgone = (self.sender.truth.had.len() - self.sender.contents().len()) as u64;
     }
 
     fn refill(&mut self) -> Verdict {
@@ -409,22 +408,6 @@ fn entries_of(state: &State) -> Vec<(Vec<u8>, Vec<u8>)> {
 /// The file has a leaf and its hub. It was written by the first version with epochs, and must never change.
 #[test]
 fn epochs_and_receipts_are_still_read_and_written() {
-    if std::env::var("GEN").is_ok() {
-        let mut world = World::new(0, stream(), ToHub);
-        world.write(0, 1);
-        world.contact(WHOLE).unwrap();
-        let running = world.sender.clone();
-        world.write(0, 5);
-        world.contact(WHOLE).unwrap();
-        world.sender = running;
-        world.write(0, 1);
-        world.contact(WHOLE).unwrap();
-        world.receiver.step(CopyStep::EndEpoch("s".to_owned()), &[]);
-        let files: [Files; 2] = [&world.sender, &world.receiver].map(|d| {
-            (d.batches.iter().map(|(i, b)| (*i, b.to_vec())).collect(), d.state.snapshot(), entries_of(&d.state))
-        });
-        std::fs::write("tests/stored/epochs-6", codec::encode(&files)).unwrap();
-    }
     let files: [Files; 2] = codec::decode(&std::fs::read("tests/stored/epochs-6").unwrap()).unwrap();
     for ((batches, snapshot, entries), messages) in files.into_iter().zip([2, 7]) {
         let mut replayed = State::default();
