@@ -14,17 +14,23 @@ impl Caller {
         }
 
         let copy = match self.ask(&Request::Copies(List { stale: true, ..list })).await {
-            Ok((Response::Copies(mut found, _), _)) => found.pop().and_then(|info| info.copy),
+            Ok((Response::Copies(mut found, _), _)) => {
+                found.pop().and_then(|info| Some((info.copy?, info.stream.last_seq)))
+            }
             Ok(_) | Err(Rejection::Unavailable(_)) => return Ok(Response::Interrupted.into()),
             Err(_too_old_for_copies) => None,
         };
-        let Some((copy, uplink)) = copy.zip(self.context.uplink.get()) else {
+        let Some(((copy, last_seq), uplink)) = copy.zip(self.context.uplink.get()) else {
             return Ok(Response::CopyHealth(None).into());
         };
 
         let makes_room = self.context.local.state.read().can_make_room(&name);
         let is_to_hub = copy.direction == CopyDirection::ToHub;
-        let health = uplink.0(name).await;
+        let mut health = uplink.0(name).await;
+        if is_to_hub {
+            // The holder's figure is up to 2 s old.
+            health.backlog = last_seq.saturating_sub(copy.position.map_or(0, |position| position.seq));
+        }
         Ok(Response::CopyHealth(Some(CopyHealth { is_to_hub, makes_room, ..health })).into())
     }
 }
