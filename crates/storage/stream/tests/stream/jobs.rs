@@ -3,8 +3,8 @@
 use sinew_stream::{JOBS_FORMAT, MemoryTables, State, Tables};
 use sinew_wire::entry::Entries;
 use sinew_wire::stream::{
-    Append, Breach, ConsumerRules, JobInfo, JobQuery, JobState, Operation, OrderBy, Response, Retention, Start,
-    StreamConfig, StreamRules, Verdict, requeue_id,
+    Append, Breach, ConsumerRules, DEAD_LETTERS, Fetch, JobInfo, JobQuery, JobState, Operation, OrderBy, Response,
+    Retention, Start, StreamConfig, StreamRules, Verdict, requeue_id,
 };
 use sinew_wire::{Headers, codec};
 
@@ -47,7 +47,8 @@ fn fail(log: &mut TestLog, seq: u64, verdict: Verdict, error: &str) -> Response 
 /// The values of each dead letter's headers.
 fn causes(log: &TestLog) -> Vec<String> {
     let mut entries = Vec::new();
-    for piece in log.state.fetch(&fetch(LETTERS)).unwrap().pieces {
+    let letters = Fetch { stream: DEAD_LETTERS.to_owned(), ..fetch(LETTERS) };
+    for piece in log.state.fetch(&letters).unwrap().pieces {
         let at = piece.location().unwrap();
         piece.extract(&log.batches[at.batch as usize][at.offset as usize..][..at.len as usize], &mut entries);
     }
