@@ -218,8 +218,8 @@ pub enum Answer {
     Held(Held),
     /// The place of a copy.
     Place(Option<Place>),
-    /// A page, whose entries are the body, and its epoch.
-    Followed(Page, u64),
+    /// A page, whose entries are the body, with its epoch and its [`Page::seen`].
+    Followed(Page, u64, Place),
     /// The leaf's place is not in the hub's history.
     Unknown,
 }
@@ -232,6 +232,9 @@ pub struct Page {
     /// When each run was stored, in milliseconds since 1970. Only [`Ask::Put`] sends them.
     #[serde(skip)]
     pub dates: Vec<u64>,
+    /// The stream's end when they were read. Only [`Answer::Followed`] sends it.
+    #[serde(skip)]
+    pub seen: Place,
     /// The position after them.
     pub next: Position,
     /// The stream was recreated or restored since the position before them.

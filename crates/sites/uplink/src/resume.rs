@@ -78,14 +78,16 @@ impl Source {
             return Resume { after: self.before_oldest(), is_restart: false, counted: 0 };
         };
 
-        let is_restart = !self.has(place);
-        let after = match self.last_shared(held, None) {
-            _ if is_restart && (starts_empty || self.info.stream.config.kind == StreamKind::Bucket) => {
-                self.before_oldest()
-            }
-            Some(shared) => shared,
-            None => 0,
-        };
+        if !starts_empty && self.info.stream.config.kind != StreamKind::Bucket {
+            let after = self.last_shared(held, None).unwrap_or(0);
+            return Resume { after, is_restart: !self.has(place), counted: 0 };
+        }
+
+        // A half-done copy has passed values that later ones had replaced. Without those, they are current again.
+        let seen = held.receipts.iter().take(MAX_EPOCHS).map(|receipt| receipt.last);
+        let mut needed = seen.filter(|seen| seen.epoch != 0 && seen.position.seq > place.position.seq).chain([place]);
+        let is_restart = !needed.all(|place| self.has(place));
+        let after = if is_restart { self.before_oldest() } else { place.position.seq };
         Resume { after, is_restart, counted: 0 }
     }
 

@@ -158,7 +158,7 @@ impl State {
     }
 
     fn receive(&mut self, page: CopyPage, peer: PeerId, block: Block<'_>) -> Result<Copied, Rejection> {
-        let CopyPage { target, expected, next, runs, missed } = page;
+        let CopyPage { target, expected, next, runs, missed, seen } = page;
         let mut receipts = self.receipts(&target)?;
         if receipts.0.place != expected {
             return Err(Rejection::Conflict("the copy has moved since it was last asked".to_owned()));
@@ -176,6 +176,7 @@ impl State {
         if let Some(position) = copied.position
             && let Some(key) = self.receipt_keys(&target)?.first()
         {
+            seen.into_iter().filter(|seen| seen.epoch != 0).for_each(|seen| receipts.reach(seen));
             receipts.reach(Place { position, ..next });
             receipts.0.missed = missed;
             self.common.tables.replace(key, &codec::encode(&receipts.0));

@@ -88,6 +88,9 @@ pub struct CopyPage {
     pub runs: Vec<CopiedRun>,
     /// For a hub: all messages that it has missed before the first run.
     pub missed: Option<u64>,
+    /// For a copy that [`starts_empty`]: the source's end when the page was read. The page lacks the values that were
+    /// replaced up to there, so it holds only in a history with that place.
+    pub seen: Option<Place>,
 }
 
 /// Whether [`CopyStep::Receive`] empties a copy from the hub when it restarts. Values and objects that the hub has lost

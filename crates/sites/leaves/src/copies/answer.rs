@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use sinew_replica::serve::{CopyPage, CopyStep, CopyTarget, StoreClient};
-use sinew_uplink::message::{Answer, Ask, Follow};
+use sinew_uplink::message::{Answer, Ask, Follow, Page};
 use sinew_wire::stream::{Place, Position, Rejection, check_name};
 
 use super::revisions;
@@ -34,11 +34,11 @@ pub(crate) async fn answer(
         }
         Ask::Put { expected, page, epoch, missed, dates } => {
             let next = Place { position: page.next, epoch };
-            let page = CopyPage { target, expected, next, runs: page.runs, missed: Some(missed) };
+            let page = CopyPage { target, expected, next, runs: page.runs, missed: Some(missed), seen: None };
             Ok((Answer::Place(store.receive_copy(page, &dates, body).await?), Bytes::new()))
         }
         Ask::Follow(asked) => Ok(match follow(store, stream, &asked, limit).await? {
-            Some((page, epoch, entries)) => (Answer::Followed(page, epoch), entries),
+            Some((page @ Page { seen, .. }, epoch, entries)) => (Answer::Followed(page, epoch, seen), entries),
             None => (Answer::Unknown, Bytes::new()),
         }),
         // A leaf of 0.1.2 uses these two.

@@ -122,7 +122,7 @@ impl Copies {
                     if !matches!(answered, Ok((Answer::Held(_), _))) {
                         copy.problem = answered.as_ref().err().map(|problem| printable(problem));
                     }
-                    if let Ok((Answer::Page(page) | Answer::Followed(page, _), entries)) = &answered {
+                    if let Ok((Answer::Page(page) | Answer::Followed(page, ..), entries)) = &answered {
                         copy.page_size.sent(entries.len(), Instant::now());
                         copy.backlog = page.behind;
                     }

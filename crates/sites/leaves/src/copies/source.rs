@@ -74,7 +74,7 @@ pub(super) async fn follow(
 ) -> Result<Option<Read>, Rejection> {
     let Follow { topics, held, .. } = asked;
     let mut source = look_up(store, name, true).await?;
-    if held.place.is_some_and(|place| !source.has(place)) {
+    if source.resume_from_hub(held, asked.starts_empty).is_restart {
         // It may be only this replica that lacks the copied messages.
         source = look_up(store, name, false).await?;
     }
@@ -138,6 +138,7 @@ pub(super) async fn read(
                 dates: page.runs.iter().map(|run| run.time_ms).collect(),
                 runs: described(store, source.info.stream.id, page.runs, &entries).await?,
                 next: next.position,
+                seen: source.place(source.info.stream.last_seq),
                 is_restart: resume.is_restart,
                 missed,
                 behind: source.given(resume.after, source.info.stream.last_seq),

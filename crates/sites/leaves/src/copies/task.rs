@@ -206,7 +206,7 @@ impl CopyTask {
 
         loop {
             match self.ask(Ask::Follow(asked.clone()), Bytes::new()).await? {
-                (Answer::Followed(page, epoch), entries) => return Ok((page, epoch, entries)),
+                (Answer::Followed(page, epoch, seen), entries) => return Ok((Page { seen, ..page }, epoch, entries)),
                 (Answer::Unknown, _) if asked.is_partial => {
                     asked.held.receipts = self.held_here().await?.unwrap_or_default().receipts;
                     asked.is_partial = false;
@@ -254,6 +254,7 @@ impl CopyTask {
                 next: Place { position: next, epoch },
                 runs: page.runs.clone(),
                 missed: None,
+                seen: asked.starts_empty.then_some(page.seen),
             };
             let stored = self.store.receive_copy(received, &[], entries).await;
             if matches!(stored, Err(Rejection::Full(_)))

@@ -130,7 +130,9 @@ impl World {
             let next = source.place(page.next - 1);
             let target = self.target(resume.is_restart, page.missed);
             let runs = described(&page.runs, &entries);
-            let step = CopyStep::Receive(CopyPage { target, expected, next, runs, missed: Some(missed) });
+            let is_state = !self.is_up() && starts_empty(&self.receiver.config);
+            let seen = is_state.then(|| source.place(source.info.stream.last_seq));
+            let step = CopyStep::Receive(CopyPage { target, expected, next, runs, missed: Some(missed), seen });
             let before = self.receiver.source().info.stream.last_seq;
             let Response::Copied(copied) = self.receiver.step(step, &entries) else { return Err("refused".to_owned()) };
             self.check_arrivals(before)?;
@@ -378,6 +380,26 @@ fn a_refill_leaves_the_newest_value_current() -> Verdict {
 }
 
 #[test]
+fn a_half_done_bucket_gets_the_value_that_is_current_again_in_a_hub_that_is_set_back() -> Verdict {
+    let mut world = World::new(0, bucket(1), FromHub);
+    world.write(0, 1);
+    world.contact(WHOLE)?;
+    world.write(0, 1);
+    world.write(1, 1);
+    let snapshot = world.sender.clone();
+
+    world.sender.elect(1);
+    world.write(0, 1);
+    world.contact(1)?;
+    assert_eq!(world.received(), [0, 2]);
+
+    world.sender = snapshot;
+    world.contact(WHOLE)?;
+    assert_eq!(world.received(), [1, 2]);
+    Ok(())
+}
+
+#[test]
 fn a_hub_that_is_set_back_counts_the_jobs_that_the_leaf_has_finished() -> Verdict {
     let mut world = World::new(0, StreamConfig::queue("s"), ToHub);
     world.write(0, 2);
@@ -408,6 +430,22 @@ fn entries_of(state: &State) -> Vec<(Vec<u8>, Vec<u8>)> {
 /// The file has a leaf and its hub. It was written by the first version with epochs, and must never change.
 #[test]
 fn epochs_and_receipts_are_still_read_and_written() {
+    if std::env::var("GEN").is_ok() {
+        let mut world = World::new(0, stream(), ToHub);
+        world.write(0, 1);
+        world.contact(WHOLE).unwrap();
+        let running = world.sender.clone();
+        world.write(0, 5);
+        world.contact(WHOLE).unwrap();
+        world.sender = running;
+        world.write(0, 1);
+        world.contact(WHOLE).unwrap();
+        world.receiver.step(CopyStep::EndEpoch("s".to_owned()), &[]);
+        let files: [Files; 2] = [&world.sender, &world.receiver].map(|d| {
+            (d.batches.iter().map(|(i, b)| (*i, b.to_vec())).collect(), d.state.snapshot(), entries_of(&d.state))
+        });
+        std::fs::write("tests/stored/epochs-6", codec::encode(&files)).unwrap();
+    }
     let files: [Files; 2] = codec::decode(&std::fs::read("tests/stored/epochs-6").unwrap()).unwrap();
     for ((batches, snapshot, entries), messages) in files.into_iter().zip([2, 7]) {
         let mut replayed = State::default();
