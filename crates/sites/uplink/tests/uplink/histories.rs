@@ -430,22 +430,6 @@ fn entries_of(state: &State) -> Vec<(Vec<u8>, Vec<u8>)> {
 /// The file has a leaf and its hub. It was written by the first version with epochs, and must never change.
 #[test]
 fn epochs_and_receipts_are_still_read_and_written() {
-    if std::env::var("GEN").is_ok() {
-        let mut world = World::new(0, stream(), ToHub);
-        world.write(0, 1);
-        world.contact(WHOLE).unwrap();
-        let running = world.sender.clone();
-        world.write(0, 5);
-        world.contact(WHOLE).unwrap();
-        world.sender = running;
-        world.write(0, 1);
-        world.contact(WHOLE).unwrap();
-        world.receiver.step(CopyStep::EndEpoch("s".to_owned()), &[]);
-        let files: [Files; 2] = [&world.sender, &world.receiver].map(|d| {
-            (d.batches.iter().map(|(i, b)| (*i, b.to_vec())).collect(), d.state.snapshot(), entries_of(&d.state))
-        });
-        std::fs::write("tests/stored/epochs-6", codec::encode(&files)).unwrap();
-    }
     let files: [Files; 2] = codec::decode(&std::fs::read("tests/stored/epochs-6").unwrap()).unwrap();
     for ((batches, snapshot, entries), messages) in files.into_iter().zip([2, 7]) {
         let mut replayed = State::default();
