@@ -131,3 +131,26 @@ async fn a_second_process_with_the_same_key_is_refused_until_the_first_is_killed
     })
     .await;
 }
+
+/// A partition that heals leaves as many connections as a peer may have. QUIC keeps dead ones longer than this test waits.
+#[tokio::test]
+async fn dead_connections_make_room_for_a_restarted_peer() {
+    let listen = vec!["/ip4/127.0.0.1/udp/0/quic-v1".to_owned(); 6];
+    let first = start(&Identity::generate(), OverlayConfig { listen, ..config() }).await;
+    let settings = || OverlayConfig { bootstrap: first.bare("quic-v1"), listen: Vec::new(), ..config() };
+    let identity = Identity::generate();
+
+    let doomed = runtime();
+    let former = identity.clone();
+    let former_settings = settings();
+    let _killed = doomed.spawn(async move { start(&former, former_settings).await }).await.unwrap();
+    until("the limit is reached", || {
+        let status = first.overlay.status();
+        status.peers == 1 && status.counters.connections_opened >= 6
+    })
+    .await;
+    doomed.shutdown_background();
+
+    let mut second = start(&identity, settings()).await;
+    assert!(second.connected(first.id()).await);
+}
