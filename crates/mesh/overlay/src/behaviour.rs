@@ -47,7 +47,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum connections to one peer. There are briefly two when both sides dial, and more during hole punching or an
 /// AutoNAT test.
-const PER_PEER: u32 = 6;
+pub(crate) const PER_PEER: u32 = 6;
 
 /// Maximum pending handshakes in each direction.
 const PENDING: u32 = 256;

@@ -40,10 +40,15 @@ impl Task {
             SwarmEvent::OutgoingConnectionError { connection_id, peer_id, error } => {
                 self.on_dial_failed(connection_id, peer_id, &error, now);
             }
-            SwarmEvent::IncomingConnectionError { error: ListenError::Denied { cause }, .. }
+            SwarmEvent::IncomingConnectionError { error: ListenError::Denied { cause }, peer_id, .. }
                 if cause.downcast_ref::<connection_limits::Exceeded>().is_some() =>
             {
                 count!(self, refused_connections);
+
+                // The connections that fill its share may lead to a process that is gone.
+                if let Some(peer) = peer_id.as_ref().and_then(peer_id::from_libp2p) {
+                    self.probe(peer, now);
+                }
             }
             SwarmEvent::Dialing { .. } => count!(self, dials),
             SwarmEvent::NewListenAddr { listener_id, address } => {

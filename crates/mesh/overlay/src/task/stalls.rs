@@ -2,7 +2,7 @@
 //!
 //! The transports take 30 s and more to notice that, and the membership never does while others reach the peer. So a
 //! connection in doubt gets a *probe*: a stream is opened on it, which takes a round trip. Without an answer in time it
-//! is *stalled*. It stays open until another one works, because it may only be congested.
+//! is *stalled*. It stays open until another one works or needs its place, because it may only be congested.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use sinew_wire::PeerId;
 use super::detours::DIRECT_FIRST;
 use super::peer::{Connection, Operation, Peer};
 use super::{Opening, Task, count};
-use crate::behaviour::PING_INTERVAL;
+use crate::behaviour::{PER_PEER, PING_INTERVAL};
 use crate::streams::Kind;
 
 /// A connection that answered this recently is not probed.
@@ -109,6 +109,11 @@ impl Task {
     fn replace_stalled(&mut self, id: PeerId, now: Instant) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if !peer.answers() {
+            for connection in surplus(peer, self.own) {
+                tracing::debug!(peer = %id, "closing a stalled connection to make room for a new one");
+                self.swarm.close_connection(connection);
+            }
+
             if peer.redial <= now {
                 peer.redial = now + REDIAL;
                 let options = DialOpts::peer_id(peer.libp2p_id).condition(PeerCondition::Always).build();
@@ -138,14 +143,28 @@ fn patience(peer: &Peer) -> Duration {
     PATIENCE + 4 * peer.rtt.unwrap_or(PATIENCE)
 }
 
+/// Marks and returns the unused stalled connections of a peer that is at its limit. They would keep out their own
+/// replacement, and the peer itself after a restart.
+fn surplus(peer: &mut Peer, own: PeerId) -> Vec<ConnectionId> {
+    if peer.connections.len() < PER_PEER as usize {
+        return Vec::new();
+    }
+
+    let best = peer.best(own).map(|best| best.id);
+    mark_closing(peer, |one| one.stalled && Some(one.id) != best && one.links() == 0)
+}
+
 /// Marks and returns the stalled connections that another has outlived, and the detours that are no longer needed.
 fn replaced(peer: &mut Peer, now: Instant) -> Vec<ConnectionId> {
     let working = || peer.connections.iter().filter(|one| one.works() && one.incarnation.is_some());
     let heard = working().map(|one| one.heard).max();
     let has_direct = working().any(|one| !one.relayed && now.saturating_duration_since(one.opened) > HANDOVER);
-    let is_replaced = |one: &Connection| (one.stalled && one.asked < heard) || (one.is_detour() && has_direct);
-    let replaced = peer.connections.iter_mut().filter(|one| !one.closing && is_replaced(one));
-    replaced
+    mark_closing(peer, |one| (one.stalled && one.asked < heard) || (one.is_detour() && has_direct))
+}
+
+fn mark_closing(peer: &mut Peer, is_chosen: impl Fn(&Connection) -> bool) -> Vec<ConnectionId> {
+    let chosen = peer.connections.iter_mut().filter(|one| !one.closing && is_chosen(one));
+    chosen
         .map(|one| {
             one.closing = true;
             one.id
