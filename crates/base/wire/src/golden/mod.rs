@@ -55,6 +55,8 @@ fn enums_without_fields() {
         RefusedRun::StoreUnavailable,
         RefusedRun::StoreFull,
         RefusedRun::StoreRefused,
+        RefusedRun::RetainedQuota,
+        RefusedRun::RateQuota,
     ];
     assert_plain_enum(&refused);
 }
