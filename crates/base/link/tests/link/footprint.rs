@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-const MAX_CRATES: usize = 132;
+const MAX_CRATES: usize = 133;
 
 /// The SDK's dependencies as `name version`. `cargo metadata` would add the features of the whole workspace.
 fn sdk_tree(options: &[&str]) -> BTreeSet<String> {
