@@ -17,7 +17,7 @@ declare -A covers=(
   ['benchmark with embedded nodes']='benches/compare benches/suite node/src/commands/bench crates/base/link/src/memory.rs'
   ['instructions of the hot paths']='benches/instructions benches/hot-paths crates/base/topic/src crates/base/wire/src crates/base/core/src
     crates/messaging/pubsub/src'
-  ['fuzz targets']="fuzz $(sed -n 's#.*path = "\.\./\(crates/[a-z/]*\)".*#\1#p' fuzz/Cargo.toml)"
+  ['fuzz targets']="fuzz crates/mesh/peers/src/access/tokens/jwt.rs $(sed -n 's#.*path = "\.\./\(crates/[a-z/]*\)".*#\1#p' fuzz/Cargo.toml)"
   ['access under faults']='.ci/access benches/suite crates/base/access/src crates/mesh/peers/src/access crates/node/src/access
     node/src/operator'
   ['compatibility: older programs']='.ci/compatibility crates/client/src crates/node/src/lib.rs crates/node/src/config'
