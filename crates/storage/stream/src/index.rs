@@ -47,11 +47,20 @@ impl Index {
         Fields::of(Section::Topics, self.owner)
     }
 
+    fn run_key(&self, last: u64) -> Fields {
+        Fields::build(|key| key.put_section(Section::Runs).put_numbers([self.owner, last]))
+    }
+
+    fn topic_key(&self, run: &Run) -> Fields {
+        Fields::build(|key| {
+            key.put_section(Section::Topics).put_numbers([self.owner]).put_text(&run.label.topic).put_numbers([run.last])
+        })
+    }
+
     /// Adds a run whose numbers no other one has.
     pub(crate) fn insert(&mut self, run: Run, tables: &mut dyn Tables) {
-        tables.insert(&self.prefix().number(run.last), &run.encode());
-        tables
-            .insert(&self.topics().text(&run.label.topic).number(run.last), &Fields::default().number(run.messages()));
+        tables.insert(&self.run_key(run.last), &run.encode());
+        tables.insert(&self.topic_key(&run), Fields::default().put_numbers([run.messages()]));
         if run.span.block.len > 0 {
             tables.insert(&references::key(run.span.block, [self.owner, run.last]), &[]);
         }
@@ -73,7 +82,8 @@ impl Index {
         let removed = run.part(run.first(), run.first() + messages.clamp(1, run.messages()) - 1);
         self.messages -= removed.messages();
         self.bytes -= removed.span.bytes();
-        let (key, topic_key) = (self.prefix().number(run.last), self.topics().text(&run.label.topic).number(run.last));
+        let key = self.run_key(run.last);
+        let topic_key = self.topic_key(run);
         let position = self.front.binary_search_by_key(&run.last, |other| other.last).ok();
         if removed.last < run.last {
             let rest = run.part(removed.last + 1, run.last);
@@ -151,7 +161,7 @@ impl Index {
     pub(crate) fn get(&self, seq: u64, tables: &dyn Tables) -> Option<Run> {
         // Most lookups are for the last message of a run, and need no scan.
         let is_behind_front = self.front.back().is_some_and(|run| run.last < seq);
-        let exact = is_behind_front.then(|| tables.get(&self.prefix().number(seq))).flatten();
+        let exact = is_behind_front.then(|| tables.get(&self.run_key(seq))).flatten();
         exact
             .map(|value| Run::decode(seq, &value))
             .or_else(|| self.chunk(seq, 1, tables).pop())

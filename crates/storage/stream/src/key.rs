@@ -53,31 +53,68 @@ pub(crate) struct Fields(SmallVec<[u8; 128]>);
 
 impl Fields {
     pub(crate) fn section(section: Section) -> Self {
-        Self::default().bytes(&[section as u8])
+        Self::build(|fields| fields.put_section(section))
     }
 
     pub(crate) fn of(section: Section, owner: u64) -> Self {
-        Self::section(section).number(owner)
+        Self::build(|fields| fields.put_section(section).put_numbers([owner]))
     }
 
-    pub(crate) fn numbers<const N: usize>(self, numbers: [u64; N]) -> Self {
-        numbers.into_iter().fold(self, Self::number)
+    /// For the paths of each message. The methods that take `self` copy the whole buffer.
+    #[inline]
+    pub(crate) fn build(put: impl FnOnce(&mut Self) -> &mut Self) -> Self {
+        let mut fields = Self::default();
+        put(&mut fields);
+        fields
     }
 
-    /// Its length in bytes, then those bytes, highest first.
-    pub(crate) fn number(mut self, number: u64) -> Self {
-        let zeros = number.leading_zeros() as usize / 8;
-        self.0.push(8 - zeros as u8);
-        self.bytes(&number.to_be_bytes()[zeros..])
+    pub(crate) fn put_section(&mut self, section: Section) -> &mut Self {
+        self.0.push(section as u8);
+        self
+    }
+
+    /// For each its length in bytes, then those bytes, highest first.
+    pub(crate) fn put_numbers<const N: usize>(&mut self, numbers: [u64; N]) -> &mut Self {
+        let mut buffer = [[0_u8; 9]; N];
+        let buffer = buffer.as_flattened_mut();
+        let mut end = 0;
+        for number in numbers {
+            // Writing all eight bytes needs no call. The next number overwrites those that are too many.
+            let zeros = number.leading_zeros() / 8;
+            buffer[end] = 8 - zeros as u8;
+            buffer[end + 1..end + 9].copy_from_slice(&number.wrapping_shl(8 * zeros).to_be_bytes());
+            end += 9 - zeros as usize;
+        }
+        self.put_bytes(&buffer[..end])
     }
 
     /// Ends with a zero, which no topic contains.
-    pub(crate) fn text(self, text: &str) -> Self {
-        self.bytes(text.as_bytes()).bytes(&[0])
+    pub(crate) fn put_text(&mut self, text: &str) -> &mut Self {
+        self.put_bytes(text.as_bytes()).0.push(0);
+        self
+    }
+
+    pub(crate) fn put_bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        self.0.extend_from_slice(bytes);
+        self
+    }
+
+    pub(crate) fn numbers<const N: usize>(mut self, numbers: [u64; N]) -> Self {
+        self.put_numbers(numbers);
+        self
+    }
+
+    pub(crate) fn number(self, number: u64) -> Self {
+        self.numbers([number])
+    }
+
+    pub(crate) fn text(mut self, text: &str) -> Self {
+        self.put_text(text);
+        self
     }
 
     pub(crate) fn bytes(mut self, bytes: &[u8]) -> Self {
-        self.0.extend_from_slice(bytes);
+        self.put_bytes(bytes);
         self
     }
 

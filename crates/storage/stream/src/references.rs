@@ -7,7 +7,8 @@ use crate::run::{Location, Run};
 
 /// The key that keeps `block` for a user, such as the run of a stream. It has an empty value.
 pub fn key(block: Location, user: [u64; 2]) -> impl std::ops::Deref<Target = [u8]> {
-    Fields::section(Section::References).numbers([block.batch, block.offset.into(), block.len.into()]).numbers(user)
+    let numbers = [block.batch, block.offset.into(), block.len.into(), user[0], user[1]];
+    Fields::build(|key| key.put_section(Section::References).put_numbers(numbers))
 }
 
 /// The bounds of the keys for these batches.

@@ -91,18 +91,20 @@ impl Run {
     pub(crate) fn encode(&self) -> Fields {
         let (Span { block, entries, skip, messages }, label) = (self.span, &*self.label);
         let (source, source_seq) = label.source.as_deref().map_or(("", 0), |(topic, seq)| (topic, *seq));
-        let fields = Fields::default()
-            .numbers([entries, skip, messages, block.len].map(u64::from))
-            .bytes(&label.publisher.public_key()[..])
-            .numbers([label.ttl_ms, label.delay_ms, label.deleted.into(), source_seq])
-            .text(source)
-            .numbers([self.time, block.batch])
-            .text(&label.topic)
-            .number(block.offset.into());
-        match &self.cause {
-            Some(cause) => fields.number(cause.attempts.into()).bytes(cause.error.as_bytes()),
-            None => fields,
+        let mut fields = Fields::default();
+        fields
+            .put_numbers([entries, skip, messages, block.len].map(u64::from))
+            .put_bytes(&label.publisher.public_key()[..])
+            .put_numbers([label.ttl_ms, label.delay_ms, label.deleted.into(), source_seq])
+            .put_text(source)
+            .put_numbers([self.time, block.batch])
+            .put_text(&label.topic)
+            .put_numbers([block.offset.into()]);
+
+        if let Some(cause) = &self.cause {
+            fields.put_numbers([cause.attempts.into()]).put_bytes(cause.error.as_bytes());
         }
+        fields
     }
 
     pub(crate) fn decode(last: u64, value: &[u8]) -> Self {

@@ -1,79 +1,112 @@
 //! The changes that are not in a file yet.
-
-use std::collections::btree_map::{self, BTreeMap};
-use std::ops::Bound;
-
-use smallvec::SmallVec;
+//!
+//! Storing a run adds three keys, of which two follow those of the run before. A `BTreeMap` would search for each from
+//! its root and allocate its value, and that would be most of a replica's work on messages with many topics.
 
 use super::block::Entry;
+use super::sheet::Sheet;
 
-/// Most keys fit, which saves a pointer to follow in each comparison.
-type Key = SmallVec<[u8; 24]>;
+const HINTS: usize = 32;
 
-/// The memory of an entry apart from its bytes, with the unused room in the tree's nodes.
-const OVERHEAD: usize = 112;
-
-#[derive(Debug)]
-struct Change {
-    value: Option<Box<[u8]>>,
-    /// No older layer has a value for the key, so removing it needs no tombstone.
-    is_new: bool,
-}
+/// A sheet and a position in it, or the number of sheets and 0.
+type Place = (usize, usize);
 
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    entries: BTreeMap<Key, Change>,
-    /// An estimate of the memory that they take.
+    /// In the order of their keys. None is empty, and the first also has the keys below its floor.
+    #[allow(clippy::vec_box, reason = "a split moves all later sheets")]
+    sheets: Vec<Box<Sheet>>,
+    /// The sheet that was changed last, by the first byte of the key.
+    hints: [usize; HINTS],
+    /// The memory that they take.
     pub(super) bytes: usize,
+}
+
+fn hint_of(key: &[u8]) -> usize {
+    // Filtered keys differ from the others in the highest bit.
+    key.first().map_or(0, |byte| usize::from(byte.rotate_left(1)) % HINTS)
 }
 
 impl Changes {
     pub(super) fn set(&mut self, key: &[u8], value: Option<&[u8]>, is_new: bool) {
-        let len = |value: Option<&[u8]>| value.map_or(0, <[u8]>::len);
-        self.bytes += len(value);
-        match self.entries.entry(Key::from_slice(key)) {
-            btree_map::Entry::Vacant(vacant) => {
-                self.bytes += OVERHEAD + key.len();
-                vacant.insert(Change { value: value.map(Box::from), is_new });
-            }
-            btree_map::Entry::Occupied(mut known) => {
-                self.bytes -= len(known.get().value.as_deref());
-                if value.is_none() && known.get().is_new {
-                    self.bytes -= OVERHEAD + key.len();
-                    known.remove();
-                } else {
-                    known.get_mut().value = value.map(Box::from);
-                }
-            }
+        if self.sheets.is_empty() {
+            self.add_sheet(0, Sheet::default());
+        }
+
+        let at = self.sheet_of(key);
+        self.hints[hint_of(key)] = at;
+
+        let sheet = &mut self.sheets[at];
+        self.bytes -= sheet.weight();
+        sheet.set(key, value, is_new);
+        if sheet.len() == 0 {
+            self.sheets.remove(at);
+            self.hints.iter_mut().for_each(|hint| *hint -= usize::from(*hint > at));
+            return;
+        }
+
+        let later = sheet.is_full().then(|| sheet.split());
+        self.bytes += sheet.weight();
+        if let Some(later) = later {
+            self.add_sheet(at + 1, later);
         }
     }
 
+    fn add_sheet(&mut self, at: usize, sheet: Sheet) {
+        self.bytes += sheet.weight();
+        self.sheets.insert(at, Box::new(sheet));
+        self.hints.iter_mut().for_each(|hint| *hint += usize::from(*hint >= at));
+    }
+
+    fn sheet_of(&self, key: &[u8]) -> usize {
+        let reaches = |at: usize| at == 0 || self.sheets.get(at).is_some_and(|sheet| &sheet.floor[..] <= key);
+        let hint = self.hints[hint_of(key)];
+        if reaches(hint) && !reaches(hint + 1) {
+            return hint;
+        }
+
+        self.sheets.get(1..).unwrap_or_default().partition_point(|sheet| &sheet.floor[..] <= key)
+    }
+
+    /// The place of the first key that is not below this one.
+    fn place_of(&self, key: &[u8]) -> Place {
+        let at = self.sheet_of(key);
+        let Some(sheet) = self.sheets.get(at) else { return (0, 0) };
+        let (Ok(position) | Err(position)) = sheet.search(key);
+        if position < sheet.len() { (at, position) } else { (at + 1, 0) }
+    }
+
     pub(super) fn get(&self, key: &[u8]) -> Option<Entry<'_>> {
-        self.entries.get_key_value(key).map(entry)
+        let sheet = self.sheets.get(self.sheet_of(key))?;
+        Some(sheet.entry(sheet.search(key).ok()?))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = Entry<'_>> {
-        self.entries.iter().map(entry)
+    /// The entry with the greatest key below this one.
+    pub(super) fn before(&self, key: &[u8]) -> Option<Entry<'_>> {
+        match self.place_of(key) {
+            (at, 0) => self.sheets[..at].last().map(|sheet| sheet.entry(sheet.len() - 1)),
+            (at, position) => Some(self.sheets[at].entry(position - 1)),
+        }
     }
 
-    /// `from` must not be above `to`.
-    pub(super) fn range(&self, from: &[u8], to: &[u8]) -> Range<'_> {
-        Range(self.entries.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))))
-    }
-}
-
-pub(super) struct Range<'a>(btree_map::Range<'a, Key, Change>);
-
-impl<'a> Range<'a> {
-    pub(super) fn pop_first(&mut self) -> Option<Entry<'a>> {
-        self.0.next().map(entry)
-    }
-
-    pub(super) fn pop_last(&mut self) -> Option<Entry<'a>> {
-        self.0.next_back().map(entry)
+    pub(super) fn starting_at(&self, key: &[u8]) -> Rest<'_> {
+        Rest { changes: self, place: self.place_of(key) }
     }
 }
 
-fn entry<'a>((key, change): (&'a Key, &'a Change)) -> Entry<'a> {
-    (key, change.value.as_deref())
+/// The entries from some key on.
+pub(super) struct Rest<'a> {
+    changes: &'a Changes,
+    place: Place,
+}
+
+impl<'a> Iterator for Rest<'a> {
+    type Item = Entry<'a>;
+
+    fn next(&mut self) -> Option<Entry<'a>> {
+        let (at, position) = self.place;
+        let sheet = self.changes.sheets.get(at)?;
+        self.place = if position + 1 < sheet.len() { (at, position + 1) } else { (at + 1, 0) };
+        Some(sheet.entry(position))
+    }
 }

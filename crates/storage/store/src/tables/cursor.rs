@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::block::{Block, Entry};
-use super::changes::Range;
+use super::changes::Rest;
 use super::tier::Tier;
 use crate::error::Result;
 
@@ -53,7 +53,7 @@ impl Cursor {
 }
 
 pub(super) enum Layer<'a> {
-    Memory(Option<Entry<'a>>, Range<'a>),
+    Memory(Option<Entry<'a>>, Rest<'a>),
     File(Cursor),
 }
 
@@ -67,7 +67,7 @@ impl Layer<'_> {
 
     fn advance(&mut self) -> Result<()> {
         match self {
-            Self::Memory(entry, rest) => *entry = rest.pop_first(),
+            Self::Memory(entry, rest) => *entry = rest.next(),
             Self::File(cursor) => cursor.advance()?,
         }
         Ok(())

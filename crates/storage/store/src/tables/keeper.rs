@@ -96,7 +96,7 @@ impl Keeper {
         let is_oldest = self.tables.tiers().is_empty();
         let mut writer = self.factory.writer();
         let mut tables = Vec::new();
-        for (key, value) in changes.iter().filter(|(_, value)| value.is_some() || !is_oldest) {
+        for (key, value) in changes.starting_at(&[]).filter(|(_, value)| value.is_some() || !is_oldest) {
             if value.is_none() {
                 removed(key);
             }

@@ -123,8 +123,8 @@ impl Tables {
             return Ok(());
         }
         let (layers, mut sources) = (self.layers.read(), Vec::new());
-        for mut range in layers.in_memory().map(|changes| changes.range(from, to)) {
-            sources.push(Layer::Memory(range.pop_first(), range));
+        for mut rest in layers.in_memory().map(|changes| changes.starting_at(from)) {
+            sources.push(Layer::Memory(rest.next(), rest));
         }
         for tier in layers.tiers.iter().rev() {
             sources.push(Layer::File(Cursor::new(tier.clone(), from)?));
@@ -142,7 +142,7 @@ impl Tables {
         while from < &to[..] {
             let in_files = layers.tiers.iter().map(|tier| tier.find_before(&to)).collect::<Result<Vec<_>>>()?;
             let in_files = in_files.iter().rev().flatten().map(|(block, position)| block.entry(*position));
-            let in_memory = layers.in_memory().filter_map(|changes| changes.range(from, &to).pop_last());
+            let in_memory = layers.in_memory().filter_map(|changes| changes.before(&to));
             // Of equal keys the first is kept, which is the newest.
             match in_memory.chain(in_files).reduce(|best, other| if other.0 > best.0 { other } else { best }) {
                 Some((key, Some(value))) if key >= from => return Ok(Some((key.to_vec(), value.to_vec()))),

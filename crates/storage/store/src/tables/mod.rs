@@ -13,6 +13,7 @@ mod filter;
 mod keeper;
 mod map;
 mod merge;
+mod sheet;
 #[cfg(test)]
 mod tests;
 mod tier;
