@@ -429,6 +429,16 @@ async fn with_old_log(launch: Launch) -> Result<Node> {
     Ok(node)
 }
 
+#[tokio::test]
+async fn an_old_log_takes_the_writes_of_a_series_one_by_one() -> Result<()> {
+    let node = with_old_log(Launch::new(ALONE)?).await?;
+    let builder = sinew_client::Client::builder().server(node.url("tls"));
+    let client = builder.stream_timeout(sinew_tests::PATIENCE).connect().await?;
+
+    try_join_all(["a", "b", "c"].map(|name| client.message(format!("orders.{name}")).payload(name).durable())).await?;
+    holds(&node, &["first", "second", "a", "b", "c"]).await
+}
+
 fn tables(data_dir: &Path, extension: &str) -> Result<Vec<PathBuf>> {
     let paths = fs::read_dir(files(data_dir))?.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
     Ok(paths.into_iter().filter(|path| path.extension().is_some_and(|own| own == extension)).collect())

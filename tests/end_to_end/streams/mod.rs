@@ -9,6 +9,7 @@ mod healing;
 mod import;
 mod index;
 mod leases;
+mod many_topics;
 mod runner;
 mod sdk;
 mod support;

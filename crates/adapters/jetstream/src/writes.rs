@@ -1,5 +1,6 @@
 //! A connection's publishes and acknowledgements on their way to the log, and its requests that wait for them.
 
+use std::fmt::Write;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -7,6 +8,7 @@ use serde_json::json;
 use sinew_replica::serve::{ANY_WORKER, Writer};
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{Append, ConsumerRef, Operation, Put, Rejection, Response, Verdict};
+use smallvec::SmallVec;
 
 use crate::catalog;
 use crate::format::error::ApiError;
@@ -54,7 +56,7 @@ impl Acks {
 #[derive(Debug)]
 struct Publishes {
     stream: Arc<catalog::Entry>,
-    inboxes: Vec<Inbox>,
+    inboxes: SmallVec<[Inbox; 1]>,
     /// See [`Options::replaces`].
     replaces: Option<String>,
 }
@@ -153,13 +155,13 @@ impl Writes {
             .as_ref()
             .is_some_and(|(append, run)| append.topic == topic && run.inboxes.is_empty() == inbox.is_none());
         if !(is_plain && continues && self.entries.len() + entry.encoded_len() <= RUN_BYTES) {
-            self.flush(port);
+            self.queue(port);
         }
         entry.encode(&mut self.entries);
         let start = || {
             (
                 Append { messages: 0, ..marks.append(topic) },
-                Publishes { stream: Arc::clone(stream), inboxes: Vec::new(), replaces },
+                Publishes { stream: Arc::clone(stream), inboxes: SmallVec::new(), replaces },
             )
         };
         let (append, run) = self.run.get_or_insert_with(start);
@@ -206,7 +208,7 @@ impl Writes {
                 && acks.reason.is_none()
                 && acks.ranges.len() + acks.inboxes.len() < MAX_RANGES
         }) {
-            self.flush(port);
+            self.queue(port);
         }
         let acks =
             self.acks.get_or_insert_with(|| Acks { name, verdict, ranges: Vec::new(), reason, inboxes: Vec::new() });
@@ -226,6 +228,11 @@ impl Writes {
 
     /// Sends what was gathered.
     pub(crate) fn flush(&mut self, port: &Port) {
+        self.queue(port);
+        self.writer.send();
+    }
+
+    fn queue(&mut self, port: &Port) {
         self.seal(None);
         let Some(acks) = self.acks.take() else { return };
         let operation = port.recall(&acks.name).flatten().map(|consumer| acks.operation(ConsumerRef::clone(&consumer)));
@@ -305,7 +312,12 @@ impl Publishes {
 /// Answers a publish that is stored.
 pub(crate) fn confirm(port: &Port, inbox: &Inbox, stream: &catalog::Entry, seq: u64, is_duplicate: bool) {
     let end = if is_duplicate { r#","duplicate":true}"# } else { "}" };
-    port.reply(inbox, Bytes::new(), format!("{}{seq}{end}", stream.ack_prefix));
+
+    // With its exact size, it takes one allocation.
+    let digits = seq.max(1).ilog10() as usize + 1;
+    let mut text = String::with_capacity(stream.ack_prefix.len() + digits + end.len());
+    let _cannot_fail = write!(text, "{}{seq}{end}", stream.ack_prefix);
+    port.reply(inbox, Bytes::new(), text);
 }
 
 /// Answers a publish with an error.

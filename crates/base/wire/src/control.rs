@@ -408,6 +408,9 @@ impl Features {
     /// Supports [`crate::stream::Request::FetchPages`].
     pub const STREAM_PAGES: Self = Self(1 << 15);
 
+    /// Supports [`crate::stream::Series`], and [`crate::stream::Request::FetchPages`] from another node.
+    pub const STREAM_SERIES: Self = Self(1 << 30);
+
     /// Supports order per key, the errors of failed messages, and listing a consumer's messages.
     pub const STREAM_JOBS: Self = Self(1 << 29);
 
@@ -457,6 +460,7 @@ impl Features {
         .with(Self::STREAM_RULES)
         .with(Self::STREAM_COPIES)
         .with(Self::STREAM_PAGES)
+        .with(Self::STREAM_SERIES)
         .with(Self::COPY_HEALTH)
         .with(Self::STREAM_JOBS)
         .with(Self::UNCOUNTED_GAPS)

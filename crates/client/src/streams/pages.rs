@@ -2,17 +2,30 @@
 //!
 //! This is only a shortcut. After any trouble the reader asks for a single page, which retries and reports errors.
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use sinew_wire::stream::Response;
 use tokio::sync::mpsc;
 
-/// The pages of one request.
+/// The pages of one request, at first and far from the store.
 pub(super) const PAGES: u8 = 4;
+const MAX_PAGES: u8 = 16;
+
+/// A reader that has to wait this long for a request's first page is far from the store.
+const FAR: Duration = Duration::from_millis(10);
+
+/// A request's other pages should take no longer. On a slow link they delay the client's other requests.
+const REQUEST_TIME: Duration = Duration::from_secs(2);
 
 /// The reader's end of a request.
 #[derive(Debug)]
 pub(super) struct Pages {
     responses: mpsc::Receiver<(Response, Bytes)>,
+    count: u8,
+    /// When the reader began to wait for the first page, and when it got it.
+    awaited: Option<Instant>,
+    begun: Option<Instant>,
     left: u8,
 }
 
@@ -23,17 +36,30 @@ pub(super) struct PageSender {
     left: u8,
 }
 
-pub(super) fn channel() -> (PageSender, Pages) {
-    let (sender, receiver) = mpsc::channel(PAGES.into());
-    (PageSender { responses: sender, left: PAGES }, Pages { responses: receiver, left: PAGES })
+pub(super) fn channel(count: u8) -> (PageSender, Pages) {
+    let (sender, responses) = mpsc::channel(count.into());
+    (PageSender { responses: sender, left: count }, Pages { responses, count, awaited: None, begun: None, left: count })
 }
 
 impl Pages {
     /// The next page, or `None` if no more will come. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<(Response, Bytes)> {
+        self.awaited.get_or_insert_with(Instant::now);
         let page = self.responses.recv().await?;
+        self.begun.get_or_insert_with(Instant::now);
         self.left -= 1;
         Some(page)
+    }
+
+    /// The number of pages to ask for after these.
+    pub(super) fn next_count(&self) -> u8 {
+        match self.awaited.zip(self.begun) {
+            Some((awaited, begun)) if begun - awaited >= FAR => {
+                let fitting = f64::from(self.count - 1) * REQUEST_TIME.div_duration_f64(begun.elapsed());
+                (fitting as u8).clamp(PAGES, MAX_PAGES)
+            }
+            _ => PAGES,
+        }
     }
 
     pub(super) const fn are_taken(&self) -> bool {
@@ -66,7 +92,7 @@ mod tests {
             (vec![page(false), Response::unavailable("full"), page(false)], 1),
             (vec![Response::Done, page(false)], 0),
         ] {
-            let (sender, pages) = channel();
+            let (sender, pages) = channel(PAGES);
             let open = responses.into_iter().try_fold(sender, |sender, response| sender.send(response, Bytes::new()));
             assert!(open.is_none());
             assert_eq!(pages.responses.len(), passed_on);

@@ -9,7 +9,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
 use super::message::{StoredMessage, Unread};
-use super::pages::Pages;
+use super::pages::{PAGES, Pages};
 use super::requests::Answer;
 use super::staleness::next_change;
 use crate::client::Client;
@@ -41,7 +41,8 @@ pub enum ReadEvent {
 
 /// Yields the stored messages of a stream and then the new ones, each once and in order, across reconnects.
 ///
-/// It holds at most five pages of 256 KiB. The rest stays on the node's disk, so a slow reader delays nobody.
+/// It holds at most five pages of 256 KiB, or 17 if the store is far away. The rest stays on the node's disk,
+/// so a slow reader delays nobody.
 pub struct Reader {
     client: Client,
     /// The messages to yield before those of `fetch`, ascending.
@@ -212,9 +213,10 @@ impl Reader {
     /// Makes sure that the next page is on its way. `previous` has brought the current one.
     fn read_ahead(&mut self, previous: Option<Requested>) {
         let is_quick = self.page_begun.replace(Instant::now()).is_some_and(|begun| begun.elapsed() < QUICK_PAGE);
+        let count = if let Some(Requested::Pages(pages)) = &previous { pages.next_count() } else { PAGES };
         self.request = match previous {
             Some(Requested::Pages(pages)) if !pages.are_taken() => Some(pages),
-            _ if is_quick && self.selected.is_empty() => self.client.shared().fetch_pages(&self.fetch),
+            _ if is_quick && self.selected.is_empty() => self.client.shared().fetch_pages(&self.fetch, count),
             _ => None,
         }
         .map(Requested::Pages);

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
-use super::pages::{self, PAGES, Pages};
+use super::pages::{self, Pages};
 use super::receipt::Receipt;
 use super::table::OpenRead;
 use super::writes::{NO_ANSWER, NOT_CONNECTED, Writes, backoff};
@@ -80,9 +80,9 @@ impl Shared {
     }
 
     /// Requests several pages at once. `None` while disconnected, or if the node is too old.
-    pub(super) fn fetch_pages(&self, fetch: &Fetch) -> Option<Pages> {
-        let (sender, pages) = pages::channel();
-        self.send_read(&Request::FetchPages(fetch.clone(), PAGES), &[], OpenRead::Pages(sender)).ok()?;
+    pub(super) fn fetch_pages(&self, fetch: &Fetch, count: u8) -> Option<Pages> {
+        let (sender, pages) = pages::channel(count);
+        self.send_read(&Request::FetchPages(fetch.clone(), count), &[], OpenRead::Pages(sender)).ok()?;
         Some(pages)
     }
 

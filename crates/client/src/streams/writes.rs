@@ -11,7 +11,8 @@ use futures::FutureExt;
 use sinew_wire::Features;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    Appended, ConsumerRef, Operation, Rejection, Request, Response, Sequence, StreamLimit, Verdict, encode_frame,
+    Appended, ConsumerRef, Operation, Rejection, Request, Response, Sequence, Series, StreamLimit, Verdict,
+    encode_frame,
 };
 use tokio::sync::oneshot;
 
@@ -21,8 +22,7 @@ use super::receipt::Receipt;
 /// Set in the request id of a write. The other bits are its number.
 pub(super) const WRITE_ID: u64 = 1 << 63;
 
-/// Unanswered writes and their bytes. At either limit, publishing waits.
-const MAX_WRITES: usize = StreamLimit::OpenWrites.allowed();
+/// With this much in unanswered writes, publishing waits.
 const MAX_BYTES: usize = 4 << 20;
 
 const RUN_BYTES: usize = 64 << 10;
@@ -70,6 +70,8 @@ struct Write {
     /// Gets a successful response that says more than `result` can.
     response: Option<oneshot::Sender<Response>>,
     in_flight: bool,
+    /// The number of writes in the request that has last carried it.
+    sent_with: usize,
     /// A copy was sent and never answered.
     uncertain: bool,
     /// The application has already received [`StreamError::Unknown`].
@@ -78,7 +80,7 @@ struct Write {
 
 #[derive(Debug, Default)]
 pub(super) struct Writes {
-    open: BTreeMap<u64, Write>,
+    open: BTreeMap<u64, Box<Write>>,
     last_number: u64,
     /// The ticket of the last write, while more can be added to it.
     growing: Option<Ticket>,
@@ -93,6 +95,10 @@ pub(super) struct Writes {
     paused_until: Option<Instant>,
     /// Why the last round failed.
     problem: Option<String>,
+    /// The log has executed a series since the last failure, and so has the higher limit on open writes.
+    has_series: bool,
+    /// The writes from before this time are in no series.
+    singly_until: Option<Instant>,
 }
 
 impl Writes {
@@ -106,7 +112,11 @@ impl Writes {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.open.len() < MAX_WRITES && self.bytes < MAX_BYTES
+        self.open.len() < self.max_open() && self.bytes < MAX_BYTES
+    }
+
+    const fn max_open(&self) -> usize {
+        if self.has_series { Series::OPEN_WRITES } else { StreamLimit::OpenWrites.allowed() }
     }
 
     pub(super) fn push(
@@ -133,10 +143,11 @@ impl Writes {
             result,
             response: None,
             in_flight: false,
+            sent_with: 1,
             uncertain: false,
             overdue: false,
         };
-        self.open.insert(self.last_number, write);
+        self.open.insert(self.last_number, Box::new(write));
         Receipt { ticket, position: 0 }
     }
 
@@ -204,7 +215,7 @@ impl Writes {
         let (&number, _) = self.open.range(self.next..).next()?;
         let held = self.paused_until.is_some()
             || (self.failures > 0 && self.in_flight > 0)
-            || number - oldest >= MAX_WRITES as u64
+            || number - oldest >= self.max_open() as u64
             || (number == self.last_number && self.growing.is_some() && self.pace.holds(self.in_flight));
         let previous = || self.open.range(..number).next_back().map_or(0, |(previous, _)| *previous);
         (!held).then(|| Sequence { number, previous: previous(), oldest })
@@ -223,18 +234,64 @@ impl Writes {
                 self.abandon(sequence.number, refusal.into());
                 continue;
             }
-            let request = Request::Write(sequence, write.operation.clone());
-            encode_frame(WRITE_ID | sequence.number, &request, &write.entries, out);
-            write.in_flight = true;
-            self.in_flight += 1;
-            self.next = sequence.number + 1;
-            if sequence.number == self.last_number {
+
+            let may_join = features.contains(Features::STREAM_SERIES)
+                && self.failures == 0
+                && self.singly_until.is_none_or(|until| write.created >= until);
+            let count = self.encode(sequence, may_join, out);
+            self.in_flight += count;
+            self.next = sequence.number + count as u64;
+            for (_, write) in self.open.range_mut(sequence.number..self.next) {
+                write.in_flight = true;
+                write.sent_with = count;
+            }
+
+            if self.next > self.last_number {
                 self.seal();
             }
         }
     }
 
-    pub(super) fn on_response(&mut self, number: u64, response: Response, now: Instant) {
+    /// Encodes a sendable write, and those that can follow it in a series. Returns their number.
+    fn encode(&self, first: Sequence, may_join: bool, out: &mut BytesMut) -> usize {
+        let end = if may_join { first.oldest + self.max_open() as u64 } else { first.number };
+        let numbered = self.open.range(first.number..).zip(first.number..end);
+        let joinable = numbered
+            .map_while(|((number, write), next)| (*number == next).then_some((&write.operation, &write.entries[..])));
+
+        let count = Series::fitting(joinable.clone().map(|(operation, entries)| (operation, entries.len()))).max(1);
+        if count > 1 {
+            let (series, entries) = Series::join(first, joinable.take(count));
+            encode_frame(WRITE_ID | first.number, &Request::Series(series), &entries, out);
+        } else {
+            let write = &self.open[&first.number];
+            encode_frame(WRITE_ID | first.number, &Request::Write(first, write.operation.clone()), &write.entries, out);
+        }
+        count
+    }
+
+    pub(super) fn on_response(&mut self, first: u64, mut response: Response, now: Instant) {
+        let count = self.open.get(&first).map_or(1, |write| write.sent_with);
+        if count == 1 {
+            return self.on_write_response(first, response, now);
+        }
+
+        match &response {
+            Response::Series(_) => self.has_series = true,
+            Response::NotExecuted(Rejection::Unavailable(_)) => {}
+            // The log is too old, or one of the writes is not allowed. Alone, each gets its own answer.
+            Response::NotExecuted(_) => {
+                self.singly_until = Some(now + Series::PAUSE);
+                response = Response::unavailable(NO_ANSWER);
+            }
+            _ => {}
+        }
+        for (number, response) in (first..).zip(response.for_each_of(count)) {
+            self.on_write_response(number, response, now);
+        }
+    }
+
+    fn on_write_response(&mut self, number: u64, response: Response, now: Instant) {
         let Some(write) = self.open.get_mut(&number).filter(|write| write.in_flight) else { return };
         write.in_flight = false;
         self.in_flight -= 1;
@@ -290,6 +347,7 @@ impl Writes {
     }
 
     fn pause(&mut self, problem: String, now: Instant) {
+        self.has_series = false;
         if self.paused_until.is_none() {
             self.paused_until = Some(now + backoff(self.failures));
             self.failures = self.failures.saturating_add(1);

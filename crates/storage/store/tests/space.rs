@@ -1,4 +1,4 @@
-//! Merges and rewrites on a disk that is nearly full, through power cuts.
+//! Merges and rewrites on a disk that is nearly full, through power cuts, and the memory of unwritten changes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use sinew_store::{
     Compaction, Damage, Directory, Extent, FILTERED, Import, Kind, Label, Live, MemoryDisk, Opened, Record, Result,
-    State, Vote, Write, open, salvage,
+    State, Tables, Vote, Write, open, salvage,
 };
 
 const VOTE: Vote = Vote::new(Label { realm: 1, log: 2 }, 3, 4);
@@ -283,5 +283,47 @@ fn a_flipped_bit_in_any_record_of_the_newest_file_is_found_while_it_is_open() {
         replica.disk.flip_bit(NAME, offset).unwrap();
         assert!(store.verify_active().unwrap_err().to_string().contains("is damaged"));
         replica.disk.flip_bit(NAME, offset).unwrap();
+    }
+}
+
+#[test]
+fn changes_in_memory_are_an_ordered_map_that_gives_its_memory_back() {
+    for seed in 0..8 {
+        let mut random = SmallRng::seed_from_u64(seed);
+        let tables = Tables::default();
+        let mut model = BTreeMap::<Vec<u8>, Vec<u8>>::new();
+        for step in 0..12_000_u16 {
+            let section = random.random_range(0..4_u8);
+            let number = [step, step / 8, !step, random.random_range(0..2_000)][usize::from(section)];
+            let key = [&[section * 0x41][..], &number.to_be_bytes()].concat();
+            let value = vec![step as u8; random.random_range(0..4_usize << seed)];
+            match model.insert(key.clone(), value.clone()) {
+                Some(_) => tables.replace(&key, &value),
+                None => tables.insert(&key, &value),
+            }
+
+            let other = [&key[..1], &random.random_range(0..=number).to_be_bytes()].concat();
+            let before = model.range(..other.clone()).next_back().map(|(key, value)| (key.clone(), value.clone()));
+            assert_eq!(tables.last(&[], &other).unwrap(), before);
+            assert_eq!(tables.get(&other).unwrap().as_ref(), model.get(&other));
+
+            if step % 200 == 0 {
+                let mut found = Vec::new();
+                let mut visit = |key: &[u8], _: &[u8]| {
+                    found.push(key.to_vec());
+                    true
+                };
+                tables.scan(&other, &[255], &mut visit).unwrap();
+                assert!(found.iter().eq(model.range(other..).map(|(key, _)| key)));
+
+                for key in found.iter().take(random.random_range(0..200)) {
+                    tables.remove(key);
+                    model.remove(key);
+                }
+            }
+        }
+
+        model.keys().for_each(|key| tables.remove(key));
+        assert_eq!(tables.changed_bytes(), 0);
     }
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use sinew_wire::PeerId;
-use sinew_wire::stream::{Breach, Operation, Rejection, Response};
+use sinew_wire::stream::{Breach, Operation, Rejection, Response, Sequence};
 
 use crate::append::Block;
 use crate::common::STEP;
-use crate::item::{Account, FormatError, Item, take_record};
+use crate::item::{Account, ClientId, FormatError, Item, take_record};
+use crate::plain::part;
 use crate::read::Selection;
 use crate::run::Location;
 use crate::state::State;
@@ -85,20 +86,22 @@ impl State {
     fn apply_item(&mut self, item: Item, block: Block<'_>) -> Outcome {
         Outcome::Response(match item {
             Item::Write { client, session, sequence, operation } => {
-                self.clients.intercept(&client, sequence).unwrap_or_else(|| {
-                    let mut response = self.execute(operation, client.peer, block);
-                    if let Response::Appended(appended) = &mut response {
-                        appended.session = session;
-                    }
-                    self.clients.record(client, sequence, response.clone(), self.common.now);
-                    response
-                })
+                self.write(client, session, sequence, operation, block)
+            }
+            Item::Series { series, .. } if !series.is_valid(block.entries.len()) => {
+                Response::NotExecuted(Rejection::Invalid("the series does not match its entries".to_owned()))
+            }
+            Item::Series { client, session, series } => {
+                let responses = series.into_parts().map(|(sequence, operation, at)| {
+                    self.write(client, session, sequence, operation, part(block, at.start, at.len())).into()
+                });
+                Response::Series(responses.collect())
             }
             Item::Charged { client, sequence, operation, account } => {
-                sequence.and_then(|sequence| self.clients.intercept(&client, sequence)).unwrap_or_else(|| {
+                sequence.and_then(|sequence| self.intercept(&client, sequence)).unwrap_or_else(|| {
                     let response = self.execute_charged(operation, *account, client.peer, block);
                     if let Some(sequence) = sequence {
-                        self.clients.record(client, sequence, response.clone(), self.common.now);
+                        self.clients.record(client, sequence, &response, self.common.now);
                     }
                     response
                 })
@@ -122,6 +125,26 @@ impl State {
                 Response::Done
             }
         })
+    }
+
+    fn write(
+        &mut self,
+        client: ClientId,
+        session: u64,
+        sequence: Sequence,
+        operation: Operation,
+        block: Block<'_>,
+    ) -> Response {
+        if let Some(response) = self.intercept(&client, sequence) {
+            return response;
+        }
+
+        let mut response = self.execute(operation, client.peer, block);
+        if let Response::Appended(appended) = &mut response {
+            appended.session = session;
+        }
+        self.clients.record(client, sequence, &response, self.common.now);
+        response
     }
 
     fn execute_charged(&mut self, operation: Operation, account: Account, peer: PeerId, block: Block<'_>) -> Response {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use sinew_wire::stream::{Rejection, Response, Sequence, StreamLimit};
+use sinew_wire::stream::{Appended, Rejection, Response, Sequence, StreamLimit};
 
 use crate::item::ClientId;
 
@@ -22,34 +22,74 @@ pub(crate) struct Clients {
 pub(crate) struct Client {
     pub(crate) expires: u64,
     /// By the number of the write, ascending. The last write's response is always kept.
-    pub(crate) responses: VecDeque<(u64, Response)>,
+    responses: VecDeque<(u64, Kept)>,
+}
+
+/// A response in a quarter of the memory, if it is one of the usual ones.
+#[derive(Debug)]
+enum Kept {
+    Done,
+    Appended(Appended),
+    Other(Box<Response>),
+}
+
+impl Kept {
+    fn response(&self) -> Response {
+        match self {
+            Self::Done => Response::Done,
+            Self::Appended(appended) => Response::Appended(*appended),
+            Self::Other(response) => Response::clone(response),
+        }
+    }
+}
+
+impl Client {
+    pub(crate) fn responses(&self) -> impl Iterator<Item = (u64, Response)> {
+        self.responses.iter().map(|(number, kept)| (*number, kept.response()))
+    }
+
+    pub(crate) fn push(&mut self, number: u64, response: &Response) {
+        let kept = match response {
+            Response::Done => Kept::Done,
+            Response::Appended(appended) => Kept::Appended(*appended),
+            other => Kept::Other(Box::new(other.clone())),
+        };
+        self.responses.push_back((number, kept));
+    }
 }
 
 impl Clients {
     /// The response to a write that must not be executed, because it is a repeat, out of order or over a limit.
-    pub(crate) fn intercept(&self, id: &ClientId, sequence: Sequence) -> Option<Response> {
+    pub(crate) fn intercept(&self, id: &ClientId, sequence: Sequence, max_open: usize) -> Option<Response> {
         let none = VecDeque::new();
         let responses = self.known.get(id).map_or(&none, |client| &client.responses);
         let last = responses.back().map_or(0, |(number, _)| *number);
         if sequence.number <= last {
             return Some(match responses.binary_search_by_key(&sequence.number, |(number, _)| *number) {
-                Ok(at) => responses[at].1.clone(),
+                Ok(at) => responses[at].1.response(),
                 Err(_) => Response::NotExecuted(Rejection::Conflict("a later write was executed first".to_owned())),
             });
         }
         if sequence.previous > last {
             return Some(Response::unavailable("an earlier write has not been executed"));
         }
-        let open = responses.len() - responses.partition_point(|(number, _)| *number < sequence.oldest);
-        let admitted =
-            if last == 0 { StreamLimit::Clients.admit(self.known.len()) } else { StreamLimit::OpenWrites.admit(open) };
-        admitted.err().map(Response::NotExecuted)
+        if last == 0 {
+            return StreamLimit::Clients.admit(self.known.len()).err().map(Response::NotExecuted);
+        }
+
+        let is_full = responses.len().checked_sub(max_open).is_some_and(|at| responses[at].0 >= sequence.oldest);
+        is_full.then_some(Response::NotExecuted(Rejection::Limit {
+            limit: StreamLimit::OpenWrites,
+            allowed: max_open as u64,
+        }))
     }
 
-    pub(crate) fn record(&mut self, id: ClientId, sequence: Sequence, response: Response, now: u64) {
-        let responses = &mut self.keep_until(id, now.saturating_add(KEEP_MS)).responses;
-        responses.drain(..responses.partition_point(|(number, _)| *number < sequence.oldest));
-        responses.push_back((sequence.number, response));
+    pub(crate) fn record(&mut self, id: ClientId, sequence: Sequence, response: &Response, now: u64) {
+        let client = self.keep_until(id, now.saturating_add(KEEP_MS));
+        while client.responses.front().is_some_and(|(number, _)| *number < sequence.oldest) {
+            client.responses.pop_front();
+        }
+        client.push(sequence.number, response);
     }
 
     pub(crate) fn close(&mut self, id: ClientId, now: u64) {

@@ -53,7 +53,10 @@ impl Index {
 
     fn topic_key(&self, run: &Run) -> Fields {
         Fields::build(|key| {
-            key.put_section(Section::Topics).put_numbers([self.owner]).put_text(&run.label.topic).put_numbers([run.last])
+            key.put_section(Section::Topics)
+                .put_numbers([self.owner])
+                .put_text(&run.label.topic)
+                .put_numbers([run.last])
         })
     }
 

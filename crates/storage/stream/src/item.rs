@@ -8,7 +8,7 @@
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
-use sinew_wire::stream::{Append, Operation, Pull, Sequence};
+use sinew_wire::stream::{Append, Operation, Pull, Sequence, Series};
 use sinew_wire::{DecodeError, Features, PeerId};
 
 use crate::calendar::ClockReading;
@@ -68,6 +68,15 @@ pub enum Item {
     },
     /// What the leader knows of the wall clock. It needs format 6 of the log.
     Clock(ClockReading),
+    /// Several of [`Self::Write`]. It needs format 6 of the log.
+    Series {
+        /// The client.
+        client: ClientId,
+        /// Its connection.
+        session: u64,
+        /// The writes.
+        series: Series,
+    },
 }
 
 /// A login with its quotas. The log knows no access list, so each write brings them along.
@@ -113,6 +122,7 @@ impl Item {
                 Some(operation)
             }
             Self::Pull(_) | Self::Closed(_) | Self::Copy(..) | Self::Plain { .. } | Self::Clock(_) => None,
+            Self::Series { .. } => None,
         }
     }
 
@@ -126,6 +136,7 @@ impl Item {
     /// What a replica must support in order to read it, beyond streams.
     pub fn needs(&self) -> Features {
         match self {
+            Self::Series { .. } => Features::STREAM_SERIES,
             Self::Charged { .. } => Features::RIGHTS,
             Self::Copy(_, step) if step.needs_histories() => Features::PLAIN_WRITES,
             Self::Copy(..) => Features::STREAM_COPIES,

@@ -53,7 +53,7 @@ impl State {
         }
 
         let sequence = Sequence { number, previous: 0, oldest: number };
-        if let Some(response) = self.clients.intercept(&writer, sequence) {
+        if let Some(response) = self.intercept(&writer, sequence) {
             return response;
         }
 
@@ -65,7 +65,7 @@ impl State {
         }
 
         let response = progress.cause.map_or(Response::Done, |cause| Response::Skipped(progress.skipped, cause));
-        self.clients.record(writer, sequence, response.clone(), self.common.now);
+        self.clients.record(writer, sequence, &response, self.common.now);
         response
     }
 

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use sinew_wire::PeerId;
 use sinew_wire::stream::{
-    Append, CopiedRun, CopyDirection, Label, Operation, Purge, Put, Response, Rollup, Sequence, StreamKind, WhenFull,
+    Append, CopiedRun, CopyDirection, Label, Operation, Purge, Put, Response, Rollup, Sequence, Series, StreamKind,
+    WhenFull,
 };
 
 use crate::append::Block;
@@ -89,6 +90,13 @@ impl Refill {
             Item::Charged { client, sequence, operation, .. } if sequence.is_none_or(|it| self.is_new(client, it)) => {
                 self.execute(operation, client.peer, block);
             }
+            Item::Series { client, series, .. } if series.is_valid(block.entries.len()) => {
+                for (sequence, operation, at) in series.into_parts() {
+                    if self.is_new(client, sequence) {
+                        self.execute(operation, client.peer, part(block, at.start, at.len()));
+                    }
+                }
+            }
             Item::Unnumbered(peer, operation) => self.execute(operation, peer, block),
             Item::Plain { writer, number, runs }
                 if self.is_new(writer, Sequence { number, previous: 0, oldest: number }) =>
@@ -114,9 +122,9 @@ impl Refill {
             sequence.previous = 0;
         }
 
-        let is_new = self.clients.intercept(&client, sequence).is_none();
+        let is_new = self.clients.intercept(&client, sequence, Series::OPEN_WRITES).is_none();
         if is_new {
-            self.clients.record(client, sequence, Response::Done, self.state.common.now);
+            self.clients.record(client, sequence, &Response::Done, self.state.common.now);
         }
         is_new
     }

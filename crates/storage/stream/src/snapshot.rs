@@ -119,8 +119,7 @@ impl State {
         }
         for (client, known) in &self.clients.known {
             known
-                .responses
-                .iter()
+                .responses()
                 .for_each(|(number, response)| put(out, RESPONSE, &(client, known.expires, number, response)));
         }
         if *self.common.calendar != Calendar::default() {
@@ -231,7 +230,7 @@ impl State {
             }
             RESPONSE => {
                 let (client, expires, number, response): (ClientId, u64, u64, Response) = decode(record)?;
-                self.clients.keep_until(client, expires).responses.push_back((number, response));
+                self.clients.keep_until(client, expires).push(number, &response);
             }
             CALENDAR => self.common.calendar = decode::<Calendar>(record)?.into(),
             REVIEW => stream?.review = Some(decode(record)?),

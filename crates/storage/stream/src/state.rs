@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sinew_topic::{Pattern, PatternTrie};
-use sinew_wire::stream::{DEAD_LETTERS, Lineage, Rejection, StreamConfig, StreamKind, StreamLimit};
+use sinew_wire::stream::{
+    DEAD_LETTERS, Lineage, Rejection, Response, Sequence, Series, StreamConfig, StreamKind, StreamLimit,
+};
 
 use crate::clients::Clients;
 use crate::common::{COPIES_FORMAT, Common, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT};
 use crate::ids::Ids;
 use crate::incarnation::{Removed, incarnation};
+use crate::item::ClientId;
 use crate::stream::Stream;
 use crate::tables::{MemoryTables, Tables};
 use crate::tally::Exhausted;
@@ -149,6 +152,12 @@ impl State {
 
     pub(crate) fn admit(&self, limit: StreamLimit) -> Result<(), Rejection> {
         if self.has_limit(limit) { limit.admit(self.used(limit)) } else { Ok(()) }
+    }
+
+    /// The response to a write that must not be executed.
+    pub(crate) fn intercept(&self, client: &ClientId, sequence: Sequence) -> Option<Response> {
+        let max_open = if self.has_plain_writes() { Series::OPEN_WRITES } else { StreamLimit::OpenWrites.allowed() };
+        self.clients.intercept(client, sequence, max_open)
     }
 
     pub(crate) fn named(&self, name: &str) -> Result<&Stream, Rejection> {

@@ -65,7 +65,7 @@ impl State {
         let mut put = |record: Record| put_record(&mut out, |out| out.extend_from_slice(&codec::encode(&record)));
         self.streams.values().for_each(|stream| write_stream(stream, &*self.common.tables, &mut put));
         for (&client, known) in &self.clients.known {
-            for (number, response) in known.responses.iter().cloned() {
+            for (number, response) in known.responses() {
                 put(Record::Response { client, expires: known.expires, number, response });
             }
         }
@@ -127,7 +127,7 @@ impl State {
                 }
             }
             Record::Response { client, expires, number, response } => {
-                self.clients.keep_until(client, expires).responses.push_back((number, response));
+                self.clients.keep_until(client, expires).push(number, &response);
             }
             Record::Id { expires, stream, seq, id } => {
                 let tables = &mut *self.common.tables;

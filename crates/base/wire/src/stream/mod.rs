@@ -20,6 +20,7 @@ mod jobs;
 mod request;
 mod response;
 mod rules;
+mod series;
 
 use bytes::{BufMut, Bytes, BytesMut};
 pub use config::{
@@ -37,12 +38,12 @@ pub use jobs::{
     is_cause_header, job_key, job_topic, without_cause,
 };
 pub use request::{
-    Append, ConsumerRef, Fetch, JobQuery, List, Operation, Pull, Purge, Request, Scan, Scope, Sequence, TopicQuery,
-    Verdict, Which,
+    Append, ConsumerRef, Fetch, JobQuery, List, Operation, Pull, Purge, Request, Scan, Scope, Sequence, Series,
+    TopicQuery, Verdict, Which,
 };
 pub use response::{
     Appended, ConsumerInfo, CopyHealth, CopyInfo, Label, Page, Response, SkipReason, Skipped, StoredRun, StreamInfo,
-    TopicInfo,
+    TopicInfo, Written,
 };
 pub use rules::{
     Acks, Breach, ConsumerDefinition, ConsumerRules, Push, Put, Retention, Rollup, StreamDefinition, StreamRules,

@@ -88,6 +88,8 @@ pub enum Request {
     History(List),
     /// Asks how the copy of this stream is doing. The client's node answers, after the leader has confirmed the stream.
     CopyHealth(String),
+    /// Several writes that store messages. It needs format 6 of the log.
+    Series(Series),
 }
 
 impl Request {
@@ -95,6 +97,7 @@ impl Request {
     pub fn needs(&self) -> Features {
         match self {
             Self::Write(_, operation) => operation.needs(),
+            Self::Series(_) => Features::STREAM_SERIES,
             Self::Requeue { .. } => Features::RIGHTS,
             Self::Select(..) | Self::Topics(..) => Features::STREAM_TOPICS,
             Self::StreamDetails { .. } | Self::ConsumerDetails { .. } | Self::Scan(_) => Features::STREAM_RULES,
@@ -207,6 +210,15 @@ pub struct Sequence {
     pub previous: u64,
     /// The oldest unanswered write. The log forgets the responses to earlier ones.
     pub oldest: u64,
+}
+
+/// Writes with consecutive numbers, each of which follows the one before.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Series {
+    /// The position of the first.
+    pub first: Sequence,
+    /// Each with the size of its entries, which follow the head in this order.
+    pub writes: Vec<(Operation, u32)>,
 }
 
 /// A change of the state.

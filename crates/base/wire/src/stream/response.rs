@@ -9,7 +9,10 @@ use super::error::Rejection;
 use super::history::{Held, History};
 use super::jobs::JobPage;
 use super::rules::Breach;
-use crate::PeerId;
+use crate::{PeerId, codec};
+
+/// With this much for each of its writes, the response to a series can still be decoded.
+const MAX_REASON_BYTES: usize = 2_000;
 
 /// The head of a frame from a node to its client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +66,41 @@ pub enum Response {
     Held(Box<Held>),
     /// How the copy of a stream is doing; `None` if the stream is not copied.
     CopyHealth(Option<CopyHealth>),
+    /// The response to each write of a series. Any other response to a series is about all of it.
+    Series(Vec<Written>),
+}
+
+/// The response to one write of a series.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Written {
+    /// See [`Response::Appended`].
+    Appended(Appended),
+    /// See [`Response::Rejected`].
+    Rejected(Rejection),
+    /// See [`Response::NotExecuted`].
+    NotExecuted(Rejection),
+}
+
+impl From<Response> for Written {
+    fn from(response: Response) -> Self {
+        match response {
+            Response::Appended(appended) => Self::Appended(appended),
+            Response::Rejected(reason) if codec::encoded_len(&reason) <= MAX_REASON_BYTES => Self::Rejected(reason),
+            Response::Rejected(_) => Self::Rejected(Rejection::Invalid("the write is invalid".to_owned())),
+            Response::NotExecuted(reason) => Self::NotExecuted(reason),
+            _ => Self::NotExecuted(Rejection::Conflict("another write has had this number".to_owned())),
+        }
+    }
+}
+
+impl From<Written> for Response {
+    fn from(written: Written) -> Self {
+        match written {
+            Written::Appended(appended) => Self::Appended(appended),
+            Written::Rejected(reason) => Self::Rejected(reason),
+            Written::NotExecuted(reason) => Self::NotExecuted(reason),
+        }
+    }
 }
 
 /// What the holder of a leaf's uplink knows about one copy.
@@ -101,6 +139,16 @@ impl Response {
     /// The response to a request that may succeed later.
     pub fn unavailable(reason: impl Into<String>) -> Self {
         Self::NotExecuted(Rejection::Unavailable(reason.into()))
+    }
+
+    /// What the response to a series of this length says about each of its writes.
+    pub fn for_each_of(self, writes: usize) -> impl Iterator<Item = Self> {
+        let (each, all) = match self {
+            Self::Series(each) if each.len() == writes => (each, Self::Interrupted),
+            Self::Rejected(_) | Self::NotExecuted(_) => (Vec::new(), self),
+            _ => (Vec::new(), Self::Interrupted),
+        };
+        each.into_iter().map(Self::from).chain(std::iter::repeat(all)).take(writes)
     }
 }
 

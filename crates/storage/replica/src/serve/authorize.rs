@@ -29,6 +29,7 @@ impl<'a> Gate<'a> {
     pub(super) fn request(self, request: &Request) -> Result<(), Rejection> {
         match request {
             Request::Write(_, operation) => self.operation(operation),
+            Request::Series(series) => series.parts().try_for_each(|(operation, _)| self.operation(operation)),
             Request::Fetch(fetch) | Request::FetchPages(fetch, _) => {
                 self.on_topics(Row::Read, Target::stream(&fetch.stream), &fetch.topics)
             }

@@ -56,11 +56,13 @@ pub(super) struct Answer {
     pub(super) entries: Bytes,
     /// Limits the pages that are read but not yet passed on.
     pub(super) _slot: Option<OwnedSemaphorePermit>,
+    /// Another answer to the errand follows.
+    pub(super) is_interim: bool,
 }
 
 impl Answer {
     pub(super) const fn new(response: Response, entries: Bytes) -> Self {
-        Self { response, entries, _slot: None }
+        Self { response, entries, _slot: None, is_interim: false }
     }
 
     /// Adds counts to a page.
@@ -89,7 +91,30 @@ pub(super) fn accepted(response: Response) -> Result<Response, Rejection> {
     }
 }
 
-/// Takes the one answer to an errand. If it is dropped without one, the answer is [`Response::Interrupted`].
+type Numbered = (u64, Answer);
+
+/// A queue for the answers to this many open errands. As many interim answers have room too.
+pub(super) fn answer_queue(errands: usize) -> (mpsc::Sender<Numbered>, mpsc::Receiver<Numbered>) {
+    mpsc::channel(2 * errands)
+}
+
+/// Takes the answers to an errand before its last one.
+#[derive(Debug)]
+pub(super) struct Interim {
+    id: u64,
+    to: Option<mpsc::Sender<Numbered>>,
+}
+
+impl Interim {
+    /// Returns false if the answer is lost. The errand must end then, or its caller would not notice the gap.
+    #[must_use]
+    pub(super) fn send(&self, answer: Answer) -> bool {
+        let to = self.to.as_ref().filter(|to| to.capacity() > to.max_capacity().div_ceil(2));
+        to.is_some_and(|to| to.try_send((self.id, Answer { is_interim: true, ..answer })).is_ok())
+    }
+}
+
+/// Takes the last answer to an errand. If it is dropped without one, the answer is [`Response::Interrupted`].
 #[derive(Debug)]
 pub(super) struct Reply {
     id: u64,
@@ -100,6 +125,10 @@ impl Reply {
     /// The channel must have room for all open errands of its owner.
     pub(super) fn new(id: u64, to: &mpsc::Sender<(u64, Answer)>) -> Self {
         Self { id, to: Some(to.clone()) }
+    }
+
+    pub(super) fn interim(&self) -> Interim {
+        Interim { id: self.id, to: self.to.clone() }
     }
 
     pub(super) fn send(mut self, answer: impl Into<Answer>) {

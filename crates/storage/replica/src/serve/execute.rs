@@ -9,17 +9,19 @@ use serde::Serialize;
 use sinew_pubsub::PubSub;
 use sinew_stream::{Item, Outcome};
 use sinew_wire::Features;
-use sinew_wire::stream::{self, Breach, Operation, Rejection, Response};
-use tokio::sync::mpsc;
+use sinew_wire::stream::{self, Breach, Operation, Rejection, Request, Response};
 
 use super::capture::{Capture, Settle};
-use super::errand::{Answer, Errand, Reply};
+use super::errand::{Answer, Errand, Reply, answer_queue};
 use super::local::Local;
 use super::pull::Pulls;
 use crate::channel::Channel;
 
 /// Open errands of one node to another. Further ones are declined, and their clients repeat them.
 pub(super) const MAX_CHANNEL_ERRANDS: usize = 65_536;
+
+/// Set in the id of an answer that is not the last one to its errand.
+pub(super) const INTERIM: u64 = 1 << 63;
 
 /// The roll calls before a change of the streams is answered. Without the first, a JetStream publish on a new stream could
 /// reach a node that takes it for an ordinary request. Without the second, a message could cross an uplink twice.
@@ -82,6 +84,10 @@ impl Executor {
         }
 
         let mut item = match errand {
+            Errand::Read(Request::FetchPages(fetch, pages)) => {
+                let pages = Arc::clone(&self.local).fetch_pages(fetch, pages, reply.interim());
+                return reply.spawn(pages);
+            }
             Errand::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
             Errand::Catalog { known, offset } => return reply.spawn(Arc::clone(&self.local).catalog(known, offset)),
             Errand::Ages { stream_id } => {
@@ -124,7 +130,7 @@ impl Executor {
     fn is_in_format(&self, item: &Item) -> bool {
         let state = &self.local.state;
         match item.needs() {
-            Features::PLAIN_WRITES | Features::RIGHTS => state.read().has_plain_writes(),
+            Features::PLAIN_WRITES | Features::RIGHTS | Features::STREAM_SERIES => state.read().has_plain_writes(),
             Features::STREAM_COPIES => state.read().has_copies(),
             Features::STREAM_JOBS => state.read().has_jobs(),
             _ => !item.operation().is_some_and(Operation::needs_rules) || state.read().has_rules(),
@@ -148,7 +154,7 @@ impl Executor {
 
     /// Executes the errands of another node until the channel closes.
     pub(super) async fn serve(self: Arc<Self>, Channel { peer, tx, mut rx }: Channel) {
-        let (answers, mut answered) = mpsc::channel::<(u64, Answer)>(MAX_CHANNEL_ERRANDS);
+        let (answers, mut answered) = answer_queue(MAX_CHANNEL_ERRANDS);
         let receive = async {
             while let Some(message) = rx.recv().await {
                 match stream::decode(&message) {
@@ -161,6 +167,7 @@ impl Executor {
         };
         let send = async {
             while let Some((id, answer)) = answered.recv().await {
+                let id = if answer.is_interim { id | INTERIM } else { id };
                 if tx.send(channel_message(id, &answer.response, &answer.entries)).await.is_err() {
                     return;
                 }

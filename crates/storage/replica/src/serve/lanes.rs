@@ -42,6 +42,7 @@ pub(super) fn turn_of(item: &Item) -> Turn {
         Item::Write { client: ClientId { peer, instance }, .. } | Item::Closed(ClientId { peer, instance }) => {
             Source::Client(*peer, *instance).lane()
         }
+        Item::Series { client, .. } => Source::Client(client.peer, client.instance).lane(),
         Item::Unnumbered(peer, _) => released.unwrap_or_else(|| Source::Caller(*peer).lane()),
         Item::Charged { client, sequence: Some(_), .. } => Source::Client(client.peer, client.instance).lane(),
         Item::Charged { client, .. } => Source::Caller(client.peer).lane(),
@@ -61,6 +62,10 @@ pub(super) fn entries_of(item: &Item) -> usize {
         (Item::Copy(_, step), _) => step.runs().len().max(1) as u64,
         (Item::Plain { runs, .. }, _) => {
             runs.iter().map(|run| index_entries(&run.topic, run.any_id, run.messages)).sum()
+        }
+        (Item::Series { series, .. }, _) => {
+            let appends = series.writes.iter().filter_map(|(operation, _)| operation.append());
+            appends.map(|append| index_entries(&append.topic, append.any_id, append.messages)).sum()
         }
         (_, Some(Operation::Append(append))) => index_entries(&append.topic, append.any_id, append.messages),
         (_, Some(Operation::Ack { ranges, .. })) => {

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use parking_lot::{Mutex, RwLock};
 use sinew_pubsub::PubSub;
 use sinew_stream::{Item, Outcome, State};
-use sinew_wire::stream::{Operation, Rejection, Response};
+use sinew_wire::stream::{Operation, Rejection, Response, Written};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::advisories::Advisories;
@@ -27,7 +27,7 @@ use crate::tables::Failure;
 pub(super) const POLL_TIME: Duration = Duration::from_secs(10);
 
 /// Pages that are read from the log at once. Further reads wait.
-const READ_SLOTS: usize = 64;
+pub(super) const READ_SLOTS: usize = 64;
 
 /// Receives the outcome of a proposed item.
 #[derive(Debug)]
@@ -64,6 +64,20 @@ pub(super) struct Local {
     proposed: Mutex<Proposed>,
     /// By the id of the stream.
     changes: Mutex<HashMap<u64, watch::Sender<()>>>,
+}
+
+fn set_voters(response: &mut Response, voters: u8) {
+    match response {
+        Response::Appended(appended) => appended.voters = voters,
+        Response::Series(each) => {
+            for written in each {
+                if let Written::Appended(appended) = written {
+                    appended.voters = voters;
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 impl Local {
@@ -168,8 +182,8 @@ impl Local {
         let voters = self.view.borrow().voters;
         let mut proposed = self.proposed.lock();
         for (ticket, mut outcome) in effects.outcomes {
-            if let Outcome::Response(Response::Appended(appended)) = &mut outcome {
-                appended.voters = voters;
+            if let Outcome::Response(response) = &mut outcome {
+                set_voters(response, voters);
             }
             match (proposed.waiters.remove(&ticket), outcome) {
                 (Some(Waiter::Reply(reply)), Outcome::Response(response)) => reply.send(response),

@@ -9,8 +9,8 @@ use sinew_wire::codec;
 use sinew_wire::stream::{CatalogPage, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, Start};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::errand::Answer;
-use super::local::{Local, POLL_TIME};
+use super::errand::{Answer, Interim};
+use super::local::{Local, POLL_TIME, READ_SLOTS};
 use crate::error::LogError;
 
 /// A reader's first page is small, so that its first message comes soon. Many readers want only a few.
@@ -21,6 +21,7 @@ pub(super) const fn may_be_stale(request: &Request) -> bool {
     matches!(
         request,
         Request::Fetch(_)
+            | Request::FetchPages(..)
             | Request::Get { stale: true, .. }
             | Request::List(List { stale: true, .. })
             | Request::Copies(List { stale: true, .. })
@@ -113,6 +114,32 @@ impl Local {
         Err(Rejection::Store(format!("the value of {topic} was lost to damage; put a new one, or delete the key")))
     }
 
+    /// Sends consecutive pages to another node, without waiting for it to ask.
+    pub(super) async fn fetch_pages(
+        self: Arc<Self>,
+        mut fetch: Fetch,
+        mut pages: u8,
+        interim: Interim,
+    ) -> Result<Answer, Rejection> {
+        loop {
+            self.check_replica()?;
+            let answer = self.fetch(fetch.clone()).await?;
+            let Response::Page(Page { next, at_end: false, .. }) = answer.response else { return Ok(answer) };
+
+            // Pages that wait for a slow link hold read slots, and must leave half of them to the other readers.
+            let is_large = answer.entries.len() > 4 * PAGE_BYTES;
+            if pages <= 1 || is_large || self.read_slots.available_permits() < READ_SLOTS / 2 {
+                return Ok(answer);
+            } else if !interim.send(answer) {
+                return Ok(Response::Done.into());
+            }
+
+            fetch.from = next;
+            fetch.wait = false;
+            pages -= 1;
+        }
+    }
+
     async fn fetch(self: &Arc<Self>, mut fetch: Fetch) -> Result<Answer, Rejection> {
         let (mut changes, deadline) = (self.changes(fetch.stream_id), Instant::now() + POLL_TIME);
         let continues = self.read_ahead.was_page_end(fetch.stream_id, fetch.from);
@@ -153,7 +180,7 @@ impl Local {
         let Answer { response, entries, .. } = self.read_ahead.take(pieces)?.await.ok()??;
         let Response::Page(Page { runs, missed: 0, .. }) = response else { return None };
         let slot = Arc::clone(&self.read_slots).try_acquire_owned().ok()?;
-        Some(Answer { response: Response::Page(Page { runs, ..*page }), entries, _slot: Some(slot) })
+        Some(Answer { _slot: Some(slot), ..Answer::new(Response::Page(Page { runs, ..*page }), entries) })
     }
 
     /// Reads the selected messages from the log. Those that it no longer has count as missed.
@@ -177,7 +204,7 @@ impl Local {
         }
         // A worker may get one message of a large run, and the outbox does not count spare capacity.
         entries.shrink_to_fit();
-        Ok(Answer { response: Response::Page(page), entries: entries.into(), _slot: slot })
+        Ok(Answer { _slot: slot, ..Answer::new(Response::Page(page), entries.into()) })
     }
 
     async fn read_blocks(&self, pieces: &[Piece]) -> Result<Vec<Bytes>, LogError> {

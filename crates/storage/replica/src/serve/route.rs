@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_stream::Item;
-use sinew_wire::stream::{self, Breach, Rejection, Response};
+use sinew_wire::stream::{self, Breach, Rejection, Request, Response};
 use sinew_wire::{Features, PeerId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::errand::{Answer, Errand, Reply, WRONG_NODE};
-use super::execute::{Executor, MAX_CHANNEL_ERRANDS, channel_message};
+use super::execute::{Executor, INTERIM, MAX_CHANNEL_ERRANDS, channel_message};
 use super::local::Local;
 use super::read::may_be_stale;
 use crate::channel::Channel;
@@ -169,12 +169,18 @@ impl Forwarder {
                     item.drop_error();
                 }
 
+                if let Errand::Read(Request::FetchPages(fetch, _)) = &errand
+                    && self.local.log.lacks(peer, Features::STREAM_SERIES)
+                {
+                    errand = Errand::Read(Request::Fetch(fetch.clone()));
+                }
+
                 // Release 0.1.1 would close the channel, and interrupt the requests of all clients.
                 let needed = needed_by(&errand);
                 if needed != Features::default() && self.local.log.lacks(peer, needed) {
                     reply.send(match needed {
                         // Its log cannot have the format either, and the writer has another way for that case.
-                        Features::PLAIN_WRITES => Breach::Format.into(),
+                        Features::PLAIN_WRITES | Features::STREAM_SERIES => Breach::Format.into(),
                         _ => Rejection::lacks(&format!("the replica on node {}", peer.short()), needed),
                     });
                     continue;
@@ -200,7 +206,7 @@ impl Forwarder {
                 let wrong_node =
                     matches!(&response, Response::NotExecuted(Rejection::Unavailable(reason)) if reason == WRONG_NODE);
                 prompt.lock().remove(&id);
-                open.lock().remove(&id)?.send(Answer::new(response, message.slice_ref(entries)));
+                pass_on(&mut open.lock(), id, Answer::new(response, message.slice_ref(entries)));
                 if wrong_node {
                     return Some(());
                 }
@@ -214,6 +220,16 @@ impl Forwarder {
             () = replaced_while_overdue(&self.local, peer, &prompt) => {}
             _ = send => {}
         }
+    }
+}
+
+/// An errand whose caller takes no more answers is interrupted, and the rest of them are dropped.
+fn pass_on(open: &mut HashMap<u64, Reply>, id: u64, answer: Answer) {
+    let Some(reply) = open.remove(&(id & !INTERIM)) else { return };
+    if id & INTERIM == 0 {
+        reply.send(answer);
+    } else if reply.interim().send(answer) {
+        open.insert(id & !INTERIM, reply);
     }
 }
 

@@ -19,7 +19,7 @@ use super::caller::Caller;
 use super::client::{AppendError, StoreClient};
 use super::consumer_change;
 use super::context::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
-use super::errand::{Answer, Errand, Reply};
+use super::errand::{Answer, Errand, Reply, answer_queue};
 use super::outbox::Outbox;
 use super::quotas;
 use super::republish::Republisher;
@@ -33,6 +33,12 @@ const MAX_OPEN: usize = WINDOW_BYTES / REQUEST_OVERHEAD;
 /// Workers whose messages are released when the connection ends. Those of further workers time out instead.
 const MAX_WORKERS: usize = 4_096;
 
+/// Bytes of memory charged for each write of a series in addition to its size.
+const WRITE_OVERHEAD: usize = 512;
+
+/// The pages of one reader that are on their way from another node.
+const MAX_PAGES_AHEAD: u8 = 16;
+
 /// How long each step of a requeue may take.
 const REQUEUE_TIME: Duration = Duration::from_secs(10);
 
@@ -43,7 +49,8 @@ struct Open {
     /// How many pages may follow the one that `request` fetches.
     further_pages: u8,
     entries: Bytes,
-    summary: Option<Summary>,
+    /// One for each write that stores messages.
+    summaries: Vec<Summary>,
     received: Instant,
     /// The version of the permissions that allowed it.
     generation: u64,
@@ -77,7 +84,8 @@ impl StreamSession {
         outgoing: Arc<Outgoing>,
         limits: EntryLimits,
     ) -> Self {
-        let ((events, received), (answers, answered)) = (mpsc::channel(MAX_OPEN), mpsc::channel(MAX_OPEN));
+        let (events, received) = mpsc::channel(MAX_OPEN);
+        let (answers, answered) = answer_queue(MAX_OPEN);
         let deferred = context.local.metrics.deferred.clone();
         let outbox = Outbox::new(outgoing, Arc::clone(&context.budget), deferred);
         let task = Task {
@@ -110,13 +118,13 @@ impl StreamSession {
     /// The frame is malformed, so the connection has to be closed.
     pub fn frame(&self, body: &[u8], received: Instant) -> Result<(), Refusal> {
         let (id, request, entries) = stream::decode(body)?;
-        let summary = match entry_summary(&request, entries, &self.limits) {
+        let summaries = match entry_summaries(&request, entries, &self.limits) {
             // After a reconnect, the client repeats messages that its previous node allowed.
             Err(error @ DecodeError::TooLarge { .. }) => {
                 self.outbox.send(id, &Response::NotExecuted(Rejection::Invalid(error.to_string())), Bytes::new());
                 return Ok(());
             }
-            summary => summary?,
+            summaries => summaries?,
         };
         if body.len() - entries.len() > MAX_REQUEST_HEAD {
             return Err(Refusal::Protocol("the head of a stream request is too large".to_owned()));
@@ -125,10 +133,11 @@ impl StreamSession {
             Request::FetchPages(fetch, pages) => (Request::Fetch(fetch), pages.saturating_sub(1)),
             other => (other, 0),
         };
-        let cost = body.len() + REQUEST_OVERHEAD;
+        let cost = body.len() + REQUEST_OVERHEAD + summaries.len().saturating_sub(1) * WRITE_OVERHEAD;
         let queued = self.window.try_reserve(cost).zip(self.budget.try_reserve(cost)).is_some_and(|memory| {
             let entries = Bytes::copy_from_slice(entries);
-            let open = Open { id, request, further_pages, entries, summary, received, generation: 0, _memory: memory };
+            let open =
+                Open { id, request, further_pages, entries, summaries, received, generation: 0, _memory: memory };
             self.events.try_send(Event::Request(Box::new(open))).is_ok()
         });
         if !queued {
@@ -149,27 +158,39 @@ impl StreamSession {
 }
 
 /// Validates the entries of a request. The state trusts an append's description of them.
-fn entry_summary(request: &Request, entries: &[u8], limits: &EntryLimits) -> Result<Option<Summary>, DecodeError> {
+fn entry_summaries(request: &Request, entries: &[u8], limits: &EntryLimits) -> Result<Vec<Summary>, DecodeError> {
     match request {
-        Request::Write(_, operation @ (Operation::Append(append) | Operation::Put(append, _))) => {
-            let is_put = matches!(operation, Operation::Put(..));
-            let summary = entry::validate(entries, limits)?;
-            let is_described = (summary.messages, summary.any_id) == (append.messages as usize, append.any_id)
-                && (summary.messages == 1 || (!append.any_id && append.if_revision.is_none() && !is_put))
-                && (!append.delete || is_put || entries.len() == entry::FIXED_LEN);
-            is_described
-                .then_some(Some(summary))
-                .ok_or(DecodeError::Invalid { field: "append", problem: "does not match its entries" })
+        Request::Write(_, operation @ (Operation::Append(_) | Operation::Put(..))) => {
+            Ok(vec![run_summary(operation, entries, limits)?])
+        }
+        Request::Series(series) if series.is_valid(entries.len()) => {
+            series.parts().map(|(operation, at)| run_summary(operation, &entries[at], limits)).collect()
+        }
+        Request::Series(_) => {
+            Err(DecodeError::Invalid { field: "series", problem: "does not match its entries or limits" })
         }
         Request::Write(_, Operation::Import(import)) if import.message.is_some() => {
             match entry::validate(entries, limits)?.messages {
-                1 => Ok(None),
+                1 => Ok(Vec::new()),
                 _ => Err(DecodeError::Invalid { field: "import", problem: "must have one entry" }),
             }
         }
-        _ if entries.is_empty() || *request == Request::Store => Ok(None),
+        _ if entries.is_empty() || *request == Request::Store => Ok(Vec::new()),
         _ => Err(DecodeError::Trailing(entries.len())),
     }
+}
+
+fn run_summary(operation: &Operation, entries: &[u8], limits: &EntryLimits) -> Result<Summary, DecodeError> {
+    let is_put = matches!(operation, Operation::Put(..));
+    let summary = entry::validate(entries, limits)?;
+    let is_described = operation.append().is_some_and(|append| {
+        (summary.messages, summary.any_id) == (append.messages as usize, append.any_id)
+            && (summary.messages == 1 || (!append.any_id && append.if_revision.is_none() && !is_put))
+            && (!append.delete || is_put || entries.len() == entry::FIXED_LEN)
+    });
+    is_described
+        .then_some(summary)
+        .ok_or(DecodeError::Invalid { field: "append", problem: "does not match its entries" })
 }
 
 struct Task {
@@ -214,6 +235,7 @@ impl Task {
         self.last_errand += 1;
         let (request, entries, reply) =
             (open.request.clone(), open.entries.clone(), Reply::new(self.last_errand, &self.answers));
+        let pages = open.further_pages.saturating_add(1).min(MAX_PAGES_AHEAD);
         self.open.insert(self.last_errand, open);
         let log = || self.context.local.log.clone();
         let errand = match request {
@@ -235,6 +257,13 @@ impl Task {
                 }
 
                 propose(&self.permit, operation)
+            }
+            Request::Series(series) => {
+                Errand::Propose(Item::Series { client: self.client, session: self.session, series })
+            }
+            // Asking this node's replica for each page costs no round trip, and reads none that finds no room.
+            Request::Fetch(fetch) if pages > 1 && !self.context.local.has_replica() && !self.outbox.has_backlog() => {
+                Errand::Read(Request::FetchPages(fetch, pages))
             }
             Request::Pull(pull) => {
                 if self.workers.len() < MAX_WORKERS {
@@ -284,30 +313,72 @@ impl Task {
             && !page.at_end
             && open.further_pages > 0
         {
-            if self.outbox.has_backlog() {
+            if self.outbox.has_backlog() && !answer.is_interim {
                 return self.outbox.send(open.id, &Response::Done, Bytes::new());
             }
-            (fetch.from, fetch.wait) = (page.next, false);
+
+            fetch.from = page.next;
+            fetch.wait = false;
             open.further_pages -= 1;
+            if answer.is_interim {
+                self.open.insert(errand, open);
+                return;
+            }
             return self.request(open);
         }
-        let Request::Write(_, operation) = &open.request else { return };
-        self.context.local.metrics.failures.note_response(&answer.response);
-        quotas::note_response(&self.permit, &answer.response);
-        self.has_written |= !matches!(answer.response, Response::NotExecuted(_));
-        match (operation, answer.response, open.summary) {
-            (Operation::Append(append) | Operation::Put(append, _), Response::Appended(stored), Some(summary)) => {
-                let is_import = matches!(operation, Operation::Put(_, put) if put.original.is_some());
-                let (now, metrics) = (Instant::now(), &self.context.local.metrics);
-                metrics.durable.observe(now.saturating_duration_since(open.received), stored.messages.into());
-                if stored.session == self.session && !stored.duplicate && !is_import {
-                    self.republisher.publish(append, stored, open.entries, summary, now);
+
+        let now = Instant::now();
+        let mut stored = 0;
+        match &open.request {
+            Request::Write(_, operation) => {
+                let run = open.summaries.first().map(|summary| (open.entries.clone(), *summary));
+                stored = self.finish_write(operation, answer.response, run, now);
+            }
+            Request::Series(series) => {
+                let responses = answer.response.for_each_of(series.writes.len());
+                for (((operation, at), response), summary) in series.parts().zip(responses).zip(&open.summaries) {
+                    // A subscriber's queue counts only the run, so that must not keep the whole series in memory.
+                    let run = (Bytes::copy_from_slice(&open.entries[at]), *summary);
+                    stored += self.finish_write(operation, response, Some(run), now);
                 }
             }
-            (Operation::Release { worker, .. }, Response::Done | Response::Rejected(_), _) => {
-                drop(self.workers.remove(worker))
-            }
             _ => {}
+        }
+
+        if stored > 0 {
+            self.context.local.metrics.durable.observe(now.saturating_duration_since(open.received), stored);
+        }
+    }
+
+    /// Returns the number of messages that the write has stored.
+    fn finish_write(
+        &mut self,
+        operation: &Operation,
+        response: Response,
+        run: Option<(Bytes, Summary)>,
+        now: Instant,
+    ) -> u64 {
+        self.context.local.metrics.failures.note_response(&response);
+        quotas::note_response(&self.permit, &response);
+        self.has_written |= !matches!(response, Response::NotExecuted(_));
+
+        match (operation, response, run) {
+            (
+                Operation::Append(append) | Operation::Put(append, _),
+                Response::Appended(stored),
+                Some((entries, summary)),
+            ) => {
+                let is_import = matches!(operation, Operation::Put(_, put) if put.original.is_some());
+                if stored.session == self.session && !stored.duplicate && !is_import {
+                    self.republisher.publish(append, stored, entries, summary, now);
+                }
+                stored.messages.into()
+            }
+            (Operation::Release { worker, .. }, Response::Done | Response::Rejected(_), _) => {
+                self.workers.remove(worker);
+                0
+            }
+            _ => 0,
         }
     }
 
@@ -331,7 +402,7 @@ impl Task {
 
     /// Waits for the open writes, so that their messages reach ordinary subscribers. Then releases the client's workers.
     async fn clean_up(&mut self, closed: bool) {
-        self.open.retain(|_, open| matches!(open.request, Request::Write(..)));
+        self.open.retain(|_, open| matches!(open.request, Request::Write(..) | Request::Series(_)));
         while !self.open.is_empty()
             && let Some((errand, answer)) = self.answered.recv().await
         {

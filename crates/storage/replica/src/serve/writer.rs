@@ -8,7 +8,9 @@ use sinew_connection::sleep_until;
 use sinew_core::Reservation;
 use sinew_stream::{ClientId, Item};
 use sinew_wire::entry::Summary;
-use sinew_wire::stream::{Append, Appended, Operation, Rejection, Response, STORING_INSTANCE, Sequence, StreamLimit};
+use sinew_wire::stream::{
+    Append, Appended, Breach, Operation, Rejection, Response, STORING_INSTANCE, Sequence, Series, StreamLimit,
+};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -16,9 +18,6 @@ use super::caller::Caller;
 use super::context::CLEANUP_TIME;
 use super::errand::{Answer, Errand, Reply};
 use super::republish::Republisher;
-
-/// The writes that the log has at once. It refuses a client that exceeds its limit.
-const MAX_SENT: usize = StreamLimit::OpenWrites.allowed() - 1;
 
 /// With this much in writes that have not ended, the writer is full.
 const MAX_BYTES: usize = 8 << 20;
@@ -61,7 +60,11 @@ pub struct Writer<T> {
     sent: usize,
     /// After a failure, nothing is sent until this time, and then one write at a time until one succeeds.
     retry_at: Option<Instant>,
-    /// Counts the failures. The id of an errand is this above the write's number.
+    /// The log's limit on unanswered writes, as far as it is known.
+    max_open: usize,
+    /// Until then it sends no series, because the log's format has none.
+    singly_until: Instant,
+    /// Counts the failures.
     round: u64,
     bytes: usize,
     has_written: bool,
@@ -72,7 +75,15 @@ pub struct Writer<T> {
     storing: (Republisher, u64),
 }
 
+/// From its lowest bits up, the id of an errand has the number of its first write, how many follow, and the round.
 const NUMBER_BITS: u32 = 44;
+const ROUND_SHIFT: u32 = NUMBER_BITS + Series::MAX_WRITES.ilog2();
+
+impl<T> Write<T> {
+    fn unanswered(&self) -> Option<(&Operation, &[u8])> {
+        self.operation.as_ref().filter(|_| self.response.is_none()).map(|operation| (operation, &self.entries[..]))
+    }
+}
 
 impl<T> Writer<T> {
     /// A writer in the caller's name.
@@ -85,6 +96,8 @@ impl<T> Writer<T> {
             first: 1,
             sent: 0,
             retry_at: None,
+            max_open: StreamLimit::OpenWrites.allowed(),
+            singly_until: Instant::now(),
             round: 0,
             bytes: 0,
             has_written: false,
@@ -146,36 +159,52 @@ impl<T> Writer<T> {
             response,
             _memory,
         });
-        self.send();
     }
 
-    fn send(&mut self) {
+    /// Sends what was queued. The more that is, the less each write costs.
+    pub fn send(&mut self) {
         if self.retry_at.is_some_and(|at| Instant::now() < at) {
             return;
         }
-        while self.sent < self.writes.len().min(MAX_SENT) {
+
+        let end = self.writes.len().min(self.max_open - 1);
+        while self.sent < end {
+            let next = &self.writes[self.sent];
+            let Some((operation, _)) = next.unanswered() else {
+                self.sent += 1;
+                continue;
+            };
+
             let earlier = self.writes.range(..self.sent).rposition(|write| write.response.is_none());
-            let (number, write) = (self.first + self.sent as u64, &mut self.writes[self.sent]);
-            if let (Some(operation), None) = (&write.operation, &write.response) {
-                if earlier.is_some() && self.retry_at.is_some() {
-                    return;
-                }
-                let previous = earlier.map_or(0, |position| self.first + position as u64);
-                let sequence = Sequence { number, previous, oldest: self.first };
-                let item = Item::Write { client: self.client, session: 0, sequence, operation: operation.clone() };
-                let errand = *write.errand.insert(self.round << NUMBER_BITS | number);
-                self.caller.context.router.send(
-                    Errand::Propose(item),
-                    write.entries.clone(),
-                    Reply::new(errand, &self.answers),
-                );
+            if earlier.is_some() && self.retry_at.is_some() {
+                return;
             }
-            self.sent += 1;
+
+            let client = self.client;
+            let number = self.first + self.sent as u64;
+            let previous = earlier.map_or(0, |position| self.first + position as u64);
+            let sequence = Sequence { number, previous, oldest: self.first };
+
+            let may_join = self.retry_at.is_none() && next.pushed >= self.singly_until;
+            let joinable = self.writes.range(self.sent..end).map_while(|write| write.unanswered().filter(|_| may_join));
+            let count = Series::fitting(joinable.clone().map(|(operation, entries)| (operation, entries.len()))).max(1);
+            let (item, entries) = if count > 1 {
+                let (series, entries) = Series::join(sequence, joinable.take(count));
+                (Item::Series { client, session: 0, series }, entries.into())
+            } else {
+                (Item::Write { client, session: 0, sequence, operation: operation.clone() }, next.entries.clone())
+            };
+
+            let errand = self.round << ROUND_SHIFT | (count as u64 - 1) << NUMBER_BITS | number;
+            self.writes.range_mut(self.sent..self.sent + count).for_each(|write| write.errand = Some(errand));
+            self.sent += count;
+            self.caller.context.router.send(Errand::Propose(item), entries, Reply::new(errand, &self.answers));
         }
     }
 
     /// Waits until [`Writer::pop`] may return something, or the writer may have room. Cancel safe.
     pub async fn changed(&mut self) {
+        self.send();
         let deadline = match self.writes.front() {
             Some(Write { response: Some(_), .. }) => return,
             Some(Write { errand: None, .. }) => self.retry_at,
@@ -194,7 +223,37 @@ impl<T> Writer<T> {
     }
 
     fn answer(&mut self, errand: u64, response: Response) {
-        let position = (errand & ((1 << NUMBER_BITS) - 1)).wrapping_sub(self.first) as usize;
+        let first = errand & ((1 << NUMBER_BITS) - 1);
+        let count = (errand >> NUMBER_BITS) as usize % Series::MAX_WRITES + 1;
+        if count == 1 {
+            return self.answer_write(first, errand, response);
+        }
+
+        match &response {
+            Response::Series(_) => self.max_open = Series::OPEN_WRITES,
+            Response::NotExecuted(reason) if *reason == Breach::Format.into() => return self.repeat_singly(errand),
+            _ => {}
+        }
+        for (number, response) in (first..).zip(response.for_each_of(count)) {
+            self.answer_write(number, errand, response);
+        }
+    }
+
+    fn repeat_singly(&mut self, errand: u64) {
+        self.singly_until = Instant::now() + Series::PAUSE;
+
+        let mut is_latest = false;
+        for write in &mut self.writes {
+            is_latest |= write.errand.take_if(|latest| *latest == errand).is_some();
+        }
+        if is_latest {
+            self.start_again();
+            self.retry_at = Some(Instant::now());
+        }
+    }
+
+    fn answer_write(&mut self, number: u64, errand: u64, response: Response) {
+        let position = number.wrapping_sub(self.first) as usize;
         let Some(write) = self.writes.get_mut(position).filter(|write| write.response.is_none()) else { return };
         let is_latest = write.errand == Some(errand);
         self.caller.context.local.metrics.failures.note_response(&response);
@@ -215,6 +274,7 @@ impl<T> Writer<T> {
         for write in self.writes.range_mut(..self.sent) {
             write.may_be_executed |= write.errand.take().is_some();
         }
+        self.max_open = StreamLimit::OpenWrites.allowed();
         (self.sent, self.round, self.retry_at) = (0, self.round + 1, Some(Instant::now() + PAUSE));
     }
 
@@ -247,7 +307,11 @@ impl<T> Writer<T> {
             }
             _ => {}
         }
-        self.send();
+
+        // The room that a series leaves is filled with another one.
+        if self.writes.front().is_some_and(|next| next.response.is_none()) {
+            self.send();
+        }
         Some((write.tag, write.operation.is_some().then_some(response)))
     }
 

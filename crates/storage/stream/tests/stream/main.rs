@@ -12,4 +12,5 @@ mod plain;
 mod quotas;
 mod ruled;
 mod rules;
+mod series;
 mod support;
