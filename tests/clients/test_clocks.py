@@ -94,6 +94,21 @@ def test_only_a_hub_with_the_same_date_confirms_a_pause(nodes: Nodes) -> None:
     wait_until(lambda: texts(leaf) == ["new"], "the old message expires")
 
 
+def test_a_clock_that_is_days_ahead_expires_nothing_that_the_hub_lacks(nodes: Nodes) -> None:
+    hub, leaf = hub_and_leaf(nodes)
+    leaf.sinew("stream", "set", "log", "--keep=1d")
+    store(leaf, "unsent")
+
+    restart(leaf, "+3d")
+    wait_for_finding(leaf, "warning", "retention by age waits")
+    hub.sinew("stream", "create", "log")
+    wait_until(lambda: texts(hub) == ["unsent"], "the hub has it")
+
+    restart(leaf, "+0")
+    wait_for_finding(leaf, "ok", "single copy")
+    assert texts(leaf) == ["unsent"]
+
+
 def test_a_large_run_has_room_for_the_time_of_its_leaf(nodes: Nodes) -> None:
     hub, leaf = hub_and_leaf(nodes)
     lines = [str(number % 10) for number in range(20_000)]

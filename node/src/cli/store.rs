@@ -54,7 +54,7 @@ pub(crate) enum StoreCommand {
     },
     /// Switch the log to the newest format once all replicas run this release; 0.1.2 and older cannot use it then
     Upgrade,
-    /// Confirm that the clock is right after the store was off for over 7 days; what is too old then expires
+    /// Confirm that the clock is right after the store was off for long; what is too old then expires
     ConfirmTime,
     /// Copy the replica on this host, whether or not its node is running
     Backup {

@@ -70,8 +70,8 @@ fn print_status(status: &Status, output: Output) -> Result<()> {
     }
     if status.unconfirmed_ms > 0 {
         output.say(format_args!(
-            "retention by age leaves out a jump of {} days; set the clock, or run `sinew store confirm-time` if it is right",
-            status.unconfirmed_ms / 86_400_000
+            "retention by age leaves out a jump of {}; set the clock, or run `sinew store confirm-time` if it is right",
+            human::age(status.unconfirmed_ms / 1_000)
         ));
     }
     if status.may_upgrade() {

@@ -63,6 +63,10 @@ pub trait Application: Send + Sync + 'static {
     fn calendar(&self) -> Arc<Calendar> {
         Arc::default()
     }
+    /// The log time at which retention by age first removes a message that the hub lacks.
+    fn first_uncopied_expiry(&self) -> Option<u64> {
+        None
+    }
     /// The log time at which the state needs a batch, even an empty one.
     fn next_due(&self) -> Option<u64>;
     /// Takes a channel that another node has opened with `Log::connect`.

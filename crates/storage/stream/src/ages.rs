@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use sinew_wire::stream::CopyDirection;
+
 use crate::calendar::{Calendar, ClockReading};
+use crate::consumer::millis;
 use crate::state::State;
 
 impl State {
@@ -17,6 +20,18 @@ impl State {
         let run = self.streams.get(&stream_id).and_then(|stream| stream.index.get(seq, self.tables()));
         let time = run.map_or_else(|| calendar.time(date), |run| run.time);
         now.saturating_sub(time).saturating_add(calendar.paused_since(time))
+    }
+
+    /// The time at which a stream's `keep` first removes a message that the hub lacks.
+    pub fn first_uncopied_expiry(&self) -> Option<u64> {
+        let expiries = self.streams.values().filter_map(|stream| {
+            let keep = millis(stream.config.keep?);
+            let copy = stream.copy.filter(|copy| copy.direction == CopyDirection::ToHub)?;
+            let confirmed = copy.position.map_or(0, |position| position.seq);
+            let run = stream.index.from(confirmed.saturating_add(1), self.tables()).next()?;
+            Some(run.time.saturating_add(keep).saturating_sub(self.common.calendar.paused_since(run.time)))
+        });
+        expiries.min()
     }
 
     pub(crate) fn note_clock(&mut self, reading: ClockReading) {

@@ -11,6 +11,9 @@ pub const FIRST_DATE: u64 = 1_735_689_600_000;
 /// A log that seems to have been off for longer than this may have a wrong clock instead.
 pub const PLAUSIBLE_PAUSE_MS: u64 = 7 * 86_400_000;
 
+/// A pause up to this long always counts. Clocks that differ by less confirm each other.
+pub const SHORT_PAUSE_MS: u64 = 3_600_000;
+
 /// A clock that is this close to an earlier setting has returned to it.
 const SAME_SETTING_MS: i64 = 60_000;
 
@@ -154,10 +157,11 @@ impl Calendar {
             self.limit_eras(oldest.unwrap_or(now));
         }
 
-        // A clock that is set back takes back its jump.
+        // A clock that is set back by most of its jump takes all of it back.
         let Pause { before, ms } = self.unconfirmed.unwrap_or(Pause { before: now, ms: 0 });
-        let ms = ms.saturating_add(reading.pause_ms).saturating_add_signed(step.min(0));
-        self.unconfirmed = (ms > PLAUSIBLE_PAUSE_MS).then_some(Pause { before, ms });
+        let jump = ms.saturating_add(reading.pause_ms);
+        let ms = jump.saturating_add_signed(step.min(0));
+        self.unconfirmed = (ms > (jump / 2).clamp(SHORT_PAUSE_MS, PLAUSIBLE_PAUSE_MS)).then_some(Pause { before, ms });
 
         reading.witness.is_some_and(|witness| self.confirm(witness, now))
     }

@@ -67,7 +67,7 @@ mod whole_snapshot;
 mod work;
 
 pub use apply::{Effects, Outcome};
-pub use calendar::{Calendar, ClockReading, FIRST_DATE, PLAUSIBLE_PAUSE_MS, Witness};
+pub use calendar::{Calendar, ClockReading, FIRST_DATE, PLAUSIBLE_PAUSE_MS, SHORT_PAUSE_MS, Witness};
 pub use common::{
     CALENDAR_FORMAT, COPIES_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT,
     UNBOUNDED_FORMAT,

@@ -202,7 +202,8 @@ impl Task {
     /// A new leader needs the calendar, so it first applies its backlog.
     fn start_leading(&mut self) {
         if self.core.lacks_time() && self.core.has_calendar() && self.backlog.is_empty() {
-            let time = self.timekeeper.start(&self.core, &self.application.calendar(), &self.shared);
+            let first_loss = self.application.first_uncopied_expiry();
+            let time = self.timekeeper.start(&self.core, &self.application.calendar(), first_loss, &self.shared);
             self.core.lead_from(time);
             self.keep_time();
             self.shared.wake.notify_one();

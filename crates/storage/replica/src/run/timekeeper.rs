@@ -3,7 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use bytes::{Bytes, BytesMut};
-use sinew_stream::{Calendar, ClockReading, FIRST_DATE, Item, PLAUSIBLE_PAUSE_MS, Witness};
+use sinew_stream::{Calendar, ClockReading, FIRST_DATE, Item, PLAUSIBLE_PAUSE_MS, SHORT_PAUSE_MS, Witness};
 use tracing::{info, warn};
 
 use crate::consensus::core::Core;
@@ -47,21 +47,27 @@ fn last_sync() -> Option<u64> {
 
 impl Timekeeper {
     /// The time from which a new leader goes on. `calendar` includes all earlier terms.
-    pub(super) fn start(&mut self, core: &Core, calendar: &Calendar, shared: &Shared) -> u64 {
+    ///
+    /// From the time `first_loss` on, retention removes messages that the hub lacks.
+    pub(super) fn start(&mut self, core: &Core, calendar: &Calendar, first_loss: Option<u64>, shared: &Shared) -> u64 {
         self.begin_term(core, calendar);
         let last = core.applied().time;
         let date = core.agreed_date(calendar.date(last));
         self.current.witness = self.witness(core, date, shared);
 
         let pause = self.without_steps(core, calendar.pause_until(last, date));
+        // Such messages must get their chance to cross, and the hub can confirm the date.
+        let is_costly = first_loss.is_some_and(|time| time <= last.saturating_add(pause + SHORT_PAUSE_MS));
+        let plausible = if is_costly { SHORT_PAUSE_MS } else { PLAUSIBLE_PAUSE_MS };
+
         let time = if last == 0 {
             // Imported messages need times before the log's first.
             if date < FIRST_DATE { FIRST_DATE + date } else { date }
-        } else if pause <= PLAUSIBLE_PAUSE_MS || (self.written.witness.is_some() && self.current.witness.is_some()) {
+        } else if pause <= plausible || (self.written.witness.is_some() && self.current.witness.is_some()) {
             last + pause
         } else {
             warn!(
-                days = pause / 86_400_000,
+                hours = pause / 3_600_000,
                 "the clock is far ahead of the log; that ages no message until it is confirmed"
             );
             self.current.pause_ms = pause;

@@ -315,6 +315,10 @@ impl Application for Applier {
         state.streams().filter(|stream| refuses(&state, stream)).count()
     }
 
+    fn first_uncopied_expiry(&self) -> Option<u64> {
+        self.local()?.state.read().first_uncopied_expiry()
+    }
+
     fn calendar(&self) -> Arc<Calendar> {
         self.local().map(|local| local.state.read().calendar()).unwrap_or_default()
     }

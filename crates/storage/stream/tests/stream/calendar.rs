@@ -95,6 +95,20 @@ fn a_jump_that_is_taken_back_ages_nothing() {
 }
 
 #[test]
+fn a_pause_of_days_waits_through_a_small_step_back() {
+    let pause = 3 * DAY as i64;
+    let mut log = log(1);
+    store(&mut log, "old");
+    read_clock(&mut log, pause, pause, None);
+    read_clock(&mut log, pause - 5_000, 0, None);
+    assert_eq!(log.state.calendar().unconfirmed_ms(), 3 * DAY - 5_000);
+    assert_eq!(since(&log, 0), ["old"]);
+
+    read_clock(&mut log, pause - 5_000, 0, Some(Witness::Operator));
+    assert!(since(&log, 0).is_empty());
+}
+
+#[test]
 fn a_jump_between_two_wrong_dates_ages_nothing() {
     let mut log = log(1);
     store(&mut log, "kept");
