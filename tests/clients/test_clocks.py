@@ -2,6 +2,7 @@
 
 import glob
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -10,9 +11,11 @@ from nodes import Node, Nodes, sinew, wait_until
 from store_support import status, wait_for_finding, wait_for_voters
 
 
-def restart(node: Node, clock: str, *arguments: str) -> None:
-    libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1") or pytest.skip("libfaketime is not installed")
-    faked = [f"LD_PRELOAD={libraries[0]}", f"FAKETIME={clock}", "FAKETIME_DONT_FAKE_MONOTONIC=1", "FAKETIME_FORCE_MONOTONIC_FIX=0", "NO_FAKE_STAT=1"]
+def restart(node: Node, clock: str | Path, *arguments: str) -> None:
+    libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
+    assert libraries, "install the package faketime"
+    source = [f"FAKETIME={clock}"] if isinstance(clock, str) else [f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_CACHE_DURATION=1"]
+    faked = [f"LD_PRELOAD={libraries[0]}", *source, "FAKETIME_DONT_FAKE_MONOTONIC=1", "FAKETIME_FORCE_MONOTONIC_FIX=0", "NO_FAKE_STAT=1"]
 
     if node.process.poll() is None:
         node.stop()
@@ -107,6 +110,34 @@ def test_a_clock_that_is_days_ahead_expires_nothing_that_the_hub_lacks(nodes: No
     restart(leaf, "+0")
     wait_for_finding(leaf, "ok", "single copy")
     assert texts(leaf) == ["unsent"]
+
+
+def retained(node: Node) -> list[bytes]:
+    return sorted(node.sinew("sub", "state.>", "--last", "--for=200ms").stdout.split())
+
+
+@pytest.mark.parametrize("clock", ["-1y", "+1y"])
+def test_a_retained_value_keeps_its_time_to_live_between_different_clocks(nodes: Nodes, clock: str) -> None:
+    hub, leaf = hub_and_leaf(nodes)
+    restart(leaf, clock, "--send=state.up.>", "--receive=state.down.>")
+    for node, way in ((leaf, "up"), (hub, "down")):
+        node.sinew("pub", f"state.{way}.brief", "brief", "--retain", "--ttl=2s")
+        node.sinew("pub", f"state.{way}.long", way, "--retain", "--ttl=1h")
+
+    wait_until(lambda: retained(hub) == retained(leaf) == [b"down", b"up"], "both have only the lasting values")
+
+
+def test_a_retained_value_survives_a_restart_after_the_clock_was_set(nodes: Nodes) -> None:
+    clock = nodes.home / "clock"
+    clock.write_text("-1y")
+    node = nodes.node(listen=())
+    restart(node, clock)
+    node.sinew("pub", "state.door", "shut", "--retain", "--ttl=1h")
+
+    clock.write_text("+0")
+    wait_until(lambda: node.metric("sinew_clock_jumps_total"), "the clock is set")
+    restart(node, clock)
+    wait_until(lambda: retained(node) == [b"shut"], "the value is back")
 
 
 def test_a_large_run_has_room_for_the_time_of_its_leaf(nodes: Nodes) -> None:

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sinew_access::{Permit, Verb};
 use sinew_observe::wall_clock_ms;
-use sinew_pubsub::PubSub;
+use sinew_pubsub::{FarSide, PubSub};
 use sinew_topic::{Pattern, Topic};
 use sinew_uplink::message::{Message, Violation, encode};
 use sinew_uplink::origin::{Source, came_by};
@@ -207,18 +207,24 @@ impl RetainedSync {
 
     pub(crate) fn receive(
         &mut self,
-        body: &[u8],
+        mut body: &[u8],
         is_news: bool,
         outflow: &Outflow,
         terms: &Terms,
         now: Instant,
     ) -> Result<(), Violation> {
-        let record = Record::decode(&mut &body[..]).map_err(Violation::new)?;
+        let record = Record::decode(&mut body).map_err(Violation::new)?;
         if terms.inbound.allows(record.topic) {
             self.seen.take_if(|seen| seen.len() >= MAX_SEEN);
             self.seen.iter_mut().for_each(|seen| _ = seen.insert(hash(&[record.topic.as_bytes()])));
             let instance = Source::of_instance(record.instance).instance();
-            outflow.far.adopt(&Record { instance, ..record }, !terms.outbound.allows(record.topic), is_news, now);
+            let expires = FarSide::expiry(&record, body);
+            outflow.far.adopt(
+                &Record { instance, expires, ..record },
+                !terms.outbound.allows(record.topic),
+                is_news,
+                now,
+            );
         }
         Ok(())
     }

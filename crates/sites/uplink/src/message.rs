@@ -126,7 +126,7 @@ pub enum Message {
     Call,
     /// For each of 64 buckets of topics, the sum of the hashes of the retained values that the sender has received.
     Digest(Vec<u64>),
-    /// The body is the record of a retained value.
+    /// The body is the record of a retained value. From 0.1.3 on, the time that it has left may follow.
     Retained {
         /// No message with this value has crossed.
         is_news: bool,

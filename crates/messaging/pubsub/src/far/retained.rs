@@ -1,6 +1,6 @@
 //! The persistent values that cross to another realm.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_access::Verb;
@@ -10,10 +10,13 @@ use sinew_wire::retained::{Record, Stamp};
 use super::FarSide;
 use crate::hub::PubSub;
 use crate::persistent::merge::Source;
-use crate::retained::value::{Value, wall_clock};
+use crate::retained::value::{Value, redated, wall_clock};
 
 impl PubSub {
     /// The records of the persistent values and remembered deletions that match, read as the iterator advances.
+    ///
+    /// Realms do not share a clock. So the record of a value that expires is followed by the microseconds that it has
+    /// left, in 8 little-endian bytes.
     pub fn retained_on(&self, pattern: &Pattern) -> impl Iterator<Item = Bytes> + Send + use<> {
         let shards = self.0.shards_of(pattern).iter();
         let walks: Vec<_> = shards.map(|shard| shard.state.lock().persistent.values.walk_for(pattern)).collect();
@@ -22,11 +25,24 @@ impl PubSub {
             let pattern = pattern.clone();
             walk.select(move |value| pattern.matches(value.topic()))
         });
-        values.map(|value| Bytes::copy_from_slice(value.encoded()))
+        values.map(|value| match value.time_left(Instant::now()) {
+            Some(left) => [value.encoded(), &(left.as_micros() as u64).to_le_bytes()].concat().into(),
+            None => Bytes::copy_from_slice(value.encoded()),
+        })
     }
 }
 
 impl FarSide {
+    /// When a value of [`PubSub::retained_on`] expires by this realm's clock. `rest` is what follows its record.
+    pub fn expiry(record: &Record<'_>, rest: &[u8]) -> u64 {
+        match rest.first_chunk() {
+            Some(left) if record.expires > 0 => {
+                redated(record.expires, Duration::from_micros(u64::from_le_bytes(*left)))
+            }
+            _ => record.expires,
+        }
+    }
+
     /// Stores a value of the other realm on all nodes of this one, under this end's id.
     ///
     /// If it `always_wins`, clocks don't matter. If it `is_news`, it also goes to the subscriptions that asked for

@@ -139,7 +139,7 @@ fn chunks(mut values: impl Iterator<Item = Value>) -> impl Iterator<Item = Bytes
         while chunk.len() < CHUNK_BYTES
             && let Some(value) = values.next()
         {
-            chunk.extend_from_slice(value.encoded());
+            value.export(&mut chunk);
         }
         (!chunk.is_empty()).then(|| chunk.freeze())
     })

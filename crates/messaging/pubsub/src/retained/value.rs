@@ -16,6 +16,15 @@ pub(crate) fn wall_clock() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as u64)
 }
 
+/// An expiry time that is off by up to this many microseconds stays as it is, so that equal values remain equal.
+const DRIFT: u64 = 2_000_000;
+
+/// The expiry time of a value that has this much time `left`.
+pub(crate) fn redated(expires: u64, left: Duration) -> u64 {
+    let date = wall_clock().saturating_add(left.as_micros() as u64);
+    if date.abs_diff(expires) > DRIFT { date } else { expires }
+}
+
 /// A value, or the deletion of one. Its topic is valid.
 #[derive(Debug, Clone)]
 pub(crate) struct Value {
@@ -57,6 +66,17 @@ impl Value {
         &self.encoded
     }
 
+    /// Appends its record, with the expiry time by today's clock. That may have been set since the publish.
+    pub(crate) fn export(&self, out: &mut BytesMut) {
+        let Some(left) = self.time_left(Instant::now()).filter(|left| !left.is_zero()) else {
+            return out.extend_from_slice(&self.encoded);
+        };
+
+        let record = self.record();
+        // A clock that was set back may be the wrong one, and must not end the value on other nodes.
+        Record { expires: redated(record.expires, left).max(record.expires), ..record }.encode(out);
+    }
+
     pub(crate) fn record(&self) -> Record<'_> {
         Record::decode_trusted(&mut self.encoded()).expect("was encoded from a record")
     }
@@ -89,6 +109,10 @@ impl Value {
 
     pub(crate) fn is_deletion(&self) -> bool {
         self.payload_len() == 0
+    }
+
+    pub(crate) fn time_left(&self, now: Instant) -> Option<Duration> {
+        self.expires.map(|at| at.saturating_duration_since(now))
     }
 
     pub(crate) fn is_expired(&self, now: Instant) -> bool {
