@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from nodes import Node, Nodes, sinew, wait_until
+from store_support import wait_for_finding
 
 WRITES = {"stream": ("pub", "log.a", "--level=durable"), "queue": ("queue", "push", "log")}
 
@@ -169,6 +170,9 @@ def test_a_leaf_keeps_the_retained_value_that_the_hub_has_lost_and_not_one_delet
     connect(leaf, hub)
     wait_until(lambda: "(1, such as set.lost)" in problem(), "the loss is shown")
     wait_until(lambda: values() == [b"lost"], "only the deleted value is gone")
+    for node in (hub, leaf):
+        wait_for_finding(node, "warning", "has lost retained values")
 
     hub.sinew("pub", "set.lost", "again", "--retain")
     wait_until(lambda: values() == [b"again"] and not problem(), "the warning ends")
+    assert [node.metric("sinew_uplinks_with_lost_retained") for node in (hub, leaf)] == [0, 0]

@@ -314,6 +314,14 @@ groups:
           summary: "{{ $labels.instance }}: {{ $value }} replicas are down or behind"
           runbook: docs/operating/runbooks/store.md
 
+      - alert: SinewTimeUnconfirmed
+        expr: max by (job, instance) (sinew_store_health{count="time_unconfirmed"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: retention by age waits, because the clock has jumped ahead"
+          runbook: docs/operating/runbooks/store.md
+
       - alert: SinewReplicasDiffer
         expr: sinew_store_now{count="differing"} > 0
         for: 15s
@@ -407,6 +415,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has no link to its hub: `sinew uplinks` says why"
+          runbook: docs/operating/runbooks/uplink.md
+
+      - alert: SinewRetainedLost
+        expr: sinew_uplinks_with_lost_retained > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: one end of an uplink has lost retained values"
           runbook: docs/operating/runbooks/uplink.md
 
       - alert: SinewCopyStalled

@@ -539,7 +539,24 @@ tests:
       - { series: 'sinew_copy_stalled{job="sinew", instance="b", name="default", stream="log"}', values: '1x5 0x85' }
       - { series: 'sinew_copy_missed{job="sinew", instance="a", name="default", stream="log"}', values: '3x4 10x85' }
       - { series: 'sinew_copy_missed{job="sinew", instance="b", name="default", stream="log"}', values: '3x90' }
+      - { series: 'sinew_uplinks_with_lost_retained{job="sinew", instance="a"}', values: '1x90' }
+      - { series: 'sinew_store_health{job="sinew", instance="a", count="time_unconfirmed"}', values: '1x90' }
+      - { series: 'sinew_store_health{job="sinew", instance="b", count="time_unconfirmed"}', values: '1x5 0x85' }
     alert_rule_test:
+      - alertname: SinewRetainedLost
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, instance: a }
+            exp_annotations:
+              summary: "a: one end of an uplink has lost retained values"
+              runbook: docs/operating/runbooks/uplink.md
+      - alertname: SinewTimeUnconfirmed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: sinew, instance: a }
+            exp_annotations:
+              summary: "a: retention by age waits, because the clock has jumped ahead"
+              runbook: docs/operating/runbooks/store.md
       - alertname: SinewUplinkOffline
         eval_time: 14m
         exp_alerts: []

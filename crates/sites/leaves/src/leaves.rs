@@ -179,6 +179,11 @@ impl Leaves {
             largest(held.map(|link| ([link.to, link.name], link.backlog)))
         });
 
+        let read = links(Roster::sessions);
+        readings.gauge("uplinks_with_lost_retained", "Links at which one end has lost retained values", move || {
+            read().iter().filter(|link| link.has_lost_retained).count() as u64
+        });
+
         let roster = Arc::downgrade(&self.roster);
         readings.gauge("roster_leaves", "Leaves that this node remembers", move || {
             roster.upgrade().map_or(0, |roster| roster.len() as u64)

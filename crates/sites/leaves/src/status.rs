@@ -38,6 +38,10 @@ pub(crate) struct LinkStatus {
     pub(crate) missed: u64,
     /// The last thing that went wrong.
     pub(crate) problem: Option<String>,
+    /// Describes the retained values that this end has lost, and the other one keeps.
+    pub(crate) lost_here: Option<String>,
+    /// The same for the other end.
+    pub(crate) lost_there: Option<String>,
     /// By the name of the leaf's stream.
     pub(crate) copies: BTreeMap<String, CopyStatus>,
     /// The copies that this session has started again, and not found complete since. They are not started a third time.
@@ -70,6 +74,8 @@ impl LinkStatus {
             state,
             since,
             left: None,
+            lost_here: None,
+            lost_there: None,
             remote,
             round_trip,
             backlog,
@@ -89,6 +95,24 @@ impl LinkStatus {
         }
         if std::mem::replace(&mut self.state, state) != state {
             self.since = Instant::now();
+        }
+    }
+
+    /// The warning about lost retained values. It outlasts other problems.
+    pub(crate) fn lost_retained(&self) -> Option<String> {
+        let lost = self.lost_here.as_ref().or(self.lost_there.as_ref()).filter(|_| self.state != State::Standby)?;
+        Some(match self.lost_here.is_some() == self.is_uplink {
+            true => format!("the leaf has lost {lost}, which the hub keeps: set or clear them again"),
+            false => format!("the hub has lost {lost}, which the leaf keeps: set or clear them again"),
+        })
+    }
+
+    /// Notes what one end has lost, and logs the first such news.
+    pub(crate) fn note_lost(&mut self, is_here: bool, lost: Option<&str>) {
+        let known = if is_here { &mut self.lost_here } else { &mut self.lost_there };
+        let before = std::mem::replace(known, lost.map(printable));
+        if let Some(warning) = self.lost_retained().filter(|_| before.is_none() && lost.is_some()) {
+            tracing::warn!(link = self.name, "{warning}");
         }
     }
 

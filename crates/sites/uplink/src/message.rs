@@ -149,6 +149,8 @@ pub enum Message {
     Absent(Vec<String>),
     /// Answers [`Message::Absent`] with the topics whose values were deleted. The others were lost.
     Deleted(Vec<String>),
+    /// Describes the retained values that the sender has lost. `None` once all are set or cleared again.
+    Lost(Option<String>),
 }
 
 /// What a leaf asks of its hub, in order to copy a stream.

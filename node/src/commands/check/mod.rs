@@ -75,6 +75,7 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
     findings.extend(uplinks::offline(&after));
     findings.extend(uplinks::stalled(&after));
     findings.extend(uplinks::lossy(&after));
+    findings.extend(uplinks::lost_retained(&after));
     findings.extend(away(check, (&before, &after), seconds));
     findings.extend(cpu_wait(check, (&before, &after), seconds));
     findings.extend(lost_log_lines((&before, &after)));

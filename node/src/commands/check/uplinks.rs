@@ -28,6 +28,13 @@ pub(super) fn lossy(samples: &Samples<'_>) -> Option<Finding> {
     Some(Finding::new("copy_losses", State::Warning, format!("{copies} missed messages: see `sinew uplinks`")))
 }
 
+/// Retained values that only their receiver still has.
+pub(super) fn lost_retained(samples: &Samples<'_>) -> Option<Finding> {
+    let links = samples.value("sinew_uplinks_with_lost_retained")?;
+    let detail = "one end of an uplink has lost retained values: see `sinew uplinks`";
+    (links > 0.0).then(|| Finding::new("lost_retained", State::Warning, detail))
+}
+
 /// The first copy for which a metric is not 0, and the number of others.
 fn flagged(samples: &Samples<'_>, metric: &'static str) -> Option<(String, usize)> {
     let rows = samples.rows(metric, "stream").zip(samples.rows(metric, "name"));

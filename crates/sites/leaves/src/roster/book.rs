@@ -46,6 +46,8 @@ pub struct LinkRow {
     received: u64,
     missed: u64,
     pub(crate) problem: Option<String>,
+    /// Whether one end has lost retained values that the other keeps.
+    pub(crate) has_lost_retained: bool,
     pub(crate) copies: Vec<CopyRow>,
 }
 
@@ -64,6 +66,7 @@ pub(crate) struct CopyRow {
 impl LinkRow {
     pub(crate) fn new(link: LinkStatus, node: &str, now_ms: u64) -> Self {
         let unseen = if link.state == State::Up { Some(Duration::ZERO) } else { link.left.map(|at| at.elapsed()) };
+        let lost = link.lost_retained();
         let copies = link.copies.into_iter().map(|(stream, copy)| CopyRow {
             stream,
             direction: if copy.is_to_hub { "to-hub" } else { "from-hub" }.to_owned(),
@@ -89,7 +92,8 @@ impl LinkRow {
             sent: link.sent,
             received: link.received,
             missed: link.missed,
-            problem: link.problem,
+            has_lost_retained: lost.is_some(),
+            problem: link.problem.into_iter().chain(lost).reduce(|a, b| format!("{a}; {b}")),
             copies: copies.collect(),
         }
     }

@@ -30,9 +30,6 @@ const MAX_CONTROL_BYTES: usize = 32 << 20;
 /// The most wants in one message.
 const WANTS_PER_MESSAGE: usize = 1_024;
 
-/// Ends the warning about lost retained values.
-const MEND_RETAINED: &str = "set or clear them again";
-
 /// Why [`Session::serve`] has returned.
 #[derive(Debug)]
 pub(crate) enum Event {
@@ -111,6 +108,10 @@ impl Session {
         let patterns = mailbox.news.lock().wanted.patterns();
         patterns.iter().for_each(|pattern| far.report_missed(pattern, None, None));
         let retained = RetainedSync::new(services.pubsub.clone(), permit.clone(), &mailbox.terms, &mut pipe, now);
+        // Its comparison finds again what is still lost.
+        status.lock().lost_here = None;
+        status.lock().lost_there = None;
+
         let is_leaf = matches!(copies, Copies::Leaf { .. });
         Self {
             id,
@@ -191,6 +192,11 @@ impl Session {
             self.pipe.send(Lane::Control, encode(&Message::Problem(problem.clone()), &[]));
             status.complain(problem);
         }
+    }
+
+    fn report_lost(&mut self, lost: Option<String>) {
+        self.status.lock().note_lost(true, lost.as_deref());
+        self.pipe.send(Lane::Control, encode(&Message::Lost(lost), &[]));
     }
 
     fn withdraw_problem(&mut self) {
@@ -368,10 +374,8 @@ impl Session {
         let (retained, excess, due) =
             (news.retained.replace(Default::default()), news.wanted.excess, news.wanted.due());
         drop(news);
-        if retained.as_ref().is_some_and(|topics| self.retained.is_mended_by(topics))
-            && self.status.lock().problem.as_ref().is_some_and(|problem| problem.ends_with(MEND_RETAINED))
-        {
-            self.withdraw_problem();
+        if retained.as_ref().is_some_and(|topics| self.retained.is_mended_by(topics)) {
+            self.report_lost(None);
         }
         self.retained.note(retained, &self.mailbox.terms, now);
         if excess > 0 && !wants.is_empty() {

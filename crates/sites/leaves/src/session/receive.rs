@@ -13,7 +13,7 @@ use sinew_uplink::message::{HISTORIES, Message, Run, To, Violation, WantName, de
 use sinew_uplink::{Lane, Received, Want};
 use sinew_wire::entry::Entries;
 
-use super::{Event, MEND_RETAINED, Session};
+use super::{Event, Session};
 
 /// The frames that one turn of the session reads.
 const FRAMES_PER_TURN: usize = 256;
@@ -78,10 +78,10 @@ impl Session {
             }
             Message::Absent(topics) => {
                 if let Some(lost) = self.retained.explain(topics, terms, &mut self.pipe) {
-                    let (own, other) = if self.is_leaf { ("leaf", "hub") } else { ("hub", "leaf") };
-                    self.complain(format!("the {own} has lost {lost}, which the {other} keeps: {MEND_RETAINED}"));
+                    self.report_lost(Some(lost));
                 }
             }
+            Message::Lost(lost) => self.status.lock().note_lost(false, lost.as_deref()),
             Message::Deleted(topics) => self.retained.delete(topics, &self.outflow, terms, now),
             Message::Copied(patterns) if !self.is_leaf => {
                 self.outflow.set_copied(&patterns);
