@@ -152,6 +152,20 @@ def test_all_nodes_of_a_hub_remember_a_leaf_and_its_loss(nodes: Nodes) -> None:
     assert "has missed messages" in check(other)
 
 
+def test_the_backlog_in_a_hub_includes_what_it_has_refused(nodes: Nodes) -> None:
+    hub = nodes.node(listen=())
+    run(hub, "stream create other")
+    leaf = leaf_of(nodes, hub, "stream log --to-hub")
+    run(leaf, "pub log.a --lines --level=durable", "a\nb\nc\n")
+
+    def backlogs() -> list[int]:
+        return [copy["backlog"] for row in roster(hub) for copy in row["copies"] if copy["problem"] or copy["backlog"]]
+
+    wait_until(lambda: backlogs() == [3], "the hub shows what waits")
+    run(hub, "stream create log")
+    wait_until(lambda: not backlogs(), "nothing waits")
+
+
 def test_a_roster_of_version_1_is_read_and_its_old_loss_raises_no_alarm(nodes: Nodes) -> None:
     hub = nodes.node(listen=())
     hub.stop()

@@ -55,6 +55,8 @@ pub(crate) struct CopyStatus {
     pub(crate) is_to_hub: bool,
     /// The sequence numbers that are known to wait.
     pub(crate) backlog: u64,
+    /// In a hub: the part of the backlog that has arrived, and is not stored yet.
+    pub(crate) offered: u64,
     /// The messages that retention removed before they were copied.
     pub(crate) missed: u64,
     /// In a hub, for a copy that goes down.

@@ -122,6 +122,9 @@ impl Copies {
                     if !matches!(answered, Ok((Answer::Held(_), _))) {
                         copy.problem = answered.as_ref().err().map(|problem| printable(problem));
                     }
+                    if matches!(answered, Ok((Answer::Place(_) | Answer::Position(_), _))) {
+                        copy.backlog = copy.backlog.saturating_sub(std::mem::take(&mut copy.offered));
+                    }
                     if let Ok((Answer::Page(page) | Answer::Followed(page, ..), entries)) = &answered {
                         copy.page_size.sent(entries.len(), Instant::now());
                         copy.backlog = page.behind;
@@ -153,7 +156,8 @@ impl Copies {
         let copy: &mut CopyStatus = copies.entry(stream.clone()).or_default();
         copy.is_to_hub = matches!(ask, Ask::Store(..) | Ask::Held(_) | Ask::Put { .. });
         if let Ask::Store(_, page) | Ask::Put { page, .. } = &ask {
-            copy.backlog = page.behind;
+            copy.offered = page.runs.iter().map(|run| u64::from(run.messages)).sum();
+            copy.backlog = page.behind.saturating_add(copy.offered);
         }
         if let Ask::Put { missed, .. } | Ask::Follow(Follow { missed, .. }) = &ask {
             copy.missed = *missed;
