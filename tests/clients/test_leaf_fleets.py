@@ -10,6 +10,7 @@ import pytest
 import realm_support
 from jetstream_support import Connect, refused
 from nodes import HERE, PATIENCE, Node, Nodes, sinew, wait_until
+from store_support import wait_for_finding, wait_for_voters
 
 
 def leaf_of(nodes: Nodes, hub: Node, copies: str, *arguments: str) -> Node:
@@ -58,6 +59,26 @@ def test_a_wiped_device_declares_an_outbox_that_refuses_only_without_its_hub(nod
     assert info(leaf, "log")["is_full"]
     assert info(leaf, "log")["copy"]["backlog"] == 2
     wait_until(lambda: "stalled   the uplink is down" in run(leaf, "stream info log"), "the stream shows the outage")
+
+
+def test_a_declared_copy_that_is_removed_counts_as_stalled(nodes: Nodes) -> None:
+    hub = nodes.node(listen=())
+    run(hub, "stream create log")
+    leaf = leaf_of(nodes, hub, "stream log --to-hub")
+
+    run(leaf, "stream rm log")
+    wait_until(lambda: "it was removed" in str(roster(leaf)), "the copy is missed")
+    assert "is stalled" in check(leaf)
+    run(leaf, "stream create log --to-hub")
+    wait_until(lambda: "is stalled" not in check(leaf), "the warning ends")
+
+
+def test_a_declared_copy_gets_its_replicas_on_nodes_that_start_later(nodes: Nodes) -> None:
+    first = leaf_of(nodes, nodes.node(listen=()), "stream log --replicas 3 --to-hub")
+    wait_for_finding(first, "warning", "1 of 3 wanted copies")
+
+    others = [nodes.node("--bootstrap", first.ready["mesh"][0], listen=()) for _ in range(2)]
+    wait_for_voters(first, *others)
 
 
 @pytest.mark.parametrize(

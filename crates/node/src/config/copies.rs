@@ -42,6 +42,7 @@ fn parse_copy(entry: &str) -> Result<DeclaredCopy, String> {
 
     let mut directions = Vec::new();
     let mut topics = Vec::new();
+    let mut replicas = 0;
     while let Some(word) = words.next() {
         let (flag, attached) = word.split_once('=').map_or((word, None), |(flag, value)| (flag, Some(unquoted(value))));
         let mut value = || {
@@ -59,12 +60,13 @@ fn parse_copy(entry: &str) -> Result<DeclaredCopy, String> {
             "--keep-count" => config.keep_count = limit(value()?, parse_count)?.map(|count| count as u64),
             "--keep-last" | "--history" => config.keep_last = limit(value()?, parse_count)?.map(|count| count as u64),
             "--dedup" => config.dedup = parse_duration(value()?)?,
+            "--replicas" => replicas = parse_word(value()?, &[("1", 1), ("3", 3), ("5", 5)])?,
             "--full" => {
                 config.full =
                     parse_word(value()?, &[("refuse", WhenFull::Refuse), ("drop-oldest", WhenFull::DropOldest)])?;
             }
             _ => {
-                let known = "--keep, --keep-bytes, --keep-count, --keep-last, --full, --dedup, or a stream's --topics";
+                let known = "--keep, --keep-bytes, --keep-count, --keep-last, --full, --dedup, --replicas, or a stream's --topics";
                 return Err(format!("{} is unknown here: use {known}", quoted(word)));
             }
         }
@@ -78,7 +80,7 @@ fn parse_copy(entry: &str) -> Result<DeclaredCopy, String> {
         [CopyDirection::FromHub] if config.kind == StreamKind::Queue => {
             Err("a queue is only copied to the hub, or every leaf would get every job".to_owned())
         }
-        [direction] => Ok(DeclaredCopy { config, rules, direction }),
+        [direction] => Ok(DeclaredCopy { config, rules, direction, replicas }),
         _ => Err("needs either --to-hub or --from-hub".to_owned()),
     }
 }

@@ -19,6 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
+const REMOVED: &str = "uplink.copies: it was removed or is no longer copied; a restart of the node sets it up again";
+
 /// A stream that a leaf must have.
 #[derive(Debug, Clone)]
 pub struct DeclaredCopy {
@@ -28,12 +30,18 @@ pub struct DeclaredCopy {
     pub rules: Option<StreamRules>,
     /// Which way it is copied.
     pub direction: CopyDirection,
+    /// The least number of replicas of the log, or 0 for no choice.
+    pub replicas: u8,
 }
 
 impl DeclaredCopy {
     /// Writes nothing if all is in place.
     async fn apply(&self, store: &StoreClient) -> Result<(), Rejection> {
         let name = &self.config.name;
+        if self.replicas > 0 {
+            store.prepare(name, self.replicas).await?;
+        }
+
         if let Some(rules) = &self.rules
             && matches!(store.find(name).await, Err(Rejection::NoSuchStream(_)))
         {
@@ -112,14 +120,19 @@ impl Declared {
         }
     }
 
-    /// A copy that could not be set up counts as stalled.
-    pub(crate) fn add_problems(&self, rows: &mut BTreeMap<String, CopyStatus>) {
+    /// A copy that could not be set up counts as stalled. So does one that the `rows` lack, if they `are_complete`.
+    pub(crate) fn add_problems(&self, rows: &mut BTreeMap<String, CopyStatus>, are_complete: bool) {
         let problems = self.problems.lock();
         for copy in &self.copies {
-            let Some(problem) = problems.get(&copy.config.name) else { continue };
+            let problem = match problems.get(&copy.config.name) {
+                Some(problem) => problem.as_str(),
+                None if are_complete && !rows.contains_key(&copy.config.name) => REMOVED,
+                None => continue,
+            };
+
             let row = rows.entry(copy.config.name.clone()).or_default();
             row.is_to_hub = copy.direction == CopyDirection::ToHub;
-            row.problem = Some(problem.clone());
+            row.problem = Some(problem.to_owned());
         }
     }
 }

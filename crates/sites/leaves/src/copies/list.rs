@@ -34,7 +34,8 @@ pub(crate) struct CopyList {
     store: StoreClient,
     pub(crate) plans: watch::Sender<Vec<Plan>>,
     pub(crate) declared: Declared,
-    latest: Mutex<Vec<CopyInfo>>,
+    /// `None` until it is first read.
+    latest: Mutex<Option<Vec<CopyInfo>>>,
     /// Keeps an older answer from replacing a newer one.
     loading: tokio::sync::Mutex<()>,
 }
@@ -50,7 +51,8 @@ impl CopyList {
     pub(crate) fn describe(&self, status: &Mutex<LinkStatus>) -> LinkStatus {
         let mut status = status.lock().clone();
         let running = std::mem::take(&mut status.copies);
-        for CopyInfo { stream, copy, .. } in self.latest.lock().iter() {
+        let latest = self.latest.lock();
+        for CopyInfo { stream, copy, .. } in latest.iter().flatten() {
             let Some(copy) = copy else { continue };
             let mut row = running.get(&stream.config.name).cloned().unwrap_or_default();
             row.is_to_hub = copy.direction == CopyDirection::ToHub;
@@ -61,7 +63,7 @@ impl CopyList {
             status.copies.insert(stream.config.name.clone(), row);
         }
 
-        self.declared.add_problems(&mut status.copies);
+        self.declared.add_problems(&mut status.copies, latest.is_some());
         status
     }
 
@@ -109,7 +111,7 @@ impl CopyList {
         }
         let plans = plans_of(&copies);
         self.plans.send_if_modified(|known| std::mem::replace(known, plans) != *known);
-        *self.latest.lock() = copies;
+        *self.latest.lock() = Some(copies);
         Ok(())
     }
 }
