@@ -187,6 +187,16 @@ def test_the_backlog_in_a_hub_includes_what_it_has_refused(nodes: Nodes) -> None
     wait_until(lambda: not backlogs(), "nothing waits")
 
 
+def test_a_queue_shows_its_order_and_its_epochs(nodes: Nodes) -> None:
+    node = nodes.node(listen=())
+    run(node, "queue push jobs a")
+    run(node, "queue order jobs topic")
+
+    assert [consumer["order_by"] for consumer in info(node, "jobs")["consumers"]] == ["topic"]
+    assert " by topic\n" in run(node, "stream info jobs")
+    assert node.metric('sinew_stream_table_entries{table="epochs"}') == 1
+
+
 def test_a_roster_of_version_1_is_read_and_its_old_loss_raises_no_alarm(nodes: Nodes) -> None:
     hub = nodes.node(listen=())
     hub.stop()

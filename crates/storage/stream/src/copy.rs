@@ -67,6 +67,11 @@ impl State {
         Ok(Response::History(Box::new(info_of(stream)), stream.epochs.history.clone()))
     }
 
+    /// The most epochs that one stream remembers.
+    pub fn most_epochs(&self) -> usize {
+        self.streams.values().map(|stream| stream.epochs.history.epochs.len()).max().unwrap_or(0)
+    }
+
     pub(crate) fn set_copy(&mut self, name: &str, direction: Option<CopyDirection>) -> Result<(), Rejection> {
         let stream = self.named(name)?;
         let refuse = |problem: &str| Err(Rejection::Conflict(format!("{name} cannot be copied: {problem}")));

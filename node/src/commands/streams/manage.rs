@@ -5,7 +5,9 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::{Value, json};
 use sinew_client::Client;
-use sinew_client::streams::{ConsumerInfo, CopyDirection, Replicas, StreamConfig, StreamInfo, StreamKind, WhenFull};
+use sinew_client::streams::{
+    ConsumerInfo, CopyDirection, OrderBy, Replicas, StreamConfig, StreamInfo, StreamKind, WhenFull,
+};
 use sinew_node::{format_duration, format_size};
 use sinew_replica::serve::is_full;
 use sinew_wire::stream::{CopyHealth, Retention, StreamRules};
@@ -18,6 +20,10 @@ use crate::commands::table::Listing;
 use crate::exit::Code;
 use crate::human;
 use crate::output::Output;
+
+/// `info` shows the order of this many consumers, because each takes requests of its own.
+const MAX_ORDERS: usize = 100;
+const ORDER_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(command: StreamCommand, common: Common, output: Output) -> Result<Code> {
     if let StreamCommand::Import(flags) = &command {
@@ -187,6 +193,7 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
         let way = if copy.direction == CopyDirection::ToHub { "to" } else { "from" };
         format!("copied    {way} the hub, up to {}; missed {}\n", copy.position.map_or(0, |at| at.seq), copy.missed)
     });
+    let orders = orders(client, name, &consumers).await;
     let lines = [
         format!("{:<9} {name}", info.config.kind),
         format!("topics    {}", info.config.topics.join(" ")),
@@ -195,9 +202,13 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
         format!("dedup     {}\n", format_duration(info.config.dedup))
             + &copied.unwrap_or_default()
             + &health.as_ref().map(health_lines).unwrap_or_default()
+            + &consumers.iter().zip(&orders).filter_map(order_line).collect::<String>()
             + &rules.as_ref().map(|rules| format!("rules     {}\n", rules.join("; "))).unwrap_or_default(),
     ];
     let mut listed = json!({ "consumers": consumers.iter().map(consumer_json).collect::<Value>() });
+    for (at, order) in orders.iter().enumerate() {
+        listed["consumers"][at]["order_by"] = order.as_ref().map(OrderBy::to_string).into();
+    }
     if let Some(rules) = rules {
         listed["rules"] = rules.into();
     }
@@ -219,6 +230,21 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
             [info.pending, info.in_progress, info.retrying, info.dead, info.missed].map(|n| n.to_string());
         [info.config.name.clone(), pending, busy, retrying, dead, missed, info.config.filter.join(" ")]
     })?)
+}
+
+/// An order is unknown if the node is older than 0.1.3, or the client may not use the consumer.
+async fn orders(client: &Client, stream: &str, consumers: &[ConsumerInfo]) -> Vec<Option<OrderBy>> {
+    let asked = consumers.iter().take(MAX_ORDERS).map(|info| async move {
+        let consumer = client.stream(stream).consumer(&info.config.name);
+        // The rest of `info` is known by now, and must not wait for an election.
+        tokio::time::timeout(ORDER_WAIT, consumer.order()).await.ok()?.ok()
+    });
+    futures::future::join_all(asked).await
+}
+
+fn order_line((info, order): (&ConsumerInfo, &Option<OrderBy>)) -> Option<String> {
+    let order = order.as_ref().filter(|order| **order != OrderBy::None)?;
+    Some(format!("order     {} by {order}\n", human::clean(&info.config.name)))
 }
 
 fn health_lines(health: &CopyHealth) -> String {

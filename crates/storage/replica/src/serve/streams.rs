@@ -235,6 +235,7 @@ fn all_table_sizes(local: &Local) -> Vec<([String; 1], u64)> {
     let mut sizes = table_sizes(&local.state.read());
     sizes.push((["patterns".to_owned()], local.metrics.patterns.load(Ordering::Relaxed)));
     sizes.push((["clock_steps".to_owned()], local.state.read().calendar().eras() as u64));
+    sizes.push((["epochs".to_owned()], local.state.read().most_epochs() as u64));
     sizes.push((["read_ahead".to_owned()], local.read_ahead.pages() as u64));
     sizes.push((["kept_runs".to_owned()], local.read_ahead.blocks() as u64));
     sizes
