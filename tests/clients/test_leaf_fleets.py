@@ -10,6 +10,7 @@ import pytest
 import realm_support
 from jetstream_support import Connect, refused
 from nodes import HERE, PATIENCE, Node, Nodes, sinew, wait_until
+from store_support import wait_for_finding, wait_for_voters
 
 
 def leaf_of(nodes: Nodes, hub: Node, copies: str, *arguments: str) -> Node:
@@ -58,6 +59,26 @@ def test_a_wiped_device_declares_an_outbox_that_refuses_only_without_its_hub(nod
     assert info(leaf, "log")["is_full"]
     assert info(leaf, "log")["copy"]["backlog"] == 2
     wait_until(lambda: "stalled   the uplink is down" in run(leaf, "stream info log"), "the stream shows the outage")
+
+
+def test_a_declared_copy_that_is_removed_counts_as_stalled(nodes: Nodes) -> None:
+    hub = nodes.node(listen=())
+    run(hub, "stream create log")
+    leaf = leaf_of(nodes, hub, "stream log --to-hub")
+
+    run(leaf, "stream rm log")
+    wait_until(lambda: "it was removed" in str(roster(leaf)), "the copy is missed")
+    assert "is stalled" in check(leaf)
+    run(leaf, "stream create log --to-hub")
+    wait_until(lambda: "is stalled" not in check(leaf), "the warning ends")
+
+
+def test_a_declared_copy_gets_its_replicas_on_nodes_that_start_later(nodes: Nodes) -> None:
+    first = leaf_of(nodes, nodes.node(listen=()), "stream log --replicas 3 --to-hub")
+    wait_for_finding(first, "warning", "1 of 3 wanted copies")
+
+    others = [nodes.node("--bootstrap", first.ready["mesh"][0], listen=()) for _ in range(2)]
+    wait_for_voters(first, *others)
 
 
 @pytest.mark.parametrize(
@@ -150,6 +171,30 @@ def test_all_nodes_of_a_hub_remember_a_leaf_and_its_loss(nodes: Nodes) -> None:
     other.start()
     assert seen(other) == [("offline", [2])]
     assert "has missed messages" in check(other)
+
+
+def test_the_backlog_in_a_hub_includes_what_it_has_refused(nodes: Nodes) -> None:
+    hub = nodes.node(listen=())
+    run(hub, "stream create other")
+    leaf = leaf_of(nodes, hub, "stream log --to-hub")
+    run(leaf, "pub log.a --lines --level=durable", "a\nb\nc\n")
+
+    def backlogs() -> list[int]:
+        return [copy["backlog"] for row in roster(hub) for copy in row["copies"] if copy["problem"] or copy["backlog"]]
+
+    wait_until(lambda: backlogs() == [3], "the hub shows what waits")
+    run(hub, "stream create log")
+    wait_until(lambda: not backlogs(), "nothing waits")
+
+
+def test_a_queue_shows_its_order_and_its_epochs(nodes: Nodes) -> None:
+    node = nodes.node(listen=())
+    run(node, "queue push jobs a")
+    run(node, "queue order jobs topic")
+
+    assert [consumer["order_by"] for consumer in info(node, "jobs")["consumers"]] == ["topic"]
+    assert " by topic\n" in run(node, "stream info jobs")
+    assert node.metric('sinew_stream_table_entries{table="epochs"}') == 1
 
 
 def test_a_roster_of_version_1_is_read_and_its_old_loss_raises_no_alarm(nodes: Nodes) -> None:

@@ -126,7 +126,7 @@ pub enum Message {
     Call,
     /// For each of 64 buckets of topics, the sum of the hashes of the retained values that the sender has received.
     Digest(Vec<u64>),
-    /// The body is the record of a retained value.
+    /// The body is the record of a retained value. From 0.1.3 on, the time that it has left may follow.
     Retained {
         /// No message with this value has crossed.
         is_news: bool,
@@ -149,6 +149,8 @@ pub enum Message {
     Absent(Vec<String>),
     /// Answers [`Message::Absent`] with the topics whose values were deleted. The others were lost.
     Deleted(Vec<String>),
+    /// Describes the retained values that the sender has lost. `None` once all are set or cleared again.
+    Lost(Option<String>),
 }
 
 /// What a leaf asks of its hub, in order to copy a stream.
