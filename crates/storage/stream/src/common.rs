@@ -21,7 +21,7 @@ pub const COPIES_FORMAT: u8 = 5;
 pub const INCARNATIONS_FORMAT: u8 = 6;
 
 /// The format of the log from which consumers keep an order per key and the causes of failures, and lease a last
-/// attempt alone.
+/// attempt alone. They also remember what they have given up, and can take back what needs no acknowledgement.
 pub const JOBS_FORMAT: u8 = 6;
 
 /// The format of the log from which one write of a node can hold the messages of many publishers.

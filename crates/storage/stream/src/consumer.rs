@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sinew_topic::Pattern;
-use sinew_wire::stream::{ConsumerConfig, ConsumerInfo, OrderBy};
+use sinew_wire::stream::{Acks, ConsumerConfig, ConsumerInfo, OrderBy};
 
 use crate::common::Common;
+use crate::given_up::GivenUp;
 use crate::index::Index;
 use crate::key::Section;
 use crate::lines::Lines;
@@ -24,6 +25,9 @@ const BACKOFF_MS: [u64; 5] = [0, 1_000, 5_000, 30_000, 120_000];
 
 /// A pull jumps over this many delayed jobs in a row, and walks through fewer.
 const MIN_GAP: u64 = 64;
+
+/// How long a node may give back a message that needs no acknowledgement. After that it counts as delivered.
+const HAND_OVER_MS: u64 = 30_000;
 
 const TIMED_OUT: &str = "the worker did not answer within ack-wait";
 
@@ -171,7 +175,17 @@ impl Consumer {
     /// Whether it has yet to deliver this message of a run, or waits for its acknowledgement.
     pub(crate) fn needs(&self, run: &Run, seq: u64, tables: &dyn Tables) -> bool {
         let unseen_from = self.picking().map_or(self.progress.next, |(from, _)| from);
-        self.wants(run) && (seq >= unseen_from || self.open.get(seq, tables).is_some())
+        let is_given_up = || self.given_up().is_some_and(|given_up| given_up.contains(seq, tables));
+        self.wants(run) && (seq >= unseen_from || self.open.get(seq, tables).is_some() || is_given_up())
+    }
+
+    /// `None` if it has never given up a message.
+    pub(crate) fn given_up(&self) -> Option<GivenUp> {
+        (self.progress.dead > 0).then_some(GivenUp(self.open.owner))
+    }
+
+    pub(crate) fn needs_acks(&self) -> bool {
+        self.tally.as_ref().is_none_or(|tally| tally.rules.acks != Acks::None)
     }
 
     /// The messages that it has never delivered.
@@ -287,6 +301,7 @@ impl Consumer {
             .take(deliveries as usize)
             .next_back()
             .map_or_else(|| millis(self.config.ack_wait), |wait| *wait);
+        let wait = if self.needs_acks() { wait } else { HAND_OVER_MS };
         Open { deliveries, phase: Phase::Leased { until: now.saturating_add(wait), worker, pull } }
     }
 
@@ -330,13 +345,20 @@ impl Consumer {
         Failure { seq, delivery, deliveries: open.deliveries, was_refused, error: error.to_owned() }
     }
 
-    /// Ends the leases and delays that are over. Returns the new dead letters.
-    pub(crate) fn expire(&mut self, steps: usize, common: &mut Common) -> Vec<Failure> {
+    /// Ends the leases and delays that are over. Returns the new dead letters, and adds finished messages to `done`.
+    pub(crate) fn expire(&mut self, steps: usize, common: &mut Common, done: &mut Vec<u64>) -> Vec<Failure> {
         let mut dead = Vec::new();
         let ended: Vec<_> = self.open.deadlines.range(..=(common.now, u64::MAX)).take(steps).copied().collect();
-        ended
-            .into_iter()
-            .for_each(|(_, seq)| self.fail(seq, self.open.leased[&seq], None, TIMED_OUT, common, &mut dead));
+        for (_, seq) in ended {
+            let open = self.open.leased[&seq];
+            if common.has_jobs && !self.needs_acks() {
+                self.close(seq, open, &mut *common.tables);
+                done.push(seq);
+            } else {
+                self.fail(seq, open, None, TIMED_OUT, common, &mut dead);
+            }
+        }
+
         let tables = &mut *common.tables;
         for (_, seq) in self.open.delays.take(common.now, steps, tables) {
             if let Some(open) = self.open.get(seq, tables) {

@@ -24,6 +24,14 @@ impl State {
             let Some(run) = stream.index.get(seq, &*self.common.tables).filter(|run| run.label.source.is_none()) else {
                 continue;
             };
+            if self.common.has_jobs
+                && stream.ruled.is_some()
+                && !failure.was_refused
+                && let Some(given_up) = stream.consumers.get(consumer).and_then(|consumer| consumer.given_up())
+            {
+                given_up.insert(seq, &mut *self.common.tables);
+            }
+
             let span = run.part(seq, seq).span;
             let mut topic = format!("{DEAD_PREFIX}{}.{consumer}", stream.config.name);
             while topic.len() > MAX_NAME_BYTES {
@@ -58,9 +66,7 @@ impl State {
     pub(crate) fn finish_exhausted(&mut self, named: &ConsumerRef, ranges: &[(u64, u64)]) {
         let stream = &self.streams[&named.stream_id];
         let consumer = &stream.consumers[&named.name];
-        if !self.has_jobs() || stream.retention() == Retention::Limits || consumer.progress.dead == 0 {
-            return;
-        }
+        let Some(given_up) = consumer.given_up().filter(|_| self.has_jobs() && stream.ruled.is_some()) else { return };
 
         let start = consumer.tally.as_ref().map_or(0, |tally| tally.before_start) + 1;
         let passed = |&(first, last): &(u64, u64)| first.max(start)..last.saturating_add(1).min(consumer.progress.next);
@@ -68,6 +74,7 @@ impl State {
             .filter(|seq| !consumer.open.leased.contains_key(seq))
             .filter(|seq| stream.index.get(*seq, self.tables()).is_some_and(|run| consumer.wants(&run)))
             .collect();
+        late.iter().for_each(|seq| given_up.remove(*seq, *seq, &mut *self.common.tables));
         self.delete_jobs(named.stream_id, &late);
     }
 
@@ -86,7 +93,11 @@ impl State {
 
         // A stream that was created again has another message under this number.
         let original = stream.index.get(seq, self.tables())?;
-        (original.span.block == letter.span.block && original.label.topic == topic)
-            .then(|| self.delete_jobs(stream_id, &[seq]))
+        (original.span.block == letter.span.block && original.label.topic == topic).then(|| {
+            // Every consumer gets the new message.
+            let (stream, common) = self.edit(stream_id);
+            stream.forget_given_up(seq, seq, common);
+            self.delete_jobs(stream_id, &[seq]);
+        })
     }
 }

@@ -39,7 +39,7 @@ impl State {
             rules;
         stream.skip_to(next_seq, 0, common);
         if was != Retention::Interest {
-            stream.drop_unneeded(common);
+            stream.drop_passed(common);
         }
         Ok(())
     }

@@ -136,9 +136,12 @@ impl Consumer {
         let oldest = self.open.leased.keys().next().map_or(self.progress.next, |seq| *seq);
         let tally = self.tally.as_deref();
 
-        // With an order, a message may still wait for its first delivery when later ones are finished.
-        let mut acknowledged = tally.map_or_else(|| mark(oldest), |tally| tally.acknowledged());
-        if self.lines.is_some()
+        // With an order, or after it was given back, a message may still wait for its first delivery when later ones are finished.
+        let mut acknowledged = tally.map_or_else(
+            || mark(oldest),
+            |tally| if self.needs_acks() { tally.acknowledged() } else { tally.delivered },
+        );
+        if (self.lines.is_some() || (tally.is_some() && self.open.ready.len > 0))
             && let Some((seq, _)) = self.open.waiting_between(0, acknowledged.seq, 1, tables).pop()
         {
             acknowledged.seq = seq - 1;
@@ -150,7 +153,7 @@ impl Consumer {
             created_ms: tally.map_or(0, |tally| tally.created),
             delivered: tally.map_or_else(|| mark(self.progress.next), |tally| tally.delivered),
             acknowledged,
-            unacknowledged: self.unacknowledged(),
+            unacknowledged: if self.needs_acks() { self.unacknowledged() } else { 0 },
             redelivered: tally
                 .map_or(0, |tally| tally.unacknowledged.values().filter(|(first, last)| first != last).count() as u64),
             undelivered: self.undelivered(),

@@ -21,10 +21,11 @@ impl State {
             let busy = stream.consumers.values_mut().filter_map(|consumer| consumer.next_due(&*common.tables));
             let share = (steps / busy.filter(|due| *due <= now).count().max(1)).max(MIN_STEPS);
             let mut dead = Vec::new();
+            let mut done = Vec::new();
             for (name, consumer) in &mut stream.consumers {
                 consumer.pick_last_messages(&stream.index, share, &mut *common.tables);
                 consumer.count_backlog(&stream.index, share, &*common.tables);
-                let seqs = consumer.expire(share, common);
+                let seqs = consumer.expire(share, common, &mut done);
                 dead.extend((!seqs.is_empty()).then(|| (name.clone(), seqs)));
             }
             let idle =
@@ -33,6 +34,7 @@ impl State {
             for (consumer, seqs) in dead {
                 self.move_to_dead_letters(id, &consumer, &seqs);
             }
+            self.delete_jobs(id, &done);
             idle.iter().for_each(|consumer| self.drop_consumer(id, consumer));
         }
     }

@@ -43,6 +43,8 @@ pub(crate) enum Section {
     Places = 0x86,
     /// A key, with the number of the last message in its line as the value.
     LineEnds = 0x87,
+    /// The number of a message that a consumer has given up, and that is still in its stream.
+    GivenUp = 0x88,
     /// No other fields for a copy from the hub, or the owner 0 with a leaf and its stream. The value has the receipts.
     Receipts = 0x90,
 }

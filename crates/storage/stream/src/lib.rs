@@ -29,6 +29,7 @@ mod epochs;
 pub mod erasures;
 mod expire;
 mod filter;
+mod given_up;
 mod ids;
 mod import;
 mod incarnation;

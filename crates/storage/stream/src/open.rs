@@ -14,8 +14,12 @@ pub(crate) const MAX_OPEN: usize = 1_000_000;
 
 /// The sections of the tables that a consumer owns.
 pub(crate) const fn sections(has_jobs: bool) -> &'static [Section] {
-    use Section::{Delays, Errors, Gaps, LineEnds, Places, Ready, Waiting};
-    if has_jobs { &[Waiting, Ready, Delays, Gaps, Errors, Places, LineEnds] } else { &[Waiting, Ready, Delays, Gaps] }
+    use Section::{Delays, Errors, Gaps, GivenUp, LineEnds, Places, Ready, Waiting};
+    if has_jobs {
+        &[Waiting, Ready, Delays, Gaps, Errors, Places, LineEnds, GivenUp]
+    } else {
+        &[Waiting, Ready, Delays, Gaps]
+    }
 }
 
 /// An unacknowledged message that is not in the consumer's backlog.

@@ -22,6 +22,8 @@ pub(crate) enum Chore {
     Rollup { topic: Option<String>, before: u64 },
     /// The messages from a number on that no consumer needs.
     Unneeded { from: u64 },
+    /// Those of them that a consumer has passed. From format 6 of the log on.
+    Passed { from: u64 },
 }
 
 impl Chore {
@@ -29,7 +31,7 @@ impl Chore {
     pub(crate) fn replaces(&self, earlier: &Self) -> bool {
         match (self, earlier) {
             (Self::Rollup { topic, .. }, Self::Rollup { topic: other, .. }) => topic == other,
-            (Self::Unneeded { .. }, Self::Unneeded { .. }) => true,
+            (Self::Unneeded { .. }, Self::Unneeded { .. }) | (Self::Passed { .. }, Self::Passed { .. }) => true,
             _ => false,
         }
     }

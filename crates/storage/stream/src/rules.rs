@@ -139,6 +139,13 @@ impl Stream {
         }
     }
 
+    /// Call it when the retention has changed. What no consumer has been for stays, since one may yet be created.
+    pub(crate) fn drop_passed(&mut self, common: &mut Common) {
+        if self.retention() == Retention::Interest {
+            self.start(if common.has_jobs { Chore::Passed { from: 0 } } else { Chore::Unneeded { from: 0 } }, common);
+        }
+    }
+
     /// Removes what the message `seq` on `topic` replaces.
     pub(crate) fn roll_up(&mut self, rollup: &Rollup, topic: &str, seq: u64, common: &mut Common) {
         self.start(Chore::Rollup { topic: (*rollup == Rollup::Topic).then(|| topic.to_owned()), before: seq }, common);
@@ -166,6 +173,7 @@ impl Stream {
     /// Returns `None` if nothing was left to do.
     fn step(&mut self, chore: &mut Chore, common: &mut Common) -> Option<()> {
         let tables = &*common.tables;
+        let keeps_unwanted = matches!(chore, Chore::Passed { .. });
         match chore {
             Chore::Rollup { topic, before } => {
                 let run = match topic {
@@ -174,12 +182,14 @@ impl Stream {
                 };
                 self.remove(&run.filter(|run| run.last < *before)?, u64::MAX, common);
             }
-            Chore::Unneeded { from } => {
+            Chore::Unneeded { from } | Chore::Passed { from } => {
                 let run =
                     self.index.chunk(*from, 1, tables).pop().filter(|_| self.retention() == Retention::Interest)?;
                 let seq = run.first().max(*from);
                 *from = seq + 1;
-                self.remove_if_unneeded(seq, common);
+                if !keeps_unwanted || self.consumers.values().any(|consumer| consumer.wants(&run)) {
+                    self.remove_if_unneeded(seq, common);
+                }
             }
         }
         Some(())

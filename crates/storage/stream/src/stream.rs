@@ -256,7 +256,15 @@ impl Stream {
     pub(crate) fn remove(&mut self, run: &Run, messages: u64, common: &mut Common) -> Run {
         let removed = self.cut(run, messages, common);
         self.consumers.values_mut().for_each(|consumer| consumer.on_removed(&removed, &mut *common.tables));
+        self.forget_given_up(removed.first(), removed.last, common);
         removed
+    }
+
+    pub(crate) fn forget_given_up(&self, first: u64, last: u64, common: &mut Common) {
+        if self.ruled.is_some() {
+            let all = self.consumers.values().filter_map(Consumer::given_up);
+            all.for_each(|given_up| given_up.remove(first, last, &mut *common.tables));
+        }
     }
 
     /// Like [`Stream::remove`] for the run that contains `seq`, but live readers still get the messages.

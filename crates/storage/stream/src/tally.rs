@@ -74,6 +74,15 @@ impl Tally {
         }
     }
 
+    /// Removes the traces that [`Self::take_back`] leaves. `is_newest` if all later messages have come back too.
+    pub(crate) fn rewind(&mut self, seq: u64, deliveries: u32, is_newest: bool) {
+        match self.unacknowledged.get_mut(&seq) {
+            Some((first, last)) if deliveries == 1 => *last = *first,
+            None if is_newest => self.delivered.seq = self.delivered.seq.min(seq - 1),
+            _ => {}
+        }
+    }
+
     pub(crate) fn acknowledged(&self) -> Mark {
         match self.unacknowledged.first_key_value() {
             None => self.delivered,

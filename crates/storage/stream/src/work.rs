@@ -151,7 +151,8 @@ impl State {
         tally.active = common.now;
         let first = pieces.first().and_then(|piece| tally.unacknowledged.get(&piece.run.first()));
         counts.first_delivery = first.map_or(0, |(_, last)| *last);
-        if tally.rules.acks == Acks::None {
+        // In later formats the worker's node acknowledges what it has sent, and gives back the rest.
+        if tally.rules.acks == Acks::None && !common.has_jobs {
             let ranges = pieces.iter().map(|piece| (piece.run.first(), piece.run.last)).collect();
             self.ack(&pull.consumer, pull.worker, Verdict::Done, ranges, "")?;
         }
@@ -227,13 +228,19 @@ impl State {
     /// Makes messages ready again, as if the worker had never got them.
     pub(crate) fn take_back(&mut self, named: &ConsumerRef, from: u64, seqs: &[u64]) -> Result<(), Rejection> {
         let (consumer, common) = self.consumer_mut(named)?;
+        let has_newest = consumer.tally.as_ref().is_some_and(|tally| seqs.last() == Some(&tally.delivered.seq));
         for &seq in seqs.iter().rev() {
             if let Some(&open @ Open { phase: Phase::Leased { worker, .. }, .. }) = consumer.open.leased.get(&seq)
                 && worker == from
             {
                 let unseen = Open { deliveries: open.deliveries.saturating_sub(1), phase: Phase::Ready };
                 consumer.open.change(seq, open, unseen, &mut *common.tables);
-                consumer.tally.iter_mut().for_each(|tally| tally.take_back(seq, unseen.deliveries));
+
+                let Some(tally) = &mut consumer.tally else { continue };
+                tally.take_back(seq, unseen.deliveries);
+                if common.has_jobs {
+                    tally.rewind(seq, unseen.deliveries, has_newest && consumer.lines.is_none());
+                }
             }
         }
         Ok(())

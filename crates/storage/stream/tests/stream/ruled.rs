@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use sinew_stream::{ANY_WORKER, RULES_FORMAT, State, UNBOUNDED_FORMAT};
+use sinew_stream::{ANY_WORKER, JOBS_FORMAT, RULES_FORMAT, State, UNBOUNDED_FORMAT};
 use sinew_wire::stream::{
     Acks, Append, Breach, ConsumerDefinition, ConsumerDetails, ConsumerRef, ConsumerRules, Mark, Operation, Purge,
     Push, Put, Rejection, Response, Retention, Rollup, Scan, Start, StreamConfig, StreamDefinition, StreamRules,
@@ -306,4 +306,57 @@ proptest! {
         prop_assert!(left.iter().all(|seq| needed[0].contains(seq) || needed[1].contains(seq)));
         prop_assert_eq!(numbers(log.pull(2, 1, 999)), left);
     }
+}
+
+#[test]
+fn interest_keeps_a_message_that_was_given_up_until_its_own_consumer_finishes_it() {
+    let mut log = with_rules(StreamRules { retention: Retention::Interest, ..StreamRules::default() });
+    log.state.switch_format(JOBS_FORMAT);
+    name(&mut log, "billing", "s.>");
+    log.consume(1);
+    log.append(on("s.a"), "", &["1", "2"]);
+    log.pull(1, 1, 2);
+    log.wait(60_000);
+    log.restart();
+
+    name(&mut log, "look", "s.>");
+    consume(&mut log, Start::First, ConsumerRules::default(), None);
+    assert_eq!(numbers(log.pull(2, 1, 2)), [1, 2]);
+    log.ack(2, Verdict::Done, 1);
+    log.execute(Operation::RemoveConsumer { stream: "s".to_owned(), name: "look".to_owned() }, &[]);
+    assert_eq!(numbers(log.read_all(1)), [1, 2]);
+
+    name(&mut log, "billing", "s.>");
+    log.ack(1, Verdict::Done, 1);
+    assert_eq!(numbers(log.read_all(1)), [2]);
+}
+
+#[test]
+fn a_message_without_acknowledgement_comes_again_only_if_it_is_given_back() {
+    let mut log = with_rules(StreamRules { retention: Retention::Interest, ..StreamRules::default() });
+    log.state.switch_format(JOBS_FORMAT);
+    consume(&mut log, Start::First, ConsumerRules { acks: Acks::None, ..ConsumerRules::default() }, None);
+    log.append(on("s.a"), "", &["1", "2"]);
+    log.pull(1, 1, 2);
+    log.execute(Operation::Return { consumer: log.consumer.clone(), worker: 1, seqs: vec![2] }, &[]);
+
+    log.wait(60_000);
+    assert_eq!(numbers(log.read_all(1)), [2]);
+    assert_eq!(numbers(log.pull(1, 2, 2)), [2]);
+}
+
+#[test]
+fn a_switch_to_interest_removes_only_what_a_consumer_has_finished() {
+    let mut log = with_rules(StreamRules::default());
+    log.state.switch_format(JOBS_FORMAT);
+    name(&mut log, "billing", "s.a");
+    consume(&mut log, Start::First, ConsumerRules::default(), None);
+    for topic in ["s.a", "s.a", "s.b"] {
+        log.append(on(topic), "", &["x"]);
+    }
+    log.pull(1, 1, 1);
+    log.ack(1, Verdict::Done, 1);
+
+    define(&mut log, config(), StreamRules { retention: Retention::Interest, ..StreamRules::default() });
+    assert_eq!(numbers(log.read_all(1)), [2, 3]);
 }
