@@ -71,6 +71,7 @@ impl ClientSession {
                 }
                 Some(Queued::Published(result)) => {
                     self.runs.reported();
+                    self.requests.reported(&result, &self.runs, &self.queue, now);
                     if let Some(cause) = result.refusal.and_then(cause_of) {
                         self.warn_once(Loss::Accepted, None, cause);
                     }
@@ -140,8 +141,9 @@ impl ClientSession {
                 return Err(reason);
             }
             if let Some(item) = self.queue.pop(max_messages, WRITE_BYTES, now) {
-                if let Queued::Published(_) = item {
+                if let Queued::Published(result) = &item {
                     self.runs.reported();
+                    self.requests.reported(result, &self.runs, &self.queue, now);
                 }
                 return Ok(item);
             }

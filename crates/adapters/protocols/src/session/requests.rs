@@ -1,5 +1,6 @@
 //! Requests: messages with a reply address. They go to the subscribers, and also to a service of the same name.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use sinew_access::{Permit, Verb};
 use sinew_core::request::{SERVICE_ERROR, SERVICE_ERROR_CODE};
-use sinew_core::session::{CORRELATION_ID, Publish, REPLY_TO, STATUS};
+use sinew_core::session::{CORRELATION_ID, Publish, PublishOptions, REPLY_TO, STATUS};
 use sinew_nats::SUBJECT;
 use sinew_pubsub::SessionQueue;
 use sinew_services::calls::{UnaryCaller, UnaryReply};
@@ -36,6 +37,9 @@ pub(crate) struct Requests {
     calls: Option<Box<Calls>>,
     /// The reports of requests that went only to a service.
     pub(super) reports: Vec<PublishResult>,
+    /// The topic and reply address of each request whose report will tell whether anyone has heard it, by its
+    /// sequence number. `max_open_acks` bounds them.
+    doubtful: BTreeMap<u64, (String, String)>,
     headers: BytesMut,
 }
 
@@ -58,8 +62,17 @@ pub(super) struct Finished {
 
 impl Requests {
     pub(super) fn new(context: Arc<Context>, permit: Permit) -> Self {
-        let (calls, reports, headers) = Default::default();
-        Self { report_no_responders: false, timeout: Duration::ZERO, context, permit, calls, reports, headers }
+        let (calls, reports, doubtful, headers) = Default::default();
+        Self {
+            report_no_responders: false,
+            timeout: Duration::ZERO,
+            context,
+            permit,
+            calls,
+            reports,
+            doubtful,
+            headers,
+        }
     }
 
     /// Publishes the request and calls the service, as far as the client may. Returns the sequence number.
@@ -87,7 +100,14 @@ impl Requests {
         let (published, has_subscribers) = if is_only_a_call {
             (Ok(self.skip_publish(request, runs, now)), false)
         } else {
-            match runs.append(request.topic, request.options, entry, now) {
+            // Only its own node knows whether a requester is new or has left.
+            let is_doubtful = self.report_no_responders && runs.publisher.presumes_subscriber(name);
+            let options = PublishOptions { report: request.options.report || is_doubtful, ..request.options };
+            match runs.append(request.topic, options, entry, now) {
+                Ok(seq) if is_doubtful => {
+                    self.doubtful.insert(seq, (name.to_owned(), reply_to.to_owned()));
+                    (Ok(seq), true)
+                }
                 Ok(seq) => (Ok(seq), runs.has_subscribers()),
                 Err(refusal @ (Refusal::Reserved | Refusal::InvalidName(_))) => (Err(refusal), false),
                 // The client may be asking for a service that is down.
@@ -102,6 +122,15 @@ impl Requests {
             self.no_responders(name, reply_to, runs, queue, now);
         }
         published
+    }
+
+    /// Call it with the result of each run.
+    pub(super) fn reported(&mut self, result: &PublishResult, runs: &Runs, queue: &SessionQueue, now: Instant) {
+        for seq in result.first_seq..result.first_seq + u64::from(result.messages) {
+            if let Some((name, reply_to)) = self.doubtful.remove(&seq).filter(|_| result.matched == 0) {
+                self.no_responders(&name, &reply_to, runs, queue, now);
+            }
+        }
     }
 
     fn skip_publish(&mut self, request: &Publish<'_>, runs: &mut Runs, now: Instant) -> u64 {

@@ -26,6 +26,15 @@ impl Publisher {
         self.last_route.insert(route).matched()
     }
 
+    /// Whether a name is a reply address on another node, which counts as a subscriber although none is known there.
+    pub fn presumes_subscriber(&self, name: &str) -> bool {
+        let routed = name.starts_with(ROUTE_PREFIX).then(|| reply::parse(&Topic::parse(name).ok()?)).flatten();
+        routed.is_some_and(|(node, address)| {
+            let is_other = self.hub.nodes.read().contains_key(&node);
+            is_other && self.matching(&address).remote.iter().all(|known| node_tag(known.remote.node()) != node)
+        })
+    }
+
     /// The route of a reply to another node. `None` if the usual route of the address reaches that node.
     pub(super) fn reply_route(&self, node: u64, address: &Topic) -> Option<Arc<Route>> {
         if self.hub.shared.node.get().is_some_and(|this| node_tag(*this) == node) {
