@@ -246,7 +246,10 @@ async def test_a_watcher_takes_nothing_from_a_push_consumer(subject: str, group:
 
     await js.add_consumer(stream, durable_name="push", deliver_subject=subject, deliver_group=group or None)
     assert (await subscriptions[0].next_msg(PATIENCE)).data == b"x"
-    assert subscriptions[1].pending_msgs == 0
+    if group:
+        assert subscriptions[1].pending_msgs == 0
+    else:
+        assert (await subscriptions[1].next_msg(PATIENCE)).data == b"x"
 
 
 async def test_a_watcher_uses_only_its_own_unacknowledged_consumers(admin: Login, connect: Connect, name: str) -> None:

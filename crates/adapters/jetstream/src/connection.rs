@@ -68,9 +68,12 @@ struct Active {
 
 impl Connection {
     pub(crate) fn new(shared: Arc<Shared>, port: Port) -> Self {
+        let port = Arc::new(port);
+        shared.consumers.copies.add(&port);
+
         Self {
             shared,
-            port: Arc::new(port),
+            port,
             last: Default::default(),
             active: None,
             bindings: HashMap::new(),
@@ -261,6 +264,7 @@ impl Connection {
     pub fn unsubscribed(&mut self, number: u32) {
         self.bindings.remove(&number);
         self.traces.retain(|(trace, _)| *trace != number);
+        self.port.forget_missed(number);
         self.port.unsubscribed.send_replace(());
     }
 
@@ -381,6 +385,7 @@ impl Active {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        self.shared.consumers.copies.remove(&self.port);
         self.port.closed.cancel();
     }
 }

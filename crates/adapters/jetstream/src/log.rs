@@ -34,6 +34,7 @@ pub(crate) fn for_nats(messages: impl IntoIterator<Item = StoredMessage>) -> imp
             id,
             headers,
             payload,
+            run,
         }
     })
 }

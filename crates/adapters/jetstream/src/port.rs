@@ -1,10 +1,11 @@
-//! The way back to one client. What is sent here is never dropped, unlike the messages in its session's queue.
+//! The way back to one client. Nothing is dropped here, except for copies of what is delivered to others.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use sinew_core::session::MISSED;
 use sinew_core::{Budget, Reservation};
 use sinew_pubsub::SessionQueue;
 use sinew_topic::Topic;
@@ -21,6 +22,9 @@ const ROOM_BYTES: usize = 2 << 20;
 
 /// The client's input is not read while this much waits for it.
 const MAX_BYTES: usize = 16 << 20;
+
+/// Further copies are dropped while this much waits for the client.
+pub(crate) const MAX_COPIED_BYTES: usize = 64 << 20;
 
 /// Bytes charged for each message in addition to its headers and payload.
 const OVERHEAD: usize = 256;
@@ -53,7 +57,7 @@ impl Outgoing {
 /// The reply address of a request.
 #[derive(Debug, Clone)]
 pub(crate) struct Inbox {
-    topic: Topic,
+    pub(crate) topic: Topic,
 }
 
 /// An address with the subscriptions that match it.
@@ -77,8 +81,13 @@ impl Address {
 
 #[derive(Debug, Default)]
 struct Outbox {
-    messages: VecDeque<Outgoing>,
+    /// Each with whether it is a copy.
+    messages: VecDeque<(Outgoing, bool)>,
     bytes: usize,
+    /// Apart from `bytes`, so that copies stop neither the client's own consumers nor its input.
+    copied_bytes: usize,
+    /// The copies that each subscription has missed since its last one.
+    missed: BTreeMap<u32, u64>,
     memory: Option<Reservation>,
     /// The pull requests that wait for messages.
     pulls: usize,
@@ -90,6 +99,8 @@ pub(crate) struct Port {
     pub(crate) log: Log,
     /// `None` for the clients of another realm.
     queue: Option<Weak<SessionQueue>>,
+    /// The key of that queue.
+    pub(crate) key: Option<u64>,
     budget: Arc<Budget>,
     outbox: Mutex<Outbox>,
     pub(crate) filled: Notify,
@@ -113,6 +124,7 @@ impl Port {
         Self {
             log,
             queue: queue.map(Arc::downgrade),
+            key: queue.and_then(|queue| queue.client().queue_key()),
             budget,
             outbox,
             filled,
@@ -157,8 +169,34 @@ impl Port {
     pub(crate) fn send(&self, message: Outgoing) {
         let mut outbox = self.outbox.lock();
         outbox.bytes += message.size() + OVERHEAD;
-        outbox.messages.push_back(message);
-        self.charge(&mut outbox);
+        self.push(&mut outbox, message, false);
+    }
+
+    /// Returns `false` if it is dropped. The subscription's next copy then reports that.
+    pub(crate) fn send_copy(&self, subscription: u32, mut message: Outgoing) -> bool {
+        let mut outbox = self.outbox.lock();
+        let is_heartbeat = message.reply.is_none();
+        if outbox.copied_bytes > MAX_COPIED_BYTES.min(self.budget.free()) {
+            *outbox.missed.entry(subscription).or_default() += u64::from(!is_heartbeat);
+            return is_heartbeat;
+        }
+
+        if !is_heartbeat && let Some(missed @ 1..) = outbox.missed.remove(&subscription) {
+            let start = message.headers.strip_suffix(b"\r\n").unwrap_or(b"NATS/1.0\r\n");
+            message.headers = [start, format!("{MISSED}: {missed}\r\n\r\n").as_bytes()].concat().into();
+        }
+        outbox.copied_bytes += message.size() + OVERHEAD;
+        self.push(&mut outbox, message, true);
+        true
+    }
+
+    pub(crate) fn forget_missed(&self, subscription: u32) {
+        self.outbox.lock().missed.remove(&subscription);
+    }
+
+    fn push(&self, outbox: &mut Outbox, message: Outgoing, is_copy: bool) {
+        outbox.messages.push_back((message, is_copy));
+        self.charge(outbox);
         if outbox.messages.len() == 1 {
             self.filled.notify_one();
         }
@@ -166,7 +204,7 @@ impl Port {
 
     /// In steps, because all connections share the budget. If it is used up, no consumer has room.
     fn charge(&self, outbox: &mut Outbox) {
-        let bytes = outbox.bytes & !0xFFFF;
+        let bytes = (outbox.bytes + outbox.copied_bytes) & !0xFFFF;
         match &mut outbox.memory {
             Some(memory) if memory.bytes() != bytes => _ = memory.resize(bytes),
             None if bytes > 0 => outbox.memory = self.budget.try_reserve(bytes),
@@ -176,8 +214,10 @@ impl Port {
 
     pub(crate) fn pop(&self) -> Option<Outgoing> {
         let mut outbox = self.outbox.lock();
-        let (message, before) = (outbox.messages.pop_front()?, outbox.bytes);
-        outbox.bytes -= message.size() + OVERHEAD;
+        let before = outbox.bytes;
+        let (message, is_copy) = outbox.messages.pop_front()?;
+        let bytes = if is_copy { &mut outbox.copied_bytes } else { &mut outbox.bytes };
+        *bytes -= message.size() + OVERHEAD;
         self.charge(&mut outbox);
         if outbox.bytes == 0 || (before >= ROOM_BYTES / 2 && outbox.bytes < ROOM_BYTES / 2) {
             self.emptied.notify_waiters();
@@ -199,7 +239,7 @@ impl Port {
 
     /// Whether it owes the client no message, and no answer to a pull.
     pub(crate) fn is_idle(&self) -> bool {
-        matches!(*self.outbox.lock(), Outbox { bytes: 0, pulls: 0, .. })
+        matches!(*self.outbox.lock(), Outbox { bytes: 0, copied_bytes: 0, pulls: 0, .. })
     }
 
     pub(crate) fn is_full(&self) -> bool {

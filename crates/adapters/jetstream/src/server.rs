@@ -39,7 +39,8 @@ pub struct JetStream {
 impl JetStream {
     /// What waits for clients counts against `budget`. `draining` tells of the node's drain.
     pub fn new(streams: Streams, pubsub: PubSub, budget: Arc<Budget>, draining: CancellationToken) -> Self {
-        let (consumers, requests, errors): (Arc<Consumers>, _, _) = Default::default();
+        let consumers = Arc::new(Consumers::new(pubsub.clone()));
+        let (requests, errors) = Default::default();
         let shared =
             Shared { pubsub, bindings: Bindings::new(Arc::clone(&consumers)), consumers, requests, errors, draining };
         let (catalog, stopped) = Default::default();
@@ -49,6 +50,9 @@ impl JetStream {
     /// Waits, for 1.5 s at most, until the node knows the streams. Call it before serving a client.
     pub async fn ready(&self) {
         self.started.call_once(|| {
+            let copies = Arc::clone(&self.shared.consumers.copies).receive();
+            tokio::spawn(self.stopped.clone().run_until_cancelled_owned(copies));
+
             let (shared, streams, catalog) =
                 (Arc::clone(&self.shared), self.streams.clone(), Arc::clone(&self.catalog));
             let changed = move |old: &Snapshot, new: &Snapshot, rows| {

@@ -63,7 +63,8 @@ impl PubSub {
         Attendance { topic: name, announcer: self.announcer(self.node()), requests }
     }
 
-    pub(crate) fn node(&self) -> PeerId {
+    /// This node's id, or zeros without a mesh.
+    pub fn node(&self) -> PeerId {
         self.0.shared.node.get().copied().unwrap_or(PeerId::from_public_key([0; PeerId::LEN]))
     }
 }

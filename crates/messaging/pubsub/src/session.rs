@@ -97,7 +97,7 @@ impl SessionQueue {
 
     /// The numbers of this client's subscriptions that match a topic.
     pub fn matching(&self, topic: &sinew_topic::Topic) -> Vec<u32> {
-        self.pubsub.0.find(topic).route.of_client(&self.client).map(|subscription| subscription.spec.number).collect()
+        self.pubsub.0.find(topic).route.of_client(&self.client).flat_map(|own| own.numbers()).copied().collect()
     }
 
     /// Returns popped messages of an ended subscription. They go to another member of its queue group, if there is

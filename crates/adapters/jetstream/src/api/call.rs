@@ -56,8 +56,12 @@ impl Listing {
         Self { offset, limit: if names_only { 1_024 } else { 256 }, total: 0, rows: Vec::new() }
     }
 
+    pub(super) const fn keeps_next(&self) -> bool {
+        self.total >= self.offset && self.rows.len() < self.limit
+    }
+
     pub(super) fn add(&mut self, row: impl FnOnce() -> Value) {
-        if self.total >= self.offset && self.rows.len() < self.limit {
+        if self.keeps_next() {
             self.rows.push(row());
         }
         self.total += 1;

@@ -11,7 +11,7 @@ use sinew_topic::{Pattern, Topic};
 use sinew_wire::stream::{
     Breach, ConsumerDefinition, ConsumerDetails, Mark, Operation, Push, Rejection, Start, StreamDetails, Which,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::call::{ATTEMPTS, Answer, Call, ListRequest, Listing, success};
 use crate::deliver::Reader;
@@ -286,7 +286,12 @@ pub(super) async fn list(call: &Call<'_>, alias: &str, names_only: bool) -> Answ
         false => listing.add(|| describe(call, alias, stream.id, &ConsumerConfig::of(&consumer), &consumer)),
     };
     call.log.store.each_consumer(&stream.config.name, add).await?;
+
+    let deadline = Instant::now() + COUNTING;
     for reader in call.shared.consumers.readers_of(stream.id) {
+        if !names_only && listing.keeps_next() && reader.is_open_to(call.log) && Instant::now() < deadline {
+            let _stale = timeout_at(deadline, reader.recount(call.log)).await;
+        }
         listing.add(|| if names_only { reader.name.as_str().into() } else { describe_reader(call, &reader) });
     }
     Ok(listing.finish("consumers"))

@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use sinew_topic::Topic;
 use sinew_wire::stream::{CatalogRow, Push};
 use tokio_util::sync::DropGuard;
 
 use super::consumers::Consumers;
-use super::push;
+use super::lead::Candidates;
+use super::push::Route;
 use crate::catalog::Snapshot;
 use crate::format::subject::ConsumerName;
 use crate::port::{Address, Port};
@@ -30,8 +32,6 @@ struct Listener {
     port: Arc<Port>,
     subscription: u32,
     group: Option<Box<str>>,
-    /// The access list has kept it from a consumer. It keeps trying, but displaces nobody.
-    was_denied: bool,
 }
 
 /// What there is on one topic.
@@ -39,8 +39,15 @@ struct Listener {
 struct Slot {
     /// In the order in which they have subscribed.
     listeners: BTreeMap<u64, Box<Listener>>,
-    /// Each with its tasks, by listener.
-    targets: HashMap<Target, HashMap<u64, DropGuard>>,
+    targets: HashMap<Target, Served>,
+}
+
+#[derive(Debug)]
+struct Served {
+    /// By listener.
+    tasks: HashMap<u64, DropGuard>,
+    /// `None` for a queue group, all of whose members take messages.
+    candidates: Option<Arc<Candidates>>,
 }
 
 #[derive(Debug, Default)]
@@ -73,10 +80,8 @@ impl Bindings {
     pub(crate) fn listen(&self, topic: &str, group: Option<&str>, port: &Arc<Port>, subscription: u32) -> Binding {
         let table = &mut *self.table.lock();
         table.last_listener += 1;
-        let (listener, new) = (
-            table.last_listener,
-            Listener { port: Arc::clone(port), subscription, group: group.map(Into::into), was_denied: false },
-        );
+        let (listener, new) =
+            (table.last_listener, Listener { port: Arc::clone(port), subscription, group: group.map(Into::into) });
         self.change(table, topic, |slot| drop(slot.listeners.insert(listener, Box::new(new))));
         Binding { bindings: self.clone(), topic: topic.into(), listener }
     }
@@ -91,7 +96,7 @@ impl Bindings {
         let (new, table): (HashSet<_>, _) = (targets.collect(), &mut *self.table.lock());
         let old = std::mem::take(&mut table.stored);
         old.difference(&new).for_each(|gone| self.change(table, &gone.topic, |slot| drop(slot.targets.remove(gone))));
-        new.difference(&old).for_each(|added| self.add(table, added));
+        new.difference(&old).for_each(|added| self.add(table, added, Some(added.id)));
         table.stored = new;
     }
 
@@ -103,34 +108,28 @@ impl Bindings {
         removed: impl Future<Output = ()> + Send + 'static,
     ) {
         let (this, target) = (self.clone(), Target { topic, group, name, id: rand::random() });
-        self.add(&mut self.table.lock(), &target);
+        self.add(&mut self.table.lock(), &target, None);
         tokio::spawn(async move {
             removed.await;
             this.change(&mut this.table.lock(), &target.topic, |slot| drop(slot.targets.remove(&target)));
         });
     }
 
-    fn add(&self, table: &mut Table, target: &Target) {
-        self.change(table, &target.topic, |slot| drop(slot.targets.insert(target.clone(), HashMap::new())));
+    fn add(&self, table: &mut Table, target: &Target, id_in_log: Option<u64>) {
+        let candidates = target.group.is_none().then(|| Arc::new(Candidates::new(id_in_log)));
+        let served = Served { tasks: HashMap::new(), candidates };
+        self.change(table, &target.topic, |slot| drop(slot.targets.insert(target.clone(), served)));
     }
 
     /// Edits a slot, and starts and stops its tasks to match.
     fn change(&self, table: &mut Table, topic: &str, edit: impl FnOnce(&mut Slot)) {
         let slot = table.slots.entry(topic.to_owned()).or_default();
         edit(slot);
-        for (target, tasks) in &mut slot.targets {
-            let matching = slot
-                .listeners
-                .iter()
-                .rev()
-                .filter(|(_, listener)| listener.group.as_deref() == target.group.as_deref());
-            // Outside a queue group the newest subscriber wins, because an older one may be a connection that is dead.
-            let newest = matching.clone().find(|(_, listener)| !listener.was_denied).map_or(0, |(id, _)| *id);
-            let served: HashMap<_, _> =
-                matching.take_while(|(id, _)| target.group.is_some() || **id >= newest).collect();
-            tasks.retain(|listener, _| served.contains_key(listener));
-            for (id, listener) in served {
-                tasks.entry(*id).or_insert_with(|| self.start(target, *id, listener));
+        for (target, Served { tasks, candidates }) in &mut slot.targets {
+            tasks.retain(|listener, _| slot.listeners.contains_key(listener));
+            for (id, listener) in slot.listeners.iter().filter(|(_, it)| it.group.as_deref() == target.group.as_deref())
+            {
+                tasks.entry(*id).or_insert_with(|| self.start(target, listener, candidates.clone()));
             }
         }
         if slot.listeners.is_empty() && slot.targets.is_empty() {
@@ -138,21 +137,22 @@ impl Bindings {
         }
     }
 
-    fn start(&self, target: &Target, id: u64, listener: &Listener) -> DropGuard {
+    fn start(&self, target: &Target, listener: &Listener, candidates: Option<Arc<Candidates>>) -> DropGuard {
         let to = Address {
             subject: sinew_nats::subject_of(&target.topic).into(),
             subscriptions: [listener.subscription].into(),
         };
-        let (port, stop) = (Arc::clone(&listener.port), listener.port.closed.child_token());
-        let this = self.clone();
-        let topic = target.topic.clone();
-        let on_denied = move || {
-            this.change(&mut this.table.lock(), &topic, |slot| {
-                slot.listeners.entry(id).and_modify(|listener| listener.was_denied = true);
-            });
+        let route = Route {
+            port: Arc::clone(&listener.port),
+            consumers: Arc::clone(&self.consumers),
+            name: target.name.clone(),
+            topic: Topic::parse(&target.topic).expect("the listener has subscribed to it"),
+            to,
+            candidates,
         };
 
-        tokio::spawn(push::serve(port, Arc::clone(&self.consumers), target.name.clone(), to, stop.clone(), on_denied));
+        let stop = listener.port.closed.child_token();
+        tokio::spawn(route.serve(stop.clone()));
         stop.drop_guard()
     }
 }

@@ -6,11 +6,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sinew_access::{Permit, Quota};
+use sinew_pubsub::PubSub;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
+use super::copies::Copies;
 use super::reader::Reader;
 use crate::format::error::ApiError;
+use crate::format::subject::ConsumerName;
+use crate::port::Port;
 
 /// Further readers are refused.
 const MAX_READERS: usize = 100_000;
@@ -29,15 +33,20 @@ pub(crate) struct Consumers {
     readers: Mutex<BTreeMap<Key, Arc<Reader>>>,
     waiting: Mutex<HashMap<Key, usize>>,
     pub(super) moves: Semaphore,
-}
-
-impl Default for Consumers {
-    fn default() -> Self {
-        Self { readers: Mutex::default(), waiting: Mutex::default(), moves: Semaphore::new(MAX_MOVES) }
-    }
+    pub(crate) copies: Arc<Copies>,
 }
 
 impl Consumers {
+    pub(crate) fn new(pubsub: PubSub) -> Self {
+        let copies = Arc::new(Copies::new(pubsub));
+        Self { readers: Mutex::default(), waiting: Mutex::default(), moves: Semaphore::new(MAX_MOVES), copies }
+    }
+
+    /// Finds nothing while the catalog lacks the stream.
+    pub(super) fn reader_named(&self, port: &Port, name: &ConsumerName) -> Option<Arc<Reader>> {
+        self.reader(port.log.catalog.current().named(&name.stream)?.row.id, &name.consumer)
+    }
+
     pub(crate) fn reader(&self, stream_id: u64, name: &str) -> Option<Arc<Reader>> {
         self.readers.lock().get(&(stream_id, name.to_owned())).cloned()
     }

@@ -1,35 +1,32 @@
-//! Serves pull requests. One task has those of a connection for one consumer, so that its messages keep their order.
+//! Serves the pull requests of one lane.
 
-use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use sinew_access::Verb;
 use sinew_connection::sleep_until;
 use sinew_wire::stream::{Mark, Rejection};
-use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::batch::Batch;
 use super::consumers::Consumers;
 use super::source::{About, MAX_WAIT, Source, Taken, heartbeat};
-use crate::format::message::status;
+use crate::format::message::{Stored, status};
 use crate::format::pull::{Notice, PullQueue, PullRequest};
 use crate::format::subject::ConsumerName;
 use crate::port::{Address, Inbox, Outgoing, Port};
 
-/// The consumers that one connection may pull from at once.
-const MAX_CONSUMERS: usize = 4_096;
-
-/// The most waiting requests of a connection for one consumer, whatever its `max_waiting`.
-const MAX_WAITING: usize = 4_096;
+/// The most waiting requests of a lane, whatever the `max_waiting`.
+pub(super) const MAX_WAITING: usize = 4_096;
 
 /// Makes the client pull again, on its next node.
-const SHUTDOWN: &str = "409 Server Shutdown";
+pub(super) const SHUTDOWN: &str = "409 Server Shutdown";
 
-const TOO_MANY: &str = "409 Exceeded MaxWaiting";
+pub(super) const TOO_MANY: &str = "409 Exceeded MaxWaiting";
 
 /// A task without requests ends after this time.
 const LINGER: Duration = Duration::from_secs(5);
@@ -37,50 +34,35 @@ const LINGER: Duration = Duration::from_secs(5);
 /// A consumer's settings are read again between two requests, if they are older than this.
 const FRESH: Duration = Duration::from_secs(1);
 
-/// With the time of its arrival, from which it expires.
-type Pulled = (PullRequest, Inbox, Instant);
-type Queue = PullQueue<(Inbox, Address)>;
-
-/// The tasks of a connection.
-#[derive(Debug, Default)]
-pub(crate) struct Pulls(HashMap<ConsumerName, mpsc::Sender<Pulled>>);
-
-impl Pulls {
-    /// Whether a request waits for messages.
-    pub(crate) fn waits(payload: &[u8]) -> bool {
-        PullRequest::parse(payload).is_ok_and(|request| !request.no_wait)
-    }
-
-    pub(crate) fn add(
-        &mut self,
-        port: &Arc<Port>,
-        consumers: &Arc<Consumers>,
-        key: ConsumerName,
-        payload: &[u8],
-        inbox: Inbox,
-    ) {
-        if port.closed.is_cancelled() {
-            return port.reply_status(&inbox, SHUTDOWN);
-        }
-        let request = match PullRequest::parse(payload) {
-            Ok(request) => request,
-            Err(status) => return port.reply_status(&inbox, &status),
-        };
-        match self.0.get(&key).map(|task| task.try_send((request, inbox.clone(), Instant::now()))) {
-            Some(Ok(())) => return,
-            Some(Err(TrySendError::Full(_))) => return port.reply_status(&inbox, TOO_MANY),
-            _ => self.0.retain(|_, task| !task.is_closed()),
-        }
-        if self.0.len() >= MAX_CONSUMERS {
-            return port.reply_status(&inbox, TOO_MANY);
-        }
-        let (sender, requests) = mpsc::channel(MAX_WAITING);
-        self.0.insert(key.clone(), sender);
-        tokio::spawn(serve(Arc::clone(port), Arc::clone(consumers), key, requests, (request, inbox, Instant::now())));
-    }
+/// How far a request has got. It is also over when its sender is dropped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    Sent,
+    Waiting,
+    Over,
 }
 
-async fn serve(
+#[derive(Debug)]
+pub(super) struct Pulled {
+    pub(super) request: PullRequest,
+    pub(super) inbox: Inbox,
+    /// It expires from here.
+    pub(super) arrived: Instant,
+    pub(super) stage: watch::Sender<Stage>,
+}
+
+/// Where the messages of a waiting request go.
+struct Asker {
+    inbox: Inbox,
+    address: Address,
+    /// Whether other connections get copies. A pull is no way around the permission to publish.
+    is_shared: bool,
+    stage: watch::Sender<Stage>,
+}
+
+type Queue = PullQueue<Asker>;
+
+pub(super) async fn serve(
     port: Arc<Port>,
     consumers: Arc<Consumers>,
     name: ConsumerName,
@@ -113,11 +95,12 @@ async fn serve(
             }
             Err(rejection) => {
                 let text = if is_gone(&rejection) { "503".to_owned() } else { status_of(&rejection) };
-                next.take().iter().for_each(|(_, inbox, _)| port.reply_status(inbox, &text));
+                next.take().iter().for_each(|Pulled { inbox, .. }| port.reply_status(inbox, &text));
                 end_all(&port, &mut queue, &rejection);
             }
         }
     }
+    next.iter().for_each(|Pulled { inbox, .. }| port.reply_status(inbox, SHUTDOWN));
 }
 
 async fn receive(requests: &mut mpsc::Receiver<Pulled>) -> Option<Pulled> {
@@ -143,14 +126,19 @@ fn status_of(rejection: &Rejection) -> String {
 }
 
 fn end_all(port: &Port, queue: &mut Queue, rejection: &Rejection) {
-    queue.retain(|(inbox, _)| {
+    queue.retain(|Asker { inbox, .. }| {
         port.reply_status(inbox, &status_of(rejection));
         false
     });
 }
 
-fn tell(port: &Port, last: Mark) -> impl FnMut(&(Inbox, Address), Notice) {
-    move |(_, address), notice| {
+fn tell(port: &Port, last: Mark) -> impl FnMut(&Asker, Notice) {
+    move |Asker { address, stage, .. }, notice| {
+        // The client's next request must stay in this lane, which may yet have to give messages back.
+        if notice != Notice::Heartbeat {
+            stage.send_replace(Stage::Over);
+        }
+
         let headers = match notice {
             Notice::Heartbeat => heartbeat(last, None),
             Notice::NoMessages => status("404 No Messages", &[]),
@@ -212,14 +200,17 @@ impl Puller<'_> {
             self.forget_unheard();
             let (port, now, has_more) = (self.port, Instant::now(), taken.has_more());
             let (queue, tell) = (&mut *self.queue, &mut tell(port, self.about.last));
-            let offer = |message: Outgoing| {
+            let mut batch = Batch::new(port, &self.consumers.copies, &self.about.origin);
+            let offer = |message: Outgoing, stored: &Stored| {
                 let size = message.size() as u64;
-                let send = |(_, to): &(Inbox, Address)| {
-                    port.send(Outgoing { subscriptions: Arc::clone(&to.subscriptions), ..message })
+                let send = |to: &Asker| {
+                    batch.send(&to.address, to.is_shared.then_some(&to.inbox.topic), message, || stored.topics());
                 };
                 queue.serve(size, now, send, tell)
             };
             source.hand_over(&port.log, taken, &mut self.about.last, offer).await;
+            batch.finish();
+
             if is_whole {
                 self.queue.answered(has_more, now, tell);
             }
@@ -269,7 +260,7 @@ impl Puller<'_> {
     }
 
     /// Returns the deadline of a request that is queued.
-    fn admit(&mut self, (request, inbox, arrived): Pulled) -> Option<Instant> {
+    fn admit(&mut self, Pulled { request, inbox, arrived, stage }: Pulled) -> Option<Instant> {
         let (About { name, stream_id, config, .. }, now) = (&self.about, Instant::now());
         let waiting = self.consumers.waiting(*stream_id, &name.consumer) - self.counted + self.queue.len();
         let address = self.port.address(&inbox).filter(|_| !self.port.closed.is_cancelled())?;
@@ -284,7 +275,12 @@ impl Puller<'_> {
             return None;
         }
         self.about.touch(&self.port.log, now);
-        self.queue.push((inbox, address), request, arrived)
+        self.count(self.queue.len() + 1);
+        stage.send_replace(Stage::Waiting);
+
+        let topic = inbox.topic.as_str();
+        let is_shared = sinew_topic::is_inbox(topic) || self.port.log.store.permit().may(Verb::Publish, topic);
+        self.queue.push(Asker { inbox, address, is_shared, stage }, request, arrived)
     }
 
     fn forget_unheard(&mut self) {
@@ -298,14 +294,15 @@ impl Puller<'_> {
 
     /// In a drain, this makes the client pull again on its next node.
     fn say_goodbye(&mut self) {
-        self.queue.retain(|(inbox, _)| {
+        self.queue.retain(|Asker { inbox, .. }| {
             self.port.reply_status(inbox, SHUTDOWN);
             false
         });
     }
 
     fn recheck_inboxes(&mut self) {
-        self.queue.retain(|(inbox, address)| self.port.address(inbox).map(|found| *address = found).is_some());
+        self.queue
+            .retain(|Asker { inbox, address, .. }| self.port.address(inbox).map(|found| *address = found).is_some());
     }
 
     fn count(&mut self, waiting: usize) {

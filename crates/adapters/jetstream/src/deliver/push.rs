@@ -6,59 +6,77 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_connection::sleep_until;
+use sinew_topic::Topic;
 use sinew_wire::stream::Rejection;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::batch::Batch;
 use super::consumers::Consumers;
+use super::lead::{Candidates, Lead};
 use super::source::{About, MAX_WAIT, Source, heartbeat};
 use crate::format::json::limit;
-use crate::format::message::status;
+use crate::format::message::{Stored, status};
 use crate::format::pull::MAX_TAKE;
 use crate::format::subject::ConsumerName;
-use crate::port::{Address, Inbox, Outgoing, Port};
+use crate::log::PAUSE;
+use crate::port::{Address, Outgoing, Port};
 
 /// With flow control, the client is asked to answer after each window, and may be two windows behind.
 const WINDOW_BYTES: usize = 1 << 20;
 
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Returns when `stop` is cancelled. Calls `on_denied` at the first refusal by the access list.
-pub(super) async fn serve(
-    port: Arc<Port>,
-    consumers: Arc<Consumers>,
-    name: ConsumerName,
-    to: Address,
-    stop: CancellationToken,
-    on_denied: impl Fn(),
-) {
-    let mut has_warned = false;
-    while !stop.is_cancelled() {
-        let pushed = match Source::open(&port, &consumers, &name).await {
-            Ok((mut source, about)) => Pusher::new(&port, &to, about).run(&mut source, &stop).await,
-            Err(rejection) => Err(rejection),
-        };
-        match pushed {
-            Ok(()) | Err(Rejection::Conflict(_)) => continue,
-            Err(Rejection::Denied(reason)) if !std::mem::replace(&mut has_warned, true) => {
-                on_denied();
-                tracing::warn!(
-                    stream = name.stream,
-                    consumer = name.consumer,
-                    reason,
-                    "a subscriber gets no messages of its consumer"
-                );
+/// A subscriber that takes nothing for this long lets another one lead. It may be a connection that is dead.
+const STALL: Duration = Duration::from_secs(5);
+
+/// From a consumer to a subscription to its deliver subject.
+pub(super) struct Route {
+    pub(super) port: Arc<Port>,
+    pub(super) consumers: Arc<Consumers>,
+    pub(super) name: ConsumerName,
+    pub(super) topic: Topic,
+    pub(super) to: Address,
+    pub(super) candidates: Option<Arc<Candidates>>,
+}
+
+impl Route {
+    /// Returns when `stop` is cancelled.
+    pub(super) async fn serve(self, stop: CancellationToken) {
+        let mut has_warned = false;
+        while !stop.is_cancelled() {
+            match self.push(&stop).await {
+                Ok(()) | Err(Rejection::Conflict(_)) => continue,
+                Err(Rejection::Denied(reason)) if !std::mem::replace(&mut has_warned, true) => {
+                    let ConsumerName { stream, consumer } = &self.name;
+                    tracing::warn!(stream, consumer, reason, "a subscriber gets no messages of its consumer");
+                }
+                Err(_) => {}
             }
-            Err(_) => {}
+            stop.run_until_cancelled(sleep(RETRY)).await;
         }
-        stop.run_until_cancelled(sleep(RETRY)).await;
+    }
+
+    async fn push(&self, stop: &CancellationToken) -> Result<(), Rejection> {
+        let lead = match &self.candidates {
+            Some(candidates) => stop.run_until_cancelled(candidates.lead(&self.consumers.copies.pubsub)).await,
+            None => None,
+        };
+        if stop.is_cancelled() {
+            return Ok(());
+        }
+
+        let (mut source, about) = Source::open(&self.port, &self.consumers, &self.name).await?;
+        Pusher::new(self, lead, about).run(&mut source, stop).await
     }
 }
 
 struct Pusher<'a> {
-    port: &'a Port,
-    to: &'a Address,
+    route: &'a Route,
+    lead: Option<Lead<'a>>,
+    /// When it gives up the lead, while it waits for its client.
+    stalled_at: Option<Instant>,
     about: About,
     heartbeat_at: Option<Instant>,
     /// The bytes since the last request for flow control.
@@ -69,38 +87,64 @@ struct Pusher<'a> {
 }
 
 impl<'a> Pusher<'a> {
-    fn new(port: &'a Port, to: &'a Address, about: About) -> Self {
-        let mut pusher = Self { port, to, about, heartbeat_at: None, bytes: 0, asked: None, answered: Arc::default() };
+    fn new(route: &'a Route, lead: Option<Lead<'a>>, about: About) -> Self {
+        let answered = Arc::default();
+        let mut pusher =
+            Self { route, lead, stalled_at: None, about, heartbeat_at: None, bytes: 0, asked: None, answered };
         pusher.beat_after(Instant::now());
         pusher
     }
 
     async fn run(mut self, source: &mut Source, stop: &CancellationToken) -> Result<(), Rejection> {
-        let (port, alone) = (self.port, self.about.config.push().filter(|push| push.group.is_none()));
-        let inbox = alone.and_then(|push| Inbox::parse(&push.topic));
-        loop {
-            self.control_flow(stop).await;
-            if self.meanwhile(stop.run_until_cancelled(port.room())).await.is_none() {
-                return Ok(());
-            }
+        let Route { port, consumers, topic, to, .. } = self.route;
+        while self.is_ready(stop).await {
             let taken = self.meanwhile(source.take(&port.log, MAX_TAKE as u32, MAX_WAIT, stop)).await?;
-            // The connection's other subscriptions to the subject get copies.
-            let (to, mut bytes) =
-                (inbox.as_ref().and_then(|inbox| port.address(inbox)).unwrap_or_else(|| self.to.clone()), 0);
-            let offer = |message: Outgoing| {
+
+            let mut batch = Batch::new(port, &consumers.copies, &self.about.origin);
+            let mut bytes = 0;
+            let offer = |message: Outgoing, stored: &Stored| {
                 if stop.is_cancelled() {
                     return false;
                 }
                 bytes += message.size();
-                port.send(Outgoing { subscriptions: Arc::clone(&to.subscriptions), ..message });
+                batch.send(to, Some(topic), message, || stored.topics());
                 true
             };
             source.hand_over(&port.log, taken, &mut self.about.last, offer).await;
+            batch.finish();
+
             if bytes > 0 {
                 self.bytes += bytes;
                 self.beat_after(Instant::now());
             }
         }
+        Ok(())
+    }
+
+    /// Waits until there is room for another page. Returns whether it is still for this subscriber to take that.
+    async fn is_ready(&mut self, stop: &CancellationToken) -> bool {
+        let Route { port, consumers, topic, candidates, .. } = self.route;
+        self.stalled_at = Some(Instant::now() + STALL);
+        self.control_flow(stop).await;
+        self.meanwhile(stop.run_until_cancelled(port.room())).await;
+        self.stalled_at = None;
+
+        while consumers.copies.is_backed_up(topic) && !stop.is_cancelled() {
+            self.meanwhile(sleep(PAUSE)).await;
+        }
+
+        self.lead.take_if(|lead| lead.is_lost(&consumers.copies.pubsub));
+        !stop.is_cancelled() && (self.lead.is_some() || candidates.is_none())
+    }
+
+    fn beat(&self) {
+        let Route { port, consumers, topic, to, .. } = self.route;
+        let stalled_on = self.asked.filter(|_| self.bytes >= WINDOW_BYTES).map(|token| self.flow_subject(token));
+        let message = to.clone().message(heartbeat(self.about.last, stalled_on.as_deref()), Bytes::new());
+
+        let mut batch = Batch::new(port, &consumers.copies, &self.about.origin);
+        batch.send(to, self.lead.as_ref().map(|_| topic), message, || self.about.origin.topics.clone());
+        batch.finish();
     }
 
     /// Sends heartbeats while it waits for `work`.
@@ -108,21 +152,23 @@ impl<'a> Pusher<'a> {
         let mut work = pin!(work);
         loop {
             let now = Instant::now();
-            self.about.touch(&self.port.log, now);
+            self.about.touch(&self.route.port.log, now);
+            if self.stalled_at.take_if(|at| *at <= now).is_some() {
+                self.lead = None;
+            }
             if self.heartbeat_at.is_some_and(|at| at <= now) {
-                let stalled_on =
-                    self.asked.filter(|_| self.bytes >= WINDOW_BYTES).map(|token| self.flow_subject(token));
                 // They would pile up for a client that does not read.
-                if !self.port.is_full() {
-                    self.port
-                        .send(self.to.clone().message(heartbeat(self.about.last, stalled_on.as_deref()), Bytes::new()));
+                if !self.route.port.is_full() {
+                    self.beat();
                 }
                 self.beat_after(now);
             }
+
+            let due = [self.heartbeat_at, self.about.touch_at, self.stalled_at].into_iter().flatten().min();
             tokio::select! {
                 biased;
                 done = &mut work => return done,
-                () = sleep_until(self.heartbeat_at.into_iter().chain(self.about.touch_at).min()) => {}
+                () = sleep_until(due) => {}
             }
         }
     }
@@ -143,10 +189,10 @@ impl<'a> Pusher<'a> {
         }
         let token = rand::random();
         self.forget_request();
-        self.port.flows.lock().insert(token, Arc::downgrade(&self.answered));
+        self.route.port.flows.lock().insert(token, Arc::downgrade(&self.answered));
         (self.asked, self.bytes) = (Some(token), 0);
-        let request = self.to.clone().message(status("100 FlowControl Request", &[]), Bytes::new());
-        self.port.send(Outgoing { reply: Some(self.flow_subject(token)), ..request });
+        let request = self.route.to.clone().message(status("100 FlowControl Request", &[]), Bytes::new());
+        self.route.port.send(Outgoing { reply: Some(self.flow_subject(token)), ..request });
     }
 
     fn flow_subject(&self, token: u64) -> String {
@@ -155,7 +201,7 @@ impl<'a> Pusher<'a> {
 
     fn forget_request(&mut self) {
         if let Some(token) = self.asked.take() {
-            self.port.flows.lock().remove(&token);
+            self.route.port.flows.lock().remove(&token);
         }
     }
 }

@@ -90,6 +90,10 @@ impl Reader {
         self.state.lock().config.clone()
     }
 
+    pub(crate) fn scope(&self) -> Scope {
+        self.state.lock().scope.clone()
+    }
+
     pub(crate) fn position(&self) -> Position {
         self.state.lock().position
     }
@@ -131,16 +135,21 @@ impl Reader {
         (Scan { started_at: Some(self.started_at), last_per_topic: self.last_per_topic, ..scan }, *position)
     }
 
+    /// Whether the client needs no further permission for it.
+    pub(crate) fn is_open_to(&self, log: &Log) -> bool {
+        let permit = log.store.permit();
+        permit.is_unrestricted() || permit.permissions().name() == self.login.as_ref()
+    }
+
     /// For any other login than its own it is a consumer, whose messages can be taken away. Each scan checks the topics.
     fn check_login(&self, log: &Log) -> Result<(), Rejection> {
-        let permit = log.store.permit();
-        if permit.is_unrestricted() || permit.permissions().name() == self.login.as_ref() {
+        if self.is_open_to(log) {
             return Ok(());
         }
 
         let stream = self.state.lock().scope.stream.clone();
         let target = Target { consumer: &self.name, is_jetstream: true, ..Target::stream(&stream) };
-        Ok(permit.authorize(Operation::Consume, target)?)
+        Ok(log.store.permit().authorize(Operation::Consume, target)?)
     }
 
     /// Fails unless the client may use it.

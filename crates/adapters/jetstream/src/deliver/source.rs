@@ -8,6 +8,7 @@ use sinew_replica::serve::ANY_WORKER;
 use sinew_wire::stream::{ConsumerRef, Counts, Mark, Operation, Rejection, Verdict};
 use tokio_util::sync::CancellationToken;
 
+use super::batch::Origin;
 use super::consumers::Consumers;
 use super::reader::{Read, Reader};
 use super::worker::Worker;
@@ -50,6 +51,7 @@ pub(crate) struct Source {
     ack_prefix: String,
     has_rules: bool,
     headers_only: bool,
+    needs_acks: bool,
 }
 
 /// What is known of a consumer while its [`Source`] is busy.
@@ -58,6 +60,7 @@ pub(crate) struct About {
     pub(crate) name: ConsumerName,
     pub(crate) stream_id: u64,
     pub(crate) config: ConsumerConfig,
+    pub(crate) origin: Origin,
     /// The last delivery to this connection, or before that to any.
     pub(crate) last: Mark,
     used: Used,
@@ -82,13 +85,7 @@ impl Source {
             let (config, last) = (reader.config(), reader.position().delivered);
             (Kind::Reader(Arc::clone(&reader)), reader.stream_id, reader.has_rules, config, last)
         };
-        let known = port
-            .log
-            .catalog
-            .current()
-            .named(&name.stream)
-            .and_then(|stream| consumers.reader(stream.row.id, &name.consumer));
-        let (kind, stream_id, has_rules, config, last) = match known {
+        let (kind, stream_id, has_rules, config, last) = match consumers.reader_named(port, name) {
             Some(reader) => reading(reader),
             None => match port.log.consumer(&name.stream, &name.consumer).await? {
                 (stream, Some(consumer)) => {
@@ -109,7 +106,24 @@ impl Source {
             }
         };
         port.remember(name, acknowledged);
-        let source = Self { kind, ack_prefix: name.ack_prefix(), has_rules, headers_only: config.headers_only };
+
+        let (stream, topics) = match &used {
+            Used::Reader(reader) => {
+                let scope = reader.scope();
+                (scope.stream, scope.topics)
+            }
+            Used::Stored(consumer) => (consumer.stream.clone(), consumer.topics.clone()),
+        };
+        let workers = config.push().and_then(|push| push.group);
+        let origin = Origin { stream, consumer: name.consumer.clone(), topics, workers };
+
+        let source = Self {
+            kind,
+            ack_prefix: name.ack_prefix(),
+            has_rules,
+            headers_only: config.headers_only,
+            needs_acks: config.needs_acks(),
+        };
         Ok((
             source,
             About {
@@ -117,6 +131,7 @@ impl Source {
                 stream_id,
                 touch_at: config.idle().map(|_| Instant::now()),
                 config,
+                origin,
                 last,
                 used,
             },
@@ -161,7 +176,7 @@ impl Source {
         log: &Log,
         taken: Taken,
         last: &mut Mark,
-        mut offer: impl FnMut(Outgoing) -> bool,
+        mut offer: impl FnMut(Outgoing, &Stored) -> bool,
     ) {
         let nobody: Arc<[u32]> = Arc::new([]);
         let mut offer = |message: &Stored, delivery: u64, pending: u64| {
@@ -178,7 +193,7 @@ impl Source {
                 false => (message.headers(self.has_rules, &[]), message.payload.clone()),
             };
             let (subscriptions, subject) = (Arc::clone(&nobody), Arc::clone(&message.subject));
-            let is_sent = offer(Outgoing { subscriptions, subject, reply: Some(reply), headers, payload });
+            let is_sent = offer(Outgoing { subscriptions, subject, reply: Some(reply), headers, payload }, message);
             *last = if is_sent { Mark { delivery, seq: last.seq.max(seq) } } else { *last };
             is_sent
         };
@@ -195,9 +210,13 @@ impl Source {
                         pending,
                     )
                 });
-                let rest: Vec<_> = messages[sent.count()..].iter().map(|message| message.seq).collect();
+
+                let (sent, rest) = messages.split_at(sent.count());
+                if !self.needs_acks {
+                    worker.finish(log, sent);
+                }
                 if !rest.is_empty() {
-                    worker.give_back(log, rest).await;
+                    worker.give_back(log, rest.iter().map(|message| message.seq).collect()).await;
                 }
             }
             _ => {}

@@ -6,6 +6,7 @@ use sinew_wire::Headers;
 use sinew_wire::stream::{CatalogStream, Start, StreamKind};
 
 use super::consumer::ConsumerConfig;
+use super::parcel::{Parcel, Parts};
 use super::publish::Options;
 use super::pull::{PullQueue, PullRequest};
 use super::stream::StreamConfig;
@@ -25,6 +26,7 @@ pub fn fuzz(input: &[u8]) {
             consumer.definition(consumer.start().unwrap_or(Start::New));
         }
     }
+    let _ = (Parts::default().add(input), Parcel::decode(&mut input.to_vec().into()));
     if let Ok(request) = PullRequest::parse(input) {
         let (mut queue, now) = (PullQueue::new(), Instant::now());
         queue.push((), request, now);

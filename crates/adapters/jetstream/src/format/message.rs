@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sinew_nats::header_block;
 use sinew_wire::Headers;
+use sinew_wire::stream::StoredRun;
 
 use super::publish::{KV_OPERATION, MARKER_REASON, MESSAGE_ID, TTL};
 
@@ -19,9 +20,16 @@ pub(crate) struct Stored {
     pub(crate) id: Bytes,
     pub(crate) headers: Bytes,
     pub(crate) payload: Bytes,
+    pub(crate) run: Arc<StoredRun>,
 }
 
 impl Stored {
+    /// The topics that its readers need the permission for. A dead letter also has that of its original.
+    pub(crate) fn topics(&self) -> Vec<String> {
+        let label = &self.run.label;
+        label.source.iter().map(|source| &source.0).chain([&label.topic]).cloned().collect()
+    }
+
     /// The block of its headers and of `more`; empty for none. `has_rules` is about its stream.
     pub(crate) fn headers(&self, has_rules: bool, more: &[(&str, &str)]) -> Bytes {
         if self.headers.is_empty() && self.id.is_empty() && !self.is_marker && more.is_empty() {

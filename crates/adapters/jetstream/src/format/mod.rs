@@ -6,6 +6,7 @@ mod fuzzing;
 pub(crate) mod json;
 pub(crate) mod message;
 pub mod names;
+pub(crate) mod parcel;
 pub mod publish;
 pub(crate) mod pull;
 pub mod stream;

@@ -1,4 +1,4 @@
-//! The pull requests of one connection to one consumer, in the order in which they are served.
+//! The pull requests that wait for one worker of a consumer, and take turns.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -105,8 +105,8 @@ impl<T> Waiting<T> {
     }
 
     const fn expiry(&self) -> Notice {
-        let is_instant = self.request.no_wait && self.request.expires <= 0;
-        if is_instant && !self.has_received { Notice::NoMessages } else { self.unfilled("408 Request Timeout") }
+        let ends_early = self.request.no_wait && (self.request.expires <= 0 || self.has_received);
+        if ends_early { Notice::NoMessages } else { self.unfilled("408 Request Timeout") }
     }
 }
 
@@ -171,7 +171,7 @@ impl<T> PullQueue<T> {
         (messages.min(MAX_TAKE) as u32, self.waiting.iter().filter_map(|waiting| waiting.deadline).min())
     }
 
-    /// Gives a message of this size to the first request that has room for it. Returns whether there was one.
+    /// Gives a message of this size to the next request that has room for it. Returns whether there was one.
     pub(crate) fn serve(
         &mut self,
         size: u64,
@@ -200,6 +200,8 @@ impl<T> PullQueue<T> {
         }
         if first.messages == 0 || first.bytes == Some(0) {
             self.waiting.pop_front();
+        } else {
+            self.waiting.rotate_left(1);
         }
         true
     }
@@ -261,16 +263,17 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_filled_in_order_and_say_what_is_left() {
-        let timeout = Some(Notice::Unfilled("408 Request Timeout", 2, 0));
-        let (three, none) = (r#"{"batch":3,"no_wait":true}"#, r#"{"no_wait":true}"#);
-        let expected = [(0, None), (1, None), (1, timeout), (2, Some(Notice::NoMessages))];
-        assert_eq!(outcome(&["1", three, none, "5"], &[9, 9]), expected);
+    fn requests_take_turns() {
+        let expected = [(0, None), (1, None), (2, None), (1, None), (1, Some(Notice::NoMessages))];
+        assert_eq!(outcome(&["1", r#"{"batch":3,"no_wait":true}"#, "5"], &[9; 4]), expected);
     }
 
     #[test]
     fn a_message_that_is_too_large_goes_to_the_next_request() {
         let full = Some(Notice::Unfilled("409 Message Size Exceeds MaxBytes", 4, 40));
-        assert_eq!(outcome(&[r#"{"batch":5,"max_bytes":100}"#, ""], &[60, 60]), [(0, None), (0, full), (1, None)]);
+        assert_eq!(
+            outcome(&[r#"{"batch":5,"max_bytes":100}"#, "2"], &[60; 3]),
+            [(0, None), (1, None), (0, full), (1, None)]
+        );
     }
 }

@@ -16,6 +16,13 @@ pub(crate) fn merge_shared(direct: &mut Vec<Arc<Subscription>>) {
     *direct = same_queue.map(stand_in).collect();
 }
 
+impl Subscription {
+    /// Its number, or those of all that it stands in for.
+    pub(crate) fn numbers(&self) -> &[u32] {
+        self.feed.as_ref().map_or_else(|| std::slice::from_ref(&self.spec.number), |(_, feed)| &feed.numbers)
+    }
+}
+
 fn merge_key(subscription: &Arc<Subscription>) -> Option<(u64, Option<u32>)> {
     let (queue, _) = subscription.feed.as_ref().filter(|_| subscription.every().is_zero())?;
     Some((queue.key, subscription.worker))
