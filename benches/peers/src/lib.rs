@@ -16,6 +16,7 @@ mod pace;
 mod stamp;
 mod tally;
 pub mod tls;
+mod traffic;
 
 pub use batch::Batch;
 pub use calls::CallTally;
@@ -24,3 +25,4 @@ pub use options::{CallOptions, PublishOptions, ServeOptions, SubscribeOptions};
 pub use pace::Pace;
 pub use stamp::{MIN_PAYLOAD, read_stamp, write_stamp};
 pub use tally::{Receipts, SILENCE, print_ready, print_sent};
+pub use traffic::{Source, Traffic};

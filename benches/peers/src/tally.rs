@@ -84,7 +84,7 @@ impl Receipts {
         }
         let publisher = match self.publishers {
             1 => 0,
-            publishers => (seq * publishers / self.count) as usize,
+            publishers => (((seq + 1) * publishers - 1) / self.count) as usize,
         };
         let unique = self.subscribers[subscriber].take(publisher, seq);
         self.bytes += payload.len() as u64;

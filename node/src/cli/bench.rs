@@ -104,7 +104,19 @@ With --rate it is the time it was due, so that a node that stalls shows in the l
 
 Example, in two terminals:
   sinew bench sub bench.t --count 1000000
-  sinew bench pub bench.t --count 1000000 --size 128";
+  sinew bench pub bench.t --count 1000000 --size 128
+
+With a topic per device:
+  sinew bench sub 'bench.t.*'
+  sinew bench pub bench.t --topics 100000 --random";
+
+/// Each topic takes about 100 bytes in the publishing process.
+const MAX_TOPICS: u64 = 10_000_000;
+
+fn parse_topics(text: &str) -> Result<u64, String> {
+    let topics = parse_count(text)?;
+    if topics > MAX_TOPICS { Err(format!("at most {MAX_TOPICS} topics")) } else { Ok(topics) }
+}
 
 #[derive(Debug, Args)]
 #[command(after_help = BENCH_PUB_HELP)]
@@ -124,6 +136,12 @@ pub(crate) struct BenchPublish {
     /// Publishers, each with a connection of its own
     #[arg(long, value_name = "P", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) publishers: u32,
+    /// Publish one by one on this many numbered topics below TOPIC, in turn; the publishers divide them
+    #[arg(long, value_name = "N", value_parser = parse_topics)]
+    pub(crate) topics: Option<u64>,
+    /// Fill each payload with new random bytes, which don't compress
+    #[arg(long)]
+    pub(crate) random: bool,
     /// Delivery guarantee
     #[arg(long, default_value = "fire")]
     pub(crate) level: Level,

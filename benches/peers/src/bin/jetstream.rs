@@ -2,17 +2,20 @@
 //! and the requests that NATS clients make for consumers, keys and objects.
 
 use std::cell::RefCell;
+use std::collections::HashMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use async_nats::{Client, ConnectOptions, HeaderMap, Message, StatusCode, Subject, Subscriber};
+use async_nats::{Client, ConnectOptions, HeaderMap, Message, StatusCode, Subscriber};
 use bytes::Bytes;
 use clap::Parser;
-use futures::future::join_all;
+use futures::future::{try_join, try_join_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use memchr::memmem;
 use serde_json::{Value, json};
-use sinew_peer_drivers::{CallTally, PublishOptions, now_ns};
+use sinew_peer_drivers::{CallTally, Pace, Source, Traffic, now_ns};
+use tokio::sync::Semaphore;
 
 /// Messages per pull request. Two requests are open at a time.
 const BATCH: u64 = 2_000;
@@ -30,10 +33,10 @@ const CHUNKS: u64 = 64;
 
 #[derive(Debug, Parser)]
 enum Command {
-    /// Publish at full speed, and measure the time to each acknowledgement.
+    /// Publish, and measure the time to each acknowledgement.
     Pub {
         #[command(flatten)]
-        options: PublishOptions,
+        traffic: Traffic,
         /// Unacknowledged messages, over all publishers.
         #[arg(long, default_value_t = 4_096)]
         in_flight: u64,
@@ -77,7 +80,7 @@ enum Command {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     match Command::parse() {
-        Command::Pub { options, in_flight } => publish(&options, in_flight).await,
+        Command::Pub { traffic, in_flight } => publish(&traffic, in_flight).await,
         Command::Replay { stream, server } => replay(&stream, &server).await,
         Command::Consume { stream, batch, server } => consume(&connect(&server).await?, &stream, batch).await,
         Command::Keys { count, server } => keys(&connect(&server).await?, count).await,
@@ -90,25 +93,65 @@ async fn connect(server: &str) -> Result<Client> {
     Ok(ConnectOptions::new().request_timeout(Some(TIMEOUT)).connect(server).await?)
 }
 
-async fn publish(options: &PublishOptions, in_flight: u64) -> Result<()> {
-    ensure!(options.rate.is_none(), "--rate is not supported");
-    let mut clients = Vec::new();
+async fn publish(traffic: &Traffic, in_flight: u64) -> Result<()> {
+    let options = &traffic.options;
+    let mut publishers = Vec::new();
     for publisher in 0..options.publishers {
-        clients.push((connect(&options.server).await?, options.share(publisher)));
+        publishers.push((connect(&options.server).await?, traffic.source(publisher, '.'), options.share(publisher)));
     }
-    let (subject, payload) = (&Subject::from(options.topic.as_str()), &Bytes::from(vec![b'.'; options.size]));
-    let (tally, window) = (&RefCell::new(CallTally::start()), (in_flight / options.publishers).max(1) as usize);
-    let publishers = clients.iter().map(|(client, share)| {
-        stream::iter(share.clone()).for_each_concurrent(window, move |_| async move {
-            let sent = now_ns();
-            let reply = client.request(subject.clone(), payload.clone()).await;
-            let is_stored = reply.is_ok_and(|reply| check_stored(&reply).is_ok());
-            tally.borrow_mut().take(is_stored.then(|| now_ns() - sent));
-        })
-    });
-    join_all(publishers).await;
+
+    let window = (in_flight / options.publishers).max(1) as usize;
+    let tally = RefCell::new(CallTally::start());
+    let start = |(client, source, share)| publish_share(client, source, share, traffic, window, &tally);
+    try_join_all(publishers.into_iter().map(start)).await?;
     tally.borrow().print();
     Ok(())
+}
+
+/// One subscription takes all answers. With a future for each request, tokio's budget would let only 128 of thousands
+/// proceed at a time, and the driver's own delay would count as the server's.
+async fn publish_share(
+    client: Client,
+    mut source: Source,
+    share: Range<u64>,
+    traffic: &Traffic,
+    window: usize,
+    tally: &RefCell<CallTally>,
+) -> Result<()> {
+    let inbox = client.new_inbox();
+    let mut answers = client.subscribe(format!("{inbox}.*")).await?;
+    let count = share.end - share.start;
+    let room = Semaphore::new(window);
+    let due_ns = RefCell::new(HashMap::new());
+
+    let sending = async {
+        let pace = Pace::start(traffic.options.rate_each());
+        for index in 0..count {
+            if pace.due_after(index, 1) == 0 {
+                tokio::time::sleep(pace.until(index)).await;
+            }
+            room.acquire().await?.forget();
+
+            let mut payload = vec![b'.'; traffic.options.size];
+            source.fill(&mut payload);
+            due_ns.borrow_mut().insert(index, pace.due_ns(index));
+            client
+                .publish_with_reply(source.next_topic().to_owned(), format!("{inbox}.{index}"), payload.into())
+                .await?;
+        }
+        anyhow::Ok(())
+    };
+    let receiving = async {
+        for _ in 0..count {
+            let answer = tokio::time::timeout(TIMEOUT, answers.next()).await?.context("the connection has ended")?;
+            let index: u64 = answer.subject.as_str()[inbox.len() + 1..].parse()?;
+            let due = due_ns.borrow_mut().remove(&index).filter(|_| check_stored(&answer).is_ok());
+            tally.borrow_mut().take(due.map(|due| now_ns().saturating_sub(due)));
+            room.add_permits(1);
+        }
+        anyhow::Ok(())
+    };
+    try_join(receiving, sending).await.map(drop)
 }
 
 async fn replay(stream: &str, server: &str) -> Result<()> {

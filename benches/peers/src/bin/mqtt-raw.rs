@@ -2,10 +2,13 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::num::NonZeroUsize;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Parser, Subcommand};
-use sinew_peer_drivers::{Batch, PublishOptions, Receipts, SILENCE, SubscribeOptions, now_ns, print_ready, print_sent};
+use sinew_peer_drivers::{
+    Batch, Receipts, SILENCE, Source, SubscribeOptions, Traffic, now_ns, print_ready, print_sent, write_stamp,
+};
 
 /// Unacknowledged messages of the publisher at QoS 1.
 const IN_FLIGHT: usize = 64;
@@ -21,11 +24,14 @@ const SUBSCRIBE: u8 = 0x82;
 const SUBACK: u8 = 0x90;
 
 #[derive(Debug, Parser)]
-#[command(about = "the workload of `sinew bench` on an MQTT broker, with one publisher and one subscriber")]
+#[command(about = "the workload of `sinew bench` on an MQTT broker, with one subscriber")]
 struct Cli {
     /// Quality of service.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=1))]
     qos: u8,
+    /// With several publishers: the messages that each writes at once when it has its turn.
+    #[arg(long, default_value = "1")]
+    burst: NonZeroUsize,
     #[command(subcommand)]
     command: Command,
 }
@@ -33,27 +39,71 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Publish.
-    Pub(PublishOptions),
+    Pub(Traffic),
     /// Subscribe and measure.
     Sub(SubscribeOptions),
 }
 
 fn main() -> Result<()> {
-    let Cli { qos, command } = Cli::parse();
+    let Cli { qos, burst, command } = Cli::parse();
     match command {
-        Command::Pub(options) if options.publishers == 1 => publish(&options, qos),
+        Command::Pub(traffic) if traffic.options.publishers == 1 => publish(&traffic, qos),
+        Command::Pub(traffic) if qos == 0 && traffic.options.rate.is_none() => publish_in_turn(&traffic, burst.get()),
         Command::Sub(options) if options.subscribers == 1 => subscribe(&options, qos),
-        _ => bail!("this driver has one publisher and one subscriber"),
+        _ => bail!("this driver has one subscriber, and several publishers only at QoS 0 and at full speed"),
     }
 }
 
-fn publish(options: &PublishOptions, qos: u8) -> Result<()> {
-    let mut connection = Connection::open(&options.server)?;
+/// A `PUBLISH` on the first topic without its payload, and where that topic begins.
+fn publish_head(source: &Source, qos: u8, size: usize) -> (Vec<u8>, usize) {
     let id = vec![0; 2 * usize::from(qos)];
-    let head = packet(PUBLISH | qos << 1, &[string(&options.topic), id].concat(), options.size);
+    let fields = [string(source.first_topic()), id].concat();
+    let head = packet(PUBLISH | qos << 1, &fields, size);
+    let topic_at = head.len() - fields.len() + 2;
+    (head, topic_at)
+}
+
+/// One thread serves all connections, so that a thousand publishers leave a core to the broker.
+fn publish_in_turn(traffic: &Traffic, burst: usize) -> Result<()> {
+    let options = &traffic.options;
+    let mut publishers = Vec::new();
+    for publisher in 0..options.publishers {
+        let source = traffic.source(publisher, '/');
+        let head = publish_head(&source, 0, options.size);
+        publishers.push((Connection::open(&options.server)?, source, head, options.share(publisher)));
+    }
+
+    let start = now_ns();
+    let mut output = Vec::new();
+    while publishers.iter().any(|(.., share)| !share.is_empty()) {
+        for (connection, source, (head, topic_at), share) in &mut publishers {
+            let now = now_ns();
+            output.clear();
+            for seq in share.take(burst) {
+                let at = output.len();
+                output.extend_from_slice(head);
+                output.resize(at + head.len() + options.size, b'x');
+                source.rewrite(&mut output[at..], *topic_at, head.len());
+                write_stamp(&mut output[at + head.len()..], now, seq);
+            }
+            connection.stream.write_all(&output)?;
+        }
+    }
+
+    publishers.iter_mut().try_for_each(|(connection, ..)| connection.exchange(PINGREQ, PINGRESP))?;
+    print_sent(options.count, start);
+    Ok(())
+}
+
+fn publish(traffic: &Traffic, qos: u8) -> Result<()> {
+    let options = &traffic.options;
+    let mut connection = Connection::open(&options.server)?;
+    let mut source = traffic.source(0, '/');
+    let (head, topic_at) = publish_head(&source, qos, options.size);
     let (start, stride) = (now_ns(), head.len() + options.size);
     let (mut ids, mut in_flight) = ((1..=u16::MAX).cycle(), 0);
     Batch::new(&head, options.size, &[]).send(0..options.count, options, |messages| {
+        messages.chunks_exact_mut(stride).for_each(|message| source.rewrite(message, topic_at, head.len()));
         if qos == 0 {
             return Ok(connection.stream.write_all(messages)?);
         }

@@ -10,8 +10,8 @@ use clap::{Parser, Subcommand};
 use futures::StreamExt;
 use futures::stream::{self, select_all};
 use sinew_peer_drivers::{
-    CallOptions, CallTally, Pace, PublishOptions, Receipts, SILENCE, ServeOptions, SubscribeOptions, now_ns,
-    print_ready, print_sent, write_stamp,
+    CallOptions, CallTally, Pace, PublishOptions, Receipts, SILENCE, ServeOptions, Source, SubscribeOptions, Traffic,
+    now_ns, print_ready, print_sent, write_stamp,
 };
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -29,7 +29,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Publish.
-    Pub(PublishOptions),
+    Pub(Traffic),
     /// Subscribe and measure.
     Sub(SubscribeOptions),
     /// Call and measure.
@@ -41,17 +41,22 @@ enum Command {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     match Cli::parse().command {
-        Command::Pub(options) => publish_all(&options).await,
+        Command::Pub(traffic) => publish_all(&traffic).await,
         Command::Sub(options) => subscribe(&options).await,
         Command::Call(options) => call(&options).await,
         Command::Serve(options) => serve(&options).await,
     }
 }
 
-async fn publish_all(options: &PublishOptions) -> anyhow::Result<()> {
+async fn publish_all(traffic: &Traffic) -> anyhow::Result<()> {
+    let options = &traffic.options;
     let mut clients = Vec::new();
     for publisher in 0..options.publishers {
-        clients.push((async_nats::connect(&options.server).await?, options.share(publisher)));
+        clients.push((
+            async_nats::connect(&options.server).await?,
+            traffic.source(publisher, '.'),
+            options.share(publisher),
+        ));
     }
     let runtime = Handle::current();
     let start = now_ns();
@@ -59,7 +64,7 @@ async fn publish_all(options: &PublishOptions) -> anyhow::Result<()> {
     thread::scope(|scope| {
         let publishers: Vec<_> = clients
             .into_iter()
-            .map(|(client, share)| scope.spawn(|| runtime.block_on(publish(client, share, options))))
+            .map(|(client, source, share)| scope.spawn(|| runtime.block_on(publish(client, source, share, options))))
             .collect();
         publishers
             .into_iter()
@@ -69,9 +74,14 @@ async fn publish_all(options: &PublishOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn publish(client: Client, share: Range<u64>, options: &PublishOptions) -> anyhow::Result<()> {
+async fn publish(
+    client: Client,
+    mut source: Source,
+    share: Range<u64>,
+    options: &PublishOptions,
+) -> anyhow::Result<()> {
     let pace = Pace::start(options.rate_each());
-    let topic = Subject::from(options.topic.as_str());
+    let first = Subject::from(source.first_topic());
     let (mut index, count) = (0, share.end - share.start);
     while index < count {
         let due = pace.due_after(index, (BATCH as u64).min(count - index));
@@ -85,7 +95,9 @@ async fn publish(client: Client, share: Range<u64>, options: &PublishOptions) ->
         for n in 0..due {
             let mut payload = block.split_to(options.size);
             write_stamp(&mut payload, now.unwrap_or_else(|| pace.due_ns(index + n)), share.start + index + n);
-            client.publish(topic.clone(), payload.freeze()).await?;
+            source.fill(&mut payload);
+            let topic = if source.has_many_topics() { source.next_topic().into() } else { first.clone() };
+            client.publish(topic, payload.freeze()).await?;
         }
         index += due;
     }

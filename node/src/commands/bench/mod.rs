@@ -9,6 +9,7 @@ mod payload;
 pub(super) mod publish;
 mod report;
 pub(super) mod serve;
+mod source;
 pub(super) mod streams;
 pub(super) mod subscribe;
 

@@ -9,8 +9,9 @@ use tokio::task::coop::{Unconstrained, unconstrained};
 
 use super::embedded::wait_for_subscriber;
 use super::pace::Schedule;
-use super::payload::{self, now_ns};
+use super::payload::now_ns;
 use super::report::{grouped, rates, round};
+use super::source::Source;
 use crate::cli::{BenchPublish, Common, Level};
 use crate::commands::publish::{check_deadline, sum};
 use crate::exit::Code;
@@ -31,9 +32,10 @@ const MESSAGES_IN_FLIGHT: usize = 1_024;
 pub(crate) async fn run(bench: &BenchPublish, common: &Common, output: Output) -> anyhow::Result<Code> {
     check_deadline(bench.level, common)?;
     let clients = super::connections(common, bench.publishers, "sinew bench pub").await?;
-    let publishers = clients.iter().map(|client| client.publisher(&bench.topic)).collect::<Result<Vec<_>, _>>()?;
+    let publishers = clients.iter().zip(0..).map(|(client, index)| Source::new(bench, client, index));
+    let publishers = publishers.collect::<Result<Vec<_>, _>>()?;
     if bench.embed.is_some() {
-        wait_for_subscriber(&publishers[0], common.timeout()).await?;
+        wait_for_subscriber(publishers[0].topic(0), common.timeout()).await?;
     }
     let bar = output.shows_progress().then(|| ProgressBar::new(bench.count));
     let load = Load { bench, timeout: common.timeout(), bar: bar.as_ref() };
@@ -75,7 +77,7 @@ struct Load<'a> {
 
 impl Load<'_> {
     /// Publishes at full speed. At level acked, returns the sum of the reports.
-    async fn full_speed(&self, publishers: &[Publisher]) -> anyhow::Result<Report> {
+    async fn full_speed(&self, publishers: &[Source]) -> anyhow::Result<Report> {
         let n = publishers.len() as u64;
         let share = |index: u64| self.bench.count / n + u64::from(index < self.bench.count % n);
         let shares = publishers.iter().zip((0..n).map(share));
@@ -87,40 +89,50 @@ impl Load<'_> {
         Ok(reports.into_iter().fold(Report::default(), sum))
     }
 
-    /// One batch of payloads.
-    fn payloads(&self) -> Vec<Vec<u8>> {
-        let batch = (BATCH_BYTES / self.bench.size).clamp(1, BATCH);
-        vec![vec![b'.'; self.bench.size]; batch]
+    /// The number of payloads that are prepared at once.
+    fn batch(&self) -> usize {
+        (BATCH_BYTES / self.bench.size).clamp(1, BATCH)
     }
 
-    async fn fire(&self, publisher: &Publisher, count: u64) -> Result<(), PublishError> {
+    fn payloads(&self, count: usize) -> Vec<Vec<u8>> {
+        vec![vec![b'.'; self.bench.size]; count]
+    }
+
+    async fn fire(&self, publisher: &Source, count: u64) -> Result<(), PublishError> {
         // The buffers are reused: the SDK copies them.
-        let mut payloads = self.payloads();
+        let mut payloads = self.payloads(self.batch());
         let mut number = 0;
         while number < count {
-            let batch = stamp(&mut payloads, number, count);
-            publisher.publish_batch(batch).await?;
+            let batch = stamp(publisher, &mut payloads, number, count);
+            if self.bench.topics.is_some() {
+                for (number, payload) in (number..).zip(batch) {
+                    publisher.topic(number).publish(payload).await?;
+                }
+            } else {
+                publisher.topic(number).publish_batch(batch).await?;
+            }
             number += batch.len() as u64;
             self.progress(batch.len());
         }
         Ok(())
     }
 
-    async fn acked(&self, publisher: &Publisher, count: u64) -> Result<Report, PublishError> {
-        let step = self.payloads().len() as u64;
+    async fn acked(&self, publisher: &Source, count: u64) -> Result<Report, PublishError> {
+        let step = if self.bench.topics.is_some() { 1 } else { self.batch() as u64 };
+        let in_flight = if self.bench.topics.is_some() { MESSAGES_IN_FLIGHT } else { BATCHES_IN_FLIGHT };
         let send = |number: u64| async move {
-            let mut payloads = self.payloads();
-            let batch = stamp(&mut payloads, number, count);
-            let report = publisher.publish_batch_acked(batch, self.timeout).await?;
+            let mut payloads = self.payloads(step as usize);
+            let batch = stamp(publisher, &mut payloads, number, count);
+            let report = publisher.topic(number).publish_batch_acked(batch, self.timeout).await?;
             self.progress(batch.len());
             Ok(report)
         };
         let batches = stream::iter((0..count.div_ceil(step)).map(|batch| batch * step)).map(send).map(in_order);
-        batches.buffered(BATCHES_IN_FLIGHT).try_fold(Report::default(), |a, b| async move { Ok(sum(a, b)) }).await
+        batches.buffered(in_flight).try_fold(Report::default(), |a, b| async move { Ok(sum(a, b)) }).await
     }
 
     /// Sends each message when it is due, using the publishers round-robin.
-    async fn paced_fire(&self, publishers: &[Publisher], schedule: Schedule) -> Result<(), PublishError> {
+    async fn paced_fire(&self, publishers: &[Source], schedule: Schedule) -> Result<(), PublishError> {
         let mut payload = vec![b'.'; self.bench.size];
         let mut number = 0;
         while number < self.bench.count {
@@ -135,7 +147,7 @@ impl Load<'_> {
         Ok(())
     }
 
-    async fn paced_acked(&self, publishers: &[Publisher], schedule: Schedule) -> Result<Report, PublishError> {
+    async fn paced_acked(&self, publishers: &[Source], schedule: Schedule) -> Result<Report, PublishError> {
         let send = |number: u64| async move {
             let mut payload = vec![b'.'; self.bench.size];
             let publisher = self.turn(publishers, schedule, number, &mut payload);
@@ -157,14 +169,15 @@ impl Load<'_> {
     /// Picks the publisher of message `number`, and writes its sequence number and due time into the payload.
     fn turn<'p>(
         &self,
-        publishers: &'p [Publisher],
+        publishers: &'p [Source],
         schedule: Schedule,
         number: u64,
         payload: &mut [u8],
     ) -> &'p Publisher {
         let n = publishers.len() as u64;
-        payload::write(payload, schedule.due_ns(number), number / n);
-        &publishers[(number % n) as usize]
+        let publisher = &publishers[(number % n) as usize];
+        publisher.write(payload, schedule.due_ns(number), number / n);
+        publisher.topic(number / n)
     }
 
     fn progress(&self, messages: usize) {
@@ -182,12 +195,12 @@ fn in_order<F: Future>(publish: F) -> Unconstrained<F> {
 
 /// Writes time and numbers from `number` on into as many payloads as are left to send.
 #[inline]
-fn stamp(payloads: &mut [Vec<u8>], number: u64, count: u64) -> &[Vec<u8>] {
+fn stamp<'p>(publisher: &Source, payloads: &'p mut [Vec<u8>], number: u64, count: u64) -> &'p [Vec<u8>] {
     let left = usize::try_from(count - number).unwrap_or(usize::MAX);
     let n = payloads.len().min(left);
     let now = now_ns();
     for (number, payload) in (number..).zip(&mut payloads[..n]) {
-        payload::write(payload, now, number);
+        publisher.write(payload, now, number);
     }
     &payloads[..n]
 }

@@ -8,12 +8,12 @@ use anyhow::Result;
 use futures::future::try_join_all;
 use serde::Serialize;
 use serde_json::json;
-use sinew_client::Publisher;
 use sinew_client::streams::{ReadEvent, Receipt, Start};
 
 use super::pace::Schedule;
-use super::payload::{self, now_ns};
+use super::payload::now_ns;
 use super::report::{Latencies, Percentiles, grouped, rates, round};
+use super::source::Source;
 use crate::cli::{BenchPublish, Common};
 use crate::commands::streams::session::with_client;
 use crate::exit::Code;
@@ -30,7 +30,7 @@ struct Acknowledged {
     latency: Percentiles,
 }
 
-pub(super) async fn publish(bench: &BenchPublish, publishers: &[Publisher], output: Output) -> Result<()> {
+pub(super) async fn publish(bench: &BenchPublish, publishers: &[Source], output: Output) -> Result<()> {
     let (latencies, start) = (RefCell::new(Latencies::default()), Instant::now());
     let schedule = bench.rate.map(|rate| Schedule::new(now_ns(), rate));
     let shares = publishers
@@ -53,7 +53,7 @@ pub(super) async fn publish(bench: &BenchPublish, publishers: &[Publisher], outp
 /// Publishes every Nth message from `first` on, where N is the number of publishers.
 async fn publish_share(
     bench: &BenchPublish,
-    publisher: &Publisher,
+    publisher: &Source,
     first: u64,
     schedule: Option<Schedule>,
     latencies: &RefCell<Latencies>,
@@ -80,8 +80,8 @@ async fn publish_share(
             }
             () = due, if may_send => {
                 let sent_ns = schedule.map_or_else(now_ns, |schedule| schedule.due_ns(number));
-                payload::write(&mut payload, sent_ns, number / step);
-                open.push_back((sent_ns, publisher.send_durable(&payload).await?));
+                publisher.write(&mut payload, sent_ns, number / step);
+                open.push_back((sent_ns, publisher.topic(number / step).send_durable(&payload).await?));
                 number += step;
             }
         }

@@ -1,5 +1,8 @@
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -25,6 +28,9 @@ const SILENT_TICKS: u32 = 40;
 
 /// Subscribe requests in flight at once.
 const SUBSCRIBING: usize = 64;
+
+/// Messages that were waiting together share a reading of the clock, up to this many.
+const PER_READING: usize = 32;
 
 pub(crate) async fn run(bench: &BenchSubscribe, common: &Common, output: Output) -> anyhow::Result<Code> {
     let connections = bench.connections.unwrap_or(bench.subscribers).min(bench.subscribers);
@@ -73,9 +79,30 @@ async fn receive_all(
 async fn receive(mut subscription: Subscription, count: u64, tally: &RefCell<Tally>) -> anyhow::Result<()> {
     let mut publishers = Publishers::default();
     let mut distinct = 0;
+    let mut now = 0;
+    let mut since_reading = PER_READING;
     while distinct < count {
-        match subscription.next_run().await {
-            Some(RunEvent::Run(run)) => distinct += tally.borrow_mut().run(&run, &mut publishers),
+        let event = {
+            let mut next = pin!(subscription.next_run());
+            let noting_waits = poll_fn(|cx| {
+                let polled = next.as_mut().poll(cx);
+                if polled.is_pending() {
+                    since_reading = PER_READING;
+                }
+                polled
+            });
+            noting_waits.await
+        };
+        if since_reading >= PER_READING {
+            now = now_ns();
+            since_reading = 0;
+        }
+
+        match event {
+            Some(RunEvent::Run(run)) => {
+                since_reading += run.len();
+                distinct += tally.borrow_mut().run(&run, &mut publishers, now);
+            }
             Some(RunEvent::Lagged(missed)) => tally.borrow_mut().missed += missed,
             Some(_) => {}
             None => return Err(subscription.end_reason().unwrap_or(SubscribeError::Closed).into()),
@@ -101,21 +128,8 @@ async fn silence(tally: &RefCell<Tally>, bar: Option<&ProgressBar>) {
     }
 }
 
-/// One subscriber's arrivals per publisher. Publishers are few, so a linear search per run is enough.
-#[derive(Default)]
-struct Publishers(Vec<((PeerId, u64), Arrivals)>);
-
-impl Publishers {
-    fn of(&mut self, run: &Run) -> &mut Arrivals {
-        let key = (run.publisher(), run.instance());
-        let found = self.0.iter().position(|(known, _)| *known == key);
-        let index = found.unwrap_or_else(|| {
-            self.0.push((key, Arrivals::default()));
-            self.0.len() - 1
-        });
-        &mut self.0[index].1
-    }
-}
+/// One subscriber's arrivals, by the publisher's instance and identity.
+type Publishers = BTreeMap<(u64, PeerId), Arrivals>;
 
 /// Totals over all subscribers, which share one thread.
 #[derive(Default)]
@@ -132,9 +146,8 @@ struct Tally {
 
 impl Tally {
     /// Counts a run; returns how many of its messages were new.
-    fn run(&mut self, run: &Run, publishers: &mut Publishers) -> u64 {
-        let now = now_ns();
-        let arrivals = publishers.of(run);
+    fn run(&mut self, run: &Run, publishers: &mut Publishers, now: u64) -> u64 {
+        let arrivals = publishers.entry((run.instance(), run.publisher())).or_default();
         let before = (arrivals.duplicated, arrivals.reordered);
         let (mut messages, mut bytes) = (0, 0);
         for message in run {
@@ -156,7 +169,7 @@ impl Tally {
         if self.first_ns == 0 {
             self.first_ns = now;
         }
-        self.last_ns = now;
+        self.last_ns = self.last_ns.max(now);
         messages - duplicated
     }
 

@@ -78,7 +78,7 @@ impl Connection {
             let now = now_ns();
             while let Some(op) = wire::next_op(&mut input)? {
                 match op {
-                    Op::Message { subscription, payload } => {
+                    Op::Message { subscription, payload, .. } => {
                         receipts.take(subscription as usize, payload, now);
                     }
                     Op::Ping => self.stream.send(b"PONG\r\n")?,

@@ -41,7 +41,7 @@ pub fn round_trip(stream: &mut Stream) -> anyhow::Result<()> {
 /// One thing the server sent.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Op<'a> {
-    Message { subscription: u64, payload: &'a [u8] },
+    Message { subscription: u64, reply: &'a [u8], payload: &'a [u8] },
     Ping,
     Error(&'a [u8]),
     Other,
@@ -53,11 +53,11 @@ pub fn next_op<'a>(input: &mut &'a [u8]) -> anyhow::Result<Option<Op<'a>>> {
     let Some(end) = memchr(b'\n', whole) else { return Ok(None) };
     let (line, rest) = (whole[..end].trim_ascii_end(), &whole[end + 1..]);
     if let Some(head) = line.strip_prefix(b"MSG ") {
-        let (subscription, len) = message_head(head).context("a message head that is not one")?;
+        let (subscription, reply, len) = message_head(head).context("a message head that is not one")?;
         let Some(payload) = rest.get(..len) else { return Ok(None) };
         let Some(rest) = rest.get(len + 2..) else { return Ok(None) };
         *input = rest;
-        return Ok(Some(Op::Message { subscription, payload }));
+        return Ok(Some(Op::Message { subscription, reply, payload }));
     }
     *input = rest;
     Ok(Some(match line {
@@ -67,16 +67,18 @@ pub fn next_op<'a>(input: &mut &'a [u8]) -> anyhow::Result<Option<Op<'a>>> {
     }))
 }
 
-/// Subscription and length of `subject sid [reply] length`.
-fn message_head(head: &[u8]) -> Option<(u64, usize)> {
+/// Subscription, reply subject and length of `subject sid [reply] length`.
+fn message_head(head: &[u8]) -> Option<(u64, &[u8], usize)> {
     let after_subject = memchr(b' ', head)? + 1;
     let (subscription, rest) = number(&head[after_subject..]);
     let mut length = rest.strip_prefix(b" ")?;
+    let mut reply = &length[..0];
     if let Some(space) = memchr(b' ', length) {
+        reply = &length[..space];
         length = &length[space + 1..];
     }
     let (length, rest) = number(length);
-    rest.is_empty().then_some((subscription, length as usize))
+    rest.is_empty().then_some((subscription, reply, length as usize))
 }
 
 /// The number `text` begins with, and what follows it.
@@ -101,8 +103,8 @@ mod tests {
         let mut input = &text[..];
         let mut next = || next_op(&mut input).unwrap();
         assert_eq!(next(), Some(Op::Ping));
-        assert_eq!(next(), Some(Op::Message { subscription: 17, payload: b"hello" }));
-        assert_eq!(next(), Some(Op::Message { subscription: 2, payload: b"" }));
+        assert_eq!(next(), Some(Op::Message { subscription: 17, reply: b"", payload: b"hello" }));
+        assert_eq!(next(), Some(Op::Message { subscription: 2, reply: b"re.ply", payload: b"" }));
         assert_eq!(next(), Some(Op::Other));
         assert_eq!(next(), Some(Op::Error(b"-ERR 'x'")));
         assert_eq!(next(), None);
