@@ -8,7 +8,7 @@ use sinew_topic::Topic;
 
 use crate::access::tables;
 use crate::hub::PubSub;
-use crate::route::Route;
+use crate::route::Plan;
 use crate::sightings::{LastMessage, is_listed};
 
 /// While it exists, the node notes what its own clients publish. From [`PubSub::record`].
@@ -73,6 +73,6 @@ impl PubSub {
     /// The subscriptions in the realm that match a topic. A queue group counts once. Leaves the route cache as it is.
     pub fn listeners(&self, topic: &Topic) -> u64 {
         let matched = self.0.shards[self.0.shard_index(topic.as_str())].matching(topic);
-        Route::new(topic.clone(), Arc::default(), matched, self.0.workers.len(), Arc::default()).matched()
+        Plan::new(topic, Arc::default(), matched, self.0.workers.len()).matched()
     }
 }

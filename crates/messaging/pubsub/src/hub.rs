@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use hashbrown::HashMap;
+use hashbrown::{DefaultHashBuilder, HashMap};
 use lru::LruCache;
 use parking_lot::{Mutex, RwLock};
 use sinew_core::{Budget, Interval};
@@ -52,7 +52,7 @@ pub(crate) struct Hub {
     pub(crate) workers: Vec<Arc<Worker>>,
     tasks: Vec<JoinHandle<()>>,
     pulses: Vec<Pulse>,
-    hasher: RandomState,
+    hasher: DefaultHashBuilder,
     pub(crate) next_key: AtomicU64,
     pub(crate) next_node: AtomicU64,
     pub(crate) next_queue: AtomicU64,
@@ -150,7 +150,7 @@ impl PubSub {
             workers,
             tasks,
             pulses,
-            hasher: RandomState::new(),
+            hasher: DefaultHashBuilder::default(),
             next_key: AtomicU64::new(0),
             // 0 is this node.
             next_node: AtomicU64::new(1),
@@ -244,12 +244,12 @@ impl Hub {
     /// A random initial value for a counter, so that other nodes can tell a new counter from the one it replaces. It is
     /// low enough that the counter does not overflow.
     pub(crate) fn random_start(&self) -> u64 {
-        self.hasher.hash_one(self.next_key.fetch_add(1, Ordering::Relaxed)) >> 1
+        RandomState::new().hash_one(self.next_key.fetch_add(1, Ordering::Relaxed)) >> 1
     }
 
     /// The shard of a topic.
     pub(crate) fn shard_index(&self, topic: &str) -> usize {
-        let first = topic.split('.').next().unwrap_or(topic);
+        let first = topic.as_bytes().split(|byte| *byte == b'.').next().unwrap_or_default();
         (self.hasher.hash_one(first) % self.shards.len() as u64) as usize
     }
 
@@ -263,21 +263,22 @@ impl Hub {
 
     /// The current route of a topic.
     pub(crate) fn route(&self, topic: &Topic) -> Arc<Route> {
-        self.look_up(topic).0
+        self.look_up(topic, None).0
     }
 
-    /// The current route of a topic, and whether it was cached. A cache miss can be slow.
-    pub(crate) fn look_up(&self, topic: &Topic) -> (Arc<Route>, bool) {
-        let LockedRoute { route, cached, state } = self.find(topic);
+    /// The current route of a topic, and whether finding it may have taken milliseconds.
+    pub(crate) fn look_up(&self, topic: &Topic, now: Option<Instant>) -> (Arc<Route>, bool) {
+        let shard = &self.shards[self.shard_index(topic.as_str())];
+        let LockedRoute { route, cached, was_slow, state } = shard.route(topic, self.workers.len(), now);
         drop(state);
         let counters = &self.route_cache;
         if cached { &counters.hits } else { &counters.misses }.inc();
-        (route, cached)
+        (route, was_slow)
     }
 
     /// The current route of a topic, with the state of its shard locked.
     pub(crate) fn find(&self, topic: &Topic) -> LockedRoute<'_> {
-        self.shards[self.shard_index(topic.as_str())].route(topic, self.workers.len())
+        self.shards[self.shard_index(topic.as_str())].route(topic, self.workers.len(), None)
     }
 
     /// Notes the time of a message that starts on this node, for subscribers that it has yet to learn of.
@@ -285,7 +286,7 @@ impl Hub {
     pub(crate) fn note_published(&self, route: &Route, now: Instant) {
         if !route.counts.last.note(self.started, now) {
             let shard = &self.shards[self.shard_index(route.topic.as_str())];
-            shard.state.lock().routes.evicted.note(self.started, now);
+            shard.state.lock().routes.others.last.note(self.started, now);
         }
     }
 

@@ -45,6 +45,7 @@ mod open_requests;
 mod overlooked;
 mod oversized;
 mod persistent;
+mod plans;
 mod publisher;
 mod reach;
 mod realm;

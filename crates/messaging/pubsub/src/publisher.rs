@@ -258,8 +258,8 @@ impl Publisher {
         self.delivery.is_blocked() || !self.waiting.is_empty()
     }
 
-    /// Whether a route had to be built since the last call. That can take milliseconds instead of the usual
-    /// microseconds, so the caller should check whether to yield.
+    /// Whether a plan was built, or many patterns were searched, since the last call.
+    /// That can take milliseconds instead of the usual microseconds, so the caller should check whether to yield.
     pub const fn has_searched(&mut self) -> bool {
         std::mem::replace(&mut self.searched, false)
     }
@@ -340,7 +340,7 @@ impl Publisher {
             self.hub.shared.metrics.duplicates.inc_by(u64::from(duplicates));
             (route, Parts::Split(slices), duplicates)
         } else {
-            let route = reply_route.unwrap_or_else(|| self.find_route(&run.topic));
+            let route = reply_route.unwrap_or_else(|| self.find_route(&run.topic, Some(now)));
             (route, Parts::Whole([self.slice_of(run, &audience).0]), 0)
         };
         if matches!(audience, Audience::Realm) && !sinew_topic::is_internal(route.topic.as_str()) {
@@ -428,15 +428,15 @@ impl Publisher {
 
     /// The caller puts the route back into `last_route`.
     #[inline]
-    fn find_route(&mut self, topic: &Topic) -> Arc<Route> {
+    fn find_route(&mut self, topic: &Topic, now: Option<Instant>) -> Arc<Route> {
         match self.last_route.take() {
             Some(route) if route.topic.is(topic) && route.is_current() => {
                 self.hub.route_cache.hits.inc();
                 route
             }
             _ => {
-                let (route, cached) = self.hub.look_up(topic);
-                self.searched |= !cached;
+                let (route, was_slow) = self.hub.look_up(topic, now);
+                self.searched |= was_slow;
                 route
             }
         }

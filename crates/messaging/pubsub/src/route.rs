@@ -3,6 +3,7 @@
 mod special;
 mod thinning;
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -26,11 +27,47 @@ use crate::subscription::spec::Owner;
 /// A route with at least this many non-blocking direct subscriptions is served by the delivery workers.
 const WIDE: usize = 128;
 
-/// The subscribers of one topic, valid for one generation of its shard. Immutable, and shared by all publishers.
+/// A topic and its subscribers. Immutable, and shared by all publishers.
 #[derive(Debug)]
 pub(crate) struct Route {
     pub(crate) topic: Topic,
-    /// The generation counter of the topic's shard, and its value when the route was built.
+    pub(crate) counts: Arc<TopicCounts>,
+    pub(crate) plan: Arc<Plan>,
+}
+
+impl Deref for Route {
+    type Target = Plan;
+
+    fn deref(&self) -> &Plan {
+        &self.plan
+    }
+}
+
+impl Route {
+    pub(crate) fn count_published(&self, messages: u64) {
+        self.counts.published.fetch_add(messages, Ordering::Relaxed);
+        if self.matched() == 0 {
+            self.counts.unheard.fetch_add(messages, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Everything about a topic that its plan depends on, within one generation of its shard.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct PlanKey {
+    /// The keys of the subscriptions that may receive the topic, and of the matching patterns of other nodes.
+    pub(crate) subscribers: Vec<u64>,
+    /// If a stream stores the topic, whether publishers wait for that.
+    pub(crate) waits: Option<bool>,
+    pub(crate) is_inbox: bool,
+}
+
+/// Subscribers, arranged for delivery. Valid for one generation of their shard.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    /// Set if all topics with this key may share the plan.
+    pub(crate) key: Option<PlanKey>,
+    /// The generation counter of the shard, and its value when the plan was built.
     shard: Arc<AtomicU64>,
     generation: u64,
     /// Local direct subscriptions: first those with policy `block`, then the others sorted by worker.
@@ -47,14 +84,13 @@ pub(crate) struct Route {
     pub(crate) absent: Option<SuspendedMatches>,
     /// Subscriptions outside of queue groups on other nodes.
     remote_direct: u64,
-    pub(crate) counts: Arc<TopicCounts>,
     pub(crate) stored: Option<Stored>,
-    /// The matches that this route was built from. Kept only if a subscription has `no_local`: when that client
+    /// The matches that it was built from. Kept only if a subscription has `no_local`: when that client
     /// publishes, it needs a separate route that omits its own subscription.
     with_echo: Option<Box<Matched>>,
     /// A local subscription has skipped a forwarded message because of its interval, so the sender could send fewer.
     has_surplus: AtomicBool,
-    /// The numbers of the nodes that were asked to thin this topic since the route was built.
+    /// The numbers of the nodes that were asked to thin its topics.
     asked: Mutex<Vec<u64>>,
 }
 
@@ -107,14 +143,9 @@ pub(crate) struct Interested {
     pub(crate) mark: Option<Mark>,
 }
 
-impl Route {
-    pub(crate) fn new(
-        topic: Topic,
-        shard: Arc<AtomicU64>,
-        matched: Matched,
-        workers: usize,
-        counts: Arc<TopicCounts>,
-    ) -> Self {
+impl Plan {
+    /// `topic` decides only which member of each queue group has the first turn.
+    pub(crate) fn new(topic: &Topic, shard: Arc<AtomicU64>, matched: Matched, workers: usize) -> Self {
         let with_echo = matched.local.iter().any(|local| local.spec.no_local).then(|| Box::new(matched.clone()));
         let (mut direct, mut absent) = (Vec::with_capacity(matched.local.len()), Vec::new());
         let mut by_group = ByGroup::new();
@@ -139,11 +170,11 @@ impl Route {
         let blocking = starts[0];
         let generation = shard.load(Ordering::Acquire);
         let group =
-            |(name, (members, remotes))| Group::new(name, members, remotes).with_first_turn((&topic, generation));
+            |(name, (members, remotes))| Group::new(name, members, remotes).with_first_turn((topic, generation));
         let groups = by_group.into_iter().map(group).collect();
         let absent = (!absent.is_empty()).then(|| SuspendedMatches::new(absent));
         Self {
-            topic,
+            key: None,
             shard,
             generation,
             direct,
@@ -154,7 +185,6 @@ impl Route {
             away,
             absent,
             remote_direct,
-            counts,
             stored: matched.stored,
             with_echo,
             has_surplus: AtomicBool::new(false),
@@ -244,13 +274,6 @@ impl Route {
             Some(Arc::new(Recipients { groups, listeners, ..remote.no_recipients() }))
         };
         self.away.iter().find_map(|node| Some((&node.0, find(node)?)))
-    }
-
-    pub(crate) fn count_published(&self, messages: u64) {
-        self.counts.published.fetch_add(messages, Ordering::Relaxed);
-        if self.matched() == 0 {
-            self.counts.unheard.fetch_add(messages, Ordering::Relaxed);
-        }
     }
 }
 

@@ -2,16 +2,20 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use lru::LruCache;
 use sinew_topic::Topic;
 
-use crate::last_published::LastPublished;
-use crate::route::Route;
+use crate::route::{Plan, Route, TopicCounts};
 
 /// The average number of subscribers per route that a full cache allows: 2 KiB of references.
 const TARGETS_PER_ROUTE: usize = 256;
+
+/// A full cache takes this many new topics per [`TURNOVER_TIME`]. Topics that come faster would displace each other before
+/// their second message, and that costs more than matching them again.
+const TURNOVER: u32 = 1_024;
+const TURNOVER_TIME: Duration = Duration::from_millis(100);
 
 /// An LRU cache of one shard's routes.
 ///
@@ -23,8 +27,11 @@ pub(crate) struct RouteCache {
     routes: LruCache<Topic, Arc<Route>>,
     targets: usize,
     all: Arc<RouteTotals>,
-    /// Stands for all topics that have left the cache.
-    pub(crate) evicted: LastPublished,
+    /// Stands for all topics that have left the cache, or found no room in it.
+    pub(crate) others: Arc<TopicCounts>,
+    /// How many more topics may displace another, and until when.
+    turnover: u32,
+    turnover_until: Option<Instant>,
 }
 
 /// The routes of all shards together.
@@ -62,23 +69,67 @@ impl RouteTotals {
             targets: AtomicUsize::new(0),
         }
     }
-
-    fn is_full(&self) -> bool {
-        self.max.is_below(self.routes.load(Ordering::Relaxed), self.targets.load(Ordering::Relaxed))
-    }
 }
 
 impl RouteCache {
     pub(crate) fn new(all: Arc<RouteTotals>) -> Self {
-        Self { routes: LruCache::unbounded(), targets: 0, all, evicted: LastPublished::default() }
+        Self {
+            routes: LruCache::unbounded(),
+            targets: 0,
+            all,
+            others: Arc::default(),
+            turnover: 0,
+            turnover_until: None,
+        }
     }
 
     pub(crate) fn get(&mut self, topic: &Topic) -> Option<&Arc<Route>> {
         self.routes.get(topic)
     }
 
+    /// Makes a topic's route, and caches it if that is worthwhile. `counts` are those of its stale route, if it has one.
+    pub(crate) fn add(
+        &mut self,
+        topic: Topic,
+        plan: Arc<Plan>,
+        counts: Option<Arc<TopicCounts>>,
+        now: Instant,
+    ) -> Arc<Route> {
+        // Most inbox names are used once, and would only displace other routes.
+        if sinew_topic::is_inbox(topic.as_str()) {
+            return Arc::new(Route { topic, counts: Arc::default(), plan });
+        }
+        if counts.is_none() && self.is_over_with(1, plan.targets()) && !self.may_displace(now) {
+            return Arc::new(Route { topic, counts: Arc::clone(&self.others), plan });
+        }
+
+        let route = Arc::new(Route { topic, counts: counts.unwrap_or_default(), plan });
+        self.put(Arc::clone(&route));
+        route
+    }
+
+    /// Whether the shard and the node would both be over their limits with this much more.
+    fn is_over_with(&self, routes: usize, targets: usize) -> bool {
+        let all = &self.all;
+        all.per_shard.is_below(self.routes.len() + routes, self.targets + targets)
+            && all
+                .max
+                .is_below(all.routes.load(Ordering::Relaxed) + routes, all.targets.load(Ordering::Relaxed) + targets)
+    }
+
+    fn may_displace(&mut self, now: Instant) -> bool {
+        if self.turnover_until.is_none_or(|until| until <= now) {
+            self.turnover = TURNOVER;
+            self.turnover_until = Some(now + TURNOVER_TIME);
+        }
+
+        let may = self.turnover > 0;
+        self.turnover -= u32::from(may);
+        may
+    }
+
     /// Inserts or replaces a route, and evicts others as needed. The new route always stays.
-    pub(crate) fn put(&mut self, route: Arc<Route>) {
+    fn put(&mut self, route: Arc<Route>) {
         let targets = route.targets();
         self.targets += targets;
         self.all.targets.fetch_add(targets, Ordering::Relaxed);
@@ -88,16 +139,15 @@ impl RouteCache {
             self.forget(&replaced);
             // Two publishers have built the topic's first route at once.
             if Arc::as_ptr(&replaced.counts) != counts {
-                replaced.counts.last.close(&self.evicted);
+                replaced.counts.last.close(&self.others.last);
             }
         }
         while self.routes.len() > 1
-            && self.all.per_shard.is_below(self.routes.len(), self.targets)
-            && self.all.is_full()
+            && self.is_over_with(0, 0)
             && let Some((_, oldest)) = self.routes.pop_lru()
         {
             self.forget(&oldest);
-            oldest.counts.last.close(&self.evicted);
+            oldest.counts.last.close(&self.others.last);
         }
     }
 
@@ -111,7 +161,7 @@ impl RouteCache {
     /// When this node last published on each cached topic, and on any other.
     pub(crate) fn last_published(&self, start: Instant) -> (Vec<(Topic, Instant)>, Option<Instant>) {
         let last = |route: &Arc<Route>| route.counts.last.get(start).map(|at| (route.topic.clone(), at));
-        (self.iter().filter_map(last).collect(), self.evicted.get(start))
+        (self.iter().filter_map(last).collect(), self.others.last.get(start))
     }
 
     /// The most recently used first.

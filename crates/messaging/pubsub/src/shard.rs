@@ -10,13 +10,17 @@ use sinew_topic::{Pattern, PatternTrie, Topic};
 
 use crate::inbox;
 use crate::persistent::table::{Persistence, Table};
+use crate::plans::Plans;
 use crate::reach::NodeInterest;
 use crate::retained::local::{Retained, RetainedTotals};
 use crate::retained::replay::Replay;
-use crate::route::{Interested, Matched, Route};
+use crate::route::{Interested, Matched, Plan, PlanKey, Route};
 use crate::route_cache::{RouteCache, RouteTotals};
 use crate::stored::topics::StoredTopics;
 use crate::subscription::Subscription;
+
+/// With up to this many patterns, even the worst match takes only microseconds.
+const FEW_PATTERNS: usize = 256;
 
 /// The topics whose first token hashes to this shard, and every pattern that could match one of them.
 #[derive(Debug)]
@@ -42,6 +46,7 @@ struct Patterns {
 #[derive(Debug)]
 pub(crate) struct ShardState {
     pub(crate) routes: RouteCache,
+    plans: Plans,
     pub(crate) retained: Retained,
     pub(crate) persistent: Table,
 }
@@ -51,6 +56,8 @@ pub(crate) struct LockedRoute<'a> {
     pub(crate) route: Arc<Route>,
     /// Whether it came from the cache.
     pub(crate) cached: bool,
+    /// Whether finding it may have taken milliseconds.
+    pub(crate) was_slow: bool,
     pub(crate) state: MutexGuard<'a, ShardState>,
 }
 
@@ -68,30 +75,44 @@ impl Shard {
         };
         let state = ShardState {
             routes: RouteCache::new(Arc::clone(routes)),
+            plans: Plans::new(),
             retained: Retained::new(Arc::clone(retained)),
             persistent: Table::new(Arc::clone(persistence)),
         };
         Self { generation: Arc::default(), patterns: RwLock::new(patterns), state: Mutex::new(state) }
     }
 
-    /// Returns the cached route of a topic if it is current, and otherwise builds a new one.
-    pub(crate) fn route(&self, topic: &Topic, workers: usize) -> LockedRoute<'_> {
+    /// Returns the cached route of a topic if it is current, and otherwise makes a new one. Without `now`, that reads
+    /// the clock.
+    pub(crate) fn route(&self, topic: &Topic, workers: usize, now: Option<Instant>) -> LockedRoute<'_> {
         let mut state = self.state.lock();
-        let known = state.routes.get(topic).map(Arc::clone);
-        if let Some(route) = known.as_ref().filter(|route| route.is_current()) {
-            return LockedRoute { route: Arc::clone(route), cached: true, state };
-        }
+        let counts = match state.routes.get(topic) {
+            Some(route) if route.is_current() => {
+                return LockedRoute { route: Arc::clone(route), cached: true, was_slow: false, state };
+            }
+            stale => stale.map(|stale| Arc::clone(&stale.counts)),
+        };
         drop(state);
-        let counts = known.map(|stale| Arc::clone(&stale.counts)).unwrap_or_default();
+
         let patterns = self.patterns.read();
-        let route = Route::new(topic.clone(), Arc::clone(&self.generation), patterns.matching(topic), workers, counts);
-        let route = Arc::new(route);
+        let (key, matched) = patterns.search(topic);
         let mut state = self.state.lock();
-        // Most inbox names are used once, and would only displace other routes.
-        if !sinew_topic::is_inbox(topic.as_str()) {
-            state.routes.put(Arc::clone(&route));
-        }
-        LockedRoute { route, cached: false, state }
+        let shared = key.as_ref().and_then(|key| state.plans.get(key));
+        let was_slow = shared.is_none() || patterns.trie.len() > FEW_PATTERNS;
+
+        let plan = shared.unwrap_or_else(|| {
+            let plan = MutexGuard::unlocked(&mut state, || {
+                let matched = matched.or_else(|| Some(patterns.resolve(topic, &key.as_ref()?.subscribers)));
+                let mut plan = Plan::new(topic, Arc::clone(&self.generation), matched.unwrap_or_default(), workers);
+                plan.key = key;
+                Arc::new(plan)
+            });
+            state.plans.insert(&plan);
+            plan
+        });
+
+        let route = state.routes.add(topic.clone(), plan, counts, now.unwrap_or_else(Instant::now));
+        LockedRoute { route, cached: false, was_slow, state }
     }
 
     pub(crate) fn matching(&self, topic: &Topic) -> Matched {
@@ -201,12 +222,43 @@ impl Patterns {
     }
 
     fn matching(&self, topic: &Topic) -> Matched {
-        let mut matched = Matched::default();
-        self.trie.for_each_match(topic.as_str(), |key| match self.subscriptions.get(&key) {
-            Some(subscription) if subscription.may_receive(topic) => matched.local.push(Arc::clone(subscription)),
-            Some(_) => {}
-            None => matched.remote.extend(self.interests.get(&key).cloned()),
+        self.resolve(topic, &self.subscribers(topic))
+    }
+
+    /// The key of a topic's plan, or its subscribers, or both.
+    fn search(&self, topic: &Topic) -> (Option<PlanKey>, Option<Matched>) {
+        if !sinew_topic::is_inbox(topic.as_str()) {
+            let waits = self.stored.waits(topic.as_str());
+            return (Some(PlanKey { subscribers: self.subscribers(topic), waits, is_inbox: false }), None);
+        }
+
+        // Who may read an inbox depends on the logins as they are now, so the key names only those who remain.
+        let matched = self.matching(topic);
+        let subscribers = matched.local.iter().map(|subscription| subscription.key).collect();
+        let key = matched.remote.is_empty().then_some(PlanKey { subscribers, waits: None, is_inbox: true });
+        (key, Some(matched))
+    }
+
+    /// The keys of the subscriptions that may receive a topic, and of the matching patterns of other nodes.
+    fn subscribers(&self, topic: &Topic) -> Vec<u64> {
+        let mut keys = Vec::new();
+        self.trie.for_each_match(topic.as_str(), |key| {
+            if self.subscriptions.get(&key).is_none_or(|subscription| subscription.may_receive(topic)) {
+                keys.push(key);
+            }
         });
+        keys
+    }
+
+    fn resolve(&self, topic: &Topic, subscribers: &[u64]) -> Matched {
+        let mut matched = Matched::default();
+        for key in subscribers {
+            match self.subscriptions.get(key) {
+                Some(subscription) => matched.local.push(Arc::clone(subscription)),
+                None => matched.remote.extend(self.interests.get(key).cloned()),
+            }
+        }
+
         self.stored.separate(topic, &mut matched);
         inbox::keep_private(topic, &mut matched);
         matched

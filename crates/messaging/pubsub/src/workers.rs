@@ -100,14 +100,14 @@ impl Worker {
 
 async fn deliver(jobs: &[Job], worker: usize) {
     let mut turn = TimeSlice::begin();
-    for same_route in jobs.chunk_by(|a, b| Arc::ptr_eq(&a.route, &b.route)) {
-        for portion in same_route[0].route.worker(worker).chunks(CLOCK_CHECK_EVERY) {
+    for same_plan in jobs.chunk_by(|a, b| Arc::ptr_eq(&a.route.plan, &b.route.plan)) {
+        for portion in same_plan[0].route.worker(worker).chunks(CLOCK_CHECK_EVERY) {
             for subscription in portion {
                 if subscription.every().is_zero() {
-                    subscription.push(same_route.iter().map(|job| job.slice.clone()));
+                    subscription.push(same_plan.iter().map(|job| job.slice.clone()));
                     continue;
                 }
-                for Job { slice, route } in same_route {
+                for Job { slice, route } in same_plan {
                     if !route.count_thinned(slice, subscription.thin(slice)) {
                         subscription.push([slice.clone()]);
                     }

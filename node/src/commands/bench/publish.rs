@@ -167,13 +167,7 @@ impl Load<'_> {
     }
 
     /// Picks the publisher of message `number`, and writes its sequence number and due time into the payload.
-    fn turn<'p>(
-        &self,
-        publishers: &'p [Source],
-        schedule: Schedule,
-        number: u64,
-        payload: &mut [u8],
-    ) -> &'p Publisher {
+    fn turn<'p>(&self, publishers: &'p [Source], schedule: Schedule, number: u64, payload: &mut [u8]) -> &'p Publisher {
         let n = publishers.len() as u64;
         let publisher = &publishers[(number % n) as usize];
         publisher.write(payload, schedule.due_ns(number), number / n);

@@ -24,12 +24,12 @@ impl Publisher {
         // copy for other subscribers may have brought the same ids here.
         let any_id = slice.run().any_id && !slice.is_passed_on();
         if !any_id && !retain {
-            return (self.find_route(&slice.run().topic), vec![slice], 0);
+            return (self.find_route(&slice.run().topic, Some(now)), vec![slice], 0);
         }
         let topic = slice.run().topic.clone();
         // One lock covers route and retained value, so a new subscription gets the message exactly once.
-        let LockedRoute { route, mut state, cached } = self.hub.find(&topic);
-        self.searched |= !cached;
+        let LockedRoute { route, mut state, was_slow, .. } = self.hub.find(&topic);
+        self.searched |= was_slow;
         if required && route.matched() == 0 {
             return (route, Vec::new(), 0);
         }

@@ -19,8 +19,10 @@ impl Publisher {
     /// The number of those subscribers. A queue group counts as one, and so does a stream.
     pub fn subscribers(&mut self, topic: &Topic) -> u64 {
         let route = match reply::parse(topic) {
-            Some((node, address)) => self.reply_route(node, &address).unwrap_or_else(|| self.find_route(&address)),
-            None => self.find_route(topic),
+            Some((node, address)) => {
+                self.reply_route(node, &address).unwrap_or_else(|| self.find_route(&address, None))
+            }
+            None => self.find_route(topic, None),
         };
         let route = self.without_echo(route);
         self.last_route.insert(route).matched()

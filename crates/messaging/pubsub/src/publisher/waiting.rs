@@ -121,7 +121,7 @@ impl Drop for Publisher {
             if let Waiting::Run(PendingRun { run, audience, .. }) = waiting
                 && self.check(&run.topic).is_ok()
             {
-                let route = self.find_route(&run.topic);
+                let route = self.find_route(&run.topic, None);
                 let mut slices = [Slice::whole(Arc::new(run))];
                 if let Some(stored) = &self.without_echo(Arc::clone(&route)).stored {
                     self.store(stored, slices[0].clone(), &mut slices);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use sinew_topic::Topic;
 
-use super::{Interested, Matched, Part, Route, are_joined};
+use super::{Interested, Matched, Part, Plan, Route, are_joined};
 use crate::client::ClientState;
 use crate::node::Remote;
 use crate::reach::NodeInterest;
@@ -57,13 +57,14 @@ impl Route {
     }
 
     fn rebuild(&self, matched: Matched) -> Arc<Self> {
-        let (shard, workers, counts) = (Arc::clone(&self.shard), self.starts.len() - 1, Arc::clone(&self.counts));
-        let route = Self::new(self.topic.clone(), shard, matched, workers, counts);
+        let plan = Plan::new(&self.topic, Arc::clone(&self.shard), matched, self.starts.len() - 1);
         // A publisher that alternates between topics gets a new route each time, and must not always start with the
         // same member.
         let turn = self.counts.published.load(Ordering::Relaxed) as usize;
-        route.groups.iter().for_each(|group| group.set_turn(turn));
-        Arc::new(Self { generation: self.generation, with_echo: None, ..route })
+        plan.groups.iter().for_each(|group| group.set_turn(turn));
+
+        let plan = Arc::new(Plan { generation: self.generation, with_echo: None, ..plan });
+        Arc::new(Self { topic: self.topic.clone(), counts: Arc::clone(&self.counts), plan })
     }
 
     /// The route of a reply to the node of its requester, if that is known, and to `matched`. It is never current.
@@ -77,7 +78,9 @@ impl Route {
             mark: None,
         });
         matched.remote.extend(node);
-        Self { generation: u64::MAX, ..Self::new(topic, Arc::default(), matched, workers, Arc::default()) }
+
+        let plan = Plan { generation: u64::MAX, ..Plan::new(&topic, Arc::default(), matched, workers) };
+        Self { topic, counts: Arc::default(), plan: Arc::new(plan) }
     }
 
     /// The direct subscriptions of one client, and one of its members in each queue group.
