@@ -73,6 +73,7 @@ impl Pair {
             messages: self.messages,
             first_seq: 1,
             any_headers: false,
+            topics: None,
             any_id: false,
             received: now,
             expires: None,

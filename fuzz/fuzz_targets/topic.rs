@@ -3,9 +3,15 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sinew_topic::{Pattern, PatternTrie, Topic, validate_topic};
+use sinew_topic::{Pattern, PatternTrie, Topic, TopicList, validate_topic};
 
 fuzz_target!(|script: &str| {
+    if let Some(list) = TopicList::parse(script, script.split(' ').count()) {
+        for (message, name) in script.split(' ').enumerate() {
+            assert_eq!(Topic::parse(name), Ok(list.topic(message)));
+        }
+    }
+
     let mut trie = PatternTrie::new();
     let mut model: Vec<(Pattern, usize)> = Vec::new();
     // Few values, so that pairs repeat and patterns share.

@@ -363,6 +363,7 @@ mod tests {
         Entry { id: &[], headers: &[], payload: &[0; 92] }.encode(&mut entries);
         Arc::new(RunData {
             topic: Topic::parse("a").expect("is a topic"),
+            topics: None,
             publisher: PeerId::from_public_key([1; 32]),
             instance: 1,
             first_seq: seq,

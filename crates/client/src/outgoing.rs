@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 use sinew_link::{LinkError, LinkWriter};
+use sinew_topic::TopicList;
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::{self, Flags, PublishHeader};
 use sinew_wire::{Control, FrameLimits, HEADER_LEN, MAX_RUN_BYTES, MAX_RUN_MESSAGES, encode_control};
@@ -41,14 +42,16 @@ impl RunOptions {
 
 /// Frames that wait to be written, one after the other in one buffer.
 ///
-/// The last frame may be an *open run*, which grows while messages share its topic and options. Its header is rewritten
-/// when the run is closed and its length is known. A batch is therefore one chunk, however often the topic changes.
+/// The last frame may be an *open run*, which grows while messages share its options, and either share its topic or can
+/// be mixed. Its header is rewritten when the run is closed and its length is known. A batch is therefore one chunk.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     bytes: BytesMut,
     open: Option<OpenRun>,
     /// Scratch space for encoding a header.
     header: BytesMut,
+    /// The node takes runs with a topic for each message.
+    pub(crate) may_mix: bool,
 }
 
 #[derive(Debug)]
@@ -58,7 +61,10 @@ struct OpenRun {
     messages: usize,
     /// Where the frame begins.
     start: usize,
+    /// Of the first message, whose topic is in the frame.
     topic_len: usize,
+    /// The topics of all messages, once there is more than one.
+    mixed: Option<TopicList>,
 }
 
 impl OpenRun {
@@ -70,6 +76,10 @@ impl OpenRun {
 
     const fn entries_at(&self) -> usize {
         self.topic_at() + self.topic_len
+    }
+
+    fn first_topic<'a>(&self, batch: &'a [u8]) -> &'a str {
+        std::str::from_utf8(&batch[self.topic_at()..self.entries_at()]).expect("was written as text")
     }
 
     fn encode_header(&self, topic: &str, len: usize, out: &mut BytesMut) {
@@ -96,20 +106,44 @@ impl Batch {
         match &mut self.open {
             Some(run)
                 if run.options == options
+                    && run.mixed.is_none()
                     && run.messages < MAX_RUN_MESSAGES
                     && self.bytes.len() - run.entries_at() + entry.encoded_len() <= options.run_bytes()
                     && self.bytes[run.topic_at()..run.entries_at()] == *topic.as_bytes() =>
             {
                 run.messages += 1;
             }
-            _ => self.open_run(topic, options, seq),
+            _ => {
+                if !self.mix(topic, options, entry) {
+                    self.open_run(topic, options, seq);
+                }
+            }
         }
         entry.encode(&mut self.bytes);
     }
 
+    /// Adds a message's topic to those of the open run, if they can be mixed.
+    fn mix(&mut self, topic: &str, options: RunOptions, entry: &Entry<'_>) -> bool {
+        let Some(run) = self.open.as_mut().filter(|run| self.may_mix && run.options == options) else { return false };
+        if options.flags != Flags::default() || !entry.mixes_with(self.bytes.len() - run.entries_at()) {
+            return false;
+        }
+
+        let is_added = match &mut run.mixed {
+            Some(list) => list.push(topic),
+            None => {
+                run.mixed = TopicList::begin(run.first_topic(&self.bytes), run.messages, topic);
+                run.mixed.is_some()
+            }
+        };
+        run.messages += usize::from(is_added);
+        is_added
+    }
+
     fn open_run(&mut self, topic: &str, options: RunOptions, first_seq: u64) {
         self.close_run();
-        let run = OpenRun { options, first_seq, messages: 1, start: self.bytes.len(), topic_len: topic.len() };
+        let run =
+            OpenRun { options, first_seq, messages: 1, start: self.bytes.len(), topic_len: topic.len(), mixed: None };
         run.encode_header(topic, 0, &mut self.bytes);
         self.open = Some(run);
     }
@@ -118,10 +152,17 @@ impl Batch {
     pub(crate) fn close_run(&mut self) {
         let Some(run) = self.open.take() else { return };
         let Self { bytes, header: encoded, .. } = self;
-        let topic = std::str::from_utf8(&bytes[run.topic_at()..run.entries_at()]).expect("was written as text");
+        let topics = run.mixed.as_ref().map_or_else(|| run.first_topic(bytes), TopicList::as_str);
+        let entries = run.entries_at()..bytes.len();
         encoded.clear();
-        run.encode_header(topic, bytes.len() - run.entries_at(), encoded);
-        bytes[run.start..run.entries_at()].copy_from_slice(encoded);
+        run.encode_header(topics, entries.len(), encoded);
+
+        let header = run.start..run.start + encoded.len();
+        if run.mixed.is_some() {
+            bytes.resize(header.end + entries.len(), 0);
+            bytes.copy_within(entries, header.end);
+        }
+        bytes[header].copy_from_slice(encoded);
     }
 
     /// Appends a control frame behind everything published so far.
@@ -146,7 +187,7 @@ impl Batch {
     /// Frees the buffer if it is empty.
     pub(crate) fn shrink(&mut self) {
         if self.bytes.is_empty() {
-            *self = Self::default();
+            *self = Self { may_mix: self.may_mix, ..Self::default() };
         }
     }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use serde::de::DeserializeOwned;
-use sinew_topic::Topic;
-use sinew_wire::entry::{Entries, Entry};
+use sinew_topic::{Topic, TopicList};
+use sinew_wire::entry::{Entries, Entry, prefix_len};
 use sinew_wire::{Headers, PeerId, encode_header};
 
 use crate::error::messages::PublishError;
@@ -16,6 +16,8 @@ use crate::error::messages::PublishError;
 #[derive(Debug)]
 pub(crate) struct RunData {
     pub(crate) topic: Topic,
+    /// In a mixed run, the topic of each message. `topic` is then that of the first.
+    pub(crate) topics: Option<Box<TopicList>>,
     pub(crate) publisher: PeerId,
     pub(crate) instance: u64,
     pub(crate) first_seq: u64,
@@ -27,6 +29,13 @@ pub(crate) struct RunData {
     pub(crate) ack: u64,
     /// Number of the link it came over.
     pub(crate) link: u64,
+}
+
+impl RunData {
+    #[inline]
+    fn topic_of(&self, seq: u64) -> &str {
+        self.topics.as_ref().map_or(self.topic.as_str(), |list| list.name((seq - self.first_seq) as usize))
+    }
 }
 
 /// A message that a subscription received.
@@ -59,6 +68,7 @@ impl Message {
     pub fn new(topic: impl AsRef<str>, payload: impl Into<Bytes>) -> Result<Self, PublishError> {
         let data = RunData {
             topic: Topic::parse(topic.as_ref())?,
+            topics: None,
             publisher: PeerId::from_public_key([0; 32]),
             instance: 0,
             first_seq: 1,
@@ -80,13 +90,18 @@ impl Message {
         encode_header(key.as_ref(), value.as_ref(), &mut headers).map_err(PublishError::Header)?;
         // A message reads only its id and its headers from `entries`.
         let entries = [self.id().unwrap_or_default(), &headers].concat().into();
-        let data = Arc::new(RunData { topic: self.data.topic.clone(), entries, ..*self.data });
+        let data = Arc::new(RunData {
+            topic: self.data.topic.clone(),
+            topics: self.data.topics.clone(),
+            entries,
+            ..*self.data
+        });
         Ok(Self { data, id_at: 0, headers_len: headers.len() as u16, ..self })
     }
 
     /// The topic it was published to.
     pub fn topic(&self) -> &str {
-        self.data.topic.as_str()
+        self.data.topic_of(self.seq)
     }
 
     /// The payload.
@@ -163,7 +178,7 @@ pub struct MessageRef<'a> {
 impl<'a> MessageRef<'a> {
     /// The topic it was published to.
     pub fn topic(&self) -> &'a str {
-        self.data.topic.as_str()
+        self.data.topic_of(self.seq)
     }
 
     /// The payload.
@@ -219,18 +234,38 @@ pub struct Run {
     pub(crate) data: Arc<RunData>,
     /// The offset of the first remaining message.
     pub(crate) offset: usize,
+    /// The offset and the index that follow its last message.
+    end: usize,
+    until: u32,
     left: u32,
 }
 
 impl Run {
     pub(crate) fn new(data: Arc<RunData>) -> Self {
         let left = data.messages;
-        Self { data, offset: 0, left }
+        Self { offset: 0, end: data.entries.len(), until: left, left, data }
+    }
+
+    /// Takes the messages before the first change of topic, if there is one. Applications get no mixed runs.
+    #[inline]
+    pub(crate) fn split_topic(&mut self) -> Option<Self> {
+        let first = self.until - self.left;
+        let messages = self.data.topics.as_ref()?.repeats(first as usize..self.until as usize) as u32;
+        if messages == self.left {
+            return None;
+        }
+
+        let end = self.offset + prefix_len(&self.data.entries[self.offset..], messages as usize);
+        let front =
+            Self { data: Arc::clone(&self.data), offset: self.offset, end, until: first + messages, left: messages };
+        self.offset = end;
+        self.left -= messages;
+        Some(front)
     }
 
     /// The topic of all its messages.
     pub fn topic(&self) -> &str {
-        self.data.topic.as_str()
+        self.data.topic_of(self.data.first_seq + u64::from(self.until.saturating_sub(1)))
     }
 
     /// How many messages are left in it.
@@ -245,7 +280,7 @@ impl Run {
 
     /// The [`Message::seq`] of the first remaining message.
     pub fn first_seq(&self) -> u64 {
-        self.data.first_seq + u64::from(self.data.messages - self.left)
+        self.data.first_seq + u64::from(self.until - self.left)
     }
 
     /// See [`Message::publisher`].
@@ -265,14 +300,14 @@ impl Run {
 
     /// Iterates over the messages by reference.
     pub fn iter(&self) -> RunIter<'_> {
-        let entries = Entries::new(&self.data.entries[self.offset..]);
+        let entries = Entries::new(&self.data.entries[self.offset..self.end]);
         RunIter { data: &self.data, entries, seq: self.first_seq() }
     }
 
     /// The next message.
     #[inline]
     pub(crate) fn take_next(&mut self) -> Option<Message> {
-        let rest = self.data.entries.get(self.offset..)?;
+        let rest = self.data.entries.get(self.offset..self.end)?;
         let (_, entry) = Entries::new(rest).next()?;
         let end = self.offset + entry.encoded_len();
         let start = end - entry.payload.len();

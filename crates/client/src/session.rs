@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use hashbrown::HashMap;
 use sinew_connection::{CLOSE_TIMEOUT, End, Handler};
+use sinew_topic::TopicList;
 use sinew_wire::call::CallFrame;
 use sinew_wire::deliver::{DeliverHeader, Flags};
 use sinew_wire::entry::{self, EntryLimits};
@@ -345,7 +346,9 @@ impl FrameHandler {
         let (header, block) = DeliverHeader::decode(frame.body)?;
         // Runs may still arrive for a subscription that was just dropped.
         let Some(inbox) = self.inbox(header.subscription) else { return Ok(()) };
-        let topic = inbox.topic(header.topic).map_err(|error| End::violation(format!("invalid topic: {error}")))?;
+        let topics = TopicList::parse(header.topic, header.messages as usize).map(Box::new);
+        let topic = topics.as_ref().map_or_else(|| inbox.topic(header.topic), |list| Ok(list.topic(0)));
+        let topic = topic.map_err(|error| End::violation(format!("invalid topic: {error}")))?;
         let entries = if header.flags.contains(Flags::PACKED) {
             Bytes::from(pack::unpack(block, header.entries_len, &self.shared.config.frame_limits)?)
         } else {
@@ -357,6 +360,7 @@ impl FrameHandler {
         }
         let run = RunData {
             topic,
+            topics,
             publisher: header.publisher,
             instance: header.instance,
             first_seq: header.first_seq,

@@ -204,7 +204,7 @@ impl Subscription {
     }
 
     fn poll_run(&mut self, cx: &mut Context<'_>) -> Poll<Option<RunEvent>> {
-        let run = match self.current.take() {
+        let mut run = match self.current.take() {
             Some(rest) => rest,
             None => match ready!(self.poll_item(cx)) {
                 Some(InboxItem::Run(data)) => Run::new(data),
@@ -213,6 +213,11 @@ impl Subscription {
                 None => return Poll::Ready(None),
             },
         };
+        if let Some(front) = run.split_topic() {
+            self.current = Some(run);
+            return Poll::Ready(Some(RunEvent::Run(front)));
+        }
+
         self.taken(&run);
         Poll::Ready(Some(RunEvent::Run(run)))
     }

@@ -324,6 +324,8 @@ async fn a_measurement_counts_everything() -> Result<()> {
         &[][..],
         &["--rate", "5k"],
         &["--publishers", "3"],
+        &["--publishers", "3", "--topics", "100", "--random"],
+        &["--level", "acked", "--topics", "7"],
         &["--level", "acked"],
         &["--level", "acked", "--rate", "5k"],
     ] {

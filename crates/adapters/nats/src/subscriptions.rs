@@ -91,6 +91,8 @@ impl Subscriptions {
         }
         if max <= subscription.sent {
             self.end(number, session, now);
+        } else if max == 1 && subscription.group.is_none() {
+            session.expect_one(number);
         }
     }
 

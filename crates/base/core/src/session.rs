@@ -105,6 +105,9 @@ pub trait Session {
         true
     }
 
+    /// Notes that the codec will end a subscription after its first message.
+    fn expect_one(&mut self, _number: u32) {}
+
     /// Ends a subscription. Its queued messages are still delivered. An unknown number is ignored.
     fn unsubscribe(&mut self, number: u32, now: Instant);
 

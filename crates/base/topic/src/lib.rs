@@ -43,6 +43,7 @@
 
 mod check;
 mod error;
+mod list;
 mod name;
 mod pattern;
 mod relation;
@@ -53,6 +54,7 @@ mod trie;
 
 pub use check::validate_topic;
 pub use error::NameError;
+pub use list::TopicList;
 pub use name::{Topic, is_reserved};
 pub use pattern::Pattern;
 pub use relation::{covers, overlaps};

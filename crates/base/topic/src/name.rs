@@ -18,6 +18,11 @@ impl Topic {
         Ok(Self(name.into()))
     }
 
+    /// Copies a name that was validated before.
+    pub(crate) fn trusted(name: &str) -> Self {
+        Self(name.into())
+    }
+
     /// The name.
     pub fn as_str(&self) -> &str {
         &self.0

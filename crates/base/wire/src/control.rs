@@ -446,6 +446,9 @@ impl Features {
     /// A client that knows [`RefusedRun::StoreUnavailable`].
     pub const PLAIN_WRITES: Self = Self(1 << 25);
 
+    /// Mixed runs: the topic field of a publish, deliver or forward frame may list a topic for each message.
+    pub const MIXED_RUNS: Self = Self(1 << 32);
+
     /// All features of this version.
     pub const OURS: Self = Self::LZ4
         .with(Self::LIMITS)
@@ -470,6 +473,7 @@ impl Features {
         .with(Self::BEHIND)
         .with(Self::PLAIN_WRITES)
         .with(Self::PASSED_ON)
+        .with(Self::MIXED_RUNS)
         .with(Self::MISSED_BY)
         .with(Self::CHANNELS)
         .with(Self::RETAINED)

@@ -33,7 +33,7 @@ flags! {
 pub struct DeliverHeader<'a> {
     /// Properties.
     pub flags: Flags,
-    /// Topic.
+    /// Topic, or a list of them: [`crate::Features::MIXED_RUNS`].
     pub topic: &'a str,
     /// How many messages the entries hold.
     pub messages: u32,
@@ -82,6 +82,12 @@ impl<'a> DeliverHeader<'a> {
     /// Merges this run into the header of an encoded frame, if it continues that frame and neither has flags or an ack.
     /// If it returns true, the caller must append the run's entries to the frame.
     pub fn extend(&self, frame: &mut [u8]) -> bool {
+        // A list of topics fits only its own messages.
+        let last_topic = frame.get(HEADER_LEN + FIXED_LEN..).unwrap_or_default();
+        if !last_topic.starts_with(self.topic.as_bytes()) || (self.messages > 1 && self.topic.contains(' ')) {
+            return false;
+        }
+
         let Some(Ok((last, _))) = frame.get(HEADER_LEN..).map(DeliverHeader::decode) else { return false };
         let first_seq = last.first_seq + u64::from(last.messages);
         let next = DeliverHeader { first_seq, messages: self.messages, entries_len: self.entries_len, ..last };

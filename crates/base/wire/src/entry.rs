@@ -13,6 +13,9 @@ use crate::{DecodeError, Headers, Limit, MAX_RUN_MESSAGES};
 /// Bytes in front of the variable part of an entry.
 pub const FIXED_LEN: usize = 8;
 
+/// The most entry bytes of a run with [a topic for each message](crate::Features::MIXED_RUNS).
+pub const MAX_MIXED_BYTES: usize = 64 << 10;
+
 /// Size limits of one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryLimits {
@@ -51,6 +54,14 @@ impl Entry<'_> {
     /// Bytes of the whole record.
     pub const fn encoded_len(&self) -> usize {
         FIXED_LEN + self.id.len() + self.headers.len() + self.payload.len()
+    }
+
+    /// Whether it should join a run of `run_bytes` on other topics. A node takes a mixed run with ids or headers apart,
+    /// and may have to copy any other, which costs a large message more than a run of its own.
+    #[inline]
+    pub const fn mixes_with(&self, run_bytes: usize) -> bool {
+        let is_small = self.payload.len() <= MAX_MIXED_BYTES / 16;
+        is_small && self.id.is_empty() && self.headers.is_empty() && run_bytes + self.encoded_len() <= MAX_MIXED_BYTES
     }
 
     /// Appends the record to `out`. The caller must have checked the lengths of the id and the headers.

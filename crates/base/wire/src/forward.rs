@@ -203,18 +203,24 @@ impl<'a> ForwardHeader<'a> {
         let head = FIXED_LEN + self.topic.len() + self.groups.names.len();
         out.reserve(HEADER_LEN + head);
         FrameHeader { kind: FrameKind::Forward, len: head + body_entries }.encode(out);
-        out.put_u8(self.flags.0);
-        out.put_u8(self.hops);
-        out.put_u16_le(self.topic.len() as u16);
-        out.put_u32_le(self.messages);
-        out.put_u64_le(self.first_seq);
-        out.put_u32_le(self.entries_len);
-        out.put_u32_le(self.ttl_ms);
-        out.put_u64_le(self.ack);
-        out.put_u32_le(self.deadline_ms);
-        out.put_u64_le(self.instance);
-        out.put_slice(self.publisher.public_key());
-        out.put_u8(self.groups.count);
+
+        // Each write to `out` is a call and a copy, whereas these become single stores.
+        let mut fixed = [0; FIXED_LEN];
+        let mut rest = &mut fixed[..];
+        rest.put_u8(self.flags.0);
+        rest.put_u8(self.hops);
+        rest.put_u16_le(self.topic.len() as u16);
+        rest.put_u32_le(self.messages);
+        rest.put_u64_le(self.first_seq);
+        rest.put_u32_le(self.entries_len);
+        rest.put_u32_le(self.ttl_ms);
+        rest.put_u64_le(self.ack);
+        rest.put_u32_le(self.deadline_ms);
+        rest.put_u64_le(self.instance);
+        rest.put_slice(self.publisher.public_key());
+        rest.put_u8(self.groups.count);
+
+        out.put_slice(&fixed);
         out.put_slice(self.topic.as_bytes());
         out.put_slice(self.groups.names);
     }

@@ -85,14 +85,20 @@ impl<'a> PublishHeader<'a> {
         let len = FIXED_LEN + self.topic.len() + body_entries;
         out.reserve(HEADER_LEN + FIXED_LEN + self.topic.len());
         FrameHeader { kind: FrameKind::Publish, len }.encode(out);
-        out.put_u8(self.flags.0);
-        out.put_u8(0);
-        out.put_u16_le(self.topic.len() as u16);
-        out.put_u32_le(self.messages);
-        out.put_u64_le(self.first_seq);
-        out.put_u32_le(self.ttl_ms);
-        out.put_u32_le(self.deadline_ms);
-        out.put_u32_le(self.entries_len);
+
+        // Each write to `out` is a call and a copy, whereas these become single stores.
+        let mut fixed = [0; FIXED_LEN];
+        let mut rest = &mut fixed[..];
+        rest.put_u8(self.flags.0);
+        rest.put_u8(0);
+        rest.put_u16_le(self.topic.len() as u16);
+        rest.put_u32_le(self.messages);
+        rest.put_u64_le(self.first_seq);
+        rest.put_u32_le(self.ttl_ms);
+        rest.put_u32_le(self.deadline_ms);
+        rest.put_u32_le(self.entries_len);
+
+        out.put_slice(&fixed);
         out.put_slice(self.topic.as_bytes());
     }
 }

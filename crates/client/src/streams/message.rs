@@ -108,6 +108,7 @@ fn take_run(head: &StoredRun, entries: &mut Bytes) -> Option<Run> {
     let messages = entry::validate(entries.get(..head.bytes as usize)?, &limits).ok()?.messages as u32;
     head.first_seq.checked_add(messages.into())?;
     Some(Run::new(Arc::new(RunData {
+        topics: None,
         topic: Topic::parse(&head.label.topic).ok()?,
         publisher: head.label.publisher,
         instance: 0,

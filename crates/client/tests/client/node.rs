@@ -63,6 +63,41 @@ async fn take(subscription: &mut Subscription, count: u64) -> (Vec<u64>, u64) {
     (numbers, missed)
 }
 
+#[tokio::test]
+async fn messages_on_changing_topics_keep_their_topics_and_numbers() {
+    const MESSAGES: u64 = 3_000;
+    let (_dir, node) = node(|_| {}).await;
+    let client = connect(&node).await;
+    let mut all = client.subscription(">").window(1_000).subscribe().await.expect("is subscribed");
+
+    // Single messages, short and long stretches of one topic, and a topic that is never mixed.
+    let topic = |number: u64| match number % 700 {
+        0 => "_apart".to_owned(),
+        1..30 => "a.long".to_owned(),
+        _ => format!("a.{}", number * 2 / 3),
+    };
+    for number in 0..MESSAGES {
+        client.publish(topic(number), number.to_le_bytes()).await.expect("is published");
+    }
+
+    let mut messages = Vec::new();
+    while messages.len() < MESSAGES as usize {
+        if messages.len() % 5 == 0 {
+            let Some(Event::Message(message)) = soon("a message", all.next()).await else { panic!("no message") };
+            messages.push(message);
+            continue;
+        }
+        let Some(RunEvent::Run(run)) = soon("a run", all.next_run()).await else { panic!("no run") };
+        assert_eq!(run.iter().map(|message| message.topic()).collect::<Vec<_>>(), vec![run.topic(); run.len()]);
+        messages.extend(run);
+    }
+
+    for (number, message) in (0..).zip(messages) {
+        assert_eq!((message.topic(), message.seq()), (topic(number).as_str(), number + 1));
+        assert_eq!(message.payload()[..], number.to_le_bytes());
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_member_of_a_group_leaves_unread_goes_to_the_others() {
     const MESSAGES: u64 = 10_000;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hashbrown::HashSet;
+use sinew_core::Batch;
 use sinew_observe::DropReason;
 use tokio::sync::Notify;
 
@@ -50,6 +51,29 @@ enum Blocked {
     Store(Arc<Account>),
 }
 
+impl Blocked {
+    const fn slice(&self) -> Option<&Slice> {
+        match self {
+            Self::Queue(_, slice) | Self::Share(_, slice) | Self::BehindWorkers(_, slice, _) => Some(slice),
+            Self::Remote(_, item) => Some(&item.slice),
+            Self::Worker(_, job) => Some(&job.slice),
+            Self::Store(_) => None,
+        }
+    }
+
+    /// Other messages for the same destination.
+    fn with_slice(&self, slice: Slice) -> Self {
+        match self {
+            Self::Queue(subscription, _) => Self::Queue(Arc::clone(subscription), slice),
+            Self::Remote(remote, item) => Self::Remote(Arc::clone(remote), Forwarded::new(slice, Arc::clone(&item.to))),
+            Self::Worker(worker, job) => Self::Worker(*worker, Job { slice, route: Arc::clone(&job.route) }),
+            Self::Share(name, _) => Self::Share(Arc::clone(name), slice),
+            Self::BehindWorkers(route, _, audience) => Self::BehindWorkers(Arc::clone(route), slice, audience.clone()),
+            Self::Store(account) => Self::Store(Arc::clone(account)),
+        }
+    }
+}
+
 /// The destination of a blocked part.
 #[derive(Debug, PartialEq, Eq, Hash)]
 enum Target {
@@ -74,12 +98,12 @@ impl Delivery {
 
     /// A part of the run that is blocked.
     pub(crate) fn blocked_slice(&self) -> Option<&Slice> {
-        self.blocked.iter().find_map(|blocked| match blocked {
-            Blocked::Queue(_, slice) | Blocked::Share(_, slice) | Blocked::BehindWorkers(_, slice, _) => Some(slice),
-            Blocked::Remote(_, item) => Some(&item.slice),
-            Blocked::Worker(_, job) => Some(&job.slice),
-            Blocked::Store(_) => None,
-        })
+        self.blocked.iter().find_map(Blocked::slice)
+    }
+
+    /// The most messages of a blocked mixed run that one subscriber has yet to take.
+    pub(crate) fn mixed_left(&self) -> Option<usize> {
+        self.blocked.iter().filter_map(Blocked::slice).filter(|slice| slice.is_mixed()).map(Slice::messages).max()
     }
 
     /// Blocks the publisher after the current run, if it is too far ahead of the store.
@@ -307,6 +331,21 @@ impl Delivery {
             Some(group) => self.assign(&route, group, share, GroupNode::fill),
             None => self.hub.drop_share(&route, name, &share, DropReason::SubscriberGone),
         }
+    }
+
+    /// Drops the messages of a blocked mixed run whose topic `is_denied`. Call [`Self::retry`] afterwards.
+    #[cold]
+    pub(crate) fn miss_denied(&mut self, is_denied: impl Fn(&str) -> bool) {
+        let mut allowed = Vec::new();
+        for blocked in std::mem::take(&mut self.blocked) {
+            for part in blocked.slice().cloned().into_iter().flat_map(Slice::split_topics) {
+                let parts = if is_denied(part.first_topic()) { &mut self.blocked } else { &mut allowed };
+                parts.push(blocked.with_slice(part));
+            }
+        }
+
+        self.miss_blocked(DropReason::Denied);
+        self.blocked = allowed;
     }
 
     /// Drops the blocked parts and counts them as missed.

@@ -165,10 +165,11 @@ impl Inbound {
             first_seq: header.first_seq,
             ttl_ms: header.ttl_ms,
         };
-        let topic = source.publisher.topic(header.topic).map_err(|error| Refusal::InvalidName(error.to_string()))?;
+        let is_plain = header.flags.without(Flags::PACKED) == Flags::DIRECT && header.groups.is_empty();
         // The other node may allow its clients larger payloads than this one does.
         let limits = EntryLimits { payload: MAX_LARGE_PAYLOAD, ..hub.shared.forwarding.limits.entry };
-        let mut run = source.publisher.read(topic, block, &RunLimits::for_message(limits), now)?;
+        let mut run =
+            source.publisher.read_frame(header.topic, is_plain, block, &RunLimits::for_message(limits), now)?;
         run.hops = header.hops;
         let bytes = run.entries.len() as u64;
         if source.blocked && self.pending.saturating_add(bytes) > self.hub.shared.budget.limit() as u64 / BLOCKED_SHARE

@@ -268,8 +268,18 @@ impl Hub {
 
     /// The current route of a topic, and whether finding it may have taken milliseconds.
     pub(crate) fn look_up(&self, topic: &Topic, now: Option<Instant>) -> (Arc<Route>, bool) {
-        let shard = &self.shards[self.shard_index(topic.as_str())];
-        let LockedRoute { route, cached, was_slow, state } = shard.route(topic, self.workers.len(), now);
+        self.look_up_name(topic.as_str(), &|| topic.clone(), now)
+    }
+
+    /// As [`Self::look_up`]. `topic` has this name, and is not needed if its route is cached.
+    pub(crate) fn look_up_name(
+        &self,
+        name: &str,
+        topic: &dyn Fn() -> Topic,
+        now: Option<Instant>,
+    ) -> (Arc<Route>, bool) {
+        let shard = &self.shards[self.shard_index(name)];
+        let LockedRoute { route, cached, was_slow, state } = shard.route(name, topic, self.workers.len(), now);
         drop(state);
         let counters = &self.route_cache;
         if cached { &counters.hits } else { &counters.misses }.inc();
@@ -278,7 +288,7 @@ impl Hub {
 
     /// The current route of a topic, with the state of its shard locked.
     pub(crate) fn find(&self, topic: &Topic) -> LockedRoute<'_> {
-        self.shards[self.shard_index(topic.as_str())].route(topic, self.workers.len(), None)
+        self.shards[self.shard_index(topic.as_str())].route(topic.as_str(), &|| topic.clone(), self.workers.len(), None)
     }
 
     /// Notes the time of a message that starts on this node, for subscribers that it has yet to learn of.

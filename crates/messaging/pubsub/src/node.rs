@@ -261,6 +261,11 @@ impl Remote {
             popped = true;
             if item.slice.is_expired(now) {
                 self.drop_locked(state, &item, DropReason::Expired);
+            } else if item.slice.is_mixed() && !link.features.contains(Features::MIXED_RUNS) {
+                for part in item.slice.split_topics() {
+                    let part = Forwarded::new(part.copied(&self.shared.budget), Arc::clone(&item.to));
+                    self.send_adapted(state, part, link.features, now);
+                }
             } else if item.slice.is_requests() || oversized::is_any(&item.slice, link.features, &self.shared) {
                 self.send_adapted(state, item, link.features, now);
             } else {

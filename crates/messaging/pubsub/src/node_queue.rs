@@ -359,7 +359,7 @@ pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, n
     let header = ForwardHeader {
         flags,
         hops: if counts_hops { run.hops.saturating_add(1) } else { 0 },
-        topic: run.topic.as_str(),
+        topic: slice.topic_field(),
         messages: slice.messages() as u32,
         first_seq,
         entries_len: slice.bytes() as u32,

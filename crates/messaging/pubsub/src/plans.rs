@@ -21,7 +21,11 @@ pub(crate) struct Plans {
 
 impl Plans {
     pub(crate) fn new() -> Self {
-        Self { slots: vec![Weak::new(); SLOTS], hasher: DefaultHashBuilder::default(), newest: None }
+        Self {
+            slots: std::iter::repeat_with(Weak::new).take(SLOTS).collect(),
+            hasher: DefaultHashBuilder::default(),
+            newest: None,
+        }
     }
 
     /// The current plan for these subscribers, if there is one.

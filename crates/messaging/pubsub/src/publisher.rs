@@ -3,6 +3,7 @@
 mod access;
 mod admit;
 mod lag;
+mod mixed;
 mod quotas;
 mod requests;
 mod results;
@@ -106,6 +107,8 @@ pub struct Publisher {
 #[derive(Debug)]
 enum Waiting {
     Run(PendingRun),
+    /// What is left of a mixed run, after a part that was blocked.
+    Rest(Slice, Audience),
     /// Entry bytes of dropped runs. Their credit must return in order.
     Credit(u64),
     Barrier(u64),
@@ -245,7 +248,7 @@ impl Publisher {
         } else {
             // The run is dropped now. Only its credit has to wait.
             let bytes = work.bytes();
-            self.dispatch(work, now);
+            self.by_topic(work).into_iter().for_each(|work| self.dispatch(work, now));
             match self.waiting.back_mut() {
                 Some(Waiting::Credit(before)) => *before += bytes,
                 _ => self.waiting.push_back(Waiting::Credit(bytes)),
@@ -287,20 +290,32 @@ impl Publisher {
     }
 
     /// Dispatches the next run. Its credit returns once no part of it is blocked.
+    #[inline]
     fn process(&mut self, work: PendingRun, now: Instant) {
-        let (bytes, wants, deadline) = (work.bytes(), work.wants, work.deadline);
+        if work.run.topics.is_some() {
+            debug_assert!(work.wants.is_none() && !work.retain, "a mixed run has no options");
+            let (slice, _) = self.slice_of(work.run, &work.audience);
+            return self.process_mixed(slice, work.audience, now);
+        }
+
+        let bytes = work.bytes();
+        let deadline = (work.wants == Some(Wants::Confirmed)).then_some(work.deadline);
         self.dispatch(work, now);
+        self.note_dispatched(bytes, deadline, now);
+    }
+
+    /// A blocked run waits until its `deadline`, or else for the block timeout.
+    #[inline]
+    fn note_dispatched(&mut self, bytes: u64, deadline: Option<Instant>, now: Instant) {
         if self.delivery.is_blocked() {
             self.blocked_bytes = bytes;
-            self.block_deadline = match wants {
-                Some(Wants::Confirmed) => Some(deadline),
-                _ => now.checked_add(self.hub.shared.config.block_timeout),
-            };
+            self.block_deadline = deadline.or_else(|| now.checked_add(self.hub.shared.config.block_timeout));
         } else {
             self.processed += bytes;
         }
     }
 
+    /// Checks, routes and delivers a run with one topic.
     fn dispatch(&mut self, mut work: PendingRun, now: Instant) {
         let mut reply_route = None;
         if !self.is_cleared(&work.run.topic) {

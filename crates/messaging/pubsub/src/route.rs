@@ -67,6 +67,8 @@ pub(crate) struct PlanKey {
 pub(crate) struct Plan {
     /// Set if all topics with this key may share the plan.
     pub(crate) key: Option<PlanKey>,
+    /// Whether its subscribers can get mixed runs. Queue groups and streams look at a run's topic again later.
+    pub(crate) takes_mixed: bool,
     /// The generation counter of the shard, and its value when the plan was built.
     shard: Arc<AtomicU64>,
     generation: u64,
@@ -168,6 +170,8 @@ impl Plan {
         let starts =
             (0..=workers as u32).map(|worker| direct.partition_point(|s| s.worker < Some(worker))).collect::<Vec<_>>();
         let blocking = starts[0];
+        let takes_mixed =
+            by_group.is_empty() && matched.stored.is_none() && direct.iter().all(|local| local.takes_mixed());
         let generation = shard.load(Ordering::Acquire);
         let group =
             |(name, (members, remotes))| Group::new(name, members, remotes).with_first_turn((topic, generation));
@@ -175,6 +179,7 @@ impl Plan {
         let absent = (!absent.is_empty()).then(|| SuspendedMatches::new(absent));
         Self {
             key: None,
+            takes_mixed,
             shard,
             generation,
             direct,

@@ -83,7 +83,7 @@ impl RouteCache {
         }
     }
 
-    pub(crate) fn get(&mut self, topic: &Topic) -> Option<&Arc<Route>> {
+    pub(crate) fn get(&mut self, topic: &str) -> Option<&Arc<Route>> {
         self.routes.get(topic)
     }
 

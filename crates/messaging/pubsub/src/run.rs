@@ -1,12 +1,14 @@
 //! Runs, their validation, and the slices of them that queues hold.
 
+mod mixed;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_connection::WriteBatch;
 use sinew_core::{Batch, Budget, Reservation};
-use sinew_topic::Topic;
+use sinew_topic::{Topic, TopicList};
 use sinew_wire::stream::DURABLE_INSTANCE;
 use sinew_wire::{Features, PeerId, Refusal, entry, pack};
 
@@ -22,11 +24,13 @@ pub struct Origin {
     pub instance: u64,
 }
 
-/// Validated consecutive messages of one publisher on one topic. All subscribers share one copy.
+/// Validated consecutive messages of one publisher. All subscribers share one copy.
 #[derive(Debug)]
 pub struct Run {
-    /// Topic of every message.
+    /// Topic of every message, or of the first one in a mixed run.
     pub topic: Topic,
+    /// The topic of each message, in a *mixed* run. A queue gets one only if all of them have the same subscribers.
+    pub topics: Option<Box<TopicList>>,
     /// The publisher.
     pub origin: Arc<Origin>,
     /// The encoded messages, checked by [`entry::validate`].
@@ -71,6 +75,7 @@ impl Run {
     ) -> Self {
         Self {
             topic,
+            topics: None,
             origin: Arc::clone(origin),
             entries,
             packed: None,
@@ -313,9 +318,14 @@ impl Slice {
         }
     }
 
-    /// Copies the messages into a new run.
+    /// Copies the messages into a new run, which is mixed only if their topics differ.
     pub(crate) fn to_run(&self, budget: &Arc<Budget>) -> Run {
         self.run_of(Bytes::copy_from_slice(self.block()), budget)
+    }
+
+    /// The whole of [such a run](Self::to_run).
+    pub(crate) fn copied(&self, budget: &Arc<Budget>) -> Self {
+        Self { first: self.first & Self::MARKS, ..Self::whole(Arc::new(self.to_run(budget))) }
     }
 
     /// The same messages, with reply addresses that were rewritten in `entries`.
@@ -326,8 +336,9 @@ impl Slice {
 
     fn run_of(&self, entries: Bytes, budget: &Arc<Budget>) -> Run {
         let run = &self.run;
-        Run {
-            topic: run.topic.clone(),
+        let mut copy = Run {
+            topic: run.topics.as_ref().map_or_else(|| run.topic.clone(), |list| list.topic(self.indices().start)),
+            topics: None,
             origin: Arc::clone(&run.origin),
             packed: None,
             messages: self.messages,
@@ -336,7 +347,12 @@ impl Slice {
             memory: budget.try_reserve(entries.len() + Run::OVERHEAD),
             entries,
             ..**run
+        };
+
+        if let Some(list) = run.topics.as_ref().filter(|_| self.on_first_topic() < self.messages()) {
+            copy.set_topics(Box::new(list.part(self.indices())));
         }
+        copy
     }
 
     /// Copies a small part of a large run, so that keeping it for long does not keep the whole run in memory.
@@ -344,11 +360,8 @@ impl Slice {
         if self.bytes() + Run::OVERHEAD > self.run.entries.len() / Self::SMALL_PART {
             return self;
         }
-        let own = self.to_run(budget);
-        if own.memory.is_none() {
-            return self;
-        }
-        Self { first: self.first & Self::MARKS, ..Self::whole(Arc::new(own)) }
+        let own = self.copied(budget);
+        if own.run.memory.is_some() { own } else { self }
     }
 
     /// Only the last message.
@@ -399,6 +412,7 @@ pub(crate) mod testing {
         }
         let run = Run {
             topic: Topic::parse("a").expect("a topic"),
+            topics: None,
             origin: Arc::new(Origin { peer: PeerId::from_public_key([7; 32]), instance: 1 }),
             entries: block.freeze(),
             packed: None,

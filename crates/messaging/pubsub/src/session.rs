@@ -74,7 +74,16 @@ impl SessionQueue {
 
     /// Takes the next item, with at most `max_messages` and about `max_bytes`. Results and gaps come first.
     pub fn pop(&self, max_messages: usize, max_bytes: usize, now: Instant) -> Option<Queued> {
-        let mut item = self.queue.pop(Limits { messages: max_messages, bytes: max_bytes }, &self.client.permit, now)?;
+        self.take(Limits { messages: max_messages, bytes: max_bytes }, false, now)
+    }
+
+    /// As [`SessionQueue::pop`], but the messages may have [several topics](Slice::stretches).
+    pub fn pop_mixed(&self, max_messages: usize, max_bytes: usize, now: Instant) -> Option<Queued> {
+        self.take(Limits { messages: max_messages, bytes: max_bytes }, true, now)
+    }
+
+    fn take(&self, max: Limits, takes_mixed: bool, now: Instant) -> Option<Queued> {
+        let mut item = self.queue.pop(max, takes_mixed, &self.client.permit, now)?;
         if let Queued::Messages { slice, confirm, .. } = &mut item {
             *confirm = self.client.token_for(slice, now);
             let (metrics, messages) = (&self.pubsub.0.shared.metrics, slice.messages() as u64);

@@ -82,11 +82,17 @@ impl Shard {
         Self { generation: Arc::default(), patterns: RwLock::new(patterns), state: Mutex::new(state) }
     }
 
-    /// Returns the cached route of a topic if it is current, and otherwise makes a new one. Without `now`, that reads
-    /// the clock.
-    pub(crate) fn route(&self, topic: &Topic, workers: usize, now: Option<Instant>) -> LockedRoute<'_> {
+    /// Returns the cached route of a topic if it is current, and otherwise makes a new one. Only that calls `topic`,
+    /// and without `now` reads the clock.
+    pub(crate) fn route(
+        &self,
+        name: &str,
+        topic: &dyn Fn() -> Topic,
+        workers: usize,
+        now: Option<Instant>,
+    ) -> LockedRoute<'_> {
         let mut state = self.state.lock();
-        let counts = match state.routes.get(topic) {
+        let counts = match state.routes.get(name) {
             Some(route) if route.is_current() => {
                 return LockedRoute { route: Arc::clone(route), cached: true, was_slow: false, state };
             }
@@ -94,16 +100,17 @@ impl Shard {
         };
         drop(state);
 
+        let topic = topic();
         let patterns = self.patterns.read();
-        let (key, matched) = patterns.search(topic);
+        let (key, matched) = patterns.search(&topic);
         let mut state = self.state.lock();
         let shared = key.as_ref().and_then(|key| state.plans.get(key));
         let was_slow = shared.is_none() || patterns.trie.len() > FEW_PATTERNS;
 
         let plan = shared.unwrap_or_else(|| {
             let plan = MutexGuard::unlocked(&mut state, || {
-                let matched = matched.or_else(|| Some(patterns.resolve(topic, &key.as_ref()?.subscribers)));
-                let mut plan = Plan::new(topic, Arc::clone(&self.generation), matched.unwrap_or_default(), workers);
+                let matched = matched.or_else(|| Some(patterns.resolve(&topic, &key.as_ref()?.subscribers)));
+                let mut plan = Plan::new(&topic, Arc::clone(&self.generation), matched.unwrap_or_default(), workers);
                 plan.key = key;
                 Arc::new(plan)
             });
@@ -111,7 +118,7 @@ impl Shard {
             plan
         });
 
-        let route = state.routes.add(topic.clone(), plan, counts, now.unwrap_or_else(Instant::now));
+        let route = state.routes.add(topic, plan, counts, now.unwrap_or_else(Instant::now));
         LockedRoute { route, cached: false, was_slow, state }
     }
 
@@ -131,8 +138,9 @@ impl Shard {
                         continue;
                     }
                     let reader = Arc::clone(subscription);
-                    let is_visible =
-                        move |topic: &Topic| reader.may_receive(topic) && inbox::may_read(&reader, topic, None);
+                    let is_visible = move |topic: &Topic| {
+                        reader.may_receive(topic.as_str()) && inbox::may_read(&reader, topic, None)
+                    };
                     subscription.begin_with(Replay::new(values, subscription.pattern(), is_visible), now);
                 }
             }
@@ -243,7 +251,7 @@ impl Patterns {
     fn subscribers(&self, topic: &Topic) -> Vec<u64> {
         let mut keys = Vec::new();
         self.trie.for_each_match(topic.as_str(), |key| {
-            if self.subscriptions.get(&key).is_none_or(|subscription| subscription.may_receive(topic)) {
+            if self.subscriptions.get(&key).is_none_or(|subscription| subscription.may_receive(topic.as_str())) {
                 keys.push(key);
             }
         });

@@ -210,15 +210,15 @@ impl SharedQueue {
         self.after_push(state);
     }
 
-    /// Takes the next item. The caller sets the confirmation token.
-    pub(crate) fn pop(&self, max: Limits, permit: &Permit, now: Instant) -> Option<Queued> {
+    /// Takes the next item, with one topic unless the reader `takes_mixed`. The caller sets the confirmation token.
+    pub(crate) fn pop(&self, max: Limits, takes_mixed: bool, permit: &Permit, now: Instant) -> Option<Queued> {
         if let Some(result) = self.results.lock().pop_front() {
             return Some(Queued::Published(result));
         }
         let mut state = self.state.lock();
         let queued = (state.queue.messages(), state.replays.len());
         self.is_searching.store(false, Relaxed);
-        let item = self.next(&mut state, max, permit, now);
+        let item = self.next(&mut state, max, takes_mixed, permit, now);
         state.backlog.scheduled = item.is_some();
         if (state.queue.messages(), state.replays.len()) != queued {
             state.last_taken = Some(now);
@@ -239,7 +239,7 @@ impl SharedQueue {
         item
     }
 
-    fn next(&self, state: &mut State, max: Limits, permit: &Permit, now: Instant) -> Option<Queued> {
+    fn next(&self, state: &mut State, max: Limits, takes_mixed: bool, permit: &Permit, now: Instant) -> Option<Queued> {
         loop {
             if let Some((subscription, missed)) = state.gaps.unreported.pop_first() {
                 return Some(Queued::Gap { subscription, missed });
@@ -254,17 +254,27 @@ impl SharedQueue {
             if max.messages == 0 {
                 return None;
             }
-            let item = if replay.is_some() {
+            let mut verdict = None;
+            let mut item = if replay.is_some() {
                 self.next_retained(state, now)?
             } else {
                 let front = &front?.slice;
-                let bytes = match front.messages() > max.messages {
-                    true => max.bytes.min(sinew_wire::entry::prefix_len(front.block(), max.messages)),
+                let messages = if takes_mixed { max.messages } else { max.messages.min(front.on_first_topic()) };
+                let bytes = match front.messages() > messages {
+                    true => max.bytes.min(sinew_wire::entry::prefix_len(front.block(), messages)),
                     false => max.bytes,
                 };
-                state.queue.pop(bytes)?
+                verdict = front.is_mixed().then(|| match permit.is_unrestricted() {
+                    true => (true, bytes),
+                    false => front.first_verdict(bytes, |topic| permit.may(Verb::Subscribe, topic)),
+                });
+                state.queue.pop(verdict.map_or(bytes, |(_, bytes)| bytes))?
             };
-            if !state.may_receive(&item, permit) {
+            if !takes_mixed && item.slice.is_mixed() {
+                item.slice = item.slice.copied(&self.shared.budget);
+            }
+
+            if !verdict.map_or_else(|| state.may_receive(&item, permit), |(is_allowed, _)| is_allowed) {
                 self.shared.drop_slice(&item.slice.requeued(), 1, DropReason::Denied);
             } else if item.slice.is_expired(now) {
                 self.drop_queued(&mut state.gaps, item, DropReason::Expired);

@@ -83,6 +83,10 @@ pub(crate) fn is_listed(topic: &Topic) -> bool {
 }
 
 impl Sightings {
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on.load(Relaxed)
+    }
+
     #[inline]
     pub(crate) fn note(&self, slices: &[Slice], now: Instant) {
         if self.is_on.load(Relaxed) {

@@ -132,6 +132,14 @@ impl Subscription {
         self.spec.kind(self.feed.is_some())
     }
 
+    /// Whether it can get mixed runs. A leaf could, but would keep its own copy of each message.
+    pub(crate) fn takes_mixed(&self) -> bool {
+        match self.feed {
+            Some(_) => self.client.far_number() == 0,
+            None => self.client.features.contains(Features::MIXED_RUNS) && self.spec.policy != Policy::Latest,
+        }
+    }
+
     /// Its [`Load`] as a member of a queue group.
     pub(crate) fn load(&self) -> u64 {
         // The subscription's own load says whether it is closed or silent.
@@ -346,7 +354,7 @@ impl Subscription {
         }
         let header = DeliverHeader {
             flags,
-            topic: run.topic.as_str(),
+            topic: slice.topic_field(),
             messages: slice.messages() as u32,
             first_seq: slice.first_seq(),
             subscription: self.spec.number,
@@ -430,11 +438,15 @@ impl Source for Subscription {
                 break;
             }
             let next = match state.replays.is_empty() {
-                true => state.queue.pop(allowed),
-                false => self.next_retained(&mut state, now, batch),
+                true if needs_filter => self.pop_checked(&mut state, allowed),
+                true => state.queue.pop(allowed).map(|slice| (true, slice)),
+                false => {
+                    let value = self.next_retained(&mut state, now, batch);
+                    value.map(|value| (!needs_filter || self.may_receive(value.first_topic()), value))
+                }
             };
-            let Some(slice) = next else { break };
-            if needs_filter && !self.may_receive(&slice.run().topic) {
+            let Some((may_receive, slice)) = next else { break };
+            if !may_receive {
                 // No `Lagged`: the client must not learn of these messages.
                 self.shared.drop_slice(&slice.requeued(), 1, DropReason::Denied);
                 continue;

@@ -7,7 +7,7 @@ use futures::FutureExt;
 use sinew_connection::sleep_until;
 use sinew_core::Batch;
 use sinew_core::session::{Codec, Item, Messages, Session};
-use sinew_pubsub::{Queued, Slice};
+use sinew_pubsub::{Queued, SessionQueue, Slice};
 use sinew_wire::{Refusal, RefusedRun};
 
 use super::ClientSession;
@@ -53,7 +53,9 @@ impl ClientSession {
                 continue;
             }
             self.copies = None;
-            match self.queue.pop(codec.room().min(ITEM_MESSAGES), WRITE_BYTES, now) {
+            // The node that a session has come from may have had some topics of a run, and not others.
+            let pop = if self.overlap.is_some() { SessionQueue::pop } else { SessionQueue::pop_mixed };
+            match pop(&self.queue, codec.room().min(ITEM_MESSAGES), WRITE_BYTES, now) {
                 Some(Queued::Messages { slice, subscriptions, confirm }) => {
                     if C::COPY_PER_SUBSCRIPTION && subscriptions.len() > 1 {
                         self.copies = Some(Box::new(Copies::new(slice, subscriptions, confirm)));
@@ -103,12 +105,18 @@ impl ClientSession {
             self.overlap.take_if(|overlap| overlap.is_over(now));
         }
         self.payloads.offer(&slice);
-        let (run, entries, count) = (slice.run(), slice.block(), slice.messages());
-        let (topic, retained, expires) = (run.topic.as_str(), run.retained, run.expires);
-        let messages = Messages { topic, subscriptions, entries, count, retained, expires, confirm };
-        codec.write(Item::Messages(messages), self, output, now);
+        let retained = slice.run().retained;
+        let expires = slice.run().expires;
 
-        let declined = std::mem::take(&mut self.declined);
+        // Only messages without a queue group and without a confirmation are mixed.
+        let mut declined = 0;
+        for (topic, count, entries) in slice.stretches() {
+            let messages = Messages { topic, subscriptions, entries, count, retained, expires, confirm };
+            codec.write(Item::Messages(messages), self, output, now);
+            declined += std::mem::take(&mut self.declined);
+        }
+
+        let count = slice.messages();
         if declined == 0 {
             return;
         }

@@ -381,7 +381,7 @@ impl Session for ClientSession {
     #[inline]
     fn publish(&mut self, message: Publish<'_>, now: Instant) -> Result<u64, Refusal> {
         let Publish { topic, reply, headers, payload, options } = message;
-        self.runs.settling.note_message(reply);
+        self.runs.note_message(&message);
         if let Some(published) = self.offer_to_jetstream(&message) {
             return published.inspect_err(|reason| self.note_refused(&message, reason));
         }
@@ -395,7 +395,7 @@ impl Session for ClientSession {
     fn subscribe(&mut self, subscribe: Subscribe<'_>, now: Instant) -> Result<(), Refusal> {
         self.runs.flush_before(|| subscribe.pattern.parse().ok(), now);
         if self.settles {
-            self.runs.settling.note_subscription(subscribe.pattern, self.permit().is_enforced(), now);
+            self.runs.settling.note_subscription(&subscribe, self.permit().is_enforced(), now);
         }
         // While flushing, report success without subscribing: the client would not repeat a refused subscription on its
         // next node.
@@ -438,9 +438,14 @@ impl Session for ClientSession {
             || names.last().is_some_and(|name| permit.check(Verb::Subscribe, name).is_ok())
     }
 
+    fn expect_one(&mut self, number: u32) {
+        self.runs.settling.note_one_shot(number, || self.subscriptions.pattern(number));
+    }
+
     fn unsubscribe(&mut self, number: u32, now: Instant) {
         self.runs.flush_before(|| self.subscriptions.pattern(number), now);
         self.subscriptions.end(number);
+        self.runs.settling.note_end(number);
         self.jetstream.iter_mut().for_each(|jetstream| jetstream.unsubscribed(number));
     }
 

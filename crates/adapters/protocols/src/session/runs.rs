@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use sinew_core::session::PublishOptions;
+use sinew_core::request::route_to;
+use sinew_core::session::{Publish, PublishOptions};
 use sinew_pubsub::{Publisher, Run, Submission, Wants};
-use sinew_topic::{Pattern, Topic};
+use sinew_topic::{Pattern, Topic, TopicList, validate_topic};
 use sinew_wire::entry::{Entry, Summary};
 use sinew_wire::{Limit, MAX_RUN_BYTES, Refusal};
 
@@ -31,6 +32,8 @@ pub(super) struct Runs {
     pub(super) publisher: Publisher,
     /// The topic and options of the open run. The client may publish there.
     open: Option<(Topic, PublishOptions)>,
+    /// The topics of all its messages, once it has more than one.
+    mixed: Option<Box<TopicList>>,
     entries: BytesMut,
     summary: Summary,
     /// The sequence number of the open run's first message.
@@ -49,6 +52,7 @@ impl Runs {
             context,
             publisher,
             open: None,
+            mixed: None,
             entries: BytesMut::new(),
             summary: EMPTY,
             first_seq: 1,
@@ -89,10 +93,12 @@ impl Runs {
         now: Instant,
     ) -> Result<u64, Refusal> {
         self.check_size(&entry)?;
-        let continues = self.open.as_ref().is_some_and(|(topic, open)| {
-            topic.as_str().as_bytes() == name && *open == options && !self.publisher.counts_replies(topic)
-        });
-        if !continues || self.entries.len() + entry.encoded_len() > MAX_RUN_BYTES {
+        let continues = self.mixed.is_none()
+            && self.open.as_ref().is_some_and(|(topic, open)| {
+                topic.as_str().as_bytes() == name && *open == options && !self.publisher.counts_replies(topic)
+            });
+        let fits = self.entries.len() + entry.encoded_len() <= MAX_RUN_BYTES;
+        if !(fits && (continues || self.mix(name, options, &entry))) {
             self.flush(now);
             self.open = Some((self.allowed_topic(name)?, options));
         }
@@ -101,6 +107,46 @@ impl Runs {
         self.summary.any_id |= !entry.id.is_empty();
         self.summary.messages += 1;
         Ok(self.first_seq + self.summary.messages as u64 - 1)
+    }
+
+    /// Adds a message's topic to those of the open run, if they can be mixed.
+    fn mix(&mut self, name: &[u8], options: PublishOptions, entry: &Entry<'_>) -> bool {
+        let Some((first, open)) = &self.open else { return false };
+        let is_plain = !(options.report || options.retain || self.summary.any_headers || self.summary.any_id);
+        if !is_plain || *open != options || !entry.mixes_with(self.entries.len()) {
+            return false;
+        }
+
+        let Some(name) = std::str::from_utf8(name).ok().filter(|name| self.publisher.may_mix(name)) else {
+            return false;
+        };
+        if let Some(list) = &mut self.mixed {
+            return list.push(name);
+        }
+        if self.publisher.may_mix(first.as_str()) {
+            self.mixed = TopicList::begin(first.as_str(), self.summary.messages, name).map(Box::new);
+        }
+        self.mixed.is_some()
+    }
+
+    /// Notes that a message may tell others of the client's new subscriptions.
+    #[inline]
+    pub(super) fn note_message(&mut self, message: &Publish<'_>) {
+        let is_routed =
+            message.reply.is_some_and(|reply| self.settling.awaits_reply(reply)) && self.routes_reply(message);
+        self.settling.note_message(message.reply, is_routed);
+    }
+
+    /// Whether all who get a request will find this node's name in its reply address.
+    fn routes_reply(&mut self, request: &Publish<'_>) -> bool {
+        let routed = route_to(self.context.limits.node) + request.reply.unwrap_or_default();
+        let has_room = request.headers.len() + routed.len() < self.context.limits.message.headers / 2;
+        let name = std::str::from_utf8(request.topic).ok().filter(|name| self.publisher.may_mix(name));
+        let topic = name.and_then(|name| self.publisher.topic(name).ok());
+
+        has_room
+            && validate_topic(&routed).is_ok()
+            && topic.is_some_and(|topic| self.publisher.is_only_forwarded(&topic))
     }
 
     /// Whether anyone in the realm subscribes to the topic of the open run.
@@ -137,7 +183,10 @@ impl Runs {
         let entries = self.take_entries();
         let bytes = entries.len();
         self.unprocessed += bytes as u64;
-        let run = self.publisher.run(topic, entries, summary, self.first_seq, ttl_ms, now);
+        let mut run = self.publisher.run(topic, entries, summary, self.first_seq, ttl_ms, now);
+        if let Some(topics) = self.mixed.take() {
+            run.set_topics(topics);
+        }
         self.first_seq += summary.messages as u64;
         if report {
             *self.open_reports.get_or_insert(0) += 1;
@@ -179,7 +228,7 @@ impl Runs {
     /// Queues a barrier behind the client's messages, once the mesh knows its subscriptions.
     pub(super) fn barrier(&mut self, token: u64, now: Instant) {
         self.flush(now);
-        self.settling.note_message(None);
+        self.settling.note_message(None, false);
         match self.settling.must_wait(&self.context, now) {
             true => self.settling.hold(Held::Barrier(token)),
             false => self.publisher.barrier(token),

@@ -2,12 +2,16 @@
 //!
 //! A client may ask by subscribing to a topic and then publishing. A responder on another node answers sooner
 //! than its node learns of the subscription. So the messages that follow a subscription wait until all nodes know it,
-//! and so does the answer to a NATS `flush`. A request need not wait for the inbox that it names as its reply address.
+//! and so does the answer to a NATS `flush`.
+//!
+//! A request need not wait for the inbox that it names as its reply address, because that address leads to this node. Nor
+//! need it wait for any other subscription that was made for just this one reply.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_core::session::Subscribe;
 use sinew_pubsub::Submission;
 use sinew_topic::Pattern;
 use tokio_util::task::AbortOnDropHandle;
@@ -34,26 +38,66 @@ pub(super) enum Held {
 pub(super) struct Settling {
     /// The time of the newest subscription that no batch waits for.
     subscribed: Option<Instant>,
+    /// The number of that subscription, if no earlier one is unsettled.
+    only: Option<u32>,
+    /// A new subscription that ends with its first message. Everything but its request waits for it.
+    one_shot: Option<Box<OneShot>>,
     /// The new inboxes that no request has named yet, at most [`MAX_INBOXES`].
     inboxes: Vec<(Pattern, Instant)>,
     batches: VecDeque<(AbortOnDropHandle<()>, Vec<Held>)>,
 }
 
+#[derive(Debug)]
+struct OneShot {
+    number: u32,
+    pattern: Pattern,
+    made: Instant,
+}
+
 impl Settling {
     /// Notes a new subscription. `is_enforced` says whether an access list applies to the client.
-    pub(super) fn note_subscription(&mut self, pattern: &str, is_enforced: bool, now: Instant) {
+    pub(super) fn note_subscription(&mut self, subscribe: &Subscribe<'_>, is_enforced: bool, now: Instant) {
+        let pattern = subscribe.pattern;
         let inbox = sinew_topic::is_inbox(pattern).then(|| Pattern::parse(pattern).ok()).flatten();
         // An inbox with a wildcard serves all requests of a connection. No responder may learn its name before all nodes
         // know its owner.
         match inbox.filter(|inbox| self.inboxes.len() < MAX_INBOXES && (inbox.is_literal() || !is_enforced)) {
             Some(inbox) => self.inboxes.push((inbox, now)),
-            None => self.subscribed = Some(now),
+            None => {
+                let is_only = self.subscribed.is_none() && self.one_shot.take().is_none();
+                self.only = is_only.then_some(subscribe.number);
+                self.subscribed = Some(now);
+            }
         }
     }
 
-    /// Notes a message or a barrier, which may tell others of the new inboxes.
+    /// Notes that a subscription ends with its first message.
+    pub(super) fn note_one_shot(&mut self, number: u32, pattern: impl FnOnce() -> Option<Pattern>) {
+        if self.only.take() == Some(number)
+            && let Some(pattern) = pattern().filter(|pattern| !sinew_topic::is_inbox(pattern.as_str()))
+            && let Some(made) = self.subscribed.take()
+        {
+            self.one_shot = Some(Box::new(OneShot { number, pattern, made }));
+        }
+    }
+
+    pub(super) fn note_end(&mut self, number: u32) {
+        self.one_shot.take_if(|one_shot| one_shot.number == number);
+    }
+
+    /// Whether a new subscription was made for one message to this address.
+    pub(super) fn awaits_reply(&self, address: &str) -> bool {
+        self.one_shot.as_ref().is_some_and(|one_shot| one_shot.pattern.as_str() == address)
+    }
+
+    /// Notes a message or a barrier, which may tell others of the new subscriptions. `is_routed` says that its reply is
+    /// [awaited](Self::awaits_reply), and finds this node by its address.
     #[inline]
-    pub(super) fn note_message(&mut self, reply: Option<&str>) {
+    pub(super) fn note_message(&mut self, reply: Option<&str>, is_routed: bool) {
+        self.only = None;
+        if let Some(one_shot) = self.one_shot.take_if(|_| !is_routed) {
+            self.subscribed = self.subscribed.max(Some(one_shot.made));
+        }
         if !self.inboxes.is_empty() {
             self.wait_for_inboxes(reply);
         }
@@ -98,7 +142,7 @@ impl Settling {
         self.batches
             .iter()
             .flat_map(|(_, held)| held)
-            .any(|held| matches!(held, Held::Run(held) if pattern.matches(held.run.topic.as_str())))
+            .any(|held| matches!(held, Held::Run(held) if held.run.names().any(|name| pattern.matches(name))))
     }
 
     /// Waits for the oldest batch. Cancel safe.

@@ -177,6 +177,9 @@ impl<V: Copy + Eq + Hash> PatternTrie<V> {
 
     /// Does the match, and counts the nodes that it enters.
     fn walk(&self, topic: &str, mut found: impl FnMut(V)) -> usize {
+        if self.is_empty() {
+            return 0;
+        }
         let depth_of_topic = 1 + topic.bytes().filter(|&byte| byte == b'.').count();
         if depth_of_topic > MAX_TOKENS {
             return 0;

@@ -219,13 +219,13 @@ impl Session {
     fn publish(&mut self, frame: Frame<'_>, now: Instant) -> Result<(), Refusal> {
         let (header, entries) = PublishHeader::decode(frame.body)?;
         let PublishHeader { flags, topic, entries_len, messages, first_seq, ttl_ms, deadline_ms } = header;
-        let topic = self.publisher.topic(topic).map_err(|error| Refusal::InvalidName(error.to_string()))?;
-        if sinew_topic::is_read_only(topic.as_str()) {
+        if sinew_topic::is_read_only(topic) {
             return Err(Refusal::Reserved);
         }
         let (bytes, packed) = (frame.keep(entries), flags.contains(Flags::PACKED));
         let block = Block { bytes, packed, entries_len, messages, first_seq, ttl_ms };
-        let run = self.publisher.read(topic, block, &self.context.run_limits, now)?;
+        let is_plain = flags.without(Flags::PACKED) == Flags::default();
+        let run = self.publisher.read_frame(topic, is_plain, block, &self.context.run_limits, now)?;
         let config = &self.context.config;
         if self.credit.receive(run.entries.len() as u64).is_err() {
             return Err(Refusal::Limit { limit: Limit::PublishCredit, allowed: config.publish_window });

@@ -143,6 +143,15 @@ impl<B: Batch + Send + 'static> Throttle<B> {
 
     /// Visits the messages that could be sent: the first and the last of each sequence with the same key.
     fn for_each_sample(&self, slice: &Slice, mut visit: impl FnMut(Key, Slice)) {
+        if !slice.is_mixed() {
+            return self.for_each_sample_of_topic(slice, &mut visit);
+        }
+        for part in slice.clone().split_topics() {
+            self.for_each_sample_of_topic(&part.copied(&self.shared.budget), &mut visit);
+        }
+    }
+
+    fn for_each_sample_of_topic(&self, slice: &Slice, visit: &mut impl FnMut(Key, Slice)) {
         let mut visit_ends = |key, mut same_key: Slice| {
             if same_key.messages() > 1 {
                 visit((slice.run().topic.clone(), key), same_key.split_front(1));

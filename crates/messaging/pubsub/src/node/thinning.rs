@@ -25,6 +25,11 @@ impl Remote {
         if self.has_throttles.load(Ordering::Acquire) { self.thin_for_fastest(slice, to) } else { None }
     }
 
+    /// Whether the node has asked for an interval for all of these recipients.
+    pub(crate) fn thins(&self, to: &Recipients) -> bool {
+        self.has_throttles.load(Ordering::Acquire) && !self.every(to).is_zero()
+    }
+
     fn thin_for_fastest(&self, slice: &Slice, to: &Arc<Recipients>) -> Option<u64> {
         let mut throttles = self.throttles.lock();
         // A queue group needs every message.

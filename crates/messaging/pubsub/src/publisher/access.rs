@@ -115,8 +115,12 @@ impl Publisher {
 
     /// Drops the blocked run if its publisher has lost the permission while it waited.
     pub(super) fn recheck_blocked(&mut self) {
-        let Some(topic) = self.delivery.blocked_slice().map(|slice| slice.run().topic.clone()) else { return };
-        if !self.counts_replies(&topic) && self.check(&topic).is_err() {
+        let Some(run) = self.delivery.blocked_slice().map(|slice| Arc::clone(slice.run())) else { return };
+        if let (Some(_), Sender::Client(client)) = (&run.topics, &self.sender) {
+            if !client.permit.is_unrestricted() && !run.names().all(|name| self.may_mix(name)) {
+                self.delivery.miss_denied(|name| client.permit.check(Verb::Publish, name).is_err());
+            }
+        } else if !self.counts_replies(&run.topic) && self.check(&run.topic).is_err() {
             self.delivery.miss_blocked(DropReason::Denied);
         }
     }

@@ -61,6 +61,13 @@ impl Publisher {
         Some(Arc::new(Route::to_node(address.clone(), remote, others, self.hub.workers.len())))
     }
 
+    /// Whether a request on this topic reaches only other nodes, which get its reply address with this node's name.
+    pub fn is_only_forwarded(&mut self, topic: &Topic) -> bool {
+        let route = self.find_route(topic, None);
+        let route = self.last_route.insert(route);
+        reply::parse(topic).is_none() && route.matched_here() == 0 && route.stored.is_none()
+    }
+
     pub(super) fn matching(&self, address: &Topic) -> Matched {
         self.hub.shards[self.hub.shard_index(address.as_str())].matching(address)
     }

@@ -38,6 +38,7 @@ impl Publisher {
                         self.retry(now);
                     }
                 }
+                Waiting::Rest(rest, audience) => self.process_mixed(rest, audience, now),
                 Waiting::Credit(bytes) => self.processed += bytes,
                 Waiting::Barrier(nonce) if self.barrier_waits() => {
                     return self.waiting.push_front(Waiting::Barrier(nonce));
@@ -72,7 +73,13 @@ impl Publisher {
             return;
         }
         self.recheck_blocked();
+        let left = self.delivery.mixed_left();
         self.delivery.retry(self.block_deadline.is_some_and(|at| at <= now));
+
+        // Each message of a mixed run may wait as long as it could in a run of its own.
+        if self.delivery.mixed_left() < left {
+            self.block_deadline = now.checked_add(self.hub.shared.config.block_timeout);
+        }
         if !self.delivery.is_blocked() {
             self.block_deadline = None;
             self.processed += std::mem::take(&mut self.blocked_bytes);
@@ -118,9 +125,17 @@ impl Drop for Publisher {
         let reason = DropReason::Draining;
         self.delivery.miss_blocked(reason);
         for waiting in std::mem::take(&mut self.waiting) {
-            if let Waiting::Run(PendingRun { run, audience, .. }) = waiting
-                && self.check(&run.topic).is_ok()
-            {
+            let runs = match waiting {
+                Waiting::Run(work) => self.by_topic(work),
+                Waiting::Rest(rest, audience) => {
+                    rest.split_topics().map(|part| self.separately(&part, &audience)).collect()
+                }
+                Waiting::Credit(_) | Waiting::Barrier(_) => continue,
+            };
+            for PendingRun { run, audience, .. } in runs {
+                if self.check(&run.topic).is_err() {
+                    continue;
+                }
                 let route = self.find_route(&run.topic, None);
                 let mut slices = [Slice::whole(Arc::new(run))];
                 if let Some(stored) = &self.without_echo(Arc::clone(&route)).stored {

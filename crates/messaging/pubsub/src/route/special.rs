@@ -11,6 +11,10 @@ use crate::node::Remote;
 use crate::reach::NodeInterest;
 use crate::subscription::Subscription;
 
+fn is_echo(local: &Subscription, publisher: &Arc<ClientState>) -> bool {
+    local.spec.no_local && Arc::ptr_eq(&local.client, publisher)
+}
+
 impl Route {
     /// The route for the messages of `client`, if it differs because of subscriptions with `no_local`.
     #[inline]
@@ -18,11 +22,15 @@ impl Route {
         self.rebuild_without(self.with_echo.as_ref()?, client)
     }
 
+    /// Whether it does.
+    pub(crate) fn has_echo(&self, client: &Arc<ClientState>) -> bool {
+        self.with_echo.as_ref().is_some_and(|matched| matched.local.iter().any(|local| is_echo(local, client)))
+    }
+
     #[cold]
     fn rebuild_without(&self, matched: &Matched, client: &Arc<ClientState>) -> Option<Arc<Self>> {
-        let is_echo = |local: &Arc<Subscription>| local.spec.no_local && Arc::ptr_eq(&local.client, client);
-        let mut matched = matched.local.iter().any(is_echo).then(|| matched.clone())?;
-        matched.local.retain(|local| !is_echo(local));
+        let mut matched = self.has_echo(client).then(|| matched.clone())?;
+        matched.local.retain(|local| !is_echo(local, client));
         Some(self.rebuild(matched))
     }
 

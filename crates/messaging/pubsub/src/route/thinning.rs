@@ -17,6 +17,12 @@ impl Route {
         local.chain(remote).chain(all).min().unwrap_or(Interval::PAUSED)
     }
 
+    /// Whether any subscriber has an interval now. The skipped messages are counted by topic.
+    pub(crate) fn is_thinned(&self) -> bool {
+        self.direct.iter().any(|subscription| !subscription.every().is_zero())
+            || self.remotes.iter().any(|node| node.direct.as_ref().is_some_and(|to| node.remote.thins(to)))
+    }
+
     /// Counts the result of a subscriber's `thin`. Returns whether the subscriber has taken the slice.
     #[inline]
     pub(crate) fn count_thinned(&self, slice: &Slice, skipped: Option<u64>) -> bool {

@@ -4,10 +4,10 @@
 use std::sync::atomic::Ordering;
 
 use sinew_access::{Denied, Verb};
-use sinew_topic::Topic;
 
 use super::{State, Subscription};
 use crate::client::ClientState;
+use crate::run::Slice;
 use crate::subscription::spec::{Kind, Owner, SubscriptionSpec};
 
 /// Checks a new or open subscription, and records a refusal.
@@ -54,15 +54,15 @@ impl Subscription {
 
     /// Whether the client may receive a topic that the pattern matches.
     #[inline]
-    pub(crate) fn may_receive(&self, topic: &Topic) -> bool {
+    pub(crate) fn may_receive(&self, topic: &str) -> bool {
         self.client.permit.is_unrestricted() || self.is_allowed(topic)
     }
 
-    fn is_allowed(&self, topic: &Topic) -> bool {
+    fn is_allowed(&self, topic: &str) -> bool {
         let permit = &self.client.permit;
         let is_allowed = match self.kind() {
-            Kind::Topics => permit.may(Verb::Subscribe, topic.as_str()),
-            Kind::Inbox(_) => permit.permissions().check_reply(Verb::Subscribe, topic.as_str()).allowed,
+            Kind::Topics => permit.may(Verb::Subscribe, topic),
+            Kind::Inbox(_) => permit.permissions().check_reply(Verb::Subscribe, topic).allowed,
             Kind::Demand(_) => true,
         };
         if is_allowed {
@@ -71,9 +71,15 @@ impl Subscription {
         // A deny within a wide pattern may hide any number of topics, so only the first is recorded.
         let generation = permit.generation();
         if self.refused_generation.swap(generation, Ordering::Relaxed) != generation {
-            let _recorded = permit.check(Verb::Subscribe, topic.as_str());
+            let _recorded = permit.check(Verb::Subscribe, topic);
         }
         false
+    }
+
+    /// Takes up to `bytes` of messages that are all allowed or all denied, and says whether they are allowed.
+    pub(super) fn pop_checked(&self, state: &mut State, bytes: usize) -> Option<(bool, Slice)> {
+        let (is_allowed, bytes) = state.queue.iter().next()?.first_verdict(bytes, |topic| self.may_receive(topic));
+        Some((is_allowed, state.queue.pop(bytes)?))
     }
 
     /// Whether queued messages must be checked one by one.

@@ -111,6 +111,7 @@ impl Client {
             messages: payloads.len() as u32,
             first_seq,
             any_headers: false,
+            topics: None,
             any_id: false,
             received: now,
             expires: None,

@@ -100,6 +100,52 @@ async fn a_denied_run_is_dropped_reported_and_credited() {
     assert_eq!(service.dropped(DropReason::Denied), 6);
 }
 
+const MIXED: [&str; 5] = ["a.open", "a.secret", "a.open", "a.secret", "a.open"];
+
+#[tokio::test]
+async fn each_topic_of_a_mixed_run_needs_the_permission_also_after_a_wait() {
+    let service = service();
+    let mut hall = Hall::new(&service, ALL);
+    let slow = service.client_with(2, Features::OURS);
+    slow.subscribe_with(1, "a.*", |spec| {
+        spec.policy = Policy::Block;
+        spec.buffer = 1;
+    });
+
+    hall.client.publish_mixed(&MIXED);
+    hall.change(&service, NOT_SECRET);
+    hall.client.publish_mixed(&MIXED);
+    for _ in 0..6 {
+        hall.client.publisher.advance(Instant::now());
+        assert_eq!(slow.payloads(1), ["a.open"]);
+    }
+
+    assert!(!hall.client.publisher.is_blocked());
+    assert_eq!(service.dropped(DropReason::Denied), 4);
+    assert_eq!(received(&hall.client), ["denied a.secret"]);
+}
+
+#[tokio::test]
+async fn a_deny_filters_a_mixed_run_also_in_a_queue() {
+    let service = service();
+    let hall = Hall::new(&service, ALL);
+    let (queue, session) = session_as(&service, hall.permit.clone(), 100);
+    hall.client.subscribe(1, "a.>");
+    session.subscribe(1, "a.>");
+
+    let mut publisher = service.client(2);
+    publisher.publish_mixed(&MIXED);
+    hall.change(&service, NOT_SECRET);
+    publisher.publish_mixed(&MIXED);
+
+    let mut topics = Vec::new();
+    while let Some(Queued::Messages { slice, .. }) = queue.pop_mixed(usize::MAX, usize::MAX, Instant::now()) {
+        topics.extend(slice.stretches().map(|(topic, ..)| topic.to_owned()));
+    }
+    assert_eq!(topics, ["a.open"; 6]);
+    assert_eq!(received(&hall.client), ["a.open"; 6]);
+}
+
 #[tokio::test]
 async fn a_deny_filters_retained_live_and_forwarded_messages() {
     let mut mesh = Mesh::new(2);

@@ -4,6 +4,7 @@ mod access;
 mod demand;
 mod intervals;
 mod large;
+mod mixed;
 mod repair;
 mod replies;
 mod retained;

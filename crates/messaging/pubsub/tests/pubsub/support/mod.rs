@@ -17,7 +17,7 @@ use sinew_pubsub::{
     ClientState, ForwardConfig, Origin, PubSub, PubSubConfig, Publisher, Run, Submission, Subscription,
     SubscriptionSpec, Wants,
 };
-use sinew_topic::{Pattern, Topic};
+use sinew_topic::{Pattern, Topic, TopicList};
 use sinew_wire::deliver::DeliverHeader;
 use sinew_wire::entry::{Entries, Entry};
 use sinew_wire::{Control, Features, FrameHeader, FrameKind, FrameLimits, HEADER_LEN, PeerId, Policy, encode_header};
@@ -139,6 +139,17 @@ impl Client {
         self.publisher.submit(submission, now);
     }
 
+    /// Publishes one mixed run. Each payload is its message's topic.
+    pub(crate) fn publish_mixed(&mut self, topics: &[&str]) {
+        let now = Instant::now();
+        let mut run = self.run(topics[0], topics, &Options::default(), now);
+        run.set_topics(Box::new(TopicList::parse(&topics.join(" "), topics.len()).expect("a valid list")));
+
+        let submission =
+            Submission { run, wants: None, deadline: Duration::ZERO, retain: false, require_subscribers: false };
+        self.publisher.submit(submission, now);
+    }
+
     fn run(&mut self, topic: &str, payloads: &[&str], options: &Options, now: Instant) -> Run {
         let mut block = BytesMut::new();
         for (i, payload) in payloads.iter().enumerate() {
@@ -161,6 +172,7 @@ impl Client {
             messages: payloads.len() as u32,
             first_seq,
             any_headers: !options.keys.is_empty() || !options.headers.is_empty(),
+            topics: None,
             any_id: !options.ids.is_empty(),
             received: now,
             expires: options.ttl.map(|ttl| now + ttl),
@@ -206,9 +218,11 @@ fn decode(mut bytes: &[u8]) -> Vec<Seen> {
         match header.kind {
             FrameKind::Deliver => {
                 let (header, block) = DeliverHeader::decode(body).expect("a run");
+                let list = TopicList::parse(header.topic, header.messages as usize);
+                assert!(list.is_some() || Topic::parse(header.topic).is_ok(), "{header:?}");
                 let messages = Entries::new(block).enumerate().map(|(i, (_, entry))| Seen::Message {
                     subscription: header.subscription,
-                    topic: header.topic.to_owned(),
+                    topic: list.as_ref().map_or(header.topic, |list| list.name(i)).to_owned(),
                     seq: header.first_seq + i as u64,
                     payload: String::from_utf8_lossy(entry.payload).into_owned(),
                     ack: header.ack,
