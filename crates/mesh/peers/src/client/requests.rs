@@ -26,8 +26,9 @@ const CHANGES_PER_BATCH: usize = 256;
 /// How often a watch retries while the client's outgoing queue is full.
 const FULL_RETRY: Duration = Duration::from_millis(10);
 
-/// How long to wait for the other nodes to confirm that they know of a client's subscriptions.
-const SETTLE_TIME: Duration = Duration::from_secs(5);
+/// How long to wait for the other nodes to confirm that they know of a client's subscriptions. Below the commands'
+/// default timeout, so that they can say how many are missing. A client with more time asks again.
+const SETTLE_TIME: Duration = Duration::from_millis(4500);
 
 /// A client's requests about the realm: leases, lookups, watches, and waiting until all nodes know its subscriptions.
 ///
