@@ -107,13 +107,13 @@ def test_unfinished_messages_stay_within_the_queue_memory(nodes, mqtt):
 
 
 def test_a_stream_refuses_a_large_message(nodes, mqtt, tmp_path):
-    node = nodes.node("--set", "limits.max_message_bytes=4MiB")
+    node = nodes.node("--set", "limits.max_message_bytes=20MiB")
     node.sinew("stream", "create", "orders", "--topics", "orders.>")
-    (tmp_path / "payload").write_bytes(b"x" * (MIB + 1))
+    (tmp_path / "payload").write_bytes(b"x" * (16 * MIB + 1))
     refused = node.sinew("pub", "orders.new", "--file", tmp_path / "payload", "--level", "durable", check=False)
     assert refused.returncode != 0 and b"too large" in refused.stderr
-    mqtt(node).publish("orders/new", b"x" * (MIB + 1))
-    wait_until(lambda: "a stream holds no message above 1 MiB" in node.log.read_text(), "the refusal is logged")
+    mqtt(node).publish("orders/new", b"x" * (16 * MIB + 1))
+    wait_until(lambda: "a stream holds no message above 16 MiB" in node.log.read_text(), "the refusal is logged")
 
 
 @pytest.mark.parametrize("memory, is_delivered", [("64MiB", True), ("8MiB", False)])

@@ -9,13 +9,14 @@ use sinew_access::{Denied, Verb};
 use sinew_core::session::Publish;
 use sinew_topic::Pattern;
 use sinew_wire::entry::Entry;
-use sinew_wire::stream::{Breach, Rejection, StreamKind};
-use sinew_wire::{Headers, MAX_PAYLOAD, Refusal};
+use sinew_wire::stream::{Rejection, StreamKind, TOO_LARGE};
+use sinew_wire::{Headers, MAX_STORED_PAYLOAD, Refusal};
 use tokio::task::JoinSet;
 
 use crate::api;
 use crate::catalog;
 use crate::deliver::{Binding, Pulls, move_reader};
+use crate::format::error::ApiError;
 use crate::format::publish::{Options, check_api_level, is_for_a_stream};
 use crate::format::subject::{ConsumerName, Endpoint, parse_ack, parse_reason};
 use crate::port::{Inbox, Outgoing, Port};
@@ -211,7 +212,10 @@ impl Connection {
                 let permitted = port.log.store.permit().check(Verb::Manage, &stream.row.name);
                 permitted.map_err(|Denied(reason)| Rejection::Denied(reason))?;
             }
-            if entry.payload.len() > MAX_PAYLOAD { Err(Breach::MessageBytes.into()) } else { Ok(options) }
+            if entry.payload.len() > MAX_STORED_PAYLOAD {
+                return Err(ApiError::invalid(10_054, format!("message size exceeds maximum allowed: {TOO_LARGE}")));
+            }
+            Ok(options)
         });
         match (options, inbox) {
             (Ok(options), inbox) => active.writes.publish(port, &stream, topic, options, entry, inbox),

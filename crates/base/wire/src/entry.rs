@@ -26,11 +26,17 @@ pub struct EntryLimits {
 }
 
 impl EntryLimits {
-    /// The limits for a message that a stream stores. Clients of every release must be able to read it.
+    /// The limits for a message that a stream stores.
     #[must_use]
     pub fn for_streams(self) -> Self {
-        Self { payload: self.payload.min(crate::MAX_PAYLOAD), ..self }
+        Self { payload: self.payload.min(crate::MAX_STORED_PAYLOAD), ..self }
     }
+}
+
+/// Whether a block of entries has a payload above `max` bytes.
+#[inline]
+pub fn exceeds(block: &[u8], max: usize) -> bool {
+    block.len() > max && Entries::new(block).any(|(_, entry)| entry.payload.len() > max)
 }
 
 impl Default for EntryLimits {

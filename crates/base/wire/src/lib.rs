@@ -80,6 +80,9 @@ pub const MAX_PAYLOAD: usize = 1 << 20;
 /// Largest payload that a node can be configured to accept: 64 MiB.
 pub const MAX_LARGE_PAYLOAD: usize = 64 << 20;
 
+/// Largest payload that a stream stores: 16 MiB. Before format 6 of the log it is [`MAX_PAYLOAD`].
+pub const MAX_STORED_PAYLOAD: usize = 16 << 20;
+
 /// Largest encoded headers of one message, in bytes: 32 KiB.
 pub const MAX_HEADERS: usize = 32 << 10;
 

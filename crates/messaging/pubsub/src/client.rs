@@ -147,6 +147,11 @@ impl ClientState {
         self.queue.as_ref().filter(|_| self.is_far.load(Ordering::Relaxed)).map_or(0, |queue| queue.key + 1)
     }
 
+    /// What the client supports.
+    pub const fn features(&self) -> Features {
+        self.features
+    }
+
     pub(crate) fn is_silent(&self) -> bool {
         self.silent.load(Ordering::Relaxed)
     }

@@ -260,7 +260,7 @@ declare! {
         max_subscriptions_per_client: usize = if scarce().is_some() { 50_000 } else { 100_000 }, COUNT in 1..;
         /// Subscriptions on the node.
         max_subscriptions: usize = if scarce().is_some() { 100_000 } else { 1_000_000 }, COUNT in 1..;
-        /// Payload bytes per message. For MQTT, see `mqtt.max_message_bytes`. A stream holds no message above 1 MiB.
+        /// Payload bytes per message. For MQTT, see `mqtt.max_message_bytes`. A stream holds no message above 16 MiB.
         max_message_bytes: u64 = MAX_PAYLOAD as u64, WIRE_SIZE in 1..=MAX_LARGE_PAYLOAD as u64;
         /// Header bytes per message.
         max_header_bytes: u64 = MAX_HEADERS as u64, WIRE_SIZE in 1..=MAX_HEADERS as u64;

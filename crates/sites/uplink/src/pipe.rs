@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::message::{Violation, decode, encode};
 use crate::window::Window;
 
-/// The largest message, with its head.
+/// The largest message, with its head. But see [`Lane::max_message`].
 pub const MAX_MESSAGE: usize = 2 << 20;
 
 /// The largest frame.
@@ -41,6 +41,16 @@ pub enum Lane {
     Topics,
     /// The pages of streams.
     Copies,
+}
+
+impl Lane {
+    /// The largest message. An end of 0.1.2 takes only [`MAX_MESSAGE`] in every lane.
+    pub const fn max_message(self) -> usize {
+        match self {
+            Self::Copies => MAX_MESSAGE + sinew_wire::MAX_STORED_PAYLOAD,
+            Self::Control | Self::Topics => MAX_MESSAGE,
+        }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -99,7 +109,7 @@ pub struct Pipe {
 }
 
 impl Pipe {
-    /// Queues a message of at most [`MAX_MESSAGE`] bytes.
+    /// Queues a message of at most [`Lane::max_message`] bytes.
     pub fn send(&mut self, lane: Lane, message: Bytes) {
         let queue = &mut self.lanes[lane as usize];
         queue.bytes += message.len();
@@ -214,7 +224,7 @@ impl Pipe {
                 let arriving = &mut self.lanes[lane as usize].arriving;
                 if is_last && arriving.is_empty() {
                     return Ok(Received::Message(part));
-                } else if arriving.len() + part.len() > MAX_MESSAGE {
+                } else if arriving.len() + part.len() > lane.max_message() {
                     return Err(Violation::new("a message is too large"));
                 }
                 arriving.extend_from_slice(&part);

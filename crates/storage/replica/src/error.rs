@@ -20,7 +20,7 @@ pub enum LogError {
     #[error("the replicas' disks are full; free some space or delete messages")]
     DiskFull,
     /// The item does not fit into a batch.
-    #[error("the request is larger than the log's limit of 17 MiB")]
+    #[error("the request is larger than the log's limit of 20 MiB")]
     TooLarge,
     /// The bytes are no longer stored.
     #[error("the data has been deleted")]

@@ -15,7 +15,8 @@ use crate::error::{LogError, Result};
 const BATCH_BYTES: usize = 2 << 20;
 /// An index entry takes about 3 µs to apply, so a full batch delays the next one by about 12 ms.
 const BATCH_ENTRIES: usize = 4_096;
-const MAX_ITEM: usize = 17 << 20;
+/// A round of plain publishes that is almost full, and then the largest message.
+const MAX_ITEM: usize = 20 << 20;
 /// With the four batches in flight, about 56 MiB are uncommitted at most.
 const QUEUE_BYTES: usize = 48 << 20;
 

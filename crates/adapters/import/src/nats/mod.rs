@@ -21,7 +21,7 @@ const DEFAULT_PORT: u16 = 4222;
 const MAX_PAYLOAD: i64 = 64 << 20;
 
 /// The largest message of a stream.
-const MAX_STORED: i64 = 1 << 20;
+const MAX_STORED: i64 = 16 << 20;
 
 const ADVICE: &[Advice] = &[
     ("jetstream store_dir storedir", Differs, "these settings are not used; copy the streams with sinew stream import"),
@@ -95,7 +95,7 @@ pub(crate) fn translate(
             plan.differs(&at, "max_payload: a message has at most 64 MiB");
         }
         if bytes > MAX_STORED && jetstream::is_enabled(&config) {
-            plan.differs(&at, "max_payload: a stream holds no message above 1 MiB");
+            plan.differs(&at, "max_payload: a stream holds no message above 16 MiB");
         }
     }
     let counts = [

@@ -60,6 +60,9 @@ pub const MAX_REQUEST_HEAD: usize = 64 << 10;
 /// The size at which a response is full, in bytes. A single message may be larger.
 pub const PAGE_BYTES: usize = 256 << 10;
 
+/// Why a payload above [`crate::MAX_STORED_PAYLOAD`] is refused.
+pub const TOO_LARGE: &str = "a stream holds no message above 16 MiB";
+
 /// Appends a whole stream frame to `out`.
 pub fn encode_frame(id: u64, head: &impl Serialize, entries: &[u8], out: &mut BytesMut) {
     let start = out.len();

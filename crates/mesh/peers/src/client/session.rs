@@ -288,7 +288,14 @@ impl Session {
         let streams = self.context.streams.as_ref().ok_or_else(|| End::violation("this node has no streams"))?;
         let session = self.streams.get_or_insert_with(|| {
             let (permit, outgoing) = (self.client.permit().clone(), Arc::clone(&self.outgoing));
-            Box::new(streams.session(self.publisher.origin(), permit, outgoing, self.context.run_limits.entry))
+            let limits = self.context.run_limits.entry;
+            Box::new(streams.session(
+                self.publisher.origin(),
+                permit,
+                outgoing,
+                limits,
+                self.subscriptions.state.features(),
+            ))
         });
         Ok(session.frame(body, now)?)
     }

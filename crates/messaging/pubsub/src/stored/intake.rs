@@ -11,8 +11,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use parking_lot::Mutex;
 use sinew_core::{Batch, Budget};
-use sinew_wire::entry::Entries;
-use sinew_wire::{MAX_PAYLOAD, MAX_RUN_MESSAGES};
+use sinew_wire::entry::exceeds;
+use sinew_wire::stream::TOO_LARGE;
+use sinew_wire::{MAX_RUN_MESSAGES, MAX_STORED_PAYLOAD};
 use tokio::sync::Notify;
 
 use super::losses::{Loss, Losses};
@@ -97,8 +98,8 @@ impl Intake {
             let (part, others) = all.split(count.clamp(1, MAX_RUN_MESSAGES));
             rest = others;
 
-            if is_too_large(&part.slice) {
-                lost += part.lose(Loss::Refused, "a stream holds no message above 1 MiB");
+            if exceeds(part.slice.block(), MAX_STORED_PAYLOAD) {
+                lost += part.lose(Loss::Refused, TOO_LARGE);
             } else if !has_room || part.is_cut() {
                 lost += part.lose(Loss::QueueFull, "too many messages wait for the store");
             } else {
@@ -181,11 +182,6 @@ impl Intake {
     pub fn losses(&self) -> &Arc<Losses> {
         &self.totals.losses
     }
-}
-
-/// Whether the first message exceeds what any stream can hold.
-pub fn is_too_large(slice: &Slice) -> bool {
-    Entries::new(slice.block()).next().is_some_and(|(_, entry)| entry.payload.len() > MAX_PAYLOAD)
 }
 
 /// Messages on their way to the store. If they are dropped without an outcome, they count as unknown.

@@ -1,8 +1,9 @@
 //! The hub's part: answers one request of a leaf, with the leaf's permissions.
 
 use bytes::Bytes;
-use sinew_replica::serve::{CopyPage, CopyStep, CopyTarget, StoreClient};
+use sinew_replica::serve::{CopyPage, CopyStep, CopyTarget, StoreClient, take_large};
 use sinew_uplink::message::{Answer, Ask, Follow, Page};
+use sinew_wire::MAX_PAYLOAD;
 use sinew_wire::stream::{Place, Position, Rejection, check_name};
 
 use super::revisions;
@@ -48,7 +49,17 @@ pub(crate) async fn answer(
         }
         Ask::Read { topics, position, messages } => {
             let asked = Follow { topics, held: position.into(), messages, ..Follow::default() };
-            let (page, _, entries) = follow(store, stream, &asked, limit).await?.expect("the request is not partial");
+            let (mut page, _, mut entries) =
+                follow(store, stream, &asked, limit).await?.expect("the request is not partial");
+            for run in take_large(&mut page.runs, &mut entries, MAX_PAYLOAD, |run| run.bytes) {
+                tracing::warn!(
+                    leaf = leaf.first(),
+                    stream,
+                    seq = run.first_seq,
+                    "a leaf of 0.1.2 misses a message above 1 MiB"
+                );
+                page.missed += u64::from(run.messages);
+            }
             Ok((Answer::Page(page), entries))
         }
         Ask::Revisions(topics, from) => Ok((revisions::list(store, stream, &topics, from).await?, Bytes::new())),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_replica::serve::StoreClient;
 use sinew_uplink::message::{Answer, Ask, Follow, Message, Violation, encode};
-use sinew_uplink::{Lane, MAX_MESSAGE, Pipe};
+use sinew_uplink::{Lane, Pipe};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -108,7 +108,9 @@ impl Copies {
                 open.retain(|_, waiting| !waiting.is_closed());
                 let lane = if body.is_empty() { Lane::Control } else { Lane::Copies };
                 match encode(&Message::Ask(stream, *last_number, ask), &body) {
-                    message if message.len() > MAX_MESSAGE => drop(answer.send(Err("a page is too large".to_owned()))),
+                    message if message.len() > lane.max_message() => {
+                        drop(answer.send(Err("a page is too large".to_owned())))
+                    }
                     message => {
                         pipe.send(lane, message);
                         open.insert(*last_number, answer);

@@ -12,6 +12,7 @@ use sinew_replica::serve::{CopyPage, CopyStep, CopyTarget, StoreClient, starts_e
 use sinew_uplink::message::{Answer, Ask, Follow, HISTORIES, Page};
 use sinew_uplink::{PageSize, Source};
 use sinew_wire::stream::{Breach, CopyDirection, CopyState, Held, Place, Position, Rejection};
+use sinew_wire::{MAX_PAYLOAD, entry};
 use tokio::sync::mpsc;
 
 use super::ask::{Asked, ask, here, unexpected};
@@ -102,6 +103,10 @@ impl CopyTask {
         let (page, epoch, entries) = read;
         let ask = match self.is_hub_old() {
             true if page.runs.is_empty() => return Ok(expected),
+            // A gap would delete a job that only this leaf has.
+            true if entry::exceeds(&entries, MAX_PAYLOAD) => {
+                return Err("a hub of 0.1.2 takes no message above 1 MiB; upgrade it, or purge the message".to_owned());
+            }
             true => Ask::Store(expected.map(|place| place.position), page),
             false => Ask::Put { expected, dates: page.dates.clone(), page, epoch, missed },
         };

@@ -13,18 +13,17 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use sinew_core::{Batch, Limits};
-use sinew_pubsub::{
-    ClientState, Loss, PubSub, Queued, SessionQueue, Slice, Subscription, SubscriptionSpec, is_too_large,
-};
+use sinew_pubsub::{ClientState, Loss, PubSub, Queued, SessionQueue, Slice, Subscription, SubscriptionSpec};
 use sinew_stream::{Item, Outcome, parse_patterns};
 use sinew_topic::{Pattern, Topic};
-use sinew_wire::stream::{Append, Operation, Response, is_stored_by_sender};
+use sinew_wire::stream::{Append, Operation, Rejection, Response, is_stored_by_sender};
 use sinew_wire::{MAX_RUN_MESSAGES, Policy};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::lanes::{Source, entries_of};
+use super::large;
 use super::local::Local;
 use super::topics_file::acknowledge;
 use crate::error::LogError;
@@ -165,7 +164,6 @@ impl Inflow {
                 else => return,
             };
             match item {
-                Queued::Messages { slice, confirm, .. } if is_too_large(&slice) => self.refuse(&slice, confirm),
                 Queued::Messages { slice, confirm, .. } if !is_stored_by_sender(slice.run().origin.instance) => {
                     proposed.push(self.conclude(
                         self.propose(&slice).await,
@@ -186,12 +184,6 @@ impl Inflow {
         }
     }
 
-    fn refuse(&self, slice: &Slice, confirm: Option<u64>) {
-        let topic = slice.run().topic.as_str();
-        self.local.metrics.losses.count(Loss::Refused, 1, topic, "a stream holds no message above 1 MiB");
-        confirm.into_iter().for_each(|token| self.queue.client().confirm_except(token, 1));
-    }
-
     async fn next(&self) -> Option<Queued> {
         let pop = || self.queue.pop(MAX_RUN_MESSAGES, RUN_BYTES, Instant::now());
         loop {
@@ -203,15 +195,17 @@ impl Inflow {
         }
     }
 
-    async fn propose(&self, slice: &Slice) -> Result<oneshot::Receiver<Outcome>, LogError> {
+    async fn propose(&self, slice: &Slice) -> Result<oneshot::Receiver<Outcome>, Rejection> {
         let (run, messages) = (slice.run(), slice.messages() as u32);
         let append = Append { topic: run.topic.to_string(), messages, any_id: run.any_id, ..Append::default() };
         let item = Item::Unnumbered(run.origin.peer, Operation::Append(append));
+        large::admit(&item, slice.block(), || self.local.state.read().has_plain_writes())?;
+
         let turn = Turn { lane: self.lane, after: None, entries: entries_of(&item) };
         loop {
             match self.local.propose_in(turn, &item, slice.block()) {
                 Err(LogError::Busy) => self.local.log.room(self.lane).await,
-                result => return result,
+                result => return Ok(result?),
             }
         }
     }
@@ -219,7 +213,7 @@ impl Inflow {
     /// Counts the messages that were not stored. A publish at level acked is confirmed only once it is stored.
     async fn conclude(
         &self,
-        proposal: Result<oneshot::Receiver<Outcome>, LogError>,
+        proposal: Result<oneshot::Receiver<Outcome>, Rejection>,
         topic: Topic,
         messages: u32,
         confirm: Option<u64>,
@@ -229,7 +223,7 @@ impl Inflow {
                 Ok(Outcome::Response(response)) => response,
                 _ => Response::Interrupted,
             },
-            Err(error) => Response::NotExecuted(error.into()),
+            Err(rejection) => Response::NotExecuted(rejection),
         };
         let lost = self.local.metrics.count_lost(topic.as_str(), messages, &response);
 

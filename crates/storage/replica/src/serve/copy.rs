@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use sinew_stream::{CopyStep, Item};
+use sinew_wire::MAX_STORED_PAYLOAD;
 use sinew_wire::entry::{self, EntryLimits, Summary};
 use sinew_wire::stream::{Append, Appended, CopiedRun, DEAD_PREFIX, Rejection, Response};
 
@@ -39,10 +40,11 @@ impl Caller {
     fn checked(&self, runs: &[CopiedRun], mut rest: Bytes) -> Result<Vec<(Append, Bytes, Summary)>, Rejection> {
         let invalid =
             |problem: &dyn std::fmt::Display| Rejection::Invalid(format!("invalid page of a copy: {problem}"));
+        let limits = EntryLimits { payload: MAX_STORED_PAYLOAD, ..EntryLimits::default() };
         let check = |run: &CopiedRun| {
             self.gate().publish(&run.topic)?;
             let entries = rest.split_to(rest.len().min(run.bytes as usize));
-            let summary = entry::validate(&entries, &EntryLimits::default()).map_err(|error| invalid(&error))?;
+            let summary = entry::validate(&entries, &limits).map_err(|error| invalid(&error))?;
             if (summary.messages, entries.len()) != (run.messages as usize, run.bytes as usize) {
                 return Err(invalid(&"a run does not match its entries"));
             } else if run.topic.starts_with(DEAD_PREFIX) {

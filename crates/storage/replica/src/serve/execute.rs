@@ -8,11 +8,12 @@ use futures::future::join_all;
 use serde::Serialize;
 use sinew_pubsub::PubSub;
 use sinew_stream::{Item, Outcome};
-use sinew_wire::Features;
 use sinew_wire::stream::{self, Breach, Operation, Rejection, Request, Response};
+use sinew_wire::{Features, MAX_PAYLOAD};
 
 use super::capture::{Capture, Settle};
 use super::errand::{Answer, Errand, Reply, answer_queue};
+use super::large;
 use super::local::Local;
 use super::pull::Pulls;
 use crate::channel::Channel;
@@ -101,6 +102,12 @@ impl Executor {
             item.drop_error();
         }
 
+        // A follower declines the item anyway, and may not know the format yet.
+        let has_format = || !self.local.is_leading() || self.local.state.read().has_plain_writes();
+        if let Err(rejection) = large::admit(&item, entries, has_format) {
+            return reply.send(rejection);
+        }
+
         match item.operation() {
             // A replica of an older release would stop at it.
             _ if self.local.is_leading() && !self.is_in_format(&item) => {
@@ -158,6 +165,11 @@ impl Executor {
         let receive = async {
             while let Some(message) = rx.recv().await {
                 match stream::decode(&message) {
+                    Ok((id, Errand::Read(fetch @ Request::Fetch(_)), _))
+                        if self.local.log.lacks(peer, Features::PLAIN_WRITES) =>
+                    {
+                        Reply::new(id, &answers).spawn(fetch_for_older_node(Arc::clone(&self.local), fetch));
+                    }
                     Ok((id, errand, entries)) => self.execute(errand, entries, Reply::new(id, &answers)),
                     Err(error) => {
                         return tracing::warn!(peer = %peer.short(), %error, "invalid stream request from a node");
@@ -178,4 +190,11 @@ impl Executor {
             () = send => {}
         }
     }
+}
+
+/// A node of 0.1.2 would pass a large message on to leaves and clients that then ask for it again and again.
+async fn fetch_for_older_node(local: Arc<Local>, fetch: Request) -> Result<Answer, Rejection> {
+    let mut answer = local.read(fetch).await?;
+    large::withhold(&mut answer, MAX_PAYLOAD);
+    Ok(answer)
 }

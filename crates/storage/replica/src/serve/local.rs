@@ -26,7 +26,7 @@ use crate::tables::Failure;
 /// How long a fetch or a pull waits for messages. It bounds the life of a request that its client has abandoned.
 pub(super) const POLL_TIME: Duration = Duration::from_secs(10);
 
-/// Pages that are read from the log at once. Further reads wait.
+/// Pages that are read from the log at once. A large message takes a slot per MiB. Further reads wait.
 pub(super) const READ_SLOTS: usize = 64;
 
 /// Receives the outcome of a proposed item.

@@ -44,6 +44,11 @@ struct Queue {
     bytes: usize,
 }
 
+/// The queue memory bounds the large messages. One of them must not look like a client that has stopped reading.
+fn weight(part: &Bytes) -> usize {
+    part.len().min(SOFT_BYTES / 2)
+}
+
 impl Outbox {
     pub(super) fn new(outgoing: Arc<Outgoing>, budget: Arc<Budget>, deferred: Counter) -> Self {
         Self { outgoing, frames: Arc::default(), budget, deferred }
@@ -89,7 +94,7 @@ impl Outbox {
             self.outgoing.close(Refusal::Limit { limit: Limit::ControlQueue, allowed: MAX_BYTES as u64 }, false);
             return false;
         }
-        queue.bytes += len;
+        queue.bytes += weight(&prefix) + weight(&entries);
         queue.frames.push_back(([prefix, entries], memory));
         if queue.frames.len() == 1 {
             self.outgoing.schedule(Arc::<Frames>::clone(&self.frames));
@@ -105,7 +110,7 @@ impl Source for Frames {
             && let Some((frame, _memory)) = queue.frames.pop_front()
         {
             for part in frame {
-                queue.bytes -= part.len();
+                queue.bytes -= weight(&part);
                 batch.body(part.len(), |out| out.extend_from_slice(&part), || part.clone());
             }
         }

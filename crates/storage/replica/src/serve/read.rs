@@ -30,6 +30,11 @@ pub(super) const fn may_be_stale(request: &Request) -> bool {
     )
 }
 
+fn slots(pieces: &[Piece]) -> u32 {
+    let largest = pieces.iter().filter_map(Piece::location).map(|at| at.len).max().unwrap_or(0);
+    (largest >> 20).clamp(1, READ_SLOTS as u32)
+}
+
 impl Local {
     pub(super) async fn read(self: Arc<Self>, request: Request) -> Result<Answer, Rejection> {
         self.check_replica()?;
@@ -167,7 +172,9 @@ impl Local {
 
     fn start_read_ahead(self: &Arc<Self>, next: &Fetch) {
         let Ok(Selection { pieces, .. }) = self.checked(|state| state.fetch(next)) else { return };
-        if pieces.iter().find_map(Piece::location).is_none_or(|oldest| self.log.cached(oldest).is_some()) {
+        if slots(&pieces) > 1
+            || pieces.iter().find_map(Piece::location).is_none_or(|oldest| self.log.cached(oldest).is_some())
+        {
             return;
         }
         let (this, selection) = (Arc::clone(self), Selection::new(pieces.clone(), Page::default()));
@@ -188,7 +195,7 @@ impl Local {
         if pieces.is_empty() {
             return Ok(Response::Page(page).into());
         }
-        let slot = Arc::clone(&self.read_slots).acquire_owned().await.ok();
+        let slot = Arc::clone(&self.read_slots).acquire_many_owned(slots(&pieces)).await.ok();
         let blocks = match self.read_blocks(&pieces).await {
             Err(LogError::Removed) => self.read_remaining(&mut pieces, &mut page.missed).await?,
             blocks => blocks?,

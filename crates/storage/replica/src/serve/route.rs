@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::errand::{Answer, Errand, Reply, WRONG_NODE};
 use super::execute::{Executor, INTERIM, MAX_CHANNEL_ERRANDS, channel_message};
+use super::large;
 use super::local::Local;
 use super::read::may_be_stale;
 use crate::channel::Channel;
@@ -173,6 +174,14 @@ impl Forwarder {
                     && self.local.log.lacks(peer, Features::STREAM_SERIES)
                 {
                     errand = Errand::Read(Request::Fetch(fetch.clone()));
+                }
+
+                if let Errand::Propose(item) = &errand
+                    && let Err(rejection) =
+                        large::admit(item, &entries, || !self.local.log.lacks(peer, Features::PLAIN_WRITES))
+                {
+                    reply.send(rejection);
+                    continue;
                 }
 
                 // Release 0.1.1 would close the channel, and interrupt the requests of all clients.

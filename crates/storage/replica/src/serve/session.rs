@@ -10,8 +10,8 @@ use sinew_connection::Outgoing;
 use sinew_core::{Budget, Reservation};
 use sinew_stream::{ClientId, Item};
 use sinew_wire::entry::{self, EntryLimits, Summary};
-use sinew_wire::stream::{self, ConsumerRef, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response};
-use sinew_wire::{DecodeError, Refusal};
+use sinew_wire::stream::{self, ConsumerRef, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response, Verdict};
+use sinew_wire::{DecodeError, Features, MAX_PAYLOAD, Refusal};
 use tokio::sync::mpsc;
 
 use super::authorize::{Gate, allowed_replicas};
@@ -20,6 +20,7 @@ use super::client::{AppendError, StoreClient};
 use super::consumer_change;
 use super::context::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
 use super::errand::{Answer, Errand, Reply, answer_queue};
+use super::large;
 use super::outbox::Outbox;
 use super::quotas;
 use super::republish::Republisher;
@@ -38,6 +39,9 @@ const WRITE_OVERHEAD: usize = 512;
 
 /// The pages of one reader that are on their way from another node.
 const MAX_PAGES_AHEAD: u8 = 16;
+
+/// The pause before a message that was too large for a worker is delivered again.
+const LARGE_RETRY_MS: u64 = 1_000;
 
 /// How long each step of a requeue may take.
 const REQUEUE_TIME: Duration = Duration::from_secs(10);
@@ -83,11 +87,13 @@ impl StreamSession {
         permit: Permit,
         outgoing: Arc<Outgoing>,
         limits: EntryLimits,
+        features: Features,
     ) -> Self {
         let (events, received) = mpsc::channel(MAX_OPEN);
         let (answers, answered) = answer_queue(MAX_OPEN);
         let deferred = context.local.metrics.deferred.clone();
         let outbox = Outbox::new(outgoing, Arc::clone(&context.budget), deferred);
+        let room = if features.contains(Features::LARGE_PAYLOADS) { context.budget.limit() / 2 } else { 0 };
         let task = Task {
             context: Arc::clone(context),
             client,
@@ -101,6 +107,7 @@ impl StreamSession {
             last_errand: 0,
             workers: HashMap::new(),
             has_written: false,
+            max_payload: room.max(MAX_PAYLOAD),
         };
         tokio::spawn(context.stopped.clone().run_until_cancelled_owned(task.run(received)));
         Self {
@@ -134,7 +141,9 @@ impl StreamSession {
             other => (other, 0),
         };
         let cost = body.len() + REQUEST_OVERHEAD + summaries.len().saturating_sub(1) * WRITE_OVERHEAD;
-        let queued = self.window.try_reserve(cost).zip(self.budget.try_reserve(cost)).is_some_and(|memory| {
+        // The largest message must fit beside the requests that wait for messages.
+        let share = cost.min(WINDOW_BYTES / 2);
+        let queued = self.window.try_reserve(share).zip(self.budget.try_reserve(cost)).is_some_and(|memory| {
             let entries = Bytes::copy_from_slice(entries);
             let open =
                 Open { id, request, further_pages, entries, summaries, received, generation: 0, _memory: memory };
@@ -207,6 +216,8 @@ struct Task {
     last_errand: u64,
     workers: HashMap<u64, ConsumerRef>,
     has_written: bool,
+    /// The largest message that the client takes, and for which this node can have memory.
+    max_payload: usize,
 }
 
 impl Task {
@@ -300,7 +311,7 @@ impl Task {
         let allowed =
             still_allowed(&self.permit, &open).and_then(|()| filter_answer(&self.permit, &open.request, &mut answer));
         let answer = match allowed {
-            Ok(None) => answer,
+            Ok(None) => self.without_large(&open.request, answer),
             Ok(Some(further)) => {
                 open.request = further;
                 return self.request(open);
@@ -380,6 +391,29 @@ impl Task {
             }
             _ => 0,
         }
+    }
+
+    /// A reader gets a gap in place of a message that is too large for it. A worker fails it, so that another may get it.
+    fn without_large(&self, request: &Request, mut answer: Answer) -> Answer {
+        for run in large::withhold(&mut answer, self.max_payload) {
+            let seq = run.first_seq;
+            let error = format!(
+                "message {seq} is above the {} bytes that this client and its node's limits.queue_memory allow",
+                self.max_payload
+            );
+            match request {
+                Request::Fetch(_) => {}
+                Request::Pull(pull) => {
+                    let consumer = pull.consumer.clone();
+                    let verdict = Verdict::Retry(Some(LARGE_RETRY_MS));
+                    let failure = Operation::Fail { consumer, worker: pull.worker, seq, verdict, error };
+                    let errand = Errand::Propose(Item::Unnumbered(self.client.peer, failure));
+                    self.context.router.send(errand, Bytes::new(), Reply::new(0, &self.answers));
+                }
+                _ => return Rejection::Invalid(error).into(),
+            }
+        }
+        answer
     }
 
     fn recheck(&mut self) {

@@ -12,9 +12,9 @@ use sinew_observe::Readings;
 use sinew_pubsub::{Attendance, Origin, PubSub};
 use sinew_store::Tables;
 use sinew_stream::{Calendar, ClientId, State};
-use sinew_wire::PeerId;
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::stream::{CatalogPage, ConsumerInfo, Rejection, Response, StreamInfo};
+use sinew_wire::{Features, PeerId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -113,9 +113,10 @@ impl Streams {
         permit: Permit,
         outgoing: Arc<Outgoing>,
         limits: EntryLimits,
+        features: Features,
     ) -> StreamSession {
         let client = ClientId { peer: origin.peer, instance: origin.instance };
-        StreamSession::start(&self.context, client, permit, outgoing, limits)
+        StreamSession::start(&self.context, client, permit, outgoing, limits, features)
     }
 
     /// Serves a client that makes single requests. Its messages are stored under the id `peer`.

@@ -46,7 +46,8 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
     if flags.dry_run && source.max_payload > MAX_PAYLOAD as u64 {
         let allowed = human::bytes(source.max_payload as f64);
         output.say_always(format_args!(
-            "warning: the server allows messages of {allowed}, and the import stops at one above 1 MiB"
+            "warning: the server allows messages of {allowed}, and the import stops at one above the node's \
+             limits.max_message_bytes, or above 16 MiB"
         ));
     }
     ensure!(

@@ -1,0 +1,56 @@
+//! Messages above 1 MiB: which logs take them, and what a reader gets that cannot.
+
+use bytes::{Bytes, BytesMut};
+use sinew_stream::Item;
+use sinew_wire::entry::exceeds;
+use sinew_wire::stream::{Breach, Rejection, Response, StoredRun, TOO_LARGE};
+use sinew_wire::{MAX_PAYLOAD, MAX_STORED_PAYLOAD};
+
+use super::errand::Answer;
+
+/// Checks the entries of a write. Release 0.1.2 cannot pass a large message to a leaf, so its logs take none.
+pub(super) fn admit(item: &Item, entries: &[u8], has_format_6: impl FnOnce() -> bool) -> Result<(), Rejection> {
+    if !exceeds(entries, MAX_PAYLOAD) {
+        return Ok(());
+    }
+    if exceeds(entries, MAX_STORED_PAYLOAD) {
+        return Err(Rejection::Invalid(TOO_LARGE.to_owned()));
+    }
+
+    // Another realm has acknowledged the messages of a copy, so a refusal could only stall it.
+    if matches!(item, Item::Copy(..)) || has_format_6() { Ok(()) } else { Err(Breach::Format.into()) }
+}
+
+/// Removes and returns the runs with a payload above `max` bytes, which must be at least 1 MiB. Each is one message.
+pub fn take_large<R>(runs: &mut Vec<R>, entries: &mut Bytes, max: usize, bytes: fn(&R) -> u32) -> Vec<R> {
+    let mut large = Vec::new();
+    if !exceeds(entries, max) {
+        return large;
+    }
+
+    let mut kept = BytesMut::new();
+    for run in std::mem::take(runs) {
+        let own = entries.split_to(entries.len().min(bytes(&run) as usize));
+        if exceeds(&own, max) {
+            large.push(run);
+        } else {
+            kept.extend_from_slice(&own);
+            runs.push(run);
+        }
+    }
+
+    *entries = kept.freeze();
+    large
+}
+
+/// Turns the messages of a page that are above `max` bytes into missed ones, and returns them.
+pub(super) fn withhold(answer: &mut Answer, max: usize) -> Vec<StoredRun> {
+    let (Response::Page(page) | Response::Counted(page, _)) = &mut answer.response else { return Vec::new() };
+
+    let large = take_large(&mut page.runs, &mut answer.entries, max, |run| run.bytes);
+    page.missed += large.len() as u64;
+    for run in &large {
+        tracing::warn!(topic = run.label.topic, seq = run.first_seq, max, "a stored message is too large for a reader");
+    }
+    large
+}
