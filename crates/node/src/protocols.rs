@@ -58,6 +58,7 @@ impl ProtocolListeners {
         let offline = OfflineLimits {
             messages: settings.mqtt_offline_messages,
             bytes: component_config::bytes(settings.mqtt_offline_bytes),
+            qos0: settings.mqtt_offline_qos0,
         };
         let mqtt_payload = component_config::bytes(settings.mqtt_payload());
         let acceptor = WebAcceptor::new(identity, component_config::link(settings)).map_err(StartError::Certificate)?;

@@ -23,6 +23,7 @@ pub(crate) struct Listener {
     /// `None` for all addresses of IPv4 and IPv6.
     pub(crate) host: Option<String>,
     pub(crate) port: u16,
+    pub(crate) interface: Option<String>,
     pub(crate) tls: Option<Tls>,
     /// It has a `no_auth_user` in place of the server's.
     pub(crate) has_own_guest: bool,
@@ -47,7 +48,9 @@ impl Listener {
 
     /// Whether everybody who reaches the host can try a password.
     pub(crate) fn is_public(&self) -> bool {
-        matches!(self.host.as_deref(), None | Some("0.0.0.0" | "::")) && !self.needs_certificate()
+        matches!(self.host.as_deref(), None | Some("0.0.0.0" | "::"))
+            && self.interface.is_none()
+            && !self.needs_certificate()
     }
 
     fn needs_certificate(&self) -> bool {
@@ -103,7 +106,12 @@ pub(crate) fn parse_host(text: &str, at: &Place) -> Result<String, Error> {
 pub(crate) fn translate(listeners: &[Listener], files: &mut Files<'_>, plan: &mut Plan) -> Result<(), Error> {
     let any = if files.host.has_ipv6() { "::" } else { "0.0.0.0" };
     let url = |listener: &Listener| {
-        format!("{}://{}", listener.scheme(), authority(listener.host.as_deref().unwrap_or(any), listener.port))
+        let interface = listener.interface.as_ref().map(|name| format!("?interface={name}")).unwrap_or_default();
+        format!(
+            "{}://{}{interface}",
+            listener.scheme(),
+            authority(listener.host.as_deref().unwrap_or(any), listener.port)
+        )
     };
     plan.require("protocols.listen", listeners.iter().map(url).collect::<Vec<_>>());
     if plan.logins.is_none() && !listeners.iter().all(Listener::is_local) {

@@ -29,6 +29,8 @@ use crate::subscriptions::Subscriptions;
 const SERVER_KEEP_ALIVE: u16 = 60;
 /// Room in a packet for the topic and the framing.
 const PACKET_OVERHEAD: usize = 1024;
+/// A lower limit on payloads is not announced: clients would apply it to their topics and subscriptions too.
+const MIN_ANNOUNCED: usize = 64 << 10;
 /// Reading pauses after this many subscriptions, because each may queue all retained values.
 const FILTERS_PER_READ: usize = 4;
 
@@ -129,8 +131,11 @@ impl MqttCodec {
         out.put_u16(inbound::RECEIVE_MAXIMUM);
         out.put_u8(properties::TOPIC_ALIAS_MAXIMUM);
         out.put_u16(inbound::MAX_ALIASES);
-        out.put_u8(properties::MAXIMUM_PACKET_SIZE);
-        out.put_u32(self.max_packet as u32);
+        // A larger packet may be accepted too, but only if its payload is within the limit.
+        if self.inbound.max_payload >= MIN_ANNOUNCED {
+            out.put_u8(properties::MAXIMUM_PACKET_SIZE);
+            out.put_u32(self.inbound.max_payload as u32);
+        }
         if !(1..=SERVER_KEEP_ALIVE.into()).contains(&connect.keep_alive.as_secs()) {
             out.put_u8(properties::SERVER_KEEP_ALIVE);
             out.put_u16(SERVER_KEEP_ALIVE);
@@ -324,6 +329,10 @@ impl Codec for MqttCodec {
             }
             Item::Ended { .. } | Item::Barrier(_) | Item::Direct(_) => {}
         }
+    }
+
+    fn write_held(&mut self, session: &mut impl Session, output: &mut BytesMut, now: Instant) -> bool {
+        self.outbound.catch_up(session, output, now)
     }
 
     fn is_paused(&self) -> bool {

@@ -99,7 +99,9 @@ impl Connect {
     fn parse(mut body: Reader<'_>, version: Version, level: u8) -> Result<Self, Violation> {
         let (flags, keep_alive) = (body.u8()?, body.u16()?);
         let has = |flag| flags & flag != 0;
-        if has(RESERVED) || (has(WILL_QOS | WILL_RETAIN) && !has(WILL)) {
+        let is_3_1 = level & !BRIDGE == 3;
+        // MQTT 3.1 allows the options of a will without one, and Dart's mqtt_client sets them.
+        if has(RESERVED) || (has(WILL_QOS | WILL_RETAIN) && !has(WILL) && !is_3_1) {
             return Err(Violation::malformed("the connect flags are invalid"));
         }
         let properties = Properties::read(&mut body, version, properties::OF_CONNECT)?;
@@ -118,7 +120,7 @@ impl Connect {
             password: has(PASSWORD).then(|| body.binary()).transpose()?.map(<[u8]>::to_vec),
             version,
             is_bridge: level & BRIDGE != 0,
-            is_3_1: level & !BRIDGE == 3,
+            is_3_1,
             clean_start: has(CLEAN_START),
             keep_alive: Duration::from_secs(keep_alive.into()),
             session_expiry: Duration::from_secs(number(properties::SESSION_EXPIRY, expiry).into()),

@@ -24,7 +24,7 @@ const CLOSE_DELAY: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Inbound {
     version: Version,
-    max_payload: usize,
+    pub(crate) max_payload: usize,
     /// The topic of the last message and its Sinew name, so that a repeated topic costs only a comparison.
     topic: Vec<u8>,
     name: String,

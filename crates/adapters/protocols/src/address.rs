@@ -35,7 +35,7 @@ pub(crate) const SCHEMES: [Scheme; 6] = [
     Scheme { name: "https", tls: true, ..HTTP },
 ];
 
-/// Where a node listens for NATS, MQTT or HTTP clients: `SCHEME://HOST[:PORT]`.
+/// Where a node listens for NATS, MQTT or HTTP clients: `SCHEME://HOST[:PORT][?interface=NAME]`.
 ///
 /// The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and `https`. The last two include WebSocket.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +43,7 @@ pub struct ListenAddress {
     pub(crate) scheme: Scheme,
     pub(crate) host: String,
     pub(crate) port: u16,
+    pub(crate) interface: Option<Box<str>>,
 }
 
 /// Why a text is not a [`ListenAddress`].
@@ -61,7 +62,7 @@ impl ListenAddress {
 
     /// HTTP for this host only.
     pub fn local_http(port: u16) -> Self {
-        Self { scheme: HTTP, host: "127.0.0.1".to_owned(), port }
+        Self { scheme: HTTP, host: "127.0.0.1".to_owned(), port, interface: None }
     }
 
     /// The scheme, such as `nats`.
@@ -139,17 +140,24 @@ impl FromStr for ListenAddress {
         }
         let (scheme, rest) = split_scheme(text)
             .ok_or_else(|| invalid("the scheme must be nats, nats+tls, mqtt, mqtts, http or https"))?;
+        let (rest, interface) = rest.split_once("?interface=").map_or((rest, None), |(rest, name)| (rest, Some(name)));
+        // The kernel takes an empty name for all interfaces, and cuts a long one.
+        if interface.is_some_and(|name| !(1..=15).contains(&name.len()) || name.contains(char::is_control)) {
+            return Err(invalid("the name of an interface has 1 to 15 bytes"));
+        }
+
         let (host, port) = split_host(rest.trim_end_matches('/'))
             .ok_or_else(|| invalid("it needs a host such as 127.0.0.1, 0.0.0.0 or [::], without a user or path"))?;
         let port = port.map_or(Ok(scheme.default_port), str::parse);
         let port = port.map_err(|_| invalid("the port must be a number from 0 to 65535"))?;
-        Ok(Self { scheme, host: host.to_ascii_lowercase(), port })
+        Ok(Self { scheme, host: host.to_ascii_lowercase(), port, interface: interface.map(Box::from) })
     }
 }
 
 impl fmt::Display for ListenAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", self.scheme.name, self.authority())
+        write!(f, "{}://{}", self.scheme.name, self.authority())?;
+        self.interface.as_ref().map_or(Ok(()), |name| write!(f, "?interface={name}"))
     }
 }
 
@@ -165,6 +173,8 @@ mod tests {
         assert_eq!(show("http://[::1]:0"), "http://[::1]:0");
         assert!(show("nats://:4222").contains("needs a host"));
         assert!(show("nats://a:70000").contains("the port"));
+        assert_eq!(show("mqtt://[::]/?interface=wg0"), "mqtt://[::]:1883?interface=wg0");
+        assert!(show("mqtt://[::]?interface=").contains("1 to 15"));
         assert!(show("ws://a:80").contains("use http://"));
     }
 }

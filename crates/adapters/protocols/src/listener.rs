@@ -64,8 +64,14 @@ impl Listener {
     /// Binds `address`, which is one of the node's `all`. A scheme with TLS needs `tls`.
     pub async fn bind(address: &ListenAddress, all: &[ListenAddress], tls: Option<&TlsConfig>) -> io::Result<Self> {
         let tls = address.is_tls().then(|| tls.cloned().ok_or_else(|| io::Error::other("there is no certificate")));
-        let shares_port = address.port != 0 && all.iter().any(|other| other.port == address.port && other != address);
-        let socket = listen_tcp(&address.host, address.port, shares_port).await?;
+        let neighbours =
+            || all.iter().filter(|other| address.port != 0 && other.port == address.port && *other != address);
+        let shares_port = neighbours().any(|other| other.interface == address.interface);
+        // Beside a wildcard on some interface, the kernel gives the port only to a socket on another one.
+        let needs_loopback = address.is_local() && neighbours().any(|other| other.interface.is_some());
+        let interface = address.interface.as_deref().or_else(|| needs_loopback.then_some("lo"));
+
+        let socket = listen_tcp(&address.host, address.port, shares_port, interface).await?;
         Ok(Self {
             address: address.with_port(socket.local_addr()?.port()),
             socket,

@@ -222,6 +222,11 @@ pub trait Codec {
     /// Encodes an item.
     fn write(&mut self, item: Item<'_>, session: &mut impl Session, output: &mut BytesMut, now: Instant);
 
+    /// Writes some of the messages that the codec holds itself. Returns whether more wait only for room in `output`.
+    fn write_held(&mut self, _session: &mut impl Session, _output: &mut BytesMut, _now: Instant) -> bool {
+        false
+    }
+
     /// The most messages that the next item may hold. At 0, messages stay in the queue.
     fn room(&self) -> usize {
         usize::MAX

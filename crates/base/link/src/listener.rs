@@ -258,7 +258,7 @@ fn listen_quic(
 fn listen_tls(at: SocketAddr, families: Families, identity: &Identity) -> Result<(Socket, SocketAddr), ListenError> {
     let credentials = Credentials::new(identity).map_err(ListenError::Setup)?;
     let tls = credentials.server_config().map_err(|error| ListenError::Setup(error.to_string()))?;
-    let listener = socket::tcp_listener(at, families)?;
+    let listener = socket::tcp_listener(at, families, None)?;
     let at = listener.local_addr()?;
     Ok((Socket::Tls { listener, tls: Arc::new(tls) }, at))
 }

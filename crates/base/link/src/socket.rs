@@ -88,14 +88,31 @@ const fn granted(reported: usize) -> usize {
 }
 
 /// A listening TCP socket.
-pub(crate) fn tcp_listener(address: SocketAddr, families: Families) -> io::Result<TcpListener> {
+pub(crate) fn tcp_listener(
+    address: SocketAddr,
+    families: Families,
+    interface: Option<&str>,
+) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     // Allow a restart while old connections are in TIME_WAIT.
     #[cfg(unix)]
     socket.set_reuseaddr(true)?;
     families.apply(SockRef::from(&socket), address)?;
+    if let Some(interface) = interface {
+        bind_device(&socket, interface)?;
+    }
     socket.bind(address)?;
     socket.listen(BACKLOG)
+}
+
+#[cfg(target_os = "linux")]
+fn bind_device(socket: &TcpSocket, interface: &str) -> io::Result<()> {
+    socket.bind_device(Some(interface.as_bytes()))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn bind_device(_: &TcpSocket, _: &str) -> io::Result<()> {
+    Err(io::Error::other("only Linux can listen on an interface; use its address"))
 }
 
 #[cfg(test)]

@@ -7,11 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
+use hashbrown::HashSet;
 use parking_lot::{Mutex, MutexGuard};
 use sinew_access::{Permit, Verb};
 use sinew_core::session::UNCOUNTED;
 use sinew_core::{Batch, Limits, Policy, Queue};
 use sinew_observe::DropReason;
+use sinew_topic::Topic;
 use sinew_wire::PublishResult;
 use tokio::sync::Notify;
 
@@ -295,13 +297,20 @@ impl SharedQueue {
         left
     }
 
-    /// Removes the queued shares of a member of a queue group.
-    pub(crate) fn take_back(&self, feed: &Arc<Feed>) -> Vec<Slice> {
+    /// The topics of a feed's queued messages.
+    pub(crate) fn topics(&self, feed: &Arc<Feed>) -> HashSet<Topic> {
+        let state = self.state.lock();
+        let own = state.queue.iter().filter(|item| Arc::ptr_eq(&item.feed, feed));
+        own.map(|item| item.slice.run().topic.clone()).collect()
+    }
+
+    /// Removes the queued shares of a member of a queue group, on the topics that are `wanted`.
+    pub(crate) fn take_back(&self, feed: &Arc<Feed>, wanted: impl Fn(&Topic) -> bool) -> Vec<Slice> {
         let mut state = self.state.lock();
         let (limits, mut left) = (state.queue.limits(), Vec::new());
         state.queue.set_limits(Limits { messages: usize::MAX, bytes: usize::MAX });
         for item in state.queue.drain() {
-            match Arc::ptr_eq(&item.feed, feed) {
+            match Arc::ptr_eq(&item.feed, feed) && wanted(&item.slice.run().topic) {
                 true => left.push(item.slice.requeued()),
                 false => _ = state.queue.push_or_return(item),
             }

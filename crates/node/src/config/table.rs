@@ -136,6 +136,8 @@ declare! {
         mqtt_offline_messages as "mqtt.offline_messages": usize = 1_000, COUNT in 1..=MAX_TABLE;
         /// Bytes of the messages that one offline MQTT session stores. `limits.queue_memory` bounds them too.
         mqtt_offline_bytes as "mqtt.offline_bytes": u64 = 1_024 * MIB, SIZE;
+        /// Offline MQTT sessions also store messages of QoS 0, within the same limits.
+        mqtt_offline_qos0 as "mqtt.offline_qos0": bool = false, SWITCH;
         /// Payload bytes per message of an MQTT client. With 0 it is `limits.max_message_bytes` if that is set, and
         /// otherwise 16 MiB, but at most a quarter of `limits.queue_memory`.
         mqtt_max_message_bytes as "mqtt.max_message_bytes": u64 = 0, WIRE_SIZE in ..=MAX_LARGE_PAYLOAD as u64;

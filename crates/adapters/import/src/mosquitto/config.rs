@@ -37,7 +37,7 @@ const ADVICE: &[Advice] = &[
     ),
     ("plugin* auth_plugin* auth_opt_* global_plugin", Differs, "plugins are not run; add their users with sinew grant"),
     (
-        "psk_* mount_point bind_interface crlfile enable_proxy_protocol",
+        "psk_* mount_point crlfile enable_proxy_protocol",
         Differs,
         "no equivalent, so the listener that uses it is left out",
     ),
@@ -96,6 +96,7 @@ struct Section {
     at: Option<Place>,
     port: Option<u16>,
     host: Option<String>,
+    interface: Option<String>,
     all_addresses: Option<&'static str>,
     is_websocket: bool,
     is_left_out: bool,
@@ -185,6 +186,8 @@ impl Config {
             "listener" => self.add_listener(word, first_word(rest).0, at, plan)?,
             "port" => (self.default.port, self.default.at) = (Some(parse_port(word, at)?), Some(at.clone())),
             "bind_address" => (self.default.host, self.default.at) = (Some(parse_host(word, at)?), Some(at.clone())),
+            "bind_interface" if word.is_empty() => return Err(at.error("bind_interface takes a name, such as eth0")),
+            "bind_interface" => self.listener(at).interface = Some(word.to_owned()),
             "protocol" if word == "mqtt" => self.section().is_websocket = false,
             "protocol" if word == "websockets" => self.listener(at).is_websocket = true,
             "protocol" if word == "http_api" => {
@@ -228,6 +231,7 @@ impl Config {
                     at,
                 );
             }
+            "queue_qos0_messages" => plan.set("mqtt.offline_qos0", flag()?, at),
             "include_dir" => plan.remark(Unneeded, at, "include_dir: Mosquitto ignores it in an included file too"),
             "use_identity_as_username" => self.section().uses_identity = flag()?,
             "use_subject_as_username" => self.section().uses_subject = flag()?,
@@ -237,7 +241,7 @@ impl Config {
                 );
             }
             // These values say what Sinew does anyway.
-            "use_username_as_clientid" | "queue_qos0_messages" | "upgrade_outgoing_qos" if !flag()? => {}
+            "use_username_as_clientid" | "upgrade_outgoing_qos" if !flag()? => {}
             "allow_zero_length_clientid" | "retain_available" | "check_retain_source" if flag()? => {}
             _ if !key.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "_.-".contains(c))
                 && !key.contains("_opt_") =>
@@ -249,7 +253,7 @@ impl Config {
                 match key {
                     "use_username_as_clientid" => self.section().id_is_user = true,
                     // Without these options the listener would admit or show more.
-                    "psk_hint" | "mount_point" | "bind_interface" | "crlfile" | "enable_proxy_protocol" => {
+                    "psk_hint" | "mount_point" | "crlfile" | "enable_proxy_protocol" => {
                         self.section().is_left_out = true
                     }
                     _ => {}
@@ -374,10 +378,19 @@ impl Section {
             }
             (None, None) => None,
         };
+        // As an address, the loopback interface is known to be local, so the node need not be open.
+        let is_loopback = self.interface.as_deref() == Some("lo");
+        let host = match self.all_addresses {
+            Some("::") if is_loopback => Some("::1".to_owned()),
+            _ if is_loopback => Some("127.0.0.1".to_owned()),
+            all => self.host.or_else(|| all.map(str::to_owned)),
+        };
+
         let listener = Listener {
             at,
             protocol: if self.is_websocket { Protocol::WebSocket } else { Protocol::Mqtt },
-            host: self.host.or_else(|| self.all_addresses.map(str::to_owned)),
+            host,
+            interface: self.interface.filter(|_| !is_loopback),
             port: self.port.unwrap_or(DEFAULT_PORT),
             tls,
             has_own_guest: false,

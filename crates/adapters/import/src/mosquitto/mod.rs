@@ -27,7 +27,7 @@ pub(crate) fn translate(main: &File, files: &mut Files<'_>, plan: &mut Plan) -> 
     let entrances = config::read(main, files, plan)?;
     users::translate(&entrances, main.whole(), files, plan)?;
     let readable = entrances.iter().filter(|entrance| entrance.listener.scheme() == "mqtt");
-    let best = readable.min_by_key(|entrance| entrance.anonymous().is_none());
+    let best = readable.min_by_key(|entrance| (entrance.listener.interface.is_some(), entrance.anonymous().is_none()));
     plan.broker = best.map(|entrance| entrance.listener.local_address());
 
     let listeners: Vec<_> = entrances.into_iter().map(|entrance| entrance.listener).collect();

@@ -153,7 +153,7 @@ fn listener(block: &mut Map, protocol: Protocol, mut at: Place, plan: &mut Plan)
     if let Some(guest) = &guest {
         plan.differs(&guest.at, "no_auth_user: only that of the server is imported, so this listener needs a login");
     }
-    Ok(port.map(|port| Listener { at, protocol, host, port, tls, has_own_guest: guest.is_some() }))
+    Ok(port.map(|port| Listener { at, protocol, host, port, interface: None, tls, has_own_guest: guest.is_some() }))
 }
 
 fn tls(value: Value, plan: &mut Plan) -> Result<Tls, Error> {

@@ -102,9 +102,10 @@ impl MqttCodec {
 
     /// Runs `fill`, during which the offline session stores as many messages as the node's memory allows.
     pub fn without_limits(&mut self, fill: impl FnOnce(&mut Self)) {
-        let limits = self.outbound.set_limits(OfflineLimits { messages: usize::MAX, bytes: usize::MAX });
+        let limits = self.outbound.limits;
+        self.outbound.limits = OfflineLimits { messages: usize::MAX, bytes: usize::MAX, ..limits };
         fill(self);
-        self.outbound.set_limits(limits);
+        self.outbound.limits = limits;
     }
 }
 

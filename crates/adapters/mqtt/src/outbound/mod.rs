@@ -28,17 +28,19 @@ const MAX_IN_FLIGHT_BYTES: usize = 1 << 20;
 /// What a persistent session stores while its client is offline. Beyond either limit the oldest messages are dropped.
 #[derive(Debug, Clone, Copy)]
 pub struct OfflineLimits {
-    /// Messages of QoS 1 and 2.
+    /// Their number.
     pub messages: usize,
     /// Their bytes. A single message may be larger.
     pub bytes: usize,
+    /// Whether messages of QoS 0 are stored too.
+    pub qos0: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Outbound {
     pub(crate) encoder: Encoder,
     budget: Arc<Budget>,
-    limits: OfflineLimits,
+    pub(crate) limits: OfflineLimits,
     is_online: bool,
     is_persistent: bool,
     receive_maximum: usize,
@@ -86,19 +88,17 @@ impl Outbound {
         self.to_resend = sent;
     }
 
-    /// Returns the limits that applied so far.
-    pub(crate) const fn set_limits(&mut self, limits: OfflineLimits) -> OfflineLimits {
-        std::mem::replace(&mut self.limits, limits)
-    }
-
     /// The messages that were never sent.
     pub(crate) fn stored(&self) -> usize {
         self.backlog.len()
     }
 
-    /// How many new messages [`Self::send`] can take. For a connected client this is 0 while older messages wait,
-    /// because [`Self::catch_up`] fills the window with them first.
+    /// How many new messages [`Self::send`] can take. For a connected client this is 0 while older messages wait.
     pub(crate) fn room(&self) -> usize {
+        if self.is_online && !self.backlog.is_empty() { 0 } else { self.window_room() }
+    }
+
+    fn window_room(&self) -> usize {
         match self.is_online {
             true if self.window.bytes() < MAX_IN_FLIGHT_BYTES => self.receive_maximum.saturating_sub(self.window.len()),
             false if self.is_persistent => usize::MAX,
@@ -142,7 +142,7 @@ impl Outbound {
     fn store(&mut self, message: &Message<'_>, confirm: Option<u64>, session: &mut impl Session) {
         // Offline sessions leave half of the queue memory to the connected clients.
         let spare = self.budget.free().saturating_sub(self.budget.limit() / 2);
-        let is_kept = message.qos != Qos::Zero && spare > 0;
+        let is_kept = (message.qos != Qos::Zero || self.limits.qos0) && spare > 0;
         // A backlog stops growing when it is as large as what is left, so that one session cannot take it all.
         let max_bytes = self.limits.bytes.min(spare.max(self.backlog_bytes));
         let Some(copy) = is_kept.then(|| Stored::new(message, &self.budget)).flatten() else {
@@ -173,19 +173,26 @@ impl Outbound {
     }
 
     /// Fills the window with the messages from before this connection. The permissions may have changed since they came.
-    pub(crate) fn catch_up(&mut self, session: &mut impl Session, out: &mut BytesMut, now: Instant) {
-        while self.is_online && self.room() > 0 {
+    /// Returns whether more wait only for room in `out`.
+    pub(crate) fn catch_up(&mut self, session: &mut impl Session, out: &mut BytesMut, now: Instant) -> bool {
+        while self.is_online && self.window_room() > 0 {
             if let Some(message) = self.to_resend.pop_front() {
                 self.resend(message, session, out, now);
                 continue;
             }
-            let Some((copy, confirm)) = self.pop_backlog() else { return };
+            // QoS 0 takes no place in the window, so only this keeps a long backlog from being copied at once.
+            if out.len() >= MAX_IN_FLIGHT_BYTES && !self.backlog.is_empty() {
+                return true;
+            }
+
+            let Some((copy, confirm)) = self.pop_backlog() else { break };
             match copy.message() {
                 Message { expires: Some(at), .. } if at <= now => self.drop_one(confirm, session),
                 message if !session.may_receive(&names::sources(message.topic)) => self.drop_one(confirm, session),
                 message => self.send(&message, confirm, session, out, now),
             }
         }
+        false
     }
 
     fn resend(&mut self, message: InFlight, session: &mut impl Session, out: &mut BytesMut, now: Instant) {

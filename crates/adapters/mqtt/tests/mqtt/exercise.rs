@@ -55,7 +55,8 @@ impl Session for Recorder {
 }
 
 pub(crate) fn config() -> MqttConfig {
-    let (message, offline) = (EntryLimits { payload: 1000, headers: 1000 }, OfflineLimits { messages: 2, bytes: 4096 });
+    let (message, offline) =
+        (EntryLimits { payload: 1000, headers: 1000 }, OfflineLimits { messages: 2, bytes: 4096, qos0: false });
     MqttConfig { message, offline, budget: Arc::new(Budget::new(1 << 20)), suback_reasons: true }
 }
 

@@ -131,6 +131,10 @@ impl Codec for Saving<'_> {
         self.codec.write(item, session, output, now);
     }
 
+    fn write_held(&mut self, session: &mut impl Session, output: &mut BytesMut, now: Instant) -> bool {
+        self.codec.write_held(session, output, now)
+    }
+
     fn room(&self) -> usize {
         self.codec.room()
     }

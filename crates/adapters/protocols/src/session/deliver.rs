@@ -44,6 +44,10 @@ impl ClientSession {
         for report in std::mem::take(&mut self.requests.reports) {
             codec.write(Item::Published(&report), self, output, now);
         }
+        if codec.write_held(self, output, now) {
+            return true;
+        }
+
         let has_direct = self.deliver_direct(WRITE_BYTES, codec, output, now);
         // The queue has room of its own, so that a long read of a stream does not keep its messages back.
         let limit = if has_direct { output.len().min(2 * WRITE_BYTES) + WRITE_BYTES } else { WRITE_BYTES };

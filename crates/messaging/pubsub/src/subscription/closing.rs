@@ -41,7 +41,7 @@ impl Subscription {
         }
         if let Some((queue, feed)) = self.feed.as_ref().filter(|_| self.group().is_some() && cause == CloseCause::Ended)
         {
-            left.append(&mut queue.take_back(feed));
+            left.append(&mut queue.take_back(feed, |_| true));
         }
         left.extend(state.queue.drain().map(Slice::requeued));
         self.after_pop(state);
@@ -78,6 +78,10 @@ impl Subscription {
 
     /// The topics of the messages that [`Subscription::release_shares`] could return.
     pub(crate) fn topics(&self) -> HashSet<Topic> {
+        if let Some((queue, feed)) = &self.feed {
+            return queue.topics(feed);
+        }
+
         let mut state = self.state.lock();
         let State { queue, untaken, .. } = &mut *state;
         let unconfirmed = untaken.iter_mut().flat_map(|untaken| untaken.unconfirmed()).map(|sent| &sent.slice);
@@ -90,6 +94,10 @@ impl Subscription {
 
     /// For a silent member: removes and returns its queued and its unconfirmed messages on `topics`.
     pub(crate) fn release_shares(&self, topics: &HashSet<Topic>) -> Vec<Slice> {
+        if let Some((queue, feed)) = &self.feed {
+            return queue.take_back(feed, |topic| topics.contains(topic));
+        }
+
         let mut state = self.state.lock();
         let State { queue, untaken, .. } = &mut *state;
         let mut left = Vec::new();
