@@ -17,7 +17,7 @@ use crate::api;
 use crate::catalog;
 use crate::deliver::{Binding, Pulls, move_reader};
 use crate::format::error::ApiError;
-use crate::format::publish::{Options, check_api_level, is_for_a_stream};
+use crate::format::publish::{Options, check_api_level, is_for_a_stream, refused};
 use crate::format::subject::{ConsumerName, Endpoint, parse_ack, parse_reason};
 use crate::port::{Inbox, Outgoing, Port};
 use crate::shared::Shared;
@@ -145,7 +145,7 @@ impl Connection {
         if let Some(path) = topic.strip_prefix("$JS.API.") {
             self.trace(topic, message);
             let (path, payload) = (sinew_nats::subject_of(path).into_owned(), Bytes::copy_from_slice(message.payload));
-            match (inbox, check_api_level(Headers::decode(message.headers).unwrap_or_default())) {
+            match (inbox, check_api_level(&path, Headers::decode(message.headers).unwrap_or_default())) {
                 (Some(inbox), Ok(())) => self.request(Request { path, inbox, payload }),
                 (Some(inbox), Err(error)) => {
                     self.port.reply(&inbox, Bytes::new(), serde_json::json!({ "error": error }).to_string())
@@ -208,6 +208,9 @@ impl Connection {
         let (active, port, shared) = self.active();
         let entry = Entry { id: &[], headers: message.headers, payload: message.payload };
         let options = options.and_then(|options| {
+            if message.reply.is_some_and(|reply| reply.ends_with(".$FI")) {
+                return Err(refused("a fast batch"));
+            }
             if options.replaces.is_some() {
                 let permitted = port.log.store.permit().check(Verb::Manage, &stream.row.name);
                 permitted.map_err(|Denied(reason)| Rejection::Denied(reason))?;

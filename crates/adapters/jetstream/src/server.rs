@@ -85,6 +85,11 @@ impl JetStream {
         Connection::new(Arc::clone(&self.shared), Port::new(log, queue, Arc::clone(&self.budget)))
     }
 
+    /// The stream that stores a topic, under its name for NATS clients.
+    pub fn stream_for(&self, topic: &str) -> Option<String> {
+        self.catalog.current().storing(topic).map(|stream| stream.alias.clone())
+    }
+
     /// Registers the metrics.
     pub fn export(&self, readings: &Readings) {
         let (requests, errors) = (self.shared.requests.clone(), self.shared.errors.clone());

@@ -161,7 +161,9 @@ impl NatsCodec {
         };
         let (topic, headers, payload) = (line.subject, &*self.headers, body.payload);
         match session.publish(Publish { topic, reply, headers, payload, ..Publish::default() }, now) {
-            Err(refusal @ Refusal::InvalidName(_)) if subjects::is_too_long(topic) => {
+            Err(refusal @ Refusal::InvalidName(_))
+                if subjects::is_too_long(topic) || str::from_utf8(topic).is_err() =>
+            {
                 refuse_publish(topic, refusal, output)
             }
             Err(Refusal::InvalidName(_)) if self.options.pedantic => write_error("Invalid Publish Subject", output),

@@ -59,7 +59,8 @@ pub use name::{Topic, is_reserved};
 pub use pattern::Pattern;
 pub use relation::{covers, overlaps};
 pub use special::{
-    ADVISORY_PREFIX, DEMAND_PREFIX, EVENTS_PREFIX, OBJECT_PREFIX, inbox, is_inbox, is_internal, is_read_only,
+    ADVISORY_PREFIX, DEMAND_PREFIX, EVENTS_PREFIX, OBJECT_PREFIX, fit_object_name, inbox, is_inbox, is_internal,
+    is_read_only,
 };
 pub use trie::PatternTrie;
 

@@ -14,6 +14,19 @@ pub const ADVISORY_PREFIX: &str = "$JS.EVENT.";
 /// Object stores keep their chunks and descriptions under this prefix.
 pub const OBJECT_PREFIX: &str = "$O.";
 
+/// The topic of an object's description ends with its name in Base64. If that is too long, a hash takes its place.
+/// Readers find the name in the description itself. All other names stay as they are.
+pub fn fit_object_name<D: AsRef<[u8]>>(name: String, sha256: impl FnOnce(&[u8]) -> D) -> String {
+    if name.len() <= crate::MAX_NAME_BYTES {
+        return name;
+    }
+    let ["$O", bucket, "M", object] = name.split('.').collect::<Vec<_>>()[..] else { return name };
+
+    let mut short = format!("{OBJECT_PREFIX}{bucket}.M.~");
+    short.extend(sha256(object.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")));
+    short
+}
+
 /// NATS clients receive their replies on names with this prefix.
 const INBOX_PREFIX: &str = "_INBOX.";
 

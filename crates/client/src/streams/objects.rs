@@ -134,7 +134,9 @@ impl Objects {
     }
 
     fn description_topic(&self, name: &str) -> String {
-        self.topic("M", &URL_SAFE.encode(name))
+        sinew_topic::fit_object_name(self.topic("M", &URL_SAFE.encode(name)), |name| {
+            ring::digest::digest(&SHA256, name)
+        })
     }
 
     fn matching(&self, pattern: String) -> Stream {

@@ -73,7 +73,12 @@ pub(crate) fn is_for_a_stream(headers: Headers<'_>) -> bool {
 }
 
 /// A request may name the level of the API that it needs.
-pub(crate) fn check_api_level(headers: Headers<'_>) -> Result<(), ApiError> {
+pub(crate) fn check_api_level(path: &str, headers: Headers<'_>) -> Result<(), ApiError> {
+    // Each setting that Sinew lacks is refused by name, and `nats bench` asks for a level that it does not use.
+    if path.starts_with("STREAM.CREATE.") {
+        return Ok(());
+    }
+
     let level = headers.get("Nats-Required-Api-Level").map(|level| String::from_utf8_lossy(level).parse::<u8>());
     match level {
         None | Some(Ok(..=sinew_nats::API_LEVEL)) => Ok(()),
@@ -135,6 +140,6 @@ impl<'a> Options<'a> {
     }
 }
 
-fn refused(feature: &str) -> ApiError {
+pub(crate) fn refused(feature: &str) -> ApiError {
     ApiError::invalid(10_003, unsupported(feature))
 }

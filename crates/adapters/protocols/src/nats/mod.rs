@@ -27,7 +27,7 @@ use crate::session::{ClientSession, Credentials, Hello};
 #[derive(Debug)]
 pub(crate) struct NatsServer {
     context: Arc<Context>,
-    node_name: String,
+    node_name: Arc<str>,
     urls: Arc<ConnectUrls>,
     connections: AtomicU64,
     monitor: Arc<Monitor>,
@@ -41,7 +41,7 @@ impl NatsServer {
         let events = Events::new(context, node_name.clone());
         Arc::new(Self {
             context: Arc::clone(context),
-            node_name,
+            node_name: node_name.into(),
             urls,
             connections: AtomicU64::new(0),
             monitor,
@@ -81,7 +81,7 @@ impl NatsServer {
         let has_logins = gateway.has_access_list();
         Info {
             server_id: limits.node.to_string(),
-            server_name: self.node_name.clone(),
+            server_name: self.node_name.to_string(),
             auth_required: has_logins,
             // Also without logins: nats.go with an nkey refuses a server that sends none.
             nonce: format!("{:032x}", rand::random::<u128>()),
@@ -129,6 +129,7 @@ impl NatsServer {
         let mut session = opened.inspect_err(|reason| write_goodbye(reason, &mut connection.output))?;
         session.requests().report_no_responders = no_responders;
         session.settles = true;
+        session.answer_traces(Arc::clone(&self.node_name), info.client_id);
         session.serve_jetstream().await;
         if let Some(login) = session.login_name() {
             client.user = login;

@@ -16,6 +16,7 @@ mod settle;
 mod single;
 mod statistics;
 mod subscriptions;
+mod trace;
 mod warnings;
 
 use std::fmt::Display;
@@ -47,6 +48,7 @@ pub(crate) use self::requests::{NO_RESPONDERS, find_header};
 use self::runs::Runs;
 pub(crate) use self::subscriptions::Patterns;
 use self::subscriptions::Subscriptions;
+use self::trace::Trace;
 use self::warnings::{Loss, Warnings};
 use crate::context::Context;
 use crate::shared_payload::Payloads;
@@ -70,6 +72,8 @@ pub(crate) struct ClientSession {
     requests: Requests,
     /// Only for NATS clients.
     jetstream: Option<Box<sinew_jetstream::Connection>>,
+    /// Only for NATS clients: the name of the node and the id of the client.
+    traced_as: Option<(Arc<str>, u64)>,
     queue: Arc<SessionQueue>,
     copies: Option<Box<Copies>>,
     /// How many messages of the current item the codec did not write, because their subscription had ended.
@@ -136,6 +140,7 @@ impl ClientSession {
             runs: Runs::new(Arc::clone(context), publisher),
             requests: Requests::new(Arc::clone(context), permit.clone()),
             jetstream: None,
+            traced_as: None,
             queue,
             copies: None,
             declined: 0,
@@ -375,19 +380,27 @@ impl ClientSession {
         }
         self.context.refused_messages.inc();
     }
+
+    #[inline]
+    fn route(&mut self, message: &Publish<'_>, now: Instant) -> Result<u64, Refusal> {
+        let Publish { topic, reply, headers, payload, options } = *message;
+        self.runs.note_message(message);
+        if let Some(published) = self.offer_to_jetstream(message) {
+            return published;
+        }
+        match reply {
+            None => self.runs.append(topic, options, Entry { id: &[], headers, payload }, now),
+            Some(reply_to) => self.requests.send(message, reply_to, &mut self.runs, &self.queue, now),
+        }
+    }
 }
 
 impl Session for ClientSession {
     #[inline]
     fn publish(&mut self, message: Publish<'_>, now: Instant) -> Result<u64, Refusal> {
-        let Publish { topic, reply, headers, payload, options } = message;
-        self.runs.note_message(&message);
-        if let Some(published) = self.offer_to_jetstream(&message) {
-            return published.inspect_err(|reason| self.note_refused(&message, reason));
-        }
-        let published = match reply {
-            None => self.runs.append(topic, options, Entry { id: &[], headers, payload }, now),
-            Some(reply_to) => self.requests.send(&message, reply_to, &mut self.runs, &self.queue, now),
+        let published = match self.traced_as.as_ref().and_then(|_| Trace::of(message.headers)) {
+            Some(trace) => self.publish_traced(&message, &trace, now),
+            None => self.route(&message, now),
         };
         published.inspect_err(|reason| self.note_refused(&message, reason))
     }

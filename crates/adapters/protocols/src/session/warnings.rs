@@ -29,6 +29,10 @@ impl Warnings {
         Self { name: name.chars().take(MAX_NAME).collect(), warned: [false; 4] }
     }
 
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
     #[cold]
     pub(super) fn log(&mut self, session: Option<u64>, loss: Loss, topic: Option<&str>, reason: impl Display) {
         if std::mem::replace(&mut self.warned[loss as usize], true) {
