@@ -54,6 +54,7 @@ impl ProtocolListeners {
             advertise,
             origins: settings.http_origins.clone(),
             expected_peers: 0,
+            open_monitoring: settings.open_monitoring,
         };
         let offline = OfflineLimits {
             messages: settings.mqtt_offline_messages,

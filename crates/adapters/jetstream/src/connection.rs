@@ -148,6 +148,7 @@ impl Connection {
             match (inbox, check_api_level(&path, Headers::decode(message.headers).unwrap_or_default())) {
                 (Some(inbox), Ok(())) => self.request(Request { path, inbox, payload }),
                 (Some(inbox), Err(error)) => {
+                    self.port.log.refused(&path, &error);
                     self.port.reply(&inbox, Bytes::new(), serde_json::json!({ "error": error }).to_string())
                 }
                 (None, _) => {}
@@ -192,6 +193,8 @@ impl Connection {
         let Some(stream) = self.last.2.clone() else {
             // "No responders", after which clients try again.
             self.shared.errors.inc();
+            let error = ApiError::new(503, 10_008, "this node has reached no replica yet");
+            self.port.log.refused(&format!("publish on {topic}"), &error);
             inbox.iter().for_each(|inbox| self.port.reply_status(inbox, "503"));
             return Ok(());
         };

@@ -36,6 +36,8 @@ mod shared;
 mod writes;
 
 #[cfg(feature = "server")]
+pub use api::{Depth, Jsz};
+#[cfg(feature = "server")]
 pub use connection::{Claim, Connection};
 #[cfg(feature = "server")]
 pub use port::Outgoing;

@@ -7,6 +7,7 @@ use sinew_replica::serve::{StoreClient, StoredMessage};
 use sinew_wire::stream::{ConsumerDetails, DEAD_LETTERS, Rejection, Scope, StreamDetails, check_name};
 
 use crate::catalog::Catalog;
+use crate::format::error::ApiError;
 use crate::format::message::Stored;
 use crate::format::names;
 
@@ -17,6 +18,8 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(25);
 pub(crate) struct Log {
     pub(crate) store: StoreClient,
     pub(crate) catalog: Arc<Catalog>,
+    /// Says who the client is, for the node's own log.
+    pub(crate) client: Box<str>,
 }
 
 /// The messages in the terms of NATS. Those of one run share their subject.
@@ -50,6 +53,22 @@ pub(crate) fn scope_in(stream: &StreamDetails, filter: Vec<String>) -> Scope {
 }
 
 impl Log {
+    /// Many applications drop these errors, or show only a timeout.
+    #[cold]
+    pub(crate) fn refused(&self, request: &str, error: &ApiError) {
+        let client = &*self.client;
+        let login = self.store.permit().permissions().name().map(ToString::to_string);
+        // Both may quote the client.
+        let request = format!("{request:.300}");
+        let reason = format!("{:.300}", error.description);
+
+        if error.is_routine() {
+            tracing::debug!(client, login, request, reason, "JetStream request refused");
+        } else {
+            tracing::warn!(client, login, request, reason, "JetStream request refused");
+        }
+    }
+
     /// The names that the stream with this alias may have.
     fn names_of(&self, alias: &str) -> Vec<String> {
         let mut names = names::candidates(alias).to_vec();

@@ -11,9 +11,11 @@ use sinew_replica::serve::{StoreClient, Streams};
 use sinew_wire::PeerId;
 use tokio_util::sync::CancellationToken;
 
+use crate::api::Jsz;
 use crate::catalog::{Catalog, Snapshot};
 use crate::connection::Connection;
 use crate::deliver::{Bindings, Consumers};
+use crate::format::error::ApiError;
 use crate::log::Log;
 use crate::port::Port;
 use crate::remote::RemoteClients;
@@ -69,20 +71,28 @@ impl JetStream {
     }
 
     /// Serves a client, whose subscriptions feed `queue`. Its messages are stored under the id `peer`.
-    pub fn connection(&self, peer: PeerId, permit: Permit, queue: &Arc<SessionQueue>) -> Connection {
-        self.connect(peer, permit, Some(queue))
+    /// Its refused requests are logged under the name `client`.
+    pub fn connection(&self, peer: PeerId, permit: Permit, queue: &Arc<SessionQueue>, client: &str) -> Connection {
+        self.connect(peer, permit, Some(queue), client)
     }
 
     /// Serves the publishes that come from the leaf with this key. Wait for [`Self::ready`] first.
     pub fn remote_clients(&self, key: PeerId, permit: Permit) -> RemoteClients {
-        RemoteClients { connection: self.connect(key, permit, None) }
+        RemoteClients { connection: self.connect(key, permit, None, "a leaf") }
     }
 
-    fn connect(&self, peer: PeerId, permit: Permit, queue: Option<&Arc<SessionQueue>>) -> Connection {
+    fn connect(&self, peer: PeerId, permit: Permit, queue: Option<&Arc<SessionQueue>>, client: &str) -> Connection {
         let caller = self.streams.caller(peer, permit).for_jetstream();
         let store = StoreClient::new(caller, DEADLINE).with_patience(PATIENCE);
-        let log = Log { store, catalog: Arc::clone(&self.catalog) };
+        let log = Log { store, catalog: Arc::clone(&self.catalog), client: client.into() };
         Connection::new(Arc::clone(&self.shared), Port::new(log, queue, Arc::clone(&self.budget)))
+    }
+
+    /// Describes all streams of the realm. `node` is this node. Cancel safe.
+    pub async fn jsz(&self, node: PeerId, asked: &Jsz) -> Result<serde_json::Value, ApiError> {
+        self.ready().await;
+        let connection = self.connect(node, Permit::unrestricted(), None, "/jsz");
+        asked.page(&self.shared, &connection.port).await
     }
 
     /// The stream that stores a topic, under its name for NATS clients.

@@ -297,6 +297,8 @@ impl Publishes {
             match &rejection {
                 // Nothing was stored, so the client may try again.
                 Rejection::NoStreamFor(_) | Rejection::NoLog | Rejection::Unavailable(_) => {
+                    let error = ApiError::new(503, 10_008, &rejection);
+                    port.log.refused(&format!("publish to {}", self.stream.alias), &error);
                     port.reply_status(inbox, "503")
                 }
                 Rejection::Full(_) => {
@@ -322,5 +324,6 @@ pub(crate) fn confirm(port: &Port, inbox: &Inbox, stream: &catalog::Entry, seq: 
 
 /// Answers a publish with an error.
 pub(crate) fn refuse(port: &Port, inbox: &Inbox, stream: &catalog::Entry, error: &ApiError) {
+    port.log.refused(&format!("publish to {}", stream.alias), error);
     port.reply(inbox, Bytes::new(), json!({ "error": error, "stream": stream.alias, "seq": 0 }).to_string());
 }

@@ -26,6 +26,8 @@ pub struct ServerConfig {
     pub origins: Vec<String>,
     /// How many other nodes this one expects. After its start, clients wait a few seconds for it to find them.
     pub expected_peers: usize,
+    /// Whether the monitoring paths of NATS need no admin token.
+    pub open_monitoring: bool,
 }
 
 /// Serves the NATS, MQTT and HTTP clients of a node, until its [`Gateway`] drains. Clones share one server.
@@ -35,6 +37,7 @@ pub struct Server {
     nats: Arc<NatsServer>,
     mqtt: Arc<MqttServer>,
     http: Arc<HttpServer>,
+    open_monitoring: bool,
 }
 
 impl Server {
@@ -52,7 +55,7 @@ impl Server {
             }
         };
         let http = HttpServer::new(&context, &config.origins, Box::new(upgraded));
-        Self { context, nats, mqtt, http }
+        Self { context, nats, mqtt, http, open_monitoring: config.open_monitoring }
     }
 
     /// Restores the MQTT sessions of a data directory, and saves them there from now on. Call it before any client can
@@ -86,9 +89,9 @@ impl Server {
         self.http.export(readings);
     }
 
-    /// The routes `/varz` and `/connz`, for the admin server.
+    /// The routes `/varz`, `/connz` and `/jsz`, for the admin server.
     pub fn admin_routes(&self) -> Vec<Route> {
-        self.nats.admin_routes()
+        self.nats.admin_routes().into_iter().map(|route| route.open(self.open_monitoring)).collect()
     }
 
     fn spawn(&self, protocol: Protocol, accepted: Accepted, console: Arc<Console>) {

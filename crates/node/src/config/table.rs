@@ -132,6 +132,8 @@ declare! {
         http_local_port as "http.local_port": Option<u16> = None, PORT;
         /// Web origins and host names that HTTP and WebSocket accept, besides `localhost` and the node's IP addresses.
         http_origins as "http.origins": Vec<String> = Vec::new(), ORIGINS;
+        /// Answer `/varz`, `/connz` and `/jsz` without the admin token, which KEDA and the NATS exporter cannot send.
+        open_monitoring as "protocols.open_monitoring": bool = false, SWITCH;
         /// Messages of QoS 1 and 2 that an MQTT session stores while its client is offline. The oldest are dropped.
         mqtt_offline_messages as "mqtt.offline_messages": usize = 1_000, COUNT in 1..=MAX_TABLE;
         /// Bytes of the messages that one offline MQTT session stores. `limits.queue_memory` bounds them too.

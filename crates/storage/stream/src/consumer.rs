@@ -45,6 +45,15 @@ pub(crate) struct Progress {
     pub(crate) missed: u64,
 }
 
+/// When a consumer was last used, in milliseconds since 1970; 0 unless this replica has applied that since its start.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Activity {
+    /// The last delivery.
+    pub delivered_ms: u64,
+    /// The last acknowledgement.
+    pub acknowledged_ms: u64,
+}
+
 /// The delayed jobs of a queue are open from the start, so that no pull has to get past them. A part of the snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SetAside {
@@ -70,6 +79,8 @@ pub(crate) struct Consumer {
     pub(crate) tally: Option<Box<Tally>>,
     /// Only a consumer with an order per key has them.
     pub(crate) lines: Option<Lines>,
+    /// Not a part of the snapshot, so no rule may depend on it.
+    pub(crate) activity: Activity,
 }
 
 impl Consumer {
@@ -84,6 +95,7 @@ impl Consumer {
             tally: None,
             login: None,
             lines: None,
+            activity: Activity::default(),
         }
     }
 

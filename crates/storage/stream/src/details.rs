@@ -8,7 +8,7 @@ use sinew_wire::stream::{
 };
 
 use crate::common::{Common, MAX_SCAN};
-use crate::consumer::Consumer;
+use crate::consumer::{Activity, Consumer};
 use crate::read::{after, page_of, size_of_texts};
 use crate::state::State;
 use crate::stream::Stream;
@@ -47,6 +47,12 @@ impl State {
             (&details.config.name, codec::encode(&details.rules).len() + size_of_texts(&details.config.filter))
         });
         Ok(Response::ConsumerDetails(Box::new(stream.details(&self.common)), consumers, more))
+    }
+
+    /// When a consumer was last used.
+    pub fn activity(&self, stream: &str, consumer: &str) -> Activity {
+        let found = self.named(stream).ok().and_then(|stream| stream.consumers.get(consumer));
+        found.map(|consumer| consumer.activity).unwrap_or_default()
     }
 
     /// The rows of the catalog from `offset` on, as far as they fit into a response.

@@ -73,6 +73,7 @@ pub use common::{
     CALENDAR_FORMAT, COPIES_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT,
     UNBOUNDED_FORMAT,
 };
+pub use consumer::Activity;
 pub use copy_step::{CopyPage, CopyStep, CopyTarget, starts_empty};
 pub use incarnation::incarnation;
 pub use item::{Account, ClientId, FormatError, Item, PlainRun};

@@ -198,6 +198,7 @@ impl State {
                         tally: None,
                         login: None,
                         lines: None,
+                        activity: Default::default(),
                     },
                 );
             }

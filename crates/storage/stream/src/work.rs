@@ -146,6 +146,10 @@ impl State {
         let (stream, common) = self.edit(pull.consumer.stream_id);
         let consumer = stream.consumers.get_mut(&pull.consumer.name).expect("was looked up above");
         let pieces = consumer.pull(pull, &stream.index, common);
+        if !pieces.is_empty() {
+            consumer.activity.delivered_ms = common.date();
+        }
+
         let mut counts = Counts { messages: consumer.undelivered(), last_seq: stream.last_seq, ..Counts::default() };
         let Some(tally) = &mut consumer.tally else { return Ok(Selection { pieces, page, counts }) };
         tally.active = common.now;
@@ -181,6 +185,10 @@ impl State {
                 ranges = tally.ranges_through(ranges.iter().map(|(_, last)| *last).max().unwrap_or(0));
             }
         }
+        if verdict == Verdict::Done {
+            consumer.activity.acknowledged_ms = common.date();
+        }
+
         // Overlaps are skipped, so that one request cannot visit the same messages thousands of times.
         ranges.sort_unstable();
         let mut unvisited = 0;

@@ -212,7 +212,8 @@ fn monitoring(config: &mut Map, client_host: Option<String>, plan: &mut Plan) ->
     let Some((host, port, at)) = config.read("http http_port monitor_port", address)? else { return Ok(()) };
     let host = host.or(client_host).unwrap_or_else(|| "0.0.0.0".to_owned()).replace("localhost", "127.0.0.1");
     if !matches!(host.as_str(), "127.0.0.1" | "::1") {
-        plan.differs(&at, "from other hosts, /varz and /connz need the admin token");
+        // nats-server shows these pages to everyone who reaches the port.
+        plan.set("protocols.open_monitoring", true, &at);
     }
     plan.set("admin", authority(&host, port), &at);
     Ok(())

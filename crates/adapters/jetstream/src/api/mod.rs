@@ -2,8 +2,10 @@
 
 mod call;
 mod consumers;
+mod jsz;
 mod messages;
 mod streams;
+mod vitals;
 
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use serde_json::{Value, json};
 use sinew_wire::stream::Rejection;
 
 use self::call::{Answer, Call};
+pub use self::jsz::{Depth, Jsz};
 use crate::format::consumer::ConsumerConfig;
 use crate::format::error::{ApiError, unsupported};
 use crate::format::subject::Endpoint;
@@ -28,8 +31,14 @@ pub(crate) async fn answer(shared: Arc<Shared>, port: Arc<Port>, Request { path,
     }
     shared.requests.inc();
     // Boxed, so that a direct get does not pay for the size of all other handlers.
-    let mut response = Box::pin(execute(&call, endpoint, &path)).await.unwrap_or_else(|error| {
+    let executed = Box::pin(async {
+        let mut answer = execute(&call, endpoint, &path).await?;
+        vitals::add_to_answer(call.log, endpoint, &mut answer).await;
+        Ok(answer)
+    });
+    let mut response = executed.await.unwrap_or_else(|error: ApiError| {
         shared.errors.inc();
+        port.log.refused(&path, &error);
         json!({ "error": error })
     });
     response["type"] = Value::from(format!("io.nats.jetstream.api.v1.{}_response", endpoint.response_type()));
@@ -79,6 +88,10 @@ pub(crate) async fn acknowledge(port: Arc<Port>, acks: Acks) {
         port.log.store.execute(acks.operation(consumer)).await
     };
     let result = stored.await;
+    if let Err(rejection) = &result {
+        port.log.refused(&format!("ACK.{}.{}", acks.name.stream, acks.name.consumer), &rejection.clone().into());
+    }
+
     for inbox in &acks.inboxes {
         match &result {
             Ok(_) => port.reply(inbox, Bytes::new(), Bytes::new()),

@@ -69,6 +69,11 @@ impl ApiError {
         Self::invalid(10_026, "maximum consumers limit reached")
     }
 
+    /// Whether working applications provoke it: they look for what may not exist, or compare and swap.
+    pub(crate) const fn is_routine(&self) -> bool {
+        matches!(self.err_code, NO_STREAM | NO_CONSUMER | NO_MESSAGE | 10_071)
+    }
+
     pub(crate) const fn is_not_found(&self) -> bool {
         matches!(self.err_code, NO_STREAM | NO_CONSUMER)
     }

@@ -130,7 +130,7 @@ impl NatsServer {
         session.requests().report_no_responders = no_responders;
         session.settles = true;
         session.answer_traces(Arc::clone(&self.node_name), info.client_id);
-        session.serve_jetstream().await;
+        session.serve_jetstream(from).await;
         if let Some(login) = session.login_name() {
             client.user = login;
         }

@@ -1,22 +1,28 @@
-//! `/varz` and `/connz` on the admin server: the NATS clients of this node, with the field names of nats-server.
+//! `/varz`, `/connz` and `/jsz` on the admin server, with the field names of nats-server.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
+use sinew_jetstream::{Depth, Jsz};
 use sinew_nats::{Traffic, TrafficMeter, VERSION};
 use sinew_observe::{Query, Route, RouteError};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
 
 use crate::context::Context;
 use crate::session::Patterns;
 
 /// The connections in one response, unless the request has a `limit`.
 const PAGE: usize = 1_024;
+
+/// How long `/jsz` waits for the store.
+const STORE_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub(super) struct Monitor {
@@ -80,9 +86,11 @@ impl Monitor {
 
     pub(super) fn routes(self: &Arc<Self>) -> Vec<Route> {
         let (varz, connz) = (Arc::clone(self), Arc::clone(self));
+        let jsz = Arc::clone(self);
         vec![
             Route::with_query("/varz", move |_| Ok(varz.varz())),
             Route::with_query("/connz", move |query| connz.connz(query)),
+            Route::with_query("/jsz", move |query| jsz.jsz(query)),
         ]
     }
 
@@ -120,7 +128,7 @@ impl Monitor {
         rows.sort_by_key(|row| Reverse(key(row)));
         let total = rows.len();
         let mut page: Vec<_> = rows.into_iter().skip(offset).take(limit).collect();
-        if matches!(query.get("subs").as_deref(), Some("1" | "true" | "detail")) {
+        if is_set(query, "subs") {
             page.iter_mut().for_each(|row| row.subscriptions_list = row.patterns.list());
         }
         Ok(json!({
@@ -132,6 +140,40 @@ impl Monitor {
             "limit": limit,
             "connections": page,
         }))
+    }
+
+    /// Blocks.
+    fn jsz(&self, query: &Query) -> Result<Value, RouteError> {
+        let account = query.get("acc").filter(|name| !name.is_empty());
+        let depth = if is_set(query, "consumers") {
+            Depth::Consumers
+        } else if is_set(query, "streams") {
+            Depth::Streams
+        } else if is_set(query, "accounts") || account.is_some() {
+            Depth::Accounts
+        } else {
+            Depth::Totals
+        };
+        // The realm takes the place of whichever account the tool was set up for.
+        let account = account.unwrap_or_else(|| "$G".to_owned());
+        let asked = Jsz { account, depth, with_config: is_set(query, "config") };
+
+        let Context { jetstream, limits, abort, .. } = &*self.context;
+        let Some(jetstream) = jetstream else { return Ok(json!({ "disabled": true })) };
+
+        // As a task, it ends with the runtime. A timer that this thread polled would panic then.
+        let node = limits.node;
+        let jetstream = Arc::clone(jetstream);
+        let work = async move { timeout(STORE_TIME, jetstream.jsz(node, &asked)).await };
+        let task = tokio::spawn(abort.clone().run_until_cancelled_owned(work));
+        let Ok(Some(Ok(answer))) = Handle::current().block_on(task) else {
+            return Err(RouteError::Unavailable("the store does not answer; see `sinew store`".to_owned()));
+        };
+
+        let mut page = answer.map_err(|error| RouteError::Unavailable(error.description))?;
+        page["server_id"] = node.to_string().into();
+        page["now"] = timestamp(SystemTime::now()).into();
+        Ok(page)
     }
 
     /// The open connections, oldest first.
@@ -179,6 +221,10 @@ fn sort_key(sort: &str) -> Result<fn(&Row) -> u64, RouteError> {
             return Err(RouteError::BadRequest(format!("parameter sort={sort}: write {known}")));
         }
     })
+}
+
+fn is_set(query: &Query, name: &str) -> bool {
+    matches!(query.get(name).as_deref(), Some("1" | "t" | "true" | "True" | "TRUE" | "detail"))
 }
 
 fn number(query: &Query, name: &str, default: usize) -> Result<usize, RouteError> {

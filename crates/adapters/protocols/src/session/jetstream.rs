@@ -1,5 +1,6 @@
 //! Passes a NATS client's messages for JetStream on, and JetStream's messages to the client.
 
+use std::net::SocketAddr;
 use std::time::Instant;
 
 use bytes::BytesMut;
@@ -11,11 +12,14 @@ use super::ClientSession;
 
 impl ClientSession {
     /// Call it before the client's first message.
-    pub(crate) async fn serve_jetstream(&mut self) {
+    pub(crate) async fn serve_jetstream(&mut self, from: SocketAddr) {
         let Some(jetstream) = &self.context.jetstream else { return };
         self.queue.expect_push_consumers();
         jetstream.ready().await;
-        self.jetstream = Some(Box::new(jetstream.connection(self.peer(), self.permit().clone(), &self.queue)));
+
+        let client = format!("{} {from}", self.warnings.name());
+        self.jetstream =
+            Some(Box::new(jetstream.connection(self.peer(), self.permit().clone(), &self.queue, client.trim_start())));
     }
 
     /// Returns `None` for an ordinary message.

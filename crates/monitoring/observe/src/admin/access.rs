@@ -31,6 +31,8 @@ const COOKIE: &str = "sinew_token";
 #[derive(Debug, Clone)]
 pub(crate) struct Access {
     pub(crate) token: Option<String>,
+    /// The paths that the operator has opened too.
+    pub(crate) open: Vec<&'static str>,
 }
 
 /// The remote and local address of a request's connection, stored as a request extension.
@@ -66,7 +68,7 @@ enum Verdict {
 
 impl Access {
     fn evaluate(&self, ends: Option<Endpoints>, uri: &Uri, headers: &HeaderMap) -> Verdict {
-        if OPEN.contains(&uri.path()) {
+        if OPEN.contains(&uri.path()) || self.open.contains(&uri.path()) {
             return Verdict::Allowed;
         }
         let in_url = uri.query().filter(|_| uri.path() == "/").and_then(token_in_query);
@@ -156,7 +158,7 @@ mod tests {
     const TOKEN: &str = "a-token-of-thirty-one-characters";
 
     fn rule(token: Option<&str>) -> Access {
-        Access { token: token.map(str::to_owned) }
+        Access { token: token.map(str::to_owned), open: Vec::new() }
     }
 
     fn ends(from: &str) -> Option<Endpoints> {

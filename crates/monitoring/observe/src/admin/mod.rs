@@ -125,7 +125,8 @@ impl Admin {
         let answer_timeout = config.answer_timeout;
         let sources =
             Sources { registry, health, views, answer_timeout, drain: drain.clone(), stopped: stopped.clone() };
-        let access = Access { token: config.token.clone() };
+        let open = sources.views.routes.iter().filter(|route| route.is_open).map(|route| route.path).collect();
+        let access = Access { token: config.token.clone(), open };
         let routes = routes(Arc::new(sources))
             .layer(from_fn_with_state(Slots::new(&config), limit_concurrency))
             .layer(from_fn_with_state(access, access::check));

@@ -16,6 +16,7 @@ type Handler = dyn Fn(&Query) -> Result<Value, RouteError> + Send + Sync;
 pub struct Route {
     pub(super) path: &'static str,
     handler: Arc<Handler>,
+    pub(super) is_open: bool,
 }
 
 /// The query string of a request.
@@ -38,7 +39,13 @@ impl Route {
         path: &'static str,
         handler: impl Fn(&Query) -> Result<Value, RouteError> + Send + Sync + 'static,
     ) -> Self {
-        Self { path, handler: Arc::new(handler) }
+        Self { path, handler: Arc::new(handler), is_open: false }
+    }
+
+    /// An open route needs no token.
+    #[must_use]
+    pub fn open(self, is_open: bool) -> Self {
+        Self { is_open, ..self }
     }
 
     pub(super) fn respond(&self, query: Option<String>) -> Response {

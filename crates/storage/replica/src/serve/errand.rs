@@ -26,6 +26,11 @@ pub(super) enum Errand {
     Ages {
         stream_id: u64,
     },
+    /// The entries of its answer are JSON.
+    Vitals {
+        stream: String,
+        consumers: Vec<String>,
+    },
 }
 
 impl Errand {
@@ -44,7 +49,7 @@ impl Errand {
                 | Operation::Return { consumer, .. } => consumer,
                 _ => return None,
             },
-            Self::Read(_) | Self::Catalog { .. } | Self::Ages { .. } => return None,
+            Self::Read(_) | Self::Catalog { .. } | Self::Ages { .. } | Self::Vitals { .. } => return None,
         };
         Some(consumer)
     }

@@ -94,6 +94,7 @@ impl Executor {
             Errand::Ages { stream_id } => {
                 return reply.send(self.local.ages(stream_id, entries).unwrap_or_else(Answer::from));
             }
+            Errand::Vitals { stream, consumers } => return reply.send(self.local.vitals(&stream, &consumers)),
             Errand::Propose(Item::Pull(pull)) => return reply.spawn(self.pulls.open(&self.local, pull).serve()),
             Errand::Take(pull, wait_ms) => return reply.spawn(self.pulls.open(&self.local, pull).take(wait_ms)),
             Errand::Propose(item) => item,

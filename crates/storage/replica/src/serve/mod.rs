@@ -40,6 +40,7 @@ mod streams;
 mod topics;
 mod topics_file;
 mod visible;
+mod vitals;
 mod writer;
 
 pub use archive::Archive;
@@ -52,4 +53,5 @@ pub use metrics::is_full;
 pub use session::StreamSession;
 pub use sinew_stream::{ANY_WORKER, CopyPage, CopyStep, CopyTarget, parse_patterns, starts_empty};
 pub use streams::Streams;
+pub use vitals::Vitals;
 pub use writer::Writer;
