@@ -80,7 +80,7 @@ pub(crate) enum StreamCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct StreamImport {
-    /// A store's or backup's directory; or a server, nats://HOST:PORT, with USER:PASSWORD@ or TOKEN@ for a login
+    /// A store's or backup's directory; or a server, nats://HOST:PORT or tls://HOST:PORT, with USER:PASSWORD@ or TOKEN@ for a login
     pub(crate) source: String,
     /// Its streams, such as ORDERS or KV_config [default: all]
     #[arg(value_name = "NAME")]
@@ -91,6 +91,21 @@ pub(crate) struct StreamImport {
     /// Once a server's applications are stopped: copy the rest, compare all messages, add the consumers and open the streams
     #[arg(long)]
     pub(crate) finish: bool,
+    /// Log in to the server with the nkey seed in this file, and with its JWT if it is a .creds file
+    #[arg(long, visible_alias = "creds", value_name = "FILE")]
+    pub(crate) nkey: Option<PathBuf>,
+    /// The authority of the server's certificate [default: those of the system]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tlsca: Option<PathBuf>,
+    /// A client certificate for the server
+    #[arg(long, value_name = "FILE", requires = "tlskey")]
+    pub(crate) tlscert: Option<PathBuf>,
+    /// The key of that certificate
+    #[arg(long, value_name = "FILE", requires = "tlscert")]
+    pub(crate) tlskey: Option<PathBuf>,
+    /// Start TLS at once, for a server with handshake_first
+    #[arg(long)]
+    pub(crate) tlsfirst: bool,
 }
 
 /// Some topics of a stream.

@@ -89,7 +89,7 @@ pub use issuer::{Issuer, Keys, Provider, PublicKey, SecureUrl, issued_login};
 pub use join_file::{JoinFile, split_signed};
 pub use key_file::RealmKeyFile;
 pub use list::List;
-pub use login::{Credential, Login, Origin, TOKEN_USER};
+pub use login::{Credential, Login, Origin, TOKEN_USER, decode_nkey_seed, encode_nkey};
 pub use merge::Change;
 pub use meter::Meter;
 pub use needs::Target;

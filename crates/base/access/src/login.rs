@@ -219,10 +219,22 @@ impl fmt::Display for Credential {
     }
 }
 
-/// Base32 of the key type, the key and their CRC-16/XMODEM.
-fn encode_nkey(key: PeerId) -> String {
+/// A public key as that of a NATS user, `U...`.
+pub fn encode_nkey(key: PeerId) -> String {
     let mut bytes = vec![NKEY_USER];
     bytes.extend(key.public_key());
+    with_checksum(bytes)
+}
+
+/// The Ed25519 seed in the secret key of a NATS user, `SU...`.
+pub fn decode_nkey_seed(text: &str) -> Option<[u8; 32]> {
+    let bytes = BASE32_NOPAD.decode(text.as_bytes()).ok()?;
+    let seed = bytes.get(2..34)?.try_into().ok()?;
+    (text.starts_with("SU") && with_checksum(bytes.get(..34)?.to_vec()) == text).then_some(seed)
+}
+
+/// Base32 of the bytes and their CRC-16/XMODEM.
+fn with_checksum(mut bytes: Vec<u8>) -> String {
     let shift = |crc: u16, _| (crc << 1) ^ if crc & 0x8000 == 0 { 0 } else { 0x1021 };
     let crc = bytes.iter().fold(0, |crc, byte| (0..8).fold(crc ^ (u16::from(*byte) << 8), shift));
     bytes.extend(crc.to_le_bytes());

@@ -83,4 +83,5 @@ pub use signs::Signs;
 pub use web::dial::{Plane, REFUSAL_HEADER, connect_to_web, open_websocket};
 pub use web::frame::websocket_accept;
 pub use web::stream::WebSocketStream;
+pub use web::trust::ClientTls;
 pub use writer::LinkWriter;

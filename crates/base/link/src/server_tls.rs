@@ -117,8 +117,7 @@ impl Files {
             None => WebPkiClientVerifier::no_client_auth(),
         };
         let chain = certificates(certificate)?;
-        let secret = PrivateKeyDer::from_pem_slice(&read(key)?)
-            .map_err(|_| unusable(key, "it holds no unencrypted private key in PEM format"))?;
+        let secret = private_key(key)?;
         provider.key_provider.load_private_key(secret.clone_key()).map_err(|_| unusable(key, KEY_TYPES))?;
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -143,6 +142,11 @@ impl Files {
 pub(crate) fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
     chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(|| unusable(path, "it holds no certificate in PEM format"))
+}
+
+pub(crate) fn private_key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
+    PrivateKeyDer::from_pem_slice(&read(path)?)
+        .map_err(|_| unusable(path, "it holds no unencrypted private key in PEM format"))
 }
 
 /// Skips the byte order mark that some editors add.

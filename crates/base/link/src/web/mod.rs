@@ -9,4 +9,4 @@ mod forward_proxy;
 pub(crate) mod frame;
 mod http;
 pub(crate) mod stream;
-mod trust;
+pub(crate) mod trust;

@@ -1,7 +1,7 @@
 //! Which certificates of web servers are trusted: those of `SSL_CERT_FILE`, or else of the system.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -10,8 +10,10 @@ use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio_rustls::{TlsConnector, TlsStream};
 
-use crate::server_tls::{certificates, unusable};
+use crate::carrier::{ByteStream, Carrier};
+use crate::server_tls::{certificates, private_key, unusable};
 
 /// Where Debian, Fedora, Red Hat, SUSE, and Alpine or macOS keep their authorities.
 const BUNDLES: [&str; 5] = [
@@ -26,7 +28,33 @@ pub(super) const REMEDY: &str = "set SSL_CERT_FILE to a PEM file with the certif
 
 /// Reads the file anew, so that a change needs no restart. Blocks.
 pub(super) fn client_config() -> io::Result<ClientConfig> {
+    let mut config = load(None, None)?;
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(config)
+}
+
+/// The client side of TLS with X.509 certificates, towards the servers of other systems.
+#[derive(Debug, Clone)]
+pub struct ClientTls(Arc<ClientConfig>);
+
+impl ClientTls {
+    /// Reads PEM files, and blocks while it does. `authority` replaces the usual ones. `own` is the client's certificate
+    /// and its key.
+    pub fn load(authority: Option<&Path>, own: Option<(&Path, &Path)>) -> io::Result<Self> {
+        load(authority, own).map(Arc::new).map(Self)
+    }
+
+    /// Runs the handshake. It has no timeout.
+    pub async fn connect(&self, host: &str, stream: Box<dyn ByteStream>) -> io::Result<Box<dyn ByteStream>> {
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let stream = TlsConnector::from(Arc::clone(&self.0)).connect(name, Carrier::nested(stream)).await?;
+        Ok(Box::new(TlsStream::from(stream)))
+    }
+}
+
+fn load(authority: Option<&Path>, own: Option<(&Path, &Path)>) -> io::Result<ClientConfig> {
     let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
+    let named = authority.map(Path::to_owned).or(named);
     let path = named.or_else(|| BUNDLES.into_iter().map(PathBuf::from).find(|path| path.exists()));
     let path = path.ok_or_else(|| io::Error::other(format!("this system trusts no certificate: {REMEDY}")))?;
 
@@ -38,14 +66,14 @@ pub(super) fn client_config() -> io::Result<ClientConfig> {
     let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(&provider)).build();
     let chains = chains.map_err(|error| unusable(&path, error))?;
 
-    let mut config = ClientConfig::builder_with_provider(provider)
+    let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(HostVerifier { chains, listed }))
-        .with_no_client_auth();
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(config)
+        .with_custom_certificate_verifier(Arc::new(HostVerifier { chains, listed }));
+
+    let Some((certificate, key)) = own else { return Ok(builder.with_no_client_auth()) };
+    builder.with_client_auth_cert(certificates(certificate)?, private_key(key)?).map_err(|error| unusable(key, error))
 }
 
 /// The usual checks, with one exception. `openssl req -x509` marks a self-signed certificate as an authority, which

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use serde_json::{Value, json};
+use serde_json::Value;
+use sinew_link::{ByteStream, ClientTls};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::exit::{Code, failure, usage};
+use super::login::Url;
+use crate::cli::StreamImport;
+use crate::exit::{Code, failure};
 
 const SILENCE: Duration = Duration::from_secs(30);
 const MAX_LINE: u64 = 1 << 20;
@@ -17,7 +20,7 @@ const MAX_LINE: u64 = 1 << 20;
 const MAX_REPLY: usize = 96 << 20;
 
 pub(super) struct Connection {
-    stream: BufStream<TcpStream>,
+    stream: BufStream<Box<dyn ByteStream>>,
     inbox: String,
     /// The number of the next request.
     next: u64,
@@ -25,50 +28,52 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// `url` is `nats://[USER:PASSWORD@|TOKEN@]HOST[:PORT]`.
-    pub(super) async fn open(url: &str, limit: Duration) -> Result<Self> {
-        let rest = url.trim().strip_prefix("nats://").unwrap_or_else(|| url.trim()).trim_end_matches('/');
-        if rest.contains("://") {
-            return Err(usage(
-                "the server must be nats://HOST:PORT; for one that needs TLS, put a tunnel in front of it",
-            ));
-        }
-        let (login, host) = rest.rsplit_once('@').unwrap_or(("", rest));
-        let address = if host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {
-            host.to_owned()
-        } else {
-            format!("{host}:4222")
-        };
-        let connected = timeout(limit, TcpStream::connect(&address)).await.unwrap_or_else(|late| Err(late.into()));
+    pub(super) async fn open(flags: &StreamImport, limit: Duration) -> Result<Self> {
+        let url = Url::parse(&flags.source)?;
+        let address = format!("{}:{}", url.host, url.port);
+        let connected =
+            timeout(limit, TcpStream::connect((url.host, url.port))).await.unwrap_or_else(|late| Err(late.into()));
         let stream =
             connected.map_err(|error| failure(Code::CannotConnect, format!("cannot connect to {address}: {error}")))?;
         stream.set_nodelay(true)?;
+
         let inbox = format!("_INBOX.{:032x}", rand::random::<u128>());
-        let mut connection = Self { stream: BufStream::new(stream), inbox, next: 0, max_payload: 0 };
-        connection.log_in(login).await.with_context(|| address)?;
-        Ok(connection)
+        let connection = Self { stream: BufStream::new(Box::new(stream)), inbox, next: 0, max_payload: 0 };
+        connection.log_in(&url, flags).await.with_context(|| address)
     }
 
-    async fn log_in(&mut self, login: &str) -> Result<()> {
-        let line = self.line().await?;
+    async fn log_in(mut self, url: &Url<'_>, flags: &StreamImport) -> Result<Self> {
+        if flags.tlsfirst {
+            self = self.secured(url.host, flags).await?;
+        }
+
+        let line = self.line().await.context("no greeting (a server with handshake_first needs --tlsfirst)")?;
         let info: Value = line
             .strip_prefix("INFO ")
             .and_then(|json| serde_json::from_str(json).ok())
             .context("this is no NATS server")?;
-        ensure!(
-            info["tls_required"] != true,
-            "the server needs TLS, which the import lacks; run it beside a server of the cluster that has none for clients"
-        );
         self.max_payload = info["max_payload"].as_u64().unwrap_or(0);
-        let mut connect =
-            json!({ "verbose": false, "headers": true, "no_responders": true, "name": "sinew stream import" });
-        let decoded = |text: &str| Value::from(percent_encoding::percent_decode_str(text).decode_utf8_lossy());
-        match login.split_once(':') {
-            Some((user, password)) => (connect["user"], connect["pass"]) = (decoded(user), decoded(password)),
-            None if login.is_empty() => {}
-            None => connect["auth_token"] = decoded(login),
+
+        // The greeting is not protected, so it must not be able to turn TLS off.
+        let is_required = info["tls_required"] == true;
+        if !flags.tlsfirst && (is_required || url.is_tls || flags.tlsca.is_some() || flags.tlscert.is_some()) {
+            ensure!(is_required || info["tls_available"] == true, "the server offers no TLS");
+            ensure!(info["tls_verify"] != true || flags.tlscert.is_some(), "the server needs --tlscert and --tlskey");
+            self = self.secured(url.host, flags).await?;
         }
-        Ok(self.stream.write_all(format!("CONNECT {connect}\r\nSUB {}.* 1\r\n", self.inbox).as_bytes()).await?)
+
+        let connect = url.connect(&info, flags.nkey.as_deref())?;
+        self.stream.write_all(format!("CONNECT {connect}\r\nSUB {}.* 1\r\n", self.inbox).as_bytes()).await?;
+        Ok(self)
+    }
+
+    async fn secured(self, host: &str, flags: &StreamImport) -> Result<Self> {
+        let tls = ClientTls::load(flags.tlsca.as_deref(), flags.tlscert.as_deref().zip(flags.tlskey.as_deref()))?;
+        let handshake = timeout(SILENCE, tls.connect(host, self.stream.into_inner())).await;
+        let stream = handshake.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
+            failure(Code::CannotConnect, format!("TLS failed: {error}; --tlsca names the server's authority"))
+        })?;
+        Ok(Self { stream: BufStream::new(stream), ..self })
     }
 
     async fn line(&mut self) -> Result<String> {
@@ -117,7 +122,10 @@ impl Connection {
                 ["-ERR", ..] if line.contains("Violation") => {
                     return Err(failure(
                         Code::Denied,
-                        format!("the server says {}; name a login as nats://USER:PASSWORD@HOST", &line[5..]),
+                        format!(
+                            "the server says {}; name a login as nats://USER:PASSWORD@HOST, or with --nkey",
+                            &line[5..]
+                        ),
                     ));
                 }
                 ["-ERR", ..] => bail!("the server says {line}"),

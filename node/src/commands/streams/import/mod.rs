@@ -3,6 +3,7 @@
 
 mod connection;
 mod directory;
+mod login;
 mod plan;
 mod source;
 mod target;
@@ -28,7 +29,7 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
         return directory::run(flags, common, output).await;
     }
 
-    let mut source = Connection::open(&flags.source, common.timeout()).await?;
+    let mut source = Connection::open(flags, common.timeout()).await?;
     let mut names = flags.names.clone();
     if names.is_empty() {
         names.extend(
@@ -120,13 +121,14 @@ async fn import(client: &Client, source: &mut Connection, name: &str, finish: bo
     bar.set_message(format!("{name}: comparing"));
     let messages = target.reconcile(source, plan.last_seq, |seq| bar.set_position(seq)).await?;
     bar.finish_and_clear();
-    let Plan { last_seq, consumers, refused, .. } = Plan::read(source, name).await?;
+    let last = Plan::read(source, name).await?;
     ensure!(
-        last_seq == plan.last_seq && refused.is_empty(),
+        last.last_seq == plan.last_seq && last.refused.is_empty(),
         "it is still being written; stop the applications, and repeat the command"
     );
-    target.finish(&consumers, last_seq).await?;
-    target.check_kept(source, messages).await?;
+    let consumers = &last.consumers;
+    target.finish(consumers, last.last_seq).await?;
+    target.check_kept(source, &last).await?;
 
     let json = json!({ "event": "imported", "name": name, "copied": copied, "messages": messages, "consumers": consumers.len() });
     output.result(

@@ -1,5 +1,6 @@
 //! What a stream of the source becomes.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -14,6 +15,10 @@ use super::connection::Connection;
 /// The clients of NATS let the consumer of a watch stay unused for at most this long.
 const READER_IDLE: Duration = Duration::from_secs(300);
 
+/// A new stream may have these. But an imported one would copy or transform its messages twice, or has publishers whose
+/// batches would fail here.
+const NOT_IMPORTED: [&str; 5] = ["mirror", "sources", "subject_transform", "allow_atomic", "allow_batched"];
+
 pub(super) struct Plan {
     pub(super) name: String,
     pub(super) messages: u64,
@@ -23,6 +28,8 @@ pub(super) struct Plan {
     pub(super) config: Option<StreamConfig>,
     /// Each with its first unacknowledged message.
     pub(super) consumers: Vec<(ConsumerConfig, Start)>,
+    /// By the name of the consumer, the messages that it has not finished.
+    pub(super) pending: HashMap<String, u64>,
     /// The settings that Sinew lacks.
     pub(super) refused: Vec<String>,
 }
@@ -45,6 +52,11 @@ impl Plan {
             ["messages", "bytes", "last_seq"].map(|field| info["state"][field].as_u64().unwrap_or(0));
         let consumers_keep_messages = info["config"]["retention"] != "limits";
         let (mut consumers, mut refused) = (Vec::new(), Vec::new());
+        let mut pending = HashMap::new();
+
+        let is_set = |field: &&str| !matches!(info["config"][*field], Value::Null | Value::Bool(false));
+        refused.extend(NOT_IMPORTED.into_iter().filter(is_set).map(|field| format!("{field} cannot be imported")));
+
         let config = StreamConfig::parse(settings(&mut info)).map_err(|error| refused.push(error.to_string())).ok();
         for mut info in source.list(&format!("CONSUMER.LIST.{name}"), "consumers").await? {
             let Some(stream) = &config else { break };
@@ -53,6 +65,9 @@ impl Plan {
             }
 
             let consumer_name = info["name"].as_str().unwrap_or_default().to_owned();
+            let unfinished = ["num_pending", "num_ack_pending"].into_iter().filter_map(|field| info[field].as_u64());
+            pending.insert(consumer_name.clone(), unfinished.sum::<u64>().min(messages));
+
             let named = ConsumerConfig::parse(settings(&mut info)).map(|mut consumer| {
                 consumer.name.clone_from(&consumer_name);
                 consumer
@@ -61,11 +76,13 @@ impl Plan {
                 (info["ack_floor"]["stream_seq"].as_u64(), info["created"].as_str().and_then(time::parse));
             match named.and_then(|consumer| consumer.complete(stream)) {
                 Ok(consumer) => {
-                    consumers.push((consumer.clone(), consumer.resumed(floor.unwrap_or(0), created.unwrap_or(0))))
+                    let start = consumer.resumed(floor.unwrap_or(0), created.unwrap_or(0));
+                    // Choosing the last message of each subject anew would skip those that have come in between.
+                    consumers.push((consumer, if start == Start::Last { Start::First } else { start }));
                 }
                 Err(error) => refused.push(format!("consumer {consumer_name}: {error}")),
             }
         }
-        Ok(Self { name: name.to_owned(), messages, bytes, last_seq, config, consumers, refused })
+        Ok(Self { name: name.to_owned(), messages, bytes, last_seq, config, consumers, pending, refused })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -39,6 +39,12 @@ impl Connection {
         let mut rows = Vec::new();
         loop {
             let mut page = self.api(path, json!({ "offset": rows.len() })).await?;
+            let missing = &page["missing"];
+            ensure!(
+                missing.as_array().is_none_or(Vec::is_empty),
+                "the server cannot describe the {field} {missing} now"
+            );
+
             let Value::Array(found) = page[field].take() else { return Ok(rows) };
             let is_last = found.is_empty() || (rows.len() + found.len()) as u64 >= page["total"].as_u64().unwrap_or(0);
             rows.extend(found);

@@ -1,7 +1,7 @@
 //! Writes one imported stream.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use sinew_client::Client;
@@ -12,7 +12,7 @@ use sinew_jetstream::format::publish::Marks;
 use sinew_jetstream::format::stream::StreamConfig;
 use sinew_wire::Headers;
 use sinew_wire::entry::Entry;
-use sinew_wire::stream::{Operation, Put, Retention, StreamDefinition, StreamDetails};
+use sinew_wire::stream::{ConsumerInfo, Operation, Put, Retention, StreamDefinition, StreamDetails};
 
 use super::connection::Connection;
 use super::plan::Plan;
@@ -23,6 +23,9 @@ const MAX_OPEN: usize = 1_000;
 
 /// The two sides do not remove an expired message at the same instant.
 const EXPIRY_LAG: Duration = Duration::from_secs(2);
+
+/// A new consumer counts its messages in the background, much faster than this.
+const COUNTED_PER_SECOND: u64 = 20_000;
 
 pub(super) struct Target<'a> {
     client: &'a Client,
@@ -140,21 +143,38 @@ impl<'a> Target<'a> {
         Ok(execute(self.client, Operation::Define(Box::new(definition))).await?)
     }
 
-    /// Fails if the limits and the retention, which apply only now, have removed messages that the source still has.
-    pub(super) async fn check_kept(&self, source: &mut Connection, compared: u64) -> Result<()> {
-        let kept = self.client.stream_details(&self.stream.config.name).await?.messages;
-        if kept >= compared {
-            return Ok(());
-        }
+    /// Compares the finished stream, whose limits and retention apply only now, and its consumers with the source.
+    pub(super) async fn check_kept(&self, source: &mut Connection, plan: &Plan) -> Result<()> {
+        let name = &self.stream.config.name;
+        let counted_by = Instant::now() + Duration::from_secs(1 + plan.messages / COUNTED_PER_SECOND);
+        loop {
+            let is_last_try = Instant::now() >= counted_by;
+            let consumers = self.client.stream(name).consumers().await?;
+            let kept = self.client.stream_details(name).await?.messages;
+            if compare(plan, kept, &consumers).is_ok() {
+                return Ok(());
+            }
 
-        tokio::time::sleep(EXPIRY_LAG).await;
-        let original = Plan::read(source, &self.config.name).await?.messages;
-        ensure!(
-            kept >= original,
-            "its limits or retention keep only {kept} of {original} messages here; change them on the server, {START_AGAIN}"
-        );
-        Ok(())
+            tokio::time::sleep(EXPIRY_LAG).await;
+            let result = compare(&Plan::read(source, &self.config.name).await?, kept, &consumers);
+            if result.is_ok() || is_last_try {
+                return result;
+            }
+        }
     }
+}
+
+fn compare(Plan { messages, pending, .. }: &Plan, kept: u64, consumers: &[ConsumerInfo]) -> Result<()> {
+    ensure!(
+        kept >= *messages,
+        "its limits or retention keep only {kept} of {messages} messages here; change them on the server, {START_AGAIN}"
+    );
+
+    for (name, there) in pending {
+        let here = consumers.iter().find(|consumer| consumer.config.name == *name).map_or(0, |found| found.pending);
+        ensure!(here >= *there, "consumer {name} has only {here} of its {there} open messages here; {START_AGAIN}");
+    }
+    Ok(())
 }
 
 const START_AGAIN: &str = "remove the copy with `sinew stream rm`, and import it again";
