@@ -50,6 +50,7 @@ mod relation;
 mod special;
 #[cfg(test)]
 mod testing;
+mod transform;
 mod trie;
 
 pub use check::validate_topic;
@@ -62,6 +63,7 @@ pub use special::{
     ADVISORY_PREFIX, DEMAND_PREFIX, EVENTS_PREFIX, OBJECT_PREFIX, fit_object_name, inbox, is_inbox, is_internal,
     is_read_only,
 };
+pub use transform::Transform;
 pub use trie::PatternTrie;
 
 /// Longest topic or pattern, in bytes.
