@@ -185,13 +185,11 @@ def assert_names(reply: Any, err_code: int, field: str) -> None:
 async def test_a_refused_stream_setting_is_named(mesh: Mesh, connect: Connect, name: str) -> None:
     client = await connect(mesh[0])
     for err_code, field, value in (
-        (10052, "mirror", {"name": "other"}),
-        (10052, "sources", [{"name": "other"}]),
+        (10052, "mirror", {"name": "other", "external": {"api": "$JS.hub.API"}}),
+        (10052, "sources", [{"name": "other", "consumer": {"name": "c"}}]),
         (10052, "republish", {"src": ">", "dest": "copy.>"}),
-        (10052, "subject_transform", {"src": ">", "dest": "moved.>"}),
         (10052, "placement", {"tags": ["ssd"]}),
         (10052, "discard_new_per_subject", True),
-        (10052, "allow_atomic", True),
         (10052, "allow_msg_counter", True),
         (10052, "allow_msg_schedules", True),
         (10052, "subjects", ["$SYS.a"]),
@@ -203,7 +201,7 @@ async def test_a_refused_stream_setting_is_named(mesh: Mesh, connect: Connect, n
         assert_names(reply, err_code, {"subjects": "subject", "num_replicas": "replicas"}.get(field, field))
     zeros = {"mirror": None, "sources": [], "placement": None, "discard_new_per_subject": False, "allow_atomic": False}
     assert "error" not in await request(client, f"STREAM.CREATE.{name}", {"name": name, **zeros})
-    assert_names(await request(client, f"STREAM.UPDATE.{name}", {"name": name, "sources": [{"name": "other"}]}), 10052, "sources")
+    assert_names(await request(client, f"STREAM.UPDATE.{name}", {"name": name, "republish": {"dest": "copy.>"}}), 10052, "republish")
 
 
 async def test_a_refused_consumer_setting_is_named(js: JetStream, mesh: Mesh, connect: Connect, name: str) -> None:
@@ -215,7 +213,6 @@ async def test_a_refused_consumer_setting_is_named(js: JetStream, mesh: Mesh, co
     await fill(js, name)
     for err_code, field, value in (
         (10012, "priority_groups", ["a"]),
-        (10012, "pause_until", "2100-01-01T00:00:00Z"),
         (10012, "rate_limit_bps", 1000),
         (10012, "sample_freq", "50%"),
         (10012, "replay_policy", "original"),
@@ -234,7 +231,6 @@ async def test_a_refused_operation_is_named(js: JetStream, mesh: Mesh, connect: 
         ("batch", f"STREAM.MSG.GET.{name}", {"seq": 1, "batch": 2}),
         ("snapshot", f"STREAM.SNAPSHOT.{name}", {"deliver_subject": "copy"}),
         ("restore", f"STREAM.RESTORE.{name}", {}),
-        ("pause", f"CONSUMER.PAUSE.{name}.worker", {}),
         ("reset", f"CONSUMER.RESET.{name}.worker", {}),
         ("stepdown", f"STREAM.LEADER.STEPDOWN.{name}", {}),
         ("account", "ACCOUNT.PURGE.other", {}),

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from nats.js.errors import APIError
 
-from jetstream_support import HOUR, Connect, JetStream, fill, finish, numbers, puller, refused, stored, take
+from jetstream_support import HOUR, Connect, JetStream, becomes, fill, finish, numbers, puller, refused, request, stored, take
 from nats_support import curl, flush
 from nodes import PATIENCE, Node, Nodes, sinew
 
@@ -225,3 +225,38 @@ async def test_everything_includes_objects_and_advisories(login: Connect, name: 
     store = await client.jetstream(timeout=PATIENCE).create_object_store(name)
     await store.put("a", b"1")
     assert (await store.get("a")).data == b"1" and client.errors.empty()
+
+
+async def test_a_source_needs_to_read_its_origin_and_to_publish_its_result(login: Connect, name: str) -> None:
+    async def declare(*permissions: str) -> int | None:
+        source = {"name": name, "subject_transforms": [{"src": ">", "dest": "out.>"}]}
+        reply = await request(await login("--manage", copy, *permissions), f"STREAM.CREATE.{copy}", {"name": copy, "sources": [source]})
+        return reply.get("error", {}).get("code")
+
+    async def is_stopped() -> bool:
+        return "permissions" in str((await request(admin._nc, f"STREAM.INFO.{copy}"))["sources"])
+
+    copy = f"{name}-copy"
+    admin = await owner(login, "*", ">")
+    await fill(admin, name, "ab")
+    reads = ("--subscribe", f"{name}.>")
+    writes = ("--publish", f"out.{name}.>")
+    assert await declare(*reads) == await declare(*writes) == await declare(*writes, "--subscribe", f"{name}.a") == 403
+    for deny in (f"subscribe={name}.b", f"publish=out.{name}.b", f"publish=$JS.API.STREAM.MSG.GET.{name}"):
+        assert await declare(*reads, *writes, "--deny", deny) == 403
+    assert await declare(*reads, *writes) is None
+    reader = await allowed(login, "--subscribe", f"out.{name}.>")
+    assert await finish(await take(await puller(reader, copy), 2)) == [1, 2]
+    paused = await request(reader._nc, f"CONSUMER.PAUSE.{copy}.worker", {"pause_until": "2100-01-01T00:00:00Z"})
+    assert paused["error"]["code"] == 403
+
+    await admin.update_stream(name=name, subjects=[f"{name}.>", f"{name}-secret"])
+    await admin.publish(f"{name}-secret")
+    await becomes(is_stopped, True)
+    assert await stored(admin, copy) == 2
+    await admin.update_stream((await admin.stream_info(copy)).config)
+    await becomes(lambda: stored(admin, copy), 3)
+
+    renaming = {"name": f"{name}-own", "subject_transform": {"dest": "out.>"}}
+    client = (await owner(login, f"{name}-own", f"{name}-own"))._nc
+    assert (await request(client, f"STREAM.CREATE.{name}-own", renaming))["error"]["code"] == 403

@@ -84,6 +84,9 @@ impl Permissions {
         let mut topics = target.topics.iter();
         match need {
             Need::Publish => one(Verb::Publish, target.name),
+            Need::PublishAll => topics.try_for_each(|topic| {
+                visit(Verb::Publish, topic.as_str(), self.check_pattern(Verb::Publish, topic, Extent::Whole))
+            }),
             Need::Call => one(Verb::Call, target.name),
             Need::Serve => one(Verb::Serve, target.name),
             Need::Manage => one(Verb::Manage, target.stream),

@@ -11,6 +11,8 @@ use crate::permissions::Extent::{self, Covered, Part, Whole};
 pub enum Need {
     /// `publish` for the name.
     Publish,
+    /// `publish` for all of the topics.
+    PublishAll,
     /// `call` for the name.
     Call,
     /// `serve` for the name.
@@ -34,6 +36,7 @@ impl fmt::Display for Need {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Publish => "`publish`",
+            Self::PublishAll => "`publish` for all its topics",
             Self::Call => "`call`",
             Self::Serve => "`serve`",
             Self::Subscribe => "`subscribe`",
@@ -131,6 +134,10 @@ operations! {
         [Manage], &[];
     Requeue = "requeue", "store a dead letter again, and remove it",
         [Read(Covered), Publish], READ;
+    Source = "source", "make a stream the origin of a mirror or a source",
+        [Read(Whole)], READ;
+    Fill = "fill", "store the result of a mirror, a source or a transform",
+        [PublishAll], &[];
     Copy = "copy", "copy a stream across an uplink",
         [Manage, Store], &["API.STREAM.UPDATE.S"];
     Import = "import", "import a stream of another store",

@@ -38,6 +38,10 @@ impl State {
         let now = self.common.now;
         let oldest = self.streams.values().map(|stream| stream.index.oldest().map_or(now, |run| run.time)).min();
 
+        // A pause ends at a date, whose time may now be another.
+        self.changed
+            .extend(self.streams.values().filter(|stream| stream.first_pause_end().is_some()).map(|stream| stream.id));
+
         if Arc::make_mut(&mut self.common.calendar).note(reading, now, oldest) {
             for stream in self.streams.values_mut() {
                 stream.review = (stream.expiries.len > 0).then_some((0, 0));

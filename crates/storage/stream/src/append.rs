@@ -7,6 +7,7 @@ use sinew_wire::stream::{Append, Appended, Label, Put, Rejection, Retention, Str
 use sinew_wire::{MAX_RUN_MESSAGES, PeerId};
 
 use crate::consumer::millis;
+use crate::fed::Fed;
 use crate::run::{Location, Span};
 use crate::state::State;
 use crate::stream::Stream;
@@ -16,6 +17,18 @@ use crate::stream::Stream;
 pub(crate) struct Block<'a> {
     pub(crate) entries: &'a [u8],
     pub(crate) at: Location,
+}
+
+/// A message and its condition, after the stream's transform.
+fn renamed(fed: &Fed, label: &Label, put: Option<&Put>) -> Result<(Arc<Label>, Option<Put>), Rejection> {
+    let topic = fed.routes.rename(&label.topic)?;
+    let mut put = put.cloned();
+    if let Some(Put { if_last_on: Some((pattern, _)), .. }) = &mut put
+        && *pattern == label.topic
+    {
+        pattern.clone_from(&topic);
+    }
+    Ok((Arc::new(Label { topic, ..label.clone() }), put))
 }
 
 impl State {
@@ -54,6 +67,9 @@ impl State {
         block: Block<'_>,
     ) -> Result<Appended, Rejection> {
         let stream = &self.streams[&id];
+        let renamed = stream.fed.as_ref().map(|fed| renamed(fed, label, put)).transpose()?;
+        let (label, put) = renamed.as_ref().map_or((label, put), |(label, put)| (label, put.as_ref()));
+
         // The common case takes one step and one index entry for the whole run, without reading its entries.
         if any_id != Some(true) && stream.config.kind == StreamKind::Stream && stream.retention() == Retention::Limits {
             match self.append_span(id, Span::whole(block.at, messages), label, if_revision, put, &[]) {
@@ -128,7 +144,7 @@ impl State {
         Ok(Appended { first_seq, messages: span.messages, ..Appended::default() })
     }
 
-    fn check_room(&self, stream: &Stream, topic: &str, span: Span) -> Result<(), Rejection> {
+    pub(crate) fn check_room(&self, stream: &Stream, topic: &str, span: Span) -> Result<(), Rejection> {
         let (config, tables) = (&stream.config, &*self.common.tables);
         if config.keep_last.is_some() {
             self.admit(StreamLimit::Keys).or_else(|full| stream.key(topic, tables).map(drop).ok_or(full))?;

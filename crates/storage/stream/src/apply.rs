@@ -172,14 +172,18 @@ impl State {
                     .append(append, Some(&put), peer, block)
                     .map_or_else(Response::Rejected, Response::Appended);
             }
-            Operation::Import(_) if !self.has_plain_writes() => Err(Breach::Format.into()),
+            Operation::Import(_) | Operation::Declare(..) | Operation::Pause(..) if !self.has_plain_writes() => {
+                Err(Breach::Format.into())
+            }
             Operation::Import(import) => {
                 return self.import(*import, block).map_or_else(Response::Rejected, Response::Appended);
             }
             Operation::SetCopy { .. } if !self.has_copies() => Err(Breach::Format.into()),
             Operation::SetCopy { stream, direction } => self.set_copy(&stream, direction),
-            Operation::Define(definition) => self.define(*definition),
-            Operation::DefineConsumer(consumer, definition) => self.define_consumer(&consumer, *definition),
+            Operation::Define(definition) => self.define(*definition, None),
+            Operation::Declare(definition, feed) => self.declare(*definition, *feed, block.at),
+            Operation::DefineConsumer(consumer, definition) => self.define_consumer(&consumer, *definition, 0),
+            Operation::Pause(consumer, definition, until) => self.define_consumer(&consumer, *definition, until),
             Operation::Dismiss(consumer) => self.dismiss(&consumer),
             Operation::Return { consumer, worker, seqs } => self.take_back(&consumer, worker, &seqs),
             Operation::Purge(purge) => return self.purge(purge, block.at.batch).unwrap_or_else(Response::Rejected),

@@ -36,6 +36,10 @@ impl Consumer {
         let earlier = self.open.held_by(pull.worker).filter(|held| held.1 == pull.number);
         let mut again: VecDeque<u64> = earlier.map(|held| held.0).collect();
         let is_repeat = !again.is_empty();
+        if !is_repeat && self.paused_until().is_some() {
+            return Vec::new();
+        }
+
         let room = if is_repeat { again.len() } else { self.room_of(pull.worker).min(pull.max as usize) };
         if !is_repeat {
             again.extend(self.ready(room, &*common.tables));

@@ -223,6 +223,10 @@ impl Consumer {
         }
     }
 
+    pub(crate) fn paused_until(&self) -> Option<u64> {
+        self.tally.as_ref()?.paused_until
+    }
+
     pub(crate) fn picking(&self) -> Option<(u64, u64)> {
         self.tally.as_ref()?.picking
     }
@@ -288,6 +292,10 @@ impl Consumer {
         let Some(tally) = &self.tally else {
             return self.open.ready.len + if self.is_full(common) { 0 } else { self.progress.backlog };
         };
+        if tally.paused_until.is_some() {
+            return 0;
+        }
+
         let new = if tally.picking.is_some() { 0 } else { self.progress.backlog };
         let oldest = self.ready(1, &*common.tables).pop();
         if oldest.is_some_and(|seq| tally.unacknowledged.contains_key(&seq)) {
@@ -359,6 +367,12 @@ impl Consumer {
 
     /// Ends the leases and delays that are over. Returns the new dead letters, and adds finished messages to `done`.
     pub(crate) fn expire(&mut self, steps: usize, common: &mut Common, done: &mut Vec<u64>) -> Vec<Failure> {
+        if let Some(tally) = &mut self.tally
+            && tally.paused_until.take_if(|until| *until <= common.date()).is_some()
+        {
+            tally.active = common.now;
+        }
+
         let mut dead = Vec::new();
         let ended: Vec<_> = self.open.deadlines.range(..=(common.now, u64::MAX)).take(steps).copied().collect();
         for (_, seq) in ended {

@@ -80,6 +80,7 @@ impl State {
             _ if direction == stream.direction() => return Ok(()),
             None => None,
             Some(_) if name == DEAD_LETTERS => return refuse("dead letters stay in their realm"),
+            Some(_) if stream.fed.is_some() => return refuse("it was declared with sources or a transform"),
             Some(_) if copies >= MAX_COPIES => return refuse(&format!("the limit of {MAX_COPIES} copies is reached")),
             Some(CopyDirection::ToHub) => {
                 let born = stream.lineage.as_ref().map_or(0, |lineage| lineage.born);
@@ -124,6 +125,7 @@ impl State {
             CopyStep::Settle { stream, expected, position, missed } => {
                 self.settle_copy(&stream, expected, position, missed)
             }
+            CopyStep::Source(page) => self.store_source_page(page, block),
             CopyStep::EndEpoch(stream) => {
                 self.edit(self.named(&stream)?.id).0.epochs.end();
                 Ok(Response::Purged { messages: 0, next: None })

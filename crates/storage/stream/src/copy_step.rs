@@ -1,9 +1,11 @@
-//! The items by which an uplink copies streams.
+//! The items by which streams are copied, across an uplink or within a realm.
 
 use serde::{Deserialize, Serialize};
-use sinew_wire::stream::{CopiedRun, Place, Position, StreamConfig, StreamKind};
+use sinew_wire::stream::{CopiedRun, Label, Place, Position, StreamConfig, StreamKind};
 
-/// A change that an uplink makes. This is a stored format: add variants at the end, and never change one.
+use crate::fed::Bookmark;
+
+/// A change that a copy makes. This is a stored format: add variants at the end, and never change one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyStep {
     /// Stores the entries of the item. Without runs, it asks for the position.
@@ -59,10 +61,17 @@ pub enum CopyStep {
     },
     /// Like [`Self::Fork`] in a hub, which has no confirmations: only the stream's next messages get a new epoch.
     EndEpoch(String),
+    /// Like [`Self::Store`], from a stream of the same log. The leader makes it.
+    Source(SourcePage),
 }
 
 impl CopyStep {
-    /// The runs that it stores.
+    /// The number of runs that it stores.
+    pub fn run_count(&self) -> usize {
+        if let Self::Source(page) = self { page.runs.len() } else { self.runs().len() }
+    }
+
+    /// The runs that it brings from another realm.
     pub fn runs(&self) -> &[CopiedRun] {
         match self {
             Self::Store { runs, .. } | Self::Receive(CopyPage { runs, .. }) => runs,
@@ -118,4 +127,42 @@ pub enum CopyTarget {
         /// The messages that were missed before the first run.
         missed: u64,
     },
+}
+
+/// Messages for a stream from one of its sources, whose entries are those of the item. This is a stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourcePage {
+    pub(crate) stream_id: u64,
+    /// That of the stream's declaration.
+    pub(crate) version: (u64, u32),
+    /// Its place among the stream's sources.
+    pub(crate) source: usize,
+    pub(crate) expected: Bookmark,
+    pub(crate) next: Bookmark,
+    pub(crate) runs: Vec<SourceRun>,
+}
+
+/// Consecutive messages of an origin. This is a stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SourceRun {
+    /// With the topic that the source's mapping has given.
+    pub(crate) label: Label,
+    pub(crate) first_seq: u64,
+    pub(crate) date: u64,
+    pub(crate) messages: u32,
+    pub(crate) bytes: u32,
+    /// They replace the earlier messages on their topic.
+    pub(crate) rolls_up: bool,
+}
+
+impl SourcePage {
+    /// Why the copy stops here, if it does.
+    pub fn problem(&self) -> Option<&str> {
+        self.next.problem.as_deref()
+    }
+
+    /// The messages that the origin has removed before this page.
+    pub const fn missed(&self) -> u64 {
+        self.next.missed.saturating_sub(self.expected.missed)
+    }
 }

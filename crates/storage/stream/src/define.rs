@@ -14,12 +14,25 @@ use crate::stream::parse_patterns;
 use crate::tally::Tally;
 
 impl State {
-    pub(crate) fn define(&mut self, definition: StreamDefinition) -> Result<(), Rejection> {
+    /// Only a declaration has `subjects`.
+    pub(crate) fn define(
+        &mut self,
+        definition: StreamDefinition,
+        subjects: Option<&[String]>,
+    ) -> Result<(), Rejection> {
         let StreamDefinition { config, rules, exists, next_seq } = definition;
         let name = config.name.clone();
         check_name(&rules.alias)?;
         if config.kind == StreamKind::Queue || name == DEAD_LETTERS || next_seq > u64::MAX / 4 {
             return Err(Rejection::Invalid(format!("{name} cannot have these rules")));
+        }
+        // Sources name their origins by alias, so another one could close a cycle.
+        if exists
+            && self
+                .named(&name)
+                .is_ok_and(|old| old.fed.is_some() && old.rules().is_some_and(|old| old.alias != rules.alias))
+        {
+            return Err(Rejection::Invalid(format!("{name} cannot get another alias")));
         }
         let is_taken = self.streams.values().any(|other| {
             if other.config.name == name {
@@ -30,8 +43,8 @@ impl State {
         });
         match (is_taken, exists) {
             (true, _) => return Err(Rejection::Conflict(format!("{} already exists", rules.alias))),
-            (_, true) => self.update(config)?,
-            (_, false) => self.create(config)?,
+            (_, true) => self.update_on(config, subjects)?,
+            (_, false) => self.create_on(config, subjects)?,
         }
         let (stream, common) = self.edit(self.named(&name)?.id);
         let was = stream.retention();
@@ -48,6 +61,7 @@ impl State {
         &mut self,
         named: &ConsumerRef,
         definition: ConsumerDefinition,
+        paused_until: u64,
     ) -> Result<(), Rejection> {
         let ConsumerDefinition { filtered, start, ack_wait, max_deliveries, rules, replaces } = definition;
         if ack_wait.as_millis() == 0 || max_deliveries == 0 || rules.backoff_ms.contains(&0) {
@@ -70,6 +84,7 @@ impl State {
         let tally = consumer.tally.get_or_insert_with(|| {
             Box::new(Tally { created: common.date(), before_start, delivered, ..Tally::default() })
         });
+        tally.paused_until = Some(paused_until).filter(|until| *until > common.date());
         let has_moved = tally.rules.push != rules.push;
         (tally.rules, tally.active) = (rules, common.now);
         if is_new && start == Start::Last {

@@ -31,11 +31,17 @@ impl State {
             }
             details
         });
-        let (streams, more) = page_of(streams, |details| {
-            let rules = details.rules.as_ref().map_or(0, |rules| rules.alias.len() + rules.notes.len());
-            (&details.config.name, rules + size_of_texts(&details.config.topics))
+        Ok(page_of_streams(streams))
+    }
+
+    /// One page of the streams, with the patterns that are published to them in place of those that they hold.
+    pub fn subjects(&self, list: &List) -> Result<Response, Rejection> {
+        let streams = self.listed(list)?.map(|stream| {
+            let mut details = stream.details(&self.common);
+            details.config.topics = stream.subjects().to_vec();
+            details
         });
-        Ok(Response::StreamDetails(streams, more))
+        Ok(page_of_streams(streams))
     }
 
     /// One page of a stream's consumers, or the one with this name.
@@ -82,6 +88,14 @@ impl State {
     }
 }
 
+fn page_of_streams(streams: impl Iterator<Item = StreamDetails>) -> Response {
+    let (streams, more) = page_of(streams, |details| {
+        let rules = details.rules.as_ref().map_or(0, |rules| rules.alias.len() + rules.notes.len());
+        (&details.config.name, rules + size_of_texts(&details.config.topics))
+    });
+    Response::StreamDetails(streams, more)
+}
+
 impl Stream {
     fn details(&self, common: &Common) -> StreamDetails {
         StreamDetails {
@@ -125,7 +139,7 @@ impl Stream {
             name: self.config.name.clone(),
             id: self.id,
             kind: self.config.kind,
-            topics: self.config.topics.clone(),
+            topics: self.subjects().to_vec(),
             alias: self.rules().map(|rules| rules.alias.clone()),
             allow_direct: self.rules().is_none_or(|rules| rules.allow_direct),
             no_ack: self.rules().is_some_and(|rules| rules.no_ack),

@@ -18,6 +18,11 @@ use crate::stream::{Stream, parse_patterns};
 
 impl State {
     pub(crate) fn create(&mut self, config: StreamConfig) -> Result<(), Rejection> {
+        self.create_on(config, None)
+    }
+
+    /// With `subjects`, these are published to the stream, and not the topics that it holds.
+    pub(crate) fn create_on(&mut self, config: StreamConfig, subjects: Option<&[String]>) -> Result<(), Rejection> {
         if let Ok(Stream { config: existing, .. }) = self.named(&config.name) {
             let conflict = format!(
                 "the {} {} already exists, with other settings; `sinew stream set` changes them",
@@ -26,7 +31,7 @@ impl State {
             return if *existing == config { Ok(()) } else { Err(Rejection::Conflict(conflict)) };
         }
         self.admit(StreamLimit::Streams)?;
-        let (patterns, kind) = (self.check(&config)?, config.kind);
+        let (patterns, kind) = (self.check(&config, subjects)?, config.kind);
         let id = self.add(config, patterns);
         if kind == StreamKind::Queue {
             let progress = Progress { next: 1, ..Progress::default() };
@@ -43,6 +48,10 @@ impl State {
     }
 
     pub(crate) fn update(&mut self, config: StreamConfig) -> Result<(), Rejection> {
+        self.update_on(config, None)
+    }
+
+    pub(crate) fn update_on(&mut self, config: StreamConfig, subjects: Option<&[String]>) -> Result<(), Rejection> {
         let stream = self.named(&config.name)?;
         if stream.rules().is_some_and(|rules| rules.sealed) && stream.config != config {
             return Err(Breach::Sealed.into());
@@ -53,7 +62,15 @@ impl State {
                 config.name, stream.config.kind, config.kind
             )));
         }
-        let patterns = self.check(&config)?;
+        let subjects = match (subjects, &stream.fed) {
+            (None, Some(_)) if config.topics != stream.config.topics => {
+                let advice = "was declared with sources or a transform: change its topics with a NATS client";
+                return Err(Rejection::Invalid(format!("{} {advice}", config.name)));
+            }
+            (None, Some(fed)) => Some(&fed.subjects[..]),
+            (given, _) => given,
+        };
+        let patterns = self.check(&config, subjects)?;
         if config.keep_last.is_some() && stream.config.keep_last.is_none() && self.has_limit(StreamLimit::Keys) {
             let after = |topic: &String| stream.index.topic_after(topic, &*self.common.tables);
             let topics = std::iter::successors(after(&String::new()), after).count();
@@ -107,11 +124,14 @@ impl State {
         self.last_id
     }
 
-    fn check(&self, config: &StreamConfig) -> Result<Vec<Pattern>, Rejection> {
+    fn check(&self, config: &StreamConfig, subjects: Option<&[String]>) -> Result<Vec<Pattern>, Rejection> {
+        let mut config = config.clone();
+        config.topics = subjects.map_or(config.topics, <[String]>::to_vec);
+
         check_name(&config.name)?;
-        check_settings(config, self.has_rules())
+        check_settings(&config, self.has_rules())
             .map_err(|problem| Rejection::Invalid(format!("{}: {problem}", config.name)))?;
-        let patterns = parse_patterns(&config.topics)?;
+        let patterns = if matches!(subjects, Some([])) { Vec::new() } else { parse_patterns(&config.topics)? };
         for (at, pattern) in patterns.iter().enumerate() {
             let others = self.streams.values().filter(|other| other.config.name != config.name);
             let others = others.map(|other| (&other.config.name, &other.patterns[..]));

@@ -25,7 +25,8 @@ pub struct ObjectStore {
 
 impl ObjectStore {
     fn of(stream: &Stream) -> Option<Self> {
-        let bucket = stream.config.name.strip_prefix("OBJ_")?;
+        // A copy may get the description of an object long after its chunks.
+        let bucket = stream.config.name.strip_prefix("OBJ_").filter(|_| stream.sources().is_empty())?;
         let chunks = format!("{OBJECT_PREFIX}{bucket}.C.");
         let descriptions = format!("{OBJECT_PREFIX}{bucket}.M.");
 

@@ -70,8 +70,8 @@ impl State {
 
     /// A slow reader must not get the original of a dead letter once its bytes are erased.
     fn forget_original(&mut self, letter: &Run) -> Option<()> {
-        let (topic, seq) = letter.label.source.as_deref()?;
-        let stream = self.storing(topic).ok()?.id;
+        let (_, seq) = letter.label.source.as_deref()?;
+        let stream = self.named(letter.label.topic.split('.').nth(1)?).ok()?.id;
         let (&key, (run, _)) = self.common.recent.range((stream, *seq)..).next()?;
         (run.span.block == letter.span.block && run.first() <= *seq).then(|| _ = self.common.recent.remove(&key))
     }

@@ -19,10 +19,12 @@ impl Account {
     /// Whether the operation can count against one of its quotas.
     pub const fn limits(&self, operation: &Operation) -> bool {
         match operation {
-            Operation::Create(_) | Operation::Update(_) | Operation::Define(_) => {
+            Operation::Create(_) | Operation::Update(_) | Operation::Define(_) | Operation::Declare(..) => {
                 self.streams.is_some() || self.stored.is_some()
             }
-            Operation::Consume { .. } | Operation::DefineConsumer(..) => self.consumers.is_some(),
+            Operation::Consume { .. } | Operation::DefineConsumer(..) | Operation::Pause(..) => {
+                self.consumers.is_some()
+            }
             _ => false,
         }
     }
@@ -34,10 +36,12 @@ impl State {
         match operation {
             Operation::Create(config) => self.gain_stream(config, false, account),
             Operation::Update(config) => self.gain_stream(config, true, account),
-            Operation::Define(definition) => self.gain_stream(&definition.config, definition.exists, account),
-            Operation::Consume { consumer, .. } | Operation::DefineConsumer(consumer, _) => {
-                self.gain_consumer(consumer, account)
+            Operation::Define(definition) | Operation::Declare(definition, _) => {
+                self.gain_stream(&definition.config, definition.exists, account)
             }
+            Operation::Consume { consumer, .. }
+            | Operation::DefineConsumer(consumer, _)
+            | Operation::Pause(consumer, ..) => self.gain_consumer(consumer, account),
             _ => Ok(None),
         }
     }

@@ -104,6 +104,13 @@ impl Refill {
                 self.store_all(runs.iter().map(|run| (run.append(), run.publisher, run.bytes)), block);
             }
             Item::Copy(peer, step) => {
+                // The origin may no longer have these. Those that it has get new numbers, and are copied again.
+                if let CopyStep::Source(page) = &*step
+                    && self.state.streams.contains_key(&page.stream_id)
+                {
+                    let _was_refused_then_too = self.state.store_source_runs(page, block);
+                }
+
                 let (CopyStep::Store { runs, .. } | CopyStep::Receive(CopyPage { runs, .. })) = *step else { return };
                 let append = |CopiedRun { topic, messages, ttl_ms, delay_ms, deleted, bytes, .. }| {
                     (Append { topic, messages, ttl_ms, delay_ms, delete: deleted, ..Append::default() }, peer, bytes)

@@ -125,8 +125,15 @@ impl Stream {
             .into_iter()
             .chain(expiry)
             .map(|due| due.div_ceil(STEP_MS).saturating_mul(STEP_MS));
+        let resumes =
+            self.first_pause_end().map(|until| common.now.saturating_add(until.saturating_sub(common.date())));
         let consumers = self.consumers.values_mut().filter_map(|consumer| consumer.next_due(&*common.tables));
-        messages.chain(unfinished).chain(consumers).min()
+        messages.chain(unfinished).chain(resumes).chain(consumers).min()
+    }
+
+    /// The date at which the first of its paused consumers goes on.
+    pub(crate) fn first_pause_end(&self) -> Option<u64> {
+        self.consumers.values().filter_map(|consumer| consumer.paused_until()).min()
     }
 
     /// When the oldest run becomes too old.

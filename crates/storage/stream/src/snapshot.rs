@@ -10,6 +10,7 @@ use sinew_wire::stream::{ConsumerConfig, Response, StreamConfig};
 use crate::calendar::Calendar;
 use crate::consumer::{Consumer, Progress, SetAside};
 use crate::epochs::Epochs;
+use crate::fed::{Fed, Routes, parse_all};
 use crate::index::Index;
 use crate::item::{ClientId, FormatError, put_record, take_record};
 use crate::open::{Open, OpenMessages, Phase};
@@ -45,6 +46,8 @@ const STREAM_LOGIN: u8 = 20;
 const CONSUMER_LOGIN: u8 = 21;
 const CALENDAR: u8 = 30;
 const REVIEW: u8 = 31;
+const FED: u8 = 40;
+const PAUSE: u8 = 41;
 
 #[derive(Serialize, Deserialize)]
 struct StreamNumbers {
@@ -88,6 +91,7 @@ impl State {
             put(out, STREAM, &(numbers, config, index, sweep, expiries));
             stream.review.iter().for_each(|next| put(out, REVIEW, next));
             stream.login.iter().for_each(|login| put(out, STREAM_LOGIN, login));
+            stream.fed.iter().for_each(|fed| put(out, FED, fed));
             if let Some(lineage) = &stream.lineage {
                 put(out, LINEAGE, &(lineage, stream.copy));
             }
@@ -109,6 +113,7 @@ impl State {
                 login.iter().for_each(|login| put(out, CONSUMER_LOGIN, login));
                 if let Some(tally) = tally {
                     put(out, TALLY, tally);
+                    tally.paused_until.iter().for_each(|until| put(out, PAUSE, until));
                     let unacknowledged: Vec<_> = tally.unacknowledged.iter().collect();
                     unacknowledged.chunks(CHUNK).for_each(|chunk| put(out, UNACKNOWLEDGED, &chunk));
                 }
@@ -219,6 +224,14 @@ impl State {
                 let (stream, (lineage, copy)) = (stream?, decode(record)?);
                 (stream.lineage, stream.copy) = (Some(lineage), copy);
             }
+            FED => {
+                let mut fed: Box<Fed> = decode(record)?;
+                fed.routes = Routes::parse(&fed.feed).ok()?;
+                let id = stream?.id;
+                let stream = Stream { patterns: parse_all(&fed.subjects).ok()?, fed: Some(fed), ..self.detach(id) };
+                self.attach(stream);
+            }
+            PAUSE => last_added(stream?)?.tally.as_mut()?.paused_until = Some(decode(record)?),
             EPOCHS => stream?.epochs = decode(record)?,
             TERM => self.common.term = decode(record)?,
             STREAM_LOGIN => stream?.login = Some(decode(record)?),

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sinew_topic::{Pattern, PatternTrie};
-use sinew_wire::stream::{
-    DEAD_LETTERS, Lineage, Rejection, Response, Sequence, Series, StreamConfig, StreamKind, StreamLimit,
-};
+use sinew_wire::stream::{DEAD_LETTERS, Lineage, Rejection, Response, Sequence, Series, StreamKind, StreamLimit};
 
 use crate::clients::Clients;
 use crate::common::{COPIES_FORMAT, Common, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT};
@@ -122,10 +120,12 @@ impl State {
         if self.trash.is_empty() { self.timers.first().map(|(due, _)| *due) } else { Some(0) }
     }
 
-    /// The settings of the streams that clients can publish to, and whether each has opted out of acknowledging.
-    pub fn published_streams(&self) -> impl Iterator<Item = (&StreamConfig, bool)> {
-        let streams = self.streams.values().filter(|stream| stream.config.name != DEAD_LETTERS);
-        streams.map(|stream| (&stream.config, stream.rules().is_some_and(|rules| rules.no_ack)))
+    /// The names and patterns of the streams that clients can publish to, and whether each has opted out of acknowledging.
+    pub fn published_streams(&self) -> impl Iterator<Item = (&str, &[String], bool)> {
+        let streams =
+            self.streams.values().filter(|stream| stream.config.name != DEAD_LETTERS && !stream.patterns.is_empty());
+        streams
+            .map(|stream| (&*stream.config.name, stream.subjects(), stream.rules().is_some_and(|rules| rules.no_ack)))
     }
 
     /// The topics of all streams.

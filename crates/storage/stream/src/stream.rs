@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use sinew_topic::Pattern;
 use sinew_wire::stream::{
-    CopyDirection, CopyState, Lineage, MAX_PATTERNS, Rejection, Start, StreamConfig, StreamInfo, StreamKind,
+    CopyDirection, CopyState, Lineage, MAX_PATTERNS, Rejection, Source, Start, StreamConfig, StreamInfo, StreamKind,
     StreamRules,
 };
 
 use crate::common::Common;
 use crate::consumer::Consumer;
 use crate::epochs::{Epochs, Numbers};
+use crate::fed::Fed;
 use crate::index::Index;
 use crate::key::{Fields, Reader, Section};
 use crate::pairs::Pairs;
@@ -53,6 +54,7 @@ impl Key {
 pub(crate) struct Stream {
     pub(crate) id: u64,
     pub(crate) config: StreamConfig,
+    /// Its [subjects](Self::subjects).
     pub(crate) patterns: Vec<Pattern>,
     /// The login against whose quotas it counts.
     pub(crate) login: Option<String>,
@@ -74,6 +76,7 @@ pub(crate) struct Stream {
     pub(crate) lineage: Option<Lineage>,
     pub(crate) epochs: Epochs,
     pub(crate) copy: Option<CopyState>,
+    pub(crate) fed: Option<Box<Fed>>,
     /// The deadline under which this stream is listed in `State::timers`, if any.
     pub(crate) due: Option<u64>,
 }
@@ -96,6 +99,7 @@ impl Stream {
             lineage: None,
             epochs: Epochs::default(),
             copy: None,
+            fed: None,
             due: None,
             config,
         }
@@ -111,6 +115,19 @@ impl Stream {
 
     pub(crate) fn rules(&self) -> Option<&StreamRules> {
         self.ruled.as_ref().map(|ruled| &ruled.rules)
+    }
+
+    /// The patterns that are published to it.
+    pub(crate) fn subjects(&self) -> &[String] {
+        self.fed.as_ref().map_or(&self.config.topics, |fed| &fed.subjects)
+    }
+
+    pub(crate) fn sources(&self) -> &[Source] {
+        self.fed.as_ref().map_or(&[], |fed| &fed.feed.sources)
+    }
+
+    pub(crate) fn is_mirror(&self) -> bool {
+        self.fed.as_ref().is_some_and(|fed| fed.feed.is_mirror)
     }
 
     pub(crate) fn direction(&self) -> Option<CopyDirection> {
@@ -134,7 +151,10 @@ impl Stream {
     /// fixed distance, that also holds if one backup is restored twice. JavaScript still counts exactly there.
     pub(crate) fn skip_ahead(&mut self, clock_ms: u64, common: &Common) {
         // These get their numbers from elsewhere.
-        if self.direction() != Some(CopyDirection::FromHub) && !self.rules().is_some_and(|rules| rules.importing) {
+        if self.direction() != Some(CopyDirection::FromHub)
+            && !self.is_mirror()
+            && !self.rules().is_some_and(|rules| rules.importing)
+        {
             let first = self.last_seq + 1;
             self.last_seq = clock_ms.saturating_mul(1_000).max(self.last_seq + MIN_SKIP);
             self.note_numbers(first, true, common);

@@ -45,6 +45,9 @@ pub(crate) struct Tally {
     pub(crate) delivered: Mark,
     /// The numbers among which a new consumer has yet to find the last message of each topic.
     pub(crate) picking: Option<(u64, u64)>,
+    /// The date until which it delivers nothing. It has a record of its own too.
+    #[serde(skip)]
+    pub(crate) paused_until: Option<u64>,
     /// The first and the last delivery of each message.
     #[serde(skip)]
     pub(crate) unacknowledged: BTreeMap<u64, (u64, u64)>,
@@ -98,7 +101,7 @@ impl Tally {
 
     /// When it counts as unused. A waiting worker reports every third of the idle time, so that much is added.
     pub(crate) fn idle_at(&self, last_lease_ends: Option<u64>) -> Option<u64> {
-        let idle = Some(self.rules.idle_ms).filter(|idle| *idle > 0)?;
+        let idle = Some(self.rules.idle_ms).filter(|idle| *idle > 0 && self.paused_until.is_none())?;
         // Whoever has pulled a message may work on it for long, and pull no more until then.
         let busy_until = last_lease_ends.filter(|_| self.rules.push.is_none()).unwrap_or(0);
         Some(self.active.max(busy_until).saturating_add(idle).saturating_add(idle / 3))

@@ -62,8 +62,8 @@ impl State {
             return Ok(());
         }
         let filter = self.admit_consumer(named)?;
-        if let Some(stray) = filter.iter().find(|wanted| !stream.patterns.iter().any(|stored| overlaps(stored, wanted)))
-        {
+        let held = parse_patterns(&stream.config.topics)?;
+        if let Some(stray) = filter.iter().find(|wanted| !held.iter().any(|stored| overlaps(stored, wanted))) {
             return Err(Rejection::Invalid(format!("{} stores nothing that matches {stray}", named.stream)));
         }
         self.insert_consumer(named, filtered.then_some(filter), start)

@@ -7,7 +7,7 @@ use rand::distr::{Alphanumeric, SampleString};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sinew_access::Verb;
-use sinew_topic::{Pattern, Topic};
+use sinew_topic::Topic;
 use sinew_wire::stream::{
     Breach, ConsumerDefinition, ConsumerDetails, Mark, Operation, Push, Rejection, Start, StreamDetails, Which,
 };
@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::call::{ATTEMPTS, Answer, Call, ListRequest, Listing, success};
 use crate::deliver::Reader;
 use crate::format::consumer::ConsumerConfig;
-use crate::format::error::{ApiError, check};
+use crate::format::error::{ApiError, check, unsupported};
 use crate::format::stream::{Retention, StreamConfig};
 use crate::format::subject::{ConsumerName, NewConsumer};
-use crate::format::{json, time};
+use crate::format::{json, names, time};
 use crate::log::{PAUSE, scope_in};
 
 /// How long a description waits for a new consumer to count its messages.
@@ -123,12 +123,17 @@ pub(super) async fn create(call: &Call<'_>, new: NewConsumer<'_>) -> Answer {
         if pedantic {
             asked.check_pedantically(&settings)?;
         }
-        let config = asked.clone().complete(&settings)?;
-        check_cycle(&stream, &config)?;
+        let mut config = asked.clone().complete(&settings)?;
+        if let Some(found) = &found {
+            // An application that declares its consumer again must not end the operator's pause.
+            config.pause_until = found.config().pause_until;
+        }
+        check_cycle(&settings, &config)?;
         let is_done = match found {
             None if action == Action::Update => return Err(ApiError::invalid(10_149, "consumer does not exist")),
             None if !config.needs_acks()
                 && config.durable_name.is_empty()
+                && config.paused_until().is_none()
                 && settings.retention == Retention::Limits =>
             {
                 return add_reader(call, &stream, &settings, config).await;
@@ -150,9 +155,9 @@ pub(super) async fn create(call: &Call<'_>, new: NewConsumer<'_>) -> Answer {
     Err(ApiError::consumer_config("other clients keep changing the consumer"))
 }
 
-fn check_cycle(stream: &StreamDetails, config: &ConsumerConfig) -> Result<(), ApiError> {
+fn check_cycle(stream: &StreamConfig, config: &ConsumerConfig) -> Result<(), ApiError> {
     let stores = |push: Push| {
-        stream.config.topics.iter().any(|topic| Pattern::parse(topic).is_ok_and(|topic| topic.matches(&push.topic)))
+        stream.subjects.iter().any(|subject| names::pattern(subject).is_ok_and(|topic| topic.matches(&push.topic)))
     };
     check(&[(config.push().is_some_and(stores), 10_081, "consumer deliver subject forms a cycle")], 400)
 }
@@ -224,7 +229,7 @@ async fn define(
     definition: ConsumerDefinition,
 ) -> Result<bool, ApiError> {
     let is_filtered = definition.filtered;
-    match call.log.store.execute(Operation::DefineConsumer(config.reference(stream), Box::new(definition))).await {
+    match call.log.store.execute(config.operation(stream, definition)).await {
         Ok(_) => {}
         Err(Rejection::Conflict(_) | Rejection::NoSuchConsumer(_)) => return Ok(false),
         Err(rejection) if !is_filtered && Breach::of(&rejection) == Some(Breach::SharedTopics) => {
@@ -234,6 +239,36 @@ async fn define(
     }
     call.port.reconfigured.send_replace(());
     Ok(true)
+}
+
+pub(super) async fn pause(call: &Call<'_>, alias: &str, name: &str) -> Answer {
+    #[derive(Default, Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    struct PauseRequest {
+        pause_until: Option<String>,
+    }
+    let PauseRequest { pause_until } = json::parse(call.payload)?;
+
+    let (stream, found) = find(call, alias, name).await?;
+    let found = found.ok_or_else(ApiError::no_consumer)?;
+    if matches!(found, Found::Reader(_)) {
+        return Err(ApiError::invalid(10_003, unsupported("a pause of an ordered consumer or a watch")));
+    }
+
+    let mut config = found.config();
+    config.pause(pause_until.as_deref())?;
+    let mut answer = json!({ "paused": false, "pause_until": pause_until.as_deref().unwrap_or(time::NEVER) });
+    add_pause(&config, &mut answer);
+
+    let is_done = config == found.config() || update(call, &stream, found, config).await?;
+    if is_done { Ok(answer) } else { Err(ApiError::consumer_config("another client has just changed the consumer")) }
+}
+
+fn add_pause(config: &ConsumerConfig, answer: &mut Value) {
+    if let Some(until) = config.paused_until() {
+        answer["paused"] = true.into();
+        answer["pause_remaining"] = time::nanos(Duration::from_millis(until.saturating_sub(time::now_ms()))).into();
+    }
 }
 
 pub(super) async fn delete(call: &Call<'_>, alias: &str, name: &str) -> Answer {
@@ -342,6 +377,7 @@ fn describe(
         "num_pending": consumer.undelivered,
         "ts": time::text(time::now_ms()),
     });
+    add_pause(config, &mut info);
     if is_bound(call, config) {
         info["push_bound"] = true.into();
     }

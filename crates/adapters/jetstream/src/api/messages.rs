@@ -1,59 +1,32 @@
 //! Gets and removes stored messages.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::json;
-use sinew_wire::stream::{Breach, Operation, Purge, Rejection, Scope, Start, StreamDetails, Which};
+use sinew_wire::stream::{Breach, Operation, Purge, Rejection, Scope, Start, StreamDetails, StreamKind, Which};
 
+use super::batch;
 use super::call::{Answer, Call, success};
-use crate::format::error::{ApiError, NO_MESSAGE, NO_STREAM, unsupported};
+use crate::catalog::Entry;
+use crate::format::error::{ApiError, NO_MESSAGE, NO_STREAM};
+use crate::format::get::{GetRequest, filter_of};
 use crate::format::message::{Stored, status};
-use crate::format::{json, names, time};
+use crate::format::{json, time};
 use crate::log::{Log, for_nats, scope, scope_in};
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct GetRequest {
-    seq: u64,
-    last_by_subj: String,
-    next_by_subj: String,
-    start_time: Option<String>,
-    no_hdr: bool,
-}
+use crate::port::Inbox;
 
 impl GetRequest {
-    fn parse(payload: &[u8], last_on: Option<&str>) -> Result<Self, ApiError> {
-        let mut object = json::object(payload)?;
-        if let Some(field) =
-            json::take_unsupported(&mut object, &["batch", "max_bytes", "multi_last", "up_to_seq", "up_to_time"])
-        {
-            return Err(ApiError::invalid(10_003, unsupported(field)));
-        }
-        let mut request: Self = json::fields(object)?;
-        let is_twice = last_on.is_some() && !request.last_by_subj.is_empty();
-        request.last_by_subj = last_on.map_or(request.last_by_subj, str::to_owned);
-        let (has_seq, has_time) = (request.seq > 0, request.start_time.is_some());
-        let goes_forward = has_seq || has_time || !request.next_by_subj.is_empty();
-        if is_twice || (has_seq && has_time) || goes_forward != request.last_by_subj.is_empty() {
-            return Err(ApiError::invalid(10_003, "bad request"));
-        }
-        Ok(request)
-    }
-
     /// `scope` gives the stream's messages on some patterns.
     async fn find(&self, call: &Call<'_>, scope: impl Fn(Vec<String>) -> Scope) -> Result<Stored, ApiError> {
         let subject = if self.last_by_subj.is_empty() { &self.next_by_subj } else { &self.last_by_subj };
         let scope = scope(filter_of(subject).ok_or_else(ApiError::no_message)?);
-        let found = match &self.start_time {
+        let found = match self.start_ms()? {
             _ if !self.last_by_subj.is_empty() => call.log.store.select(scope, Which::Last(u64::MAX)).await,
-            Some(start) => {
-                call.log
-                    .store
-                    .next(scope, Start::TimeMs(time::parse(start).ok_or_else(|| ApiError::bad_request("start_time"))?))
-                    .await
-            }
+            Some(date) => call.log.store.next(scope, Start::TimeMs(date)).await,
             None if subject.is_empty() => call.log.store.select(scope, Which::Numbers(vec![self.seq])).await,
             None => call.log.store.next(scope, Start::Seq(self.seq)).await,
         };
@@ -61,13 +34,12 @@ impl GetRequest {
     }
 }
 
-/// `None` if the subject is invalid, and so matches nothing.
-fn filter_of(subject: &str) -> Option<Vec<String>> {
-    if matches!(subject, "" | ">") { Some(Vec::new()) } else { Some(vec![names::pattern(subject).ok()?.to_string()]) }
-}
-
 pub(super) async fn get(call: &Call<'_>, alias: &str) -> Answer {
     let (request, stream) = (GetRequest::parse(call.payload, None)?, call.log.stream(alias).await?);
+    if request.is_batch() {
+        return Err(ApiError::bad_request("batch and multi_last need a direct get"));
+    }
+
     let found = request.find(call, |filter| scope_in(&stream, filter)).await?;
     let mut message = json!({ "subject": &*found.subject, "seq": found.seq, "time": time::text(found.time_ms) });
     let headers = if request.no_hdr { Bytes::new() } else { found.headers(stream.rules.is_some(), &[]) };
@@ -79,28 +51,26 @@ pub(super) async fn get(call: &Call<'_>, alias: &str) -> Answer {
     Ok(json!({ "message": message }))
 }
 
-/// Returns the headers and the payload of the reply.
-pub(super) async fn get_directly(call: &Call<'_>, alias: &str, last_on: Option<&str>) -> (Bytes, Bytes) {
+/// Returns the headers and the payload of the last reply.
+pub(super) async fn get_directly(call: &Call<'_>, inbox: &Inbox, alias: &str, last_on: Option<&str>) -> (Bytes, Bytes) {
     let text = match GetRequest::parse(call.payload, last_on) {
+        // Boxed, so that the get of a key does not pay for its size.
+        Ok(request) if request.is_batch() => match Box::pin(batch::send(call, inbox, alias, &request)).await {
+            Ok(end) => return (end, Bytes::new()),
+            Err(error) => status_of(&error),
+        },
         Ok(request) => match find_directly(call, alias, &request).await {
             Ok((found, _)) if request.no_hdr => return (Bytes::new(), found.payload),
-            Ok((found, has_rules)) => {
-                let (seq, stamp) = (found.seq.to_string(), time::text(found.time_ms));
-                let about = [
-                    ("Nats-Stream", alias),
-                    ("Nats-Subject", &found.subject),
-                    ("Nats-Sequence", &seq),
-                    ("Nats-Time-Stamp", &stamp),
-                ];
-                return (found.headers(has_rules, &about), found.payload);
-            }
-            Err(ApiError { err_code: NO_MESSAGE, .. }) => "404 Message Not Found".to_owned(),
-            Err(ApiError { err_code: NO_STREAM, .. }) => "503".to_owned(),
-            Err(error) => format!("{} {error}", if error.code == 403 { 403 } else { 500 }),
+            Ok((found, has_rules)) => return (found.direct_headers(alias, has_rules, &[]), found.payload),
+            Err(error) => status_of(&error),
         },
         Err(_)
             if last_on.is_none()
-                && json::object(call.payload).is_ok_and(|object| object.values().all(json::is_zero)) =>
+                && json::object(call.payload).is_ok_and(|object| {
+                    object
+                        .iter()
+                        .all(|(field, value)| matches!(field.as_str(), "batch" | "max_bytes") || json::is_zero(value))
+                }) =>
         {
             "408 Empty Request".to_owned()
         }
@@ -111,11 +81,24 @@ pub(super) async fn get_directly(call: &Call<'_>, alias: &str, last_on: Option<&
     (status(&text, &[]), Bytes::new())
 }
 
+fn status_of(error: &ApiError) -> String {
+    match error.err_code {
+        NO_MESSAGE => "404 Message Not Found".to_owned(),
+        NO_STREAM => "503".to_owned(),
+        _ => format!("{} {error}", if error.code == 403 { 403 } else { 500 }),
+    }
+}
+
 /// Also returns whether the stream has rules. The catalog saves asking for the stream, unless it is outdated.
 async fn find_directly(call: &Call<'_>, alias: &str, request: &GetRequest) -> Result<(Stored, bool), ApiError> {
     let known = call.log.catalog.current().named(alias).filter(|known| known.row.allow_direct).cloned();
-    if let Some(known) = known {
-        match request.find(call, |filter| scope(&known.row.name, known.row.id, &known.row.topics, filter)).await {
+    // The catalog has the subjects of a stream, and only a bucket is sure to hold just these.
+    let is_whole = |known: &Arc<Entry>| known.row.kind == StreamKind::Bucket;
+    let has_filter =
+        [&request.last_by_subj, &request.next_by_subj].iter().any(|subject| !matches!(subject.as_str(), "" | ">"));
+    if let Some(known) = known.filter(|known| has_filter || is_whole(known)) {
+        let held = if is_whole(&known) { &known.row.topics[..] } else { &[] };
+        match request.find(call, |filter| scope(&known.row.name, known.row.id, held, filter)).await {
             Err(error) if error.is_not_found() => {}
             found => return Ok((found?, known.row.alias.is_some())),
         }

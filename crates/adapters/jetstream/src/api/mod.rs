@@ -1,9 +1,11 @@
 //! Answers the requests under `$JS.API.`.
 
+mod batch;
 mod call;
 mod consumers;
 mod jsz;
 mod messages;
+mod sources;
 mod streams;
 mod vitals;
 
@@ -26,7 +28,7 @@ pub(crate) async fn answer(shared: Arc<Shared>, port: Arc<Port>, Request { path,
     let (call, endpoint) =
         (Call { shared: &shared, port: &port, log: &port.log, payload: &payload }, Endpoint::parse(&path));
     if let Endpoint::DirectGet { stream, last_on } = endpoint {
-        let (headers, payload) = messages::get_directly(&call, stream, last_on).await;
+        let (headers, payload) = messages::get_directly(&call, &inbox, stream, last_on).await;
         return port.reply(&inbox, headers, payload);
     }
     shared.requests.inc();
@@ -60,6 +62,7 @@ async fn execute(call: &Call<'_>, endpoint: Endpoint<'_>, path: &str) -> Answer 
         Endpoint::CreateConsumer(new) => consumers::create(call, new).await,
         Endpoint::ConsumerInfo(stream, name) => consumers::info(call, stream, name).await,
         Endpoint::DeleteConsumer(stream, name) => consumers::delete(call, stream, name).await,
+        Endpoint::PauseConsumer(stream, name) => consumers::pause(call, stream, name).await,
         Endpoint::DirectGet { .. } | Endpoint::Pull(..) | Endpoint::Unsupported => {
             Err(ApiError::invalid(10_003, unsupported(&format!("$JS.API.{path:.200}"))))
         }

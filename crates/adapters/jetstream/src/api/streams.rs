@@ -2,9 +2,10 @@
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use sinew_wire::stream::{Breach, Operation, Rejection, StreamDetails, TopicInfo};
+use sinew_wire::stream::{Breach, Feed, Operation, Rejection, StreamDetails, TopicInfo};
 
 use super::call::{ATTEMPTS, Answer, Call, ListRequest, Listing, success};
+use super::sources;
 use crate::format::error::ApiError;
 use crate::format::stream::{Storage, StreamConfig};
 use crate::format::{json, names, time};
@@ -50,7 +51,12 @@ pub(super) async fn list(call: &Call<'_>, names_only: bool) -> Answer {
         Ok(pattern) => call.log.streams(pattern.map(|pattern| pattern.to_string()), add).await?,
         Err(_matches_nothing) => {}
     }
-    Ok(listing.finish("streams"))
+
+    let mut page = listing.finish("streams");
+    for info in page["streams"].as_array_mut().into_iter().flatten() {
+        sources::add_progress(call, info).await?;
+    }
+    Ok(page)
 }
 
 fn parse(call: &Call<'_>, name: &str) -> Result<StreamConfig, ApiError> {
@@ -73,21 +79,21 @@ pub(super) async fn create(call: &Call<'_>, alias: &str) -> Answer {
     }
     let names = config.names();
     for name in names.iter().cycle().take(ATTEMPTS) {
-        let (name, exists) = match find(call, alias).await? {
-            Some(stream) if StreamConfig::of(&stream) == config => return Ok(describe(call, &stream)),
+        let (name, old) = match find(call, alias).await? {
+            Some(stream) if StreamConfig::of(&stream) == config => return describe_fully(call, &stream).await,
             // Sinew's own tools have made it with the same limits, and now it gets its rules.
             Some(stream)
                 if stream.rules.is_none() && config.definition(&stream.config.name, true).config == stream.config =>
             {
-                (stream.config.name, true)
+                (stream.config.name.clone(), Some(stream))
             }
             Some(_) => {
                 return Err(ApiError::invalid(10_058, "stream name already in use with a different configuration"));
             }
-            None => (name.clone(), false),
+            None => (name.clone(), None),
         };
-        if let Some(mut created) = define(call, &config, &name, exists).await? {
-            created["did_create"] = (!exists).into();
+        if let Some(mut created) = define(call, &config, &name, old.as_ref()).await? {
+            created["did_create"] = old.is_none().into();
             return Ok(created);
         }
     }
@@ -100,11 +106,16 @@ pub(super) async fn update(call: &Call<'_>, alias: &str) -> Answer {
     if stream.rules.as_ref().is_some_and(|rules| rules.importing) {
         return Err(Breach::Importing.into());
     }
-    define(call, &config, &stream.config.name, true).await?.ok_or_else(ApiError::no_stream)
+    define(call, &config, &stream.config.name, Some(&stream)).await?.ok_or_else(ApiError::no_stream)
 }
 
 /// Returns `None` if the name is taken.
-async fn define(call: &Call<'_>, config: &StreamConfig, name: &str, exists: bool) -> Result<Option<Value>, ApiError> {
+async fn define(
+    call: &Call<'_>,
+    config: &StreamConfig,
+    name: &str,
+    old: Option<&StreamDetails>,
+) -> Result<Option<Value>, ApiError> {
     let nodes = call.check_replicas(config.num_replicas)?;
     // A log has an odd number of replicas.
     let replicas = match config.num_replicas as u8 {
@@ -114,7 +125,13 @@ async fn define(call: &Call<'_>, config: &StreamConfig, name: &str, exists: bool
     };
     // Clients send 1 by default, so it is no choice against more.
     call.log.store.prepare(name, if replicas == 1 { 0 } else { replicas }).await?;
-    match call.log.store.execute(Operation::Define(Box::new(config.definition(name, exists)))).await {
+
+    let feed = sources::feed(call, config).await?;
+    let operation = match feed != Feed::default() || old.is_some_and(StreamConfig::is_declared) {
+        true => Operation::Declare(Box::new(config.declaration(name, old.is_some())), Box::new(feed)),
+        false => Operation::Define(Box::new(config.definition(name, old.is_some()))),
+    };
+    match call.log.store.execute(operation).await {
         Ok(_) => {}
         Err(Rejection::Conflict(text)) if text.contains(" overlaps ") => {
             return Err(ApiError::invalid(10_065, "subjects overlap with an existing stream"));
@@ -123,7 +140,7 @@ async fn define(call: &Call<'_>, config: &StreamConfig, name: &str, exists: bool
         Err(Rejection::Invalid(text)) => return Err(ApiError::stream_config(text)),
         Err(rejection) => return Err(rejection.into()),
     }
-    Ok(Some(describe(call, &call.log.stream(&config.name).await?)))
+    describe_fully(call, &call.log.stream(&config.name).await?).await.map(Some)
 }
 
 pub(super) async fn delete(call: &Call<'_>, alias: &str) -> Answer {
@@ -147,8 +164,8 @@ pub(super) async fn info(call: &Call<'_>, alias: &str) -> Answer {
     }
     let InfoRequest { deleted_details, subjects_filter, offset } = json::parse(call.payload)?;
     let stream = call.log.stream_in_full(alias, deleted_details).await?;
-    let (mut info, (subjects, total)) =
-        (describe(call, &stream), count_subjects(call, &stream, &subjects_filter, offset).await?);
+    let mut info = describe_fully(call, &stream).await?;
+    let (subjects, total) = count_subjects(call, &stream, &subjects_filter, offset).await?;
     (info["total"], info["offset"]) = (total.into(), offset.min(total).into());
     info["limit"] = if subjects_filter.is_empty() { 0 } else { MAX_SUBJECTS }.into();
     if !subjects.is_empty() {
@@ -178,6 +195,12 @@ async fn count_subjects(
 
     call.log.store.each_topic(&scope, stream.last.0, count).await?;
     Ok((subjects, total))
+}
+
+async fn describe_fully(call: &Call<'_>, stream: &StreamDetails) -> Answer {
+    let mut info = describe(call, stream);
+    sources::add_progress(call, &mut info).await?;
+    Ok(info)
 }
 
 fn describe(call: &Call<'_>, stream: &StreamDetails) -> Value {

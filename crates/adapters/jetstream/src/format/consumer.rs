@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sinew_topic::{Topic, covers};
 use sinew_wire::stream::{
-    Acks, ConsumerDefinition, ConsumerDetails, ConsumerRef, ConsumerRules, MAX_PATTERNS, Push, Start, StreamDetails,
-    check_name,
+    Acks, ConsumerDefinition, ConsumerDetails, ConsumerRef, ConsumerRules, MAX_PATTERNS, Operation, Push, Start,
+    StreamDetails, check_name,
 };
 
 use super::error::{ApiError, check, unsupported};
@@ -17,16 +17,8 @@ use super::names;
 use super::stream::{Retention, StreamConfig};
 use super::time::{self, SECOND};
 
-const UNSUPPORTED: [&str; 8] = [
-    "priority_groups",
-    "priority_policy",
-    "priority_timeout",
-    "pause_until",
-    "rate_limit_bps",
-    "sample_freq",
-    "direct",
-    "sourcing",
-];
+const UNSUPPORTED: [&str; 7] =
+    ["priority_groups", "priority_policy", "priority_timeout", "rate_limit_bps", "sample_freq", "direct", "sourcing"];
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -113,6 +105,8 @@ pub struct ConsumerConfig {
     mem_storage: bool,
     #[serde(skip_serializing_if = "is_default")]
     metadata: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) pause_until: Option<String>,
 }
 
 impl ConsumerConfig {
@@ -144,6 +138,8 @@ impl ConsumerConfig {
         let idle = or(limits.inactive_threshold, if self.durable_name.is_empty() { 5 * SECOND } else { 0 });
         self.inactive_threshold = or(self.inactive_threshold, idle);
         self.opt_start_time.take_if(|start| start == time::NEVER);
+        let until = self.pause_until.take();
+        self.pause(until.as_deref())?;
         self.metadata.retain(|key, _| !key.starts_with("_nats."));
         check(&[(self.name.contains(['/', '\\']), 10_127, "Consumer name can not contain path separators")], 400)?;
         check_name(&self.name).map_err(|error| ApiError::invalid(10_103, error))?;
@@ -316,6 +312,19 @@ impl ConsumerConfig {
         Self { inactive_threshold: own.max(time::nanos(absence)), ..self }
     }
 
+    /// Sets the end of its pause, or removes it.
+    pub(crate) fn pause(&mut self, until: Option<&str>) -> Result<(), ApiError> {
+        let date =
+            until.map_or(Some(0), time::parse).ok_or_else(|| ApiError::invalid(10_025, "invalid JSON: pause_until"))?;
+        self.pause_until = until.filter(|_| date > 0).map(str::to_owned);
+        Ok(())
+    }
+
+    /// The end of its pause in milliseconds since 1970, if that is still to come.
+    pub(crate) fn paused_until(&self) -> Option<u64> {
+        time::parse(self.pause_until.as_ref()?).filter(|until| *until > time::now_ms())
+    }
+
     fn start_time(&self) -> Option<u64> {
         time::parse(self.opt_start_time.as_ref()?)
     }
@@ -346,6 +355,14 @@ impl ConsumerConfig {
         let topics =
             Some(self.filter()).filter(|filter| !filter.is_empty()).unwrap_or_else(|| stream.config.topics.clone());
         ConsumerRef { stream: stream.config.name.clone(), stream_id: stream.id, name: self.name.clone(), topics }
+    }
+
+    /// The write that gives the consumer a [definition](Self::definition), and its pause.
+    pub fn operation(&self, stream: &StreamDetails, definition: ConsumerDefinition) -> Operation {
+        match self.paused_until() {
+            Some(until) => Operation::Pause(self.reference(stream), Box::new(definition), until),
+            None => Operation::DefineConsumer(self.reference(stream), Box::new(definition)),
+        }
     }
 
     /// A new consumer in Sinew's terms.

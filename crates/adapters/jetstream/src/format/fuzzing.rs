@@ -6,6 +6,7 @@ use sinew_wire::Headers;
 use sinew_wire::stream::{CatalogStream, Start, StreamKind};
 
 use super::consumer::ConsumerConfig;
+use super::get::GetRequest;
 use super::parcel::{Parcel, Parts};
 use super::publish::Options;
 use super::pull::{PullQueue, PullRequest};
@@ -17,6 +18,7 @@ use super::{json, time};
 pub fn fuzz(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let _ = (Endpoint::parse(&text), ConsumerName::parse_ack(&text), parse_ack(input), time::parse(&text));
+    let _ = GetRequest::parse(input, None);
     if let Ok(object) = json::object(input) {
         if let Ok(stream) = StreamConfig::parse(object.clone()) {
             stream.definition("s", false);

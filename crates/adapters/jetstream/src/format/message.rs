@@ -8,6 +8,7 @@ use sinew_wire::Headers;
 use sinew_wire::stream::StoredRun;
 
 use super::publish::{KV_OPERATION, MARKER_REASON, MESSAGE_ID, TTL};
+use super::time;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Stored {
@@ -28,6 +29,19 @@ impl Stored {
     pub(crate) fn topics(&self) -> Vec<String> {
         let label = &self.run.label;
         label.source.iter().map(|source| &source.0).chain([&label.topic]).cloned().collect()
+    }
+
+    /// Like [`Self::headers`], with those that a direct get from the stream `alias` adds.
+    pub(crate) fn direct_headers(&self, alias: &str, has_rules: bool, more: &[(&str, &str)]) -> Bytes {
+        let seq = self.seq.to_string();
+        let stamp = time::text(self.time_ms);
+        let about = [
+            ("Nats-Stream", alias),
+            ("Nats-Subject", &self.subject),
+            ("Nats-Sequence", &seq),
+            ("Nats-Time-Stamp", &stamp),
+        ];
+        self.headers(has_rules, &[&about[..], more].concat())
     }
 
     /// The block of its headers and of `more`; empty for none. `has_rules` is about its stream.

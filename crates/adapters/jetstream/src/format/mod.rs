@@ -3,12 +3,14 @@
 pub mod consumer;
 pub mod error;
 mod fuzzing;
+pub(crate) mod get;
 pub(crate) mod json;
 pub(crate) mod message;
 pub mod names;
 pub(crate) mod parcel;
 pub mod publish;
 pub(crate) mod pull;
+mod source;
 pub mod stream;
 pub(crate) mod subject;
 pub mod time;

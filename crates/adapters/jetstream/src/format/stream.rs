@@ -6,27 +6,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sinew_topic::{ADVISORY_PREFIX, OBJECT_PREFIX, Pattern, is_reserved, overlaps};
 use sinew_wire::stream::{
-    self, MAX_PATTERNS, StreamDefinition, StreamDetails, StreamKind, StreamRules, WhenFull, check_name,
+    self, Feed, MAX_PATTERNS, StreamDefinition, StreamDetails, StreamKind, StreamRules, WhenFull, check_name,
 };
 
 use super::error::{ApiError, check, unsupported};
 use super::json::{self, is_default, limit, or_unlimited};
 use super::names::{self, BUCKET_PREFIX};
+use super::source::{self, StreamSource, SubjectTransform};
 use super::time::{self, SECOND};
 
-const UNSUPPORTED: [&str; 11] = [
-    "mirror",
-    "sources",
-    "republish",
-    "subject_transform",
-    "placement",
-    "discard_new_per_subject",
-    "template_owner",
-    "allow_atomic",
-    "allow_batched",
-    "allow_msg_counter",
-    "allow_msg_schedules",
-];
+const UNSUPPORTED: [&str; 6] =
+    ["republish", "placement", "discard_new_per_subject", "template_owner", "allow_msg_counter", "allow_msg_schedules"];
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -89,7 +79,14 @@ pub struct StreamConfig {
     pub name: String,
     #[serde(skip_serializing_if = "is_default")]
     description: String,
-    subjects: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) subjects: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) mirror: Option<StreamSource>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) sources: Vec<StreamSource>,
+    #[serde(skip_serializing_if = "is_default")]
+    subject_transform: Option<SubjectTransform>,
     pub(crate) retention: Retention,
     pub(crate) max_consumers: i64,
     max_msgs: i64,
@@ -129,7 +126,10 @@ impl StreamConfig {
         if let Some(field) = json::take_unsupported(&mut request, &UNSUPPORTED) {
             return Err(ApiError::stream_config(unsupported(field)));
         }
-        request.remove("pedantic");
+        // The `nats` command asks for batches whether it uses them or not. The answer lacks them, and a batch is refused.
+        request.retain(|field, _| !matches!(field.as_str(), "pedantic" | "allow_atomic" | "allow_batched"));
+        source::tidy(&mut request)?;
+
         let mut config: Self = json::fields(request)?;
         config.fill_in();
         config.check().map(|()| config)
@@ -144,7 +144,7 @@ impl StreamConfig {
         if self.duplicate_window == 0 {
             self.duplicate_window = if self.max_age > 0 { self.max_age.min(120 * SECOND) } else { 120 * SECOND };
         }
-        if self.subjects.is_empty() {
+        if self.subjects.is_empty() && self.mirror.is_none() && self.sources.is_empty() {
             self.subjects.push(self.name.clone());
         }
         if self.subject_delete_marker_ttl > 0 {
@@ -170,7 +170,8 @@ impl StreamConfig {
         )?;
         check_name(name).map_err(ApiError::stream_config)?;
         let rules = [
-            (self.mirror_direct, "stream has no mirror but does have mirror direct"),
+            (self.mirror_direct && self.mirror.is_none(), "stream has no mirror but does have mirror direct"),
+            (self.mirror.is_some() && *subject_delete_marker_ttl > 0, "subject delete markers forbidden on mirrors"),
             (self.num_replicas > 5, "maximum replicas is 5"),
             (is_short(max_age), "max age needs to be >= 100ms"),
             (is_short(duplicate_window), "duplicates window needs to be >= 100ms"),
@@ -183,7 +184,55 @@ impl StreamConfig {
             (!self.no_ack && self.subjects == [">"], "capturing all subjects requires no-ack to be true"),
         ];
         check(&rules.map(|(is_broken, text)| (is_broken, 10_052, text)), 500)?;
+        self.check_feed()?;
         self.patterns().map(drop)
+    }
+
+    fn check_feed(&self) -> Result<(), ApiError> {
+        let Feed { sources, is_mirror, .. } = self.feed();
+        let repeats = sources
+            .iter()
+            .enumerate()
+            .any(|(at, new)| sources[..at].iter().any(|old| old.origin == new.origin && old.mappings == new.mappings));
+        let rules = [
+            (is_mirror && self.first_seq > 0, 10_143, "stream mirrors can not have first sequence configured"),
+            (is_mirror && !self.subjects.is_empty(), 10_034, "stream mirrors can not contain subjects"),
+            (is_mirror && !self.sources.is_empty(), 10_031, "stream mirrors can not also contain other sources"),
+            (repeats, 10_140, "duplicate source configuration detected"),
+        ];
+        check(&rules, 400)?;
+
+        self.mirror.iter().chain(&self.sources).try_for_each(|source| source.check(is_mirror))?;
+        self.subject_transform.iter().try_for_each(|transform| transform.check("stream", [10_155, 10_156]).map(drop))
+    }
+
+    /// Its mirror, sources and transform in Sinew's terms. A [definition](Self::definition) lacks them.
+    pub(crate) fn feed(&self) -> Feed {
+        Feed {
+            transform: self.subject_transform.as_ref().map(SubjectTransform::mapping),
+            sources: self.mirror.iter().chain(&self.sources).map(StreamSource::source).collect(),
+            is_mirror: self.mirror.is_some(),
+        }
+    }
+
+    /// Like [`Self::definition`], for a stream that has or had a feed. Its topics do not tell its subjects, so the notes do.
+    pub(crate) fn declaration(&self, name: &str, exists: bool) -> StreamDefinition {
+        let mut definition = self.definition(name, exists);
+        definition.rules.notes = serde_json::to_string(self).unwrap_or_default();
+        definition
+    }
+
+    /// Whether a stream was made by a [declaration](Self::declaration).
+    pub(crate) fn is_declared(stream: &StreamDetails) -> bool {
+        Self::noted(stream).is_some_and(|noted| noted.tells_subjects())
+    }
+
+    fn noted(stream: &StreamDetails) -> Option<Self> {
+        serde_json::from_str(&stream.rules.as_ref()?.notes).ok()
+    }
+
+    const fn tells_subjects(&self) -> bool {
+        !self.subjects.is_empty() || self.mirror.is_some() || !self.sources.is_empty()
     }
 
     fn bucket(&self) -> Option<&str> {
@@ -218,6 +267,9 @@ impl StreamConfig {
 
     /// Checks that a stream with these settings may get new ones.
     pub(crate) fn check_update(&self, new: &Self) -> Result<(), ApiError> {
+        let has_other_mirror = new.mirror.is_some() && new.mirror != self.mirror;
+        check(&[(has_other_mirror, 10_055, "stream mirror configuration can not be updated")], 400)?;
+
         let is_queue = |config: &Self| config.retention == Retention::WorkQueue;
         let changes = [
             (self.storage != new.storage, "change storage type"),
@@ -282,10 +334,13 @@ impl StreamConfig {
     /// The settings of a stream, which Sinew's own tools may have made or changed.
     pub fn of(stream: &StreamDetails) -> Self {
         let config = &stream.config;
-        let noted = stream.rules.as_ref().and_then(|rules| serde_json::from_str(&rules.notes).ok());
+        let noted = Self::noted(stream);
         Self {
             name: names::alias(stream),
-            subjects: config.topics.iter().map(|topic| names::subject(topic)).collect(),
+            subjects: match &noted {
+                Some(noted) if noted.tells_subjects() => noted.subjects.clone(),
+                _ => config.topics.iter().map(|topic| names::subject(topic)).collect(),
+            },
             max_msgs: or_unlimited(config.keep_count),
             max_bytes: or_unlimited(config.keep_bytes),
             max_age: config.keep.map_or(0, time::nanos),

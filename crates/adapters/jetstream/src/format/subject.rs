@@ -22,6 +22,7 @@ pub(crate) enum Endpoint<'a> {
     CreateConsumer(NewConsumer<'a>),
     ConsumerInfo(&'a str, &'a str),
     DeleteConsumer(&'a str, &'a str),
+    PauseConsumer(&'a str, &'a str),
     Pull(&'a str, &'a str),
     Unsupported,
 }
@@ -58,6 +59,7 @@ impl<'a> Endpoint<'a> {
             ["CONSUMER", "DURABLE", "CREATE", stream, name] => create(stream, Some(name), None, true),
             ["CONSUMER", "INFO", stream, name] => Self::ConsumerInfo(stream, name),
             ["CONSUMER", "DELETE", stream, name] => Self::DeleteConsumer(stream, name),
+            ["CONSUMER", "PAUSE", stream, name] => Self::PauseConsumer(stream, name),
             ["CONSUMER", "MSG", "NEXT", stream, name] => Self::Pull(stream, name),
             _ => Self::Unsupported,
         }
@@ -81,6 +83,7 @@ impl<'a> Endpoint<'a> {
             Self::CreateConsumer(_) => "consumer_create",
             Self::ConsumerInfo(..) => "consumer_info",
             Self::DeleteConsumer(..) => "consumer_delete",
+            Self::PauseConsumer(..) => "consumer_pause",
             Self::Pull(..) | Self::Unsupported => "system",
         }
     }

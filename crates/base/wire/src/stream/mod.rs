@@ -13,6 +13,7 @@ mod config;
 mod copy;
 mod details;
 mod error;
+mod feed;
 mod history;
 mod import;
 mod instances;
@@ -30,6 +31,7 @@ pub use config::{
 pub use copy::{Copied, CopiedRun, CopyDirection, CopyState, Lineage, Position};
 pub use details::{CatalogPage, CatalogRow, CatalogStream, ConsumerDetails, Counts, Mark, StreamDetails};
 pub use error::{Rejection, StreamLimit};
+pub use feed::{Feed, MAX_SOURCES, Mapping, Source, SourceState};
 pub use history::{Epoch, Held, History, MAX_EPOCHS, Place, Receipt};
 pub use import::{Import, ImportRole, Imported};
 pub use instances::{DURABLE_INSTANCE, STORING_INSTANCE, is_stored_by_sender};

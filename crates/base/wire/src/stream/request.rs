@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::config::{ConsumerConfig, Start, StreamConfig, is_wide};
 use super::copy::CopyDirection;
+use super::feed::Feed;
 use super::import::Import;
 use super::jobs::{JobState, OrderBy};
 use super::rules::{ConsumerDefinition, Put, StreamDefinition};
@@ -317,6 +318,12 @@ pub enum Operation {
     },
     /// Sets which messages a consumer delivers one after the other. It needs format 6 of the log.
     Order(ConsumerRef, OrderBy),
+    /// Like [`Operation::Define`], and replaces the stream's sources and transform. With sources it needs no topics of
+    /// its own. It needs format 6 of the log.
+    Declare(Box<StreamDefinition>, Box<Feed>),
+    /// Like [`Operation::DefineConsumer`], but the consumer delivers nothing until this time, in milliseconds since 1970,
+    /// or until it is defined again. It needs format 6 of the log.
+    Pause(ConsumerRef, Box<ConsumerDefinition>, u64),
 }
 
 impl Operation {
@@ -339,7 +346,7 @@ impl Operation {
     pub fn needs(&self) -> Features {
         match self {
             Self::SetCopy { .. } => Features::STREAM_COPIES,
-            Self::Import(_) => Features::PLAIN_WRITES,
+            Self::Import(_) | Self::Declare(..) | Self::Pause(..) => Features::PLAIN_WRITES,
             Self::Fail { .. } | Self::Order(..) => Features::STREAM_JOBS,
             _ if self.needs_rules() => Features::STREAM_RULES,
             Self::Purge(_) => Features::STREAM_TOPICS,
@@ -365,6 +372,8 @@ impl Operation {
             | Self::Fail { .. }
             | Self::Order(..)
             | Self::SetCopy { .. }
+            | Self::Declare(..)
+            | Self::Pause(..)
             | Self::Import(_) => true,
         }
     }

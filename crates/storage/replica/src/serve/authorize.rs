@@ -1,11 +1,11 @@
 //! Finds the row of the table of permissions for each request, whatever its protocol.
 
 use sinew_access::{Denied, Operation as Row, Permit, Target};
-use sinew_stream::parse_patterns;
-use sinew_topic::validate_topic;
+use sinew_stream::{Routes, parse_all, parse_patterns};
+use sinew_topic::{Pattern, validate_topic};
 use sinew_wire::stream::{
-    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Import, Operation, Purge, Put, Rejection, Request, Rollup, Scope, Start,
-    StreamConfig, StreamDefinition, Which, check_name,
+    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Feed, Import, Operation, Purge, Put, Rejection, Request, Rollup, Scope,
+    Start, StreamConfig, StreamDefinition, Which, check_name,
 };
 
 /// The number of a `Prepare` that counts. Anyone may ask for one replica, but only an operator keeps the realm at one.
@@ -68,6 +68,7 @@ impl<'a> Gate<'a> {
             Operation::Create(config) => self.on_config(Row::Create, config),
             Operation::Update(config) => self.on_config(Row::Update, config),
             Operation::Define(definition) => self.define(definition),
+            Operation::Declare(definition, feed) => self.declare(definition, feed),
             Operation::Remove(stream) => self.on_stream(Row::Remove, stream),
             Operation::SetCopy { stream, .. } => self.on_stream(Row::Copy, stream),
             Operation::Import(import) => self.import(import),
@@ -78,7 +79,7 @@ impl<'a> Gate<'a> {
                 let row = if self.grants(Row::AddConsumer, consumer) { Row::AddConsumer } else { Row::Consume };
                 self.on_consumer(row, consumer)
             }
-            Operation::DefineConsumer(consumer, definition) => {
+            Operation::DefineConsumer(consumer, definition) | Operation::Pause(consumer, definition, _) => {
                 self.on_consumer(Row::AddConsumer, consumer)?;
                 definition
                     .replaces
@@ -182,14 +183,38 @@ impl<'a> Gate<'a> {
         if is_own { Ok(()) } else { self.on_stream(Row::Manage, &rules.alias) }
     }
 
+    /// The log then copies and renames messages for the client, so it must be allowed to do the same itself.
+    fn declare(self, definition: &StreamDefinition, feed: &Feed) -> Result<(), Rejection> {
+        self.define(definition)?;
+        let routes = Routes::parse(feed)?;
+        let fill = |topics: &[Pattern]| self.check(Row::Fill, Target { topics, ..Target::REALM });
+
+        for subject in parse_all(&definition.config.topics)? {
+            fill(routes.renamed(&subject).as_slice())?;
+        }
+        for (source, route) in feed.sources.iter().zip(&routes.sources) {
+            check_name(&source.origin)?;
+            // The request's own subject does not name the origin, so the denies under `$JS.` are still to be checked.
+            Self::new(self.permit)
+                .check(Row::Source, Target { topics: &route.allowed, ..Target::stream(&source.origin) })?;
+            route.allowed.iter().try_for_each(|topics| fill(&routes.results(route, topics)))?;
+        }
+        Ok(())
+    }
+
+    /// Whether a source may copy these topics, and store them as `results`. Records nothing.
+    pub(super) fn may_source(self, origin: &str, topics: &Pattern, results: &[Pattern]) -> bool {
+        self.allows(Row::Source, Target { topics: std::slice::from_ref(topics), ..Target::stream(origin) })
+            && self.allows(Row::Fill, Target { topics: results, ..Target::REALM })
+    }
+
     fn on_config(self, row: Row, config: &StreamConfig) -> Result<(), Rejection> {
         let name = &config.name;
         self.on_stream(row, name)?;
 
         // The state accepts each of these only for its kind of stream.
         let own = [format!("$kv.{name}.>"), format!("$queue.{name}.>"), format!("{DEAD_PREFIX}>")];
-        for topic in parse_patterns(&config.topics)?.iter().filter(|topic| !own.iter().any(|own| own == topic.as_str()))
-        {
+        for topic in parse_all(&config.topics)?.iter().filter(|topic| !own.iter().any(|own| own == topic.as_str())) {
             let target = Target { topics: std::slice::from_ref(topic), ..Target::stream(name) };
             self.check(row, target).map_err(|Denied(reason)| {
                 Rejection::Denied(format!("storing {topic} needs the permission to subscribe to all of it: {reason}"))

@@ -63,8 +63,8 @@ impl Capture {
         let mut streams = self.streams.lock();
         let mut wanted = HashMap::new();
         if self.local.is_leading() {
-            for (config, no_ack) in self.local.state.read().published_streams() {
-                wanted.insert((config.name.clone(), no_ack), config.topics.clone());
+            for (name, topics, no_ack) in self.local.state.read().published_streams() {
+                wanted.insert((name.to_owned(), no_ack), topics.to_vec());
             }
         }
         // Streams give up their topics before new streams take them, so that no message is stored twice.

@@ -19,7 +19,7 @@ const LOWER_LIMIT: &str = "lowering the delivery limit";
 /// Whether the consumer's present settings decide if the operation is allowed.
 pub(super) fn needs_lookup(gate: Gate<'_>, operation: &Operation) -> bool {
     match operation {
-        Operation::DefineConsumer(consumer, new) => {
+        Operation::DefineConsumer(consumer, new) | Operation::Pause(consumer, new, _) => {
             new.replaces.is_some() && !gate.grants(Row::ChangeConsumer, consumer)
         }
         Operation::Consume { consumer, max_deliveries: Some(_), .. } => !gate.grants(Row::ChangeConsumer, consumer),
@@ -31,7 +31,10 @@ pub(super) fn needs_lookup(gate: Gate<'_>, operation: &Operation) -> bool {
 /// Returns the operation to propose. Records a refusal. Cancel safe.
 pub(super) async fn check(gate: Gate<'_>, operation: Operation, router: &Router) -> Result<Operation, Rejection> {
     let (consumer, risk) = match &operation {
-        Operation::DefineConsumer(consumer, new) => (consumer, risk(consumer, &details(consumer, router).await?, new)),
+        Operation::DefineConsumer(consumer, new) | Operation::Pause(consumer, new, _) => {
+            let pauses = matches!(operation, Operation::Pause(..));
+            (consumer, risk(consumer, &details(consumer, router).await?, new, pauses))
+        }
         Operation::Consume { consumer, ack_wait, max_deliveries, .. } => {
             let old = settings(consumer, router).await?;
             let only_joins = old.as_ref().is_some_and(|(_, old)| {
@@ -64,7 +67,7 @@ pub(super) async fn check(gate: Gate<'_>, operation: Operation, router: &Router)
 }
 
 /// Names the first part of a new definition that can drop messages.
-fn risk(consumer: &ConsumerRef, old: &ConsumerDetails, new: &ConsumerDefinition) -> Option<&'static str> {
+fn risk(consumer: &ConsumerRef, old: &ConsumerDetails, new: &ConsumerDefinition, pauses: bool) -> Option<&'static str> {
     let rules = old.rules.clone().unwrap_or_default();
     // Whoever may use an ephemeral consumer may also remove it.
     if rules.ephemeral {
@@ -76,6 +79,7 @@ fn risk(consumer: &ConsumerRef, old: &ConsumerDetails, new: &ConsumerDefinition)
         (new.rules.ephemeral || idle_limit(&new.rules) < idle_limit(&rules), "shortening the life"),
         (new.max_deliveries < old.config.max_deliveries, LOWER_LIMIT),
         (new.rules.push != rules.push, "changing the deliver subject or group"),
+        (pauses || noted(&new.rules, "pause_until") != noted(&rules, "pause_until"), "changing the pause"),
         (new.rules.acks != rules.acks, "changing the ack policy"),
         (omits_payloads(&new.rules) && !omits_payloads(&rules), "leaving out the payloads"),
     ];
@@ -114,9 +118,13 @@ const fn idle_limit(rules: &ConsumerRules) -> u64 {
     if rules.idle_ms == 0 { u64::MAX } else { rules.idle_ms }
 }
 
-/// JetStream keeps this setting in the notes.
 fn omits_payloads(rules: &ConsumerRules) -> bool {
-    serde_json::from_str::<Value>(&rules.notes).is_ok_and(|notes| notes["headers_only"].as_bool() == Some(true))
+    noted(rules, "headers_only") == Some(true.into())
+}
+
+/// A setting that JetStream keeps in the notes.
+fn noted(rules: &ConsumerRules, setting: &str) -> Option<Value> {
+    serde_json::from_str::<Value>(&rules.notes).ok()?.get(setting).cloned()
 }
 
 async fn read(router: &Router, request: Request) -> Result<Response, Rejection> {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sinew_stream::Item;
-use sinew_wire::stream::{ConsumerRef, Counts, Operation, Pull, Rejection, Request, Response};
+use sinew_wire::stream::{ConsumerRef, Counts, List, Operation, Pull, Rejection, Request, Response};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::error::LogError;
@@ -31,6 +31,12 @@ pub(super) enum Errand {
         stream: String,
         consumers: Vec<String>,
     },
+    /// The entries of its answer list the states of a stream's sources.
+    Sources {
+        stream_id: u64,
+    },
+    /// See [`sinew_stream::State::subjects`].
+    Subjects(List),
 }
 
 impl Errand {
@@ -42,6 +48,7 @@ impl Errand {
                 Operation::Consume { consumer, .. }
                 | Operation::DefineConsumer(consumer, _)
                 | Operation::Order(consumer, _)
+                | Operation::Pause(consumer, ..)
                 | Operation::Fail { consumer, .. }
                 | Operation::Dismiss(consumer)
                 | Operation::Ack { consumer, .. }
@@ -49,7 +56,14 @@ impl Errand {
                 | Operation::Return { consumer, .. } => consumer,
                 _ => return None,
             },
-            Self::Read(_) | Self::Catalog { .. } | Self::Ages { .. } | Self::Vitals { .. } => return None,
+            Self::Read(_)
+            | Self::Catalog { .. }
+            | Self::Ages { .. }
+            | Self::Sources { .. }
+            | Self::Subjects(_)
+            | Self::Vitals { .. } => {
+                return None;
+            }
         };
         Some(consumer)
     }

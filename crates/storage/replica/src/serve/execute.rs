@@ -91,6 +91,10 @@ impl Executor {
             }
             Errand::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
             Errand::Catalog { known, offset } => return reply.spawn(Arc::clone(&self.local).catalog(known, offset)),
+            Errand::Subjects(list) => return reply.spawn(Arc::clone(&self.local).subjects(list)),
+            Errand::Sources { stream_id } => {
+                return reply.send(self.local.source_states(stream_id).unwrap_or_else(Answer::from));
+            }
             Errand::Ages { stream_id } => {
                 return reply.send(self.local.ages(stream_id, entries).unwrap_or_else(Answer::from));
             }
@@ -121,7 +125,13 @@ impl Executor {
                 let problem = "the stream is not copied, because no running node of this realm has an --uplink";
                 return reply.send(Response::NotExecuted(Rejection::Conflict(problem.to_owned())));
             }
-            Some(Operation::Create(_) | Operation::Update(_) | Operation::Define(_) | Operation::SetCopy { .. }) => {
+            Some(
+                Operation::Create(_)
+                | Operation::Update(_)
+                | Operation::Define(_)
+                | Operation::Declare(..)
+                | Operation::SetCopy { .. },
+            ) => {
                 return self.change_topics(&item, reply);
             }
             Some(Operation::Release { consumer, worker, .. }) => self.pulls.cancel(consumer, *worker),

@@ -59,7 +59,7 @@ pub(super) fn entries_of(item: &Item) -> usize {
     let length = |first: u64, last: u64| last.saturating_sub(first).saturating_add(1);
     let entries = match (item, item.operation()) {
         (Item::Pull(pull), _) => pull.max.into(),
-        (Item::Copy(_, step), _) => step.runs().len().max(1) as u64,
+        (Item::Copy(_, step), _) => step.run_count().max(1) as u64,
         (Item::Plain { runs, .. }, _) => {
             runs.iter().map(|run| index_entries(&run.topic, run.any_id, run.messages)).sum()
         }

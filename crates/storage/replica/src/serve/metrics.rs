@@ -100,11 +100,17 @@ pub(super) fn refuses(state: &State, stream: &StreamInfo) -> bool {
 type StreamGauge = fn(&State, &StreamInfo) -> u64;
 
 /// The name, the help and the value of each metric with the label `stream`.
-pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 4] = [
+pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 6] = [
     ("stream_bytes", "Size of a stream's messages", |_, stream| stream.bytes),
     ("stream_messages", "Messages in a stream", |_, stream| stream.messages),
     ("stream_full", "1 if a stream refuses messages, because it is at its limit", |state, stream| {
         refuses(state, stream).into()
+    }),
+    ("stream_source_lag", "Messages that a stream has yet to copy from its origins", |state, stream| {
+        state.source_states(stream.id).iter().flatten().map(|source| source.lag).sum()
+    }),
+    ("stream_source_missed", "Messages that a stream's origins removed before it copied them", |state, stream| {
+        state.source_states(stream.id).iter().flatten().map(|source| source.missed).sum()
     }),
     ("stream_dead_letters", "Messages that a stream's consumers have given up", |state, stream| {
         state.consumers(&stream.config.name).map(|consumer| consumer.dead).sum()

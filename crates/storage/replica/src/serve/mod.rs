@@ -36,6 +36,7 @@ mod read_ahead;
 mod republish;
 mod route;
 mod session;
+mod sources;
 mod streams;
 mod topics;
 mod topics_file;

@@ -77,6 +77,18 @@ impl Local {
         Ok(Response::Catalog(CatalogPage { version, ..page }).into())
     }
 
+    pub(super) async fn subjects(self: Arc<Self>, list: List) -> Result<Answer, Rejection> {
+        self.check_replica()?;
+        self.log.read_index().await?;
+        self.checked(|state| state.subjects(&list)).map(Answer::from)
+    }
+
+    pub(super) fn source_states(&self, stream_id: u64) -> Result<Answer, Rejection> {
+        self.check_replica()?;
+        let states = self.state.read().source_states(stream_id).unwrap_or_default();
+        Ok(Answer::new(Response::Done, codec::encode(&states).into()))
+    }
+
     pub(super) fn ages(&self, stream_id: u64, asked: &[u8]) -> Result<Answer, Rejection> {
         if !self.is_leading() {
             return Err(LogError::NotLeader.into());

@@ -77,7 +77,11 @@ impl Router {
         let (is_here, target) = match &errand {
             Errand::Propose(_) | Errand::Take(..) | Errand::Ages { .. } => (local.is_leading(), Target::Leader),
             Errand::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
-            Errand::Read(_) | Errand::Catalog { .. } | Errand::Vitals { .. } => (local.has_replica(), Target::Leader),
+            Errand::Read(_)
+            | Errand::Catalog { .. }
+            | Errand::Sources { .. }
+            | Errand::Subjects(_)
+            | Errand::Vitals { .. } => (local.has_replica(), Target::Leader),
         };
         if is_here {
             self.executor.execute(errand, &entries, reply);
@@ -98,7 +102,9 @@ fn needed_by(errand: &Errand) -> Features {
         Errand::Read(request) => request.needs(),
         Errand::Propose(item) => item.needs(),
         Errand::Take(..) | Errand::Catalog { .. } => Features::STREAM_RULES,
-        Errand::Ages { .. } | Errand::Vitals { .. } => Features::PLAIN_WRITES,
+        Errand::Ages { .. } | Errand::Sources { .. } | Errand::Subjects(_) | Errand::Vitals { .. } => {
+            Features::PLAIN_WRITES
+        }
     }
 }
 

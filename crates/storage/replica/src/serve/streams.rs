@@ -29,7 +29,7 @@ use super::metrics::{STREAM_GAUGES, by_stream, consumer_lag, refuses, table_limi
 use super::route::Router;
 use super::session::StreamSession;
 use super::topics::TopicTracker;
-use super::{orphans, plain};
+use super::{orphans, plain, sources};
 use crate::channel::Channel;
 use crate::error::LogError;
 use crate::log::Log;
@@ -56,6 +56,7 @@ impl Streams {
         tokio::spawn(stopped.clone().run_until_cancelled_owned(Arc::clone(&executor).run()));
         let local = Arc::clone(&executor.local);
         tokio::spawn(stopped.clone().run_until_cancelled_owned(orphans::run(Arc::clone(&local))));
+        tokio::spawn(stopped.clone().run_until_cancelled_owned(sources::run(Arc::clone(&local))));
         let tracker = Arc::new(TopicTracker::new(Arc::clone(&local), pubsub.clone()));
 
         let router = Router::start(executor, &stopped);

@@ -134,7 +134,11 @@ impl TopicTracker {
     }
 
     fn replica_patterns(&self) -> Patterns {
-        self.local.state.read().published_streams().flat_map(|(config, no_ack)| patterns_of(config, no_ack)).collect()
+        let state = self.local.state.read();
+        state
+            .published_streams()
+            .flat_map(|(_, topics, no_ack)| topics.iter().map(move |topic| (topic.clone(), no_ack)))
+            .collect()
     }
 
     fn leader(&self) -> Option<PeerId> {
@@ -192,11 +196,14 @@ impl TopicTracker {
         let mut next = Some(String::new());
         while let Some(after) = next {
             let list = List { after, stale, ..List::default() };
-            let request = match stale || log.lacks(node, Features::STREAM_RULES) {
-                true => Request::List(list),
-                false => Request::StreamDetails { list, gaps: false },
+            let errand = match stale || log.lacks(node, Features::STREAM_RULES) {
+                true => Errand::Read(Request::List(list)),
+                false if log.lacks(node, Features::PLAIN_WRITES) => {
+                    Errand::Read(Request::StreamDetails { list, gaps: false })
+                }
+                false => Errand::Subjects(list),
             };
-            channel.send_bytes(channel_message(0, &Errand::Read(request), &[])).await?;
+            channel.send_bytes(channel_message(0, &errand, &[])).await?;
 
             next = match stream::decode(&channel.receive_bytes().await?) {
                 Ok((_, Response::Streams(streams, more), _)) => {

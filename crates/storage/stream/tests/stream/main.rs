@@ -13,4 +13,5 @@ mod quotas;
 mod ruled;
 mod rules;
 mod series;
+mod sources;
 mod support;

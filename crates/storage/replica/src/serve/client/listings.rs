@@ -54,8 +54,7 @@ impl StoreClient {
 
     /// The incarnation of a stream that [`Self::list`] has found. It needs no leader either.
     pub async fn incarnation_of(&self, info: &StreamInfo) -> Result<Incarnation, Rejection> {
-        let list = List { pattern: info.config.topics.first().cloned(), ..List::default() };
-        match with_lineage(self.ask_leader_first(Request::Copies, list).await)? {
+        match with_lineage(self.ask_leader_first(Request::Copies, named(&info.config.name)).await)? {
             Some(found) if found.stream.id != info.id => {
                 Err(Rejection::Unavailable(format!("{} was just created again", info.config.name)))
             }
@@ -222,7 +221,8 @@ fn with_lineage(answer: Answer) -> Result<Option<CopyInfo>, Rejection> {
     match answer {
         Ok((Response::Copies(mut found, _), _)) => Ok(found.pop()),
         Ok(_) => Err(unexpected()),
-        Err(Rejection::NoLog) => Ok(None),
+        Err(Rejection::NoLog | Rejection::NoSuchStream(_)) => Ok(None),
+        Err(old) if old == Breach::Format.into() => Ok(None),
         Err(Rejection::Store(problem)) if problem.contains("is too old") => Ok(None),
         Err(rejection) => Err(rejection),
     }

@@ -10,6 +10,7 @@ mod listings;
 mod message;
 mod reads;
 mod requests;
+mod sources;
 mod writes;
 
 pub use cursor::{Cursor, Incarnation};

@@ -1,0 +1,55 @@
+//! Prepares the sources of a stream, and asks how far they are.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use sinew_stream::{OPEN_PREFIXES, Route, Routes, parse_all};
+use sinew_topic::{Pattern, covers};
+use sinew_wire::codec;
+use sinew_wire::stream::{Feed, Rejection, SourceState, StreamDetails};
+
+use super::requests::{StoreClient, unexpected};
+use crate::serve::errand::{Errand, accepted};
+
+impl StoreClient {
+    /// Fills in the patterns that each source is allowed, given the topics of each origin. They cover what the source
+    /// takes now, and what it may take later as far as the client has the permissions for that.
+    pub fn allow_sources(&self, feed: &mut Feed, origins: &[Vec<String>]) -> Result<(), Rejection> {
+        let routes = Routes::parse(feed)?;
+        let everything: Vec<String> = [""].iter().chain(&OPEN_PREFIXES).map(|start| format!("{start}>")).collect();
+
+        for ((source, route), topics) in feed.sources.iter_mut().zip(&routes.sources).zip(origins) {
+            let mut allowed = taken(route, &everything)?;
+            allowed
+                .retain(|topics| self.caller.gate().may_source(&source.origin, topics, &routes.results(route, topics)));
+
+            let mut needed = taken(route, topics)?;
+            needed.retain(|needed| !allowed.iter().any(|allowed| covers(allowed, needed)));
+            allowed.append(&mut needed);
+            if allowed.is_empty() {
+                // The declaration then fails with the permission that is missing.
+                allowed.extend(route.mappings.iter().map(|mapping| mapping.pattern().clone()));
+            }
+            source.allowed = allowed.iter().map(Pattern::to_string).collect();
+        }
+        Ok(())
+    }
+
+    /// How far each source is, of a stream that the client has been shown.
+    pub async fn source_states(&self, stream: &StreamDetails) -> Result<Vec<SourceState>, Rejection> {
+        let ask = || async {
+            let answer = self.caller.context.router.ask(Errand::Sources { stream_id: stream.id }, Bytes::new()).await;
+            Ok((accepted(answer.response)?, answer.entries))
+        };
+        codec::decode(&self.repeat(Duration::ZERO, ask).await?.1).map_err(|_| unexpected())
+    }
+}
+
+/// The parts of these patterns that a source copies.
+fn taken(route: &Route, patterns: &[String]) -> Result<Vec<Pattern>, Rejection> {
+    let mut parts = Vec::new();
+    for pattern in parse_all(patterns)? {
+        parts.extend(route.mappings.iter().filter_map(|mapping| mapping.part_of(&pattern)));
+    }
+    Ok(parts)
+}
