@@ -57,12 +57,12 @@ pub(super) async fn get_directly(call: &Call<'_>, inbox: &Inbox, alias: &str, la
         // Boxed, so that the get of a key does not pay for its size.
         Ok(request) if request.is_batch() => match Box::pin(batch::send(call, inbox, alias, &request)).await {
             Ok(end) => return (end, Bytes::new()),
-            Err(error) => status_of(&error),
+            Err(error) => status_of(call.log, alias, &error),
         },
         Ok(request) => match find_directly(call, alias, &request).await {
             Ok((found, _)) if request.no_hdr => return (Bytes::new(), found.payload),
             Ok((found, has_rules)) => return (found.direct_headers(alias, has_rules, &[]), found.payload),
-            Err(error) => status_of(&error),
+            Err(error) => status_of(call.log, alias, &error),
         },
         Err(_)
             if last_on.is_none()
@@ -81,11 +81,14 @@ pub(super) async fn get_directly(call: &Call<'_>, inbox: &Inbox, alias: &str, la
     (status(&text, &[]), Bytes::new())
 }
 
-fn status_of(error: &ApiError) -> String {
+fn status_of(log: &Log, alias: &str, error: &ApiError) -> String {
     match error.err_code {
         NO_MESSAGE => "404 Message Not Found".to_owned(),
         NO_STREAM => "503".to_owned(),
-        _ => format!("{} {error}", if error.code == 403 { 403 } else { 500 }),
+        _ => {
+            log.refused(&format!("DIRECT.GET.{alias}"), error);
+            format!("{} {error}", if error.code == 403 { 403 } else { 500 })
+        }
     }
 }
 

@@ -135,8 +135,7 @@ impl<'a> Target<'a> {
             self.client.stream(name).remove_consumer(&earlier.config.name).await?;
         }
         for (config, start) in consumers {
-            let operation =
-                Operation::DefineConsumer(config.reference(&self.stream), Box::new(config.definition(*start)));
+            let operation = config.operation(&self.stream, config.definition(*start));
             execute(self.client, operation).await.with_context(|| format!("consumer {}", config.name))?;
         }
         let definition = StreamDefinition { next_seq: last_seq + 1, ..self.config.definition(name, true) };
