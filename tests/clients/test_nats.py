@@ -173,6 +173,44 @@ async def test_other_nodes_know_a_subscription_after_a_request_or_a_flush(mesh, 
         assert (await updates.next_msg(PATIENCE)).data == b"update"
 
 
+@pytest.mark.parametrize("told_by", ["reply", "payload", "a responder on the same node"])
+async def test_a_subscription_for_one_reply_is_not_overtaken(mesh, connect, name, told_by):
+    async def answer(request):
+        await service.publish(request.reply or request.data.decode(), b"answer")
+
+    async def delegate(request):
+        await neighbour.publish(f"{name}.far", request.reply.encode())
+
+    client, neighbour, service = [await connect(node) for node in (mesh[0], mesh[0], mesh[1])]
+    await neighbour.subscribe(f"{name}.near", cb=delegate)
+    await service.subscribe(f"{name}.far", cb=answer)
+    await settle(mesh[1], service, neighbour)
+
+    for number in range(20):
+        answers = await client.subscribe(f"{name}.{number}")
+        await answers.unsubscribe(limit=1)
+        if told_by == "payload":
+            await client.publish(f"{name}.far", answers.subject.encode())
+        else:
+            await client.publish(f"{name}.far" if told_by == "reply" else f"{name}.near", reply=answers.subject)
+        assert (await answers.next_msg(PATIENCE)).data == b"answer"
+
+
+async def test_a_burst_on_many_subjects_keeps_its_subjects_and_its_order(mesh, connect, name):
+    publisher, near, far = [await connect(node) for node in (mesh[0], mesh[0], mesh[1])]
+    everything = [await client.subscribe(f"{name}.*") for client in (near, far, far)]
+    one = await far.subscribe(f"{name}.7")
+    await settle(mesh[1], far, near)
+
+    sent = [(f"{name}.{number % 400}", b"%d" % number) for number in range(1_200)]
+    for number, (subject, payload) in enumerate(sent):
+        await publisher.publish(subject, payload, headers={"rare": "header"} if number == 500 else None)
+
+    for subscription in everything:
+        assert [(message.subject, message.data) for message in await received(subscription, len(sent))] == sent
+    assert [message.data for message in await received(one, 3)] == [b"7", b"407", b"807"]
+
+
 async def test_unusual_subjects_and_an_own_reply_to_header_cross_nodes(mesh, connect, name):
     publisher, subscriber = await connect(mesh[0]), await connect(mesh[1])
     subjects = [f"{name}.cre*", f"{name}.a->b", f"${name}.a"]
