@@ -140,6 +140,24 @@ def test_a_retained_value_survives_a_restart_after_the_clock_was_set(nodes: Node
     wait_until(lambda: retained(node) == [b"shut"], "the value is back")
 
 
+def test_a_retained_value_survives_a_crash_after_the_clock_was_set(nodes: Nodes) -> None:
+    clock = nodes.home / "clock"
+    clock.write_text("-1y")
+    node = nodes.node(listen=())
+    restart(node, clock)
+    node.sinew("pub", "state.door", "shut", "--retain", "--ttl=1h")
+    wait_until(lambda: list(nodes.home.rglob("retained")), "the value is saved")
+    [file] = nodes.home.rglob("retained")
+    saved = file.read_bytes()
+
+    clock.write_text("+0")
+    wait_until(lambda: file.read_bytes() != saved, "it is saved with the new date")
+    node.process.kill()
+    node.process.wait()
+    restart(node, clock)
+    wait_until(lambda: retained(node) == [b"shut"], "the value is back")
+
+
 def test_a_large_run_has_room_for_the_time_of_its_leaf(nodes: Nodes) -> None:
     hub, leaf = hub_and_leaf(nodes)
     lines = [str(number % 10) for number in range(20_000)]

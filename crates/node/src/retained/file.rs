@@ -3,7 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, ErrorKind};
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant, SystemTime};
 
 use sinew_pubsub::{PubSub, RetainedMark};
 use sinew_store::atomic_file;
@@ -22,6 +22,9 @@ const SLACK: u64 = 1 << 20;
 /// back. It is more than 0.1.1 held by default.
 const MAX_PLAIN: usize = 64 << 20;
 
+/// The file is written anew when the clock has been set ahead by this much, because its expiry times are then too early.
+const CLOCK_STEP: Duration = Duration::from_secs(5);
+
 /// All methods block on the disk.
 #[derive(Debug)]
 pub(super) struct RetainedFile {
@@ -32,6 +35,8 @@ pub(super) struct RetainedFile {
     saved: RetainedMark,
     /// Where to append. `None` if the next save must write the whole file.
     end: Option<u64>,
+    /// Both clocks when the expiry times in the file were last known to be right.
+    checked: (Instant, SystemTime),
 }
 
 impl RetainedFile {
@@ -46,7 +51,9 @@ impl RetainedFile {
             Err(error) => return Err(error),
         };
 
-        let mut file = Self { path, saved: pubsub.retained_mark(), pubsub, end, was_damaged: !damage.is_none() };
+        let saved = pubsub.retained_mark();
+        let checked = (Instant::now(), SystemTime::now());
+        let mut file = Self { path, saved, pubsub, end, checked, was_damaged: !damage.is_none() };
         if !damage.is_none() {
             file.replace_damaged(damage);
         }
@@ -72,6 +79,15 @@ impl RetainedFile {
 
     /// Saves the changes. Returns the bytes appended.
     pub(super) fn save(&mut self) -> io::Result<u64> {
+        let now = Instant::now();
+        let date = SystemTime::now();
+        let (then, date_then) = self.checked;
+        if date > date_then + (now - then) + CLOCK_STEP && self.pubsub.retained_stats().values > 0 {
+            self.end = None;
+            self.rewrite()?;
+        }
+        self.checked = (now, date);
+
         let mark = self.pubsub.retained_mark();
         if mark == self.saved {
             return Ok(0);
