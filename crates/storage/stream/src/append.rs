@@ -162,6 +162,10 @@ impl State {
         }
         let fits =
             config.keep_count.is_none_or(|max| messages <= max) && config.keep_bytes.is_none_or(|max| bytes <= max);
-        if fits { Ok(()) } else { Err(Rejection::Full(config.name.clone())) }
+        if fits || (self.has_jobs() && stream.lacks_interest(topic)) {
+            Ok(())
+        } else {
+            Err(Rejection::Full(config.name.clone()))
+        }
     }
 }

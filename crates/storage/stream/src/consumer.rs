@@ -117,7 +117,11 @@ impl Consumer {
     }
 
     pub(crate) fn wants(&self, run: &Run) -> bool {
-        self.filter.is_empty() || self.filter.iter().any(|pattern| pattern.matches(&run.label.topic))
+        self.wants_topic(&run.label.topic)
+    }
+
+    pub(crate) fn wants_topic(&self, topic: &str) -> bool {
+        self.filter.is_empty() || self.filter.iter().any(|pattern| pattern.matches(topic))
     }
 
     pub(crate) fn is_aside(&self, run: &Run) -> bool {

@@ -118,6 +118,11 @@ impl Stream {
         self.index.get(last, tables).or_else(|| self.index.get(self.index.before(last, tables)?, tables))
     }
 
+    /// Whether a message on this topic would only get a number, and so needs no room.
+    pub(crate) fn lacks_interest(&self, topic: &str) -> bool {
+        self.retention() == Retention::Interest && !self.consumers.values().any(|consumer| consumer.wants_topic(topic))
+    }
+
     pub(crate) fn is_needed(&self, run: &Run, seq: u64, tables: &dyn Tables) -> bool {
         self.consumers.values().any(|consumer| consumer.needs(run, seq, tables))
     }

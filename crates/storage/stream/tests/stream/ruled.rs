@@ -8,7 +8,7 @@ use sinew_stream::{ANY_WORKER, JOBS_FORMAT, RULES_FORMAT, State, UNBOUNDED_FORMA
 use sinew_wire::stream::{
     Acks, Append, Breach, ConsumerDefinition, ConsumerDetails, ConsumerRef, ConsumerRules, Mark, Operation, Purge,
     Push, Put, Rejection, Response, Retention, Rollup, Scan, Start, StreamConfig, StreamDefinition, StreamRules,
-    Verdict,
+    Verdict, WhenFull,
 };
 
 use crate::formats::stored;
@@ -359,4 +359,19 @@ fn a_switch_to_interest_removes_only_what_a_consumer_has_finished() {
 
     define(&mut log, config(), StreamRules { retention: Retention::Interest, ..StreamRules::default() });
     assert_eq!(numbers(log.read_all(1)), [2, 3]);
+}
+
+#[test]
+fn a_full_interest_stream_refuses_only_what_it_would_keep() {
+    let mut log = with_rules(StreamRules::default());
+    log.state.switch_format(JOBS_FORMAT);
+    let mut small = config();
+    small.keep_count = Some(1);
+    small.full = WhenFull::Refuse;
+    define(&mut log, small, StreamRules { retention: Retention::Interest, ..StreamRules::default() });
+    name(&mut log, "billing", "s.a");
+    consume(&mut log, Start::First, ConsumerRules::default(), None);
+
+    let taken = ["s.a", "s.a", "s.b"].map(|topic| matches!(log.append(on(topic), "", &["x"]), Response::Appended(_)));
+    assert_eq!(taken, [true, false, true]);
 }
