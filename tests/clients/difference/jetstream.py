@@ -91,7 +91,8 @@ class Scenario:
         self.subjects: dict[int, str] = {}
         # Only some streams have consumers that nats-server serves differently after a removal. These have no removals.
         self.is_fragile = self.random.random() < 0.3
-        self.may_remove = not (self.is_fragile and allowed("`ack_policy: all`") and allowed("removing messages"))
+        self.may_remove = not (self.is_fragile and allowed("`ack_policy: all`") and allowed("`last_per_subject`"))
+        self.has_history = self.may_remove and self.random.random() < 0.5
         self.has_removals = False
         self.has_switched = False
         # As both servers have last reported them.
@@ -185,7 +186,8 @@ class Scenario:
         return bool(has_new or is_under_way or consumer.due(side, self.stream["stored"]))
 
     def limits(self) -> dict[str, Any]:
-        limits = self.some(0.3 * self.may_remove, max_msgs=[-1, 3, 8], max_msgs_per_subject=[-1, 1, 2], discard=["old", "new"])
+        limits = self.some(0.3 * self.may_remove, max_msgs=[-1, 3, 8], discard=["old", "new"])
+        limits |= self.some(0.6 * self.has_history, max_msgs_per_subject=[-1, 1, 2])
         self.has_removals |= bool(limits.keys() - {"discard"})
         return limits
 
@@ -200,6 +202,8 @@ class Scenario:
         switches = config["retention"] != self.config["retention"]
         # Such a consumer of nats-server does not notice the switch.
         if switches and any(consumer.config["ack_policy"] == "none" for consumer in self.consumers.values()):
+            return
+        if switches and not self.consumers and allowed("a switch to interest retention"):
             return
 
         if not self.is_held_up() and self.api("STREAM.UPDATE", **config):
@@ -269,6 +273,11 @@ class Scenario:
         if "deliver_subject" in config:
             config |= self.some(0.3, deliver_group=["workers"])
 
+        if config["ack_policy"] == "none" and self.has_history and allowed("a consumer with `ack_policy: none`"):
+            config["durable_name"] = name
+        if config.get("deliver_policy") == "last" and self.stream["last_seq"] not in self.stream["stored"] and allowed("removing messages"):
+            return
+
         if self.api("CONSUMER.CREATE", name, stream_name=self.name, config=config):
             watcher = [client.subscribe(f"to.{self.name}.{name}.push.*") for client in self.watchers]
             self.consumers[name] = Consumer(name, config, watcher, self.stream["last_seq"] if "deliver_policy" in config else 0)
@@ -309,7 +318,9 @@ class Scenario:
         consumer.was_used = True
         consumer.inboxes = [client.subscribe(subject, consumer.config.get("deliver_group", "")) for client in self.clients]
         if "deliver_subject" not in consumer.config:
-            consumer.pull = {"batch": self.random.choice([1, 2, 5])} | self.some(0.25, max_bytes=[20, 1500, 2900])
+            consumer.pull = {"batch": self.random.choice([1, 2, 5])}
+            if consumer.config.get("deliver_policy") != "last_per_subject" or not allowed("`last_per_subject`"):
+                consumer.pull |= self.some(0.25, max_bytes=[20, 1500, 2900])
             info = self.infos[0][consumer.name]
             if consumer.room(info) >= consumer.pull["batch"] or not allowed("a pull with `no_wait`"):
                 consumer.pull |= self.some(0.6, no_wait=[True])
@@ -337,6 +348,8 @@ class Scenario:
             return
         latest = consumer.latest(0)
         unfinished = [seq for seq in latest if consumer.answers.get(seq, (0, "-NAK"))[1] == "-NAK"]
+        if consumer.config["ack_policy"] == "all" and allowed("`ack_policy: all`"):
+            unfinished = [seq for seq in unfinished if seq not in consumer.given_up(0)]
         if not unfinished:
             return
 
@@ -346,6 +359,10 @@ class Scenario:
             seq = min(unfinished)
         if word == "-NAK" and allowed("redeliveries"):
             seq = max([seq, *consumer.due(0, self.stream["stored"])])
+
+        newest = max((delivery for delivery, earlier in consumer.answers.values() if earlier != "-NAK"), default=0)
+        if consumer.config["ack_policy"] == "all" and latest[seq].number("delivery") < newest and allowed("`ack_policy: all`"):
+            return
 
         # nats-server gives a message up only for a waiting client, or after a delay if that was its only delivery.
         gives_up = word == "-NAK" and consumer.is_last(latest[seq]) and allowed("a message after `max_deliver`")

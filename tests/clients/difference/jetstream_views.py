@@ -19,6 +19,7 @@ FIELDS = {
     "times": ["ts", "time", "created", "first_ts", "last_ts", "last_active", "Nats-Time-Stamp"],
     "`bytes`, `max_bytes`": ["bytes", "Nats-Pending-Bytes"],
     "`description`, `metadata`": ["metadata"],
+    "`cluster`": ["cluster"],
     "`num_waiting`": ["num_waiting"],
 }
 IGNORED = {name for row, names in FIELDS.items() if allowed(row) for name in names}
