@@ -84,12 +84,15 @@ async def test_refusals_are_logged_with_their_client(nodes: Nodes, connect: Conn
 
     await request(client, "STREAM.INFO.absent")
     await request(client, "STREAM.SNAPSHOT.orders")
+    await puller(js, "orders")
+    await client.request("$JS.API.CONSUMER.MSG.NEXT.orders.worker", b"{", PATIENCE)
     with refused(10054):
         await js.publish("orders.a", b"long")
 
     await eventually(lambda: "exceeds maximum" in node.log.read_text(), "the publish is logged")
-    first, second = (line for line in node.log.read_text().splitlines() if "JetStream request refused" in line)
+    first, pull, second = (line for line in node.log.read_text().splitlines() if "JetStream request refused" in line)
     assert "billing-7 127.0.0.1:" in first and "STREAM.SNAPSHOT.orders is not supported" in first
+    assert "orders.worker" in pull and "Bad Request" in pull
     assert "publish to orders" in second
 
 

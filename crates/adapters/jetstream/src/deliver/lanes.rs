@@ -11,7 +11,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 
 use super::consumers::Consumers;
-use super::pull::{MAX_WAITING, Pulled, SHUTDOWN, Stage, TOO_MANY, serve};
+use super::pull::{MAX_WAITING, Pulled, SHUTDOWN, Stage, TOO_MANY, refuse, serve};
 use crate::format::pull::PullRequest;
 use crate::format::subject::ConsumerName;
 use crate::port::{Inbox, Port};
@@ -60,10 +60,10 @@ impl Pulls {
         }
         let request = match PullRequest::parse(payload) {
             Ok(request) => request,
-            Err(status) => return port.reply_status(&inbox, &status),
+            Err(status) => return refuse(port, &name, &inbox, &status),
         };
         let Some(subscriptions) = port.address(&inbox).map(|address| address.subscriptions) else { return };
-        let Some(lanes) = self.lanes(&name) else { return port.reply_status(&inbox, TOO_MANY) };
+        let Some(lanes) = self.lanes(&name) else { return refuse(port, &name, &inbox, TOO_MANY) };
 
         // Only the log gives turns, so a reader's requests take theirs within one lane.
         let max = || if consumers.reader_named(port, &name).is_some() { 1 } else { MAX_LANES };
@@ -74,13 +74,13 @@ impl Pulls {
         let (progress, stage) = watch::channel(Stage::Sent);
         let pulled = Pulled { request, inbox: inbox.clone(), arrived: Instant::now(), stage: progress };
         let previous = lanes.last().map(|lane| lane.stage.clone());
-        let start = |first| start(Arc::clone(port), Arc::clone(consumers), name, previous, first);
+        let start = |first| start(Arc::clone(port), Arc::clone(consumers), name.clone(), previous, first);
 
         let requests = match chosen {
             None => start(pulled),
             Some(at) => match lanes[at].requests.try_send(pulled) {
                 Ok(()) => lanes.remove(at).requests,
-                Err(TrySendError::Full(_)) => return port.reply_status(&inbox, TOO_MANY),
+                Err(TrySendError::Full(_)) => return refuse(port, &name, &inbox, TOO_MANY),
                 Err(TrySendError::Closed(pulled)) => {
                     lanes.remove(at);
                     start(pulled)

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::batch::Batch;
 use super::consumers::Consumers;
 use super::source::{About, MAX_WAIT, Source, Taken, heartbeat};
+use crate::format::error::ApiError;
 use crate::format::message::{Stored, status};
 use crate::format::pull::{Notice, PullQueue, PullRequest};
 use crate::format::subject::ConsumerName;
@@ -94,6 +95,7 @@ pub(super) async fn serve(
                 puller.count(0);
             }
             Err(rejection) => {
+                log_refused(&port, &name, &rejection.to_string());
                 let text = if is_gone(&rejection) { "503".to_owned() } else { status_of(&rejection) };
                 next.take().iter().for_each(|Pulled { inbox, .. }| port.reply_status(inbox, &text));
                 end_all(&port, &mut queue, &rejection);
@@ -123,6 +125,15 @@ fn status_of(rejection: &Rejection) -> String {
         Rejection::Unavailable(_) => "408 Request Timeout".to_owned(),
         _ => format!("500 {rejection}"),
     }
+}
+
+fn log_refused(port: &Port, ConsumerName { stream, consumer }: &ConsumerName, reason: &str) {
+    port.log.refused(&format!("CONSUMER.MSG.NEXT.{stream}.{consumer}"), &ApiError::invalid(10_003, reason));
+}
+
+pub(super) fn refuse(port: &Port, name: &ConsumerName, inbox: &Inbox, status: &str) {
+    log_refused(port, name, status);
+    port.reply_status(inbox, status);
 }
 
 fn end_all(port: &Port, queue: &mut Queue, rejection: &Rejection) {
@@ -193,6 +204,10 @@ impl Puller<'_> {
                 // Its filter has changed.
                 Err(Rejection::Conflict(_)) => return None,
                 Err(rejection) => {
+                    // Clients end an ordered read by deleting its consumer.
+                    if !is_gone(&rejection) {
+                        log_refused(self.port, &self.about.name, &rejection.to_string());
+                    }
                     end_all(self.port, self.queue, &rejection);
                     return None;
                 }
@@ -265,9 +280,10 @@ impl Puller<'_> {
         let waiting = self.consumers.waiting(*stream_id, &name.consumer) - self.counted + self.queue.len();
         let address = self.port.address(&inbox).filter(|_| !self.port.closed.is_cancelled())?;
         if let Err(status) = request.check(config) {
-            self.port.reply_status(&inbox, &status);
+            refuse(self.port, name, &inbox, &status);
             return None;
         } else if waiting as i64 >= config.max_waiting || self.queue.len() >= MAX_WAITING {
+            log_refused(self.port, name, TOO_MANY);
             // As on nats-server, a client that expects heartbeats notices their absence, and does not pull again at once.
             if !request.has_heartbeats() {
                 self.port.reply_status(&inbox, TOO_MANY);
