@@ -48,7 +48,6 @@ pub(crate) use self::requests::{NO_RESPONDERS, find_header};
 use self::runs::Runs;
 pub(crate) use self::subscriptions::Patterns;
 use self::subscriptions::Subscriptions;
-use self::trace::Trace;
 use self::warnings::{Loss, Warnings};
 use crate::context::Context;
 use crate::shared_payload::Payloads;
@@ -398,7 +397,7 @@ impl ClientSession {
 impl Session for ClientSession {
     #[inline]
     fn publish(&mut self, message: Publish<'_>, now: Instant) -> Result<u64, Refusal> {
-        let published = match self.traced_as.as_ref().and_then(|_| Trace::of(message.headers)) {
+        let published = match self.trace_of(&message) {
             Some(trace) => self.publish_traced(&message, &trace, now),
             None => self.route(&message, now),
         };

@@ -29,7 +29,7 @@ pub(super) struct Trace<'a> {
 
 impl<'a> Trace<'a> {
     #[inline]
-    pub(super) fn of(headers: &'a [u8]) -> Option<Self> {
+    fn of(headers: &'a [u8]) -> Option<Self> {
         if headers.is_empty() {
             return None;
         }
@@ -50,6 +50,11 @@ impl ClientSession {
     /// From now on the client's messages may be traced. `client_id` is that of its `INFO`.
     pub(crate) fn answer_traces(&mut self, node_name: Arc<str>, client_id: u64) {
         self.traced_as = Some((node_name, client_id));
+    }
+
+    #[inline]
+    pub(super) fn trace_of<'a>(&self, message: &Publish<'a>) -> Option<Trace<'a>> {
+        self.traced_as.as_ref().and_then(|_| Trace::of(message.headers))
     }
 
     #[cold]
