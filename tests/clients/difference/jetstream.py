@@ -35,6 +35,7 @@ class Consumer:
     # The open subscription, and the pull request that it waits for.
     inboxes: Inboxes = field(default_factory=list)
     pull: dict[str, Any] = field(default_factory=dict)
+    pulled_at: float = 0
     was_used: bool = False
     # For each message that was answered, the number of that delivery, and the answer.
     answers: dict[int, tuple[int, str]] = field(default_factory=dict)
@@ -143,12 +144,27 @@ class Scenario:
         deadline = time.monotonic() + PATIENCE
         pause = 0.002
         while True:
+            self.repeat_pulls()
             states = [self.state(side) for side in (0, 1)]
             if states[0] == states[1] and not states[0]["busy"]:
                 return
             assert time.monotonic() < deadline, differences(*states) or f"both are busy: {states[0]}"
             time.sleep(pause)
             pause *= 1.5
+
+    def repeat_pulls(self) -> None:
+        """On a busy machine, Sinew's log can take too long for a pull that does not wait."""
+        for consumer in self.consumers.values():
+            got = consumer.inboxes[1] if consumer.inboxes else []
+            is_late = got and got[-1].status.startswith("408") and time.monotonic() - consumer.pulled_at > 1
+            if is_late and allowed("a pull with `no_wait`"):
+                end = got.pop()
+                rest = {"batch": int(end.headers["Nats-Pending-Messages"]), "max_bytes": int(end.headers["Nats-Pending-Bytes"])}
+                self.pull(self.clients[1], consumer, consumer.pull | rest, end.subject)
+
+    def pull(self, client: Client, consumer: Consumer, request: dict[str, Any], reply: str) -> None:
+        consumer.pulled_at = time.monotonic()
+        client.publish(f"$JS.API.CONSUMER.MSG.NEXT.{self.name}.{consumer.name}", json.dumps(request).encode(), reply)
 
     def state(self, side: int) -> Any:
         client = self.clients[side]
@@ -205,10 +221,18 @@ class Scenario:
             return
         if switches and not self.consumers and allowed("a switch to interest retention"):
             return
+        if switches and any(self.skips_some(consumer.config) for consumer in self.consumers.values()):
+            return
+        if all(config.get(key) != self.config.get(key) for key in ("max_msgs", "max_msgs_per_subject")) and allowed("lowering"):
+            return
 
         if not self.is_held_up() and self.api("STREAM.UPDATE", **config):
             self.has_switched |= switches
             self.config = config
+
+    def skips_some(self, config: dict[str, Any]) -> bool:
+        """Whether a consumer of nats-server could have an interest in messages that it never delivers."""
+        return config.get("deliver_policy") == "last_per_subject" and len(self.stream["stored"]) > 1 and allowed("`last_per_subject`")
 
     def is_held_up(self) -> bool:
         """Whether removals can make room for a delivery, which then races with them on nats-server."""
@@ -277,6 +301,8 @@ class Scenario:
             config["durable_name"] = name
         if config.get("deliver_policy") == "last" and self.stream["last_seq"] not in self.stream["stored"] and allowed("removing messages"):
             return
+        if self.config["retention"] == "interest" and self.skips_some(config):
+            return
 
         if self.api("CONSUMER.CREATE", name, stream_name=self.name, config=config):
             watcher = [client.subscribe(f"to.{self.name}.{name}.push.*") for client in self.watchers]
@@ -327,7 +353,7 @@ class Scenario:
             for client, copies in zip(self.watchers, consumer.watcher, strict=True):
                 client.subscribe(subject.replace(".all", ".*"), into=copies)
             for client in self.clients:
-                client.publish(f"$JS.API.CONSUMER.MSG.NEXT.{self.name}.{consumer.name}", json.dumps(consumer.pull).encode(), subject)
+                self.pull(client, consumer, consumer.pull, subject)
         self.history.append(f"receive {consumer.name} {consumer.pull}")
 
     def leave(self) -> None:
