@@ -140,7 +140,7 @@ async def test_what_cannot_be_copied_is_refused(js: JetStream, name: str) -> Non
         (10052, "cycle", {"sources": [{"name": f"{name}-copy"}]}),
         (10052, "workqueue", {"mirror": {"name": f"{name}-jobs"}}),
         (10052, "reserved", {"subject_transform": {"dest": "$SYS.>"}}),
-        (10052, "256", {"sources": [{"name": f"{name}-{number}"} for number in range(257)]}),
+        (10003, "256", {"sources": [{"name": f"{name}-{number}"} for number in range(257)]}),
         (10034, "subjects", {"mirror": {"name": "other"}, "subjects": [name]}),
         (10140, "duplicate", {"sources": [{"name": "other"}] * 2}),
         (10156, "$2", {"subject_transform": {"src": "*", "dest": "$2"}}),
