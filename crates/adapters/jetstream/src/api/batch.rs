@@ -1,6 +1,7 @@
 //! Answers a direct get of several messages.
 
 use bytes::Bytes;
+use sinew_replica::serve::Found;
 use sinew_wire::stream::{Rejection, Start, StreamDetails, TopicInfo, Which};
 
 use super::call::Call;
@@ -56,20 +57,28 @@ impl Batch<'_> {
         let filter = filter_of(&self.request.next_by_subj).ok_or_else(ApiError::no_message)?;
         let start = self.request.start_ms()?.map_or(Start::Seq(self.request.seq), Start::TimeMs);
         let mut scan = store.scan_of(scope_in(&self.stream, filter), start);
-        let (mut next, counts) = store.count(&mut scan).await?;
-        self.pending = counts.messages;
+        // Only the first page counts, and only so far: the `nats` command makes one request for each message.
+        scan.count_from = None;
+        let mut is_counted = false;
 
-        while self.has_room().await {
-            scan.from = Start::Seq(next);
+        loop {
             scan.max = u32::try_from(self.messages).unwrap_or(u32::MAX);
-            let found = store.scan(&scan).await?;
-            next = next.max(found.page.next);
+            let Found { messages, page, counts } = store.scan(&scan).await?;
+            scan.from = Start::Seq(page.next);
+            if scan.count_from.replace(u64::MAX).is_none() {
+                self.pending = counts.messages;
+                is_counted = counts.through >= counts.last_seq;
+            }
 
             // Messages may have come or gone since they were counted.
-            let read = found.messages.len() as u64;
-            self.pending =
-                if found.page.at_end { read } else { self.pending.max(read + u64::from(found.counts.has_more)) };
-            for_nats(found.messages).for_each(|message| self.add(message));
+            let read = messages.len() as u64;
+            let may_have_more = counts.has_more || !is_counted;
+            self.pending = if page.at_end { read } else { self.pending.max(read + u64::from(may_have_more)) };
+
+            for_nats(messages).for_each(|message| self.add(message));
+            if !self.has_room().await {
+                break;
+            }
         }
 
         if self.previous == 0 { Err(ApiError::no_message()) } else { Ok(self.end(None)) }
