@@ -24,7 +24,7 @@ def jsz(node: Node, query: str = "") -> Any:
 
 async def test_every_node_shows_the_backlog_and_the_last_activity(mesh: Mesh, js: JetStream, name: str) -> None:
     await fill(js, name, "a" * 8)
-    await puller(js, name, "idle")
+    assert (await js.add_consumer(name, durable_name="idle")).cluster.leader
     first, _ = await take(await puller(js, name), 2)
     await finish([first])
 

@@ -12,8 +12,11 @@ const CURRENT_WITHIN: u64 = 64;
 
 pub(super) async fn add_to_answer(log: &Log, endpoint: Endpoint<'_>, answer: &mut Value) {
     let (stream, rows) = match endpoint {
-        Endpoint::StreamInfo(_) => (None, std::slice::from_mut(answer)),
+        Endpoint::StreamInfo(_) | Endpoint::CreateStream(_) | Endpoint::UpdateStream(_) => {
+            (None, std::slice::from_mut(answer))
+        }
         Endpoint::Streams { names_only: false } => (None, rows(answer, "streams")),
+        Endpoint::CreateConsumer(new) => (Some(new.stream), std::slice::from_mut(answer)),
         Endpoint::ConsumerInfo(stream, _) => (Some(stream), std::slice::from_mut(answer)),
         Endpoint::Consumers { stream, names_only: false } => (Some(stream), rows(answer, "consumers")),
         _ => return,
