@@ -295,14 +295,15 @@ fn changes_in_memory_are_an_ordered_map_that_gives_its_memory_back() {
         for step in 0..12_000_u16 {
             let section = random.random_range(0..4_u8);
             let number = [step, step / 8, !step, random.random_range(0..2_000)][usize::from(section)];
-            let key = [&[section * 0x41][..], &number.to_be_bytes()].concat();
+            let prefix = vec![section * 0x41; [1, 23, 50][seed as usize % 3]];
+            let key = [&prefix[..], &number.to_be_bytes()].concat();
             let value = vec![step as u8; random.random_range(0..4_usize << seed)];
             match model.insert(key.clone(), value.clone()) {
                 Some(_) => tables.replace(&key, &value),
                 None => tables.insert(&key, &value),
             }
 
-            let other = [&key[..1], &random.random_range(0..=number).to_be_bytes()].concat();
+            let other = [&prefix[..], &random.random_range(0..=number).to_be_bytes()].concat();
             let before = model.range(..other.clone()).next_back().map(|(key, value)| (key.clone(), value.clone()));
             assert_eq!(tables.last(&[], &other).unwrap(), before);
             assert_eq!(tables.get(&other).unwrap().as_ref(), model.get(&other));

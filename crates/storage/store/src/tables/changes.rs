@@ -6,107 +6,146 @@
 use super::block::Entry;
 use super::sheet::Sheet;
 
-const HINTS: usize = 32;
+/// The start of a key. It sorts as the key does, but keys may share it.
+type Head = [u64; 3];
 
-/// A sheet and a position in it, or the number of sheets and 0.
-type Place = (usize, usize);
+fn head_of(key: &[u8]) -> Head {
+    let mut words = [[0; 8]; 3];
+    let len = key.len().min(size_of::<Head>());
+    words.as_flattened_mut()[..len].copy_from_slice(&key[..len]);
+    words.map(u64::from_be_bytes)
+}
+
+/// The changes whose keys have the same first byte.
+#[derive(Debug, Default)]
+struct Group {
+    byte: Option<u8>,
+    /// In the order of their keys. None is empty, and the first also has the keys below its floor. With the head of
+    /// its floor, a search passes a sheet without a miss in the processor's cache.
+    sheets: Vec<(Head, Box<Sheet>)>,
+    /// The sheet that was changed last.
+    latest: usize,
+}
+
+impl Group {
+    fn sheet_of(&self, key: &[u8]) -> usize {
+        let head = head_of(key);
+        let reaches =
+            |(its_head, sheet): &(Head, Box<Sheet>)| its_head.cmp(&head).then_with(|| sheet.floor[..].cmp(key)).is_le();
+        if self.sheets.get(self.latest).is_some_and(reaches) && !self.sheets.get(self.latest + 1).is_some_and(reaches) {
+            return self.latest;
+        }
+
+        self.sheets.get(1..).unwrap_or_default().partition_point(reaches)
+    }
+
+    /// Returns the sheet's weight.
+    fn add(&mut self, at: usize, sheet: Sheet) -> usize {
+        let weight = sheet.weight();
+        self.sheets.insert(at, (head_of(&sheet.floor), Box::new(sheet)));
+        weight
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    /// In the order of their keys. None is empty, and the first also has the keys below its floor.
-    #[allow(clippy::vec_box, reason = "a split moves all later sheets")]
-    sheets: Vec<Box<Sheet>>,
-    /// The sheet that was changed last, by the first byte of the key.
-    hints: [usize; HINTS],
+    /// In the order of their keys.
+    groups: Vec<Group>,
     /// The memory that they take.
     pub(super) bytes: usize,
 }
 
-fn hint_of(key: &[u8]) -> usize {
-    // Filtered keys differ from the others in the highest bit.
-    key.first().map_or(0, |byte| usize::from(byte.rotate_left(1)) % HINTS)
-}
-
 impl Changes {
     pub(super) fn set(&mut self, key: &[u8], value: Option<&[u8]>, is_new: bool) {
-        if self.sheets.is_empty() {
-            self.add_sheet(0, Sheet::default());
+        let group = self.group_of(key).unwrap_or_else(|at| {
+            self.groups.insert(at, Group { byte: key.first().copied(), ..Group::default() });
+            at
+        });
+        let group = &mut self.groups[group];
+        if group.sheets.is_empty() {
+            self.bytes += group.add(0, Sheet::default());
         }
 
-        let at = self.sheet_of(key);
-        self.hints[hint_of(key)] = at;
+        let at = group.sheet_of(key);
+        group.latest = at;
 
-        let sheet = &mut self.sheets[at];
+        let (_, sheet) = &mut group.sheets[at];
         self.bytes -= sheet.weight();
         sheet.set(key, value, is_new);
         if sheet.len() == 0 {
-            self.sheets.remove(at);
-            self.hints.iter_mut().for_each(|hint| *hint -= usize::from(*hint > at));
+            group.sheets.remove(at);
             return;
         }
 
         let later = sheet.is_full().then(|| sheet.split());
         self.bytes += sheet.weight();
         if let Some(later) = later {
-            self.add_sheet(at + 1, later);
+            self.bytes += group.add(at + 1, later);
         }
     }
 
-    fn add_sheet(&mut self, at: usize, sheet: Sheet) {
-        self.bytes += sheet.weight();
-        self.sheets.insert(at, Box::new(sheet));
-        self.hints.iter_mut().for_each(|hint| *hint += usize::from(*hint >= at));
-    }
-
-    fn sheet_of(&self, key: &[u8]) -> usize {
-        let reaches = |at: usize| at == 0 || self.sheets.get(at).is_some_and(|sheet| &sheet.floor[..] <= key);
-        let hint = self.hints[hint_of(key)];
-        if reaches(hint) && !reaches(hint + 1) {
-            return hint;
-        }
-
-        self.sheets.get(1..).unwrap_or_default().partition_point(|sheet| &sheet.floor[..] <= key)
-    }
-
-    /// The place of the first key that is not below this one.
-    fn place_of(&self, key: &[u8]) -> Place {
-        let at = self.sheet_of(key);
-        let Some(sheet) = self.sheets.get(at) else { return (0, 0) };
-        let (Ok(position) | Err(position)) = sheet.search(key);
-        if position < sheet.len() { (at, position) } else { (at + 1, 0) }
+    fn group_of(&self, key: &[u8]) -> Result<usize, usize> {
+        self.groups.binary_search_by_key(&key.first().copied(), |group| group.byte)
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<Entry<'_>> {
-        let sheet = self.sheets.get(self.sheet_of(key))?;
-        Some(sheet.entry(sheet.search(key).ok()?))
+        self.starting_at(key).next().filter(|(found, _)| *found == key)
     }
 
     /// The entry with the greatest key below this one.
     pub(super) fn before(&self, key: &[u8]) -> Option<Entry<'_>> {
-        match self.place_of(key) {
-            (at, 0) => self.sheets[..at].last().map(|sheet| sheet.entry(sheet.len() - 1)),
-            (at, position) => Some(self.sheets[at].entry(position - 1)),
+        let Rest { group, sheet, position, .. } = self.starting_at(key);
+        if position > 0 {
+            return Some(self.groups[group].sheets[sheet].1.entry(position - 1));
         }
+
+        let (_, earlier) = match sheet {
+            0 => self.groups[..group].iter().rev().find_map(|group| group.sheets.last())?,
+            _ => &self.groups[group].sheets[sheet - 1],
+        };
+        Some(earlier.entry(earlier.len() - 1))
     }
 
     pub(super) fn starting_at(&self, key: &[u8]) -> Rest<'_> {
-        Rest { changes: self, place: self.place_of(key) }
+        let groups = &self.groups;
+        let group = match self.group_of(key) {
+            Ok(group) if !groups[group].sheets.is_empty() => group,
+            Ok(group) | Err(group) => return Rest { groups, group, sheet: 0, position: 0 },
+        };
+
+        let sheet = groups[group].sheet_of(key);
+        let (Ok(position) | Err(position)) = groups[group].sheets[sheet].1.search(key);
+        Rest { groups, group, sheet, position }
     }
 }
 
-/// The entries from some key on.
+/// The entries from some key on. Each of its numbers may be just past the end.
 pub(super) struct Rest<'a> {
-    changes: &'a Changes,
-    place: Place,
+    groups: &'a [Group],
+    group: usize,
+    sheet: usize,
+    position: usize,
 }
 
 impl<'a> Iterator for Rest<'a> {
     type Item = Entry<'a>;
 
     fn next(&mut self) -> Option<Entry<'a>> {
-        let (at, position) = self.place;
-        let sheet = self.changes.sheets.get(at)?;
-        self.place = if position + 1 < sheet.len() { (at, position + 1) } else { (at + 1, 0) };
-        Some(sheet.entry(position))
+        loop {
+            match self.groups.get(self.group)?.sheets.get(self.sheet) {
+                Some((_, sheet)) if self.position < sheet.len() => {
+                    self.position += 1;
+                    return Some(sheet.entry(self.position - 1));
+                }
+                Some(_) => {
+                    self.sheet += 1;
+                    self.position = 0;
+                }
+                None => {
+                    self.group += 1;
+                    self.sheet = 0;
+                }
+            }
+        }
     }
 }
