@@ -376,6 +376,8 @@ class Scenario:
         unfinished = [seq for seq in latest if consumer.answers.get(seq, (0, "-NAK"))[1] == "-NAK"]
         if consumer.config["ack_policy"] == "all" and allowed("`ack_policy: all`"):
             unfinished = [seq for seq in unfinished if seq not in consumer.given_up(0)]
+            if self.config["retention"] == "interest":
+                unfinished = [seq for seq in unfinished if all(seq < failed for failed in consumer.given_up(0))]
         if not unfinished:
             return
 
