@@ -8,7 +8,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use sinew_core::Interval;
-use sinew_core::session::is_system_token;
+use sinew_topic::is_system_token;
 use sinew_wire::Refusal;
 
 use crate::packet::write::is_disallowed;

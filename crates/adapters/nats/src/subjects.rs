@@ -7,8 +7,7 @@
 use std::borrow::Cow;
 
 use ring::digest::{SHA256, digest};
-use sinew_core::session::is_system_token;
-use sinew_topic::{MAX_NAME_BYTES, fit_object_name};
+use sinew_topic::{MAX_NAME_BYTES, fit_object_name, is_system_token};
 
 const STAR: &str = "~2a~";
 const GREATER: &str = "~3e~";

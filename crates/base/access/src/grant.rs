@@ -49,7 +49,7 @@ pub(crate) fn grant(list: &List, line: usize, holder: Holder<'_>, client: Client
     let rules = sources.into_iter().flat_map(|(line, rules)| rules.patterns.iter().map(move |rule| (line, rule)));
     let mut rules: Vec<_> = rules.filter_map(|(line, rule)| Some((line, rule.for_client(values)?))).collect();
 
-    let respelled: Vec<_> = rules.iter().filter_map(|(line, rule)| Some((*line, rule.respelled()?))).collect();
+    let respelled: Vec<_> = rules.iter().flat_map(|(line, rule)| rule.respelled().map(|rule| (*line, rule))).collect();
     rules.extend(respelled);
 
     Ok(Grant::Rules { name: name.clone(), line, rules, terms })

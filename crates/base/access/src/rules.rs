@@ -125,13 +125,14 @@ impl Rule {
     }
 
     /// The same deny in Sinew's spelling. An allow has none, so that no signed list grants more than it did.
-    pub(crate) fn respelled(&self) -> Option<Self> {
-        let pattern = match (self.effect, self.verb) {
-            (Effect::Allow, _) => None,
-            (Effect::Deny, Verb::Manage | Verb::Consume) => spelling::bucket(self.pattern.as_str()),
-            (Effect::Deny, _) => spelling::keys(self.pattern.as_str()),
+    pub(crate) fn respelled(&self) -> impl Iterator<Item = Self> {
+        let text = self.pattern.as_str();
+        let patterns: Vec<_> = match (self.effect, self.verb) {
+            (Effect::Allow, _) => Vec::new(),
+            (Effect::Deny, Verb::Manage | Verb::Consume) => spelling::bucket(text).into_iter().collect(),
+            (Effect::Deny, _) => spelling::keys(text).into_iter().chain(spelling::escaped(text)).collect(),
         };
-        Some(Self { pattern: pattern?, ..*self })
+        patterns.into_iter().map(|pattern| Self { pattern, ..*self })
     }
 
     /// `value` gets a placeholder, and whether it is the first token.

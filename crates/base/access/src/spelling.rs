@@ -1,11 +1,23 @@
-//! NATS clients have other names for a bucket and its keys. Permissions are checked against Sinew's.
+//! NATS and MQTT clients have other names for some topics and streams. Permissions are checked against Sinew's.
 
-use sinew_topic::Pattern;
+use sinew_topic::{Pattern, is_system_token};
 use sinew_wire::stream::DEAD_LETTERS;
 
 /// `$kv.config.>` for `$KV.config.>`. `None` for a pattern that has no other spelling.
 pub(crate) fn keys(pattern: &str) -> Option<Pattern> {
     Pattern::parse(&format!("$kv.{}", pattern.strip_prefix("$KV.")?)).ok()
+}
+
+/// What the codecs of NATS and MQTT make of a pattern that starts with a `$` of the application's own.
+pub(crate) fn escaped(pattern: &str) -> Vec<Pattern> {
+    let Some(rest) = pattern.strip_prefix('$') else { return Vec::new() };
+    let dollars: &[&str] = match pattern.split('.').next().unwrap_or_default() {
+        "$JS" | "$KV" | "$O" => &[],
+        first if is_system_token(first) => &[],
+        "$SYS" => &["/24"],
+        _ => &["~24~", "/24"],
+    };
+    dollars.iter().filter_map(|dollar| Pattern::parse(&format!("{dollar}{rest}")).ok()).collect()
 }
 
 /// `config` for `KV_config`.

@@ -33,14 +33,6 @@ pub const MQTT_QOS: &str = "mqtt-qos";
 /// The headers that hold fields of an MQTT packet. NATS and HTTP clients do not see them.
 pub const MQTT_FIELDS: [&str; 3] = [MQTT_QOS, "mqtt-format", "mqtt-retain"];
 
-/// Whether Sinew gives a meaning to names with this first token. A codec escapes the `$` of any other, which makes the
-/// name an ordinary one.
-pub fn is_system_token(token: &str) -> bool {
-    const OPEN: [&str; 7] = ["$SRV", "$dead", "$demand", "$every", "$kv", "$queue", "$share"];
-    const INTERNAL: [&str; 7] = ["$history", "$inventory", "$live", "$mqtt", "$node", "$retained", "$store"];
-    OPEN.contains(&token) || INTERNAL.contains(&token)
-}
-
 /// One message from a client.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Publish<'a> {

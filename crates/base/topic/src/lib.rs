@@ -61,7 +61,7 @@ pub use pattern::Pattern;
 pub use relation::{covers, overlaps};
 pub use special::{
     ADVISORY_PREFIX, DEMAND_PREFIX, EVENTS_PREFIX, OBJECT_PREFIX, fit_object_name, inbox, is_inbox, is_internal,
-    is_read_only,
+    is_read_only, is_system_token,
 };
 pub use transform::Transform;
 pub use trie::PatternTrie;

@@ -67,6 +67,14 @@ pub fn is_inbox(name: &str) -> bool {
     inbox(name).is_some()
 }
 
+/// Whether Sinew gives a meaning to names with this first token. A codec escapes the `$` of any other, which makes the
+/// name an ordinary one.
+pub fn is_system_token(token: &str) -> bool {
+    const OPEN: [&str; 7] = ["$SRV", "$dead", "$demand", "$every", "$kv", "$queue", "$share"];
+    const INTERNAL: [&str; 7] = ["$history", "$inventory", "$live", "$mqtt", "$node", "$retained", "$store"];
+    OPEN.contains(&token) || INTERNAL.contains(&token)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
