@@ -59,7 +59,11 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
         let mut partial = Vec::new();
         for source in &sources {
             let name = source.name();
-            match import(client, source, log == archive.log(), output).await {
+            let imported = async {
+                check_copies(source, !flags.names.is_empty(), output)?;
+                import(client, source, log == archive.log(), output).await
+            };
+            match imported.await {
                 Ok(true) => continue,
                 Ok(false) => {}
                 Err(error) if stops_all(&error) => return Err(error.context(name.to_owned())),
@@ -147,6 +151,28 @@ fn stops_all(error: &anyhow::Error) -> bool {
                 | StreamError::Rejected(Rejection::Unavailable(_) | Rejection::DiskFull | Rejection::Store(_))
         )
     )
+}
+
+/// An import brings messages, but neither a stream's sources and transform nor how far they have got.
+fn check_copies(source: &Source<'_>, is_named: bool, output: Output) -> Result<()> {
+    let name = source.name();
+    let id = source.stream.id;
+
+    if source.archive.state(|state| state.source_states(id).is_some())? {
+        // Its origins are imported too, so it would get their messages twice.
+        ensure!(is_named, "it has a mirror, sources or a transform; name it to import its messages without those");
+        output.say_always(format_args!("note: the mirror, sources or transform of {name} are not imported"));
+    }
+
+    let is_origin = source
+        .archive
+        .state(|state| state.fed_streams().iter().any(|copy| state.origins(*copy).contains(&Some(id))))?;
+    if is_origin {
+        output.say_always(format_args!(
+            "note: the mirrors and sources of {name} take the imported messages for new ones"
+        ));
+    }
+    Ok(())
 }
 
 /// Returns whether all of the stream is here now.

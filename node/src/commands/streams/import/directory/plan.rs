@@ -29,10 +29,6 @@ pub(super) enum Fate {
 impl<'a> Plan<'a> {
     /// `is_same_log` holds for a backup of the realm's own store.
     pub(super) async fn open(client: &'a Client, source: &'a Source<'a>, is_same_log: bool) -> Result<Self> {
-        // Its origins are imported too, so it would get their messages twice.
-        let is_fed = source.archive.state(|state| state.source_states(source.stream.id).is_some())?;
-        ensure!(!is_fed, "a stream with a mirror, sources or a transform cannot be imported; declare it again");
-
         let target = match client.stream_details(source.name()).await {
             Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => create(client, &source.stream).await?,
             found => found?,
