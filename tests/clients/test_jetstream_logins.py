@@ -239,9 +239,10 @@ async def test_a_source_needs_to_read_its_origin_and_to_publish_its_result(login
     copy = f"{name}-copy"
     admin = await owner(login, "*", ">")
     await fill(admin, name, "ab")
-    reads = ("--subscribe", f"{name}.>")
+    reads = ("--manage", name, "--subscribe", f"{name}.>")
     writes = ("--publish", f"out.{name}.>")
-    assert await declare(*reads) == await declare(*writes) == await declare(*writes, "--subscribe", f"{name}.a") == 403
+    assert await declare(*writes, "--subscribe", f"{name}.>") == 403
+    assert await declare(*reads) == await declare(*writes, "--manage", name) == await declare(*writes, "--manage", name, "--subscribe", f"{name}.a") == 403
     for deny in (f"subscribe={name}.b", f"publish=out.{name}.b", f"publish=$JS.API.STREAM.MSG.GET.{name}"):
         assert await declare(*reads, *writes, "--deny", deny) == 403
     assert await declare(*reads, *writes) is None
@@ -260,3 +261,14 @@ async def test_a_source_needs_to_read_its_origin_and_to_publish_its_result(login
     renaming = {"name": f"{name}-own", "subject_transform": {"dest": "out.>"}}
     client = (await owner(login, f"{name}-own", f"{name}-own"))._nc
     assert (await request(client, f"STREAM.CREATE.{name}-own", renaming))["error"]["code"] == 403
+
+
+async def test_a_deny_holds_for_a_subject_whose_dollar_is_escaped(login: Connect) -> None:
+    free = await login("--publish", ">", "--subscribe", ">")
+    held = await login("--publish", ">", "--subscribe", ">", "--deny", "subscribe=$in.>", "--deny", "publish=$out.>")
+    for sender, receiver, denied in ((free, held, "$in.a"), (held, free, "$out.a")):
+        messages = await receiver.subscribe("*.a")
+        await flush(receiver)
+        await sender.publish(denied)
+        await sender.publish("$open.a")
+        assert (await messages.next_msg(PATIENCE)).subject == "$open.a"

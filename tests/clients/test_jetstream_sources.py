@@ -10,7 +10,7 @@ from nats.js import api
 from nats.js.errors import NoStreamResponseError
 
 from jetstream_support import Connect, JetStream, Mesh, becomes, cli, fill, finish, has_nothing, puller, refused, request, stored, take
-from nodes import PATIENCE, Nodes
+from nodes import PATIENCE, Nodes, sinew
 
 
 def source(origin: str, src: str = "", dest: str = "") -> api.StreamSource:
@@ -148,6 +148,30 @@ async def test_what_cannot_be_copied_is_refused(js: JetStream, name: str) -> Non
     ):
         error = (await request(js._nc, f"STREAM.CREATE.{name}", {"name": name, **settings}))["error"]
         assert error["err_code"] == err_code and word in error["description"], error
+
+
+async def test_an_origin_keeps_its_retention(js: JetStream, name: str) -> None:
+    await js.add_stream(name=f"{name}-copy", mirror=source(name))
+    with refused(10052, f"origin of {name}-copy"):
+        await fill(js, name, retention="workqueue")
+
+    await fill(js, name, "a")
+    with refused(10052, f"origin of {name}-copy"):
+        await js.update_stream(name=name, subjects=[f"{name}.>"], retention="interest")
+
+
+async def test_a_removed_copy_comes_back_from_a_backup_by_its_name(nodes: Nodes, jetstream: Connect) -> None:
+    node = nodes.node()
+    js = await jetstream(node)
+    await fill(js, "orders", "ab")
+    await js.add_stream(name="work", sources=[source("orders", "orders.*", "work.$1")])
+    await becomes(lambda: stored(js, "work"), 2)
+    sinew(nodes.home, "store", "backup", nodes.home / "backup", "--data-dir", nodes.home / "node0")
+
+    await js.delete_stream("work")
+    assert b"name it" in node.sinew("stream", "import", nodes.home / "backup", check=False).stdout
+    node.sinew("stream", "import", nodes.home / "backup", "work")
+    assert [(await js.get_msg("work", seq)).subject for seq in (1, 2)] == ["work.a", "work.b"]
 
 
 async def test_each_message_is_copied_once_through_crashes_of_the_leader(nodes: Nodes, jetstream: Connect) -> None:

@@ -135,7 +135,7 @@ operations! {
     Requeue = "requeue", "store a dead letter again, and remove it",
         [Read(Covered), Publish], READ;
     Source = "source", "make a stream the origin of a mirror or a source",
-        [Read(Whole)], READ;
+        [Manage, Read(Whole)], READ;
     Fill = "fill", "store the result of a mirror, a source or a transform",
         [PublishAll], &[];
     Copy = "copy", "copy a stream across an uplink",

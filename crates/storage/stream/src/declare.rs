@@ -84,6 +84,17 @@ impl State {
         }
     }
 
+    /// Fails if a stream copies this one, whose workers could then remove messages before they are copied.
+    pub(crate) fn check_not_origin(&self, alias: &str) -> Result<(), Rejection> {
+        match self.streams.values().find(|stream| stream.sources().iter().any(|source| source.origin == alias)) {
+            Some(copy) => refuse(format!(
+                "{alias} is the origin of {}, so it cannot have interest or workqueue retention",
+                copy.config.name
+            )),
+            None => Ok(()),
+        }
+    }
+
     fn check_origins(&self, alias: &str, feed: &Feed) -> Result<(), Rejection> {
         for source in &feed.sources {
             check_name(&source.origin)?;

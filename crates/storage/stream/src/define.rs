@@ -34,6 +34,9 @@ impl State {
         {
             return Err(Rejection::Invalid(format!("{name} cannot get another alias")));
         }
+        if rules.retention != Retention::Limits {
+            self.check_not_origin(&rules.alias)?;
+        }
         let is_taken = self.streams.values().any(|other| {
             if other.config.name == name {
                 !exists

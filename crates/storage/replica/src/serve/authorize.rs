@@ -195,8 +195,7 @@ impl<'a> Gate<'a> {
         for (source, route) in feed.sources.iter().zip(&routes.sources) {
             check_name(&source.origin)?;
             // The request's own subject does not name the origin, so the denies under `$JS.` are still to be checked.
-            Self::new(self.permit)
-                .check(Row::Source, Target { topics: &route.allowed, ..Target::stream(&source.origin) })?;
+            Self::new(self.permit).check(Row::Source, origin_of(&source.origin, &route.allowed))?;
             route.allowed.iter().try_for_each(|topics| fill(&routes.results(route, topics)))?;
         }
         Ok(())
@@ -204,7 +203,7 @@ impl<'a> Gate<'a> {
 
     /// Whether a source may copy these topics, and store them as `results`. Records nothing.
     pub(super) fn may_source(self, origin: &str, topics: &Pattern, results: &[Pattern]) -> bool {
-        self.allows(Row::Source, Target { topics: std::slice::from_ref(topics), ..Target::stream(origin) })
+        self.allows(Row::Source, origin_of(origin, std::slice::from_ref(topics)))
             && self.allows(Row::Fill, Target { topics: results, ..Target::REALM })
     }
 
@@ -249,4 +248,9 @@ fn target_of(consumer: &ConsumerRef) -> Target<'_> {
 
 fn check_topic(topic: &str) -> Result<(), Rejection> {
     validate_topic(topic).map(drop).map_err(|error| Rejection::Invalid(format!("invalid topic: {error}")))
+}
+
+/// A source names a bucket as NATS clients do.
+fn origin_of<'a>(alias: &'a str, topics: &'a [Pattern]) -> Target<'a> {
+    Target { topics, ..Target::stream(alias.strip_prefix("KV_").unwrap_or(alias)) }
 }
