@@ -112,7 +112,7 @@ fn errors_have_the_texts_that_clients_expect() {
         (&"a".repeat(4_098), "maximum control line exceeded'"),
         ("CONNECT {\"no_responders\":true}\r\n", "no responders requires headers support'"),
         ("SUB a. 1\r\n", "Invalid Subject'"),
-        ("SUB a\u{a0} q 1\r\n", "Permissions Violation for Subscription to \"a\u{a0}\" using queue \"q\": "),
+        ("SUB $every.x.a q 1\r\n", "Permissions Violation for Subscription to \"$every.x.a\" using queue \"q\": "),
         ("SUB $every.0.5s.a 1\r\n", "Permissions Violation for Subscription to \"$every.0.5s.a\": "),
         ("SUB $every.soon.a 1\r\n", "Permissions Violation for Subscription to \"$every.soon.a\": "),
         ("HPUB a 1 1\r\nx\r\n", "Permissions Violation for Publish to \"a\": "),

@@ -42,7 +42,10 @@ proptest! {
     fn an_unfiltered_subscription_matches_only_allowed_topics(deny in PATTERN, wanted in PATTERN) {
         let node = node(&format!("roles.local = {{ subscribe = ['*.>'], deny.subscribe = ['{deny}'] }}"));
         let (client, wanted) = (admit(&node, 1, Origin::Loopback)?, Pattern::parse(&wanted)?);
-        let safe = TOPICS.iter().all(|topic| !wanted.matches(topic) || client.may(Verb::Subscribe, topic));
+        // A deny also holds for the escape of a leading `$`.
+        let escaped = TOPICS.iter().filter_map(|topic| Some(format!("~24~{}", topic.strip_prefix('$')?)));
+        let mut topics = TOPICS.iter().cloned().chain(escaped);
+        let safe = topics.all(|topic| !wanted.matches(&topic) || client.may(Verb::Subscribe, &topic));
         prop_assert_eq!(client.needs_filter(&wanted), !safe);
         prop_assert_eq!(client.check_subscription(&wanted, true).allowed, safe);
     }
