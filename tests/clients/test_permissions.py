@@ -16,18 +16,18 @@ from realm_support import Login, start
 
 READS = "read get list-topics"
 WORKS = "consume ack add-consumer dismiss"
-MANAGES = "create update remove purge manage remove-consumer change-consumer"
+MANAGES = "create update remove purge manage remove-consumer change-consumer source"
 
 # The flags of each role, and all that it may do.
 ROLES = {
-    "writer": ("--publish t.> --call t.>", "publish clear call"),
+    "writer": ("--publish t.> --call t.>", "publish fill clear call"),
     "subscriber": ("--subscribe t.> --serve t.>", f"subscribe serve {READS} {WORKS}"),
     "watcher": ("--subscribe t.> --no-consume", f"subscribe {READS}"),
     "live": ("--subscribe t.> --no-read", "subscribe"),
     "worker": ("--consume *.work", "consume ack"),
-    "mender": ("--read t.> --read $dead.> --publish t.>", f"publish clear compare requeue {READS} {WORKS}"),
-    "team": ("--subscribe t.> --publish t.> --manage t-*", f"publish subscribe clear compare {READS} {WORKS} {MANAGES}"),
-    "core": ("--everything --deny publish=$JS.>", "publish subscribe call serve compare manage import store admin"),
+    "mender": ("--read t.> --read $dead.> --publish t.>", f"publish fill clear compare requeue {READS} {WORKS}"),
+    "team": ("--subscribe t.> --publish t.> --manage t-*", f"publish fill subscribe clear compare {READS} {WORKS} {MANAGES}"),
+    "core": ("--everything --deny publish=$JS.>", "publish fill subscribe call serve compare manage import store admin"),
 }
 
 
@@ -74,6 +74,9 @@ OPERATIONS = {
     "clear": ("@T.a", 'nats $JS.API.STREAM.PURGE.@S {"filter":"@T.a"}'),
     "manage": ("@S", "header Nats-Rollup=all"),
     "requeue": ("@T.a --topic $dead.@S.work", "cli queue requeue @S", "http POST /dead/@D/requeue"),
+    "source": ("@S --topic @T.>", 'nats $JS.API.STREAM.CREATE.@Sn {"name":"@Sn","mirror":{"name":"@S"}}'),
+    # It never comes alone. test_jetstream_logins.py declares a source without it.
+    "fill": ("@T.>",),
     "copy": ("@S", "cli stream set @S --to-hub"),
     # It takes a second store. The tests of the SDK send its operation.
     "import": ("@S",),
