@@ -127,12 +127,18 @@ def test_a_retained_value_keeps_its_time_to_live_between_different_clocks(nodes:
     wait_until(lambda: retained(hub) == retained(leaf) == [b"down", b"up"], "both have only the lasting values")
 
 
-def test_a_retained_value_survives_a_restart_after_the_clock_was_set(nodes: Nodes) -> None:
+def retain_a_year_ago(nodes: Nodes) -> tuple[Node, Path]:
+    """Returns the node, and the file that sets its clock."""
     clock = nodes.home / "clock"
     clock.write_text("-1y")
     node = nodes.node(listen=())
     restart(node, clock)
     node.sinew("pub", "state.door", "shut", "--retain", "--ttl=1h")
+    return node, clock
+
+
+def test_a_retained_value_survives_a_restart_after_the_clock_was_set(nodes: Nodes) -> None:
+    node, clock = retain_a_year_ago(nodes)
 
     clock.write_text("+0")
     wait_until(lambda: node.metric("sinew_clock_jumps_total"), "the clock is set")
@@ -141,11 +147,7 @@ def test_a_retained_value_survives_a_restart_after_the_clock_was_set(nodes: Node
 
 
 def test_a_retained_value_survives_a_crash_after_the_clock_was_set(nodes: Nodes) -> None:
-    clock = nodes.home / "clock"
-    clock.write_text("-1y")
-    node = nodes.node(listen=())
-    restart(node, clock)
-    node.sinew("pub", "state.door", "shut", "--retain", "--ttl=1h")
+    node, clock = retain_a_year_ago(nodes)
     wait_until(lambda: list(nodes.home.rglob("retained")), "the value is saved")
     [file] = nodes.home.rglob("retained")
     saved = file.read_bytes()
