@@ -187,8 +187,34 @@ def test_a_new_node_acknowledges_nothing_while_the_store_has_no_leader(nodes):
     wait_until(lambda: first.metric("sinew_peers") == 0, "the others count as lost")
 
     new = nodes.node("--bootstrap", first.ready["mesh"][0])
+    wait_until(lambda: new.metric("sinew_peers") == 1, "it has joined")
     published = new.sinew("pub", "meters.1", "x", "--level", "acked", check=False)
     assert published.returncode != 0 and new.metric("sinew_store_waiting_bytes") > 0
+
+
+@pytest.mark.parametrize("end", ["kill", "stop"])
+def test_a_new_node_learns_the_stored_topics_from_a_node_without_a_replica(nodes, mqtt, end):
+    store = nodes.node()
+    edge = nodes.node("--bootstrap", store.ready["mesh"][0], "--set", "store.replica=never")
+    edge.settle()
+    store.sinew("stream", "create", "first")
+    # The store ends before the edge has asked it again.
+    store.sinew("stream", "create", "meters")
+    getattr(store, end)()
+    wait_until(lambda: edge.metric("sinew_peers") == 0, "the store is gone")
+
+    new = nodes.node("--bootstrap", edge.ready["mesh"][0])
+    wait_until(lambda: new.metric("sinew_peers") == 1, "it has joined")
+    device = mqtt(new, V3)
+    device.paho.publish("meters/1", "mqtt", qos=1)
+    assert post(new, "meters.1?timeout=300ms", "http") == 504
+    assert post(edge, "meters.1?timeout=300ms", "edge") == 504
+    assert post(new, "weather") == 200
+    assert device.answers.empty()
+
+    store.start("--bootstrap", edge.ready["mesh"][0])
+    device.answer()
+    wait_until(lambda: sorted(payloads(store)) == ["edge", "http", "mqtt"], "all are stored")
 
 
 def test_a_stream_can_opt_out_and_in_again(nodes, mqtt):

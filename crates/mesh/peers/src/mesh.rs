@@ -24,7 +24,7 @@ use crate::realm::context::Context;
 use crate::realm::counters::{MeshCounters, counted, held};
 use crate::realm::driver::{ClientAddresses, Command, Driver};
 use crate::realm::info::{Blocked, LostPeer, PeerInfo, PoolInfo, Settled};
-use crate::realm::join::Join;
+use crate::realm::join::{JOIN_TIMEOUT, Join};
 use crate::realm::tags::{self, Tagged};
 
 /// Capacity of the membership task's command queue. Senders wait when it is full.
@@ -98,10 +98,15 @@ impl Mesh {
     }
 
     /// Waits until this node has the subscriptions and services of the nodes that it expects: those of its seeds, its
-    /// invite and its last run. Returns at the latest once it has searched for `limit`, or [`crate::JOIN_TIMEOUT`].
-    /// Cancel safe.
+    /// invite and its last run. Returns at the latest once it has searched for [`JOIN_TIMEOUT`], or for `limit` unless
+    /// it is just meeting its first node. Cancel safe.
     pub async fn joined(&self, limit: Duration) {
         self.join.clone().wait(limit).await;
+
+        // On a slow path the greeting takes seconds. Meanwhile messages for streams would be acknowledged and not stored.
+        if self.peer_count() == 0 && self.context.overlay.status().connections > 0 {
+            self.join.clone().wait(JOIN_TIMEOUT).await;
+        }
     }
 
     /// The heartbeat of the membership task.

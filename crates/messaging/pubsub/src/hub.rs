@@ -25,7 +25,7 @@ use crate::interest::InterestFeed;
 use crate::node::Remote;
 use crate::persistent::table::Persistence;
 use crate::retained::local::RetainedTotals;
-use crate::route::Route;
+use crate::route::{Interested, Route};
 use crate::route_cache::RouteTotals;
 use crate::run::Origin;
 use crate::shard::{LockedRoute, Shard};
@@ -69,6 +69,8 @@ pub(crate) struct Hub {
     pub(crate) sightings: Sightings,
     pub(crate) intake: Intake,
     pub(crate) blocking_changed: Notify,
+    /// The marks among the other nodes' patterns, by their keys in the shards.
+    pub(crate) marks: Mutex<HashMap<u64, Interested>>,
     pub(crate) suspended: Mutex<Suspended>,
     /// The local members of queue groups, by the address of their `ClientState` and their key.
     pub(crate) group_members: Mutex<BTreeMap<(usize, u64), Arc<Subscription>>>,
@@ -165,6 +167,7 @@ impl PubSub {
             interest: InterestFeed::default(),
             sightings: Sightings::default(),
             blocking_changed: Notify::new(),
+            marks: Mutex::default(),
             suspended: Mutex::new(Suspended { subscriptions: LruCache::unbounded(), has_sweeper: false }),
             group_members: Mutex::default(),
         }))

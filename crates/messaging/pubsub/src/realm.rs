@@ -15,7 +15,7 @@ use crate::node::Remote;
 use crate::overlooked::Overlooked;
 use crate::reach::NodeInterest;
 use crate::route::Interested;
-use crate::stored::capture::Mark;
+use crate::stored::capture::{Acknowledge, Mark};
 use crate::stored::intake::Intake;
 use crate::stored::topics::StoredTopics;
 use crate::subscription::spec::Owner;
@@ -74,12 +74,17 @@ impl PubSub {
         };
         let mark = Mark::pattern(announced).map(|_| Mark::decode(&interest));
         let interested = Interested { remote: Arc::clone(remote), pattern, interest: Arc::new(interest), owner, mark };
+        if mark.is_some() {
+            self.0.marks.lock().insert(key, interested.clone());
+        }
         self.0.shards_of(&interested.pattern).iter().for_each(|shard| notify_if(shard.set_interest(key, &interested)));
         true
     }
 
     /// Returns whether the interest included a subscription with policy `block`.
     fn remove_interest(&self, key: u64, announced: &Pattern) -> bool {
+        self.0.marks.lock().remove(&key);
+
         let (pattern, owner) = from_announced(announced);
         if let Some((inbox, owner)) = sinew_topic::inbox(pattern.as_str()).zip(owner) {
             self.0.inboxes.release(inbox, owner, Place::Elsewhere);
@@ -91,6 +96,14 @@ impl PubSub {
     /// the streams change. Only one task may wait. Cancel safe.
     pub async fn remote_blocking_changed(&self) {
         self.0.blocking_changed.notified().await;
+    }
+
+    /// The patterns that other nodes have marked as stored. A node that is away counts until another is the `leader`.
+    pub fn marked_patterns(&self, leader: Option<PeerId>) -> Vec<(Pattern, Acknowledge)> {
+        let counts = |remote: &Remote| !remote.is_away() || leader.is_none_or(|leader| leader == remote.node());
+        let marks = self.0.marks.lock();
+        let wanted = marks.values().filter(|marked| counts(&marked.remote));
+        wanted.filter_map(|marked| Some((marked.pattern.clone(), marked.mark?.acknowledge))).collect()
     }
 
     /// Replaces the topics that streams store. Applies to all later messages.

@@ -116,21 +116,29 @@ impl Log {
         }
     }
 
-    /// Whether another node has a replica, or had one when it was last seen.
-    pub(crate) fn has_other_replicas(&self) -> bool {
-        !self.shared.other_replicas().is_empty()
+    /// Whether another node has a replica, or had one when this node or a member last saw it.
+    pub(crate) fn is_elsewhere(&self) -> bool {
+        let verdict = self.shared.verdict();
+        !verdict.replicas.is_empty() || verdict.last_on.is_some()
     }
 
-    /// The other nodes that have a replica and are up.
-    pub(crate) fn other_replicas_up(&self) -> Vec<PeerId> {
-        self.shared.other_replicas().into_iter().filter(|(peer, _)| peer.up).map(|(peer, _)| peer.node).collect()
+    /// The members that are up and can name the stored topics. Those that have or remember the log come first.
+    pub(crate) fn informants(&self) -> Vec<PeerId> {
+        let replicas = self.shared.other_replicas();
+        let is_replica = |node| replicas.iter().any(|(peer, _)| peer.node == node);
+        let tags = self.shared.tags();
+
+        let mut peers = self.shared.peers();
+        peers.retain(|peer| peer.up && (is_replica(peer.node) || !self.lacks(peer.node, Features::PLAIN_WRITES)));
+        peers.sort_by_cached_key(|peer| (!is_replica(peer.node), tags.notice_of(peer).is_none()));
+        peers.into_iter().map(|peer| peer.node).collect()
     }
 
-    /// Waits until [`Log::has_other_replicas`]. Cancel safe.
-    pub(crate) async fn other_replica_found(&self) {
+    /// Waits until [`Log::is_elsewhere`]. Cancel safe.
+    pub(crate) async fn found_elsewhere(&self) {
         let Some(network) = &self.shared.network else { return std::future::pending().await };
         let mut changes = network.changes();
-        while !self.has_other_replicas() {
+        while !self.is_elsewhere() {
             if changes.changed().await.is_err() {
                 return std::future::pending().await;
             }

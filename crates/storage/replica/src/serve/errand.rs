@@ -37,6 +37,10 @@ pub(super) enum Errand {
     },
     /// See [`sinew_stream::State::subjects`].
     Subjects(List),
+    /// Any node answers it, also without a replica. The entries of its answer are a page of patterns.
+    KnownTopics {
+        after: String,
+    },
 }
 
 impl Errand {
@@ -61,6 +65,7 @@ impl Errand {
             | Self::Ages { .. }
             | Self::Sources { .. }
             | Self::Subjects(_)
+            | Self::KnownTopics { .. }
             | Self::Vitals { .. } => {
                 return None;
             }

@@ -13,6 +13,7 @@ use sinew_wire::{Features, MAX_PAYLOAD};
 
 use super::capture::{Capture, Settle};
 use super::errand::{Answer, Errand, Reply, answer_queue};
+use super::known_topics::KnownTopics;
 use super::large;
 use super::local::Local;
 use super::pull::Pulls;
@@ -43,13 +44,16 @@ pub(super) struct Executor {
     pub(super) local: Arc<Local>,
     pulls: Arc<Pulls>,
     pub(super) capture: Capture,
+    pub(super) topics: Arc<KnownTopics>,
     pubsub: PubSub,
     mesh: Option<Box<dyn Settle>>,
 }
 
 impl Executor {
     pub(super) fn new(local: Arc<Local>, pubsub: PubSub, mesh: Option<Box<dyn Settle>>) -> Self {
-        Self { capture: Capture::new(Arc::clone(&local), pubsub.clone()), pubsub, local, pulls: Arc::default(), mesh }
+        let capture = Capture::new(Arc::clone(&local), pubsub.clone());
+        let topics = Arc::new(KnownTopics::load(Arc::clone(&local), pubsub.clone()));
+        Self { capture, topics, pubsub, local, pulls: Arc::default(), mesh }
     }
 
     pub(super) async fn settle(&self) {
@@ -92,6 +96,7 @@ impl Executor {
             Errand::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
             Errand::Catalog { known, offset } => return reply.spawn(Arc::clone(&self.local).catalog(known, offset)),
             Errand::Subjects(list) => return reply.spawn(Arc::clone(&self.local).subjects(list)),
+            Errand::KnownTopics { after } => return reply.send(self.topics.page(&after)),
             Errand::Sources { stream_id } => {
                 return reply.send(self.local.source_states(stream_id).unwrap_or_else(Answer::from));
             }

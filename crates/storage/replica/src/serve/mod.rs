@@ -22,6 +22,7 @@ mod copy_health;
 mod errand;
 mod execute;
 mod failures;
+mod known_topics;
 mod lanes;
 mod large;
 mod local;

@@ -77,6 +77,7 @@ impl Router {
         let (is_here, target) = match &errand {
             Errand::Propose(_) | Errand::Take(..) | Errand::Ages { .. } => (local.is_leading(), Target::Leader),
             Errand::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
+            Errand::KnownTopics { .. } => (true, Target::AnyReplica),
             Errand::Read(_)
             | Errand::Catalog { .. }
             | Errand::Sources { .. }
@@ -102,9 +103,11 @@ fn needed_by(errand: &Errand) -> Features {
         Errand::Read(request) => request.needs(),
         Errand::Propose(item) => item.needs(),
         Errand::Take(..) | Errand::Catalog { .. } => Features::STREAM_RULES,
-        Errand::Ages { .. } | Errand::Sources { .. } | Errand::Subjects(_) | Errand::Vitals { .. } => {
-            Features::PLAIN_WRITES
-        }
+        Errand::Ages { .. }
+        | Errand::Sources { .. }
+        | Errand::Subjects(_)
+        | Errand::KnownTopics { .. }
+        | Errand::Vitals { .. } => Features::PLAIN_WRITES,
     }
 }
 

@@ -57,7 +57,7 @@ impl Streams {
         let local = Arc::clone(&executor.local);
         tokio::spawn(stopped.clone().run_until_cancelled_owned(orphans::run(Arc::clone(&local))));
         tokio::spawn(stopped.clone().run_until_cancelled_owned(sources::run(Arc::clone(&local))));
-        let tracker = Arc::new(TopicTracker::new(Arc::clone(&local), pubsub.clone()));
+        let tracker = Arc::new(TopicTracker::new(Arc::clone(&local), pubsub.clone(), Arc::clone(&executor.topics)));
 
         let router = Router::start(executor, &stopped);
         let context =
@@ -75,7 +75,7 @@ impl Streams {
         tokio::spawn(self.context.stopped.clone().run_until_cancelled_owned(Arc::clone(&self.tracker).run()));
     }
 
-    /// Waits until [`Streams::open`] has returned, and a new node has asked the replicas that it sees for their topics.
+    /// Waits until [`Streams::open`] has returned, and a new node has asked other members for the stored topics.
     /// What a client published before that would miss its stream. Cancel safe.
     pub async fn opened(&self) {
         self.opened.cancelled().await;

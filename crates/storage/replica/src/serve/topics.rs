@@ -1,63 +1,54 @@
-//! Keeps pub/sub informed of the streams' topics, so that the publisher's node knows what to store.
-//!
-//! Any replica's word adds a pattern, but only a current one's removes it. A pattern too many costs a needless write,
-//! and one too few loses messages.
+//! Learns the streams' topics, so that the publisher's node knows what to store.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use sinew_pubsub::{Leader, PubSub, StoredTopics};
-use sinew_topic::Pattern;
+use sinew_pubsub::PubSub;
 use sinew_wire::stream::{self, DEAD_LETTERS, List, Request, Response, StreamConfig};
-use sinew_wire::{Features, PeerId};
-use tokio::sync::watch;
+use sinew_wire::{Features, PeerId, codec};
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::errand::Errand;
 use super::execute::channel_message;
+use super::known_topics::KnownTopics;
 use super::local::Local;
-use super::topics_file::{self, Patterns, acknowledge};
+use super::topics_file::{self, Patterns};
 use crate::error::{LogError, Result};
 use crate::shared::LogConfig;
 
 /// The least pause between two requests to the leader. Each pattern adds a millisecond, because all are sent each time.
 const PAUSE: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(2);
-/// How long the clients of a new node wait for replicas that are up and do not answer.
+/// A node that starts asks other members only if the leader takes longer than this.
+const PREFER_LEADER: Duration = Duration::from_millis(200);
+/// How many members it asks. Any one of them may be new too.
+const INFORMANTS: usize = 8;
+/// How long the clients of a new node wait for members that are up and do not answer.
 const FIRST_ANSWER: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub(super) struct TopicTracker {
     local: Arc<Local>,
     pubsub: PubSub,
-    known: watch::Sender<Known>,
+    known: Arc<KnownTopics>,
+    /// Cancelled when clients need not wait.
     introduced: CancellationToken,
-}
-
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Known {
-    patterns: Patterns,
-    leader: Option<PeerId>,
+    /// Cancelled when a current replica has named the topics.
+    confirmed: CancellationToken,
 }
 
 impl TopicTracker {
-    /// Starts with the topics in the data directory.
-    pub(super) fn new(local: Arc<Local>, pubsub: PubSub) -> Self {
-        let LogConfig { data_dir, realm, .. } = local.log.config();
-        let saved = data_dir.as_ref().map(|path| topics_file::load(path, realm)).unwrap_or_default();
-
-        let tracker = Self { local, pubsub, known: watch::Sender::default(), introduced: CancellationToken::new() };
-        tracker.replace(saved, None);
-        tracker
+    pub(super) fn new(local: Arc<Local>, pubsub: PubSub, known: Arc<KnownTopics>) -> Self {
+        Self { local, pubsub, known, introduced: CancellationToken::new(), confirmed: CancellationToken::new() }
     }
 
     /// Call it once the log has started, which until then seems not to exist. Never returns.
     pub(super) fn run(self: Arc<Self>) -> impl Future<Output = ()> {
-        let saved = self.known.borrow().patterns.clone();
+        let saved = self.known.get().patterns.clone();
         self.read_replica();
         async move {
             tokio::join!(self.introduce(), self.follow(), self.keep_saved(saved));
@@ -66,12 +57,12 @@ impl TopicTracker {
 
     /// Waits while this node sees a log of whose streams it has never heard. Cancel safe.
     pub(super) async fn introduced(&self) {
-        if !self.introduced.is_cancelled() && self.local.log.has_other_replicas() {
+        if !self.introduced.is_cancelled() && self.local.log.is_elsewhere() {
             self.introduced.cancelled().await;
         }
     }
 
-    /// Gets a new node's first patterns from any replica, because there may be no leader now.
+    /// Gets the first patterns from other members, because no leader or replica may be up.
     async fn introduce(&self) {
         let _done = self.introduced.clone().drop_guard();
         if self.local.has_replica() {
@@ -79,29 +70,59 @@ impl TopicTracker {
         }
 
         let ask = async {
-            let log = &self.local.log;
-            log.other_replica_found().await;
+            self.local.log.found_elsewhere().await;
+            sleep(PREFER_LEADER).await;
 
-            let answers: FuturesUnordered<_> =
-                log.other_replicas_up().into_iter().map(|node| self.ask(node, true)).collect();
-            let take = answers.for_each(|answer| {
-                let knows_none = self.known.borrow().patterns.is_empty();
-                if knows_none && let Ok(patterns) = answer {
-                    let leader = self.known.borrow().leader;
-                    self.replace(patterns, leader);
-                }
-                std::future::ready(())
-            });
-            if timeout(FIRST_ANSWER, take).await.is_err() {
-                tracing::warn!("clients no longer wait for the replicas to name the stored topics");
+            let mut pause = PAUSE;
+            while !self.ask_members().await {
+                sleep(pause).await;
+                pause = RETRY.min(pause * 2);
             }
         };
-
-        let mut known = self.known.subscribe();
+        let admit_clients = async {
+            let _never_closed = self.known.changes().wait_for(|known| !known.patterns.is_empty()).await.is_ok();
+            self.introduced.cancel();
+            std::future::pending().await
+        };
         tokio::select! {
+            biased;
+            () = self.confirmed.cancelled() => {}
+            () = admit_clients => {}
             () = ask => {}
-            _ = async { known.wait_for(|known| !known.patterns.is_empty()).await.is_ok() } => {}
         }
+    }
+
+    /// Returns whether any has answered. Afterwards clients no longer wait.
+    async fn ask_members(&self) -> bool {
+        let _done = self.introduced.clone().drop_guard();
+        let members = self.local.log.informants().into_iter().take(INFORMANTS);
+        let mut answers: FuturesUnordered<_> = members.map(|node| self.ask(node, true)).collect();
+        if answers.is_empty() {
+            return false;
+        }
+
+        let mut has_answer = false;
+        let take = async {
+            while let Some(answer) = answers.next().await {
+                has_answer |= answer.is_ok();
+                self.known.add(answer.unwrap_or_default());
+            }
+        };
+        let _some_are_silent = timeout(FIRST_ANSWER, take).await;
+
+        let in_doubt = !has_answer && self.local.log.is_elsewhere() && self.known.get().patterns.is_empty();
+        if in_doubt && !self.introduced.is_cancelled() {
+            tracing::warn!(
+                "no member has named the stored topics; until one does, all acknowledgements wait for the store"
+            );
+        }
+        self.known.set_in_doubt(in_doubt);
+        has_answer
+    }
+
+    fn confirm(&self, patterns: Patterns, leader: Option<PeerId>) {
+        self.known.replace(patterns, leader);
+        self.confirmed.cancel();
     }
 
     async fn follow(&self) {
@@ -113,7 +134,7 @@ impl TopicTracker {
                 _ = changes.changed() => {}
                 () = self.follow_leader(), if !has_replica => {}
                 current = self.local.log.read_index(), if has_replica && !is_exact => match current {
-                    Ok(()) => self.replace(self.replica_patterns(), self.leader()),
+                    Ok(()) => self.confirm(self.replica_patterns(), self.leader()),
                     Err(_) => sleep(PAUSE).await,
                 },
             }
@@ -125,12 +146,17 @@ impl TopicTracker {
         let was_leading = self.local.is_leading();
         let patterns = self.replica_patterns();
         if was_leading && self.local.is_leading() {
-            self.replace(patterns, self.leader());
+            self.confirm(patterns, self.leader());
             return true;
         }
 
-        self.add(&patterns, self.leader());
-        self.known.borrow().patterns == patterns
+        let leader = self.leader();
+        self.known.add(patterns.clone());
+        self.known.set_leader(leader);
+        if leader.is_none() {
+            self.known.add_announced();
+        }
+        self.known.get().patterns == patterns
     }
 
     fn replica_patterns(&self) -> Patterns {
@@ -145,28 +171,49 @@ impl TopicTracker {
         self.local.view.borrow().leader
     }
 
-    /// Asks again whenever a leader may have changed its subscriptions. Never returns.
+    /// Never returns.
     async fn follow_leader(&self) {
+        let changed = Notify::new();
+        tokio::join!(self.follow_announcements(&changed), self.keep_asking(&changed));
+    }
+
+    /// Takes new patterns at once, because the leader may stop before it is asked.
+    async fn follow_announcements(&self, changed: &Notify) {
+        loop {
+            self.pubsub.remote_blocking_changed().await;
+            self.known.add_announced();
+            changed.notify_one();
+
+            // Each round visits all patterns.
+            let patterns = self.known.get().patterns.len();
+            sleep(Duration::from_micros(10 * patterns as u64)).await;
+        }
+    }
+
+    /// Asks again whenever a leader may have changed its subscriptions.
+    async fn keep_asking(&self, changed: &Notify) {
         loop {
             let retries = match self.ask_leader().await {
                 Ok(()) => false,
                 Err(LogError::NoLog) => {
-                    self.replace(Patterns::new(), None);
-                    self.local.log.other_replica_found().await;
+                    self.known.replace(Patterns::new(), None);
+                    self.local.log.found_elsewhere().await;
+                    self.known.add_announced();
                     self.local.topics_learned.send_replace(());
                     continue;
                 }
                 Err(_) => {
                     let stale = async { self.ask(self.local.log.any_replica().await?, true).await };
-                    self.add(&stale.await.unwrap_or_default(), None);
+                    self.known.add(stale.await.unwrap_or_default());
+                    self.known.set_leader(None);
                     true
                 }
             };
 
-            let patterns = self.known.borrow().patterns.len();
+            let patterns = self.known.get().patterns.len();
             sleep(PAUSE + Duration::from_millis(patterns as u64)).await;
             tokio::select! {
-                () = self.pubsub.remote_blocking_changed() => {}
+                () = changed.notified() => {}
                 () = sleep(RETRY), if retries => {}
             }
             self.local.topics_learned.send_replace(());
@@ -175,12 +222,15 @@ impl TopicTracker {
 
     async fn ask_leader(&self) -> Result<()> {
         let log = &self.local.log;
-        if !log.has_other_replicas() && self.known.borrow().patterns.is_empty() {
+        if !log.is_elsewhere() && self.known.get().patterns.is_empty() {
             return Err(LogError::NoLog);
         }
 
         let leader = log.leader().await?;
-        self.replace(self.ask(leader, false).await?, Some(leader));
+        self.confirm(self.ask(leader, false).await?, Some(leader));
+
+        // The announcement of a newer stream may have overtaken the answer.
+        self.known.add_announced();
         Ok(())
     }
 
@@ -196,12 +246,11 @@ impl TopicTracker {
         let mut next = Some(String::new());
         while let Some(after) = next {
             let list = List { after, stale, ..List::default() };
-            let errand = match stale || log.lacks(node, Features::STREAM_RULES) {
-                true => Errand::Read(Request::List(list)),
-                false if log.lacks(node, Features::PLAIN_WRITES) => {
-                    Errand::Read(Request::StreamDetails { list, gaps: false })
-                }
-                false => Errand::Subjects(list),
+            let errand = match (log.lacks(node, Features::PLAIN_WRITES), stale) {
+                (false, true) => Errand::KnownTopics { after: list.after },
+                (false, false) => Errand::Subjects(list),
+                _ if stale || log.lacks(node, Features::STREAM_RULES) => Errand::Read(Request::List(list)),
+                _ => Errand::Read(Request::StreamDetails { list, gaps: false }),
             };
             channel.send_bytes(channel_message(0, &errand, &[])).await?;
 
@@ -216,44 +265,24 @@ impl TopicTracker {
                     }
                     more
                 }
+                Ok((_, Response::Done, entries)) => {
+                    let page: Patterns = codec::decode(entries).map_err(LogError::unavailable)?;
+                    let last = page.keys().next_back().cloned();
+                    patterns.extend(page);
+                    last
+                }
                 _ => return Err(LogError::NotLeader),
             };
         }
         Ok(patterns)
     }
 
-    fn add(&self, patterns: &Patterns, leader: Option<PeerId>) {
-        let mut all = patterns.clone();
-        all.extend(self.known.borrow().patterns.clone());
-        self.replace(all, leader);
-    }
-
-    fn replace(&self, patterns: Patterns, leader: Option<PeerId>) {
-        // Each change makes all routes stale.
-        let known = Known { patterns, leader };
-        if known == *self.known.borrow() {
-            return;
-        }
-
-        let parse = |(pattern, no_ack): (&String, &bool)| Some((Pattern::parse(pattern).ok()?, acknowledge(*no_ack)));
-        let leader = match leader {
-            Some(node) if self.local.log.lacks(node, Features::PLAIN_WRITES) => Leader::Older(node),
-            Some(_) => Leader::Current,
-            None => Leader::Unknown,
-        };
-        self.pubsub.set_stored_topics(StoredTopics::new(known.patterns.iter().filter_map(parse), leader));
-
-        self.local.metrics.patterns.store(known.patterns.len() as u64, Ordering::Relaxed);
-        self.known.send_replace(known);
-        self.local.topics_learned.send_replace(());
-    }
-
     async fn keep_saved(&self, mut saved: Patterns) {
         let LogConfig { data_dir: Some(data_dir), realm, .. } = self.local.log.config() else { return };
-        let mut changes = self.known.subscribe();
+        let mut changes = self.known.changes();
         let mut has_failed = false;
         while changes.wait_for(|known| known.patterns != saved).await.is_ok() {
-            let patterns = self.known.borrow().patterns.clone();
+            let patterns = self.known.get().patterns.clone();
             let save = {
                 let data_dir = data_dir.clone();
                 let realm = realm.clone();
