@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::clock;
+
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use sinew_core::Budget;
@@ -242,7 +244,7 @@ impl CallQueue {
     /// [heard](CallQueue::heard) again. If the peer is dead, the unwritten requests are then known not to have been
     /// executed.
     pub fn guard(&self, after: Duration) {
-        let guard = Guard { after, heard: Instant::now(), held: false };
+        let guard = Guard { after, heard: clock::now(), held: false };
         self.state.lock().guard = Some(guard);
     }
 
@@ -349,7 +351,7 @@ impl State {
     fn is_held(&mut self) -> bool {
         match &mut self.guard {
             Some(guard) if self.bytes > 0 => {
-                guard.held |= guard.heard.elapsed() > guard.after;
+                guard.held |= clock::since(guard.heard) > guard.after;
                 guard.held
             }
             _ => false,

@@ -5,6 +5,7 @@ use sinew_wire::Frame;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::clock;
 use crate::end::End;
 
 /// How long the last frames and the goodbye may take.
@@ -96,7 +97,7 @@ impl Connection {
                     break;
                 }
             }
-            self.backlog = now.elapsed() >= TIME_SLICE;
+            self.backlog = clock::since(now) >= TIME_SLICE;
         }
         Ok(())
     }
@@ -125,7 +126,7 @@ impl Connection {
     pub async fn read_to_end(&mut self, handler: &mut impl Handler, limit: Duration) -> Option<End> {
         let reading = async {
             while let Ok(Fill::Frames) = self.reader.fill().await {
-                if let Err(end) = self.dispatch(handler, Instant::now()) {
+                if let Err(end) = self.dispatch(handler, clock::now()) {
                     return Some(end);
                 }
                 self.yield_now().await;

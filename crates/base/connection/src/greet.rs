@@ -6,6 +6,7 @@ use sinew_wire::round_trip::{RoundTrip, patience};
 use sinew_wire::{Control, Frame, FrameKind, Goodbye, Hello, MeshControl, PeerId, Refusal, encode_control};
 use tokio::time::timeout;
 
+use crate::clock;
 use crate::end::End;
 
 /// A new link, while the hello and its answers are exchanged one frame at a time.
@@ -50,7 +51,7 @@ impl Greeting {
     pub async fn send(&mut self, encode: impl FnOnce(&mut BytesMut)) -> Result<(), End> {
         let mut frame = BytesMut::new();
         encode(&mut frame);
-        self.sent = Some(Instant::now());
+        self.sent = Some(clock::now());
         let sent = timeout(self.timeout, self.writer.send(&mut vec![frame.freeze()])).await;
         Ok(sent.map_err(|_| End::Silent(self.timeout))??)
     }
@@ -87,7 +88,7 @@ impl Greeting {
     pub async fn read_frame(&mut self) -> Result<Option<Frame<'_>>, LinkError> {
         let filled = self.reader.fill().await?;
         if let Some(sent) = self.sent.take() {
-            self.round_trip.measured(sent.elapsed());
+            self.round_trip.measured(clock::since(sent));
         }
         if filled == Fill::Frames { self.reader.next_frame() } else { Ok(None) }
     }

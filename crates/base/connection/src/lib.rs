@@ -11,6 +11,7 @@
 
 mod call_queue;
 mod channel;
+pub mod clock;
 mod driver;
 mod end;
 mod greet;

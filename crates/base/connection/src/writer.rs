@@ -9,6 +9,7 @@ use sinew_wire::call::{Reply, Status};
 use sinew_wire::{HEADER_LEN, Limit, Refusal};
 
 use crate::call_queue::CallQueue;
+use crate::clock;
 use crate::end::End;
 use crate::outgoing::{Next, Outgoing, WriteBatch};
 
@@ -49,7 +50,7 @@ pub async fn write(
     let mut held = false;
     let mut busy_since = None;
     loop {
-        let now = Instant::now();
+        let now = clock::now();
         if now.saturating_duration_since(*busy_since.get_or_insert(now)) >= WRITE_SLICE {
             busy_since = None;
             tokio::task::yield_now().await;

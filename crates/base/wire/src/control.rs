@@ -449,6 +449,9 @@ impl Features {
     /// Mixed runs: the topic field of a publish, deliver or forward frame may list a topic for each message.
     pub const MIXED_RUNS: Self = Self(1 << 32);
 
+    /// A node that serves its copy of the catalog of streams, and says so if it has none.
+    pub const CATALOG: Self = Self(1 << 33);
+
     /// All features of this version.
     pub const OURS: Self = Self::LZ4
         .with(Self::LIMITS)

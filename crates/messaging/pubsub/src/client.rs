@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use sinew_access::{Permit, Reason, Replies, Verb};
-use sinew_connection::Outgoing;
+use sinew_connection::{Outgoing, clock};
 use sinew_core::Batch;
 use sinew_topic::{Pattern, covers, overlaps};
 use sinew_wire::Features;
@@ -133,7 +133,7 @@ impl ClientState {
     /// counted. With 0 messages, this only asks about the next one.
     pub fn answer(&self, address: &str, messages: u64) -> bool {
         let Some(limits) = self.replies().filter(|_| self.lacks_allow(address)) else { return false };
-        self.requests.lock().as_mut().is_some_and(|open| open.answer(address, messages, limits, Instant::now()))
+        self.requests.lock().as_mut().is_some_and(|open| open.answer(address, messages, limits, clock::now()))
     }
 
     /// A request stands in for an allow, but lifts no deny.

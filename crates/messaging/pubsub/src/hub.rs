@@ -9,6 +9,7 @@ use std::time::Instant;
 use hashbrown::{DefaultHashBuilder, HashMap};
 use lru::LruCache;
 use parking_lot::{Mutex, RwLock};
+use sinew_connection::clock;
 use sinew_core::{Budget, Interval};
 use sinew_observe::{CacheCounters, Metrics, Pulse};
 use sinew_topic::{Pattern, Topic};
@@ -145,7 +146,7 @@ impl PubSub {
                 access: OnceLock::new(),
             }),
             shards,
-            started: Instant::now(),
+            started: clock::now(),
             retained,
             persistence,
             dedup,

@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use hashbrown::HashMap;
 use parking_lot::{Mutex, MutexGuard};
-use sinew_connection::{Outgoing, Source, WriteBatch};
+use sinew_connection::{Outgoing, Source, WriteBatch, clock};
 use sinew_core::{Batch, Limits, Overgranted};
 use sinew_observe::DropReason;
 use sinew_topic::Pattern;
@@ -111,7 +111,7 @@ impl Remote {
             queue: NodeQueue::new(limits),
             backlog: Backlog::default(),
             link: None,
-            met: Instant::now(),
+            met: clock::now(),
             in_flight: InFlight::default(),
             controls: VecDeque::new(),
             owed_ack: None,

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
 use sinew_topic::{Pattern, PatternTrie};
 
 use crate::hub::{Hub, PubSub};
@@ -41,7 +42,7 @@ impl Overlooked {
         interest: &NodeInterest,
         usual_delay: Duration,
     ) {
-        let Some(made_before) = Instant::now().checked_sub(usual_delay) else { return };
+        let Some(made_before) = clock::now().checked_sub(usual_delay) else { return };
         let before = pubsub.0.interest_of(remote, pattern).unwrap_or_default();
 
         for listener in listeners(pattern, interest).filter(|listener| !before.has(listener.group.as_ref())) {
@@ -59,7 +60,7 @@ impl Overlooked {
     /// The patterns of a node that was away. They may have gained subscriptions, which its missed counts leave out.
     pub(crate) fn while_away(hub: &Hub, remote: &Arc<Remote>) -> Self {
         let known = remote.no_recipients().known;
-        let made_before = Instant::now();
+        let made_before = clock::now();
         let patterns: Vec<Pattern> = remote.interests.lock().iter().flat_map(|all| all.keys().cloned()).collect();
 
         let mut candidates = Vec::new();

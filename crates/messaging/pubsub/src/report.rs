@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use sinew_connection::clock;
 use sinew_observe::{Events, RoutingEvent};
 use sinew_topic::Topic;
 use sinew_wire::live::{Kind, Outcome};
@@ -26,7 +27,7 @@ impl PublishEvent {
             messages,
             nodes,
             outcome,
-            latency: since.map(|since| since.elapsed()),
+            latency: since.map(clock::since),
         });
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! The asking node publishes a token on the topic. Each attending node does its work, and answers on `TOPICed.TOKEN`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use sinew_connection::clock;
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::PeerId;
 use tokio::time::timeout;
@@ -47,7 +48,7 @@ impl PubSub {
         let mut missing = self.interested_nodes(&topic);
         missing.extend((self.0.find(&topic).route.matched_here() > 0).then_some(node));
         let token = self.0.random_start();
-        let answers = || self.tap(Pattern::from(answers_to(name, token)), MAX_QUEUED, Instant::now());
+        let answers = || self.tap(Pattern::from(answers_to(name, token)), MAX_QUEUED, clock::now());
         (!missing.is_empty()).then(|| RollCall {
             topic,
             announcer: self.announcer(node),
@@ -59,7 +60,7 @@ impl PubSub {
 
     /// Attends the roll calls on a topic, which the caller must then [answer](Attendance::answer).
     pub fn attend(&self, name: &'static str) -> Attendance {
-        let requests = self.tap(Pattern::from(topic(name)), MAX_QUEUED, Instant::now());
+        let requests = self.tap(Pattern::from(topic(name)), MAX_QUEUED, clock::now());
         Attendance { topic: name, announcer: self.announcer(self.node()), requests }
     }
 
@@ -75,14 +76,14 @@ impl Attendance {
         loop {
             self.requests.ready().await;
             let mut tokens = Vec::new();
-            self.requests.take(Instant::now(), |request| {
+            self.requests.take(clock::now(), |request| {
                 tokens.extend(request.payload.first_chunk().copied().map(u64::from_be_bytes));
             });
             if !tokens.is_empty() {
                 work().await;
             }
             for token in tokens {
-                let _the_call_times_out = self.announcer.publish(&answers_to(self.topic, token), &[], Instant::now());
+                let _the_call_times_out = self.announcer.publish(&answers_to(self.topic, token), &[], clock::now());
             }
         }
     }
@@ -91,11 +92,11 @@ impl Attendance {
 impl RollCall {
     /// Returns how many nodes have not answered within `patience`.
     pub async fn run(mut self, patience: Duration) -> usize {
-        let _times_out = self.announcer.publish(&self.topic, &self.token.to_be_bytes(), Instant::now());
+        let _times_out = self.announcer.publish(&self.topic, &self.token.to_be_bytes(), clock::now());
         let answered = async {
             while !self.missing.is_empty() {
                 self.answers.ready().await;
-                self.answers.take(Instant::now(), |answer| self.missing.retain(|node| *node != answer.from));
+                self.answers.take(clock::now(), |answer| self.missing.retain(|node| *node != answer.from));
             }
         };
         if timeout(patience, answered).await.is_err() {

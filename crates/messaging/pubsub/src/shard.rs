@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use hashbrown::HashMap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
+use sinew_connection::clock;
 use sinew_topic::{Pattern, PatternTrie, Topic};
 
 use crate::inbox;
@@ -118,7 +119,7 @@ impl Shard {
             plan
         });
 
-        let route = state.routes.add(topic, plan, counts, now.unwrap_or_else(Instant::now));
+        let route = state.routes.add(topic, plan, counts, now.unwrap_or_else(clock::now));
         LockedRoute { route, cached: false, was_slow, state }
     }
 

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use hashbrown::HashSet;
 use sinew_access::SharedAccess;
+use sinew_connection::clock;
 use sinew_core::{Batch, Budget, Queue, Reservation};
 use sinew_observe::{DropReason, Metrics};
 use sinew_topic::Topic;
@@ -42,7 +43,7 @@ pub(crate) struct Shared {
 impl Shared {
     /// Whether a message has expired while a throttle held it. It then counts as thinned, because it was never due.
     pub(crate) fn skip_if_expired(&self, sample: &Slice) -> bool {
-        let is_expired = sample.run().expires.is_some() && sample.is_expired(Instant::now());
+        let is_expired = sample.run().expires.is_some() && sample.is_expired(clock::now());
         if is_expired {
             self.metrics.thinned.inc();
         }
@@ -195,7 +196,7 @@ impl Lag {
         if messages > 0 {
             self.unreported = self.unreported.saturating_add(messages);
             self.total = self.total.saturating_add(messages);
-            self.last = Some(Instant::now());
+            self.last = Some(clock::now());
         }
     }
 

@@ -3,6 +3,8 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
+
 use crate::client::ClientState;
 use crate::hub::{Hub, PubSub};
 use crate::run::Origin;
@@ -88,7 +90,7 @@ async fn sweep(hub: Weak<Hub>) {
         let Some(hub) = hub.upgrade().map(PubSub) else { return };
         let mut suspended = hub.0.suspended.lock();
         let mut expired = Vec::new();
-        while suspended.subscriptions.peek_lru().is_some_and(|(_, (since, _))| since.elapsed() >= LIFETIME) {
+        while suspended.subscriptions.peek_lru().is_some_and(|(_, (since, _))| clock::since(*since) >= LIFETIME) {
             expired.extend(suspended.subscriptions.pop_lru().map(|(_, (_, subscription))| subscription));
         }
         suspended.has_sweeper = !suspended.subscriptions.is_empty();

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
+
 const MAX_DURATION: Duration = Duration::from_millis(1);
 
 /// The time since a task last yielded.
@@ -10,11 +12,11 @@ pub(crate) struct TimeSlice(Instant);
 
 impl TimeSlice {
     pub(crate) fn begin() -> Self {
-        Self(Instant::now())
+        Self(clock::now())
     }
 
     pub(crate) fn is_over(&self) -> bool {
-        self.0.elapsed() >= MAX_DURATION
+        clock::since(self.0) >= MAX_DURATION
     }
 
     /// If the slice is over, lets other tasks run and begins the next one.

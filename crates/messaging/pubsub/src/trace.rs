@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
+use sinew_connection::clock;
 use sinew_observe::{Span, SpanKind, Spans, new_span_id, publish_span_id};
 use sinew_topic::Topic;
 use sinew_wire::{Headers, TraceContext, entry};
@@ -45,7 +46,7 @@ impl TracedRun {
                 kind: SpanKind::Publish,
                 name: self.topic.clone().into(),
                 ended: SystemTime::now(),
-                took: self.received.elapsed(),
+                took: clock::since(self.received),
                 outcome,
                 other: None,
                 reached: Some((matched, nodes as u64)),
@@ -68,7 +69,7 @@ pub(crate) fn trace_delivery(slice: &Slice, spans: &Spans) {
             kind: SpanKind::Deliver,
             name: run.topic.clone().into(),
             ended: SystemTime::now(),
-            took: run.received.elapsed(),
+            took: clock::since(run.received),
             outcome: ("ok", false),
             other: Some(origin.peer),
             reached: None,

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_observe::{Health, Readings};
 use sinew_wire::{Features, PeerId};
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -91,21 +92,21 @@ impl Log {
 
     /// Waits until a local replica runs, and leads if it is the only one.
     pub(crate) async fn started(&self) {
-        let (shared, begun) = (&self.shared, Instant::now());
+        let (shared, begun) = (&self.shared, clock::now());
         let (mut applied, mut advanced) = (0, begun);
-        while begun.elapsed() < LONGEST_START_WAIT {
+        while clock::since(begun) < LONGEST_START_WAIT {
             match shared.phase() {
                 Phase::Starting => {
-                    if begun.elapsed() >= START_WAIT && self.leader().await.is_ok() {
+                    if clock::since(begun) >= START_WAIT && self.leader().await.is_ok() {
                         return;
                     }
-                    advanced = Instant::now();
+                    advanced = clock::now();
                 }
                 Phase::Running(_) if shared.members().replicas.len() == 1 && !shared.is_leading() => {
                     let latest = self.status().map_or(0, |status| status.applied);
                     if std::mem::replace(&mut applied, latest) != latest {
-                        advanced = Instant::now();
-                    } else if advanced.elapsed() >= START_WAIT {
+                        advanced = clock::now();
+                    } else if clock::since(advanced) >= START_WAIT {
                         // It may never lead, as with a full disk, and then the operator must get in.
                         return;
                     }
@@ -179,7 +180,7 @@ impl Log {
     }
 
     pub(crate) fn note_hub_clock(&self, date: u64) {
-        self.shared.time.lock().hub = Some((date, Instant::now()));
+        self.shared.time.lock().hub = Some((date, clock::now()));
     }
 
     /// Registers the metrics.

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::BytesMut;
-use sinew_connection::sleep_until;
+use sinew_connection::{clock, sleep_until};
 use sinew_core::Advice;
 use sinew_core::session::MQTT_QOS;
 use sinew_topic::{Pattern, Topic};
@@ -80,7 +80,7 @@ impl Hub {
         let peer = self.shared.node.get().copied().unwrap_or(PeerId::from_public_key([0; PeerId::LEN]));
         let origin = Arc::new(Origin { peer, instance: 0 });
         let summary = Summary { messages: 1, any_id: false, any_headers: !headers.is_empty() };
-        let run = Run::new(topic, &origin, entries.freeze(), summary, followed.seq, Instant::now());
+        let run = Run::new(topic, &origin, entries.freeze(), summary, followed.seq, clock::now());
         Some(Slice::whole(Arc::new(run.admitted(0, &self.shared.budget))))
     }
 

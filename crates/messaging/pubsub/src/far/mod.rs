@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashSet;
 use lru::LruCache;
 use sinew_access::Permit;
+use sinew_connection::clock;
 use sinew_core::{Batch, Interval, Limits};
 use sinew_observe::DropReason;
 use sinew_topic::{Pattern, Topic};
@@ -110,7 +111,7 @@ impl FarSide {
         every: Interval,
     ) -> Result<Arc<Subscription>, SubscribeError> {
         let spec = SubscriptionSpec { group, every, no_local: true, ..SubscriptionSpec::new(number, pattern) };
-        let subscription = self.pubsub.subscribe(spec, self.queue.client(), Instant::now(), || {})?;
+        let subscription = self.pubsub.subscribe(spec, self.queue.client(), clock::now(), || {})?;
         if subscription.group().is_some() {
             self.pubsub.0.interest.set_silent(&subscription, true);
             subscription.set_silent(true);

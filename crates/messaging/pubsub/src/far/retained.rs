@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_access::Verb;
+use sinew_connection::clock;
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::retained::{Record, Stamp};
 
@@ -25,7 +26,7 @@ impl PubSub {
             let pattern = pattern.clone();
             walk.select(move |value| pattern.matches(value.topic()))
         });
-        values.map(|value| match value.time_left(Instant::now()) {
+        values.map(|value| match value.time_left(clock::now()) {
             Some(left) => [value.encoded(), &(left.as_micros() as u64).to_le_bytes()].concat().into(),
             None => Bytes::copy_from_slice(value.encoded()),
         })

@@ -3,9 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
-use sinew_connection::Outgoing;
+use sinew_connection::{Outgoing, clock};
 use sinew_observe::DropReason;
 use sinew_wire::{Features, Refusal};
 
@@ -157,7 +156,7 @@ impl Remote {
     /// Clears the away mark.
     pub(crate) fn set_back(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        state.met = Instant::now();
+        state.met = clock::now();
         self.away.store(false, Ordering::Relaxed);
         self.after_push(state);
     }

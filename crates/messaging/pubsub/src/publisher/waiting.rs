@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use sinew_connection::clock;
 use sinew_observe::DropReason;
 use sinew_wire::Control;
 
@@ -63,7 +64,7 @@ impl Publisher {
                 () = unblocked.notified() => {}
                 () = sinew_connection::sleep_until(self.deadline()) => {}
             }
-            self.advance(Instant::now());
+            self.advance(clock::now());
             tokio::task::yield_now().await;
         }
     }

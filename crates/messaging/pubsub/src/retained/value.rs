@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::{Bytes, BytesMut};
+use sinew_connection::clock;
 use sinew_core::Budget;
 use sinew_topic::Topic;
 use sinew_wire::entry::{self, Entries, Summary};
@@ -68,7 +69,7 @@ impl Value {
 
     /// Appends its record, with the expiry time by today's clock. That may have been set since the publish.
     pub(crate) fn export(&self, out: &mut BytesMut) {
-        let Some(left) = self.time_left(Instant::now()).filter(|left| !left.is_zero()) else {
+        let Some(left) = self.time_left(clock::now()).filter(|left| !left.is_zero()) else {
             return out.extend_from_slice(&self.encoded);
         };
 

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_observe::Counter;
 
 /// Each kind of loss is logged at most once in this time.
@@ -52,7 +53,7 @@ impl Losses {
             return;
         }
 
-        let now = Instant::now();
+        let now = clock::now();
         let total = self.counts[loss.label()].inc_by(messages) + messages;
         *self.latest.lock() = Some(now);
 

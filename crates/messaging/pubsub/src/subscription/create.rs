@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
 
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_core::{Limits, Queue, SendWindow};
 use sinew_wire::Policy;
 
@@ -62,7 +62,7 @@ impl Subscription {
         Self {
             key,
             since_version,
-            made: Instant::now(),
+            made: clock::now(),
             worker: (spec.policy != Policy::Block).then_some(worker as u32),
             spec,
             shared,

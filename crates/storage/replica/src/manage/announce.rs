@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::OptionFuture;
+use sinew_connection::clock;
 use sinew_observe::Health;
 use tokio::time::sleep;
 
@@ -29,15 +30,15 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
     let mut view = shared.view.subscribe();
     let mut seen = shared.seen.subscribe();
     let mut probation_end = None;
-    let mut counted_at = Instant::now();
+    let mut counted_at = clock::now();
     let mut full_streams = 0;
     let mut was_reported = false;
     loop {
         review_standing(&shared, &mut probation_end);
         shared.renew_claim();
 
-        if counted_at.elapsed() >= STREAMS_INTERVAL {
-            counted_at = Instant::now();
+        if clock::since(counted_at) >= STREAMS_INTERVAL {
+            counted_at = clock::now();
             full_streams = application.full_streams().try_into().unwrap_or(u16::MAX);
         }
         let mut state = StoreHealth::of(&shared);
@@ -75,7 +76,7 @@ fn review_standing(shared: &Shared, probation_end: &mut Option<Instant>) {
     let probation = if all_answer { PROBATION } else { shared.config.heal_after.max(PROBATION) };
     let has_joined = !network.is_joining() && (all_answer || !network.paths().is_empty());
 
-    let now = Instant::now();
+    let now = clock::now();
     let is_unbeaten = has_joined && shared.verdict().beaten_by.is_none();
     *probation_end = is_unbeaten.then(|| probation_end.iter().copied().fold(now + probation, Instant::min));
     if network.is_inviter() || probation_end.is_some_and(|end| end <= now) {

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
+use sinew_connection::clock;
 
 use super::calls::{Call, Info, PARALLEL, call_on};
 use crate::network::{Peer, Purpose};
@@ -84,7 +85,7 @@ impl Candidates {
 
 /// Whether a member was there when the log was created, or has been up for long.
 pub(super) fn has_stayed(shared: &Shared, since: Instant) -> bool {
-    since.elapsed() >= shared.config.heal_after || shared.created.lock().is_some_and(|created| since <= created)
+    clock::since(since) >= shared.config.heal_after || shared.created.lock().is_some_and(|created| since <= created)
 }
 
 /// Also returns whether the path is short.
@@ -92,9 +93,9 @@ async fn probe(shared: &Shared, peer: Peer) -> Option<(Peer, Info, bool)> {
     let mut channel = shared.open(peer.node, Purpose::Calls).await.ok()?;
     let mut probes = 0;
     loop {
-        let sent = Instant::now();
+        let sent = clock::now();
         let info = call_on(&mut channel, &Call::Info).await.ok()?;
-        let is_near = sent.elapsed() <= SHORT_PATH;
+        let is_near = clock::since(sent) <= SHORT_PATH;
 
         probes += 1;
         if is_near || probes == PROBES {

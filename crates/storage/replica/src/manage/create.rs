@@ -3,9 +3,10 @@
 //! A node first marks itself as creating, and then asks all members. Of two nodes that try at once, at least one sees
 //! the other's mark and tries again later.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::StreamExt;
+use sinew_connection::clock;
 use tokio::time::sleep;
 
 use super::calls::{Call, Info, PARALLEL, call, survey};
@@ -25,15 +26,15 @@ pub(crate) async fn ensure(shared: &Shared, without: &[String], single: bool) ->
         declare_lost(shared, without).await;
     }
 
-    let begun = Instant::now();
+    let begun = clock::now();
     while !shared.has_replica() && !shared.other_replicas().iter().any(|(peer, _)| peer.up) {
         let is_joining = shared.is_joining() && without.is_empty();
         // After losing its disk, this node knows no other sign of the nodes that had replicas.
         let network = shared.network.as_ref().filter(|_| without.is_empty());
         let silent = network.map(|network| network.silent_bootstrap()).unwrap_or_default();
-        if !is_joining && !silent.is_empty() && begun.elapsed() > BOOTSTRAP_WAIT {
+        if !is_joining && !silent.is_empty() && clock::since(begun) > BOOTSTRAP_WAIT {
             return Err(no_answer(&silent, "all"));
-        } else if begun.elapsed() > TIMEOUT {
+        } else if clock::since(begun) > TIMEOUT {
             let alone = format!("{}; if they have none, pass `--without all` to `sinew stream create`", not_joined());
             return Err(if is_joining { LogError::Refused(alone) } else { LogError::no_leader() });
         } else if !is_joining && silent.is_empty() && attempt(shared, without, single).await? {
@@ -116,7 +117,7 @@ async fn attempt(shared: &Shared, without: &[String], single: bool) -> Result<bo
     if without.is_empty() || !answers.is_empty() {
         shared.accept(log);
     }
-    *shared.created.lock() = Some(Instant::now());
+    *shared.created.lock() = Some(clock::now());
     shared.command(|reply| Command::Create { log, format, automatic: !single, reply }).await.map(|()| true)
 }
 

@@ -1,7 +1,8 @@
 //! The requests of `sinew store` and `--replicas`. Any node takes them, and passes changes on to the leader.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use sinew_connection::clock;
 use sinew_stream::CALENDAR_FORMAT;
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
@@ -81,7 +82,7 @@ pub(super) async fn want_here(shared: &Shared, replicas: u8) -> Result<Vec<Strin
     let created = *shared.created.lock();
     if usize::from(replicas) > before.voters.len() {
         wait_until(shared, Members::is_complete).await;
-    } else if let Some(left) = created.and_then(|created| FIRST_REPLICAS.checked_sub(created.elapsed())) {
+    } else if let Some(left) = created.and_then(|created| FIRST_REPLICAS.checked_sub(clock::since(created))) {
         // Then the first write is already on several disks.
         let placed = async {
             let _the_leader_tries_again = add_missing(shared).await;
@@ -181,8 +182,8 @@ async fn check_release(shared: &Shared, node: PeerId, name: &str) -> Result<()> 
 }
 
 async fn wait_until(shared: &Shared, done: impl Fn(&Members) -> bool) {
-    let deadline = Instant::now() + COMPLETION;
-    while !done(&shared.members()) && Instant::now() < deadline {
+    let deadline = clock::now() + COMPLETION;
+    while !done(&shared.members()) && clock::now() < deadline {
         sleep(POLL).await;
     }
 }

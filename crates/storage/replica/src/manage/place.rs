@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use sinew_connection::clock;
 use sinew_wire::PeerId;
 use tokio::time::{MissedTickBehavior, sleep};
 use tracing::{debug, info, warn};
@@ -88,7 +89,7 @@ async fn keep_placing(shared: &Shared) {
     // Each leader counts anew, so that an outage of the whole log replaces nobody.
     let mut failed_since = HashMap::new();
     let mut last_situation = None;
-    let mut surveyed = Instant::now();
+    let mut surveyed = clock::now();
     let mut pause = SURVEY_PAUSE;
     loop {
         sleep(SURVEY_PAUSE / 2).await;
@@ -102,13 +103,13 @@ async fn keep_placing(shared: &Shared) {
         let situation = Some((members, overdue.clone(), shared.paths().len(), staying(shared)));
         if situation != last_situation {
             pause = SURVEY_PAUSE;
-        } else if surveyed.elapsed() >= pause {
+        } else if clock::since(surveyed) >= pause {
             pause = LONGEST_SURVEY_PAUSE.min(2 * pause);
         } else {
             continue;
         }
         last_situation = situation;
-        surveyed = Instant::now();
+        surveyed = clock::now();
 
         let _no_longer_leading = add_missing(shared).await;
         let Some(old) = overdue else { continue };
@@ -126,11 +127,11 @@ fn overdue(shared: &Shared, failed_since: &mut HashMap<PeerId, Instant>) -> Opti
     let placements = &overview.members.placements;
     // An operator has chosen the site of a read-only replica.
     let failed: Vec<_> = placements.iter().filter(|it| !it.read_only && overview.has_failed(it.node)).collect();
-    let since = |node| failed_since.get(&node).copied().unwrap_or_else(Instant::now);
+    let since = |node| failed_since.get(&node).copied().unwrap_or_else(clock::now);
     *failed_since = failed.iter().map(|it| (it.node, since(it.node))).collect();
 
     let is_replacing = placements.iter().any(|it| it.replaces.is_some() && !it.read_only);
-    let is_due = |it: &Placement| failed_since[&it.node].elapsed() >= shared.config.heal_after;
+    let is_due = |it: &Placement| clock::since(failed_since[&it.node]) >= shared.config.heal_after;
     let due = failed.into_iter().filter(|it| it.node != shared.config.node && is_due(it));
     let votes = |it: &Placement| overview.members.newest_on(it.node).is_some_and(|id| overview.members.votes(id));
     due.filter(|it| it.replaces.is_some() == is_replacing).max_by_key(|it| votes(it)).cloned()

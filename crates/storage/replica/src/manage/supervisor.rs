@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use futures::future::OptionFuture;
+use sinew_connection::clock;
 use sinew_observe::{Check, Health, Scope, wall_clock_ms};
 use sinew_store::{Directory, Disk, FileSystem, Label, Vote};
 use sinew_wire::PeerId;
@@ -77,7 +78,7 @@ impl Supervisor {
         let catch_up =
             CatchUp { pending: shared.had_replica || (shared.has_replica() && !shared.other_replicas().is_empty()) };
         // A check fails until its first report.
-        let (check, now) = (catch_up.pending.then(|| health.check("store", Scope::Ready)), Instant::now());
+        let (check, now) = (catch_up.pending.then(|| health.check("store", Scope::Ready)), clock::now());
         Self { shared, application, health, check, catch_up, busy_at: now, path, directory, run: None, retry_at: now }
     }
 
@@ -180,7 +181,7 @@ impl Supervisor {
         let (shared, stop) = (Arc::clone(&self.shared), CancellationToken::new());
         let placing = AbortOnDropHandle::new(tokio::spawn(place::run(Arc::clone(&shared))));
         let task = tokio::spawn(crate::run::run(shared, Arc::clone(&self.application), opened, stop.clone()));
-        self.busy_at = Instant::now();
+        self.busy_at = clock::now();
         self.run = Some(Run { task, stop, _placing: placing });
         Ok(())
     }
@@ -188,10 +189,10 @@ impl Supervisor {
     /// Delays the start of a sole voter, which would become leader at once. While it was down, an operator may have
     /// forced a recovery on a read replica, and that replica's log then supersedes this one.
     async fn wait_for_read_replicas(&self, members: &Members, own: u64) {
-        let (is_sole_voter, started) = (members.voters.iter().eq([&own]), Instant::now());
+        let (is_sole_voter, started) = (members.voters.iter().eq([&own]), clock::now());
         while is_sole_voter
             && members.replicas.len() > 1
-            && started.elapsed() < SEARCH
+            && clock::since(started) < SEARCH
             && !self.shared.other_replicas().iter().any(|(peer, _)| peer.up)
         {
             sleep(place::POLL).await;
@@ -216,7 +217,7 @@ impl Supervisor {
         }
         error!(directory = %self.path.display(), %cause, "the replica has stopped");
         self.shared.counters.failures.inc();
-        self.retry_at = Instant::now() + RETRY;
+        self.retry_at = clock::now() + RETRY;
         self.set_phase(Phase::Stopped(cause));
     }
 
@@ -285,7 +286,7 @@ impl Supervisor {
                 self.fail(error).await;
             }
         } else if matches!(self.shared.phase(), Phase::Stopped(LogError::Unavailable(_)))
-            && Instant::now() >= self.retry_at
+            && clock::now() >= self.retry_at
         {
             self.start().await;
         }
@@ -324,9 +325,9 @@ impl Supervisor {
         match (self.shared.phase(), is_current) {
             (Phase::Running(_), Some(true)) => Progress::Done,
             // A leader invites a node that has lost its files.
-            (Phase::Absent, _) | (Phase::Running(_), None) => Progress::Leaderless(self.busy_at.elapsed()),
+            (Phase::Absent, _) | (Phase::Running(_), None) => Progress::Leaderless(clock::since(self.busy_at)),
             _ => {
-                self.busy_at = Instant::now();
+                self.busy_at = clock::now();
                 Progress::Behind
             }
         }

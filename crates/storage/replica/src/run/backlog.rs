@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 use std::sync::mpsc::SyncSender;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use sinew_connection::clock;
 use sinew_store::Record;
 
 use crate::consensus::applied::{Applied, Flush};
@@ -71,9 +72,9 @@ impl Backlog {
 
     /// Applies batches until it must wait for a flush, or for one [`SLICE`]. Returns whether it could go on at once.
     pub(super) fn apply(&mut self, application: &dyn Application, shared: &Shared) -> Result<bool> {
-        let started = Instant::now();
+        let started = clock::now();
         while self.make_room(application)?
-            && started.elapsed() < SLICE
+            && clock::since(started) < SLICE
             && let Some(record) = self.records.pop_front()
         {
             self.bytes -= record.data.len();

@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_observe::wall_clock_ms;
 use sinew_store::{Compaction, Space, StoreError};
 use tracing::error;
@@ -63,7 +64,7 @@ impl Maintenance {
     ) -> Self {
         shared.erased_through.store(0, Ordering::Relaxed);
         *shared.damage.lock() = None;
-        let now = Instant::now();
+        let now = clock::now();
         Self {
             shared,
             application,
@@ -83,12 +84,12 @@ impl Maintenance {
 
     /// Runs until the sender of `stopped` is dropped.
     pub(super) fn run(mut self, stopped: &Receiver<()>) -> Result<()> {
-        while pause(stopped, if self.saved_at.elapsed() < BUSY_TIME { BUSY_POLL } else { POLL }) {
+        while pause(stopped, if clock::since(self.saved_at) < BUSY_TIME { BUSY_POLL } else { POLL }) {
             let space = self.running.store.directory().lasting_space()?;
             self.save(space.is_tight())?;
             self.erase(stopped)?;
             self.compact(space, stopped)?;
-            if self.scrubbed_at.elapsed() >= SCRUB_INTERVAL {
+            if clock::since(self.scrubbed_at) >= SCRUB_INTERVAL {
                 self.scrub()?;
             }
             self.stop_for_repair()?;
@@ -104,22 +105,22 @@ impl Maintenance {
         let is_due = |checkpoint: &mut Checkpoint| {
             let new_bytes =
                 || store.sealed().iter().filter(|(last, _)| *last > saved).map(|(_, size)| size).sum::<u64>();
-            let is_old = self.saved_at.elapsed() >= REWRITE_INTERVAL + Duration::from_secs(self.state_bytes >> 20);
+            let is_old = clock::since(self.saved_at) >= REWRITE_INTERVAL + Duration::from_secs(self.state_bytes >> 20);
             checkpoint.summary.members.has_switched() || is_tight || is_old || new_bytes() > 2 * self.state_bytes
         };
         let Some(checkpoint) = self.unsaved.lock().take_if(is_due) else { return Ok(()) };
         self.state_bytes = self.eraser.complete(checkpoint).save(store, &*self.application, &mut self.compaction)?;
-        self.saved_at = Instant::now();
+        self.saved_at = clock::now();
         self.shared.counters.checkpoints.inc();
         Ok(())
     }
 
     /// Like [`Maintenance::rewrite`], it works for a limited time.
     fn erase(&mut self, stopped: &Receiver<()>) -> Result<()> {
-        let (applied_by_all, started) = (self.shared.overview.lock().applied_by_all, Instant::now());
+        let (applied_by_all, started) = (self.shared.overview.lock().applied_by_all, clock::now());
         let mut pace = pacer(&self.shared, stopped);
-        while started.elapsed() < REWRITE_TIME && pause(stopped, Duration::ZERO) {
-            match self.eraser.step(Instant::now(), applied_by_all, &mut self.compaction, &mut pace)? {
+        while clock::since(started) < REWRITE_TIME && pause(stopped, Duration::ZERO) {
+            match self.eraser.step(clock::now(), applied_by_all, &mut self.compaction, &mut pace)? {
                 Step::Idle => break,
                 Step::Seal => _ = self.running.events.blocking_send(Event::Seal),
                 // The rounds leave small files behind.
@@ -133,31 +134,31 @@ impl Maintenance {
     }
 
     fn compact(&mut self, space: Space, stopped: &Receiver<()>) -> Result<()> {
-        let (applied_by_all, started) = (self.shared.overview.lock().applied_by_all, Instant::now());
+        let (applied_by_all, started) = (self.shared.overview.lock().applied_by_all, clock::now());
         let limit = compaction_limit(&self.running.store.sealed(), applied_by_all, space.spare());
 
         // The less room there is, the less it takes to make a rewrite worthwhile.
         self.may_rewrite |= space.is_tight();
-        while started.elapsed() < MEASURE_TIME && self.compaction.measure_next(limit)? {
+        while clock::since(started) < MEASURE_TIME && self.compaction.measure_next(limit)? {
             self.may_rewrite = true;
         }
         if self.may_rewrite {
             self.compaction.delete_unused(limit)?;
         }
         if self.may_rewrite
-            && (space.is_tight() || self.rewritten_at.elapsed() >= REWRITE_INTERVAL)
+            && (space.is_tight() || clock::since(self.rewritten_at) >= REWRITE_INTERVAL)
             && self.rewrite(limit, stopped)?
         {
             self.may_rewrite = space.is_tight();
-            self.rewritten_at = Instant::now();
+            self.rewritten_at = clock::now();
         }
         Ok(())
     }
 
     /// Rewrites files for a limited time, so that the state file does not fall behind. Returns whether all are done.
     fn rewrite(&mut self, limit: u64, stopped: &Receiver<()>) -> Result<bool> {
-        let (started, mut pace) = (Instant::now(), pacer(&self.shared, stopped));
-        while started.elapsed() < REWRITE_TIME && pause(stopped, Duration::ZERO) {
+        let (started, mut pace) = (clock::now(), pacer(&self.shared, stopped));
+        while clock::since(started) < REWRITE_TIME && pause(stopped, Duration::ZERO) {
             if !self.compaction.rewrite_next(limit, &mut pace)? {
                 return Ok(true);
             } else if self.unsaved.lock().is_some() && self.running.store.directory().space()?.is_tight() {
@@ -171,7 +172,7 @@ impl Maintenance {
     /// Damage that cannot be repaired here stops the replica, which only helps if others can repair it.
     fn scrub(&mut self) -> Result<()> {
         let has_help = self.shared.overview.lock().tolerates_failure();
-        self.scrubbed_at = Instant::now();
+        self.scrubbed_at = clock::now();
         for _ in 0..SCRUBBED_TABLE_PARTS {
             self.scrub_tables_from = match self.running.tables.scrub(self.scrub_tables_from) {
                 Err(_) if !has_help => (self.scrub_tables_from.0.wrapping_add(1), 0),
@@ -221,12 +222,12 @@ const fn is_turn_of(place: usize, places: usize, now_ms: u64) -> bool {
 
 /// Counts the bytes of rewrites, and limits their rate.
 fn pacer(shared: &Shared, stopped: &Receiver<()>) -> impl FnMut(usize) {
-    let (started, mut written) = (Instant::now(), 0);
+    let (started, mut written) = (clock::now(), 0);
     move |bytes| {
         written += bytes;
         shared.counters.rewritten_bytes.inc_by(bytes as u64);
         let due = Duration::from_secs_f64(written as f64 / REWRITE_BYTES_PER_SECOND);
-        if let Some(ahead) = due.checked_sub(started.elapsed()) {
+        if let Some(ahead) = due.checked_sub(clock::since(started)) {
             pause(stopped, ahead.max(Duration::from_millis(10)));
         }
     }

@@ -12,9 +12,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_store::{Write, Writer};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -58,7 +59,7 @@ pub(crate) async fn run(
     let (writes, to_write) = sync_channel(1);
     let (keep_maintaining, stopped) = sync_channel(0);
     let erased = applied.summary.erased.clone();
-    let eraser = Eraser::new(Arc::clone(&running.store), Arc::clone(&running.tables), erased, Instant::now());
+    let eraser = Eraser::new(Arc::clone(&running.store), Arc::clone(&running.tables), erased, clock::now());
     let maintenance =
         Maintenance::new(Arc::clone(&shared), Arc::clone(&application), running.clone(), Arc::clone(&unsaved), eraser);
     let (flushes, to_flush) = sync_channel(MAX_FLUSHES);
@@ -125,9 +126,9 @@ fn keep_tables(
 
 fn write(shared: &Shared, mut writer: Writer, writes: &Receiver<Write>, events: &mpsc::Sender<Event>) -> Result<()> {
     for write in writes {
-        let started = Instant::now();
+        let started = clock::now();
         writer.write(&write)?;
-        shared.counters.fsync.observe(started.elapsed(), 1);
+        shared.counters.fsync.observe(clock::since(started), 1);
         let _already_stopped = events.blocking_send(Event::Written);
     }
     Ok(())

@@ -8,6 +8,7 @@ use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use sinew_connection::clock;
 use sinew_observe::wall_clock_ms;
 use sinew_store::{Kind, Write};
 use tokio::sync::mpsc;
@@ -124,7 +125,7 @@ impl Task {
             if tick {
                 self.application.check()?;
             }
-            if !self.backlog.is_empty() || self.started.elapsed().as_millis() as u64 > woken + 1 {
+            if !self.backlog.is_empty() || clock::since(self.started).as_millis() as u64 > woken + 1 {
                 // The tasks that this one has woken would otherwise wait on its thread, for as long as a flood lasts.
                 tokio::task::yield_now().await;
             }
@@ -169,7 +170,7 @@ impl Task {
 
     /// Reads both clocks together, because the core advances the one by the other. Returns the monotonic one.
     fn read_clocks(&mut self) -> u64 {
-        self.core.now = self.started.elapsed().as_millis() as u64;
+        self.core.now = clock::since(self.started).as_millis() as u64;
         self.core.report.clock = wall_clock_ms();
         self.core.now
     }
@@ -350,7 +351,7 @@ impl Task {
 
 /// When the wall clock's current millisecond began. Whole milliseconds since then advance in step with that clock.
 fn start_of_millisecond() -> Instant {
-    let now = Instant::now();
+    let now = clock::now();
     let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().subsec_nanos();
     now.checked_sub(Duration::from_nanos((nanos % 1_000_000).into())).unwrap_or(now)
 }

@@ -3,6 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use bytes::{Bytes, BytesMut};
+use sinew_connection::clock;
 use sinew_stream::{Calendar, ClockReading, FIRST_DATE, Item, PLAUSIBLE_PAUSE_MS, SHORT_PAUSE_MS, Witness};
 use tracing::{info, warn};
 
@@ -146,7 +147,7 @@ impl Timekeeper {
             self.next_sync_poll = core.now + SYNC_POLL_MS;
             synced = last_sync();
         }
-        let hub = shared.time.lock().hub.map(|(date, at)| date.saturating_add(at.elapsed().as_millis() as u64));
+        let hub = shared.time.lock().hub.map(|(date, at)| date.saturating_add(clock::since(at).as_millis() as u64));
 
         // The date itself comes from one of these clocks.
         let agreeing = core.clocks().chain(hub).chain(synced).filter(|clock| clock.abs_diff(date) <= WITNESS_MS);

@@ -1,9 +1,10 @@
 //! Tells subscribers of the messages that a consumer with rules has given up, in the words of JetStream.
 
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use serde_json::json;
+use sinew_connection::clock;
 use sinew_pubsub::{Announcer, PubSub};
 use sinew_stream::{Exhausted, Failure};
 use sinew_topic::{ADVISORY_PREFIX, Topic};
@@ -34,7 +35,7 @@ impl Advisories {
             advisory["consumer_seq"] = delivery.into();
         }
         let topic = Topic::parse(&format!("{ADVISORY_PREFIX}ADVISORY.CONSUMER.{event}.{stream}.{consumer}"));
-        let publish = |topic| self.0.lock().publish(&topic, advisory.to_string().as_bytes(), Instant::now()).ok();
+        let publish = |topic| self.0.lock().publish(&topic, advisory.to_string().as_bytes(), clock::now()).ok();
         if topic.ok().and_then(publish).is_none() {
             tracing::warn!(stream, consumer, seq, "could not publish the advisory of a dead letter");
         }

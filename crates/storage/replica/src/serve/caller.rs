@@ -5,10 +5,10 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use sinew_access::Permit;
+use sinew_connection::clock;
 use sinew_stream::Item;
 use sinew_wire::PeerId;
 use sinew_wire::entry::{Entry, Summary};
@@ -106,13 +106,13 @@ impl Caller {
         };
         let (this, entries, (respond, response)) = (self.clone(), entries.freeze(), oneshot::channel());
         tokio::spawn(self.context.stopped.clone().run_until_cancelled_owned(async move {
-            let (_memory, received) = (memory, Instant::now());
+            let (_memory, received) = (memory, clock::now());
             let result = this.write(Operation::Append(append.clone()), entries.clone()).await;
             let mut republisher = Republisher::new(&this.context.pubsub, this.peer);
             if let Ok(Response::Appended(stored)) = &result {
-                this.context.local.metrics.durable.observe(received.elapsed(), 1);
+                this.context.local.metrics.durable.observe(clock::since(received), 1);
                 if !stored.duplicate {
-                    republisher.publish(&append, *stored, entries, summary, Instant::now());
+                    republisher.publish(&append, *stored, entries, summary, clock::now());
                 }
             }
             let _cancelled = respond.send(result);

@@ -6,12 +6,12 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::Instant;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_core::{Batch, Limits};
 use sinew_pubsub::{ClientState, Loss, PubSub, Queued, SessionQueue, Slice, Subscription, SubscriptionSpec};
 use sinew_stream::{Item, Outcome, parse_patterns};
@@ -125,7 +125,7 @@ impl Subscriptions {
         // Subscribing first leaves no gap when a pattern is widened. The queue takes a message only once.
         for pattern in wanted {
             let spec = SubscriptionSpec { policy: Policy::Block, ..SubscriptionSpec::new(0, pattern.clone()) };
-            match self.pubsub.subscribe(spec, &self.client, Instant::now(), || {}) {
+            match self.pubsub.subscribe(spec, &self.client, clock::now(), || {}) {
                 Ok(subscription) => drop(self.active.insert(pattern, subscription)),
                 Err(error) => {
                     tracing::warn!(%pattern, %error, "the plain publishes of older nodes are not stored for these topics");
@@ -185,7 +185,7 @@ impl Inflow {
     }
 
     async fn next(&self) -> Option<Queued> {
-        let pop = || self.queue.pop(MAX_RUN_MESSAGES, RUN_BYTES, Instant::now());
+        let pop = || self.queue.pop(MAX_RUN_MESSAGES, RUN_BYTES, clock::now());
         loop {
             if let Some(item) = pop() {
                 return Some(item);

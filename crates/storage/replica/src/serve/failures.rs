@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_wire::stream::{Rejection, Response};
 
 /// Failures that are further apart than this are separate events, such as two elections.
@@ -25,7 +26,7 @@ impl Failures {
         if let Response::Interrupted | Response::Rejected(Full(_)) | Response::NotExecuted(DiskFull | Unavailable(_)) =
             response
         {
-            self.note(Instant::now());
+            self.note(clock::now());
         }
     }
 

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use sinew_connection::clock;
 use sinew_observe::{Counter, Histogram, Readings};
 use sinew_pubsub::{Loss, Losses};
 use sinew_stream::State;
@@ -57,12 +58,13 @@ impl StreamMetrics {
         readings.counter("stream_requests_deferred", help, move || deferred.get());
 
         let help = "For how long writes of this node's clients have been failing or waiting; 0 if none do";
-        readings.gauge("store_failing_seconds", help, move || failures.duration(Instant::now()).as_secs());
+        readings.gauge("store_failing_seconds", help, move || failures.duration(clock::now()).as_secs());
 
         let recent = Arc::clone(&losses);
         let help = "1 if sinew_not_stored_total has grown within the last minute";
-        readings
-            .gauge("not_stored_recently", help, move || recent.latest().is_some_and(|at| at.elapsed() < RECENT).into());
+        readings.gauge("not_stored_recently", help, move || {
+            recent.latest().is_some_and(|at| clock::since(at) < RECENT).into()
+        });
         readings.counters_by(
             "not_stored",
             "Plain publishes on the topics of streams that might not have been stored",

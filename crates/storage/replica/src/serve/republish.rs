@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_access::Permit;
-use sinew_connection::sleep_until;
+use sinew_connection::{clock, sleep_until};
 use sinew_pubsub::{ClientState, Origin, PubSub, Publisher, Submission};
 use sinew_wire::entry::{self, Summary};
 use sinew_wire::stream::{Append, Appended, DURABLE_INSTANCE};
@@ -59,7 +59,7 @@ impl Republisher {
             () = woken.notified() => {}
             () = sleep_until(self.0.deadline()) => {}
         }
-        self.0.advance(Instant::now());
+        self.0.advance(clock::now());
         tokio::task::yield_now().await;
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_access::Permit;
-use sinew_connection::Outgoing;
+use sinew_connection::{Outgoing, clock};
 use sinew_core::{Budget, Reservation};
 use sinew_stream::{ClientId, Item};
 use sinew_wire::entry::{self, EntryLimits, Summary};
@@ -338,7 +338,7 @@ impl Task {
             return self.request(open);
         }
 
-        let now = Instant::now();
+        let now = clock::now();
         let mut stored = 0;
         match &open.request {
             Request::Write(_, operation) => {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sinew_connection::sleep_until;
+use sinew_connection::{clock, sleep_until};
 use sinew_core::Reservation;
 use sinew_stream::{ClientId, Item};
 use sinew_wire::entry::Summary;
@@ -97,7 +97,7 @@ impl<T> Writer<T> {
             sent: 0,
             retry_at: None,
             max_open: StreamLimit::OpenWrites.allowed(),
-            singly_until: Instant::now(),
+            singly_until: clock::now(),
             round: 0,
             bytes: 0,
             has_written: false,
@@ -146,7 +146,7 @@ impl<T> Writer<T> {
     fn add(&mut self, operation: Option<Operation>, entries: Bytes, response: Option<Response>, tag: T) {
         self.has_written |= response.is_none();
         self.bytes += entries.len() + OVERHEAD;
-        let (_memory, pushed) = (self.caller.context.budget.try_reserve(entries.len() + OVERHEAD), Instant::now());
+        let (_memory, pushed) = (self.caller.context.budget.try_reserve(entries.len() + OVERHEAD), clock::now());
         let (is_published, errand, may_be_executed) = (false, None, false);
         self.writes.push_back(Write {
             tag,
@@ -163,7 +163,7 @@ impl<T> Writer<T> {
 
     /// Sends what was queued. The more that is, the less each write costs.
     pub fn send(&mut self) {
-        if self.retry_at.is_some_and(|at| Instant::now() < at) {
+        if self.retry_at.is_some_and(|at| clock::now() < at) {
             return;
         }
 
@@ -214,7 +214,7 @@ impl<T> Writer<T> {
             Some((errand, answer)) = self.answered.recv() => self.answer(errand, answer.response),
             () = self.stored.advance(), if self.stored.is_blocked() => {}
             () = self.storing.0.advance(), if self.storing.0.is_blocked() => {}
-            () = sleep_until(deadline) => self.give_up(Instant::now()),
+            () = sleep_until(deadline) => self.give_up(clock::now()),
         }
         while let Ok((errand, answer)) = self.answered.try_recv() {
             self.answer(errand, answer.response);
@@ -240,7 +240,7 @@ impl<T> Writer<T> {
     }
 
     fn repeat_singly(&mut self, errand: u64) {
-        self.singly_until = Instant::now() + Series::PAUSE;
+        self.singly_until = clock::now() + Series::PAUSE;
 
         let mut is_latest = false;
         for write in &mut self.writes {
@@ -248,7 +248,7 @@ impl<T> Writer<T> {
         }
         if is_latest {
             self.start_again();
-            self.retry_at = Some(Instant::now());
+            self.retry_at = Some(clock::now());
         }
     }
 
@@ -275,7 +275,7 @@ impl<T> Writer<T> {
             write.may_be_executed |= write.errand.take().is_some();
         }
         self.max_open = StreamLimit::OpenWrites.allowed();
-        (self.sent, self.round, self.retry_at) = (0, self.round + 1, Some(Instant::now() + PAUSE));
+        (self.sent, self.round, self.retry_at) = (0, self.round + 1, Some(clock::now() + PAUSE));
     }
 
     fn give_up(&mut self, now: Instant) {
@@ -299,7 +299,7 @@ impl<T> Writer<T> {
                 _ = metrics.count_lost(&append.topic, append.messages, &response)
             }
             (Some(append), Response::Appended(stored)) => {
-                let now = Instant::now();
+                let now = clock::now();
                 metrics.durable.observe(now - write.pushed, stored.messages.into());
                 if !stored.duplicate {
                     self.stored.publish(append, *stored, write.entries, summary_of(append), now);

@@ -7,9 +7,9 @@ mod backlog;
 mod write;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use sinew_connection::sleep_until;
+use sinew_connection::{clock, sleep_until};
 use tokio::time::timeout;
 
 use self::backlog::Backlog;
@@ -27,7 +27,7 @@ pub(super) async fn run(context: Arc<Context>) {
     let mut writer = PlainWriter::new(&context);
     loop {
         writer.close_idle_clients().await;
-        let round = backlog.next_round(Instant::now());
+        let round = backlog.next_round(clock::now());
         if round.is_empty() {
             intake.set_stalled(false);
             tokio::select! {
@@ -43,13 +43,13 @@ pub(super) async fn run(context: Arc<Context>) {
                 break outcomes;
             }
             intake.set_stalled(true);
-            failures.note(Instant::now());
+            failures.note(clock::now());
         };
 
         if outcomes.iter().any(|(_, outcome)| outcome.is_full()) {
-            failures.note(Instant::now());
+            failures.note(clock::now());
         }
-        backlog.conclude(outcomes, Instant::now());
+        backlog.conclude(outcomes, clock::now());
         intake.set_stalled(false);
     }
 }

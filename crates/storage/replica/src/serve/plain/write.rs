@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use sinew_connection::clock;
 use sinew_core::Batch;
 use sinew_pubsub::Unstored;
 use sinew_stream::{ClientId, Item, PlainRun};
@@ -66,14 +67,14 @@ impl Write {
     /// Keeps the response if it is final.
     fn answer(&mut self, response: Response, waited: Duration) {
         match &response {
-            Response::Interrupted => _ = self.in_doubt_since.get_or_insert_with(Instant::now),
+            Response::Interrupted => _ = self.in_doubt_since.get_or_insert_with(clock::now),
             Response::NotExecuted(Rejection::Unavailable(_)) => {}
             Response::NotExecuted(Rejection::NoLog) if waited < LOG_WAIT => {}
             Response::NotExecuted(cause) if self.in_doubt_since.is_some() && !is_older_log(cause) => {}
             _ => self.response = Some(response),
         }
 
-        if self.in_doubt_since.is_some_and(|since| since.elapsed() > LONGEST_DOUBT) {
+        if self.in_doubt_since.is_some_and(|since| clock::since(since) > LONGEST_DOUBT) {
             self.response.get_or_insert(Response::Interrupted);
         }
     }
@@ -108,7 +109,7 @@ impl<'a> PlainWriter<'a> {
                 Response::NotExecuted(cause) if is_older_log(&cause) => {}
                 response => return outcomes_of(round, response),
             }
-            self.older_until = Some(Instant::now() + OLDER_LOG_PERIOD);
+            self.older_until = Some(clock::now() + OLDER_LOG_PERIOD);
         }
         self.write_each(round).await
     }
@@ -155,7 +156,7 @@ impl<'a> PlainWriter<'a> {
 
     /// Lets an older log forget its clients after a minute instead of an hour.
     pub(super) async fn close_idle_clients(&mut self) {
-        if self.older_until.take_if(|until| *until <= Instant::now()).is_none() {
+        if self.older_until.take_if(|until| *until <= clock::now()).is_none() {
             return;
         }
 
@@ -165,18 +166,18 @@ impl<'a> PlainWriter<'a> {
     }
 
     async fn execute(&self, mut writes: Vec<Write>) -> Vec<Response> {
-        let begun = Instant::now();
+        let begun = clock::now();
         loop {
-            self.try_once(&mut writes, begun.elapsed()).await;
+            self.try_once(&mut writes, clock::since(begun)).await;
             if writes.iter().all(|write| write.response.is_some()) {
                 return writes.into_iter().filter_map(|write| write.response).collect();
             }
 
-            self.context.local.metrics.failures.note(Instant::now());
-            if begun.elapsed() >= STALL {
+            self.context.local.metrics.failures.note(clock::now());
+            if clock::since(begun) >= STALL {
                 self.context.pubsub.intake().set_stalled(true);
             }
-            sleep((begun.elapsed() / 16).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
+            sleep((clock::since(begun) / 16).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
         }
     }
 
