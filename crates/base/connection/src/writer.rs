@@ -1,7 +1,7 @@
 //! The writing task of a node's connection.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use sinew_link::LinkWriter;
@@ -135,7 +135,7 @@ mod tests {
         for _ in 0..3 {
             let asks = tokio::time::timeout(Duration::from_secs(10), told.recv()).await;
             assert_eq!(asks, Ok(Some(Wrote::Held)));
-            calls.heard(Instant::now());
+            calls.heard(clock::now());
         }
     }
 }
