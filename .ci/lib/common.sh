@@ -18,13 +18,14 @@ export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_STRIP=none
 export PATH=$repository/.ci/lib/unoptimised:${CARGO_HOME:-${HOME:-/root}/.cargo}/bin:$PATH
 export SINEW_CONTEXT=none # ignore the saved contexts of the user who runs this
 static_target=x86_64-unknown-linux-gnu
-# The commits of 0.1.0 and 0.1.1, and that of 0.1.2.
-older_releases=(c45bf61 ef1b4b9)
-last_release=b4de42d5
+# The commits of 0.1.0, 0.1.1 and 0.1.2, and that of 0.1.3.
+older_releases=(c45bf61 ef1b4b9 b4de42d5)
+last_release=32a112e0
 
-# like_release COMMAND...: runs it with the target of packaging/release, so that cargo reuses its dependencies.
+# like_release COMMAND...: runs it with the target and the flags of packaging/release, so that cargo reuses its dependencies.
+# An empty RUSTFLAGS overrides the flags of .cargo/config.toml, which are for the tests.
 like_release() {
-  CARGO_BUILD_TARGET=$static_target "$@"
+  RUSTFLAGS='' CARGO_BUILD_TARGET=$static_target "$@"
 }
 
 fail() {

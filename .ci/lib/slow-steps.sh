@@ -21,13 +21,13 @@ declare -A covers=(
   ['access under faults']='.ci/access benches/suite crates/base/access/src crates/mesh/peers/src/access crates/node/src/access
     node/src/operator'
   ['compatibility: older programs']='.ci/compatibility crates/client/src crates/node/src/lib.rs crates/node/src/config'
-  ['compatibility: older nodes']='.ci/compatibility .ci/mixed-versions .ci/rolling-upgrade crates/base crates/mesh crates/storage
-    crates/node/src/retained'
+  ['compatibility: older nodes']='.ci/compatibility .ci/mixed-versions .ci/mixed-leaves .ci/rolling-upgrade crates/base crates/mesh crates/storage
+    crates/sites crates/node/src/retained'
   ['install: packages']='.ci/install packaging docs/operating/systemd'
   ['install: crates and git']='.ci/from-source *Cargo.toml README.md LICENSE-*'
   ['install: pip from source']='.ci/wheel packaging/wheel packaging/notices packaging/protobuf-build python/pyproject.toml *Cargo.toml'
 )
-covered_by_all='.ci/run .ci/lib Cargo.toml Cargo.lock'
+covered_by_all='.cargo .ci/run .ci/lib Cargo.toml Cargo.lock'
 passes=$CARGO_TARGET_DIR/passed
 
 # hash_of PATHSPECS: of the compiler's version and of the names and contents of these files, uncommitted ones too. Fails

@@ -1,6 +1,7 @@
 """What cargo builds for the benchmarks, and where it puts it."""
 
 import json
+import os
 import pathlib
 import subprocess
 
@@ -16,9 +17,14 @@ def binaries(manifest):
     return pathlib.Path(json.loads(metadata.stdout)["target_directory"]) / "release"
 
 
+def like_release():
+    """The environment for a build without the flags of .cargo/config.toml, which are for the tests."""
+    return {"RUSTFLAGS": "", **os.environ}
+
+
 def build(manifest, *arguments):
     """Builds a package; returns the directory of its binaries."""
-    subprocess.run(["cargo", "build", "--release", "--quiet", "--manifest-path", manifest, *arguments], check=True)
+    subprocess.run(["cargo", "build", "--release", "--quiet", "--manifest-path", manifest, *arguments], env=like_release(), check=True)
     return binaries(manifest)
 
 
@@ -37,6 +43,6 @@ def driver(name, options):
     if options.no_build and before:
         return max(before, key=lambda path: path.stat().st_mtime)
     command = ["cargo", "bench", "--quiet", "--package", "sinew-benches", "--bench", name, "--no-run", "--message-format", "json"]
-    messages = subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines()
+    messages = subprocess.run(command, cwd=ROOT, env=like_release(), check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines()
     built = [json.loads(line) for line in messages if '"compiler-artifact"' in line]
     return next(one["executable"] for one in built if one["target"]["name"] == name)
