@@ -1,7 +1,7 @@
 //! The health of the realm's store, as any node can tell it.
 
 use serde_json::{Value, json};
-use sinew_store::{Disk, FileSystem, Space};
+use sinew_store::Space;
 
 use crate::consensus::leader::CAUGHT_UP;
 use crate::error::LogError;
@@ -153,7 +153,7 @@ pub(crate) fn own_disk(shared: &Shared) -> Option<DiskFault> {
         return Some(DiskFault::Stalled);
     }
 
-    let space = FileSystem(shared.config.data_dir.clone()?).space().ok()?;
+    let space = shared.space()?;
     let soon = Space { free: space.free / 6 * 5, ..space };
     if space.is_low() { Some(DiskFault::Full) } else { soon.is_low().then_some(DiskFault::Low) }
 }

@@ -5,15 +5,18 @@
 //! | `log` | [`Log`], the handle that the rest of the node uses |
 //! | `consensus` | Raft, the set of replicas and checkpoints, without a runtime, sockets or a clock |
 //! | `run` | the task and threads of a running replica |
+//! | `host` | randomness, the wall clock and files, which the simulation replaces |
 //! | `manage` | creating the log, adding and removing replicas, copying files, forced recovery |
 //! | `notice`, `verdict`, `health` | what every node knows of the store: which log is the realm's, and how it is |
 //! | [`serve`] | the requests of clients: streams, consumers and buckets |
 
+mod bugs;
 mod cache;
 mod channel;
 mod consensus;
 mod error;
 mod health;
+mod host;
 mod log;
 mod machine;
 mod manage;

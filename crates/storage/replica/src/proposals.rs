@@ -4,12 +4,13 @@
 //! starts where the previous one of its lane ends, or *now* in an idle lane, and items leave in the order of their starts.
 
 use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::collections::hash_map::Entry;
-use std::collections::{BinaryHeap, HashMap};
 
 use bytes::Bytes;
 
 use crate::error::{LogError, Result};
+use crate::host::HashMap;
 
 /// A write waits for the sync of the batch before its own, so this bounds its delay beside a flood.
 const BATCH_BYTES: usize = 2 << 20;

@@ -1,14 +1,13 @@
 //! The replicas that this node saw last. Without them, a realm whose replicas are all shut down would seem to have no
 //! log, and the next write would create a second one.
 
-use std::io::Write;
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-use sinew_store::atomic_file;
 
 use crate::channel::json;
+use crate::host;
 use crate::network::{LogId, Peer};
 use crate::notice::Claim;
 
@@ -40,13 +39,13 @@ pub(crate) struct Seen {
 
 /// A missing or unreadable file counts as empty.
 pub(crate) fn load(data_dir: &Path, realm: &str) -> Seen {
-    let file = fs::read(data_dir.join(NAME)).ok().and_then(|bytes| serde_json::from_slice::<File>(&bytes).ok());
+    let file = host::read_file(&data_dir.join(NAME)).ok().and_then(|bytes| serde_json::from_slice::<File>(&bytes).ok());
     file.filter(|file| file.version == VERSION && file.realm == realm).map(|file| file.seen).unwrap_or_default()
 }
 
 pub(crate) fn save(data_dir: &Path, realm: String, seen: Seen) -> io::Result<()> {
     let text = json(&File { version: VERSION, realm, seen });
-    atomic_file::replace(&data_dir.join(NAME), |file| file.write_all(&text))
+    host::replace_file(&data_dir.join(NAME), &text)
 }
 
 #[cfg(test)]

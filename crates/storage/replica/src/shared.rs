@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use sinew_observe::{Counter, Histogram};
-use sinew_store::{Record, Store, Tables, Vote};
+use sinew_store::{Record, Space, Store, Tables, Vote};
 use sinew_stream::Calendar;
 use sinew_wire::{Features, PeerId};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -21,6 +21,7 @@ use crate::consensus::members::Members;
 use crate::consensus::message::Envelope;
 use crate::consensus::overview::Overview;
 use crate::error::{LogError, Result};
+use crate::host;
 use crate::network::{LogId, Network, Peer, PeerPath, Purpose, Tag};
 use crate::notice::{Claim, Notice, Standing};
 use crate::proposals::Proposals;
@@ -143,7 +144,7 @@ impl Running {
 }
 
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(LogError::unavailable)?
+    host::blocking(work).await.map_err(LogError::unavailable)?
 }
 
 #[derive(Debug, Clone, Default)]
@@ -261,6 +262,11 @@ impl Shared {
             stop: CancellationToken::new(),
             counters: Counters::default(),
         }
+    }
+
+    /// The capacity of the disk with the data directory.
+    pub(crate) fn space(&self) -> Option<Space> {
+        host::space(self.config.data_dir.as_ref()?).ok()
     }
 
     pub(crate) fn phase(&self) -> Phase {

@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 use sinew_store::{Condition, Directory, Import, Keeper, Label, Opened, Record, State, Store, Vote, Write, Writer};
 
 use super::applied::{Applied, Flusher, flush_bytes};
-use super::bugs::Bug;
 use super::checkpoint::{Checkpoint, Summary, compaction, for_each_record};
 use super::members::{Members, Placement};
 use super::rebuild::rebuild;
+use crate::bugs::Bug;
 use crate::error::{LogError, Result};
 use crate::machine::Application;
 use crate::status::{Recovery, RecoveryMode};

@@ -4,7 +4,6 @@
 //! messages, writes and committed batches come out.
 
 pub(crate) mod applied;
-mod bugs;
 pub(crate) mod checkpoint;
 mod clocks;
 pub(crate) mod core;

@@ -3,10 +3,10 @@
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Message, MessageType};
 use sinew_store::{Kind, Record};
 
-use super::bugs::Bug;
 use super::core::{Core, Output};
 use super::members::Members;
 use super::message::to_record;
+use crate::bugs::Bug;
 use crate::error::{LogError, Result};
 
 impl Core {

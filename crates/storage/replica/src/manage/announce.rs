@@ -9,6 +9,7 @@ use sinew_observe::Health;
 use tokio::time::sleep;
 
 use crate::health::{StoreHealth, own_disk};
+use crate::host;
 use crate::machine::Application;
 use crate::notice::{Counts, Notice};
 use crate::seen;
@@ -111,7 +112,7 @@ pub(crate) fn keep_saved(shared: &Shared) -> impl Future<Output = ()> + use<> {
         {
             let realm = realm.clone();
             let seen = changes.borrow_and_update().clone();
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || seen::save(&data_dir, realm, seen)).await {
+            if let Ok(Err(error)) = host::blocking(move || seen::save(&data_dir, realm, seen)).await {
                 tracing::warn!(%error, "cannot save the list of replicas in the data directory");
             }
         }

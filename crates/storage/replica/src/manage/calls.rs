@@ -3,7 +3,6 @@
 use futures::StreamExt;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use sinew_store::{Disk, FileSystem};
 use sinew_wire::PeerId;
 
 use crate::channel::Channel;
@@ -77,7 +76,7 @@ impl Info {
         // In this order: a node has its replica before it stops creating.
         let creating = shared.creating.try_lock().is_err();
         let has_replica = shared.has_replica();
-        let space = shared.config.data_dir.clone().and_then(|path| FileSystem(path).space().ok());
+        let space = shared.space();
         let view = shared.view.borrow().clone();
         let replicas_seen = shared.other_replicas().into_iter().map(|(peer, _)| peer).take(MAX_REPLICAS).collect();
         let follows = shared.seen.borrow().winner.map(|claim| claim.log);

@@ -13,6 +13,7 @@ use super::calls::{Call, Info, PARALLEL, call, survey};
 use super::locate::not_joined;
 use crate::consensus::members::FORMAT;
 use crate::error::{LogError, Result};
+use crate::host;
 use crate::network::{Peer, is_named, names};
 use crate::shared::{Command, Shared};
 
@@ -40,7 +41,7 @@ pub(crate) async fn ensure(shared: &Shared, without: &[String], single: bool) ->
         } else if !is_joining && silent.is_empty() && attempt(shared, without, single).await? {
             break;
         }
-        sleep(Duration::from_millis(rand::random_range(20..300))).await;
+        sleep(Duration::from_millis(host::random_in(20..300))).await;
     }
     Ok(())
 }
@@ -112,7 +113,7 @@ async fn attempt(shared: &Shared, without: &[String], single: bool) -> Result<bo
     // Any member may be given a replica later.
     let known = answers.iter().map(|(_, info)| info.format).fold(FORMAT, u8::min);
     let format = if known >= sinew_stream::UNBOUNDED_FORMAT { known } else { 0 };
-    let log = rand::random_range(1..u64::MAX);
+    let log = host::random_in(1..u64::MAX);
     // A log that is forced on a node which has met nobody stays a guest.
     if without.is_empty() || !answers.is_empty() {
         shared.accept(log);

@@ -1,6 +1,5 @@
 //! The leader chooses nodes for missing and failed replicas, and invites the nodes whose replica is not running.
 
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +14,7 @@ use super::calls::{Call, Info, call};
 use super::candidates::{Candidates, has_stayed};
 use crate::consensus::members::{DEFAULT_REPLICAS, MAX_REPLICAS, Members, Placement, Replica};
 use crate::error::{LogError, Result};
+use crate::host::{HashMap, HashSet};
 use crate::network::names;
 use crate::shared::{Event, Offer, Shared};
 
@@ -55,7 +55,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 async fn keep_inviting(shared: &Shared) {
     // A dead node takes seconds to fail, and must not delay the one that replaces it.
     let mut invitations = FuturesUnordered::new();
-    let mut open = HashSet::new();
+    let mut open = HashSet::default();
     let mut rounds = tokio::time::interval(INVITE_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -87,7 +87,7 @@ fn absent(shared: &Shared) -> Vec<PeerId> {
 
 async fn keep_placing(shared: &Shared) {
     // Each leader counts anew, so that an outage of the whole log replaces nobody.
-    let mut failed_since = HashMap::new();
+    let mut failed_since = HashMap::default();
     let mut last_situation = None;
     let mut surveyed = clock::now();
     let mut pause = SURVEY_PAUSE;

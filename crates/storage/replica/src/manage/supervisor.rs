@@ -1,14 +1,14 @@
 //! Starts and stops the replica of this node. Only this task touches the files while no replica runs.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{fs, io};
 
 use futures::future::OptionFuture;
 use sinew_connection::clock;
-use sinew_observe::{Check, Health, Scope, wall_clock_ms};
-use sinew_store::{Directory, Disk, FileSystem, Label, Vote};
+use sinew_observe::{Check, Health, Scope};
+use sinew_store::{Directory, Label, Vote};
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -25,6 +25,7 @@ use crate::consensus::core::Stop;
 use crate::consensus::files;
 use crate::consensus::members::{Members, Placement};
 use crate::error::{LogError, Result};
+use crate::host;
 use crate::machine::Application;
 use crate::network::LogId;
 use crate::shared::{Command, Phase, Shared, blocking, store_directory};
@@ -66,15 +67,11 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     pub(crate) fn new(shared: Arc<Shared>, application: Arc<dyn Application>, health: Health) -> Self {
         let path = shared.config.data_dir.as_deref().map(store_directory).unwrap_or_default();
-        if path.try_exists().unwrap_or(true) {
+        if host::may_exist(&path) {
             shared.local.lock().phase = Phase::Starting;
         }
-        let mut directory = Directory::new(Arc::new(FileSystem(path.clone())), rand::random());
+        let mut directory = host::directory(&path, shared.space());
         directory.cache_bytes = shared.config.cache_bytes;
-        let directory = match shared.config.data_dir.clone().map(|data_dir| FileSystem(data_dir).space()) {
-            Some(Ok(space)) => directory.sized_for(space),
-            _ => directory,
-        };
         let catch_up =
             CatchUp { pending: shared.had_replica || (shared.has_replica() && !shared.other_replicas().is_empty()) };
         // A check fails until its first report.
@@ -131,7 +128,7 @@ impl Supervisor {
     }
 
     fn fresh_vote(&self, id: LogId) -> Vote {
-        Vote::new(Label::new(&self.shared.config.realm, id.log), id.generation, rand::random_range(1..u64::MAX))
+        Vote::new(Label::new(&self.shared.config.realm, id.log), id.generation, host::random_in(1..u64::MAX))
     }
 
     fn placement(&self) -> Placement {
@@ -144,7 +141,7 @@ impl Supervisor {
     ) -> Result<T> {
         let (directory, application, path) = (self.directory.clone(), Arc::clone(&self.application), self.path.clone());
         blocking(move || {
-            FileSystem(path.clone()).create().map_err(|error| io_error(&path, &error))?;
+            host::create_directory(&path).map_err(|error| io_error(&path, &error))?;
             work(&directory, &*application)
         })
         .await
@@ -253,14 +250,16 @@ impl Supervisor {
         let generations = self.shared.other_replicas().into_iter().map(|(_, id)| id.generation);
         // On a node with a mesh, the new generation is at least the wall clock time. So if two such nodes recover
         // independently, the later recovery gets the higher generation.
-        let next =
-            generations.fold(own.generation.max(FIRST_GENERATION), u64::max).saturating_add(1).max(wall_clock_ms());
-        let generation = if self.shared.network.is_some() { next } else { rand::random_range(1..FIRST_GENERATION) };
+        let next = generations
+            .fold(own.generation.max(FIRST_GENERATION), u64::max)
+            .saturating_add(1)
+            .max(host::wall_clock_ms());
+        let generation = if self.shared.network.is_some() { next } else { host::random_in(1..FIRST_GENERATION) };
         let (fresh, placement) = (self.fresh_vote(LogId { generation, ..own }), self.placement());
         self.stop().await;
         self.set_phase(Phase::Starting);
         let work = move |directory: &Directory, application: &dyn Application| {
-            files::recover(directory, application, fresh, placement, wall_clock_ms(), mode)
+            files::recover(directory, application, fresh, placement, host::wall_clock_ms(), mode)
         };
         let recovery = self.with_files(work).await;
         self.start().await;
@@ -308,13 +307,13 @@ impl Supervisor {
     /// Gives up the replica. Its files are kept under another name if they may hold the only copy of something.
     async fn retire(&mut self, keep_files: bool) -> Result<()> {
         self.stop().await;
-        let (path, aside) = (self.path.clone(), self.path.with_extension(format!("old-{}", wall_clock_ms())));
+        let (path, aside) = (self.path.clone(), self.path.with_extension(format!("old-{}", host::wall_clock_ms())));
         if keep_files {
             warn!(files = %aside.display(), "the log continues without this replica; delete its files when you no longer need them");
         } else {
             info!("this node's replica was removed; deleting its files");
         }
-        blocking(move || move_aside(&path, &aside, keep_files).map_err(|error| io_error(&path, &error))).await?;
+        blocking(move || host::move_aside(&path, &aside, keep_files).map_err(|error| io_error(&path, &error))).await?;
         self.shared.set_vote(None);
         self.set_phase(Phase::Absent);
         self.application.restore(None, Arc::default(), &mut || {})
@@ -341,13 +340,6 @@ impl Supervisor {
             check.report(self.shared.fault().map_or_else(|| self.catch_up.check(progress), Err));
         }
     }
-}
-
-/// Renames the directory before deleting anything, so that a crash leaves `path` complete or absent.
-fn move_aside(path: &Path, aside: &Path, keep: bool) -> io::Result<()> {
-    fs::rename(path, aside)?;
-    FileSystem(aside.with_file_name("")).sync()?;
-    if keep { Ok(()) } else { fs::remove_dir_all(aside) }
 }
 
 fn io_error(path: &Path, error: &io::Error) -> LogError {

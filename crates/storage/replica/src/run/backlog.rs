@@ -1,14 +1,15 @@
 //! The committed batches that wait to be applied, and the reads that wait for them.
 
 use std::collections::VecDeque;
-use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use sinew_connection::clock;
 use sinew_store::Record;
 
+use super::worker::Jobs;
 use crate::consensus::applied::{Applied, Flush};
 use crate::error::Result;
+use crate::host;
 use crate::machine::{Application, Batch};
 use crate::shared::Shared;
 
@@ -25,14 +26,14 @@ pub(super) struct Backlog {
     bytes: usize,
     /// The batch that must be applied before the reads up to a ticket may proceed, and that ticket.
     reads: VecDeque<(u64, u64)>,
-    flushes: SyncSender<Flush>,
+    flushes: Jobs<Flush>,
     unfinished_flushes: usize,
     flushes_since_checkpoint: usize,
     wants_seal: bool,
 }
 
 impl Backlog {
-    pub(super) fn new(applied: Applied, flushes: SyncSender<Flush>) -> Self {
+    pub(super) fn new(applied: Applied, flushes: Jobs<Flush>) -> Self {
         let (records, reads) = Default::default();
         Self {
             applied,
@@ -74,7 +75,7 @@ impl Backlog {
     pub(super) fn apply(&mut self, application: &dyn Application, shared: &Shared) -> Result<bool> {
         let started = clock::now();
         while self.make_room(application)?
-            && clock::since(started) < SLICE
+            && !host::is_slice_over(started, SLICE)
             && let Some(record) = self.records.pop_front()
         {
             self.bytes -= record.data.len();
@@ -105,7 +106,7 @@ impl Backlog {
             self.flushes_since_checkpoint = if flush.is_checkpoint() { 0 } else { self.flushes_since_checkpoint + 1 };
             self.wants_seal |= self.flushes_since_checkpoint >= BYTES_PER_CHECKPOINT / self.applied.flush_bytes;
             self.unfinished_flushes += 1;
-            let _the_thread_reports_its_failure = self.flushes.try_send(flush);
+            (self.flushes)(flush);
         }
         Ok(!self.applied.is_full())
     }

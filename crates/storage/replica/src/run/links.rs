@@ -1,6 +1,5 @@
 //! The links that carry Raft's messages. Each replica dials two to every other one: one for appends, one for the rest.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use tracing::debug;
 use crate::channel::Channel;
 use crate::consensus::message::Envelope;
 use crate::error::{LogError, Result};
+use crate::host::{self, HashMap};
 use crate::network::{LogId, Purpose};
 use crate::shared::{Event, Shared};
 
@@ -42,7 +42,7 @@ pub(super) struct Links {
 
 impl Links {
     pub(super) fn new(shared: Arc<Shared>, id: LogId) -> Self {
-        Self { shared, purpose: Purpose::Raft { id, run: rand::random() }, pairs: HashMap::new() }
+        Self { shared, purpose: Purpose::Raft { id, run: host::random() }, pairs: HashMap::default() }
     }
 
     fn pair(&mut self, node: PeerId) -> &mut Pair {

@@ -1,19 +1,20 @@
 //! The thread that writes state files, erases, frees space and checks the files. Publishers never wait for it.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_connection::clock;
-use sinew_observe::wall_clock_ms;
 use sinew_store::{Compaction, Space, StoreError};
 use tracing::error;
 
 use super::erase::{Eraser, Step};
+use super::worker::{Thread, Worker};
 use crate::consensus::checkpoint::{Checkpoint, compaction};
 use crate::error::{LogError, Result};
+use crate::host;
 use crate::machine::Application;
 use crate::shared::{Event, Running, Shared};
 
@@ -54,6 +55,27 @@ pub(super) struct Maintenance {
     scrub_tables_from: (u64, u64),
 }
 
+impl Worker for Maintenance {
+    const NAME: &'static str = "store-compact";
+    const JOBS: usize = 0;
+    type Job = Infallible;
+
+    fn wait(&self) -> Option<Duration> {
+        Some(if clock::since(self.saved_at) < BUSY_TIME { BUSY_POLL } else { POLL })
+    }
+
+    fn step(&mut self, _: Option<Infallible>, thread: &dyn Thread) -> Result<()> {
+        let space = self.running.store.directory().lasting_space()?;
+        self.save(space.is_tight())?;
+        self.erase(thread)?;
+        self.compact(space, thread)?;
+        if clock::since(self.scrubbed_at) >= SCRUB_INTERVAL {
+            self.scrub()?;
+        }
+        self.stop_for_repair()
+    }
+}
+
 impl Maintenance {
     pub(super) fn new(
         shared: Arc<Shared>,
@@ -82,21 +104,6 @@ impl Maintenance {
         }
     }
 
-    /// Runs until the sender of `stopped` is dropped.
-    pub(super) fn run(mut self, stopped: &Receiver<()>) -> Result<()> {
-        while pause(stopped, if clock::since(self.saved_at) < BUSY_TIME { BUSY_POLL } else { POLL }) {
-            let space = self.running.store.directory().lasting_space()?;
-            self.save(space.is_tight())?;
-            self.erase(stopped)?;
-            self.compact(space, stopped)?;
-            if clock::since(self.scrubbed_at) >= SCRUB_INTERVAL {
-                self.scrub()?;
-            }
-            self.stop_for_repair()?;
-        }
-        Ok(())
-    }
-
     fn save(&mut self, is_tight: bool) -> Result<()> {
         let store = &self.running.store;
         let saved = store.state_index();
@@ -116,13 +123,13 @@ impl Maintenance {
     }
 
     /// Like [`Maintenance::rewrite`], it works for a limited time.
-    fn erase(&mut self, stopped: &Receiver<()>) -> Result<()> {
+    fn erase(&mut self, thread: &dyn Thread) -> Result<()> {
         let (applied_by_all, started) = (self.shared.overview.lock().applied_by_all, clock::now());
-        let mut pace = pacer(&self.shared, stopped);
-        while clock::since(started) < REWRITE_TIME && pause(stopped, Duration::ZERO) {
+        let mut pace = pacer(&self.shared, thread);
+        while clock::since(started) < REWRITE_TIME && thread.pause(Duration::ZERO) {
             match self.eraser.step(clock::now(), applied_by_all, &mut self.compaction, &mut pace)? {
                 Step::Idle => break,
-                Step::Seal => _ = self.running.events.blocking_send(Event::Seal),
+                Step::Seal => thread.tell(Event::Seal),
                 // The rounds leave small files behind.
                 Step::Erased => self.may_rewrite = true,
             }
@@ -133,13 +140,13 @@ impl Maintenance {
         Ok(())
     }
 
-    fn compact(&mut self, space: Space, stopped: &Receiver<()>) -> Result<()> {
+    fn compact(&mut self, space: Space, thread: &dyn Thread) -> Result<()> {
         let (applied_by_all, started) = (self.shared.overview.lock().applied_by_all, clock::now());
         let limit = compaction_limit(&self.running.store.sealed(), applied_by_all, space.spare());
 
         // The less room there is, the less it takes to make a rewrite worthwhile.
         self.may_rewrite |= space.is_tight();
-        while clock::since(started) < MEASURE_TIME && self.compaction.measure_next(limit)? {
+        while !host::is_slice_over(started, MEASURE_TIME) && self.compaction.measure_next(limit)? {
             self.may_rewrite = true;
         }
         if self.may_rewrite {
@@ -147,7 +154,7 @@ impl Maintenance {
         }
         if self.may_rewrite
             && (space.is_tight() || clock::since(self.rewritten_at) >= REWRITE_INTERVAL)
-            && self.rewrite(limit, stopped)?
+            && self.rewrite(limit, thread)?
         {
             self.may_rewrite = space.is_tight();
             self.rewritten_at = clock::now();
@@ -156,9 +163,9 @@ impl Maintenance {
     }
 
     /// Rewrites files for a limited time, so that the state file does not fall behind. Returns whether all are done.
-    fn rewrite(&mut self, limit: u64, stopped: &Receiver<()>) -> Result<bool> {
-        let (started, mut pace) = (clock::now(), pacer(&self.shared, stopped));
-        while clock::since(started) < REWRITE_TIME && pause(stopped, Duration::ZERO) {
+    fn rewrite(&mut self, limit: u64, thread: &dyn Thread) -> Result<bool> {
+        let (started, mut pace) = (clock::now(), pacer(&self.shared, thread));
+        while clock::since(started) < REWRITE_TIME && thread.pause(Duration::ZERO) {
             if !self.compaction.rewrite_next(limit, &mut pace)? {
                 return Ok(true);
             } else if self.unsaved.lock().is_some() && self.running.store.directory().space()?.is_tight() {
@@ -211,7 +218,7 @@ impl Maintenance {
         let overview = self.shared.overview.lock();
         let placements = &overview.members.placements;
         let place = placements.iter().position(|placement| placement.node == self.shared.config.node);
-        let has_turn = place.is_some_and(|place| is_turn_of(place, placements.len(), wall_clock_ms()));
+        let has_turn = place.is_some_and(|place| is_turn_of(place, placements.len(), host::wall_clock_ms()));
         if has_turn && overview.tolerates_failure() { Err(LogError::Damaged(cause)) } else { Ok(()) }
     }
 }
@@ -221,21 +228,16 @@ const fn is_turn_of(place: usize, places: usize, now_ms: u64) -> bool {
 }
 
 /// Counts the bytes of rewrites, and limits their rate.
-fn pacer(shared: &Shared, stopped: &Receiver<()>) -> impl FnMut(usize) {
+fn pacer(shared: &Shared, thread: &dyn Thread) -> impl FnMut(usize) {
     let (started, mut written) = (clock::now(), 0);
     move |bytes| {
         written += bytes;
         shared.counters.rewritten_bytes.inc_by(bytes as u64);
         let due = Duration::from_secs_f64(written as f64 / REWRITE_BYTES_PER_SECOND);
         if let Some(ahead) = due.checked_sub(clock::since(started)) {
-            pause(stopped, ahead.max(Duration::from_millis(10)));
+            thread.pause(ahead.max(Duration::from_millis(10)));
         }
     }
-}
-
-/// Returns false at once if the replica has stopped.
-fn pause(stopped: &Receiver<()>, time: Duration) -> bool {
-    stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
 }
 
 /// The last index that may be compacted.

@@ -7,11 +7,9 @@ mod maintenance;
 mod task;
 mod throttle;
 mod timekeeper;
+mod worker;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -25,6 +23,7 @@ use self::erase::Eraser;
 use self::links::Links;
 use self::maintenance::Maintenance;
 use self::task::Task;
+use self::worker::{Thread, Worker};
 use crate::cache::Cache;
 use crate::consensus::applied::{Flush, Flusher};
 use crate::consensus::checkpoint::Checkpoint;
@@ -32,6 +31,7 @@ use crate::consensus::core::{Core, Limits, Stop};
 use crate::consensus::files::{Files, Loaded};
 use crate::consensus::overview::Overview;
 use crate::error::{LogError, Result};
+use crate::host;
 use crate::machine::Application;
 use crate::network::LogId;
 use crate::shared::{Event, Phase, Running, Shared, View};
@@ -51,24 +51,19 @@ pub(crate) async fn run(
     stop: CancellationToken,
 ) -> std::result::Result<(), Stop> {
     let links = Links::new(Arc::clone(&shared), LogId::of(loaded.vote));
-    let core = Core::new(loaded, Limits::new(shared.config.cache_bytes), rand::random())?;
+    let core = Core::new(loaded, Limits::new(shared.config.cache_bytes), host::random())?;
     *shared.overview.lock() = Overview::of(&core);
     let (events, inputs) = mpsc::channel(EVENTS);
     let running = Running { store, tables: Arc::clone(&applied.tables), events };
-    // The core has one write in progress at most.
-    let (writes, to_write) = sync_channel(1);
-    let (keep_maintaining, stopped) = sync_channel(0);
+
     let erased = applied.summary.erased.clone();
     let eraser = Eraser::new(Arc::clone(&running.store), Arc::clone(&running.tables), erased, clock::now());
     let maintenance =
         Maintenance::new(Arc::clone(&shared), Arc::clone(&application), running.clone(), Arc::clone(&unsaved), eraser);
-    let (flushes, to_flush) = sync_channel(MAX_FLUSHES);
-    let for_writer = Arc::clone(&shared);
-    let threads = [
-        spawn("store-writer", &running, move |events| write(&for_writer, writer, &to_write, events))?,
-        spawn("store-tables", &running, move |events| keep_tables(flusher, &to_flush, &unsaved, events))?,
-        spawn("store-compact", &running, move |_| maintenance.run(&stopped))?,
-    ];
+    let (writes, writer_ended) = worker::start(LogWriter { shared: Arc::clone(&shared), writer }, &running.events)?;
+    let (flushes, keeper_ended) = worker::start(TableKeeper { flusher, unsaved, wait: MERGE_POLL }, &running.events)?;
+    let (keep_maintaining, maintenance_ended) = worker::start(maintenance, &running.events)?;
+
     shared.local.lock().phase = Phase::Running(running.clone());
     // In a task of its own, a panic stops only the replica.
     let task =
@@ -78,58 +73,64 @@ pub(crate) async fn run(
     shared.set_view(View::default());
     *shared.cache.write() = Cache::default();
     drop(keep_maintaining);
-    let _panics_are_reported_as_events = tokio::task::spawn_blocking(|| threads.map(JoinHandle::join)).await;
+    tokio::join!(writer_ended, keeper_ended, maintenance_ended);
     result.map_err(LogError::unavailable)?
 }
 
-fn spawn(
-    name: &'static str,
-    running: &Running,
-    work: impl FnOnce(&mpsc::Sender<Event>) -> Result<()> + Send + 'static,
-) -> Result<JoinHandle<()>> {
-    let events = running.events.clone();
-    let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
-        let panicked = |_| Err(LogError::Unavailable(format!("the thread {name} panicked")));
-        if let Err(error) = catch_unwind(AssertUnwindSafe(|| work(&events))).unwrap_or_else(panicked) {
-            let _already_stopped = events.blocking_send(Event::Failed(error));
-        }
-    });
-    thread.map_err(|error| LogError::Unavailable(format!("cannot start the thread {name}: {error}")))
+struct LogWriter {
+    shared: Arc<Shared>,
+    writer: Writer,
 }
 
-/// Flushes go before merges, because batches wait for them.
-fn keep_tables(
-    mut flusher: Flusher,
-    flushes: &Receiver<Flush>,
-    unsaved: &Mutex<Option<Checkpoint>>,
-    events: &mpsc::Sender<Event>,
-) -> Result<()> {
-    let mut wait = MERGE_POLL;
-    loop {
-        match flushes.recv_timeout(wait) {
-            Ok(flush) => {
-                flusher.flush(flush, unsaved)?;
-                let _already_stopped = events.blocking_send(Event::Flushed);
-            }
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+impl Worker for LogWriter {
+    const NAME: &'static str = "store-writer";
+    const JOBS: usize = 1;
+    type Job = Write;
+
+    fn wait(&self) -> Option<Duration> {
+        None
+    }
+
+    fn step(&mut self, write: Option<Write>, thread: &dyn Thread) -> Result<()> {
+        let Some(write) = write else { return Ok(()) };
+
+        let started = clock::now();
+        self.writer.write(&write)?;
+        self.shared.counters.fsync.observe(clock::since(started), 1);
+        thread.tell(Event::Written);
+        Ok(())
+    }
+}
+
+struct TableKeeper {
+    flusher: Flusher,
+    unsaved: Arc<Mutex<Option<Checkpoint>>>,
+    wait: Duration,
+}
+
+impl Worker for TableKeeper {
+    const NAME: &'static str = "store-tables";
+    const JOBS: usize = MAX_FLUSHES;
+    type Job = Flush;
+
+    fn wait(&self) -> Option<Duration> {
+        Some(self.wait)
+    }
+
+    /// Flushes go before merges, because batches wait for them.
+    fn step(&mut self, flush: Option<Flush>, thread: &dyn Thread) -> Result<()> {
+        if let Some(flush) = flush {
+            self.flusher.flush(flush, &self.unsaved)?;
+            thread.tell(Event::Flushed);
         }
-        wait = if flusher.merge()? {
+
+        self.wait = if self.flusher.merge()? {
             Duration::ZERO
-        } else if flusher.has_retired() {
+        } else if self.flusher.has_retired() {
             DELETE_POLL
         } else {
             MERGE_POLL
         };
+        Ok(())
     }
-}
-
-fn write(shared: &Shared, mut writer: Writer, writes: &Receiver<Write>, events: &mpsc::Sender<Event>) -> Result<()> {
-    for write in writes {
-        let started = clock::now();
-        writer.write(&write)?;
-        shared.counters.fsync.observe(clock::since(started), 1);
-        let _already_stopped = events.blocking_send(Event::Written);
-    }
-    Ok(())
 }

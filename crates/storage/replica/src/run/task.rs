@@ -4,12 +4,10 @@ use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::SyncSender;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_connection::clock;
-use sinew_observe::wall_clock_ms;
 use sinew_store::{Kind, Write};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -19,10 +17,12 @@ use super::backlog::Backlog;
 use super::links::Links;
 use super::throttle::Throttle;
 use super::timekeeper::Timekeeper;
+use super::worker::Jobs;
 use crate::consensus::checkpoint::READ_BYTES;
 use crate::consensus::core::{Core, Stop, TICK_MS};
 use crate::consensus::overview::Overview;
 use crate::error::LogError;
+use crate::host;
 use crate::machine::Application;
 use crate::shared::{Event, Running, Shared, View};
 
@@ -40,7 +40,7 @@ pub(super) struct Task {
     core: Core,
     running: Running,
     links: Links,
-    writes: SyncSender<Write>,
+    writes: Jobs<Write>,
     backlog: Backlog,
     throttle: Throttle,
     timekeeper: Timekeeper,
@@ -60,7 +60,7 @@ impl Task {
         mut core: Core,
         running: Running,
         links: Links,
-        writes: SyncSender<Write>,
+        writes: Jobs<Write>,
         backlog: Backlog,
     ) -> Self {
         core.has_timekeeper = true;
@@ -171,7 +171,7 @@ impl Task {
     /// Reads both clocks together, because the core advances the one by the other. Returns the monotonic one.
     fn read_clocks(&mut self) -> u64 {
         self.core.now = clock::since(self.started).as_millis() as u64;
-        self.core.report.clock = wall_clock_ms();
+        self.core.report.clock = host::wall_clock_ms();
         self.core.now
     }
 
@@ -278,7 +278,7 @@ impl Task {
     fn act(&mut self) -> Result<(), LogError> {
         let output = self.core.output()?;
         if let Some(write) = output.write {
-            let _the_writer_reports_its_failure = self.writes.try_send(write);
+            (self.writes)(write);
         }
         for (node, envelope) in &output.messages {
             if !self.links.send(*node, envelope) {
@@ -352,7 +352,7 @@ impl Task {
 /// When the wall clock's current millisecond began. Whole milliseconds since then advance in step with that clock.
 fn start_of_millisecond() -> Instant {
     let now = clock::now();
-    let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().subsec_nanos();
+    let nanos = host::wall_clock().subsec_nanos();
     now.checked_sub(Duration::from_nanos((nanos % 1_000_000).into())).unwrap_or(now)
 }
 

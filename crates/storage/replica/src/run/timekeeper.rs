@@ -1,13 +1,12 @@
 //! The leader's part in the [`Calendar`]: it chooses the time at which its term starts, and notices steps of the clocks.
 
-use std::time::UNIX_EPOCH;
-
 use bytes::{Bytes, BytesMut};
 use sinew_connection::clock;
 use sinew_stream::{Calendar, ClockReading, FIRST_DATE, Item, PLAUSIBLE_PAUSE_MS, SHORT_PAUSE_MS, Witness};
 use tracing::{info, warn};
 
 use crate::consensus::core::Core;
+use crate::host;
 use crate::shared::Shared;
 
 /// A smaller difference between the clocks and the log's date is left alone.
@@ -19,8 +18,6 @@ const IDLE_BATCH_MS: u64 = 3_600_000;
 /// A witness agrees with a date that is this close to its own.
 const WITNESS_MS: u64 = 3_600_000;
 
-/// systemd-timesyncd touches it at each synchronisation, by default at least every 35 minutes.
-const SYNC_FILE: &str = "/run/systemd/timesync/synchronized";
 const SYNC_POLL_MS: u64 = 2_000;
 
 #[derive(Debug, Default)]
@@ -39,11 +36,6 @@ pub(super) struct Timekeeper {
 
 const fn difference(a: u64, b: u64) -> i64 {
     a.wrapping_sub(b) as i64
-}
-
-fn last_sync() -> Option<u64> {
-    let touched = std::fs::metadata(SYNC_FILE).ok()?.modified().ok()?;
-    Some(touched.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64)
 }
 
 impl Timekeeper {
@@ -145,7 +137,7 @@ impl Timekeeper {
         let mut synced = None;
         if core.now >= self.next_sync_poll {
             self.next_sync_poll = core.now + SYNC_POLL_MS;
-            synced = last_sync();
+            synced = host::last_time_sync();
         }
         let hub = shared.time.lock().hub.map(|(date, at)| date.saturating_add(clock::since(at).as_millis() as u64));
 
@@ -168,7 +160,7 @@ impl Timekeeper {
 
         let mut items = BytesMut::new();
         // The first ticket of a term tells it from the same term on a clone.
-        Item::Clock(self.current).encode(rand::random(), &[], &mut items);
+        Item::Clock(self.current).encode(host::random(), &[], &mut items);
         items.extend_from_slice(&batch);
 
         self.current.pause_ms = 0;

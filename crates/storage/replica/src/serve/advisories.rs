@@ -10,6 +10,8 @@ use sinew_stream::{Exhausted, Failure};
 use sinew_topic::{ADVISORY_PREFIX, Topic};
 use sinew_wire::PeerId;
 
+use crate::host;
+
 #[derive(Debug)]
 pub(super) struct Advisories(Mutex<Announcer>);
 
@@ -24,7 +26,7 @@ impl Advisories {
             if was_refused { ("MSG_TERMINATED", "terminated") } else { ("MAX_DELIVERIES", "max_deliver") };
         let mut advisory = json!({
             "type": format!("io.nats.jetstream.advisory.v1.{kind}"),
-            "id": format!("{:022x}", rand::random::<u128>() >> 40),
+            "id": format!("{:06x}{:016x}", host::random() >> 40, host::random()),
             "timestamp": humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time_ms)).to_string(),
             "stream": stream,
             "consumer": consumer,

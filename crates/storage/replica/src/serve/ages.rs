@@ -1,11 +1,11 @@
 //! Asks the leader how old messages are. Their dates do not tell, because a clock may have been set since.
 
-use sinew_observe::wall_clock_ms;
 use sinew_wire::codec;
 use sinew_wire::stream::{Breach, Rejection, Response, StoredRun};
 
 use super::caller::Caller;
 use super::errand::{Errand, accepted};
+use crate::host;
 
 impl Caller {
     /// The age of each run of a page in milliseconds. Cancel safe.
@@ -18,7 +18,7 @@ impl Caller {
             Ok(_) => Err(Rejection::Unavailable("the leader was lost".to_owned())),
             // The leader runs an earlier release.
             Err(rejection) if rejection == Rejection::from(Breach::Format) => {
-                let now = wall_clock_ms();
+                let now = host::wall_clock_ms();
                 Ok(runs.iter().map(|run| now.saturating_sub(run.time_ms)).collect())
             }
             Err(rejection) => Err(rejection),

@@ -3,7 +3,6 @@
 //! These subscriptions also show the streams to other nodes and realms. A captured message is proposed once, and only
 //! here, because a second leader may have got it too.
 
-use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -27,6 +26,7 @@ use super::large;
 use super::local::Local;
 use super::topics_file::acknowledge;
 use crate::error::LogError;
+use crate::host::{HashMap, HashSet};
 use crate::proposals::{Lane, Turn};
 
 /// When a stream's queue is full, it blocks publishers as policy `block` does. All count against the queue memory.
@@ -61,7 +61,7 @@ impl Capture {
     /// Makes the subscriptions match the streams and this node's role.
     pub(super) fn resubscribe(&self) {
         let mut streams = self.streams.lock();
-        let mut wanted = HashMap::new();
+        let mut wanted = HashMap::default();
         if self.local.is_leading() {
             for (name, topics, no_ack) in self.local.state.read().published_streams() {
                 wanted.insert((name.to_owned(), no_ack), topics.to_vec());
@@ -92,7 +92,7 @@ impl Capture {
             pubsub: self.pubsub.clone(),
             client: Arc::clone(queue.client()),
             topics: Vec::new(),
-            active: HashMap::new(),
+            active: HashMap::default(),
             ended: ended.clone(),
         };
         let inflow = Inflow { local: Arc::clone(&self.local), lane: Source::Captured(stream).lane(), queue, ended };

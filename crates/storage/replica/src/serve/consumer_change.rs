@@ -13,6 +13,7 @@ use sinew_wire::stream::{
 use super::authorize::Gate;
 use super::errand::{Errand, accepted};
 use super::route::Router;
+use crate::host;
 
 const LOWER_LIMIT: &str = "lowering the delivery limit";
 
@@ -43,7 +44,7 @@ pub(super) async fn check(gate: Gate<'_>, operation: Operation, router: &Router)
             });
             if only_joins && !gate.grants(Row::AddConsumer, consumer) {
                 // This has the same answer, but cannot create a consumer that was removed meanwhile.
-                return Ok(Operation::Release { consumer: consumer.clone(), worker: rand::random(), failed: false });
+                return Ok(Operation::Release { consumer: consumer.clone(), worker: host::random(), failed: false });
             }
             gate.on_consumer(Row::AddConsumer, consumer)?;
 

@@ -2,7 +2,7 @@
 //!
 //! Lanes follow the sources and not the streams, because a client's writes to several streams have one order.
 
-use std::hash::{BuildHasher, RandomState};
+use std::hash::BuildHasher;
 use std::sync::LazyLock;
 
 use sinew_stream::{ClientId, Item};
@@ -10,6 +10,7 @@ use sinew_topic::is_reserved;
 use sinew_wire::PeerId;
 use sinew_wire::stream::Operation;
 
+use crate::host;
 use crate::proposals::{Lane, Turn};
 
 #[derive(Hash)]
@@ -27,7 +28,7 @@ pub(super) enum Source<'a> {
 impl Source<'_> {
     pub(super) fn lane(&self) -> Lane {
         // Clients choose their numbers, and must not be able to choose another one's lane.
-        static KEYS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        static KEYS: LazyLock<host::HashKeys> = LazyLock::new(host::HashKeys::default);
         Lane(KEYS.hash_one(self))
     }
 }
@@ -95,7 +96,7 @@ mod tests {
 
     fn write(operation: Operation) -> Turn {
         let sequence = Sequence { number: 1, previous: 0, oldest: 1 };
-        turn_of(&Item::Write { client: CLIENT, session: rand::random(), sequence, operation })
+        turn_of(&Item::Write { client: CLIENT, session: host::random(), sequence, operation })
     }
 
     fn append(topic: &str) -> Turn {

@@ -1,6 +1,5 @@
 //! This node's copy of the state, and the requests that wait for it to change.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use super::lanes::turn_of;
 use super::metrics::StreamMetrics;
 use super::read_ahead::ReadAhead;
 use crate::error::LogError;
+use crate::host::{self, HashMap};
 use crate::log::Log;
 use crate::machine::Batch;
 use crate::proposals::{Proposal, Turn};
@@ -91,9 +91,9 @@ impl Local {
             metrics: StreamMetrics { losses: Arc::clone(pubsub.intake().losses()), ..StreamMetrics::default() },
             read_slots: Arc::new(Semaphore::new(READ_SLOTS)),
             read_ahead: ReadAhead::default(),
-            topics_changed: watch::Sender::new(rand::random()),
+            topics_changed: watch::Sender::new(host::random()),
             topics_learned: watch::Sender::default(),
-            proposed: Mutex::new(Proposed { last_ticket: rand::random(), ..Proposed::default() }),
+            proposed: Mutex::new(Proposed { last_ticket: host::random(), ..Proposed::default() }),
             changes: Mutex::default(),
         }
     }

@@ -1,6 +1,5 @@
 //! Holds the pulls of workers on the leader until there are messages for them, and serves them in order of arrival.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::errand::Answer;
 use super::local::{Local, POLL_TIME};
 use crate::error::LogError;
+use crate::host::HashMap;
 
 /// The open pulls, by stream id and consumer.
 #[derive(Debug, Default)]

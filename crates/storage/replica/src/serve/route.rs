@@ -1,6 +1,6 @@
 //! Takes errands to a replica that can execute them: this node's, or another node's over a channel.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use super::local::Local;
 use super::read::may_be_stale;
 use crate::channel::Channel;
 use crate::error::LogError;
+use crate::host::HashMap;
 
 /// How long errands wait while a replica is searched. After that they are declined, so that a client at its timeout knows
 /// that nothing was stored.
@@ -165,7 +166,7 @@ impl Forwarder {
 
     /// Returns when the channel is no longer useful. Its open errands are then interrupted.
     async fn forward(&mut self, mut first: Option<Queued>, Channel { peer, tx, mut rx }: Channel) {
-        let open = Mutex::new(HashMap::<u64, Reply>::new());
+        let open = Mutex::new(HashMap::<u64, Reply>::default());
         // The open errands that a working leader answers at once.
         let prompt = Mutex::new(BTreeSet::new());
         let send = async {

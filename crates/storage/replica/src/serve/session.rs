@@ -1,6 +1,5 @@
 //! Serves the stream requests of one connection, on the client's node.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,6 +24,7 @@ use super::outbox::Outbox;
 use super::quotas;
 use super::republish::Republisher;
 use super::visible::filter_answer;
+use crate::host::{self, HashMap};
 
 /// The memory of one client's open requests. Further requests are declined, and the client repeats them.
 const WINDOW_BYTES: usize = 16 << 20;
@@ -97,15 +97,15 @@ impl StreamSession {
         let task = Task {
             context: Arc::clone(context),
             client,
-            session: rand::random(),
+            session: host::random(),
             permit,
             outbox: outbox.clone(),
             republisher: Republisher::new(&context.pubsub, client.peer),
             answers,
             answered,
-            open: HashMap::new(),
+            open: HashMap::default(),
             last_errand: 0,
-            workers: HashMap::new(),
+            workers: HashMap::default(),
             has_written: false,
             max_payload: room.max(MAX_PAYLOAD),
         };

@@ -1,6 +1,5 @@
 //! The leader's tasks that copy the sources of streams. All their progress is in the log, so they may end at any moment.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use tracing::warn;
 use super::errand::{Answer, accepted};
 use super::local::Local;
 use crate::error::LogError;
+use crate::host::HashMap;
 
 /// The pages that are on their way at once. Further streams wait their turn.
 const MAX_PAGES: usize = 16;
@@ -33,7 +33,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) async fn run(local: Arc<Local>) {
     let turns = Arc::new(Semaphore::new(MAX_PAGES));
     let mut streams = local.topics_changed.subscribe();
-    let mut tasks = HashMap::<u64, DropGuard>::new();
+    let mut tasks = HashMap::<u64, DropGuard>::default();
     streams.mark_changed();
 
     while streams.changed().await.is_ok() {

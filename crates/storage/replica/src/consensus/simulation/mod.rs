@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::panic::catch_unwind;
 
 use self::world::World;
-use super::bugs::{Bug, PLANTED};
+use crate::bugs::{Bug, PLANTED};
 
 fn seeds() -> Range<u64> {
     let text = std::env::var("SINEW_SEEDS").unwrap_or_else(|_| "0..100".to_owned());

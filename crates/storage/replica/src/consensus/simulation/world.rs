@@ -10,7 +10,7 @@ use sinew_store::{Directory, Disk, Kind, Label, Vote};
 
 use super::checks::Checks;
 use super::node::{Node, Process, number_of};
-use crate::consensus::bugs::Bug;
+use crate::bugs::Bug;
 use crate::consensus::checkpoint::{compaction, for_each_record};
 use crate::consensus::core::{Core, Limits, Stop, TICK_MS};
 use crate::consensus::files;

@@ -1,7 +1,7 @@
 //! Deliberate bugs, which prove that the simulation finds such mistakes. Only this crate's unit tests can enable one.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Bug {
+pub(crate) enum Bug {
     LeaderCountsUnsyncedCopy,
     AcknowledgementBeforeSync,
     VoteBeforeSync,
@@ -16,17 +16,17 @@ pub(super) enum Bug {
 
 #[cfg(test)]
 thread_local! {
-    pub(super) static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+    pub(crate) static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
 impl Bug {
     #[cfg(test)]
-    pub(super) fn is_planted(self) -> bool {
+    pub(crate) fn is_planted(self) -> bool {
         PLANTED.get() == Some(self)
     }
 
     #[cfg(not(test))]
-    pub(super) const fn is_planted(self) -> bool {
+    pub(crate) const fn is_planted(self) -> bool {
         false
     }
 }
