@@ -519,7 +519,7 @@ mod tests {
         assert!(!queue.is_held(), "the guard holds nothing until `collect` is called");
         assert_eq!(queue.collect(&mut Vec::new(), usize::MAX), 0);
         assert!(queue.is_held());
-        queue.heard(Instant::now() + Duration::from_secs(60));
+        queue.heard(clock::now() + Duration::from_secs(60));
         assert!(!queue.is_held());
         assert!(queue.collect(&mut Vec::new(), 1) > 0);
         assert_eq!(queue.close(), [5, 6, 7], "requests 3 and 4 were collected together");

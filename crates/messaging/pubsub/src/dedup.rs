@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn an_id_counts_once_per_topic_within_the_window() {
-        let start = Instant::now();
+        let start = sinew_connection::clock::now();
         let mut dedup = Dedup::new(10, Duration::from_secs(120));
         assert!(dedup.is_new("a", b"1", 0, start));
         assert!(!dedup.is_new("a", b"1", 0, start + Duration::from_secs(119)));
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn an_id_repeated_by_the_same_forwarding_node_is_not_a_duplicate() {
-        let now = Instant::now();
+        let now = sinew_connection::clock::now();
         let mut dedup = Dedup::new(10, Duration::from_secs(120));
         assert!(dedup.is_new("a", b"1", 5, now));
         assert!(dedup.is_new("a", b"1", 5, now), "another part of the same message, by the same way");
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_full_table_evicts_the_oldest_id() {
-        let now = Instant::now();
+        let now = sinew_connection::clock::now();
         let mut dedup = Dedup::new(2, Duration::from_secs(120));
         for id in [b"1", b"2", b"3"] {
             assert!(dedup.is_new("a", id, 0, now));

@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_request_is_open_until_it_is_answered_expires_or_is_the_oldest_of_too_many() {
-        let now = Instant::now();
+        let now = sinew_connection::clock::now();
         let mut open = OpenRequests::default();
         for number in 0..=MAX_REQUESTS {
             assert_eq!(open.insert(&number.to_string(), LIMITS, now), number == MAX_REQUESTS);

@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn only_a_recording_notes_messages_and_never_those_of_inboxes() {
-        let (sightings, now) = (Sightings::default(), Instant::now());
+        let (sightings, now) = (Sightings::default(), sinew_connection::clock::now());
         publish(&sightings, "before", &[b"x"], now);
         sightings.start();
         publish(&sightings, "a", &[b"1", b"2"], now);
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_topic_that_is_looked_at_gets_its_value_when_the_others_have_used_the_room() {
-        let (sightings, now, large) = (Sightings::default(), Instant::now(), vec![0; 1 << 20]);
+        let (sightings, now, large) = (Sightings::default(), sinew_connection::clock::now(), vec![0; 1 << 20]);
         sightings.start();
         (0..40).for_each(|n| publish(&sightings, &format!("t.{n}"), &[&large], now));
         assert!(sightings.bytes.load(Relaxed) <= MAX_BYTES);
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_full_table_counts_new_topics_until_old_ones_are_quiet() {
-        let (sightings, now) = (Sightings::default(), Instant::now());
+        let (sightings, now) = (Sightings::default(), sinew_connection::clock::now());
         sightings.start();
         (0..=MAX_TOPICS).for_each(|n| publish(&sightings, &format!("t.{n}"), &[b""], now));
         assert_eq!((sightings.changes(None, now).len(), sightings.unlisted()), (MAX_TOPICS, 1));

@@ -33,6 +33,7 @@ impl TracedRun {
     }
 
     /// Emits a publish span for each traced message. Later drops in a queue show as missing deliver spans.
+    #[expect(clippy::disallowed_methods, reason = "the simulation has no traced messages")]
     pub(crate) fn published(self, spans: &Spans, matched: u64, nodes: usize, has_memory: bool) {
         let outcome = match matched {
             0 => ("unheard", false),
@@ -56,6 +57,7 @@ impl TracedRun {
 }
 
 /// Emits a deliver span for each traced message. Its parent is the publish span, which may be on another node.
+#[expect(clippy::disallowed_methods, reason = "the simulation has no traced messages")]
 pub(crate) fn trace_delivery(slice: &Slice, spans: &Spans) {
     let run = slice.run();
     if !spans.wanted() {

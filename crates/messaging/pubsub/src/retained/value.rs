@@ -13,6 +13,7 @@ use sinew_wire::retained::{self, Record, Stamp};
 use crate::run::{Origin, Run, Slice};
 
 /// The wall clock in microseconds. Stamps and expiry times must mean the same on other nodes and after a restart.
+#[expect(clippy::disallowed_methods, reason = "the simulation has no retained values")]
 pub(crate) fn wall_clock() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as u64)
 }

@@ -1,5 +1,7 @@
 //! Delivery on one node, and forwarding between nodes in memory.
 
+#![expect(clippy::disallowed_methods, reason = "these tests pass the real time as an argument")]
+
 mod clients;
 mod delivery;
 mod forward;

@@ -39,7 +39,7 @@ impl Failures {
 
 #[test]
 fn only_failures_that_follow_each_other_add_up() {
-    let start = Instant::now();
+    let start = clock::now();
     let at = |seconds| start + Duration::from_secs(seconds);
     let failures = Failures::default();
     [0, 2, 20, 25, 30].into_iter().for_each(|seconds| failures.note(at(seconds)));

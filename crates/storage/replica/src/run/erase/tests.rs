@@ -113,7 +113,7 @@ impl Replica {
     }
 
     fn start(disk: Arc<MemoryDisk>, directory: &Directory) -> Self {
-        let (streams, now) = (Streams::default(), Instant::now());
+        let (streams, now) = (Streams::default(), sinew_connection::clock::now());
         let (loaded, files) = files::load(directory, &streams, flush_bytes(directory)).unwrap();
         let eraser = Eraser::new(files.store.clone(), files.applied.tables.clone(), loaded.applied.erased, now);
         let compaction = compaction(&files.store);
