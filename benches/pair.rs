@@ -54,6 +54,7 @@ impl Pair {
             window: 8 << 20,
             no_local: false,
             every: sinew_core::Interval::ZERO,
+            is_watcher: false,
         };
         let subscription = hub.subscribe(spec, &state, Instant::now(), || {}).expect("is admitted");
         let mut block = BytesMut::new();

@@ -135,6 +135,10 @@ class Managed:
         """Its settings and size."""
         return _rows.stream_info(await self._session.run(self._stream.info()))
 
+    async def replies(self) -> str:
+        """Which requests of NATS clients it acknowledges: "always", "if-unanswered" or "never"."""
+        return await self._session.run(self._stream.replies())
+
     async def consumers(self) -> list[ConsumerInfo]:
         """Its consumers and their progress."""
         return [ConsumerInfo(*row) for row in await self._session.run(self._stream.consumers())]

@@ -192,6 +192,8 @@ class StreamOptions(TypedDict, total=False):
     """Creates the realm's first stream although these nodes do not answer."""
     no_ack: bool | None
     """Acknowledges a stream's publishers without waiting for the store, so their messages can be lost."""
+    replies: Literal["always", "if-unanswered", "never"] | None
+    """Which requests of NATS clients get JetStream's acknowledgement."""
     copy: Literal["to-hub", "from-hub", "none"] | None
     """In a leaf realm: copies it across the uplink."""
 

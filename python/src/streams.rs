@@ -44,6 +44,7 @@ struct Changes {
     replicas: Option<u8>,
     without: Vec<String>,
     no_ack: Option<bool>,
+    replies: Option<streams::Replies>,
     copy: Option<Option<CopyDirection>>,
 }
 
@@ -60,6 +61,10 @@ impl Changes {
             "replicas" => self.replicas = Some(given.extract()?),
             "without" => self.without = texts(given)?,
             "no_ack" => self.no_ack = Some(given.is_truthy()?),
+            "replies" => match given.extract::<&str>()?.parse() {
+                Ok(replies) => self.replies = Some(replies),
+                Err(_) => return one_of("always, if-unanswered or never"),
+            },
             "copy" => match given.extract()? {
                 "to-hub" => self.copy = Some(Some(CopyDirection::ToHub)),
                 "from-hub" => self.copy = Some(Some(CopyDirection::FromHub)),
@@ -97,6 +102,9 @@ impl Changes {
         }
         if let Some(no_ack) = self.no_ack {
             client.set_no_ack(&name, no_ack).await?;
+        }
+        if let Some(replies) = self.replies {
+            client.set_replies(&name, replies).await?;
         }
         if let Some(direction) = self.copy {
             client.copy_stream(&name, direction).await?;
@@ -179,6 +187,12 @@ impl Stream {
     fn info(&self) -> PyResult<Operation> {
         let stream = self.filtered(Vec::new())?;
         Operation::new(async move { Ok(value(info_row(stream.info().await?))) })
+    }
+
+    fn replies(&self) -> PyResult<Operation> {
+        let client = self.client.get()?.clone();
+        let name = self.name.clone();
+        Operation::new(async move { Ok(value(client.replies(&name).await?.to_string())) })
     }
 
     fn consumers(&self) -> PyResult<Operation> {

@@ -81,6 +81,8 @@ OPERATIONS = {
     # It takes a second store. The tests of the SDK send its operation.
     "import": ("@S",),
     "store": ("", "cli store"),
+    # It needs a directory. test_backups.py tries it.
+    "backup": ("",),
     "admin": ("", "http GET /denials"),
 }
 STREAMS = (f"t-{number}" for number in itertools.count())

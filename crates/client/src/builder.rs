@@ -36,6 +36,7 @@ pub struct Builder {
     /// `None` until the program names any, even an empty list.
     servers: Option<Result<Vec<Address>, AddressError>>,
     reads_environment: bool,
+    features: Features,
     realm: Option<String>,
     name: String,
     identity: Option<Identity>,
@@ -50,6 +51,7 @@ impl Client {
         Builder {
             servers: None,
             reads_environment: true,
+            features: Features::OURS,
             realm: None,
             name: process_name(),
             identity: None,
@@ -74,6 +76,13 @@ impl Client {
 }
 
 impl Builder {
+    /// Tells the node that this client answers no request that its subscriptions get.
+    #[doc(hidden)]
+    pub const fn watcher(mut self) -> Self {
+        self.features = self.features.with(Features::WATCHER);
+        self
+    }
+
     /// Adds a server: `quic://host:port`, `tls://host:port`, `wss://host/path`, `unix:///path`, or `memory://name` for a
     /// node in the same process; or several, separated by commas.
     ///
@@ -271,13 +280,12 @@ impl Builder {
     /// Of several failures the most informative is returned, such as a node's limit in preference to a failed link.
     pub async fn connect(mut self) -> Result<Client, ConnectError> {
         let servers = self.choose_servers()?;
-        let Self { realm, name, identity, dialer, credentials, mut config, .. } = self;
+        let Self { realm, name, identity, dialer, credentials, mut config, features, .. } = self;
         let profile = dialer.as_ref().map(Dialer::identity).or(identity.as_ref()).and_then(Identity::profile);
         let trust = Trust::new(profile, &credentials)?;
         let realm = realm.unwrap_or_else(|| trust.realm.as_ref().map_or("default", |realm| &realm.name).to_owned());
         let takes_large = config.max_payload > MAX_PAYLOAD;
-        let features =
-            if takes_large { Features::OURS } else { Features(Features::OURS.0 & !Features::LARGE_PAYLOADS.0) };
+        let features = if takes_large { features } else { features.without(Features::LARGE_PAYLOADS) };
         let hello = Hello {
             version: PROTOCOL_VERSION,
             role: Role::Client,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use sinew_client::streams::{JobState, OrderBy, Start};
+use sinew_client::streams::{JobState, OrderBy, Replies, Start};
 use sinew_node::{parse_duration, parse_size};
 use sinew_protocols::parse_start;
 
@@ -184,6 +184,9 @@ pub(crate) struct StreamSettings {
     /// End --no-ack
     #[arg(long, group = "acks")]
     pub(crate) ack: bool,
+    /// Which NATS requests get JetStream's acknowledgement: always, if-unanswered or never [default: if-unanswered; in buckets always]
+    #[arg(long, value_name = "WHEN")]
+    pub(crate) replies: Option<Replies>,
     /// Keep all streams of the realm on at least 1, 3 or 5 nodes; without it, a new store takes 3 if it can
     #[arg(long, value_name = "N", value_parser = parse_replicas)]
     pub(crate) replicas: Option<u8>,

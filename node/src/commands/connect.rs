@@ -28,6 +28,12 @@ pub(crate) async fn connect(common: &Common, name: &str, reconnect: Reconnect) -
     builder.reconnect(reconnect).connect().await.map_err(|error| explained(error, common))
 }
 
+/// Like [`connect`], for a command that answers no request. It reconnects.
+pub(crate) async fn connect_watcher(common: &Common, name: &str) -> anyhow::Result<Client> {
+    let builder = Target::of(common)?.builder(common, name).watcher();
+    builder.reconnect(Reconnect::default()).connect().await.map_err(|error| explained(error, common))
+}
+
 /// Opens another connection with the identity and socket of `first`. It does not reconnect.
 pub(crate) async fn connect_beside(common: &Common, name: &str, first: &Client) -> anyhow::Result<Client> {
     Ok(Target::of(common)?.builder(common, name).reconnect(Reconnect::never()).beside(first).connect().await?)

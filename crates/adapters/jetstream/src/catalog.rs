@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use sinew_replica::serve::Streams;
 use sinew_topic::{Pattern, PatternTrie};
-use sinew_wire::stream::{CatalogRow, CatalogStream, DEAD_LETTERS, Rejection};
+use sinew_wire::stream::{CatalogRow, CatalogStream, DEAD_LETTERS, Rejection, Replies};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -28,6 +28,7 @@ pub(crate) struct Entry {
     /// The start of an acknowledgement.
     pub(crate) ack_prefix: String,
     pub(crate) row: CatalogStream,
+    pub(crate) replies: Replies,
 }
 
 #[derive(Default)]
@@ -46,8 +47,12 @@ impl std::fmt::Debug for Snapshot {
 impl Snapshot {
     fn new(rows: &[CatalogRow]) -> Self {
         let mut snapshot = Self::default();
-        for row in rows {
+        for (position, row) in rows.iter().enumerate() {
             let CatalogRow::Stream(row) = row else { continue };
+            let replies = row.replies(match rows.get(position + 1) {
+                Some(CatalogRow::Replies { replies, .. }) => Some(*replies),
+                _ => None,
+            });
             let (at, alias) = (
                 snapshot.streams.len(),
                 row.alias.clone().unwrap_or_else(|| names::default_alias(&row.name, row.kind)),
@@ -57,7 +62,7 @@ impl Snapshot {
             patterns.for_each(|pattern| _ = snapshot.topics.insert(&pattern, at));
             snapshot.aliases.insert(alias.clone(), at);
             let ack_prefix = format!(r#"{{"stream":{},"seq":"#, serde_json::json!(alias));
-            snapshot.streams.push(Arc::new(Entry { alias, ack_prefix, row: row.clone() }));
+            snapshot.streams.push(Arc::new(Entry { alias, ack_prefix, row: row.clone(), replies }));
         }
         snapshot
     }

@@ -9,7 +9,7 @@ use sinew_access::{Denied, Verb};
 use sinew_core::session::Publish;
 use sinew_topic::Pattern;
 use sinew_wire::entry::Entry;
-use sinew_wire::stream::{Rejection, StreamKind, TOO_LARGE};
+use sinew_wire::stream::{Rejection, Replies, TOO_LARGE};
 use sinew_wire::{Headers, MAX_STORED_PAYLOAD, Refusal};
 use tokio::task::JoinSet;
 
@@ -39,7 +39,7 @@ pub enum Claim {
     No,
     /// Pass it to [`Connection::publish`].
     Yes,
-    /// It is a request on the topic of a stream that Sinew's own tools have made. It is for JetStream unless a subscriber
+    /// It is a request on the topic of a stream with [`Replies::IfUnanswered`]. It is for JetStream unless a subscriber
     /// or a service could answer.
     IfUnanswered,
 }
@@ -58,6 +58,7 @@ pub struct Connection {
     /// The subscriptions that get copies of this client's requests.
     traces: Vec<(u32, Pattern)>,
     closing_since: Option<Instant>,
+    has_withheld: bool,
 }
 
 #[derive(Debug)]
@@ -80,6 +81,7 @@ impl Connection {
             bindings: HashMap::new(),
             traces: Vec::new(),
             closing_since: None,
+            has_withheld: false,
         }
     }
 
@@ -108,18 +110,29 @@ impl Connection {
             (*known, *stream) =
                 (generation, catalog.storing(name).filter(|_| sinew_topic::validate_topic(name).is_ok()).cloned());
         }
-        let Some(row) = stream.as_ref().map(|stream| &stream.row) else { return self.claim_unlisted(message) };
-        match (message.reply, &row.alias) {
+        let Some(stream) = stream else { return self.claim_unlisted(message) };
+        match (message.reply, &stream.row.alias) {
             (None, _) if self.closing_since.is_some() => Claim::No,
             (None, None) => Claim::No,
-            (Some(_), _) if row.no_ack => Claim::No,
-            (_, Some(_)) => Claim::Yes,
-            _ if row.kind == StreamKind::Bucket
-                || is_for_a_stream(Headers::decode(message.headers).unwrap_or_default()) =>
-            {
-                Claim::Yes
-            }
-            _ => Claim::IfUnanswered,
+            (None, Some(_)) => Claim::Yes,
+            (Some(_), _) => claim_request(stream.replies, message),
+        }
+    }
+
+    /// Call it if the message that was just claimed is left to a subscriber or a service. See [`Claim::IfUnanswered`].
+    pub fn withhold(&mut self) {
+        self.shared.withheld.inc();
+
+        // Most often the client does want the subscriber's answer, so one line is enough.
+        let (topic, _, Some(stream)) = &self.last else { return };
+        if !std::mem::replace(&mut self.has_withheld, true) {
+            tracing::warn!(
+                client = &*self.port.log.client,
+                topic = &*String::from_utf8_lossy(topic),
+                "a request gets no PubAck, because a subscriber or service could answer it; if it is a JetStream \
+                 publish, run `sinew stream set {} --replies always`",
+                stream.row.name
+            );
         }
     }
 
@@ -375,6 +388,15 @@ impl Connection {
         if let Some(active) = self.active.take() {
             active.writes.close().await;
         }
+    }
+}
+
+fn claim_request(replies: Replies, request: &Publish<'_>) -> Claim {
+    match replies {
+        Replies::Always => Claim::Yes,
+        Replies::IfUnanswered if is_for_a_stream(Headers::decode(request.headers).unwrap_or_default()) => Claim::Yes,
+        Replies::IfUnanswered => Claim::IfUnanswered,
+        _ => Claim::No,
     }
 }
 

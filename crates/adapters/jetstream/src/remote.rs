@@ -29,6 +29,11 @@ impl RemoteClients {
         self.connection.claim(&publish(topic, reply, entry))
     }
 
+    /// See [`Connection::withhold`].
+    pub fn withhold(&mut self) {
+        self.connection.withhold();
+    }
+
     /// Stores the request that was just claimed. Call [`Self::flush`] after the last one.
     pub fn store(&mut self, topic: &str, reply: &str, entry: &Entry<'_>) {
         let port = Arc::clone(&self.connection.port);

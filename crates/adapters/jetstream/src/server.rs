@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sinew_access::Permit;
 use sinew_core::Budget;
-use sinew_observe::Readings;
+use sinew_observe::{Counter, Readings};
 use sinew_pubsub::{PubSub, SessionQueue};
 use sinew_replica::serve::{StoreClient, Streams};
 use sinew_wire::PeerId;
@@ -42,9 +42,15 @@ impl JetStream {
     /// What waits for clients counts against `budget`. `draining` tells of the node's drain.
     pub fn new(streams: Streams, pubsub: PubSub, budget: Arc<Budget>, draining: CancellationToken) -> Self {
         let consumers = Arc::new(Consumers::new(pubsub.clone()));
-        let (requests, errors) = Default::default();
-        let shared =
-            Shared { pubsub, bindings: Bindings::new(Arc::clone(&consumers)), consumers, requests, errors, draining };
+        let shared = Shared {
+            pubsub,
+            bindings: Bindings::new(Arc::clone(&consumers)),
+            consumers,
+            requests: Counter::default(),
+            errors: Counter::default(),
+            withheld: Counter::default(),
+            draining,
+        };
         let (catalog, stopped) = Default::default();
         Self { shared: Arc::new(shared), streams, catalog, budget, started: Once::new(), stopped }
     }
@@ -106,6 +112,12 @@ impl JetStream {
         readings.counter("jetstream_requests", "Requests to the JetStream API", move || requests.get());
         readings
             .counter("jetstream_errors", "JetStream requests and publishes that got an error", move || errors.get());
+        let withheld = self.shared.withheld.clone();
+        readings.counter(
+            "jetstream_withheld_acks",
+            "Requests that a stream has left to a subscriber or service",
+            move || withheld.get(),
+        );
         let (readers, pulls) = (Arc::clone(&self.shared.consumers), Arc::clone(&self.shared.consumers));
         readings.gauge("jetstream_readers", "Ordered consumers and watches that this node holds", move || {
             readers.readers()

@@ -15,6 +15,7 @@ pub(crate) struct Shared {
     pub(crate) bindings: Bindings,
     pub(crate) requests: Counter,
     pub(crate) errors: Counter,
+    pub(crate) withheld: Counter,
     /// Cancelled when the drain of the node starts.
     pub(crate) draining: CancellationToken,
 }

@@ -197,7 +197,8 @@ impl MqttCodec {
         self.inbound.has_carried()
     }
 
-    const fn version(&self) -> Version {
+    /// The version of the session's last connection.
+    pub const fn version(&self) -> Version {
         self.outbound.encoder.version
     }
 

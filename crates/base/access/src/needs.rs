@@ -7,6 +7,9 @@ use crate::permissions::{Decision, Extent, Permissions};
 use crate::rules::Verb;
 use crate::spelling;
 
+/// The topics of streams, buckets, queues, dead letters and objects. A store's files also hold those of removed ones.
+const STORED: [&str; 5] = [">", "$kv.>", "$queue.>", "$dead.>", "$O.>"];
+
 /// What an [`Operation`] acts on. It looks only at the parts that it needs.
 #[derive(Debug, Clone, Copy)]
 pub struct Target<'a> {
@@ -95,6 +98,12 @@ impl Permissions {
             Need::Subscribe => topics
                 .try_for_each(|topic| visit(Verb::Subscribe, topic.as_str(), self.check_subscription(topic, false))),
             Need::Read(extent) => self.walk_read(target.topics, extent, visit),
+            Need::ReadAll => {
+                let usual = STORED.iter().map(|text| Pattern::parse(text).expect("the patterns are valid"));
+                let denied = self.denied(Verb::Subscribe).chain(self.denied(Verb::Read));
+                let all: Vec<_> = usual.chain(topics.cloned()).chain(denied.cloned()).collect();
+                self.walk_read(&all, Extent::Whole, visit)
+            }
             Need::Consume => {
                 one(Verb::Consume, &format!("{}.{}", target.stream, target.consumer))?;
 

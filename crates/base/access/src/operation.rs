@@ -21,6 +21,8 @@ pub enum Need {
     Subscribe,
     /// `read` for the topics, or else `subscribe`.
     Read(Extent),
+    /// The same for the topics and for all that a store usually holds, without any deny.
+    ReadAll,
     /// `consume` for the consumer, or else the permission to read all its topics.
     Consume,
     /// `manage` for the stream.
@@ -42,6 +44,7 @@ impl fmt::Display for Need {
             Self::Subscribe => "`subscribe`",
             Self::Read(Whole) => "`read` for all its topics",
             Self::Read(_) => "`read`",
+            Self::ReadAll => "`read` for everything",
             Self::Consume => "`consume`",
             Self::Manage => "`manage`",
             Self::Store => "`manage` for `$store`",
@@ -144,6 +147,8 @@ operations! {
         [Store, Manage], &[];
     Store = "store", "run `sinew store`, or choose the number of replicas",
         [Store], &[];
+    Backup = "backup", "back up the store over the network",
+        [Store, ReadAll], READ;
     Admin = "admin", "see the console's figures, clients and denials",
         [Admin], &[];
 }

@@ -452,6 +452,15 @@ impl Features {
     /// A node that serves its copy of the catalog of streams, and says so if it has none.
     pub const CATALOG: Self = Self(1 << 33);
 
+    /// Supports [`crate::stream::Replies`].
+    pub const REPLIES: Self = Self(1 << 34);
+
+    /// Supports [`crate::stream::Request::Backup`].
+    pub const BACKUPS: Self = Self(1 << 35);
+
+    /// The client answers no request that its subscriptions get. Not among [`Features::OURS`].
+    pub const WATCHER: Self = Self(1 << 36);
+
     /// All features of this version.
     pub const OURS: Self = Self::LZ4
         .with(Self::LIMITS)
@@ -468,6 +477,8 @@ impl Features {
         .with(Self::STREAM_PAGES)
         .with(Self::STREAM_SERIES)
         .with(Self::COPY_HEALTH)
+        .with(Self::REPLIES)
+        .with(Self::BACKUPS)
         .with(Self::STREAM_JOBS)
         .with(Self::UNCOUNTED_GAPS)
         .with(Self::OVERLOOKED)

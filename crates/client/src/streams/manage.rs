@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use sinew_topic::validate_topic;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    ConsumerInfo, CopyDirection, CopyHealth, CopyInfo, List, Operation, Rejection, Request, Response, StreamConfig,
-    StreamDefinition, StreamDetails, StreamInfo, StreamKind, StreamRules, check_name,
+    ConsumerInfo, CopyDirection, CopyHealth, CopyInfo, List, Operation, Rejection, Replies, Request, Response,
+    StreamConfig, StreamDefinition, StreamDetails, StreamInfo, StreamKind, StreamRules, check_name,
 };
 
 use super::error::StreamError;
@@ -141,12 +141,40 @@ impl Client {
             return Err(Rejection::Invalid(format!("a {} always waits for the store", config.kind)).into());
         }
 
+        // Its first rules would change the default. A node or log that lacks the setting cannot keep the value.
+        if rules.is_none() {
+            let kept = async { self.set_replies(name, self.replies(name).await?).await }.await;
+            match kept {
+                Err(StreamError::Rejected(refusal)) if !matches!(refusal, Rejection::Unavailable(_)) => {}
+                kept => kept?,
+            }
+        }
+
         // These allow what a stream without rules does.
         let first_rules =
             || StreamRules { alias: name.to_owned(), allow_ttl: true, allow_direct: true, ..StreamRules::default() };
         let rules = StreamRules { no_ack, ..rules.unwrap_or_else(first_rules) };
         let definition = StreamDefinition { config, rules, exists: true, next_seq: 0 };
         self.shared().execute(Operation::Define(Box::new(definition))).await
+    }
+
+    /// Which requests of NATS clients a stream answers.
+    ///
+    /// # Errors
+    /// The stream does not exist, no leader answers, or a node is older than 0.1.4.
+    pub async fn replies(&self, name: &str) -> Result<Replies, StreamError> {
+        match self.shared().ask(&Request::Replies(name.to_owned())).await? {
+            (Response::Replies(_, replies), _) => Ok(replies),
+            _ => Err(StreamError::Protocol),
+        }
+    }
+
+    /// Sets which requests of NATS clients a stream answers. It needs format 7 of the log.
+    ///
+    /// # Errors
+    /// A bucket answers all, and a stream with [`no_ack`](Client::set_no_ack) none. They refuse other values.
+    pub async fn set_replies(&self, name: &str, replies: Replies) -> Result<(), StreamError> {
+        self.shared().execute(Operation::SetReplies { stream: name.to_owned(), replies }).await
     }
 
     /// A stream with the state of its copy.

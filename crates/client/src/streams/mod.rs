@@ -57,7 +57,7 @@ pub use reader::{ReadEvent, Reader};
 pub use receipt::{Confirmation, Receipt, Stored};
 pub use runner::Runner;
 pub use sinew_wire::stream::{
-    ConsumerConfig, ConsumerInfo, CopyDirection, DEAD_LETTERS, JobInfo, JobState, OrderBy, Rejection, Start,
+    ConsumerConfig, ConsumerInfo, CopyDirection, DEAD_LETTERS, JobInfo, JobState, OrderBy, Rejection, Replies, Start,
     StreamConfig, StreamInfo, StreamKind, StreamLimit, TopicInfo, WhenFull,
 };
 pub use stream::Stream;

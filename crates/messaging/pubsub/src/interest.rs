@@ -18,6 +18,7 @@ use crate::reach::NodeInterest;
 use crate::stored::capture::{Acknowledge, Mark};
 use crate::subscription::Subscription;
 use crate::subscription::spec::{Kind, Owner};
+use crate::watchers::Marks;
 
 /// An inbox without a wildcard usually serves one request, and replies find it without a claim. So its claim waits up
 /// to this long, and most are never announced.
@@ -41,6 +42,7 @@ struct State {
     /// Changed claims that are not in `dirty` yet, and when they move there.
     delayed: HashSet<Pattern>,
     due: Option<Instant>,
+    watched: Marks,
 }
 
 /// Kept while the pattern has subscriptions, and until its removal is announced.
@@ -51,6 +53,9 @@ struct PatternEntry {
     /// Set if one of the direct subscriptions is a capture.
     capture: Option<Acknowledge>,
     groups: HashMap<Arc<str>, GroupSize>,
+    /// How many subscriptions only watch, and how many may answer a request. A capture does neither.
+    watchers: u32,
+    responders: u32,
     announced: Option<NodeInterest>,
     /// How many of the direct subscriptions have an interval, in all and by interval.
     thinning: u32,
@@ -77,6 +82,14 @@ impl PatternEntry {
         if !after.is_zero() {
             self.thinning += 1;
             *self.intervals.entry(after).or_default() += 1;
+        }
+    }
+
+    fn count_role(&mut self, subscription: &Subscription, change: i32) {
+        if subscription.may_answer() {
+            self.responders = self.responders.saturating_add_signed(change);
+        } else if subscription.is_watcher() {
+            self.watchers = self.watchers.saturating_add_signed(change);
         }
     }
 
@@ -123,21 +136,30 @@ impl InterestFeed {
     /// Reverted changes are skipped, so a short or empty result does not mean that the feed is empty.
     pub fn take(&self, max: usize) -> Vec<(Pattern, Option<NodeInterest>)> {
         let mut state = self.state.lock();
-        let State { patterns, dirty, .. } = &mut *state;
+        let State { patterns, dirty, watched, .. } = &mut *state;
         let taken: Vec<Pattern> = dirty.iter().take(max).cloned().collect();
         let mut announced = Vec::with_capacity(taken.len());
         for pattern in taken {
             dirty.remove(&pattern);
             let Some(entry) = patterns.get_mut(&pattern) else { continue };
             let now = entry.current();
-            if now == entry.announced {
-                continue;
+            let has_ended = now.is_none();
+
+            // The mark comes first and goes last, so that no node takes a watcher for a responder in between.
+            if entry.watchers > 0 && entry.responders == 0 {
+                watched.add(&pattern, &mut announced);
             }
-            entry.announced.clone_from(&now);
-            if now.is_none() {
+            if now != entry.announced {
+                entry.announced.clone_from(&now);
+                announced.push((pattern.clone(), now));
+            }
+            if has_ended || entry.responders > 0 {
+                watched.remove(&pattern, &mut announced);
+            }
+
+            if has_ended {
                 patterns.remove(&pattern);
             }
-            announced.push((pattern, now));
         }
         if dirty.is_empty() && dirty.capacity() > 1024 {
             dirty.shrink_to_fit();
@@ -162,7 +184,7 @@ impl InterestFeed {
     }
 
     pub(crate) fn add(&self, subscription: &Subscription) {
-        self.change(subscription, |entry, blocking| match subscription.group() {
+        self.count(subscription, 1, |entry, blocking| match subscription.group() {
             Some(group) => entry.groups.entry(Arc::clone(group)).or_default().all += 1,
             None => {
                 entry.direct += 1;
@@ -174,7 +196,7 @@ impl InterestFeed {
     }
 
     pub(crate) fn remove(&self, subscription: &Subscription) {
-        self.change(subscription, |entry, blocking| match subscription.group() {
+        self.count(subscription, -1, |entry, blocking| match subscription.group() {
             Some(group) => {
                 if let Some(members) = entry.groups.get_mut(group) {
                     members.all -= 1;
@@ -234,6 +256,20 @@ impl InterestFeed {
         });
     }
 
+    pub(crate) fn set_watcher(&self, subscription: &Subscription, is_watcher: bool) {
+        self.count(subscription, 1, |entry, _| {
+            entry.count_role(subscription, -1);
+            subscription.watches.store(is_watcher, Ordering::Relaxed);
+        });
+    }
+
+    fn count(&self, subscription: &Subscription, by: i32, change: impl FnOnce(&mut PatternEntry, bool)) {
+        self.change(subscription, |entry, blocking| {
+            change(entry, blocking);
+            entry.count_role(subscription, by);
+        });
+    }
+
     fn change(&self, subscription: &Subscription, change: impl FnOnce(&mut PatternEntry, bool)) {
         if subscription.kind() == Kind::Topics {
             self.update(subscription.pattern(), false, |entry| {
@@ -273,7 +309,7 @@ impl State {
     }
 
     fn update_one(&mut self, pattern: &Pattern, is_delayed: bool, change: impl FnOnce(&mut PatternEntry)) -> bool {
-        let Self { patterns, dirty, delayed, due } = self;
+        let Self { patterns, dirty, delayed, due, .. } = self;
         let entry = patterns.entry(pattern.clone()).or_default();
         change(entry);
         if entry.is_unused() {

@@ -69,6 +69,7 @@ mod tap;
 mod time_slice;
 mod trace;
 mod verdict;
+mod watchers;
 mod workers;
 
 pub use browse::Recording;

@@ -19,6 +19,7 @@ use crate::stored::capture::{Acknowledge, Mark};
 use crate::stored::intake::Intake;
 use crate::stored::topics::StoredTopics;
 use crate::subscription::spec::Owner;
+use crate::watchers;
 
 impl PubSub {
     /// Sets this node's id, which reply addresses and demand messages carry. Only the first call counts.
@@ -41,9 +42,33 @@ impl PubSub {
         if interest.as_ref().is_none_or(|interest| interest.direct == 0) {
             remote.flush_throttle(pattern);
         }
+        if let Some(watched) = watchers::marked_by(pattern) {
+            return self.set_watched(remote, pattern, &watched, interest.is_some());
+        }
+
         let applied = self.apply_interest(remote, pattern, interest);
         self.0.followers.touch(pattern);
         applied
+    }
+
+    fn set_watched(&self, remote: &Remote, mark: &Pattern, pattern: &Pattern, is_watched: bool) -> bool {
+        let mut interests = remote.interests.lock();
+        let Some(known) = interests.as_mut() else { return false };
+        if !is_watched {
+            known.remove(mark);
+        } else if known.len() < self.0.shared.forwarding.max_patterns {
+            known.insert(mark.clone(), self.0.next_key.fetch_add(1, Ordering::Relaxed));
+        } else {
+            return false;
+        }
+
+        if let Some(&key) = known.get(pattern) {
+            self.0.shards_of(pattern).iter().for_each(|shard| shard.set_watched(key, is_watched));
+        }
+        drop(interests);
+
+        self.0.followers.touch(pattern);
+        true
     }
 
     fn apply_interest(&self, remote: &Arc<Remote>, announced: &Pattern, interest: Option<NodeInterest>) -> bool {
@@ -73,7 +98,9 @@ impl PubSub {
             }
         };
         let mark = Mark::pattern(announced).map(|_| Mark::decode(&interest));
-        let interested = Interested { remote: Arc::clone(remote), pattern, interest: Arc::new(interest), owner, mark };
+        let is_watched = watchers::mark_of(announced).is_some_and(|name| known.contains_key(&name));
+        let interested =
+            Interested { remote: Arc::clone(remote), pattern, interest: Arc::new(interest), owner, mark, is_watched };
         if mark.is_some() {
             self.0.marks.lock().insert(key, interested.clone());
         }

@@ -86,6 +86,7 @@ pub(crate) struct Plan {
     pub(crate) absent: Option<SuspendedMatches>,
     /// Subscriptions outside of queue groups on other nodes.
     remote_direct: u64,
+    pub(crate) responders: Responders,
     pub(crate) stored: Option<Stored>,
     /// The matches that it was built from. Kept only if a subscription has `no_local`: when that client
     /// publishes, it needs a separate route that omits its own subscription.
@@ -143,11 +144,41 @@ pub(crate) struct Interested {
     pub(crate) owner: Option<Owner>,
     /// Set if this is only the mark of a capture.
     pub(crate) mark: Option<Mark>,
+    /// None of these subscriptions answers a request.
+    pub(crate) is_watched: bool,
+}
+
+/// Who could answer a request on a topic. Its stream and its [watchers](crate::watchers) do not count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Responders {
+    Nobody,
+    /// Only the far side with this number.
+    FarSide(u64),
+    Others,
+}
+
+impl Responders {
+    fn among(matched: &Matched) -> Self {
+        let remote = matched.remote.iter().filter(|other| !other.is_watched && !other.remote.is_away());
+        let remote: usize = remote.map(|other| other.interest.direct as usize + other.interest.groups.len()).sum();
+        if remote > usize::from(matched.stored.as_ref().is_some_and(|stored| stored.has_older_capture)) {
+            return Self::Others;
+        }
+
+        let local = matched.local.iter().filter(|local| local.may_answer() && !local.is_suspended());
+        let mut far_sides = local.map(|local| local.client.far_number());
+        match far_sides.next() {
+            None => Self::Nobody,
+            Some(first @ 1..) if far_sides.all(|other| other == first) => Self::FarSide(first),
+            Some(_) => Self::Others,
+        }
+    }
 }
 
 impl Plan {
     /// `topic` decides only which member of each queue group has the first turn.
     pub(crate) fn new(topic: &Topic, shard: Arc<AtomicU64>, matched: Matched, workers: usize) -> Self {
+        let responders = Responders::among(&matched);
         let with_echo = matched.local.iter().any(|local| local.spec.no_local).then(|| Box::new(matched.clone()));
         let (mut direct, mut absent) = (Vec::with_capacity(matched.local.len()), Vec::new());
         let mut by_group = ByGroup::new();
@@ -190,6 +221,7 @@ impl Plan {
             away,
             absent,
             remote_direct,
+            responders,
             stored: matched.stored,
             with_echo,
             has_surplus: AtomicBool::new(false),

@@ -175,6 +175,14 @@ impl Shard {
         removed.is_some_and(|removed| removed.interest.blocking > 0)
     }
 
+    pub(crate) fn set_watched(&self, key: u64, is_watched: bool) {
+        self.change(|patterns, _| {
+            if let Some(interested) = patterns.interests.get_mut(&key) {
+                interested.is_watched = is_watched;
+            }
+        });
+    }
+
     pub(crate) fn set_stored(&self, topics: Arc<StoredTopics>) {
         // Swapping lets the previous value, which may be large, be dropped after the locks are released.
         let mut other = topics;
@@ -206,6 +214,17 @@ impl Shard {
         let patterns = self.patterns.read();
         let all = patterns.trie.get(pattern).iter().filter_map(|key| patterns.interests.get(key));
         all.filter(|other| other.mark.is_none()).cloned().collect()
+    }
+
+    /// Whether another node has a capture for exactly this pattern.
+    pub(crate) fn is_captured_elsewhere(&self, pattern: &Pattern) -> bool {
+        let patterns = self.patterns.read();
+        patterns
+            .trie
+            .get(pattern)
+            .iter()
+            .filter_map(|key| patterns.interests.get(key))
+            .any(|other| other.mark.is_some())
     }
 
     /// The pattern of each subscription and interest.

@@ -203,6 +203,15 @@ impl PubSub {
         Ok(())
     }
 
+    /// Sets whether a subscription answers no request. Must not overlap with other calls for the same subscription.
+    pub fn set_watcher(&self, subscription: &Subscription, is_watcher: bool) {
+        if subscription.is_watcher() != is_watcher && !subscription.is_closed() {
+            self.0.interest.set_watcher(subscription, is_watcher);
+            self.0.shards_of(subscription.pattern()).iter().for_each(|shard| shard.invalidate_routes());
+            self.0.demand_changed(subscription.pattern());
+        }
+    }
+
     /// Ends a subscription at its client's request. The untaken messages of a group member go to the other members. The
     /// unsent messages of a direct subscription count as dropped.
     pub fn unsubscribe(&self, subscription: &Arc<Subscription>) {

@@ -12,7 +12,7 @@ pub(crate) mod spec;
 mod thinning;
 mod untaken;
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
@@ -69,6 +69,8 @@ pub struct Subscription {
     /// Whether this subscription is included in its queue group's count of silent members. `InterestFeed` keeps that
     /// count, and changes this flag under its lock.
     pub(crate) counted_silent: AtomicBool,
+    /// Whether it is a [watcher](crate::watchers). `InterestFeed` changes it under its lock too.
+    pub(crate) watches: AtomicBool,
     /// Its client was lost and may resume. See [`PubSub::suspend`](crate::PubSub::suspend).
     suspended: AtomicBool,
     state: Mutex<State>,
@@ -113,6 +115,15 @@ struct Suspension {
 }
 
 impl Subscription {
+    /// Whether it answers no request.
+    pub fn is_watcher(&self) -> bool {
+        self.watches.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn may_answer(&self) -> bool {
+        !self.is_watcher() && self.client.capture.get().is_none()
+    }
+
     /// The client's number for it.
     pub const fn number(&self) -> u32 {
         self.spec.number

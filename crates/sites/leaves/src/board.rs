@@ -78,9 +78,11 @@ impl Mailbox {
         }
         let others = listeners.iter().filter(|listening| listening.far_side != self.far_side);
         let direct = others.clone().find(|listening| listening.group.is_none()).map(|listening| listening.every);
+        let is_watched = others.clone().map(|listening| listening.is_watcher).min().unwrap_or(false);
         let mut groups: Vec<_> = others.filter_map(|listening| listening.group.clone()).collect();
         groups.dedup();
         wanted.set(pattern, direct, &groups);
+        wanted.set_watched(pattern, is_watched);
         if wanted.is_changed() {
             self.changed.notify_one();
         }

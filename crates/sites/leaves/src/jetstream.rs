@@ -25,16 +25,18 @@ fn nats_address<'a>(entry: &Entry<'a>) -> Option<&'a str> {
     (FarSide::is_reply_address(address) && !is_of_sdk && !is_of_http).then_some(address)
 }
 
-/// Whether only one subscriber gets a request: the uplink in a leaf, or the stream in a hub.
-fn has_no_responder(services: &Services, topic: &Topic) -> bool {
-    services.pubsub.subscribers(topic) <= 1 && !services.discovery.is_announced(topic.as_str())
+/// Whether no subscriber or service on this side of the link could answer a request.
+fn has_no_responder(services: &Services, far: &FarSide, topic: &Topic) -> bool {
+    !far.has_other_responders(topic) && !services.discovery.is_announced(topic.as_str())
 }
 
 /// In a leaf: whether these are requests of its own NATS clients that only the hub could answer.
-pub(crate) fn is_only_for_hub(services: &Services, topic: &Topic, entries: &[u8]) -> bool {
+pub(crate) fn is_only_for_hub(services: &Services, far: &FarSide, topic: &Topic, entries: &[u8]) -> bool {
     // Each realm that a request has crossed puts an inbox in front of its address.
     let is_own = |entry| nats_address(&entry).is_some_and(|address| address.matches(INBOX).count() == 1);
-    Entries::new(entries).any(|(_, entry)| is_own(entry)) && has_no_responder(services, topic)
+    Entries::new(entries).any(|(_, entry)| is_own(entry))
+        && !far.is_stored_here(topic)
+        && has_no_responder(services, far, topic)
 }
 
 /// Consecutive entries of a run: how many come before them, and where they are.
@@ -57,6 +59,7 @@ impl Publishes {
     pub(crate) fn take(
         &mut self,
         services: &Services,
+        far: &FarSide,
         (topic, to): (&Topic, &To),
         entries: &[u8],
     ) -> Result<Option<Vec<Part>>, Violation> {
@@ -72,7 +75,13 @@ impl Publishes {
                 nats_address(&entry).filter(|reply| match self.clients.claim(topic.as_str(), reply, &entry) {
                     Claim::No => false,
                     Claim::Yes => true,
-                    Claim::IfUnanswered => *to == To::OnlyHub && has_no_responder(services, topic),
+                    Claim::IfUnanswered if *to == To::OnlyHub && has_no_responder(services, far, topic) => true,
+                    // The same request also crosses for the stream, and is counted then.
+                    Claim::IfUnanswered if matches!(to, To::Group(_)) => false,
+                    Claim::IfUnanswered => {
+                        self.clients.withhold();
+                        false
+                    }
                 });
 
             let end = offset + entry.encoded_len();

@@ -52,8 +52,8 @@ pub(crate) struct Outflow {
     pub(crate) far: FarSide,
     wishes: HashMap<u32, Wish>,
     numbers: HashMap<Want, u32>,
-    /// The wants whose subscription has failed.
-    refused: HashMap<Want, Interval>,
+    /// The wants whose subscription has failed, and whether only watchers have them.
+    refused: HashMap<Want, (Interval, bool)>,
     /// The wishes outside of queue groups.
     direct: PatternTrie<u32>,
     last_number: u32,
@@ -105,6 +105,7 @@ impl Outflow {
         &mut self,
         want: Want,
         every: Option<Interval>,
+        is_watched: bool,
         terms: &Terms,
         now: Instant,
     ) -> Result<(), String> {
@@ -120,14 +121,15 @@ impl Outflow {
         self.has_intervals |= !every.is_zero();
         if let Some(wish) = self.numbers.get(&want).and_then(|number| self.wishes.get_mut(number)) {
             wish.every = every;
+            pubsub.set_watcher(&wish.subscription, is_watched);
             return pubsub.set_every(&wish.subscription, every).map_err(|error| error.to_string());
         } else if self.wishes.len() + self.refused.len() >= MAX_WANTS {
             return Err(format!("more than {MAX_WANTS} patterns are wanted"));
         }
         self.last_number = self.last_number.checked_add(1).unwrap_or(1);
-        let subscribed = self.far.subscribe(self.last_number, want.clone(), every);
+        let subscribed = self.far.subscribe(self.last_number, want.clone(), every, is_watched);
         let subscription = subscribed.map_err(|error| {
-            self.refused.insert(want.clone(), every);
+            self.refused.insert(want.clone(), (every, is_watched));
             format!("{} does not cross: {error}", want.0)
         })?;
         if want.1.is_none() {
@@ -141,8 +143,8 @@ impl Outflow {
     /// Subscribes again for the wants that have failed. Returns one of the errors, if any remain.
     pub(crate) fn retry_refused(&mut self, terms: &Terms, now: Instant) -> Result<(), String> {
         let mut result = Ok(());
-        for (want, every) in std::mem::take(&mut self.refused) {
-            result = self.want(want, Some(every), terms, now).and(result);
+        for (want, (every, is_watched)) in std::mem::take(&mut self.refused) {
+            result = self.want(want, Some(every), is_watched, terms, now).and(result);
         }
         result
     }
@@ -155,10 +157,12 @@ impl Outflow {
         }
     }
 
-    /// Ends the wants of queue groups, so that their jobs go elsewhere. Returns them.
-    pub(crate) fn end_groups(&mut self) -> Vec<Want> {
-        let groups: Vec<Want> = self.numbers.keys().filter(|want| want.1.is_some()).cloned().collect();
-        groups.iter().for_each(|want| self.end(want));
+    /// Ends the wants of queue groups, so that their jobs go elsewhere. Returns them, and whether they only watch.
+    pub(crate) fn end_groups(&mut self) -> Vec<(Want, bool)> {
+        let wishes = self.numbers.values().filter_map(|number| self.wishes.get(number));
+        let groups = wishes.filter(|wish| wish.want.1.is_some());
+        let groups: Vec<_> = groups.map(|wish| (wish.want.clone(), wish.subscription.is_watcher())).collect();
+        groups.iter().for_each(|(want, _)| self.end(want));
         groups
     }
 
@@ -232,7 +236,7 @@ impl Outflow {
             (Some(_), _) => Some(To::Reply),
             (_, Some(group)) => Some(To::Group(group.to_owned())),
             _ if !self.is_chosen(topic.as_str(), &wishes) => None,
-            _ if self.marks_requests && is_only_for_hub(&self.context.services, topic, slice.block()) => {
+            _ if self.marks_requests && is_only_for_hub(&self.context.services, &self.far, topic, slice.block()) => {
                 Some(To::OnlyHub)
             }
             _ => Some(To::Direct),

@@ -11,8 +11,11 @@ use sinew_wire::stream::{CopiedRun, Held, Place, Position};
 /// The feature of an end that knows [`Message::Absent`], [`Ask::Held`] and the variants after these.
 pub const HISTORIES: u64 = 1;
 
+/// The feature of an end that knows [`Message::Watches`].
+pub const WATCHERS: u64 = 1 << 4;
+
 /// The features of this release.
-pub const FEATURES: u64 = HISTORIES;
+pub const FEATURES: u64 = HISTORIES | WATCHERS;
 
 /// The other end has broken the protocol.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -151,6 +154,8 @@ pub enum Message {
     Deleted(Vec<String>),
     /// Describes the retained values that the sender has lost. `None` once all are set or cleared again.
     Lost(Option<String>),
+    /// Like [`Message::Wants`], for subscribers that answer no request. It needs [`WATCHERS`].
+    Watches(Vec<(WantName, Option<u32>)>),
 }
 
 /// What a leaf asks of its hub, in order to copy a stream.

@@ -2,7 +2,7 @@
 //!
 //! The other end may send too much, but never too little.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -40,12 +40,29 @@ struct Under {
     groups: BTreeMap<Pattern, Vec<Arc<str>>>,
 }
 
+/// How the subscribers behind a want listen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Manner {
+    every: Interval,
+    is_watched: bool,
+}
+
+impl Manner {
+    fn add_to(self, want: Want, all: &mut BTreeMap<Want, Self>) {
+        let known = all.entry(want).or_insert(self);
+        known.every = known.every.min(self.every);
+        known.is_watched &= self.is_watched;
+    }
+}
+
 /// The limits on the realm's subscriptions bound this table.
 #[derive(Debug)]
 pub struct Wanted {
     under: Vec<Under>,
     /// What the other end has been told, with the time at which a lingering want ends.
-    told: BTreeMap<Want, (Interval, Option<Instant>)>,
+    told: BTreeMap<Want, (Manner, Option<Instant>)>,
+    /// The subscribed patterns that have only watchers.
+    watched: BTreeSet<Pattern>,
     is_changed: bool,
     due: Option<Instant>,
     /// The queue groups that were left out.
@@ -57,12 +74,13 @@ impl Wanted {
     pub fn new(filters: &Filters) -> Self {
         let under = filters.iter().map(|filter| filter.pattern.clone());
         let under = under.map(|filter| Under { filter, direct: BTreeMap::new(), groups: BTreeMap::new() }).collect();
-        Self { under, told: BTreeMap::new(), is_changed: false, due: None, excess: 0 }
+        Self { under, told: BTreeMap::new(), watched: BTreeSet::new(), is_changed: false, due: None, excess: 0 }
     }
 
     /// Replaces the filters. The caller must then [set](Self::set) all subscriptions again.
     pub fn set_filters(&mut self, filters: &Filters) {
         (self.under, self.is_changed) = (Self::new(filters).under, true);
+        self.watched.clear();
     }
 
     /// Whether the subscriptions to a pattern matter.
@@ -87,6 +105,16 @@ impl Wanted {
         }
     }
 
+    /// Sets whether a pattern has subscribers, none of which answers a request.
+    pub fn set_watched(&mut self, pattern: &Pattern, is_watched: bool) {
+        self.is_changed |= if is_watched { self.watched.insert(pattern.clone()) } else { self.watched.remove(pattern) };
+    }
+
+    /// Whether a want that was [taken](Self::take) stands only for watchers.
+    pub fn is_watched(&self, want: &Want) -> bool {
+        self.told.get(want).is_some_and(|(manner, _)| manner.is_watched)
+    }
+
     /// Whether a subscription has changed since the last [`Wanted::take`].
     pub const fn is_changed(&self) -> bool {
         self.is_changed
@@ -104,9 +132,9 @@ impl Wanted {
             return Vec::new();
         }
         let (wanted, mut changes, mut lingering) = (self.current(), Vec::new(), 0);
-        for (want, &every) in &wanted {
-            if self.told.insert(want.clone(), (every, None)).is_none_or(|(before, _)| before != every) {
-                changes.push((want.clone(), Some(every)));
+        for (want, &manner) in &wanted {
+            if self.told.insert(want.clone(), (manner, None)).is_none_or(|(before, _)| before != manner) {
+                changes.push((want.clone(), Some(manner.every)));
             }
         }
         self.told.retain(|want, (_, until)| {
@@ -122,21 +150,28 @@ impl Wanted {
         changes
     }
 
-    fn current(&mut self) -> BTreeMap<Want, Interval> {
-        let mut wanted = BTreeMap::<Want, Interval>::new();
+    fn current(&mut self) -> BTreeMap<Want, Manner> {
+        let mut wanted = BTreeMap::new();
         for Under { filter, direct, .. } in &self.under {
-            let is_wide = direct.len() > MAX_NARROW || (wanted.len() >= MAX_DIRECT && !direct.is_empty());
-            let narrow = direct.iter().filter_map(|(pattern, every)| Some((common(filter, pattern)?, *every)));
-            let patterns: Vec<_> = if is_wide { vec![(filter.clone(), Interval::ZERO)] } else { narrow.collect() };
-            for (pattern, every) in patterns {
-                wanted.entry((pattern, None)).and_modify(|known| *known = every.min(*known)).or_insert(every);
+            if direct.len() > MAX_NARROW || (wanted.len() >= MAX_DIRECT && !direct.is_empty()) {
+                let is_watched = direct.keys().all(|pattern| self.watched.contains(pattern));
+                Manner { every: Interval::ZERO, is_watched }.add_to((filter.clone(), None), &mut wanted);
+                continue;
+            }
+
+            for (pattern, &every) in direct {
+                let Some(narrow) = common(filter, pattern) else { continue };
+                Manner { every, is_watched: self.watched.contains(pattern) }.add_to((narrow, None), &mut wanted);
             }
         }
+
         let mut groups = self.under.iter().flat_map(|Under { filter, groups, .. }| {
-            let narrow = groups.iter().filter_map(move |(pattern, names)| Some((common(filter, pattern)?, names)));
-            narrow.flat_map(|(pattern, names)| names.iter().map(move |name| (pattern.clone(), Some(name.clone()))))
+            let members = groups.iter().flat_map(|(pattern, names)| names.iter().map(move |name| (pattern, name)));
+            members.filter_map(move |(pattern, name)| Some((pattern, (common(filter, pattern)?, Some(name.clone())))))
         });
-        wanted.extend(groups.by_ref().take(MAX_GROUPS).map(|want| (want, Interval::ZERO)));
+        for (pattern, want) in groups.by_ref().take(MAX_GROUPS) {
+            Manner { every: Interval::ZERO, is_watched: self.watched.contains(pattern) }.add_to(want, &mut wanted);
+        }
         self.excess = groups.count();
         wanted
     }
@@ -158,7 +193,7 @@ impl Wanted {
     }
 
     /// All subscribed patterns outside of queue groups.
-    pub fn patterns(&self) -> std::collections::BTreeSet<Pattern> {
+    pub fn patterns(&self) -> BTreeSet<Pattern> {
         self.under.iter().flat_map(|under| under.direct.keys()).cloned().collect()
     }
 }

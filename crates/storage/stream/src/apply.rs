@@ -180,6 +180,8 @@ impl State {
             }
             Operation::SetCopy { .. } if !self.has_copies() => Err(Breach::Format.into()),
             Operation::SetCopy { stream, direction } => self.set_copy(&stream, direction),
+            Operation::SetReplies { .. } if !self.has_replies() => Err(Breach::Format.into()),
+            Operation::SetReplies { stream, replies } => self.set_replies(&stream, replies),
             Operation::Define(definition) => self.define(*definition, None),
             Operation::Declare(definition, feed) => self.declare(*definition, *feed, block.at),
             Operation::DefineConsumer(consumer, definition) => self.define_consumer(&consumer, *definition, 0),

@@ -30,6 +30,9 @@ pub const PLAIN_WRITES_FORMAT: u8 = 6;
 /// The format of the log from which its time is apart from the wall clock. See [`Calendar`].
 pub const CALENDAR_FORMAT: u8 = 6;
 
+/// The format of the log from which it can be chosen which requests a stream answers.
+pub const REPLIES_FORMAT: u8 = 7;
+
 /// The runs that a job such as expiry or a purge removes at once. It takes some milliseconds.
 pub(crate) const STEP: usize = 2_048;
 
@@ -57,6 +60,8 @@ pub(crate) struct Common {
     pub(crate) has_incarnations: bool,
     /// Whether the log has switched to [`PLAIN_WRITES_FORMAT`].
     pub(crate) has_plain_writes: bool,
+    /// Whether the log has switched to [`REPLIES_FORMAT`].
+    pub(crate) has_replies: bool,
     /// The time of the last batch, in milliseconds. Clients see only its date in `calendar`.
     pub(crate) now: u64,
     pub(crate) calendar: Arc<Calendar>,
@@ -85,6 +90,7 @@ impl Common {
             has_jobs: false,
             has_incarnations: false,
             has_plain_writes: false,
+            has_replies: false,
             now: 0,
             calendar: Arc::default(),
             runs: 0,

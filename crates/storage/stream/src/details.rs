@@ -63,7 +63,16 @@ impl State {
 
     /// The rows of the catalog from `offset` on, as far as they fit into a response.
     pub fn catalog(&self, offset: usize) -> CatalogPage {
-        let rows = self.streams.values().flat_map(|stream| {
+        page_of_rows(self.catalog_rows().skip(offset))
+    }
+
+    /// Like [`Self::catalog`], for a node before 0.1.4.
+    pub fn catalog_without_replies(&self, offset: usize) -> CatalogPage {
+        page_of_rows(self.catalog_rows().filter(|row| !matches!(row, CatalogRow::Replies { .. })).skip(offset))
+    }
+
+    fn catalog_rows(&self) -> impl Iterator<Item = CatalogRow> {
+        self.streams.values().flat_map(|stream| {
             let pushes = stream.consumers.values().filter_map(|consumer| {
                 let (to, id) = (consumer.tally.as_ref()?.rules.push.clone()?, consumer.open.owner);
                 Some(CatalogRow::Push {
@@ -73,19 +82,24 @@ impl State {
                     to,
                 })
             });
-            std::iter::once(CatalogRow::Stream(stream.catalog_row())).chain(pushes)
-        });
-        let (mut page, mut bytes) = (CatalogPage::default(), 0);
-        for row in rows.skip(offset) {
-            if bytes > PAGE_BYTES {
-                page.has_more = true;
-                break;
-            }
-            bytes += codec::encode(&row).len();
-            page.rows.push(row);
-        }
-        page
+            let replies = stream.replies.map(|replies| CatalogRow::Replies { stream_id: stream.id, replies });
+            std::iter::once(CatalogRow::Stream(stream.catalog_row())).chain(replies).chain(pushes)
+        })
     }
+}
+
+fn page_of_rows(rows: impl Iterator<Item = CatalogRow>) -> CatalogPage {
+    let mut page = CatalogPage::default();
+    let mut bytes = 0;
+    for row in rows {
+        if bytes > PAGE_BYTES {
+            page.has_more = true;
+            break;
+        }
+        bytes += codec::encode(&row).len();
+        page.rows.push(row);
+    }
+    page
 }
 
 fn page_of_streams(streams: impl Iterator<Item = StreamDetails>) -> Response {
@@ -134,7 +148,7 @@ impl Stream {
         gaps
     }
 
-    fn catalog_row(&self) -> CatalogStream {
+    pub(crate) fn catalog_row(&self) -> CatalogStream {
         CatalogStream {
             name: self.config.name.clone(),
             id: self.id,

@@ -54,6 +54,7 @@ mod read;
 mod receipts;
 pub mod references;
 mod refill;
+mod replies;
 mod retention;
 mod ruled;
 mod rules;
@@ -74,8 +75,8 @@ mod work;
 pub use apply::{Effects, Outcome};
 pub use calendar::{Calendar, ClockReading, FIRST_DATE, PLAUSIBLE_PAUSE_MS, SHORT_PAUSE_MS, Witness};
 pub use common::{
-    CALENDAR_FORMAT, COPIES_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT,
-    UNBOUNDED_FORMAT,
+    CALENDAR_FORMAT, COPIES_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, REPLIES_FORMAT,
+    RULES_FORMAT, UNBOUNDED_FORMAT,
 };
 pub use consumer::Activity;
 pub use copy_step::{CopyPage, CopyStep, CopyTarget, SourcePage, starts_empty};

@@ -48,6 +48,8 @@ const CALENDAR: u8 = 30;
 const REVIEW: u8 = 31;
 const FED: u8 = 40;
 const PAUSE: u8 = 41;
+/// This occurs from format 7 on.
+const REPLIES: u8 = 50;
 
 #[derive(Serialize, Deserialize)]
 struct StreamNumbers {
@@ -91,6 +93,7 @@ impl State {
             put(out, STREAM, &(numbers, config, index, sweep, expiries));
             stream.review.iter().for_each(|next| put(out, REVIEW, next));
             stream.login.iter().for_each(|login| put(out, STREAM_LOGIN, login));
+            stream.replies.iter().for_each(|replies| put(out, REPLIES, replies));
             stream.fed.iter().for_each(|fed| put(out, FED, fed));
             if let Some(lineage) = &stream.lineage {
                 put(out, LINEAGE, &(lineage, stream.copy));
@@ -232,6 +235,7 @@ impl State {
                 self.attach(stream);
             }
             PAUSE => last_added(stream?)?.tally.as_mut()?.paused_until = Some(decode(record)?),
+            REPLIES => stream?.replies = Some(decode(record)?),
             EPOCHS => stream?.epochs = decode(record)?,
             TERM => self.common.term = decode(record)?,
             STREAM_LOGIN => stream?.login = Some(decode(record)?),

@@ -6,7 +6,9 @@ use sinew_topic::{Pattern, PatternTrie};
 use sinew_wire::stream::{DEAD_LETTERS, Lineage, Rejection, Response, Sequence, Series, StreamKind, StreamLimit};
 
 use crate::clients::Clients;
-use crate::common::{COPIES_FORMAT, Common, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, RULES_FORMAT};
+use crate::common::{
+    COPIES_FORMAT, Common, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, REPLIES_FORMAT, RULES_FORMAT,
+};
 use crate::ids::Ids;
 use crate::incarnation::{Removed, incarnation};
 use crate::item::ClientId;
@@ -80,6 +82,7 @@ impl State {
         self.common.has_jobs = format >= JOBS_FORMAT;
         self.common.has_incarnations = format >= INCARNATIONS_FORMAT;
         self.common.has_plain_writes = format >= PLAIN_WRITES_FORMAT;
+        self.common.has_replies = format >= REPLIES_FORMAT;
         for stream in self.streams.values_mut().filter(|_| self.common.has_copies) {
             stream.lineage.get_or_insert_with(|| Lineage { born: self.common.now, ..Lineage::default() });
         }
@@ -108,6 +111,11 @@ impl State {
     /// Whether the log's format has [`crate::Item::Plain`]. If not, the leader must not propose it.
     pub const fn has_plain_writes(&self) -> bool {
         self.common.has_plain_writes
+    }
+
+    /// Whether the log's format has the setting `replies`. If not, the leader must not propose it.
+    pub const fn has_replies(&self) -> bool {
+        self.common.has_replies
     }
 
     /// Its tables.

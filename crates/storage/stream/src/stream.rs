@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use sinew_topic::Pattern;
 use sinew_wire::stream::{
-    CopyDirection, CopyState, Lineage, MAX_PATTERNS, Rejection, Source, Start, StreamConfig, StreamInfo, StreamKind,
-    StreamRules,
+    CopyDirection, CopyState, Lineage, MAX_PATTERNS, Rejection, Replies, Source, Start, StreamConfig, StreamInfo,
+    StreamKind, StreamRules,
 };
 
 use crate::common::Common;
@@ -72,6 +72,8 @@ pub(crate) struct Stream {
     pub(crate) review: Option<(u64, u64)>,
     pub(crate) consumers: BTreeMap<String, Consumer>,
     pub(crate) ruled: Option<Box<Ruled>>,
+    /// `None` for the default.
+    pub(crate) replies: Option<Replies>,
     /// Every stream has one from format 5 of the log on.
     pub(crate) lineage: Option<Lineage>,
     pub(crate) epochs: Epochs,
@@ -96,6 +98,7 @@ impl Stream {
             review: None,
             consumers: BTreeMap::new(),
             ruled: None,
+            replies: None,
             lineage: None,
             epochs: Epochs::default(),
             copy: None,

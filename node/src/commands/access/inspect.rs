@@ -34,7 +34,7 @@ pub(super) fn check(asked: &AclCheck, session: &Session, output: Output) -> Resu
 fn explain(list: &List, asked: &AclCheck) -> Result<(bool, String)> {
     let operation = asked.operation;
     let needs = operation.needs();
-    if matches!(needs, [Need::Store | Need::Admin]) {
+    if matches!(needs, [Need::Store | Need::Admin] | [Need::Store, Need::ReadAll]) {
         return Ok(list.explain_operation(&asked.name, operation, Target::REALM));
     }
 

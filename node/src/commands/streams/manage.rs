@@ -85,6 +85,9 @@ async fn replicate(client: &Client, config: &StreamConfig, settings: &StreamSett
         let verb = if settings.no_ack { "do not wait" } else { "wait" };
         output.say(format_args!("acknowledgements {verb} for the store"));
     }
+    if let Some(replies) = settings.replies {
+        client.set_replies(&config.name, replies).await?;
+    }
 
     let direction = [(settings.to_hub, CopyDirection::ToHub), (settings.from_hub, CopyDirection::FromHub)];
     let direction = direction.into_iter().find_map(|(is_given, direction)| is_given.then_some(direction));
@@ -187,6 +190,7 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
         if info.messages > 0 { format!(", from {} to {}", info.first_seq, info.last_seq) } else { String::new() };
     // A node of 0.1.1 knows no rules.
     let rules = client.stream_details(name).await.ok().and_then(|details| details.rules).as_ref().map(rule_words);
+    let replies = client.replies(name).await.ok();
     let copy = client.copy_info(name).await.ok().flatten().and_then(|info| info.copy);
     let health = if copy.is_some() { client.copy_health(name).await.ok().flatten() } else { None };
     let copied = copy.map(|copy| {
@@ -203,7 +207,8 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
             + &copied.unwrap_or_default()
             + &health.as_ref().map(health_lines).unwrap_or_default()
             + &consumers.iter().zip(&orders).filter_map(order_line).collect::<String>()
-            + &rules.as_ref().map(|rules| format!("rules     {}\n", rules.join("; "))).unwrap_or_default(),
+            + &rules.as_ref().map(|rules| format!("rules     {}\n", rules.join("; "))).unwrap_or_default()
+            + &replies.map(|replies| format!("replies   {replies}\n")).unwrap_or_default(),
     ];
     let mut listed = json!({ "consumers": consumers.iter().map(consumer_json).collect::<Value>() });
     for (at, order) in orders.iter().enumerate() {
@@ -211,6 +216,9 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
     }
     if let Some(rules) = rules {
         listed["rules"] = rules.into();
+    }
+    if let Some(replies) = replies {
+        listed["replies"] = json!(replies);
     }
     if let Some(copy) = copy {
         listed["copy"] =

@@ -7,12 +7,14 @@ use std::pin::pin;
 
 use futures::future::{OptionFuture, join};
 use futures::{Stream, stream};
-use sinew_client::{Client, Reconnect, SubscribeError, Subscription};
+use sinew_client::{Client, SubscribeError, Subscription};
 use tokio::time::{sleep, timeout};
 
 use self::print::{Item, Printer};
 use self::stored::Stored;
-use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, ensure_responsive, report_events, settle, within};
+use super::connect::{
+    CLOSE_TIMEOUT, close_on_error, connect_watcher, ensure_responsive, report_events, settle, within,
+};
 use super::hints;
 use super::signals::Signals;
 use crate::cli::{Common, Redelivery, Subscribe};
@@ -34,7 +36,7 @@ pub(crate) async fn run(subscribe: Subscribe, common: Common, output: Output) ->
     if subscribe.replay.consumer.is_none() && order_by.is_some() {
         return Err(failure(Code::Usage, "--order-by needs --consumer"));
     }
-    let client = connect(&common, "sinew sub", Reconnect::default()).await?;
+    let client = connect_watcher(&common, "sinew sub").await?;
     tokio::spawn(report_events(client.events(), output));
     // Handle signals before subscribing: a script may send one as soon as it sees the subscription.
     let signals = Signals::listen()?;

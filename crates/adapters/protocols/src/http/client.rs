@@ -67,6 +67,7 @@ impl HttpClient {
             Refusal::Denied(reason) => HttpError(StatusCode::UNAUTHORIZED, reason),
             refusal => refusal.into(),
         })?;
+        session.set_watcher(true);
         // HTTP has no goodbye.
         session.ended(&End::Goodbye(Refusal::Closed));
         self.pending.lock().take();

@@ -79,7 +79,7 @@ pub(super) struct Route {
 /// These take the rest of the path, because a slash is an ordinary character in them.
 const OPEN_ENDED: [&str; 4] = ["{topic}", "{pattern}", "{service}", "{key}"];
 
-const SETTINGS: &str = "kind topics keep keep-count keep-bytes keep-last full dedup replicas";
+const SETTINGS: &str = "kind topics keep keep-count keep-bytes keep-last full dedup replicas replies";
 
 macro_rules! routes {
     ($($method:ident $path:literal, $action:expr, $parameters:expr, $response:ident, $summary:literal;)*) => {

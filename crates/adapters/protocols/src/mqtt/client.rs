@@ -64,7 +64,12 @@ impl Client {
         let mut session = ClientSession::reopen(context, &key.client_id(), &record.status.login)?;
         session.queue().filter_wide_patterns();
         session.set_disconnected();
+
+        // Only the codec knows the session's version.
+        session.set_watcher(true);
         let codec = MqttCodec::resubscribe(record, config, &mut session, clock())?;
+        session.set_watcher(codec.version() == sinew_mqtt::Version::V3);
+
         let saver = Saver::new(records, key.with_login(session.login()), record.status.clone());
         Ok(Self::new(session, codec, saver))
     }

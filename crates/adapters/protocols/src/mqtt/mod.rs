@@ -221,6 +221,8 @@ impl MqttServer {
         };
         client.session.queue().block_reported(true);
         client.session.queue().filter_wide_patterns();
+        // MQTT 3 has no reply addresses.
+        client.session.set_watcher(connect.version == Version::V3);
         client.session.settles = true;
         client.session.set_patience(if connect.version == Version::V5 { Patience::Answer } else { Patience::Room });
         client.session.outlives_drain = !connect.session_expiry.is_zero();

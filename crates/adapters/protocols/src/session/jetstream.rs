@@ -30,7 +30,8 @@ impl ClientSession {
             Claim::No => return None,
             Claim::IfUnanswered => {
                 let name = std::str::from_utf8(message.topic).ok()?;
-                if self.context.discovery.is_announced(name) || self.runs.has_other_subscribers(name) {
+                if self.context.discovery.is_announced(name) || self.runs.has_responders(name) {
+                    jetstream.withhold();
                     return None;
                 }
             }

@@ -173,6 +173,11 @@ impl ClientSession {
         &self.queue
     }
 
+    /// Sets whether the client answers no request, for its present and later subscriptions.
+    pub(crate) fn set_watcher(&mut self, is_watcher: bool) {
+        self.subscriptions.set_watcher(is_watcher);
+    }
+
     pub(crate) fn patterns(&self) -> Patterns {
         self.subscriptions.patterns()
     }

@@ -159,9 +159,9 @@ impl Runs {
         self.allowed_topic(name).is_ok_and(|topic| !self.publisher.has_subscribers(&topic))
     }
 
-    /// Whether anyone but its stream subscribes to a stored topic.
-    pub(super) fn has_other_subscribers(&mut self, name: &str) -> bool {
-        self.publisher.topic(name).is_ok_and(|topic| self.publisher.subscribers(&topic) > 1)
+    /// Whether a subscriber could answer a request on a topic.
+    pub(super) fn has_responders(&mut self, name: &str) -> bool {
+        self.publisher.topic(name).is_ok_and(|topic| self.publisher.has_responders(&topic))
     }
 
     /// Uses up a sequence number without publishing.

@@ -39,11 +39,18 @@ pub(super) struct Subscriptions {
     pub(super) former_members: HashMap<u32, Arc<Subscription>>,
     /// Ended by a change of permissions, and not yet reported to the client.
     pub(super) revoked: Vec<(u32, Refusal)>,
+    is_watcher: bool,
 }
 
 impl Subscriptions {
     pub(super) fn new(context: Arc<Context>) -> Self {
-        Self { context, active: Active::default(), former_members: HashMap::new(), revoked: Vec::new() }
+        Self {
+            context,
+            active: Active::default(),
+            former_members: HashMap::new(),
+            revoked: Vec::new(),
+            is_watcher: false,
+        }
     }
 
     /// The function that completes the client's row in listings.
@@ -66,11 +73,23 @@ impl Subscriptions {
         group.map(check_group).transpose().map_err(invalid)?;
         let (pattern, every) = (Pattern::parse(pattern).map_err(invalid)?, Interval::try_from(every).map_err(invalid)?);
         let group = group.map(Arc::from);
-        let spec = SubscriptionSpec { group, last, no_local, every, ..SubscriptionSpec::new(number, pattern) };
+        let spec = SubscriptionSpec {
+            group,
+            last,
+            no_local,
+            every,
+            is_watcher: self.is_watcher,
+            ..SubscriptionSpec::new(number, pattern)
+        };
         let subscription = self.context.pubsub.subscribe(spec, queue.client(), now, || {})?;
         self.end(number);
         self.active.lock().insert(number, subscription);
         Ok(())
+    }
+
+    pub(super) fn set_watcher(&mut self, is_watcher: bool) {
+        self.is_watcher = is_watcher;
+        self.active.lock().values().for_each(|subscription| self.context.pubsub.set_watcher(subscription, is_watcher));
     }
 
     pub(super) fn patterns(&self) -> Patterns {

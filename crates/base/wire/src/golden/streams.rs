@@ -4,8 +4,8 @@ use bytes::BytesMut;
 
 use super::{assert_plain_enum, hex, unhex};
 use crate::stream::{
-    Appended, Fetch, List, Operation, Page, Rejection, Request, Response, Sequence, StreamKind, StreamLimit, WhenFull,
-    decode, encode_frame,
+    Appended, Fetch, List, Operation, Page, Rejection, Replies, Request, Response, Sequence, StreamKind, StreamLimit,
+    WhenFull, decode, encode_frame,
 };
 use crate::{HEADER_LEN, codec};
 
@@ -44,6 +44,8 @@ fn requests() {
         (write, format!("00000000 0200000000000000 {ZERO} 0100000000000000 03000000 {A}")),
         (Request::Fetch(fetch.clone()), format!("01000000 {fetched}")),
         (Request::FetchPages(fetch, 4), format!("0e000000 {fetched} 04")),
+        (Request::Replies(a()), format!("14000000 {A}")),
+        (Request::Backup { part: 0 }, format!("15000000 {ZERO}")),
         (Request::Get { topic: a(), stale: true }, format!("03000000 {A} 01")),
         (Request::List(List { name: Some(a()), ..List::default() }), format!("04000000 01 {A} 00 {ZERO} 00")),
         (Request::Consumers { stream: a(), after: String::new() }, format!("05000000 {A} {ZERO}")),
@@ -79,5 +81,6 @@ fn enums_without_fields() {
     use StreamLimit::{Clients, Consumers, Ids, Keys, OpenWrites, Runs, Streams};
     assert_plain_enum(&[Streams, Consumers, Keys, Ids, Clients, OpenWrites, Runs]);
     assert_plain_enum(&[StreamKind::Stream, StreamKind::Bucket, StreamKind::Queue]);
+    assert_plain_enum(&[Replies::Always, Replies::IfUnanswered, Replies::Never]);
     assert_plain_enum(&[WhenFull::DropOldest, WhenFull::Refuse]);
 }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::config::{ConsumerConfig, StreamConfig, StreamKind};
+use super::replies::Replies;
 use super::rules::{ConsumerRules, Push, StreamRules};
 
 /// A stream's settings, rules and size. Times are in milliseconds since 1970, and 0 if they are unknown.
@@ -94,6 +95,13 @@ pub enum CatalogRow {
         id: u64,
         /// Its subscriptions.
         to: Push,
+    },
+    /// Follows a stream for which this was chosen. It needs [`crate::Features::REPLIES`].
+    Replies {
+        /// The stream's id.
+        stream_id: u64,
+        /// See [`CatalogStream::replies`].
+        replies: Replies,
     },
 }
 

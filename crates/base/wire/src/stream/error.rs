@@ -77,6 +77,8 @@ impl Rejection {
             crate::Features::STREAM_TOPICS => "to get single messages, list topics or purge",
             crate::Features::STREAM_COPIES => "to copy streams across an uplink",
             crate::Features::COPY_HEALTH => "to tell how a copy is doing",
+            crate::Features::REPLIES => "for the setting replies",
+            crate::Features::BACKUPS => "for a backup over the network",
             crate::Features::STREAM_JOBS => "to order or list jobs",
             crate::Features::PLAIN_WRITES => "to import another store",
             _ => "for JetStream, objects, long names or over 16 patterns",

@@ -14,10 +14,12 @@ mod copy;
 mod details;
 mod error;
 mod feed;
+mod freshness;
 mod history;
 mod import;
 mod instances;
 mod jobs;
+mod replies;
 mod request;
 mod response;
 mod rules;
@@ -32,6 +34,7 @@ pub use copy::{Copied, CopiedRun, CopyDirection, CopyState, Lineage, Position};
 pub use details::{CatalogPage, CatalogRow, CatalogStream, ConsumerDetails, Counts, Mark, StreamDetails};
 pub use error::{Rejection, StreamLimit};
 pub use feed::{Feed, MAX_SOURCES, Mapping, Source, SourceState};
+pub use freshness::{Freshness, LEADER_WAIT};
 pub use history::{Epoch, Held, History, MAX_EPOCHS, Place, Receipt};
 pub use import::{Import, ImportRole, Imported};
 pub use instances::{DURABLE_INSTANCE, STORING_INSTANCE, is_stored_by_sender};
@@ -39,6 +42,7 @@ pub use jobs::{
     ATTEMPTS_HEADER, ERROR_HEADER, JobInfo, JobPage, JobState, MAX_ERROR_BYTES, OrderBy, bounded_error,
     is_cause_header, job_key, job_topic, without_cause,
 };
+pub use replies::Replies;
 pub use request::{
     Append, ConsumerRef, Fetch, JobQuery, List, Operation, Pull, Purge, Request, Scan, Scope, Sequence, Series,
     TopicQuery, Verdict, Which,

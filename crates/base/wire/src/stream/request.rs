@@ -9,6 +9,7 @@ use super::copy::CopyDirection;
 use super::feed::Feed;
 use super::import::Import;
 use super::jobs::{JobState, OrderBy};
+use super::replies::Replies;
 use super::rules::{ConsumerDefinition, Put, StreamDefinition};
 use crate::Features;
 
@@ -91,6 +92,13 @@ pub enum Request {
     CopyHealth(String),
     /// Several writes that store messages. It needs format 6 of the log.
     Series(Series),
+    /// Asks which requests the stream of this name answers.
+    Replies(String),
+    /// Asks for the next part of a backup, which follows the head of the response.
+    Backup {
+        /// Counts from 0, which starts a backup. It belongs to the connection.
+        part: u64,
+    },
 }
 
 impl Request {
@@ -106,6 +114,8 @@ impl Request {
             Self::History(_) => Features::PLAIN_WRITES,
             Self::FetchPages(..) => Features::STREAM_PAGES,
             Self::CopyHealth(_) => Features::COPY_HEALTH,
+            Self::Replies(_) => Features::REPLIES,
+            Self::Backup { .. } => Features::BACKUPS,
             Self::Jobs(_) => Features::STREAM_JOBS,
             _ => Features::default(),
         }
@@ -324,6 +334,13 @@ pub enum Operation {
     /// Like [`Operation::DefineConsumer`], but the consumer delivers nothing until this time, in milliseconds since 1970,
     /// or until it is defined again. It needs format 6 of the log.
     Pause(ConsumerRef, Box<ConsumerDefinition>, u64),
+    /// Sets which requests a stream answers. It needs format 7 of the log.
+    SetReplies {
+        /// The stream's name.
+        stream: String,
+        /// The new value.
+        replies: Replies,
+    },
 }
 
 impl Operation {
@@ -345,6 +362,7 @@ impl Operation {
     /// What a node must support in order to read it, beyond streams.
     pub fn needs(&self) -> Features {
         match self {
+            Self::SetReplies { .. } => Features::REPLIES,
             Self::SetCopy { .. } => Features::STREAM_COPIES,
             Self::Import(_) | Self::Declare(..) | Self::Pause(..) => Features::PLAIN_WRITES,
             Self::Fail { .. } | Self::Order(..) => Features::STREAM_JOBS,
@@ -372,6 +390,7 @@ impl Operation {
             | Self::Fail { .. }
             | Self::Order(..)
             | Self::SetCopy { .. }
+            | Self::SetReplies { .. }
             | Self::Declare(..)
             | Self::Pause(..)
             | Self::Import(_) => true,

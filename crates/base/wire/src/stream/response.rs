@@ -8,6 +8,7 @@ use super::details::{CatalogPage, ConsumerDetails, Counts, StreamDetails};
 use super::error::Rejection;
 use super::history::{Held, History};
 use super::jobs::JobPage;
+use super::replies::Replies;
 use super::rules::Breach;
 use crate::{PeerId, codec};
 
@@ -68,6 +69,8 @@ pub enum Response {
     CopyHealth(Option<CopyHealth>),
     /// The response to each write of a series. Any other response to a series is about all of it.
     Series(Vec<Written>),
+    /// A stream, and which requests it answers.
+    Replies(Box<StreamConfig>, Replies),
 }
 
 /// The response to one write of a series.
@@ -232,12 +235,15 @@ pub struct StreamInfo {
     pub last_seq: u64,
     /// The number of consumers.
     pub consumers: u32,
+    /// No leader has confirmed this description, so it may be out of date.
+    #[serde(skip)]
+    pub is_stale: bool,
 }
 
 impl StreamInfo {
     /// Describes an empty stream.
     pub const fn new(config: StreamConfig) -> Self {
-        Self { config, id: 0, messages: 0, bytes: 0, first_seq: 1, last_seq: 0, consumers: 0 }
+        Self { config, id: 0, messages: 0, bytes: 0, first_seq: 1, last_seq: 0, consumers: 0, is_stale: false }
     }
 }
 

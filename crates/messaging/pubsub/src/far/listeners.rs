@@ -20,6 +20,8 @@ pub struct Listening {
     pub every: Interval,
     /// The [number](FarSide::number) of the far side on this node that they belong to, or 0.
     pub far_side: u64,
+    /// They answer no request. A stream may answer those of another realm.
+    pub is_watcher: bool,
 }
 
 impl PubSub {
@@ -41,31 +43,39 @@ impl PubSub {
         all.into_iter().collect()
     }
 
-    /// The subscriptions to exactly this pattern in the realm, without inboxes, sorted. Each group has at most two rows:
-    /// enough for every far side to find the shortest interval of the others.
+    /// The subscriptions to exactly this pattern in the realm, without inboxes, sorted. Each group has at most two rows
+    /// of watchers and two of others: enough for every far side to find the shortest interval of the others.
     pub fn listening(&self, pattern: &Pattern) -> Vec<Listening> {
         let Some(shard) = self.0.shards_of(pattern).first() else { return Vec::new() };
         let mut all = Vec::new();
         for local in shard.listeners(pattern).iter().filter(|local| local.kind() == Kind::Topics) {
             let (group, far_side) = (local.group().cloned(), local.client.far_number());
-            all.push(Listening { group, every: local.every(), far_side });
+            all.push(Listening { group, every: local.every(), far_side, is_watcher: local.is_watcher() });
         }
         for other in shard.interested(pattern).iter().filter(|other| other.owner.is_none()) {
+            let is_watcher = other.is_watched && !shard.is_captured_elsewhere(pattern);
             let mut to = Recipients::default();
             to.add_direct(pattern, &other.interest);
-            all.extend((to.direct > 0).then(|| Listening { group: None, every: other.remote.every(&to), far_side: 0 }));
+            all.extend((to.direct > 0).then(|| Listening {
+                group: None,
+                every: other.remote.every(&to),
+                far_side: 0,
+                is_watcher,
+            }));
             // A job for a member that is away would be lost, while the other realm may have members too.
             let groups = other.interest.groups.iter().filter(|_| !other.remote.is_away());
             all.extend(groups.map(|(name, _)| Listening {
                 group: Some(name.clone()),
                 every: Interval::ZERO,
                 far_side: 0,
+                is_watcher,
             }));
         }
         all.sort_unstable();
         let mut kept: Vec<Listening> = Vec::new();
         for next in all {
             let same = kept.iter().rev().take_while(|before| before.group == next.group);
+            let same = same.filter(|before| before.is_watcher == next.is_watcher);
             if same.clone().count() < 2 && same.clone().all(|before| before.far_side != next.far_side) {
                 kept.push(next);
             }

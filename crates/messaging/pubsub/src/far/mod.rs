@@ -24,7 +24,7 @@ use crate::confirm::{Outcome, Wants};
 use crate::hub::PubSub;
 use crate::publisher::{Publisher, Sender, Submission};
 use crate::reply;
-use crate::route::{Audience, Part};
+use crate::route::{Audience, Part, Responders};
 use crate::run::{Origin, Slice};
 use crate::session::SessionQueue;
 use crate::subscribe::SubscribeError;
@@ -109,14 +109,27 @@ impl FarSide {
         number: u32,
         (pattern, group): (Pattern, Option<Arc<str>>),
         every: Interval,
+        is_watcher: bool,
     ) -> Result<Arc<Subscription>, SubscribeError> {
-        let spec = SubscriptionSpec { group, every, no_local: true, ..SubscriptionSpec::new(number, pattern) };
+        let spec =
+            SubscriptionSpec { group, every, is_watcher, no_local: true, ..SubscriptionSpec::new(number, pattern) };
         let subscription = self.pubsub.subscribe(spec, self.queue.client(), clock::now(), || {})?;
         if subscription.group().is_some() {
             self.pubsub.0.interest.set_silent(&subscription, true);
             subscription.set_silent(true);
         }
         Ok(subscription)
+    }
+
+    /// Whether a subscriber that is not beyond this link could answer a request. Streams and watchers do not count.
+    pub fn has_other_responders(&self, topic: &Topic) -> bool {
+        let responders = self.pubsub.0.find(topic).route.responders;
+        responders != Responders::Nobody && responders != Responders::FarSide(self.number())
+    }
+
+    /// Whether a stream of this realm stores a topic.
+    pub fn is_stored_here(&self, topic: &Topic) -> bool {
+        self.pubsub.0.find(topic).route.stored.is_some()
     }
 
     /// The address in the other realm, if `topic` is that of a reply to one of its requests.
@@ -162,7 +175,7 @@ impl FarSide {
     fn with_own_addresses(&mut self, entries: &[u8]) -> bytes::Bytes {
         if self.replies.is_none() {
             let prefix = format!("_INBOX.${:016x}.", self.pubsub.0.random_start());
-            let subscribe = |pattern| self.subscribe(REPLIES, (pattern, None), Interval::ZERO).ok();
+            let subscribe = |pattern| self.subscribe(REPLIES, (pattern, None), Interval::ZERO, false).ok();
             self.replies = Pattern::parse(&format!("{prefix}>")).ok().and_then(subscribe).map(|all| (prefix, all));
         }
         let prefix = self.replies.as_ref().map_or("", |(prefix, _)| prefix);

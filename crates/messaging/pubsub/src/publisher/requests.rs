@@ -6,18 +6,22 @@ use sinew_core::request::{ROUTE_PREFIX, node_tag};
 use sinew_topic::Topic;
 
 use super::{Publisher, Sender};
-use crate::route::{Interested, Matched, Route};
+use crate::route::{Interested, Matched, Responders, Route};
 use crate::run::Slice;
 use crate::{inbox, reply};
 
 impl Publisher {
     /// Whether a message of this publisher on the topic would have a subscriber anywhere in the realm.
     pub fn has_subscribers(&mut self, topic: &Topic) -> bool {
-        self.subscribers(topic) > 0
+        self.own_route(topic).matched() > 0
     }
 
-    /// The number of those subscribers. A queue group counts as one, and so does a stream.
-    pub fn subscribers(&mut self, topic: &Topic) -> u64 {
+    /// Whether one of those subscribers could answer a request. Streams and watchers do not count.
+    pub fn has_responders(&mut self, topic: &Topic) -> bool {
+        self.own_route(topic).responders != Responders::Nobody
+    }
+
+    fn own_route(&mut self, topic: &Topic) -> &Arc<Route> {
         let route = match reply::parse(topic) {
             Some((node, address)) => {
                 self.reply_route(node, &address).unwrap_or_else(|| self.find_route(&address, None))
@@ -25,7 +29,7 @@ impl Publisher {
             None => self.find_route(topic, None),
         };
         let route = self.without_echo(route);
-        self.last_route.insert(route).matched()
+        self.last_route.insert(route)
     }
 
     /// Whether a name is a reply address on another node, which counts as a subscriber although none is known there.

@@ -84,6 +84,7 @@ impl Route {
             interest,
             owner: None,
             mark: None,
+            is_watched: false,
         });
         matched.remote.extend(node);
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use sinew_connection::clock;
 use sinew_core::{Limits, Queue, SendWindow};
-use sinew_wire::Policy;
+use sinew_wire::{Features, Policy};
 
 use super::{State, Subscription};
 use crate::client::ClientState;
@@ -64,6 +64,7 @@ impl Subscription {
             since_version,
             made: clock::now(),
             worker: (spec.policy != Policy::Block).then_some(worker as u32),
+            watches: AtomicBool::new(spec.is_watcher || client.features.contains(Features::WATCHER)),
             spec,
             shared,
             client,

@@ -29,6 +29,8 @@ pub struct SubscriptionSpec {
     pub no_local: bool,
     /// The initial interval between two messages of a topic.
     pub every: Interval,
+    /// Whether it starts as one that answers no request.
+    pub is_watcher: bool,
 }
 
 impl SubscriptionSpec {
@@ -44,6 +46,7 @@ impl SubscriptionSpec {
             window: u64::MAX,
             no_local: false,
             every: Interval::ZERO,
+            is_watcher: false,
         }
     }
 

@@ -380,6 +380,7 @@ async fn a_longer_queue_than_the_node_allows_is_refused_by_name() {
             window: 1,
             no_local: false,
             every: sinew_core::Interval::ZERO,
+            is_watcher: false,
         };
         service.hub.subscribe(spec, &client.state, Instant::now(), || {})
     };

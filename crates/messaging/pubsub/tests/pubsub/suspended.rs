@@ -31,6 +31,7 @@ fn resume(service: &Service, client: &Client, pattern: &str, position: Option<u6
         window: 8 << 20,
         no_local: false,
         every: sinew_core::Interval::ZERO,
+        is_watcher: false,
     };
     let origin = client.publisher.origin();
     service.hub.resume(spec, (origin, position), &client.state, Instant::now(), || {}).expect("is admitted")

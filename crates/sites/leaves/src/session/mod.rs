@@ -12,7 +12,7 @@ use sinew_access::Permit;
 use sinew_connection::{Channel, End, sleep_until};
 use sinew_core::Interval;
 use sinew_replica::serve::StoreClient;
-use sinew_uplink::message::{HISTORIES, Message, Violation, encode};
+use sinew_uplink::message::{HISTORIES, Message, Violation, WATCHERS, encode};
 use sinew_uplink::{Lane, Pipe, SESSION_TIME, State, WAIT_TIME, Want};
 
 use crate::board::{Board, Mailbox, Terms};
@@ -78,7 +78,7 @@ pub(crate) struct Session {
     copies: Copies,
     store: StoreClient,
     /// The wants of queue groups, while the link is absent.
-    suspended: Vec<Want>,
+    suspended: Vec<(Want, bool)>,
     /// The last [`Message::Settle`] that was sent.
     settle_sent: u64,
     /// The last one that was received, until its work starts.
@@ -163,8 +163,8 @@ impl Session {
             while self.outflow.flush(&mut self.pipe, &self.mailbox.terms, false, now) {}
             (self.outflow.is_absent, self.retained.news_until) = (false, now + WAIT_TIME / 10);
             self.calls.renew(now);
-            for want in std::mem::take(&mut self.suspended) {
-                let _was_reported = self.outflow.want(want, Some(Interval::ZERO), &self.mailbox.terms, now);
+            for (want, is_watched) in std::mem::take(&mut self.suspended) {
+                let _was_reported = self.outflow.want(want, Some(Interval::ZERO), is_watched, &self.mailbox.terms, now);
             }
         }
         self.mailbox.news.lock().is_up = true;
@@ -360,8 +360,14 @@ impl Session {
             ((pattern.to_string(), group.as_deref().map(str::to_owned)), every.map(Interval::millis))
         };
         let wants = news.wanted.take(now);
+        let is_watched = |(want, _): &&(Want, _)| self.features & WATCHERS != 0 && news.wanted.is_watched(want);
+        let watches: Vec<_> = wants.iter().filter(is_watched).map(named).collect();
+        let others: Vec<_> = wants.iter().filter(|want| !is_watched(want)).map(named).collect();
+
+        // The wants that end are among the others, and must come last.
         let mut messages: Vec<_> =
-            wants.chunks(WANTS_PER_MESSAGE).map(|some| Message::Wants(some.iter().map(named).collect())).collect();
+            watches.chunks(WANTS_PER_MESSAGE).map(|some| Message::Watches(some.to_vec())).collect();
+        messages.extend(others.chunks(WANTS_PER_MESSAGE).map(|some| Message::Wants(some.to_vec())));
         messages.extend(
             std::mem::take(&mut news.services).into_iter().filter_map(|(name, count)| self.calls.changed(name, count)),
         );

@@ -55,14 +55,9 @@ impl Session {
             Message::Missed(name, messages) => {
                 self.report_missed(&parse_want(name)?, messages.filter(|count| *count > 0))
             }
-            Message::Wants(_) | Message::Offer(..) if self.finish.is_wanted => {}
-            Message::Wants(wants) => {
-                for (name, every_ms) in wants {
-                    let every = every_ms.map(|millis| Interval::from_millis(millis).unwrap_or_default());
-                    let wanted = self.outflow.want(parse_want(name)?, every, &self.mailbox.terms, now);
-                    wanted.unwrap_or_else(|problem| self.complain(problem));
-                }
-            }
+            Message::Wants(_) | Message::Watches(_) | Message::Offer(..) if self.finish.is_wanted => {}
+            Message::Wants(wants) => self.want(wants, false, now)?,
+            Message::Watches(wants) => self.want(wants, true, now)?,
             Message::Offer(name, is_offered) if terms.outbound.allows(&name) => {
                 self.calls.offer(name, is_offered, now).unwrap_or_else(|problem| self.complain(problem));
             }
@@ -110,6 +105,15 @@ impl Session {
         Ok(())
     }
 
+    fn want(&mut self, wants: Vec<(WantName, Option<u32>)>, is_watched: bool, now: Instant) -> Result<(), Violation> {
+        for (name, every_ms) in wants {
+            let every = every_ms.map(|millis| Interval::from_millis(millis).unwrap_or_default());
+            let wanted = self.outflow.want(parse_want(name)?, every, is_watched, &self.mailbox.terms, now);
+            wanted.unwrap_or_else(|problem| self.complain(problem));
+        }
+        Ok(())
+    }
+
     fn publish(
         &mut self,
         Run { topic, to, source, first_seq, ttl_ms, confirm }: Run,
@@ -134,7 +138,9 @@ impl Session {
         let result = confirm.map(|(token, millis)| (token, Duration::from_millis(millis.into()).min(MAX_DEADLINE)));
 
         let others = match self.publishes.as_mut().filter(|_| confirm.is_none() && to != To::Reply) {
-            Some(publishes) => publishes.take(&self.board.context.services, (&topic, &to), entries)?,
+            Some(publishes) => {
+                publishes.take(&self.board.context.services, &self.outflow.far, (&topic, &to), entries)?
+            }
             None => None,
         };
         let whole = [(0, 0..entries.len())];

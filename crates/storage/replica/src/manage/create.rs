@@ -101,7 +101,9 @@ async fn attempt(shared: &Shared, without: &[String], single: bool) -> Result<bo
 
     let obstacle = own.obstacle(shared);
     // Earlier releases do not tell their fitness.
-    let is_fitter = |info: &Info| obstacle.is_some() || (info.format >= FORMAT && info.fitness() > own.fitness());
+    let is_fitter = |info: &Info| {
+        obstacle.is_some() || (info.format >= sinew_stream::PLAIN_WRITES_FORMAT && info.fitness() > own.fitness())
+    };
     let fitter = answers.iter().filter(|(_, info)| info.obstacle(shared).is_none() && is_fitter(info));
     if let Some((peer, _)) = fitter.max_by_key(|(_, info)| (info.fitness(), info.free_bytes)) {
         drop(creating);

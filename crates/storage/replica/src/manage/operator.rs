@@ -36,7 +36,8 @@ pub(crate) async fn execute(shared: &Shared, request: StoreRequest) -> Result<Ve
                     if matches!(request, StoreRequest::Upgrade | StoreRequest::Want { .. } | StoreRequest::ConfirmTime)
                     {
                         // An earlier release could not even read the request.
-                        check_release(shared, leader, "the leader").await?;
+                        let format = if matches!(request, StoreRequest::Upgrade) { FORMAT } else { CALENDAR_FORMAT };
+                        check_release(shared, leader, "the leader", format).await?;
                     }
                     call(shared, leader, &Call::Operator(request)).await?
                 }
@@ -143,7 +144,7 @@ async fn upgrade(shared: &Shared) -> Result<Status> {
     let before = shared.members();
     if before.format < FORMAT {
         for Placement { node, name, .. } in before.placements.iter().filter(|other| other.node != shared.config.node) {
-            check_release(shared, *node, name).await?;
+            check_release(shared, *node, name, FORMAT).await?;
         }
         let raise = |members: &mut Members| {
             members.format = FORMAT;
@@ -172,9 +173,9 @@ async fn confirm_time(shared: &Shared) -> Result<Status> {
     status(shared).await
 }
 
-async fn check_release(shared: &Shared, node: PeerId, name: &str) -> Result<()> {
+async fn check_release(shared: &Shared, node: PeerId, name: &str, format: u8) -> Result<()> {
     let problem = match call::<Info>(shared, node, &Call::Info).await {
-        Ok(info) if info.format >= FORMAT => return Ok(()),
+        Ok(info) if info.format >= format => return Ok(()),
         Ok(_) => concat!("runs an earlier release than ", env!("CARGO_PKG_VERSION"), "; upgrade that node first"),
         Err(_) => "does not answer; start it, or remove its replica first",
     };

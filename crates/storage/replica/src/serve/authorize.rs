@@ -46,12 +46,13 @@ impl<'a> Gate<'a> {
             | Request::Copies(list)
             | Request::History(list) => list.name.as_deref().map_or(Ok(()), check_name),
             Request::Consumers { stream, .. } | Request::ConsumerDetails { stream, .. } => check_name(stream),
-            Request::CopyHealth(stream) => check_name(stream),
+            Request::CopyHealth(stream) | Request::Replies(stream) => check_name(stream),
             Request::Prepare { stream, replicas: 0 | 1, without } if without.is_empty() => {
                 self.on_stream(Row::Manage, stream)
             }
             // Replicas belong to the whole realm.
             Request::Prepare { .. } | Request::Store => Ok(self.check(Row::Store, Target::REALM)?),
+            Request::Backup { .. } => Ok(self.check(Row::Backup, Target::REALM)?),
             // It is checked once the letter's topics are known.
             Request::Requeue { .. } => Ok(()),
         }
@@ -71,6 +72,7 @@ impl<'a> Gate<'a> {
             Operation::Declare(definition, feed) => self.declare(definition, feed),
             Operation::Remove(stream) => self.on_stream(Row::Remove, stream),
             Operation::SetCopy { stream, .. } => self.on_stream(Row::Copy, stream),
+            Operation::SetReplies { stream, .. } => self.on_stream(Row::Update, stream),
             Operation::Import(import) => self.import(import),
             Operation::Clear(purge) if self.may_clear(purge) => Ok(()),
             Operation::Purge(purge) | Operation::Clear(purge) => self.purge(&purge.scope),

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
 use serde::Serialize;
 use sinew_pubsub::PubSub;
-use sinew_stream::{Item, Outcome};
+use sinew_stream::{Item, Outcome, State};
 use sinew_wire::stream::{self, Breach, Operation, Rejection, Request, Response};
 use sinew_wire::{Features, MAX_PAYLOAD};
 
@@ -94,7 +94,9 @@ impl Executor {
                 return reply.spawn(pages);
             }
             Errand::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
-            Errand::Catalog { known, offset } => return reply.spawn(Arc::clone(&self.local).catalog(known, offset)),
+            Errand::Catalog { known, offset } => {
+                return reply.spawn(Arc::clone(&self.local).catalog(known, offset, State::catalog));
+            }
             Errand::Subjects(list) => return reply.spawn(Arc::clone(&self.local).subjects(list)),
             Errand::KnownTopics { after } => return reply.send(self.topics.page(&after)),
             Errand::Sources { stream_id } => {
@@ -135,6 +137,7 @@ impl Executor {
                 | Operation::Update(_)
                 | Operation::Define(_)
                 | Operation::Declare(..)
+                | Operation::SetReplies { .. }
                 | Operation::SetCopy { .. },
             ) => {
                 return self.change_topics(&item, reply);
@@ -155,6 +158,7 @@ impl Executor {
         match item.needs() {
             Features::PLAIN_WRITES | Features::RIGHTS | Features::STREAM_SERIES => state.read().has_plain_writes(),
             Features::STREAM_COPIES => state.read().has_copies(),
+            Features::REPLIES => state.read().has_replies(),
             Features::STREAM_JOBS => state.read().has_jobs(),
             _ => !item.operation().is_some_and(Operation::needs_rules) || state.read().has_rules(),
         }
@@ -185,6 +189,10 @@ impl Executor {
                         if self.local.log.lacks(peer, Features::PLAIN_WRITES) =>
                     {
                         Reply::new(id, &answers).spawn(fetch_for_older_node(Arc::clone(&self.local), fetch));
+                    }
+                    Ok((id, Errand::Catalog { known, offset }, _)) if self.local.log.lacks(peer, Features::REPLIES) => {
+                        let page = Arc::clone(&self.local).catalog(known, offset, State::catalog_without_replies);
+                        Reply::new(id, &answers).spawn(page);
                     }
                     Ok((id, errand, entries)) => self.execute(errand, entries, Reply::new(id, &answers)),
                     Err(error) => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sinew_stream::{Piece, Selection};
+use sinew_stream::{Piece, Selection, State};
 use sinew_wire::codec;
 use sinew_wire::stream::{CatalogPage, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, Start};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -57,12 +57,18 @@ impl Local {
             }
             Request::Jobs(query) => self.checked(|state| state.jobs(&query)).map(|page| Response::Jobs(page).into()),
             Request::History(list) => self.state.read().history(&list.name.unwrap_or_default()).map(Answer::from),
+            Request::Replies(stream) => self.state.read().replies(&stream).map(Answer::from),
             Request::Scan(scan) => self.scan(scan).await,
             _ => Err(Rejection::Invalid("the request is not a read".to_owned())),
         }
     }
 
-    pub(super) async fn catalog(self: Arc<Self>, known: Option<u64>, offset: u64) -> Result<Answer, Rejection> {
+    pub(super) async fn catalog(
+        self: Arc<Self>,
+        known: Option<u64>,
+        offset: u64,
+        page_at: fn(&State, usize) -> CatalogPage,
+    ) -> Result<Answer, Rejection> {
         self.check_replica()?;
         let mut version = self.topics_changed.subscribe();
         match known {
@@ -73,7 +79,7 @@ impl Local {
         // A change is in the state before it is in the version. So a page is at least as new as it says.
         let version = *version.borrow();
         let has_rows = known != Some(version) && offset < u64::MAX;
-        let page = if has_rows { self.state.read().catalog(offset as usize) } else { CatalogPage::default() };
+        let page = if has_rows { page_at(&self.state.read(), offset as usize) } else { CatalogPage::default() };
         Ok(Response::Catalog(CatalogPage { version, ..page }).into())
     }
 

@@ -61,6 +61,7 @@ pub(super) fn filter_answer(
         (Response::History(info, _), _) if !may_see(permit, &info.stream.config) => {
             explain_hidden(permit, &info.stream.config)?
         }
+        (Response::Replies(config, _), _) if !may_see(permit, config) => explain_hidden(permit, config)?,
         (Response::Consumers(stream, ..), _) if !may_see(permit, &stream.config) => {
             explain_hidden(permit, &stream.config)?
         }

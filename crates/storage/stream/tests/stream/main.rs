@@ -10,6 +10,7 @@ mod model;
 mod order;
 mod plain;
 mod quotas;
+mod replies;
 mod ruled;
 mod rules;
 mod series;

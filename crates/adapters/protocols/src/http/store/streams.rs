@@ -6,7 +6,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Value, json};
 use sinew_replica::serve::StoreClient;
-use sinew_wire::stream::{ConsumerInfo, List, Operation, Rejection, StreamConfig, StreamInfo, WhenFull, check_name};
+use sinew_wire::stream::{
+    ConsumerInfo, List, Operation, Rejection, Replies, StreamConfig, StreamInfo, WhenFull, check_name,
+};
 
 use crate::http::asked::{Asked, pattern};
 use crate::http::error::{HttpError, done, json_response, ok};
@@ -19,7 +21,7 @@ pub(super) async fn list(store: &StoreClient, asked: Asked) -> Result<Response, 
 }
 
 pub(super) async fn show(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
-    Ok(ok(&stream(&store.find(&asked.name).await?)))
+    Ok(ok(&describe(store, &asked.name).await?))
 }
 
 pub(super) async fn create(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
@@ -33,19 +35,23 @@ pub(super) async fn create(store: &StoreClient, asked: Asked) -> Result<Response
     })?;
     let defaults = defaults.flatten().unwrap_or_else(|| StreamConfig::new(name, [format!("{name}.>")]));
     let (config, replicas) = settings(defaults, &asked)?;
+    let replies = asked.parameters.get("replies", |text| text.parse())?;
     store.prepare(name, replicas).await?;
     let is_new = matches!(store.find(name).await, Err(Rejection::NoSuchStream(_)));
     store.execute(Operation::Create(config)).await?;
-    Ok(json_response(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &stream(&store.find(name).await?)))
+    set_replies(store, name, replies).await?;
+    Ok(json_response(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &describe(store, name).await?))
 }
 
 pub(super) async fn change(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
     asked.parameters.refuse(&["kind"], "it cannot be changed")?;
     let name = asked.name.clone();
     let (config, replicas) = settings(store.find(&name).await?.config, &asked)?;
+    let replies = asked.parameters.get("replies", |text| text.parse())?;
     store.prepare(&name, replicas).await?;
     store.execute(Operation::Update(config)).await?;
-    Ok(ok(&stream(&store.find(&name).await?)))
+    set_replies(store, &name, replies).await?;
+    Ok(ok(&describe(store, &name).await?))
 }
 
 pub(super) async fn remove(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
@@ -61,6 +67,26 @@ pub(super) async fn consumers(store: &StoreClient, asked: Asked) -> Result<Respo
 pub(super) async fn remove_consumer(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
     store.execute(Operation::RemoveConsumer { stream: asked.name, name: asked.second }).await?;
     Ok(done())
+}
+
+async fn set_replies(store: &StoreClient, name: &str, replies: Option<Replies>) -> Result<(), Rejection> {
+    if let Some(replies) = replies {
+        store.execute(Operation::SetReplies { stream: name.to_owned(), replies }).await?;
+    }
+    Ok(())
+}
+
+async fn describe(store: &StoreClient, name: &str) -> Result<Value, Rejection> {
+    let info = store.find(name).await?;
+    let mut described = stream(&info);
+
+    // It needs a leader, and a replica of 0.1.4.
+    if !info.is_stale
+        && let Ok(replies) = store.replies(name).await
+    {
+        described["replies"] = json!(replies);
+    }
+    Ok(described)
 }
 
 /// Also returns the number of replicas, or 0.

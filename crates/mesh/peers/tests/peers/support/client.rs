@@ -62,6 +62,7 @@ impl Client {
             window: 4 << 20,
             no_local: false,
             every: sinew_core::Interval::ZERO,
+            is_watcher: false,
         };
         adjust(&mut spec);
         let subscription = self.hub.subscribe(spec, &self.state, Instant::now(), || {}).expect("is admitted");

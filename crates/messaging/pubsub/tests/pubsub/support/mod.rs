@@ -117,6 +117,7 @@ impl Client {
             window: 1 << 20,
             no_local: false,
             every: sinew_core::Interval::ZERO,
+            is_watcher: false,
         };
         adjust(&mut spec);
         self.hub.subscribe(spec, &self.state, Instant::now(), || {}).expect("is admitted")

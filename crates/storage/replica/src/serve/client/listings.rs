@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use sinew_wire::stream::{
-    Breach, ConsumerDetails, ConsumerInfo, CopyInfo, History, JobPage, JobQuery, List, Rejection, Request, Response,
-    Scope, StreamDetails, StreamInfo, StreamKind, TopicInfo, TopicQuery,
+    Breach, ConsumerDetails, ConsumerInfo, CopyInfo, History, JobPage, JobQuery, List, Rejection, Replies, Request,
+    Response, Scope, StreamDetails, StreamInfo, StreamKind, TopicInfo, TopicQuery,
 };
 
 use super::cursor::Incarnation;
@@ -66,6 +66,14 @@ impl StoreClient {
     pub async fn details(&self, name: &str, gaps: bool) -> Result<StreamDetails, Rejection> {
         match self.ask(Request::StreamDetails { list: named(name), gaps }).await?.0 {
             Response::StreamDetails(streams, _) => only(streams, name),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Which requests a stream answers.
+    pub async fn replies(&self, name: &str) -> Result<Replies, Rejection> {
+        match self.ask(Request::Replies(name.to_owned())).await?.0 {
+            Response::Replies(_, replies) => Ok(replies),
             _ => Err(unexpected()),
         }
     }
