@@ -79,6 +79,7 @@ impl Pair {
             received: now,
             expires: None,
             retained: false,
+            is_stored: false,
             hops: 0,
             ack: None,
             memory: self.budget.try_reserve(entries.len() + Run::OVERHEAD),

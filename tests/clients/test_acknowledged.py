@@ -8,7 +8,6 @@ import socket
 import struct
 
 import pytest
-from nats.js.errors import NoStreamResponseError
 
 from mqtt_client import V3, V5
 from nodes import HERE, PATIENCE, wait_until
@@ -34,11 +33,16 @@ def post(node, path, body="x"):
         return response.status
 
 
+def wait_until_saved(node, text):
+    path = node.directory / "stored-topics.json"
+    wait_until(lambda: path.exists() and text in path.read_text(), "the catalog is saved")
+
+
 def store_and_edge(nodes, *flags):
     """The only replica, and a node without one that knows the stream."""
     store, edge = nodes.mesh(2)
     store.sinew("stream", "create", "meters", *flags)
-    wait_until((edge.directory / "stored-topics.json").exists, "the topics are saved")
+    wait_until_saved(edge, "meters.>")
     return store, edge
 
 
@@ -82,12 +86,13 @@ async def test_a_node_that_starts_without_a_leader_stores_no_jetstream_publish_w
     edge.start()
 
     js = await jetstream(edge)
-    with pytest.raises(NoStreamResponseError):
-        await js.publish("meters.1", b"one", headers={"Nats-Msg-Id": "1"})
+    with pytest.raises(TimeoutError):
+        await js.publish("meters.1", b"one", headers={"Nats-Msg-Id": "1"}, timeout=0.3)
 
     store.process.send_signal(signal.SIGCONT)
     assert post(edge, "meters.1?timeout=30s", "two") == 200
-    assert payloads(edge) == ["two"]
+    await js.publish("meters.1", b"one", headers={"Nats-Msg-Id": "1"})
+    assert sorted(payloads(edge)) == ["one", "two"]
 
 
 def check(node):
@@ -219,7 +224,7 @@ def test_a_new_node_learns_the_stored_topics_from_a_node_without_a_replica(nodes
 
 def test_a_stream_can_opt_out_and_in_again(nodes, mqtt):
     store, edge = store_and_edge(nodes, "--keep-count", 1, "--full", "refuse", "--no-ack")
-    wait_until(lambda: "true" in (edge.directory / "stored-topics.json").read_text(), "the node knows the setting")
+    wait_until_saved(edge, '"meters.>":true')
     assert [post(edge, "meters.1") for _ in range(2)] == [200, 200]
     assert mqtt(edge, V3).publish("meters/1") == 0
 
@@ -247,7 +252,7 @@ def test_at_the_bound_a_device_is_disconnected_without_an_acknowledgement(nodes)
     with socket.create_connection(("127.0.0.1", edge.port("mqtt")), PATIENCE) as device:
         device.sendall(b"\x10\x0c\0\4MQTT\4\2\0\0\0\0")
         assert device.recv(4) == b"\x20\2\0\0"
-        wait_until((edge.directory / "stored-topics.json").exists, "the topics are saved")
+        wait_until_saved(edge, "meters.>")
         store.process.send_signal(signal.SIGSTOP)
 
         try:

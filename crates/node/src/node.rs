@@ -103,13 +103,18 @@ impl Node {
         let admin = match admin_listener {
             Some((address, listener)) => {
                 let admin = AdminConfig { token: storage.admin_token.clone(), ..AdminConfig::default() };
-                let serve =
-                    Admin::serve(listener, registry, health, snapshots::views(&handles, protocol_routes), admin);
+                let serve = Admin::serve(
+                    listener,
+                    registry,
+                    health.clone(),
+                    snapshots::views(&handles, protocol_routes),
+                    admin,
+                );
                 Some(serve.map_err(|source| StartError::Admin { address, source })?)
             }
             None => None,
         };
-        tokio::join!(access.catch_up(), handles.streams.open());
+        tokio::join!(access.catch_up(), handles.streams.open(health));
         handles.leaves.declared().await;
         serving.pass();
         info!(name = handles.name, node = %peer, realm = config.realm, open = config.open, "serving");

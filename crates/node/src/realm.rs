@@ -42,6 +42,7 @@ pub(crate) struct Others {
     pub(crate) access: AccessControl,
     /// How many other nodes this one remembers, or 1 if it only has bootstrap addresses.
     pub(crate) expected: usize,
+    pub(crate) remembers_members: bool,
     /// The task that remembers members in the data directory.
     remembering: Option<Arc<AbortOnDropHandle<()>>>,
     remembered: Option<Arc<Mutex<Remembered>>>,
@@ -79,6 +80,7 @@ impl Realm {
             None => None,
         };
         let members = remembered.as_ref().map(Remembered::members).unwrap_or_default();
+        let remembers_members = !members.is_empty();
         let expected = members.len().max((!config.mesh.bootstrap.is_empty()).into());
         let mesh_config = MeshConfig {
             access: access.clone(),
@@ -122,7 +124,15 @@ impl Realm {
         Ok(Self {
             discovery,
             calls,
-            others: Some(Others { overlay, mesh, access: access.clone(), expected, remembering, remembered }),
+            others: Some(Others {
+                overlay,
+                mesh,
+                access: access.clone(),
+                expected,
+                remembers_members,
+                remembering,
+                remembered,
+            }),
         })
     }
 

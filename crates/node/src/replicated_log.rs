@@ -22,6 +22,7 @@ use crate::realm::{Others, Realm};
 /// The name of the log's channels and of its tag in the membership record. It ends with the log's number.
 const NAME: &str = "log0";
 const NOTICE: &str = "log0.notice";
+const CATALOG: &str = "log0.catalog";
 
 /// The longest that a drain waits for a new leader, for queued messages to be stored, and for the files to close.
 pub(crate) const DRAIN_STEP: Duration = Duration::from_secs(2);
@@ -41,6 +42,8 @@ pub(crate) fn log(settings: &Settings, node: PeerId, realm: &Realm) -> Log {
         is_ephemeral: settings.data_dir.as_deref().is_some_and(is_ephemeral),
         offer: settings.store_replica,
         heal_after: settings.store_heal_after,
+        expected: settings.store_expected,
+        remembers_members: realm.others.as_ref().is_some_and(|others| others.remembers_members),
     };
     let network = realm.others.clone().map(|others| LogNetwork { others, settings: settings.clone() });
     Log::new(config, network.map(|network| Arc::new(network) as Arc<dyn Network>))
@@ -107,6 +110,7 @@ const fn key(tag: Tag) -> &'static str {
     match tag {
         Tag::Replica => NAME,
         Tag::Notice => NOTICE,
+        Tag::Catalog => CATALOG,
     }
 }
 

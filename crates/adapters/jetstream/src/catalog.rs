@@ -1,4 +1,4 @@
-//! This node's copy of the streams' names and topics, so that a publish needs no query.
+//! An index of the node's catalog, by topic and by the names that NATS clients use.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,20 +6,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use sinew_replica::serve::Streams;
+use sinew_replica::serve::{self, Streams};
 use sinew_topic::{Pattern, PatternTrie};
-use sinew_wire::stream::{CatalogRow, CatalogStream, DEAD_LETTERS, Rejection, Replies};
+use sinew_wire::stream::{CatalogRow, CatalogStream, DEAD_LETTERS, Replies};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::format::names;
 
 /// How long a client waits for the catalog after it has changed a stream.
 const PATIENCE: Duration = Duration::from_secs(1);
-
-/// The pause after a failure. It is short for a while after news of the log, which may be ahead of the log's record.
-const SHORT_PAUSE: Duration = Duration::from_millis(10);
-const LONG_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Entry {
@@ -78,18 +75,28 @@ impl Snapshot {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Catalog {
+    source: Arc<serve::Catalog>,
     current: RwLock<Arc<Snapshot>>,
     /// Changes with `current`. It is 0 while there are no streams.
     generation: AtomicU64,
-    /// Counts the calls of [`Catalog::sync`].
-    wanted: watch::Sender<u64>,
-    /// The last of those that was served; `None` before the first attempt to load the catalog has ended.
-    served: watch::Sender<Option<u64>>,
+    /// The version of the source that `current` has.
+    indexed: watch::Sender<u64>,
+    loaded: CancellationToken,
 }
 
 impl Catalog {
+    pub(crate) fn new(streams: &Streams) -> Self {
+        Self {
+            source: Arc::clone(streams.catalog()),
+            current: RwLock::default(),
+            generation: AtomicU64::new(0),
+            indexed: watch::Sender::default(),
+            loaded: CancellationToken::new(),
+        }
+    }
+
     pub(crate) fn current(&self) -> Arc<Snapshot> {
         Arc::clone(&self.current.read())
     }
@@ -101,78 +108,50 @@ impl Catalog {
 
     pub(crate) async fn loaded(&self) {
         // The node first settles, which takes a second too while another one fails.
-        let _timed_out = timeout(PATIENCE * 3 / 2, self.served.subscribe().wait_for(Option::is_some)).await.is_err();
+        let _timed_out = timeout(PATIENCE * 3 / 2, self.loaded.cancelled()).await;
     }
 
     /// Waits until the catalog has all changes that are done by now.
     pub(crate) async fn sync(&self) {
-        let mut number = 0;
-        self.wanted.send_modify(|wanted| (*wanted, number) = (*wanted + 1, *wanted + 1));
-        let _timed_out =
-            timeout(PATIENCE, self.served.subscribe().wait_for(|served| *served >= Some(number))).await.is_err();
+        let synced = async {
+            self.source.sync().await;
+            self.caught_up().await;
+        };
+        let _timed_out = timeout(PATIENCE, synced).await;
     }
 
-    /// Keeps the catalog current, and calls `changed` with the former and the new one and its rows. Never returns.
+    async fn caught_up(&self) {
+        let version = self.source.version();
+        let _never_closed = self.indexed.subscribe().wait_for(|indexed| *indexed >= version).await.is_ok();
+    }
+
+    /// Keeps the index current, and calls `changed` with the former and the new one and its rows. Never returns.
     pub(crate) async fn follow(&self, streams: &Streams, changed: impl Fn(&Snapshot, &Snapshot, Vec<CatalogRow>)) {
-        let reloads = streams.on_catalog_change(|| self.sync()).await;
-        tokio::join!(reloads, self.poll(streams, changed));
+        let attending = async {
+            let reloads = streams.on_catalog_change(|| self.sync()).await;
+            tokio::join!(reloads, self.load());
+        };
+        tokio::join!(attending, self.index(changed));
     }
 
-    async fn poll(&self, streams: &Streams, changed: impl Fn(&Snapshot, &Snapshot, Vec<CatalogRow>)) {
-        let (mut wanted, mut news) = (self.wanted.subscribe(), streams.topics_learned());
-        let (mut version, mut asked, mut served, mut generation, mut heard) = (0, 0, 0, 0, Instant::now());
+    async fn load(&self) {
+        let _timed_out = timeout(PATIENCE * 3 / 2, self.source.known()).await;
+        self.source.try_sync().await;
+        self.caught_up().await;
+        self.loaded.cancel();
+    }
+
+    async fn index(&self, changed: impl Fn(&Snapshot, &Snapshot, Vec<CatalogRow>)) {
         loop {
-            if std::mem::replace(&mut asked, *wanted.borrow_and_update()) != asked {
-                heard = Instant::now();
-            }
-            let loaded = tokio::select! {
-                loaded = load(streams, version, asked == served) => loaded,
-                _ = wanted.changed(), if asked == served => continue,
-            };
-            let (has_failed, mut pause) = (loaded.is_err(), Duration::ZERO);
-            if let Some((new_version, rows)) =
-                loaded.unwrap_or_else(|error| (error == Rejection::NoLog).then(|| (0, Vec::new())))
-            {
-                let new = Arc::new(Snapshot::new(&rows));
-                let old = std::mem::replace(&mut *self.current.write(), Arc::clone(&new));
-                // All rows are sent each time, so a large catalog is asked for less often.
-                (version, generation, pause) =
-                    (new_version, generation + 1, Duration::from_micros(10 * rows.len() as u64));
-                self.generation.store(if new.streams.is_empty() { 0 } else { generation }, Ordering::Release);
-                changed(&old, &new, rows);
-            }
-            if has_failed {
-                pause = if heard.elapsed() < LONG_PAUSE { SHORT_PAUSE } else { LONG_PAUSE };
-            } else {
-                (served, heard) = (asked, Instant::now());
-            }
-            self.served.send_replace(Some(served));
-            if pause >= Duration::from_millis(1) {
-                tokio::select! {
-                    () = sleep(pause) => {}
-                    _ = wanted.changed() => {}
-                    Ok(()) = news.changed(), if has_failed => heard = Instant::now(),
-                }
-            }
-        }
-    }
-}
+            let known = *self.indexed.borrow();
+            let (version, rows) = self.source.rows_after(known).await;
 
-/// The version and all rows, unless the version is still `known`. With `may_wait`, it waits a while for another.
-async fn load(streams: &Streams, known: u64, may_wait: bool) -> Result<Option<(u64, Vec<CatalogRow>)>, Rejection> {
-    // Usually the change that a caller of `sync` cares about has ended the wait already.
-    if !may_wait && streams.catalog(None, u64::MAX).await?.version == known {
-        return Ok(None);
-    }
-    let mut all = streams.catalog(may_wait.then_some(known), 0).await?;
-    while all.has_more {
-        let page = streams.catalog(Some(!all.version), all.rows.len() as u64).await?;
-        if page.version == all.version {
-            all.rows.extend(page.rows);
-            all.has_more = page.has_more;
-        } else {
-            all = streams.catalog(Some(!page.version), 0).await?;
+            let new = Arc::new(Snapshot::new(&rows));
+            let old = std::mem::replace(&mut *self.current.write(), Arc::clone(&new));
+            self.generation.store(if new.streams.is_empty() { 0 } else { version }, Ordering::Release);
+
+            changed(&old, &new, rows.to_vec());
+            self.indexed.send_replace(version);
         }
     }
-    Ok((known != all.version).then_some((all.version, all.rows)))
 }

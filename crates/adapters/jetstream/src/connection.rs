@@ -16,8 +16,9 @@ use tokio::task::JoinSet;
 use crate::api;
 use crate::catalog;
 use crate::deliver::{Binding, Pulls, move_reader};
+use crate::fence::Fence;
 use crate::format::error::ApiError;
-use crate::format::publish::{Options, check_api_level, is_for_a_stream, refused};
+use crate::format::publish::{Options, check_api_level, has_options, is_for_a_stream, refused};
 use crate::format::subject::{ConsumerName, Endpoint, parse_ack, parse_reason};
 use crate::port::{Inbox, Outgoing, Port};
 use crate::shared::Shared;
@@ -39,6 +40,9 @@ pub enum Claim {
     No,
     /// Pass it to [`Connection::publish`].
     Yes,
+    /// It is a plain publish that cannot go through the intake. Publish it for subscribers only, and then pass it to
+    /// [`Connection::publish`].
+    ToStore,
     /// It is a request on the topic of a stream with [`Replies::IfUnanswered`]. It is for JetStream unless a subscriber
     /// or a service could answer.
     IfUnanswered,
@@ -59,6 +63,7 @@ pub struct Connection {
     traces: Vec<(u32, Pattern)>,
     closing_since: Option<Instant>,
     has_withheld: bool,
+    fence: Fence,
 }
 
 #[derive(Debug)]
@@ -82,6 +87,7 @@ impl Connection {
             traces: Vec::new(),
             closing_since: None,
             has_withheld: false,
+            fence: Fence::Open,
         }
     }
 
@@ -95,7 +101,7 @@ impl Connection {
                 Claim::Yes
             }
             _ => match self.port.log.catalog.generation() {
-                0 if message.headers.is_empty() => Claim::No,
+                0 if message.headers.is_empty() && (message.reply.is_none() || !self.is_in_doubt()) => Claim::No,
                 generation => self.claim_for_stream(message, generation),
             },
         }
@@ -111,20 +117,51 @@ impl Connection {
                 (generation, catalog.storing(name).filter(|_| sinew_topic::validate_topic(name).is_ok()).cloned());
         }
         let Some(stream) = stream else { return self.claim_unlisted(message) };
-        match (message.reply, &stream.row.alias) {
-            (None, _) if self.closing_since.is_some() => Claim::No,
-            (None, None) => Claim::No,
-            (None, Some(_)) => Claim::Yes,
-            (Some(_), _) => claim_request(stream.replies, message),
+        if message.reply.is_some() {
+            return claim_request(stream.replies, message);
         }
+
+        // The intake knows nothing of JetStream's headers, and would overtake this connection's open writes.
+        let needs_writer = self.active.as_ref().is_some_and(|active| !active.writes.is_empty())
+            || (stream.row.alias.is_some() && has_options(Headers::decode(message.headers).unwrap_or_default()));
+        if needs_writer && self.may_write(message) {
+            return Claim::ToStore;
+        }
+
+        if !needs_writer {
+            self.fence = Fence::Closed;
+        }
+        Claim::No
+    }
+
+    /// A drain waits for the writer, and must not be kept from ending. On an inbox, a stream is a subscriber like any other.
+    fn may_write(&self, plain: &Publish<'_>) -> bool {
+        self.closing_since.is_none()
+            && plain.payload.len() <= MAX_STORED_PAYLOAD
+            && !std::str::from_utf8(plain.topic).is_ok_and(sinew_topic::is_inbox)
+    }
+
+    fn is_in_doubt(&self) -> bool {
+        self.shared.pubsub.intake().is_in_doubt()
+    }
+
+    /// Whether writes or requests wait for [`Connection::resume_after`].
+    #[inline]
+    pub fn awaits_plain_publishes(&self) -> bool {
+        matches!(self.fence, Fence::Closed) && self.active.as_ref().is_some_and(|active| !active.writes.is_empty())
+    }
+
+    /// Call it once the client's ordinary messages have reached the intake. `stored` ends when they have left it.
+    pub fn resume_after(&mut self, stored: impl Future<Output = ()> + Send + Sync + 'static) {
+        self.fence = Fence::Opening(Box::pin(stored));
     }
 
     /// Call it if the message that was just claimed is left to a subscriber or a service. See [`Claim::IfUnanswered`].
     pub fn withhold(&mut self) {
+        let (topic, _, Some(stream)) = &self.last else { return };
         self.shared.withheld.inc();
 
         // Most often the client does want the subscriber's answer, so one line is enough.
-        let (topic, _, Some(stream)) = &self.last else { return };
         if !std::mem::replace(&mut self.has_withheld, true) {
             tracing::warn!(
                 client = &*self.port.log.client,
@@ -136,13 +173,13 @@ impl Connection {
         }
     }
 
-    /// A node that has reached no replica yet has no catalog, but remembers the stored topics. As an ordinary message,
-    /// a publish would be stored without its id and its conditions.
+    /// A node that has reached no replica yet may lack the stream of a stored topic. As an ordinary message, a publish
+    /// would be stored later, without its id and its conditions, and although its client was told of a failure.
     fn claim_unlisted(&self, message: &Publish<'_>) -> Claim {
-        let is_ours = message.reply.is_some()
-            && is_for_a_stream(Headers::decode(message.headers).unwrap_or_default())
+        let claim = if message.reply.is_some() { claim_request(Replies::IfUnanswered, message) } else { Claim::No };
+        let is_ours = (claim == Claim::Yes || self.is_in_doubt())
             && std::str::from_utf8(message.topic).is_ok_and(|topic| self.shared.pubsub.intake().acknowledges(topic));
-        if is_ours { Claim::Yes } else { Claim::No }
+        if is_ours { claim } else { Claim::No }
     }
 
     /// Handles the message that was just claimed. Errors go to its reply address, if it has one.
@@ -199,7 +236,9 @@ impl Connection {
     fn active(&mut self) -> (&mut Active, &Arc<Port>, &Arc<Shared>) {
         let new =
             || Box::new(Active { writes: Writes::new(&self.port), pulls: Pulls::default(), requests: JoinSet::new() });
-        (self.active.get_or_insert_with(new), &self.port, &self.shared)
+        let active = self.active.get_or_insert_with(new);
+        active.writes.set_paused(!self.fence.is_open());
+        (active, &self.port, &self.shared)
     }
 
     fn store(&mut self, topic: &str, message: &Publish<'_>, inbox: Option<Inbox>) -> Result<(), Refusal> {
@@ -211,16 +250,13 @@ impl Connection {
             inbox.iter().for_each(|inbox| self.port.reply_status(inbox, "503"));
             return Ok(());
         };
-        if inbox.is_none() {
-            self.port
-                .log
-                .store
-                .permit()
-                .check(Verb::Publish, topic)
-                .map_err(|Denied(reason)| Refusal::Denied(reason))?;
-        }
-        let options =
-            Options::parse(topic, Headers::decode(message.headers).unwrap_or_default(), &stream.row, &stream.alias);
+        let options = match (message.reply, &stream.row.alias) {
+            // As in the intake.
+            (None, None) => Ok(Options::default()),
+            _ => {
+                Options::parse(topic, Headers::decode(message.headers).unwrap_or_default(), &stream.row, &stream.alias)
+            }
+        };
         let (active, port, shared) = self.active();
         let entry = Entry { id: &[], headers: message.headers, payload: message.payload };
         let options = options.and_then(|options| {
@@ -266,10 +302,11 @@ impl Connection {
 
     /// A request waits for the connection's earlier writes.
     fn request(&mut self, request: Request) {
+        let is_fenced = !self.fence.is_open();
         let (active, port, shared) = self.active();
         let is_pull = request.path.starts_with("CONSUMER.MSG.NEXT.");
         let may_overtake = is_pull && !active.writes.has_barriers() && Pulls::waits(&request.payload);
-        if may_overtake || (active.writes.is_empty() && active.requests.len() < MAX_REQUESTS) {
+        if !is_fenced && (may_overtake || (active.writes.is_empty() && active.requests.len() < MAX_REQUESTS)) {
             active.start(request, port, shared);
         } else {
             active.writes.defer(port, request);
@@ -304,6 +341,7 @@ impl Connection {
         let Some(active) = &mut self.active else { return self.port.filled.notified().await };
         tokio::select! {
             () = self.port.filled.notified() => {}
+            () = self.fence.opened() => active.writes.set_paused(false),
             Some(_) = active.requests.join_next() => {}
             () = active.writes.changed(), if active.requests.len() < MAX_REQUESTS => {}
         }

@@ -21,6 +21,8 @@ mod catalog;
 mod connection;
 #[cfg(feature = "server")]
 mod deliver;
+#[cfg(feature = "server")]
+mod fence;
 pub mod format;
 #[cfg(feature = "server")]
 mod log;

@@ -51,7 +51,8 @@ impl JetStream {
             withheld: Counter::default(),
             draining,
         };
-        let (catalog, stopped) = Default::default();
+        let catalog = Arc::new(Catalog::new(&streams));
+        let stopped = CancellationToken::new();
         Self { shared: Arc::new(shared), streams, catalog, budget, started: Once::new(), stopped }
     }
 

@@ -125,6 +125,10 @@ impl Writes {
         self.writer.is_full()
     }
 
+    pub(crate) const fn set_paused(&mut self, is_paused: bool) {
+        self.writer.set_paused(is_paused);
+    }
+
     /// Waits until [`Writes::pop`] may have work. Cancel safe.
     pub(crate) async fn changed(&mut self) {
         self.writer.changed().await;
@@ -181,10 +185,10 @@ impl Writes {
         let (entries, is_live) = (Bytes::copy_from_slice(&self.entries), run.inboxes.is_empty());
         self.entries.clear();
         let tag = self.queued(Tag::Publishes(run));
-        if is_live {
-            self.writer.push_published(operation, entries, tag)
-        } else {
-            self.writer.push(operation, entries, tag)
+        if !is_live {
+            self.writer.push(operation, entries, tag);
+        } else if !self.writer.push_published(operation, entries, tag) {
+            self.barriers -= 1;
         }
     }
 
@@ -249,7 +253,13 @@ impl Writes {
             let (tag, response) = self.writer.pop()?;
             self.barriers -= usize::from(tag.is_barrier());
             match (tag, response) {
-                (Tag::Request(request), _) => return Some(Next::Request(request)),
+                (Tag::Request(request), None) => return Some(Next::Request(request)),
+                (Tag::Request(request), Some(_)) => {
+                    errors.inc();
+                    port.log
+                        .refused(&request.path, &ApiError::new(503, 10_008, "earlier publishes wait for the store"));
+                    port.reply_status(&request.inbox, "503");
+                }
                 // The client repeats what gets no answer, or tells its application that the outcome is unknown.
                 (_, Some(Response::Interrupted)) => {}
                 (

@@ -489,6 +489,7 @@ impl Features {
         .with(Self::PASSED_ON)
         .with(Self::MIXED_RUNS)
         .with(Self::MISSED_BY)
+        .with(Self::CATALOG)
         .with(Self::CHANNELS)
         .with(Self::RETAINED)
         .with(Self::HOPS);

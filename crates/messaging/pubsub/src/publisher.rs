@@ -362,7 +362,9 @@ impl Publisher {
             self.hub.note_published(&route, now);
         }
         let route = self.without_echo(route);
-        if let Some(stored) = &route.stored {
+        if let Some(stored) = &route.stored
+            && !(require_subscribers && route.matched() == 0)
+        {
             let whole = whole.unwrap_or_else(|| parts.slices()[0].clone());
             self.store(stored, whole, parts.slices());
         }

@@ -59,6 +59,7 @@ pub(crate) struct PlanKey {
     pub(crate) subscribers: Vec<u64>,
     /// If a stream stores the topic, whether publishers wait for that.
     pub(crate) waits: Option<bool>,
+    pub(crate) is_guess: bool,
     pub(crate) is_inbox: bool,
 }
 
@@ -132,6 +133,8 @@ pub(crate) struct Stored {
     pub(crate) capture: Option<Arc<Subscription>>,
     /// The leader is of a release before 0.1.3, so its capture is among the route's subscribers.
     pub(crate) has_older_capture: bool,
+    /// The node does not know yet whether there is a stream, so it counts as no subscriber.
+    pub(crate) is_guess: bool,
 }
 
 /// Another node that is interested in a pattern.
@@ -238,7 +241,8 @@ impl Plan {
 
     /// Expected deliveries per message in the whole realm.
     pub(crate) fn matched(&self) -> u64 {
-        self.subscribers() + u64::from(self.stored.as_ref().is_some_and(|stored| !stored.has_older_capture))
+        self.subscribers()
+            + u64::from(self.stored.as_ref().is_some_and(|stored| !stored.has_older_capture && !stored.is_guess))
     }
 
     /// The capture, if it gets a run for this audience.

@@ -51,6 +51,8 @@ pub struct Run {
     pub expires: Option<Instant>,
     /// Whether it is a retained value, delivered because a subscription asked for the last one.
     pub retained: bool,
+    /// Whether its publisher's session writes it to its stream, so that the intake must not.
+    pub is_stored: bool,
     /// How many nodes have passed it on between the publisher's node and this one.
     pub hops: u8,
     /// Collects the result, if the publisher asked for one.
@@ -86,6 +88,7 @@ impl Run {
             received: now,
             expires: None,
             retained: false,
+            is_stored: false,
             hops: 0,
             ack: None,
             memory: None,
@@ -423,6 +426,7 @@ pub(crate) mod testing {
             received: clock::now(),
             expires: None,
             retained: false,
+            is_stored: false,
             hops: 0,
             ack: None,
             memory: None,

@@ -257,13 +257,15 @@ impl Patterns {
     fn search(&self, topic: &Topic) -> (Option<PlanKey>, Option<Matched>) {
         if !sinew_topic::is_inbox(topic.as_str()) {
             let waits = self.stored.waits(topic.as_str());
-            return (Some(PlanKey { subscribers: self.subscribers(topic), waits, is_inbox: false }), None);
+            let is_guess = waits.is_none() && self.stored.may_store(topic.as_str());
+            return (Some(PlanKey { subscribers: self.subscribers(topic), waits, is_guess, is_inbox: false }), None);
         }
 
         // Who may read an inbox depends on the logins as they are now, so the key names only those who remain.
         let matched = self.matching(topic);
         let subscribers = matched.local.iter().map(|subscription| subscription.key).collect();
-        let key = matched.remote.is_empty().then_some(PlanKey { subscribers, waits: None, is_inbox: true });
+        let key =
+            matched.remote.is_empty().then_some(PlanKey { subscribers, waits: None, is_guess: false, is_inbox: true });
         (key, Some(matched))
     }
 

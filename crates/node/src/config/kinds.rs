@@ -105,6 +105,11 @@ impl<T: Ord> Kind<T> {
 }
 
 pub(super) const SWITCH: Kind<bool> = kind("`true`, `false`", Single(parse_switch), |on| json!(on));
+pub(super) const SWITCH_OR_AUTO: Kind<Option<bool>> = kind(
+    "`true`, `false`, `auto`",
+    Single(|text| (!text.eq_ignore_ascii_case("auto")).then(|| parse_switch(text)).transpose()),
+    |on| on.map_or_else(|| json!("auto"), |on| json!(on)),
+);
 pub(super) const COUNT: Kind<usize> = kind("number", Single(parse_count), |n| json!(n));
 pub(super) const TIME: Kind<Duration> = kind("time", Single(parse_duration), |time| json!(format_duration(*time)));
 pub(super) const SIZE: Kind<u64> = kind("size", Single(parse_size), |size| json!(format_size(*size)));

@@ -104,6 +104,10 @@ declare! {
         /// A replica that is down for this long is replaced. A node must have been up for as long before a store with
         /// one replica spreads to it. The leader's value counts.
         store_heal_after as "store.heal_after": Duration = secs(600), TIME in secs(1)..=secs(365 * 86_400);
+        /// Whether the realm has streams. With `true`, a node that knows none holds its acknowledgements until a member
+        /// names them: set it on seeds and on nodes without a data directory, once there is a stream. With `false`, a new
+        /// node does not wait for its addresses to join.
+        store_expected as "store.expected": Option<bool> = None, SWITCH_OR_AUTO;
         /// Where NATS, MQTT and HTTP clients connect. The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and
         /// `https`; the last two include WebSocket. You can also put these URLs in the top-level `listen`.
         protocol_listeners as "protocols.listen": Vec<ListenAddress> = Vec::new(), PROTOCOL_ADDRESSES;

@@ -73,7 +73,7 @@ impl Publishes {
         for (before, (offset, entry)) in (0..).zip(Entries::new(entries)) {
             let claimed =
                 nats_address(&entry).filter(|reply| match self.clients.claim(topic.as_str(), reply, &entry) {
-                    Claim::No => false,
+                    Claim::No | Claim::ToStore => false,
                     Claim::Yes => true,
                     Claim::IfUnanswered if *to == To::OnlyHub && has_no_responder(services, far, topic) => true,
                     // The same request also crosses for the stream, and is counted then.

@@ -10,6 +10,9 @@ pub(crate) enum Bug {
     DamagedReplicaKeepsId,
     CommitIndexNotStored,
     ReadWithoutLeader,
+    PlainPublishGivenUp,
+    BackupCountsAsNoStore,
+    NewNodeAcknowledgesAtOnce,
     #[cfg(test)]
     LostTailTakenForTornWrite,
 }

@@ -123,6 +123,24 @@ impl Log {
         !verdict.replicas.is_empty() || verdict.last_on.is_some()
     }
 
+    /// Whether there is any sign of the log: files here, even those of a backup, or [`Log::is_elsewhere`].
+    pub(crate) fn exists(&self) -> bool {
+        self.shared.log_id().is_some() || matches!(self.shared.phase(), Phase::Starting) || self.is_elsewhere()
+    }
+
+    pub(crate) fn has_backup(&self) -> bool {
+        self.shared.has_backup()
+    }
+
+    pub(crate) fn network(&self) -> Option<&dyn Network> {
+        self.shared.network.as_deref()
+    }
+
+    /// Whether this node has bootstrap addresses or an invite.
+    pub(crate) fn has_inviters(&self) -> bool {
+        self.network().is_some_and(|network| !network.inviters().is_empty())
+    }
+
     /// The members that are up and can name the stored topics. Those that have or remember the log come first.
     pub(crate) fn informants(&self) -> Vec<PeerId> {
         let replicas = self.shared.other_replicas();
@@ -131,6 +149,8 @@ impl Log {
 
         let mut peers = self.shared.peers();
         peers.retain(|peer| peer.up && (is_replica(peer.node) || !self.lacks(peer.node, Features::PLAIN_WRITES)));
+        // A replica of another log knows other streams.
+        peers.retain(|peer| is_replica(peer.node) || tags.replicas.iter().all(|(other, _)| other.node != peer.node));
         peers.sort_by_cached_key(|peer| (!is_replica(peer.node), tags.notice_of(peer).is_none()));
         peers.into_iter().map(|peer| peer.node).collect()
     }

@@ -41,6 +41,8 @@ pub enum Tag {
     Replica,
     /// What the node says about the store. Releases before 0.1.3 lack it.
     Notice,
+    /// Whether a node that knows no streams takes the realm to have none. Releases before 0.1.4 lack it.
+    Catalog,
 }
 
 /// How this node reaches a member.

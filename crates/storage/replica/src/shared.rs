@@ -60,6 +60,10 @@ pub struct LogConfig {
     pub offer: Offer,
     /// A replica that is down for this long is replaced, and a member that is up for this long counts as staying.
     pub heal_after: Duration,
+    /// The operator's word on whether the realm has a store.
+    pub expected: Option<bool>,
+    /// Whether it has been a member of the realm before this start.
+    pub remembers_members: bool,
 }
 
 /// When a node takes a replica of the store.

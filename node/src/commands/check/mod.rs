@@ -63,6 +63,7 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
     findings.extend(isolated(&readiness, &members));
     findings.extend(store::state(&readiness["store"]));
     findings.extend(store::full_streams(&readiness["store"], &after));
+    findings.extend(writes::held(&readiness["stored_topics"]));
     findings.extend(writes::failing(&after));
     findings.extend(writes::lost(&after));
     findings.extend(writes::damaged_files(&after, &node));

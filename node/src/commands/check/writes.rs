@@ -11,6 +11,17 @@ const FAILING_SECONDS: f64 = 9.0;
 /// For this long after its start, a node warns of a file that it has had to mend.
 const DAMAGE_SECONDS: f64 = 60.0;
 
+/// The hint is no warning, because nothing is wrong until such a node starts empty and alone.
+pub(super) fn held(topics: &Value) -> Option<Finding> {
+    if let Some(cause) = topics["unknown"].as_str() {
+        let text = format!("acknowledgements are held until the stored topics are known: {cause}");
+        return Some(Finding::new("stored_topics", State::Warning, text));
+    }
+
+    let hint = "set `store.expected = true`, so that this node waits for the store if it starts empty";
+    (topics["needs_expected"] == true).then(|| Finding::new("stored_topics", State::Ok, hint))
+}
+
 pub(super) fn failing(samples: &Samples<'_>) -> Option<Finding> {
     let seconds = samples.value("sinew_store_failing_seconds").filter(|seconds| *seconds >= FAILING_SECONDS)?;
     let text = format!("writes have been failing for {seconds} s: see `sinew store` and `sinew stream ls`");

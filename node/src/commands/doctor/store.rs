@@ -8,6 +8,12 @@ use crate::human;
 
 /// `None` in a realm without a store.
 pub(super) fn line(readiness: &Value) -> Option<Line> {
+    if let Some(cause) =
+        readiness["stored_topics"]["unknown"].as_str().filter(|_| readiness["store"]["problem"].is_null())
+    {
+        return Some(Line::failed("store", "acknowledgements are held until the stored topics are known", cause));
+    }
+
     let store = readiness.get("store").filter(|store| store.is_object())?;
     let problems: Vec<_> = store["problem"].as_str().map(str::to_owned).into_iter().chain(warnings(store)).collect();
     if !problems.is_empty() {

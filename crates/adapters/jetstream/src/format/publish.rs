@@ -72,6 +72,11 @@ pub(crate) fn is_for_a_stream(headers: Headers<'_>) -> bool {
     headers.iter().any(|(key, _)| key == MESSAGE_ID || key.starts_with("Nats-Expected-"))
 }
 
+/// Whether any header may ask something of the stream.
+pub(crate) fn has_options(headers: Headers<'_>) -> bool {
+    headers.iter().any(|(key, _)| key.starts_with("Nats-") || key == KV_OPERATION)
+}
+
 /// A request may name the level of the API that it needs.
 pub(crate) fn check_api_level(path: &str, headers: Headers<'_>) -> Result<(), ApiError> {
     // Each setting that Sinew lacks is refused by name, and `nats bench` asks for a level that it does not use.

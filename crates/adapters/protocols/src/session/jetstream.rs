@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use sinew_core::session::{Codec, Direct, Item, Publish};
 use sinew_jetstream::{Claim, Outgoing};
 use sinew_wire::Refusal;
+use sinew_wire::entry::Entry;
 
 use super::ClientSession;
 
@@ -24,7 +25,7 @@ impl ClientSession {
 
     /// Returns `None` for an ordinary message.
     #[inline]
-    pub(super) fn offer_to_jetstream(&mut self, message: &Publish<'_>) -> Option<Result<u64, Refusal>> {
+    pub(super) fn offer_to_jetstream(&mut self, message: &Publish<'_>, now: Instant) -> Option<Result<u64, Refusal>> {
         let jetstream = self.jetstream.as_mut()?;
         match jetstream.claim(message) {
             Claim::No => return None,
@@ -35,9 +36,25 @@ impl ClientSession {
                     return None;
                 }
             }
+            Claim::ToStore => {
+                let entry = Entry { id: &[], headers: message.headers, payload: message.payload };
+                let published = self.runs.append_as::<true>(message.topic, message.options, entry, now);
+                return Some(published.and_then(|seq| jetstream.publish(message).map(|()| seq)));
+            }
             Claim::Yes => {}
         }
         Some(jetstream.publish(message).map(|()| 0))
+    }
+
+    /// Lets JetStream's writes follow the client's earlier plain publishes. Call it whenever runs were routed.
+    #[inline]
+    pub(super) fn resume_jetstream(&mut self) {
+        if let Some(jetstream) = &mut self.jetstream
+            && jetstream.awaits_plain_publishes()
+            && self.runs.is_empty()
+        {
+            jetstream.resume_after(self.runs.publisher.stored());
+        }
     }
 
     /// Writes JetStream's messages until `output` has this size. Returns whether more may be waiting.

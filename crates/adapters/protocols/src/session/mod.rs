@@ -218,16 +218,26 @@ impl ClientSession {
     /// Submits the messages that were published since the last call.
     pub(crate) fn flush(&mut self, now: Instant) {
         self.runs.flush(now);
+        self.resume_jetstream();
         self.jetstream.iter_mut().for_each(|jetstream| jetstream.flush());
     }
 
     /// The most bytes of the client's input to read now.
     pub(crate) fn input_room(&mut self) -> usize {
-        if self.jetstream.as_ref().is_some_and(|jetstream| jetstream.is_full()) { 0 } else { self.runs.input_room() }
+        self.resume_jetstream();
+
+        // With further input, a blocked publisher might never catch up.
+        if self.jetstream.as_ref().is_some_and(|jetstream| jetstream.is_full() || jetstream.awaits_plain_publishes()) {
+            0
+        } else {
+            self.runs.input_room()
+        }
     }
 
     /// Waits until there may be something to deliver. An error means that the session must end now. Cancel safe.
     pub(crate) async fn changed(&mut self) -> Result<(), Refusal> {
+        self.resume_jetstream();
+
         // Boxed, so that the tasks of other protocols keep no room for it.
         let jetstream = self.jetstream.as_mut().map(|jetstream| Box::pin(jetstream.changed()));
         tokio::select! {
@@ -367,8 +377,14 @@ impl ClientSession {
         drop(self.queue);
         self.requests.leave_calls();
         let abort = &self.context.abort;
-        let stored = OptionFuture::from(self.jetstream.map(|jetstream| jetstream.finish()));
-        abort.run_until_cancelled(async { tokio::join!(self.runs.publisher.drain(), stored) }).await;
+        let finished = async {
+            let Some(mut jetstream) = self.jetstream else { return self.runs.publisher.drain().await };
+            jetstream.start_closing();
+            jetstream.resume_after(self.runs.publisher.stored());
+            self.runs.publisher.drain().await;
+            jetstream.finish().await;
+        };
+        abort.run_until_cancelled(finished).await;
     }
 
     fn warn_once(&mut self, loss: Loss, topic: Option<&str>, reason: impl Display) {
@@ -389,7 +405,7 @@ impl ClientSession {
     fn route(&mut self, message: &Publish<'_>, now: Instant) -> Result<u64, Refusal> {
         let Publish { topic, reply, headers, payload, options } = *message;
         self.runs.note_message(message);
-        if let Some(published) = self.offer_to_jetstream(message) {
+        if let Some(published) = self.offer_to_jetstream(message, now) {
             return published;
         }
         match reply {

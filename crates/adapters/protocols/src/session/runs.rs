@@ -34,6 +34,8 @@ pub(super) struct Runs {
     open: Option<(Topic, PublishOptions)>,
     /// The topics of all its messages, once it has more than one.
     mixed: Option<Box<TopicList>>,
+    /// See [`Run::is_stored`].
+    is_stored: bool,
     entries: BytesMut,
     summary: Summary,
     /// The sequence number of the open run's first message.
@@ -53,6 +55,7 @@ impl Runs {
             publisher,
             open: None,
             mixed: None,
+            is_stored: false,
             entries: BytesMut::new(),
             summary: EMPTY,
             first_seq: 1,
@@ -92,14 +95,27 @@ impl Runs {
         entry: Entry<'_>,
         now: Instant,
     ) -> Result<u64, Refusal> {
+        self.append_as::<false>(name, options, entry, now)
+    }
+
+    /// With `IS_STORED`, the message is for subscribers only.
+    #[inline]
+    pub(super) fn append_as<const IS_STORED: bool>(
+        &mut self,
+        name: &[u8],
+        options: PublishOptions,
+        entry: Entry<'_>,
+        now: Instant,
+    ) -> Result<u64, Refusal> {
         self.check_size(&entry)?;
         let continues = self.mixed.is_none()
             && self.open.as_ref().is_some_and(|(topic, open)| {
                 topic.as_str().as_bytes() == name && *open == options && !self.publisher.counts_replies(topic)
             });
-        let fits = self.entries.len() + entry.encoded_len() <= MAX_RUN_BYTES;
-        if !(fits && (continues || self.mix(name, options, &entry))) {
+        let fits = self.entries.len() + entry.encoded_len() <= MAX_RUN_BYTES && self.is_stored == IS_STORED;
+        if !(fits && (continues || (!IS_STORED && self.mix(name, options, &entry)))) {
             self.flush(now);
+            self.is_stored = IS_STORED;
             self.open = Some((self.allowed_topic(name)?, options));
         }
         entry.encode(&mut self.entries);
@@ -184,6 +200,7 @@ impl Runs {
         let bytes = entries.len();
         self.unprocessed += bytes as u64;
         let mut run = self.publisher.run(topic, entries, summary, self.first_seq, ttl_ms, now);
+        run.is_stored = self.is_stored;
         if let Some(topics) = self.mixed.take() {
             run.set_topics(topics);
         }
@@ -268,6 +285,11 @@ impl Runs {
         }
         let room = |open| limits.max_open_acks.saturating_sub(open).saturating_mul(SMALLEST_REPORTED);
         self.open_reports.map_or(usize::MAX, room)
+    }
+
+    /// Whether all messages have been routed.
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_none() && !self.settling.is_holding() && !self.publisher.is_blocked()
     }
 
     pub(super) fn awaits_reports(&self) -> bool {

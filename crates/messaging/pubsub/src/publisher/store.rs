@@ -27,6 +27,11 @@ impl Publisher {
         self.account.iter().for_each(|account| account.cut_at.store(u64::MAX, Relaxed));
     }
 
+    /// Waits until none of its messages is in the intake. Runs that are [blocked](Self::is_blocked) do not count.
+    pub fn stored(&mut self) -> impl Future<Output = ()> + Send + Sync + use<> {
+        self.account().emptied()
+    }
+
     /// Keeps the messages from `seq` on out of the store, because a patient client will send them again.
     pub(super) fn cut(&mut self, seq: u64) {
         self.account().cut_at.fetch_min(seq, Relaxed);
@@ -55,6 +60,10 @@ impl Publisher {
         }
 
         fresh.iter_mut().for_each(|slice| slice.mark_stored(refusals == Refusals::All));
+        if whole.run().is_stored {
+            return;
+        }
+
         let deliveries = if stored.has_older_capture { 0 } else { new };
         let account = self.account();
         let intake = &self.hub.intake;
@@ -67,10 +76,11 @@ impl Publisher {
             Some(ack) if waits(ack.wants) => {
                 ack.await_store(StoreWait::new(messages, deliveries, self.patience, refusals));
                 // Duplicates go too, since their first copy may not be stored. The stream knows their ids.
-                intake.push(whole, &account, Some(self.patience));
+                intake.push(whole, &account, Some(self.patience), stored.is_guess);
             }
+            _ if stored.is_guess => fresh.iter().for_each(|slice| _ = intake.push(slice.clone(), &account, None, true)),
             ack => {
-                let lost = fresh.iter().map(|slice| intake.push(slice.clone(), &account, None)).sum();
+                let lost = fresh.iter().map(|slice| intake.push(slice.clone(), &account, None, false)).sum();
                 let mut queued = StoreWait::new(lost, deliveries, Patience::Deadline, Refusals::None);
                 queued.settle(0, lost, Fate::Lost(Loss::QueueFull));
                 if let Some(ack) = ack {

@@ -2,6 +2,8 @@
 //!
 //! While the store works, a publisher that is far ahead of it is blocked. While it is *stalled*, nobody is, so that live
 //! subscribers go on getting their messages. The queue then fills, and beyond its bound messages are lost and counted.
+//!
+//! A node that is *in doubt* about the stored topics queues all messages as guesses, and writes none until it knows.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -38,6 +40,7 @@ pub struct Intake {
     filled: Notify,
     blocked: Mutex<Waiters>,
     is_stalled: AtomicBool,
+    is_in_doubt: AtomicBool,
     topics: Mutex<Arc<StoredTopics>>,
     totals: Arc<Totals>,
     budget: Arc<Budget>,
@@ -61,6 +64,29 @@ pub(crate) struct Account {
     /// The sequence number from which a patient client has to send again. Its later messages must not overtake those.
     pub(crate) cut_at: AtomicU64,
     pub(crate) is_closed: AtomicBool,
+    emptied: Notify,
+}
+
+impl Account {
+    /// Only one task may wait.
+    pub(crate) async fn emptied(self: Arc<Self>) {
+        while self.bytes.load(Relaxed) > 0 {
+            self.emptied.notified().await;
+        }
+    }
+}
+
+/// Counts plain publishes that wait in a connection's own writer against the bound of the intake, until it is dropped.
+#[derive(Debug)]
+pub struct IntakeShare {
+    totals: Arc<Totals>,
+    bytes: usize,
+}
+
+impl Drop for IntakeShare {
+    fn drop(&mut self) {
+        self.totals.bytes.fetch_sub(self.bytes, Relaxed);
+    }
 }
 
 impl Intake {
@@ -70,6 +96,7 @@ impl Intake {
             filled: Notify::new(),
             blocked: Mutex::default(),
             is_stalled: AtomicBool::new(false),
+            is_in_doubt: AtomicBool::new(false),
             topics: Mutex::default(),
             totals: Arc::default(),
             budget,
@@ -82,12 +109,16 @@ impl Intake {
             bytes: AtomicUsize::new(0),
             cut_at: AtomicU64::new(u64::MAX),
             is_closed: AtomicBool::new(false),
+            emptied: Notify::new(),
         })
     }
 
     /// Queues messages, and returns how many it could not take. With `patience`, their run's result waits for them.
-    pub(crate) fn push(&self, slice: Slice, account: &Arc<Account>, patience: Option<Patience>) -> u64 {
-        let has_room = slice.run().memory.is_some() && self.bytes() < self.limit();
+    pub(crate) fn push(&self, slice: Slice, account: &Arc<Account>, patience: Option<Patience>, is_guess: bool) -> u64 {
+        // Live traffic must leave room for those who wait for an acknowledgement.
+        let limit = if is_guess && patience.is_none() { self.limit() / 2 } else { self.limit() };
+        let has_room = slice.run().memory.is_some() && self.bytes() < limit;
+
         let mut rest = Some(Unstored::new(slice, account, patience, false));
         let mut lost = 0;
         while let Some(all) = rest {
@@ -95,10 +126,11 @@ impl Intake {
                 ..=RUN_BYTES => all.slice.messages(),
                 _ => all.slice.messages_within(RUN_BYTES),
             };
-            let (part, others) = all.split(count.clamp(1, MAX_RUN_MESSAGES));
+            let (mut part, others) = all.split(count.clamp(1, MAX_RUN_MESSAGES));
+            part.is_guess = is_guess;
             rest = others;
 
-            if exceeds(part.slice.block(), MAX_STORED_PAYLOAD) {
+            if !is_guess && part.is_too_large() {
                 lost += part.lose(Loss::Refused, TOO_LARGE);
             } else if !has_room || part.is_cut() {
                 lost += part.lose(Loss::QueueFull, "too many messages wait for the store");
@@ -108,6 +140,16 @@ impl Intake {
             }
         }
         lost
+    }
+
+    /// `None` at the bound. That applies only to a writer that is stalled: any other blocks its publisher instead.
+    pub fn share(&self, bytes: usize, is_stalled: bool) -> Option<IntakeShare> {
+        if is_stalled && self.bytes() >= self.limit() {
+            return None;
+        }
+
+        self.totals.bytes.fetch_add(bytes, Relaxed);
+        Some(IntakeShare { totals: Arc::clone(&self.totals), bytes })
     }
 
     /// Whether a publisher must wait before its next run. If so, `waiter` is notified when that may have changed.
@@ -129,7 +171,16 @@ impl Intake {
 
     /// Takes all queued messages, in the order of their arrival. They count against the bound until they are dropped.
     pub fn take(&self) -> VecDeque<Unstored> {
-        std::mem::take(&mut self.queue.lock())
+        let topics = Arc::clone(&self.topics.lock());
+        if topics.is_in_doubt {
+            return VecDeque::new();
+        }
+
+        let queued = std::mem::take(&mut *self.queue.lock());
+        if queued.iter().all(|messages| !messages.is_guess) {
+            return queued;
+        }
+        queued.into_iter().filter_map(|messages| messages.check_guess(&topics)).collect()
     }
 
     /// Lets the blocked publishers try again. Call it after each write, and when one does not end.
@@ -139,7 +190,13 @@ impl Intake {
     }
 
     pub(crate) fn is_stalled(&self) -> bool {
-        self.is_stalled.load(Relaxed)
+        self.is_stalled.load(Relaxed) || self.is_in_doubt()
+    }
+
+    /// Whether there may be streams that the node does not know.
+    #[inline]
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt.load(Relaxed)
     }
 
     /// The memory of all messages that wait.
@@ -153,7 +210,11 @@ impl Intake {
     }
 
     pub(crate) fn set_topics(&self, topics: Arc<StoredTopics>) {
+        self.is_in_doubt.store(topics.is_in_doubt, Relaxed);
         *self.topics.lock() = topics;
+
+        self.filled.notify_one();
+        wake_all(self.blocked.lock().take());
     }
 
     /// Whether the publisher is still there, and waits even while the stream is full.
@@ -163,9 +224,10 @@ impl Intake {
             && self.topics.lock().waits(messages.slice.run().topic.as_str()) != Some(false)
     }
 
-    /// Whether a stream stores the topic, and has not opted out of acknowledging.
+    /// Whether a stream stores the topic or may do so, and has not opted out of acknowledging.
     pub fn acknowledges(&self, topic: &str) -> bool {
-        self.topics.lock().waits(topic) == Some(true)
+        let topics = self.topics.lock();
+        topics.waits(topic).unwrap_or_else(|| topics.may_store(topic))
     }
 
     /// Whether more messages may wait for room. They get half of the queue, so that a full stream stops no other.
@@ -192,13 +254,15 @@ pub struct Unstored {
     patience: Option<Patience>,
     weight: usize,
     is_held: bool,
+    is_guess: bool,
     is_settled: bool,
 }
 
 impl Unstored {
     fn new(slice: Slice, account: &Arc<Account>, patience: Option<Patience>, is_held: bool) -> Self {
         let weight = slice.bytes() + slice.run().topic.as_str().len() + Run::OVERHEAD;
-        let new = Self { slice, account: Arc::clone(account), patience, weight, is_held, is_settled: false };
+        let new =
+            Self { slice, account: Arc::clone(account), patience, weight, is_held, is_guess: false, is_settled: false };
         account.totals.bytes.fetch_add(weight, Relaxed);
         new.share().fetch_add(weight, Relaxed);
         new
@@ -206,6 +270,29 @@ impl Unstored {
 
     fn share(&self) -> &AtomicUsize {
         if self.is_held { &self.account.totals.held } else { &self.account.bytes }
+    }
+
+    fn release_share(&self) {
+        if self.share().fetch_sub(self.weight, Relaxed) == self.weight {
+            self.account.emptied.notify_one();
+        }
+    }
+
+    fn is_too_large(&self) -> bool {
+        exceeds(self.slice.block(), MAX_STORED_PAYLOAD)
+    }
+
+    /// Settles a guess that is not to be written.
+    fn check_guess(self, topics: &StoredTopics) -> Option<Self> {
+        if self.is_guess && topics.waits(self.slice.run().topic.as_str()).is_none() {
+            self.without_stream();
+            None
+        } else if self.is_guess && self.is_too_large() {
+            self.lose(Loss::Refused, TOO_LARGE);
+            None
+        } else {
+            Some(self)
+        }
     }
 
     /// The messages.
@@ -225,7 +312,7 @@ impl Unstored {
 
     /// Notes that it waits for room in its stream, which does not block its publisher.
     pub fn hold(&mut self) {
-        self.share().fetch_sub(self.weight, Relaxed);
+        self.release_share();
         self.is_held = true;
         self.share().fetch_add(self.weight, Relaxed);
     }
@@ -282,6 +369,6 @@ impl Drop for Unstored {
             self.count(Loss::Unknown, "the node has stopped before the store answered");
         }
         self.account.totals.bytes.fetch_sub(self.weight, Relaxed);
-        self.share().fetch_sub(self.weight, Relaxed);
+        self.release_share();
     }
 }

@@ -8,12 +8,17 @@ use sinew_wire::PeerId;
 use super::capture::{Acknowledge, Mark};
 use crate::route::{Interested, Matched, Stored};
 
+/// The reserved topics that hold the data of users.
+const STORE_PREFIXES: [&str; 3] = ["$kv.", "$queue.", sinew_topic::OBJECT_PREFIX];
+
 /// The topics of all streams, as far as this node knows them. They also hold while the log has no leader.
 #[derive(Debug, Default)]
 pub struct StoredTopics {
     /// The value says whether publishers wait.
     patterns: PatternTrie<bool>,
     leader: Leader,
+    /// There may be streams that the node does not know.
+    pub(super) is_in_doubt: bool,
 }
 
 /// The log's leader.
@@ -30,12 +35,19 @@ pub enum Leader {
 
 impl StoredTopics {
     /// The patterns may overlap, if some are of streams that were removed.
-    pub fn new(patterns: impl IntoIterator<Item = (Pattern, Acknowledge)>, leader: Leader) -> Self {
+    pub fn new(patterns: impl IntoIterator<Item = (Pattern, Acknowledge)>, leader: Leader, is_in_doubt: bool) -> Self {
         let mut trie = PatternTrie::new();
         for (pattern, acknowledge) in patterns {
             trie.insert(&pattern, acknowledge == Acknowledge::WhenStored);
         }
-        Self { patterns: trie, leader }
+        Self { patterns: trie, leader, is_in_doubt }
+    }
+
+    /// Whether the topic may have a stream that the node does not know. Replies and the system's messages never wait.
+    pub(crate) fn may_store(&self, topic: &str) -> bool {
+        let is_system =
+            || sinew_topic::is_reserved(topic) && !STORE_PREFIXES.iter().any(|prefix| topic.starts_with(prefix));
+        self.is_in_doubt && !sinew_topic::is_inbox(topic) && !is_system()
     }
 
     /// Whether the topic's stream makes publishers wait. `None` if it has no stream.
@@ -49,7 +61,7 @@ impl StoredTopics {
     pub(crate) fn separate(&self, topic: &Topic, matched: &mut Matched) {
         let is_captured = matched.remote.iter().any(|other| other.mark.is_some())
             || matched.local.iter().any(|local| local.client.capture.get().is_some());
-        if !is_captured && self.patterns.is_empty() {
+        if !is_captured && self.patterns.is_empty() && !self.is_in_doubt {
             return;
         }
 
@@ -75,7 +87,9 @@ impl StoredTopics {
         let is_older_capture = |other: &Interested| {
             self.leader == Leader::Older(other.remote.node()) && other.interest.blocking > 0 && !other.remote.is_away()
         };
-        matched.stored = acknowledge.map(|acknowledge| Stored {
+        let is_guess = acknowledge.is_none() && self.may_store(topic.as_str());
+        matched.stored = acknowledge.or(is_guess.then_some(Acknowledge::WhenStored)).map(|acknowledge| Stored {
+            is_guess,
             acknowledge,
             capture,
             has_older_capture: matched.remote.iter().any(is_older_capture),

@@ -21,10 +21,10 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::catalog::acknowledge;
 use super::lanes::{Source, entries_of};
 use super::large;
 use super::local::Local;
-use super::topics_file::acknowledge;
 use crate::error::LogError;
 use crate::host::{HashMap, HashSet};
 use crate::proposals::{Lane, Turn};

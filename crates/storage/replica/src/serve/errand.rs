@@ -41,6 +41,10 @@ pub(super) enum Errand {
     KnownTopics {
         after: String,
     },
+    /// Any node answers it, with a page of its own catalog.
+    KnownRows {
+        offset: u64,
+    },
 }
 
 impl Errand {
@@ -66,6 +70,7 @@ impl Errand {
             | Self::Sources { .. }
             | Self::Subjects(_)
             | Self::KnownTopics { .. }
+            | Self::KnownRows { .. }
             | Self::Vitals { .. } => {
                 return None;
             }

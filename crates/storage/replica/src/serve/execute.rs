@@ -12,8 +12,8 @@ use sinew_wire::stream::{self, Breach, Operation, Rejection, Request, Response};
 use sinew_wire::{Features, MAX_PAYLOAD};
 
 use super::capture::{Capture, Settle};
+use super::catalog::Catalog;
 use super::errand::{Answer, Errand, Reply, answer_queue};
-use super::known_topics::KnownTopics;
 use super::large;
 use super::local::Local;
 use super::pull::Pulls;
@@ -44,7 +44,7 @@ pub(super) struct Executor {
     pub(super) local: Arc<Local>,
     pulls: Arc<Pulls>,
     pub(super) capture: Capture,
-    pub(super) topics: Arc<KnownTopics>,
+    pub(super) catalog: Arc<Catalog>,
     pubsub: PubSub,
     mesh: Option<Box<dyn Settle>>,
 }
@@ -52,8 +52,8 @@ pub(super) struct Executor {
 impl Executor {
     pub(super) fn new(local: Arc<Local>, pubsub: PubSub, mesh: Option<Box<dyn Settle>>) -> Self {
         let capture = Capture::new(Arc::clone(&local), pubsub.clone());
-        let topics = Arc::new(KnownTopics::load(Arc::clone(&local), pubsub.clone()));
-        Self { capture, topics, pubsub, local, pulls: Arc::default(), mesh }
+        let catalog = Arc::new(Catalog::load(Arc::clone(&local), pubsub.clone()));
+        Self { capture, catalog, pubsub, local, pulls: Arc::default(), mesh }
     }
 
     pub(super) async fn settle(&self) {
@@ -98,7 +98,8 @@ impl Executor {
                 return reply.spawn(Arc::clone(&self.local).catalog(known, offset, State::catalog));
             }
             Errand::Subjects(list) => return reply.spawn(Arc::clone(&self.local).subjects(list)),
-            Errand::KnownTopics { after } => return reply.send(self.topics.page(&after)),
+            Errand::KnownTopics { after } => return reply.send(self.catalog.page_of_patterns(&after)),
+            Errand::KnownRows { offset } => return reply.send(self.catalog.page_of_rows(offset)),
             Errand::Sources { stream_id } => {
                 return reply.send(self.local.source_states(stream_id).unwrap_or_else(Answer::from));
             }

@@ -16,13 +16,9 @@ pub(super) struct Republisher(Publisher);
 
 impl Republisher {
     pub(super) fn new(pubsub: &PubSub, peer: PeerId) -> Self {
-        Self::with_instance(pubsub, peer, DURABLE_INSTANCE)
-    }
-
-    pub(super) fn with_instance(pubsub: &PubSub, peer: PeerId, instance: u64) -> Self {
         // The permission was checked before the messages were stored.
         let client = ClientState::new(Features::default(), Permit::unrestricted());
-        Self(pubsub.publisher(Arc::new(Origin { peer, instance }), client))
+        Self(pubsub.publisher(Arc::new(Origin { peer, instance: DURABLE_INSTANCE }), client))
     }
 
     /// Publishes the stored part of a run, under its sequence numbers in the stream.

@@ -78,7 +78,7 @@ impl Router {
         let (is_here, target) = match &errand {
             Errand::Propose(_) | Errand::Take(..) | Errand::Ages { .. } => (local.is_leading(), Target::Leader),
             Errand::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
-            Errand::KnownTopics { .. } => (true, Target::AnyReplica),
+            Errand::KnownTopics { .. } | Errand::KnownRows { .. } => (true, Target::AnyReplica),
             Errand::Read(_)
             | Errand::Catalog { .. }
             | Errand::Sources { .. }
@@ -109,6 +109,7 @@ fn needed_by(errand: &Errand) -> Features {
         | Errand::Subjects(_)
         | Errand::KnownTopics { .. }
         | Errand::Vitals { .. } => Features::PLAIN_WRITES,
+        Errand::KnownRows { .. } => Features::CATALOG,
     }
 }
 

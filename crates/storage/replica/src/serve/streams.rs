@@ -4,16 +4,15 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use sinew_access::Permit;
 use sinew_connection::Outgoing;
 use sinew_core::Budget;
-use sinew_observe::Readings;
+use sinew_observe::{Health, Readings};
 use sinew_pubsub::{Attendance, Origin, PubSub};
 use sinew_store::Tables;
 use sinew_stream::{Calendar, ClientId, State};
 use sinew_wire::entry::EntryLimits;
-use sinew_wire::stream::{CatalogPage, ConsumerInfo, Rejection, Response, StreamInfo};
+use sinew_wire::stream::{ConsumerInfo, Rejection, StreamInfo};
 use sinew_wire::{Features, PeerId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -21,14 +20,14 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::caller::Caller;
 use super::capture::Settle;
+use super::catalog::fetch::Source;
+use super::catalog::{Catalog, follow};
 use super::context::{AskUplink, Context};
-use super::errand::Errand;
 use super::execute::{Executor, RELOAD_CATALOG, RELOAD_COPIES};
 use super::local::Local;
 use super::metrics::{STREAM_GAUGES, by_stream, consumer_lag, refuses, table_limits, table_sizes};
 use super::route::Router;
 use super::session::StreamSession;
-use super::topics::TopicTracker;
 use super::{orphans, plain, sources};
 use crate::channel::Channel;
 use crate::error::LogError;
@@ -44,7 +43,6 @@ const FLUSH_POLL: Duration = Duration::from_millis(5);
 pub struct Streams {
     context: Arc<Context>,
     opened: CancellationToken,
-    tracker: Arc<TopicTracker>,
     _stop: Arc<DropGuard>,
 }
 
@@ -57,34 +55,33 @@ impl Streams {
         let local = Arc::clone(&executor.local);
         tokio::spawn(stopped.clone().run_until_cancelled_owned(orphans::run(Arc::clone(&local))));
         tokio::spawn(stopped.clone().run_until_cancelled_owned(sources::run(Arc::clone(&local))));
-        let tracker = Arc::new(TopicTracker::new(Arc::clone(&local), pubsub.clone(), Arc::clone(&executor.topics)));
 
         let router = Router::start(executor, &stopped);
         let context =
             Arc::new(Context { router, local, pubsub, budget, stopped: stopped.clone(), uplink: OnceLock::new() });
         tokio::spawn(stopped.clone().run_until_cancelled_owned(plain::run(Arc::clone(&context))));
-        Self { context, opened: CancellationToken::new(), tracker, _stop: Arc::new(stopped.drop_guard()) }
+        Self { context, opened: CancellationToken::new(), _stop: Arc::new(stopped.drop_guard()) }
     }
 
     /// Waits for the local replica, if there is one, and then lets clients in. Call it after [`Log::start`].
-    pub async fn open(&self) {
+    pub async fn open(&self, health: Health) {
         // A start that is cancelled must not leave others waiting.
         let _opened = self.opened.clone().drop_guard();
         self.local().log.started().await;
         self.context.router.executor.capture.resubscribe();
-        tokio::spawn(self.context.stopped.clone().run_until_cancelled_owned(Arc::clone(&self.tracker).run()));
+
+        let following = follow::start(Arc::clone(&self.context), health);
+        tokio::spawn(self.context.stopped.clone().run_until_cancelled_owned(following));
     }
 
-    /// Waits until [`Streams::open`] has returned, and a new node has asked other members for the stored topics.
-    /// What a client published before that would miss its stream. Cancel safe.
+    /// Waits until [`Streams::open`] has returned. What a client published before that would miss its stream. Cancel safe.
     pub async fn opened(&self) {
         self.opened.cancelled().await;
-        self.tracker.introduced().await;
     }
 
     /// Waits until the log has a leader, unless the realm has no log. Cancel safe.
     pub async fn leader_found(&self) {
-        while let Err(Rejection::Unavailable(_)) = self.catalog(None, u64::MAX).await {
+        while let Err(Rejection::Unavailable(_)) = Source::Router(&self.context.router).version(None).await {
             tokio::time::sleep(LEADER_POLL).await;
         }
     }
@@ -125,18 +122,12 @@ impl Streams {
         Caller { context: Arc::clone(&self.context), peer, permit, is_jetstream: false }
     }
 
-    /// Waits up to 10 s until the catalog differs from the version `known`, and returns its rows from `offset` on.
-    /// Without `known` it answers at once, with all changes that any client has been told of. An offset past the last row
-    /// gives only the version.
-    pub async fn catalog(&self, known: Option<u64>, offset: u64) -> Result<CatalogPage, Rejection> {
-        match self.context.router.ask(Errand::Catalog { known, offset }, Bytes::new()).await.response {
-            Response::Catalog(page) => Ok(page),
-            Response::Rejected(rejection) | Response::NotExecuted(rejection) => Err(rejection),
-            _ => Err(Rejection::Unavailable("the replica was lost".to_owned())),
-        }
+    /// The realm's streams, as far as this node knows them.
+    pub fn catalog(&self) -> &Arc<Catalog> {
+        &self.context.router.executor.catalog
     }
 
-    /// For the one copy of the catalog on this node. Once this has returned, a stream is created or changed only after
+    /// For the one index of the catalog on this node. Once this has returned, a stream is created or changed only after
     /// `reload` has ended, or after a second. That lasts while the returned future is polled, which never ends.
     pub async fn on_catalog_change<R: Fn() -> F, F: Future<Output = ()>>(
         &self,
@@ -191,6 +182,12 @@ impl Streams {
         readings.gauge("store_waiting_bytes", "Memory of the plain publishes that wait to be stored", move || {
             context.upgrade().map_or(0, |context| context.pubsub.intake().bytes() as u64)
         });
+        let catalog = Arc::downgrade(self.catalog());
+        readings.gauge(
+            "store_topics_unknown",
+            "1 while acknowledgements wait until the stored topics are known",
+            move || u64::from(catalog.upgrade().is_some_and(|catalog| catalog.is_in_doubt())),
+        );
         for (name, help, value) in STREAM_GAUGES {
             readings.gauges_by(
                 name,

@@ -117,6 +117,7 @@ impl Client {
             received: now,
             expires: None,
             retained: false,
+            is_stored: false,
             hops: 0,
             ack: None,
             packed: None,

@@ -178,6 +178,7 @@ impl Client {
             received: now,
             expires: options.ttl.map(|ttl| now + ttl),
             retained: false,
+            is_stored: false,
             hops: 0,
             ack: None,
             packed: if options.pack { sinew_wire::pack::pack(&entries).map(Bytes::from) } else { None },

@@ -1,6 +1,6 @@
 //! Chooses the messages of each round, and holds those that wait for room in a full stream.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,7 @@ use sinew_topic::Topic;
 use sinew_wire::stream::SkipReason;
 
 use super::write::Outcome;
+use crate::host::HashMap;
 use crate::serve::lanes::index_entries;
 
 /// A round ends at the first of these. The first two are about one batch of the log. The others keep its head and its
@@ -48,7 +49,7 @@ impl<'a> Backlog<'a> {
             intake,
             queue: VecDeque::new(),
             tries: VecDeque::new(),
-            held: HashMap::new(),
+            held: HashMap::default(),
             retry_at: None,
             pause: SHORTEST_PAUSE,
         }

@@ -7,17 +7,12 @@ mod backlog;
 mod write;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use sinew_connection::{clock, sleep_until};
-use tokio::time::timeout;
 
 use self::backlog::Backlog;
 use self::write::PlainWriter;
 use super::context::Context;
-
-/// A round that has had no answer for this long counts as failing. That is longer than a slow disk takes.
-const SILENCE: Duration = Duration::from_secs(3);
 
 /// Never returns.
 pub(super) async fn run(context: Arc<Context>) {
@@ -37,15 +32,7 @@ pub(super) async fn run(context: Arc<Context>) {
             continue;
         }
 
-        let mut write = std::pin::pin!(writer.write(round));
-        let outcomes = loop {
-            if let Ok(outcomes) = timeout(SILENCE, &mut write).await {
-                break outcomes;
-            }
-            intake.set_stalled(true);
-            failures.note(clock::now());
-        };
-
+        let outcomes = writer.write(round).await;
         if outcomes.iter().any(|(_, outcome)| outcome.is_full()) {
             failures.note(clock::now());
         }

@@ -1,42 +1,30 @@
-//! Takes one round to the leader, and repeats it until its outcome is known.
+//! Turns a round into writes, and their responses into an outcome for each message.
 //!
 //! A log before format 6 takes a message's publisher from the client of its write. There each run is a write of its own,
 //! and each publisher counts against the log's limit on clients.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
+use futures::future::join_all;
 use sinew_connection::clock;
 use sinew_core::Batch;
 use sinew_pubsub::Unstored;
 use sinew_stream::{ClientId, Item, PlainRun};
 use sinew_wire::PeerId;
-use sinew_wire::stream::{Breach, Operation, Rejection, Response, Sequence, SkipReason, Skipped, StreamLimit};
-use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use sinew_wire::stream::{Operation, Rejection, Response, SkipReason, Skipped};
+use tokio::time::timeout;
 
+use crate::host;
 use crate::serve::context::Context;
-use crate::serve::errand::{Errand, Reply};
-
-/// The pause between two tries grows with the time that a write has taken.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
-
-/// After failing for this long, the store counts as stalled.
-const STALL: Duration = Duration::from_secs(1);
-
-/// A node can hear of the first stream before it hears of the log.
-const LOG_WAIT: Duration = Duration::from_secs(5);
-
-/// The log knows a repeated write for an hour. One that may be executed is given up well before that.
-const LONGEST_DOUBT: Duration = Duration::from_secs(30 * 60);
+use crate::serve::ordered::{Body, OrderedWriter, Patience, Write, is_older_log};
 
 /// In an older log: how often the clients are closed, and the format is tried again.
 const OLDER_LOG_PERIOD: Duration = Duration::from_secs(10);
 
-const MAX_OPEN: usize = StreamLimit::OpenWrites.allowed() - 1;
+/// How long closing them may delay the next round.
+const CLOSE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
 pub(super) enum Outcome {
@@ -51,102 +39,80 @@ impl Outcome {
     }
 }
 
-struct Write {
-    item: Item,
-    entries: Bytes,
-    /// When a copy was first interrupted.
-    in_doubt_since: Option<Instant>,
-    response: Option<Response>,
-}
-
-impl Write {
-    const fn new(item: Item, entries: Bytes) -> Self {
-        Self { item, entries, in_doubt_since: None, response: None }
-    }
-
-    /// Keeps the response if it is final.
-    fn answer(&mut self, response: Response, waited: Duration) {
-        match &response {
-            Response::Interrupted => _ = self.in_doubt_since.get_or_insert_with(clock::now),
-            Response::NotExecuted(Rejection::Unavailable(_)) => {}
-            Response::NotExecuted(Rejection::NoLog) if waited < LOG_WAIT => {}
-            Response::NotExecuted(cause) if self.in_doubt_since.is_some() && !is_older_log(cause) => {}
-            _ => self.response = Some(response),
-        }
-
-        if self.in_doubt_since.is_some_and(|since| clock::since(since) > LONGEST_DOUBT) {
-            self.response.get_or_insert(Response::Interrupted);
-        }
-    }
-}
-
 pub(super) struct PlainWriter<'a> {
-    context: &'a Context,
-    id: ClientId,
-    last_number: u64,
+    context: &'a Arc<Context>,
+    rounds: OrderedWriter<Vec<Unstored>>,
     /// Until this time, the log is taken to be of an older format.
     older_until: Option<Instant>,
-    /// The publishers that are clients of an older log.
-    clients: HashSet<PeerId>,
+    /// The publishers that are clients of an older log, their instance, and the number of their last write.
+    clients: BTreeSet<PeerId>,
+    instance: u64,
+    last_number: u64,
 }
 
 impl<'a> PlainWriter<'a> {
-    pub(super) fn new(context: &'a Context) -> Self {
-        let id = ClientId { peer: context.local.log.node(), instance: rand::random() };
-        Self { context, id, last_number: 0, older_until: None, clients: HashSet::new() }
+    pub(super) fn new(context: &'a Arc<Context>) -> Self {
+        let node = ClientId { peer: context.local.log.node(), instance: host::random() };
+        Self {
+            context,
+            rounds: OrderedWriter::new(context, node),
+            older_until: None,
+            clients: BTreeSet::new(),
+            instance: host::random(),
+            last_number: 0,
+        }
     }
 
-    /// Returns the messages in the same order, split where their outcomes differ.
+    /// Returns the messages of each publisher in their order, split where their outcomes differ.
     pub(super) async fn write(&mut self, round: Vec<Unstored>) -> Vec<(Unstored, Outcome)> {
-        if self.older_until.is_none() {
-            self.last_number += 1;
-            let runs = round.iter().map(run_of).collect();
-            let blocks: Vec<_> = round.iter().map(|messages| messages.slice().block()).collect();
-            let write =
-                Write::new(Item::Plain { writer: self.id, number: self.last_number, runs }, blocks.concat().into());
-
-            match self.execute(vec![write]).await.remove(0) {
-                Response::NotExecuted(cause) if is_older_log(&cause) => {}
-                response => return outcomes_of(round, response),
-            }
-            self.older_until = Some(clock::now() + OLDER_LOG_PERIOD);
+        if self.older_until.is_some() {
+            return self.write_each(round).await;
         }
-        self.write_each(round).await
+
+        let body = Body::Plain(round.iter().map(run_of).collect());
+        let entries = round.iter().map(|messages| messages.slice().block()).collect::<Vec<_>>().concat();
+        self.rounds.push(Write::new(body, entries.into(), Patience::Endless, round));
+
+        match next_response(self.context, &mut self.rounds).await {
+            (round, Response::NotExecuted(cause)) if is_older_log(&cause) => {
+                self.older_until = Some(clock::now() + OLDER_LOG_PERIOD);
+                self.write_each(round).await
+            }
+            (round, response) => outcomes_of(round, response),
+        }
     }
 
     async fn write_each(&mut self, round: Vec<Unstored>) -> Vec<(Unstored, Outcome)> {
-        let mut runs = Vec::new();
+        let context = self.context;
+        let first = self.last_number + 1;
+        let mut writers = BTreeMap::new();
         for messages in round {
+            let client = ClientId { peer: messages.slice().run().origin.peer, instance: self.instance };
+            let writer = writers.entry(client).or_insert_with(|| OrderedWriter::in_older_log(context, client, first));
+            self.clients.insert(client.peer);
+
             // The log refuses a whole run for one message, and MQTT 3 would acknowledge the others too.
-            let most = if self.context.pubsub.intake().waits_for_room(&messages) { 1 } else { usize::MAX };
+            let most = if context.pubsub.intake().waits_for_room(&messages) { 1 } else { usize::MAX };
             let mut rest = Some(messages);
-            while let Some((first, others)) = rest.map(|rest| rest.split(most)) {
-                runs.push(first);
+            while let Some((run, others)) = rest.map(|rest| rest.split(most)) {
+                let body = Body::Operation(Operation::Append(run_of(&run).append()));
+                let entries = run.slice().run().entries.slice_ref(run.slice().block());
+                writer.push(Write::new(body, entries, Patience::Endless, run));
+                self.last_number += 1;
                 rest = others;
             }
+            writer.send();
         }
 
-        let mut responses = Vec::new();
-        for some in runs.chunks(MAX_OPEN) {
-            let oldest = self.last_number + 1;
-            let writes = some.iter().map(|messages| self.client_write(messages, oldest)).collect();
-            responses.extend(self.execute(writes).await);
-        }
-        runs.into_iter().zip(responses).flat_map(|(run, response)| outcomes_of([run], response)).collect()
-    }
-
-    fn client_write(&mut self, messages: &Unstored, oldest: u64) -> Write {
-        let run = run_of(messages);
-        self.clients.insert(run.publisher);
-        self.last_number += 1;
-
-        let item = Item::Write {
-            client: ClientId { peer: run.publisher, ..self.id },
-            session: 0,
-            sequence: Sequence { number: self.last_number, previous: 0, oldest },
-            operation: Operation::Append(run.append()),
+        let finish = |mut writer: OrderedWriter<Unstored>| async move {
+            let mut outcomes = Vec::new();
+            while !writer.is_empty() {
+                let (run, response) = next_response(context, &mut writer).await;
+                outcomes.extend(outcomes_of([run], response));
+            }
+            outcomes
         };
-        Write::new(item, messages.slice().run().entries.slice_ref(messages.slice().block()))
+        join_all(writers.into_values().map(finish)).await.into_iter().flatten().collect()
     }
 
     /// When to call [`Self::close_idle_clients`] at the latest.
@@ -160,58 +126,25 @@ impl<'a> PlainWriter<'a> {
             return;
         }
 
-        let close = |peer| Write::new(Item::Closed(ClientId { peer, ..self.id }), Bytes::new());
-        let mut writes: Vec<_> = self.clients.drain().map(close).collect();
-        let _they_expire_anyway = timeout(STALL, self.try_once(&mut writes, Duration::ZERO)).await;
-    }
-
-    async fn execute(&self, mut writes: Vec<Write>) -> Vec<Response> {
-        let begun = clock::now();
-        loop {
-            self.try_once(&mut writes, clock::since(begun)).await;
-            if writes.iter().all(|write| write.response.is_some()) {
-                return writes.into_iter().filter_map(|write| write.response).collect();
-            }
-
-            self.context.local.metrics.failures.note(clock::now());
-            if clock::since(begun) >= STALL {
-                self.context.pubsub.intake().set_stalled(true);
-            }
-            sleep((clock::since(begun) / 16).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
-        }
-    }
-
-    /// Sends the writes that have no response, and waits for all answers.
-    async fn try_once(&self, writes: &mut [Write], waited: Duration) {
-        let (answers, mut answered) = mpsc::channel(writes.len().max(1));
-        let mut last_of_client = HashMap::new();
-        for (position, write) in writes.iter_mut().enumerate().filter(|(_, write)| write.response.is_none()) {
-            if let Item::Write { client, sequence, .. } = &mut write.item {
-                sequence.previous = last_of_client.insert(client.peer, sequence.number).unwrap_or(0);
-            }
-            let reply = Reply::new(position as u64, &answers);
-            self.context.router.send(Errand::Propose(write.item.clone()), write.entries.clone(), reply);
-        }
-        drop(answers);
-
-        let mut refusal = None;
-        while let Some((position, answer)) = answered.recv().await {
-            if let Response::NotExecuted(Rejection::DiskFull | Rejection::Limit { .. }) = answer.response {
-                refusal = Some(answer.response.clone());
-            }
-            writes[position as usize].answer(answer.response, waited);
-        }
-
-        // The writes behind one that found no room must not overtake it in the next try.
-        if let Some(refusal) = refusal {
-            let open = writes.iter_mut().filter(|write| write.response.is_none());
-            open.for_each(|write| write.answer(refusal.clone(), waited));
-        }
+        let clients = std::mem::take(&mut self.clients).into_iter();
+        let close =
+            |peer| self.context.router.propose_until_applied(Item::Closed(ClientId { peer, instance: self.instance }));
+        let _they_expire_anyway = timeout(CLOSE_TIME, join_all(clients.map(close))).await;
     }
 }
 
-fn is_older_log(cause: &Rejection) -> bool {
-    *cause == Breach::Format.into()
+/// Waits for the oldest write. If the store stalls meanwhile, publishers are no longer blocked.
+async fn next_response<T>(context: &Context, writer: &mut OrderedWriter<T>) -> (T, Response) {
+    loop {
+        if let Some((write, response)) = writer.pop() {
+            return (write.tag, response);
+        }
+
+        writer.changed().await;
+        if writer.is_stalled() {
+            context.pubsub.intake().set_stalled(true);
+        }
+    }
 }
 
 fn run_of(messages: &Unstored) -> PlainRun {

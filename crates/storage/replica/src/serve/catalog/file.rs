@@ -1,0 +1,80 @@
+//! The catalog in the data directory, for a node that starts while the log has no leader.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use sinew_wire::stream::CatalogRow;
+
+use super::contents::{Contents, Knowledge, Patterns};
+use crate::channel::json;
+use crate::host;
+
+const NAME: &str = "stored-topics.json";
+const VERSION: u32 = 1;
+
+/// Release 0.1.3 has only the first three fields, and skips the others.
+#[derive(Serialize, Deserialize)]
+struct File {
+    version: u32,
+    realm: String,
+    no_ack_by_pattern: Patterns,
+    knowledge: Option<Knowledge>,
+    #[serde(default)]
+    rows: Vec<CatalogRow>,
+}
+
+/// `None` if there is no file.
+pub(super) fn load(data_dir: &Path, realm: &str) -> Option<Contents> {
+    let path = data_dir.join(NAME);
+    match host::read_file(&path).and_then(|bytes| parse(&bytes, realm)) {
+        Ok(contents) => Some(contents),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => {
+            tracing::warn!(path = %path.display(), %error, "cannot read the stored topics, so they count as unknown");
+            Some(Contents::default())
+        }
+    }
+}
+
+fn parse(bytes: &[u8], realm: &str) -> io::Result<Contents> {
+    let file: File = serde_json::from_slice(bytes)?;
+    if file.version != VERSION {
+        return Err(io::Error::other(format!("it has version {}", file.version)));
+    } else if file.realm != realm {
+        return Ok(Contents::default());
+    }
+
+    // As in 0.1.3, its patterns hold for as long as there is a sign of their log.
+    let knowledge = file.knowledge.unwrap_or(Knowledge::Own);
+    Ok(Contents { knowledge, rows: Arc::new(file.rows), patterns: file.no_ack_by_pattern })
+}
+
+pub(super) fn encode(contents: &Contents, realm: &str) -> Vec<u8> {
+    json(&File {
+        version: VERSION,
+        realm: realm.to_owned(),
+        no_ack_by_pattern: contents.patterns.clone(),
+        knowledge: Some(contents.knowledge),
+        rows: contents.lasting_rows().cloned().collect(),
+    })
+}
+
+pub(super) fn save(data_dir: &Path, encoded: &[u8]) -> io::Result<()> {
+    host::replace_file(&data_dir.join(NAME), encoded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_1_is_read() {
+        let text = br#"{"version":1,"realm":"r","no_ack_by_pattern":{"logs.>":true,"meters.>":false}}"#;
+        let contents = parse(text, "r").unwrap();
+        assert_eq!(contents.patterns, Patterns::from([("logs.>".to_owned(), true), ("meters.>".to_owned(), false)]));
+        assert!(contents.knowledge.has_streams());
+        assert_eq!(parse(text, "another").unwrap(), Contents::default());
+    }
+}

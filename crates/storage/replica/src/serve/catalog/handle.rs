@@ -1,0 +1,188 @@
+//! The catalog, as the rest of the node and other members use it.
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use sinew_pubsub::{Acknowledge, Leader, PubSub, StoredTopics};
+use sinew_topic::Pattern;
+use sinew_wire::stream::{CatalogPage, CatalogRow, PAGE_BYTES, Response};
+use sinew_wire::{Features, MAX_TOPIC, PeerId, codec};
+use tokio::sync::watch;
+
+use super::contents::{Contents, Knowledge, Patterns, acknowledge};
+use super::file;
+use super::presence::Doubt;
+use crate::serve::errand::Answer;
+use crate::serve::local::Local;
+
+const PAGE_PATTERNS: usize = PAGE_BYTES / MAX_TOPIC;
+
+/// The realm's streams, as far as this node knows them.
+#[derive(Debug)]
+pub struct Catalog {
+    pub(super) local: Arc<Local>,
+    pubsub: PubSub,
+    pub(super) state: watch::Sender<State>,
+    /// Counts the calls of [`Catalog::sync`].
+    pub(super) wanted: watch::Sender<u64>,
+    /// The last of those that was tried, and the last that was served.
+    pub(super) tried: watch::Sender<u64>,
+    pub(super) served: watch::Sender<u64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct State {
+    pub(super) contents: Contents,
+    /// The leader that has confirmed the contents, until it fails to answer.
+    pub(super) leader: Option<PeerId>,
+    /// While this is set, any topic may be stored.
+    pub(super) doubt: Option<Doubt>,
+    /// Changes with the rows.
+    version: u64,
+}
+
+impl Catalog {
+    /// Starts with the copy in the data directory.
+    pub(in crate::serve) fn load(local: Arc<Local>, pubsub: PubSub) -> Self {
+        let config = local.log.config();
+        let saved = config.data_dir.as_ref().and_then(|path| file::load(path, &config.realm));
+        // Earlier releases saved nothing in a realm without streams.
+        let unsaved = if config.remembers_members { Knowledge::NoStore } else { Knowledge::Unknown };
+        let contents = saved.unwrap_or_else(|| Contents::new(unsaved, Vec::new()));
+
+        let catalog = Self {
+            local,
+            pubsub,
+            state: watch::Sender::default(),
+            wanted: watch::Sender::default(),
+            tried: watch::Sender::default(),
+            served: watch::Sender::default(),
+        };
+        catalog.edit(|state| state.contents = contents);
+        catalog
+    }
+
+    /// A number that rises when the rows change. It is 0 until there are any.
+    pub fn version(&self) -> u64 {
+        self.state.borrow().version
+    }
+
+    /// Waits for rows of another version than `known`, and returns them with theirs. Cancel safe.
+    pub async fn rows_after(&self, known: u64) -> (u64, Arc<Vec<CatalogRow>>) {
+        let _never_closed = self.state.subscribe().wait_for(|state| state.version != known).await.is_ok();
+        let state = self.state.borrow();
+        (state.version, Arc::clone(&state.contents.rows))
+    }
+
+    /// Waits until the catalog has all changes that are done by now, which needs a leader. Cancel safe.
+    ///
+    /// From the first call on, a node without a replica follows every change, and not only those of topics.
+    pub async fn sync(&self) {
+        self.ask_and_await(&self.served).await;
+    }
+
+    /// Like [`Catalog::sync`], but it also returns after one failure.
+    pub async fn try_sync(&self) {
+        self.ask_and_await(&self.tried).await;
+    }
+
+    async fn ask_and_await(&self, progress: &watch::Sender<u64>) {
+        self.wanted.send_modify(|wanted| *wanted += 1);
+        let number = *self.wanted.borrow();
+        let _never_closed = progress.subscribe().wait_for(|reached| *reached >= number).await.is_ok();
+    }
+
+    /// Whether the node holds all acknowledgements, because it does not know the stored topics.
+    pub fn is_in_doubt(&self) -> bool {
+        self.state.borrow().doubt.is_some()
+    }
+
+    /// Waits until it is not in doubt. Cancel safe.
+    pub async fn known(&self) {
+        let _never_closed = self.state.subscribe().wait_for(|state| state.doubt.is_none()).await.is_ok();
+    }
+
+    /// Whether there is or may be a store, even if no replica is known.
+    pub(in crate::serve) fn has_store(&self) -> bool {
+        let has_patterns = !self.state.borrow().contents.patterns.is_empty();
+        has_patterns || self.is_in_doubt() || !self.announced(None).is_empty()
+    }
+
+    /// The patterns that leaders have marked. If one fails just after creating a stream, nothing else shows that.
+    pub(super) fn announced(&self, leader: Option<PeerId>) -> Patterns {
+        let marked = self.pubsub.marked_patterns(leader).into_iter();
+        marked.map(|(pattern, acknowledge)| (pattern.to_string(), acknowledge == Acknowledge::AtOnce)).collect()
+    }
+
+    /// For another node: the first patterns that sort after this one. An empty page is the last.
+    pub(in crate::serve) fn page_of_patterns(&self, after: &str) -> Answer {
+        let leader = self.state.borrow().leader;
+        let announced = self.announced(leader);
+        let state = self.state.borrow();
+        if !state.contents.knowledge.has_streams() {
+            return Response::unavailable("this node does not know the streams").into();
+        }
+
+        let rest = (Bound::Excluded(after), Bound::Unbounded);
+        let mut page = Patterns::new();
+        for patterns in [&announced, &state.contents.patterns] {
+            let first = patterns.range::<str, _>(rest).take(PAGE_PATTERNS);
+            page.extend(first.map(|(pattern, no_ack)| (pattern.clone(), *no_ack)));
+        }
+
+        let page: Patterns = page.into_iter().take(PAGE_PATTERNS).collect();
+        Answer::new(Response::Done, codec::encode(&page).into())
+    }
+
+    /// For another node: the rows from `offset` on.
+    pub(in crate::serve) fn page_of_rows(&self, offset: u64) -> Answer {
+        let state = self.state.borrow();
+        let mut rows = state.contents.lasting_rows().skip(offset as usize).peekable();
+        let mut page = CatalogPage { version: state.version, ..CatalogPage::default() };
+        let mut bytes = 0;
+        while let Some(row) = rows.next_if(|_| bytes <= PAGE_BYTES) {
+            bytes += codec::encode(row).len();
+            page.rows.push(row.clone());
+        }
+
+        page.has_more = rows.peek().is_some();
+        Response::Catalog(page).into()
+    }
+
+    /// Only one task may call it.
+    pub(super) fn edit(&self, change: impl FnOnce(&mut State)) {
+        let mut new = self.state.borrow().clone();
+        change(&mut new);
+        new.doubt.take_if(|_| new.contents.knowledge.has_streams());
+
+        let old = self.state.borrow();
+        if new == *old {
+            return;
+        }
+        new.version += u64::from(new.contents.rows != old.contents.rows);
+        let keeps_routes = new.contents.patterns == old.contents.patterns
+            && new.leader == old.leader
+            && new.doubt.is_some() == old.doubt.is_some();
+        drop(old);
+
+        if !keeps_routes {
+            self.pubsub.set_stored_topics(self.stored_topics(&new));
+            self.local.metrics.patterns.store(new.contents.patterns.len() as u64, Ordering::Relaxed);
+        }
+        self.state.send_replace(new);
+        self.local.topics_learned.send_replace(());
+    }
+
+    fn stored_topics(&self, state: &State) -> StoredTopics {
+        let named = state.contents.patterns.iter();
+        let patterns =
+            named.filter_map(|(pattern, no_ack)| Some((Pattern::parse(pattern).ok()?, acknowledge(*no_ack))));
+        let leader = match state.leader {
+            Some(node) if self.local.log.lacks(node, Features::PLAIN_WRITES) => Leader::Older(node),
+            Some(_) => Leader::Current,
+            None => Leader::Unknown,
+        };
+        StoredTopics::new(patterns, leader, state.doubt.is_some())
+    }
+}

@@ -1,0 +1,164 @@
+//! Applies the rule of `presence` to this node, and tells the members and the operator of the result.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::OptionFuture;
+use serde_json::json;
+use sinew_connection::clock;
+use sinew_observe::Health;
+use sinew_wire::Features;
+use tokio::time::sleep;
+
+use super::contents::{Contents, Knowledge};
+use super::handle::Catalog;
+use super::presence::{Facts, Opinion, judge};
+use crate::bugs::Bug;
+use crate::network::{Network, Tag};
+
+/// Nothing signals the answer of an address, so an undecided node polls. The pause grows with its age.
+const SHORTEST_POLL: Duration = Duration::from_millis(20);
+const LONGEST_POLL: Duration = Duration::from_secs(1);
+
+/// A node that has answered needs a moment to become a member, and to say what it has.
+const INTRODUCTION: Duration = Duration::from_secs(1);
+
+/// A shorter doubt is part of an ordinary start, and is not reported.
+const ORDINARY_DOUBT: Duration = Duration::from_secs(3);
+
+pub(super) struct Review {
+    catalog: Arc<Catalog>,
+    health: Health,
+    opinion: Option<Opinion>,
+    all_answer_since: Option<Instant>,
+    in_doubt_since: Option<Instant>,
+    reported: Option<String>,
+}
+
+impl Review {
+    pub(super) const fn new(catalog: Arc<Catalog>, health: Health) -> Self {
+        Self { catalog, health, opinion: None, all_answer_since: None, in_doubt_since: None, reported: None }
+    }
+
+    /// Never returns.
+    pub(super) async fn run(&mut self) {
+        let started = clock::now();
+        let mut members = self.network().map(Network::changes);
+        let mut state = self.catalog.state.subscribe();
+        let mut replica = self.catalog.local.topics_changed.subscribe();
+        loop {
+            self.update();
+
+            let is_decided = self.knowledge().has_streams() || self.opinion == Some(Opinion::NoStore);
+            tokio::select! {
+                Some(Ok(())) = OptionFuture::from(members.as_mut().map(|members| members.changed())) => {}
+                _ = state.changed() => {}
+                _ = replica.changed() => {}
+                () = sleep((clock::since(started) / 16).clamp(SHORTEST_POLL, LONGEST_POLL)), if !is_decided => {}
+            }
+        }
+    }
+
+    pub(super) fn update(&mut self) {
+        if self.knowledge() == Knowledge::Own && !self.catalog.local.log.exists() {
+            // The operator has removed the only replica.
+            self.catalog.edit(|state| state.contents = Contents::default());
+        }
+
+        let opinion = if self.knowledge().has_streams() { None } else { self.decide() };
+        if std::mem::replace(&mut self.opinion, opinion) != opinion
+            && let Some(network) = self.network()
+        {
+            network.set_tag(Tag::Catalog, opinion.map(|opinion| opinion.tag().to_owned()));
+        }
+        self.report();
+    }
+
+    fn decide(&mut self) -> Option<Opinion> {
+        let facts = self.facts();
+        let (opinion, mut doubt) = judge(&facts);
+
+        let log = &self.catalog.local.log;
+        if Bug::NewNodeAcknowledgesAtOnce.is_planted() || (Bug::BackupCountsAsNoStore.is_planted() && log.has_backup())
+        {
+            doubt = None;
+        }
+
+        // What a node finds while it has nobody to join says nothing about a realm that it joins later.
+        let is_lasting = opinion == Some(Opinion::NoStore) && (facts.was_without_store || log.has_inviters());
+        self.catalog.edit(|state| {
+            state.contents.knowledge = if is_lasting { Knowledge::NoStore } else { Knowledge::Unknown };
+            state.doubt = doubt;
+        });
+        opinion
+    }
+
+    fn facts(&mut self) -> Facts {
+        let log = &self.catalog.local.log;
+        let has_patterns = !self.catalog.state.borrow().contents.patterns.is_empty();
+        let facts = Facts {
+            sees_store: has_patterns || log.exists(),
+            expected: log.config().expected,
+            was_without_store: self.knowledge() == Knowledge::NoStore,
+            has_met_all: true,
+            ..Facts::default()
+        };
+        let Some(network) = log.network().filter(|_| log.has_inviters() && !facts.was_without_store) else {
+            return facts;
+        };
+
+        let all_answer = !network.is_joining() && network.silent_bootstrap().is_empty();
+        self.all_answer_since = all_answer.then(|| self.all_answer_since.unwrap_or_else(clock::now));
+
+        let tags: BTreeMap<_, _> =
+            network.tagged(Tag::Catalog).into_iter().map(|(peer, tag)| (peer.node, tag)).collect();
+        let opinion_of = |node| match tags.get(&node) {
+            Some(tag) => Opinion::from_tag(tag),
+            None => log.lacks(node, Features::CATALOG).then_some(Opinion::Open),
+        };
+        let members = network.peers().into_iter().filter(|peer| peer.up);
+        Facts {
+            joins: self.joins(),
+            has_met_all: self.all_answer_since.is_some_and(|since| clock::since(since) >= INTRODUCTION),
+            members: members.map(|peer| (peer.name, opinion_of(peer.node))).collect(),
+            ..facts
+        }
+    }
+
+    /// A node without a data directory is left out, because it would wait after every start, and not just the first.
+    fn joins(&self) -> bool {
+        let log = &self.catalog.local.log;
+        log.config().data_dir.is_some() && log.has_inviters() && !self.network().is_some_and(Network::is_inviter)
+    }
+
+    fn report(&mut self) {
+        let doubt = self.catalog.state.borrow().doubt.clone();
+        self.in_doubt_since = doubt.as_ref().map(|_| self.in_doubt_since.unwrap_or_else(clock::now));
+
+        let is_long = self.in_doubt_since.is_some_and(|since| clock::since(since) >= ORDINARY_DOUBT);
+        let silent = || self.network().map(Network::silent_bootstrap).unwrap_or_default();
+        let cause = doubt.filter(|_| is_long).map(|doubt| doubt.explain(&silent()));
+        match &cause {
+            _ if cause == self.reported => {}
+            Some(cause) => tracing::warn!(%cause, "acknowledgements are held until the stored topics are known"),
+            None => tracing::info!("acknowledgements are no longer held"),
+        }
+
+        let log = &self.catalog.local.log;
+        let has_streams = self.knowledge().has_streams();
+        let needs_expected = has_streams && log.config().expected.is_none() && !self.joins() && log.is_elsewhere();
+        if has_streams || cause != self.reported {
+            self.health.state_fact("stored_topics", json!({ "unknown": cause, "needs_expected": needs_expected }));
+        }
+        self.reported = cause;
+    }
+
+    fn knowledge(&self) -> Knowledge {
+        self.catalog.state.borrow().contents.knowledge
+    }
+
+    fn network(&self) -> Option<&dyn Network> {
+        self.catalog.local.log.network()
+    }
+}
