@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sinew_connection::{WriteBatch, clock};
+use sinew_connection::WriteBatch;
 use sinew_core::{Batch, Budget, Reservation};
 use sinew_topic::{Topic, TopicList};
 use sinew_wire::stream::DURABLE_INSTANCE;
@@ -423,7 +423,7 @@ pub(crate) mod testing {
             first_seq,
             any_headers: false,
             any_id: false,
-            received: clock::now(),
+            received: sinew_connection::clock::now(),
             expires: None,
             retained: false,
             is_stored: false,
