@@ -201,7 +201,9 @@ class Client(Closing):
     ) -> Result:
         """Calls one provider, and reads its answer as `result`. An error says whether the call was `executed`."""
         if result is bytes:
-            call = _native.call(self._native, name, _codec.encode(argument), _codec.marked(argument, options), False)
+            call = _native.call(
+                self._native, name, _codec.encode_argument(argument), _codec.marked(argument, options), False
+            )
             return (await self._run(call))[0]  # type: ignore[return-value]
         return await self._call(name, argument, result, options, asks_subscribers=False)
 
@@ -217,7 +219,7 @@ class Client(Closing):
         decode = _reader(kind)
         body, headers = await self._run(
             _native.call(
-                self._native, name, _codec.encode(argument), _codec.marked(argument, options), asks_subscribers
+                self._native, name, _codec.encode_argument(argument), _codec.marked(argument, options), asks_subscribers
             )
         )
         result: Any = _read(decode, body, headers)
@@ -229,7 +231,7 @@ class Client(Closing):
         """Sends one argument, and yields the answers. Closing the generator cancels the call."""
         decode = _reader(result)
         answers, _ = await self._run(
-            _native.open_call(self._native, name, _codec.encode(argument), _codec.marked(argument, options))
+            _native.open_call(self._native, name, _codec.encode_argument(argument), _codec.marked(argument, options))
         )
         with contextlib.closing(answers):
             while (answer := await self._run(answers.next())) is not None:
@@ -270,11 +272,11 @@ class Client(Closing):
     async def _send_items(self, sender: _native.Sender, items: Iterable[object] | AsyncIterable[object]) -> None:
         if isinstance(items, AsyncIterable):
             async for item in items:
-                if not await self._run(sender.send(_codec.encode(item))):
+                if not await self._run(sender.send(_codec.encode_argument(item))):
                     return
         else:
             for item in items:
-                if not await self._run(sender.send(_codec.encode(item))):
+                if not await self._run(sender.send(_codec.encode_argument(item))):
                     return
         await self._run(sender.finish())
 
@@ -305,7 +307,9 @@ class Client(Closing):
         """Calls all providers, and yields their answers as they arrive: all, or the first `answers`."""
         decode = _reader(result)
         rows = await self._run(
-            _native.gather(self._native, name, _codec.encode(argument), answers, _codec.marked(argument, options))
+            _native.gather(
+                self._native, name, _codec.encode_argument(argument), answers, _codec.marked(argument, options)
+            )
         )
         with contextlib.closing(rows):
             while (row := await self._run(rows.next())) is not None:

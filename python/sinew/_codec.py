@@ -11,7 +11,9 @@ import types
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Annotated, Any, TypeAlias, TypeVar, get_args
 
-from ._convert import Ambiguous, all_plain, converter, is_text, members, per_type, plain
+from ._convert import Ambiguous, all_plain, converter, is_text, per_type, plain
+from ._kinds import members
+from ._unions import checked_plain
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -35,6 +37,7 @@ RawHeaders: TypeAlias = Iterable[tuple[str, bytes]]
 TEXT_HEADER = "Sinew-Text"
 """Marks text that could be taken for JSON, such as "42". Only a reader of a union like `int | str` looks at it."""
 
+_NOT_JSON = (bytes, str, bytearray, memoryview)
 _LIKE_JSON = re.compile(r'[\s\ufeff]*(["\[{\d-]|(true|false|null|NaN|Infinity)\s*$)')
 
 
@@ -46,6 +49,13 @@ def encode(value: object) -> bytes:
     if isinstance(value, bytearray | memoryview):
         return bytes(value)
     return to_json(value)
+
+
+def encode_argument(value: object) -> bytes:
+    """Like `encode`, for a job or a call, whose handler reads it by its type."""
+    if isinstance(value, _NOT_JSON):
+        return encode(value)
+    return _dump(value, _CHECKING_ENCODER)
 
 
 def text_mark(value: object) -> dict[str, str] | None:
@@ -60,16 +70,21 @@ def marked(value: object, options: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def to_json(value: object) -> bytes:
+    return _dump(value, _ENCODER)
+
+
+def _dump(value: object, writer: json.JSONEncoder) -> bytes:
     try:
-        return _ENCODER.encode(value).encode()
+        return writer.encode(value).encode()
     except TypeError:
         pass
     # The encoder does not ask `plain` about keys.
-    return _ENCODER.encode(all_plain(value)).encode()
+    return writer.encode(all_plain(value, writer.default)).encode()
 
 
 # Other languages cannot read NaN.
 _ENCODER = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=plain)
+_CHECKING_ENCODER = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=checked_plain)
 
 
 def encoder(kind: Any) -> Callable[[Any], bytes]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import collections.abc
-import contextlib
 import dataclasses
 import decimal
 import enum
@@ -14,17 +13,17 @@ import reprlib
 import types
 import typing
 from collections.abc import Callable, Iterable
-from typing import Annotated, Any, Literal, NotRequired, Required, TypeAlias, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, NotRequired, Required, TypeAlias, TypeVar, get_args, get_origin
 
 from . import _libraries, _scalars
+from ._kinds import UNIONS, has_rivals, members
 
 R = TypeVar("R")
 Convert: TypeAlias = Callable[[Any], Any]
-_UNIONS = (Union, types.UnionType)
 
 
 class Ambiguous(ValueError):
-    """Two members of a union fit equally well, and give different values."""
+    """Two members of a union fit equally well, and the first would be a guess."""
 
 
 def per_type(build: Callable[[Any], R]) -> Callable[[Any], R]:
@@ -42,21 +41,6 @@ def per_type(build: Callable[[Any], R]) -> Callable[[Any], R]:
         return cached(kind, repr(kind))
 
     return get
-
-
-def members(kind: Any) -> list[Any]:
-    """The types that a value of this one can have, without unions, aliases and annotations."""
-    origin = get_origin(kind)
-    if origin in _UNIONS:
-        return [member for choice in get_args(kind) for member in members(choice)]
-    if origin is Annotated:
-        return members(get_args(kind)[0])
-    if origin is Literal:
-        return [type(choice) for choice in get_args(kind)]
-    for alias in ("__supertype__", "__value__"):
-        if not isinstance(kind, type) and hasattr(kind, alias):
-            return members(getattr(kind, alias))
-    return [kind]
 
 
 def is_text(kind: Any) -> bool:
@@ -80,21 +64,21 @@ def plain(value: Any) -> Any:
     raise TypeError(f"cannot send a {type(value).__name__} as JSON")
 
 
-def all_plain(value: Any) -> Any:
+def all_plain(value: Any, replace: Convert = plain) -> Any:
     """Like `plain`, at every depth and for keys too."""
     if value is None or isinstance(value, str | int | float):
         return value
     if isinstance(value, list | tuple):
-        return [all_plain(item) for item in value]
+        return [all_plain(item, replace) for item in value]
     if not isinstance(value, dict):
-        return all_plain(plain(value))
+        return all_plain(replace(value), replace)
 
     converted = {}
     for key, item in value.items():
         name = all_plain(key)
         if isinstance(name, list | dict) or name in converted:
             raise TypeError(f"cannot send {reprlib.repr(key)} as a key in JSON")
-        converted[name] = all_plain(item)
+        converted[name] = all_plain(item, replace)
     return converted
 
 
@@ -122,9 +106,8 @@ def converter(kind: Any) -> Convert:
         return own
     if origin in (Annotated, Required, NotRequired):
         return converter(arguments[0])
-    if origin in _UNIONS:
-        has_rivals = sum(choice is not types.NoneType for choice in arguments) > 1
-        fit = _best_fit if has_rivals else _first_fit
+    if origin in UNIONS:
+        fit = _best_fit if has_rivals(kind) else _first_fit
         return functools.partial(fit, kind, [converter(choice) for choice in arguments])
     if origin is Literal:
         return functools.partial(_one_of, kind)
@@ -158,10 +141,13 @@ def _first_fit(kind: Any, choices: Iterable[Convert], value: Any) -> Any:
 
 
 def _best_fit(kind: Any, choices: list[Convert], value: Any) -> Any:
-    """Takes the choice that changes the value least."""
+    """Takes the choice that changes the value least, and of several the first."""
     rest = iter(choices)
     best = _first_fit(kind, rest, value)
     least = _changes(value, best)
+    if isinstance(value, dict | list) and least == (0, 0) and best == value:
+        return best
+
     rivals: list[Any] = []
     for convert in rest:
         try:
@@ -178,7 +164,7 @@ def _best_fit(kind: Any, choices: list[Convert], value: Any) -> Any:
             best = other
             least = changes
             rivals.clear()
-        elif changes == least and other != best:
+        elif changes == least and _is_guess(best, other):
             rivals.append(other)
 
     if rivals:
@@ -187,6 +173,23 @@ def _best_fit(kind: Any, choices: list[Convert], value: Any) -> Any:
             f"{reprlib.repr(value)} fits both {both}: use classes with a Literal field that tells them apart"
         )
     return best
+
+
+def _is_guess(first: Any, other: Any) -> bool:
+    """Whether two readings differ in meaning, as two classes do. A UUID and its text differ only in form."""
+    if isinstance(first, dict) and isinstance(other, dict):
+        return any(map(_is_guess, first.values(), other.values()))
+    if first == other:
+        return False
+    if isinstance(first, list | tuple | set | frozenset) and isinstance(other, list | tuple | set | frozenset):
+        return any(map(_is_guess, first, other))
+
+    both = (first, other)
+    return all(map(_is_record, both)) or any(isinstance(one, bytes | bytearray | pathlib.PurePath) for one in both)
+
+
+def _is_record(value: Any) -> bool:
+    return dataclasses.is_dataclass(value) or hasattr(value, "model_dump") or hasattr(value, "__struct_fields__")
 
 
 def _is_fallback(later: Any, earlier: Any) -> bool:
@@ -275,17 +278,12 @@ def _key_converter(kind: Any) -> Convert:
 
     def key(text: str) -> Any:
         try:
-            unquoted = json.loads(text) if text[:1] not in '"[{' else text
-            number = convert(unquoted)
-        except ValueError:
             return convert(text)
-
-        word = number
-        with contextlib.suppress(ValueError):
-            word = convert(text)
-        if type(word) is not type(number):
-            raise Ambiguous(f"the key {text!r} fits both {type(word).__name__} and {type(number).__name__}")
-        return word
+        except ValueError as problem:
+            try:
+                return convert(json.loads(text) if text[:1] not in '"[{' else text)
+            except ValueError:
+                raise problem from None
 
     return key
 

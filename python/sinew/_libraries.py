@@ -8,8 +8,12 @@ import sys
 from collections.abc import Callable
 from typing import Annotated, Any, get_args, get_origin
 
+from . import _aliases
+from ._kinds import field_types
+
 # Bytes outside of a model are Base64, as in a dataclass.
 _PYDANTIC_CONFIG = {"ser_json_bytes": "base64", "val_json_bytes": "base64"}
+_MASK = "**********"
 
 
 def dumper(value: Any) -> Callable[[], Any] | None:
@@ -34,11 +38,35 @@ def converter(kind: Any) -> Callable[[Any], Any] | None:
     if "msgspec" in packages or hasattr(origin, "__struct_fields__"):
         return functools.partial(_with_msgspec, kind)
     if hasattr(origin, "model_validate_json"):
-        return lambda value: kind.model_validate_json(json.dumps(value, allow_nan=False))
+        return _with_pydantic(kind, kind.model_validate_json)
     if _is_pydantic(origin) or ("pydantic" in sys.modules and packages & {"pydantic", "annotated_types"}):
         adapter = _adapter(kind)
-        return lambda value: adapter.validate_json(json.dumps([value], allow_nan=False))[0]
+        return _with_pydantic(kind, lambda text: adapter.validate_json(f"[{text}]")[0])
     return None
+
+
+def _with_pydantic(kind: Any, validate: Callable[[str], Any]) -> Callable[[Any], Any]:
+    # Looked up on first use: a model may name one that is defined later.
+    needs_renaming = functools.cache(lambda: _aliases.has_unread_names(kind))
+
+    def convert(value: Any) -> Any:
+        text = json.dumps(_aliases.renamed(kind, value) if needs_renaming() else value, allow_nan=False)
+        read = validate(text)
+        if _MASK in text and _has_masked_secret(read):
+            raise ValueError("pydantic has sent a secret as asterisks: use a str, or reveal it in a field_serializer")
+        return read
+
+    return convert
+
+
+def _has_masked_secret(value: Any) -> bool:
+    if hasattr(value, "get_secret_value"):
+        return value.get_secret_value() in (_MASK, _MASK.encode())
+    if isinstance(value, dict):
+        return any(map(_has_masked_secret, value.values()))
+    if isinstance(value, list | tuple | set | frozenset):
+        return any(map(_has_masked_secret, value))
+    return any(_has_masked_secret(getattr(value, name, None)) for name in field_types(type(value)))
 
 
 def _is_pydantic(kind: Any) -> bool:

@@ -292,7 +292,7 @@ class Queue(Managed):
 
     async def send(self, payload: object, **options: Unpack[PushOptions]) -> Receipt:
         """Like `push`, but returns once the job is queued. Keep many receipts open for a high rate."""
-        push = (await self._open()).push(_codec.encode(payload), _codec.marked(payload, options))
+        push = (await self._open()).push(_codec.encode_argument(payload), _codec.marked(payload, options))
         return Receipt(self._session, await self._session.run(push))
 
     @opens

@@ -167,9 +167,8 @@ def test_everyday_values_arrive_equal(kind: Any, value: object) -> None:
     [
         (Created | Cancelled, Cancelled(7), "fits both"),
         (Created | Cancelled | str, Cancelled(7), "fits both"),
-        (list[str | datetime], [NOW], "fits both"),
+        (list[Created] | list[Cancelled], [Cancelled(7)], "fits both"),
         (list[bytes | str], ["abcd"], "fits both"),
-        (dict[int | str, int], {1: 1}, "fits both"),
         (Cancelled, Cancelled(0), "greater than 0"),
         (Annotated[int, msgspec.Meta(gt=0)], 0, ">= 1"),
         (bytes | None, b'"abcd"', "as they are"),

@@ -1,0 +1,95 @@
+"""pydantic may write a field under a name that it does not read, and would then give it its default."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+from collections.abc import Mapping
+from typing import Any, NamedTuple, get_args, get_origin
+
+from ._kinds import field_types, members, parts
+
+
+class _Field(NamedTuple):
+    kind: Any
+    written_as: list[str]
+    read_from: list[list[Any]]
+
+
+@functools.lru_cache(maxsize=1024)
+def _fields(kind: Any) -> list[_Field]:
+    infos = getattr(kind, "__pydantic_fields__", None) or getattr(kind, "model_fields", {})
+    config = getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
+
+    fields = []
+    for name, hint in field_types(kind).items():
+        written_as = [getattr(infos.get(name), "serialization_alias", None) or name]
+        if dataclasses.is_dataclass(kind):
+            written_as.append(name)  # by release 0.1.2
+
+        alias = getattr(infos.get(name), "validation_alias", None) if config.get("validate_by_alias", True) else None
+        paths = [getattr(choice, "path", [choice]) for choice in getattr(alias, "choices", [alias or name])]
+        if config.get("populate_by_name") or config.get("validate_by_name"):
+            paths.append([name])
+        fields.append(_Field(hint, written_as, paths))
+    return fields
+
+
+def has_unread_names(kind: Any) -> bool:
+    fields = [field for part in parts(kind) if isinstance(part, type) for field in _fields(part)]
+    return any([name] not in field.read_from for field in fields for name in field.written_as)
+
+
+def renamed(kind: Any, value: Any) -> Any:
+    """Parsed JSON with each field where pydantic looks for it."""
+    if not isinstance(value, dict | list):
+        return value
+
+    choices = members(kind)
+    records = [choice for choice in choices if isinstance(choice, type) and _fields(choice)]
+    for record in records:
+        if getattr(record, "__pydantic_root_model__", False):
+            return renamed(_fields(record)[0].kind, value)
+
+    # A plain dict in the union keeps its keys.
+    may_be_plain = any((get_origin(choice) or choice) in (dict, Mapping, Any) for choice in choices)
+    if records and isinstance(value, dict) and not may_be_plain:
+        return _renamed_fields(max(map(_fields, records), key=lambda fields: _likeness(fields, value)), value)
+
+    for choice in choices:
+        items = [item for item in get_args(choice) if item is not ...]
+        if not items or isinstance(value, dict) != hasattr(get_origin(choice), "keys"):
+            continue
+        if isinstance(value, dict):
+            return {key: renamed(items[-1], item) for key, item in value.items()}
+        return [renamed(items[index % len(items)], item) for index, item in enumerate(value)]
+    return value
+
+
+def _likeness(fields: list[_Field], value: dict[str, Any]) -> tuple[int, int]:
+    """How many of these fields the value has, and how many of them pydantic finds by itself."""
+    read = [any(path[0] in value for path in field.read_from) for field in fields]
+    written = [any(name in value for name in field.written_as) for field in fields]
+    return sum(map(any, zip(read, written, strict=True))), sum(read)
+
+
+def _renamed_fields(fields: list[_Field], value: dict[str, Any]) -> dict[str, Any]:
+    unread = value.keys() - {path[0] for field in fields for path in field.read_from}
+    result = dict(value)
+    for field in fields:
+        if path := next((path for path in field.read_from if path[0] in value), None):
+            if len(path) == 1:
+                result[path[0]] = renamed(field.kind, value[path[0]])
+        elif name := next((name for name in field.written_as if name in unread), None):
+            result.pop(name, None)
+            _put(result, min(field.read_from, key=len), renamed(field.kind, value[name]))
+    return result
+
+
+def _put(record: dict[str, Any], path: list[Any], item: Any) -> None:
+    if not all(isinstance(step, str) for step in path):
+        raise ValueError(f"the field at {path} was sent under its name: set validate_by_name in its model")
+
+    for step in path[:-1]:
+        record = record.setdefault(step, {})
+    record[path[-1]] = item

@@ -1,0 +1,55 @@
+"""Takes type annotations apart."""
+
+from __future__ import annotations
+
+import dataclasses
+import types
+import typing
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
+
+UNIONS = (Union, types.UnionType)
+
+
+def members(kind: Any) -> list[Any]:
+    """The types that a value of this one can have, without unions, aliases and annotations."""
+    origin = get_origin(kind)
+    if origin in UNIONS:
+        return [member for choice in get_args(kind) for member in members(choice)]
+    if origin is Annotated:
+        return members(get_args(kind)[0])
+    if origin is Literal:
+        return [type(choice) for choice in get_args(kind)]
+    for alias in ("__supertype__", "__value__"):
+        if not isinstance(kind, type) and hasattr(kind, alias):
+            return members(getattr(kind, alias))
+    return [kind]
+
+
+def has_rivals(kind: Any) -> bool:
+    return get_origin(kind) in UNIONS and sum(choice is not types.NoneType for choice in get_args(kind)) > 1
+
+
+def field_types(kind: Any) -> dict[str, Any]:
+    """Empty for a type without fields, and if their annotations name something that only a type checker sees."""
+    if not isinstance(kind, type):
+        return {}
+    if infos := getattr(kind, "__pydantic_fields__", None) or getattr(kind, "model_fields", None):
+        return {name: info.annotation for name, info in infos.items()}
+    if not (dataclasses.is_dataclass(kind) or issubclass(kind, dict | tuple)):
+        return {}
+
+    try:
+        return typing.get_type_hints(kind, localns={kind.__name__: kind})
+    except (NameError, AttributeError, TypeError, SyntaxError):
+        return {}
+
+
+def parts(kind: Any, *, within_classes: bool = True) -> list[Any]:
+    """This type and all that it is made of. A `TypedDict` or a named tuple counts as a collection, not as a class."""
+    found = [kind]
+    for part in found:
+        inner = [*get_args(part), *(getattr(part, alias, part) for alias in ("__supertype__", "__value__"))]
+        if within_classes or (isinstance(part, type) and issubclass(part, dict | tuple)):
+            inner += field_types(part).values()
+        found += [one for one in inner if one not in found]
+    return found
