@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use parking_lot::Mutex;
 use serde_json::json;
 use sinew_client::Client;
 use sinew_client::streams::{Attempt, JobError, Runner};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr};
-use tokio::sync::{Notify, mpsc};
-use tokio::time::timeout;
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::sleep;
 
 use super::session::configured;
 use crate::cli::Work;
@@ -96,21 +95,22 @@ impl Exec {
         })?;
         let group = Group::of(&child);
 
-        let tail = Arc::new(Mutex::new(Vec::new()));
         let stderr = child.stderr.take().ok_or("the command has no stderr")?;
-        let copying = tokio::spawn(copy_stderr(stderr, Arc::clone(&tail)));
+        let (running, ended) = oneshot::channel();
+        let copying = tokio::spawn(copy_stderr(stderr, ended));
         if let Some(mut stdin) = child.stdin.take() {
             let _need_not_read = stdin.write_all(job.payload()).await;
         }
 
         let status = child.wait().await?;
         group.ended();
-        let _left_open = timeout(STDERR_WAIT, copying).await;
+        drop(running);
+        let tail = copying.await.unwrap_or_default();
         if status.success() {
             return Ok(());
         }
 
-        let stderr = String::from_utf8_lossy(&tail.lock()).trim().to_owned();
+        let stderr = String::from_utf8_lossy(&tail).trim().to_owned();
         Err(Exited { status, stderr }.into())
     }
 
@@ -147,20 +147,39 @@ impl Exec {
     }
 }
 
-/// Passes the command's stderr on, and keeps its last bytes.
-async fn copy_stderr(mut from: ChildStderr, tail: Arc<Mutex<Vec<u8>>>) {
+/// Passes the command's stderr on, and returns its last bytes.
+async fn copy_stderr(mut from: ChildStderr, command_ended: oneshot::Receiver<()>) -> Vec<u8> {
+    let mut left_open = pin!(async {
+        let _dropped = command_ended.await;
+        sleep(STDERR_WAIT).await;
+    });
+
     let mut to = tokio::io::stderr();
+    let mut tail = Vec::new();
     let mut part = Vec::with_capacity(8 << 10);
-    while let Ok(1..) = from.read_buf(&mut part).await {
-        {
-            let mut tail = tail.lock();
-            tail.extend_from_slice(&part);
-            let excess = tail.len().saturating_sub(MAX_STDERR);
-            tail.drain(..excess);
-        }
+    loop {
+        let read = tokio::select! {
+            read = from.read_buf(&mut part) => read,
+            () = &mut left_open => break,
+        };
+        let Ok(1..) = read else { return tail };
+
+        tail.extend_from_slice(&part);
+        tail.drain(..tail.len().saturating_sub(MAX_STDERR));
 
         let _nobody_reads = to.write_all(&part).await;
+        let _nobody_reads = to.flush().await;
         part.clear();
     }
-    let _nobody_reads = to.flush().await;
+
+    if let Err(error) = keep_copying(from) {
+        tracing::warn!(%error, "a process that a job has left behind loses its stderr");
+    }
+    tail
+}
+
+/// Gives the pipe a reader that outlives the worker. Without one, a job's background process dies of SIGPIPE.
+fn keep_copying(from: ChildStderr) -> io::Result<()> {
+    let from: Stdio = from.try_into()?;
+    shell("exec cat").stdin(from).stdout(io::stderr()).spawn().map(drop)
 }

@@ -7,7 +7,7 @@ use axum::http::HeaderValue;
 use super::error::HttpError;
 use super::message::read_body;
 use super::parameters::Parameters;
-use super::routes::Action;
+use super::routes::{Action, StoreAction};
 use crate::context::Context;
 
 pub(super) struct Asked {
@@ -32,11 +32,28 @@ impl Asked {
             return Ok(());
         }
 
+        let body = read_body(std::mem::take(self.request.body_mut()), context).await?;
+        // Workers send their results along, which say nothing to the node.
+        if matches!(action, Action::Store(StoreAction::Acknowledge))
+            && !self.parameters.are_named_in(&body)
+            && !names_an_outcome(&body)
+        {
+            return Ok(());
+        }
+
         // A ticket allows one URL, with its parameters.
         self.parameters.refuse(&["ticket"], "it does not go with a body")?;
-        let body = read_body(std::mem::take(self.request.body_mut()), context).await?;
         self.parameters.add_from_body(&body)
     }
+}
+
+/// Whether the body asks to keep a job in any spelling, such as a bare `retry`, a multipart form or broken JSON.
+fn names_an_outcome(body: &[u8]) -> bool {
+    let keeps_job = |word: &[u8]| matches!(word, b"retry" | b"progress" | b"dead");
+    let words = || body.split(|byte| !byte.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+
+    let is_bare = words().nth(1).is_none() && words().any(keeps_job);
+    is_bare || words().zip(words().skip(1)).any(|(name, value)| name == b"as" && keeps_job(value))
 }
 
 /// A URL cannot contain `>`, so `**` stands for it.

@@ -69,6 +69,16 @@ impl Parameters {
         fields.into_iter().flatten().try_for_each(|(name, value)| self.add(&name, value))
     }
 
+    pub(super) fn are_named_in(&self, body: &[u8]) -> bool {
+        // Its fields may be too many to list.
+        if let Ok(Value::Object(object)) = serde_json::from_slice(body) {
+            return self.known.iter().any(|name| object.get(*name).is_some_and(|value| !value.is_null()));
+        }
+
+        let fields = fields_of(body.trim_ascii()).ok().flatten().unwrap_or_default();
+        fields.iter().any(|(name, _)| self.known.contains(&name.as_str()))
+    }
+
     fn add(&mut self, typed: &str, value: String) -> Result<(), HttpError> {
         // jQuery adds it to defeat caches.
         if typed == "_" {

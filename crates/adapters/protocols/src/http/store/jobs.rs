@@ -135,7 +135,7 @@ pub(super) async fn acknowledge(
         return Err(HttpError::bad_request("this is not the receipt of a job"));
     };
 
-    // A body that is not understood may report a failure, and the default would delete the job.
+    // The outcome is in a spelling that is not understood, and the default would delete the job.
     let seems_to_name_one = parameters.has_other_body || parameters.all("as").next().is_some();
     if seems_to_name_one && parameters.text("as").is_none() {
         info!(stream, consumer = name, seq, "refused an acknowledgement that names no outcome");
