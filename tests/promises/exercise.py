@@ -28,15 +28,16 @@ def schedule(options: argparse.Namespace) -> Iterator[str]:
             break
         yield name
 
-    yield "rest"
+    if not options.ordinary:
+        yield "rest"
 
 
-def happen(name: str, cluster: Cluster, load: Load, chance: random.Random) -> None:
+def happen(folder: str, name: str, cluster: Cluster, load: Load, chance: random.Random) -> None:
     event = Event(name, now())
     cluster.history.events.append(event)
     say(f"{event.began:6.1f} s  {name}")
 
-    parts.load("events", name).happen(cluster, chance)
+    parts.load(folder, name).happen(cluster, chance)
     event.ended = now()
 
     cluster.settle()
@@ -55,22 +56,22 @@ def noting_failure(history: History) -> Iterator[None]:
 
 
 def exercise(run: Run, options: argparse.Namespace) -> History:
-    history = History()
-    on_images = any(getattr(parts.load("events", name), "NEEDS_IMAGES", False) for name in options.events)
+    history = History(is_ordinary=options.ordinary)
+    on_images = any(getattr(parts.load(options.folder, name), "NEEDS_IMAGES", False) for name in options.events)
     cluster = Cluster(run, history, options, on_images)
-    load = Load(cluster, options.clients, options.rate)
 
     with noting_failure(history):
         cluster.create()
     if history.failures:
         return history
 
+    load = Load(cluster, options.clients, options.rate)
     with noting_failure(history):
         load.start()
         for number, name in enumerate(schedule(options)):
             time.sleep(CALM_SECS)
             # A generator for each event, so that the course of one does not change the choices of the next.
-            happen(name, cluster, load, random.Random(f"{options.seed}/{number}"))
+            happen(options.folder, name, cluster, load, random.Random(f"{options.seed}/{number}"))
 
     with noting_failure(history):
         cluster.repair()

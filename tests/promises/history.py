@@ -10,6 +10,7 @@ START = time.monotonic()
 
 # "taken": the node has read a message that the protocol does not acknowledge. "refused": the client was told that it is not stored.
 Outcome = Literal["acknowledged", "taken", "refused", "unknown"]
+Operation = Literal["write", "read", "call", "job", "lock"]
 
 
 def now() -> float:
@@ -83,6 +84,8 @@ class Reading:
     publishers: list[str]
     once_in_order: bool
     messages: list[Stored] = field(default_factory=list)
+    # By sequence number: when it first came.
+    arrivals: dict[int, float] = field(default_factory=dict)
 
 
 @dataclass
@@ -177,6 +180,8 @@ class Error(NamedTuple):
     client: str
     text: str
     at: float
+    # What has failed for the program. None for a reconnect, or a pull that found nothing.
+    operation: Operation | None = None
 
 
 @dataclass
@@ -190,8 +195,6 @@ class Life:
     # With its identity, so that its next life has another id.
     destroyed: bool = False
     id: str = ""
-    # Until then a new node that was cut off from its start knew no streams, and took all topics for live ones.
-    stranger_until: float = 0
 
 
 @dataclass
@@ -208,6 +211,8 @@ class Event:
 class History:
     # Only for finding a moment in the nodes' logs.
     unix_start: float = field(default_factory=lambda: time.time() - now())
+    is_ordinary: bool = False
+    # Those before 0.1.3, which promise less.
     old_nodes: list[str] = field(default_factory=list)
     lives: list[Life] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)
@@ -240,14 +245,8 @@ class History:
         return collections.Counter((message.publisher, message.number) for message in self.stream)
 
     def missing(self, outcome: Outcome) -> list[Write]:
-        """Without the messages that the manual lets a stranger take for live ones."""
         copies = self.copies()
-        unstored = [write for write in self.writes if write.outcome == outcome and not copies[write.key]]
-        return [write for write in unstored if not self.went_to_stranger(write)]
-
-    def went_to_stranger(self, write: Write) -> bool:
-        lives = [life for life in self.lives if life.node == write.node]
-        return write.seq is None and any(life.began < write.answered and write.sent < life.stranger_until for life in lives)
+        return [write for write in self.writes if write.outcome == outcome and not copies[write.key]]
 
     def event_at(self, at: float) -> Event | None:
         """An event also hits the messages that are on their way when it begins."""

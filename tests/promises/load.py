@@ -14,15 +14,20 @@ from .rig.host import PATIENCE_SECS
 
 class Load:
     def __init__(self, cluster: Cluster, names: list[str], rate: float) -> None:
+        is_ordinary = cluster.history.is_ordinary
+        names = [name for name in names if getattr(parts.load("clients", name).CLIENT, "on_ordinary_days" if is_ordinary else "under_faults")]
         sources = {parts.load("clients", name).CLIENT.source for name in names} - {""}
 
         self.clients: list[Client] = []
         for name in sorted({*names, *sources}):
             kind: type[Client] = parts.load("clients", name).CLIENT
             if not (kind.needs_new_nodes and cluster.history.old_nodes):
-                self.clients += [kind(name, cluster, host, rate) for host in cluster.hosts[: kind.most]]
+                self.clients += [kind(name, cluster, host, rate) for host in cluster.everyone[: kind.most]]
 
     def start(self) -> None:
+        if not self.clients:
+            raise Failed("none of these clients takes part in such a run")
+
         for client in self.clients:
             client.thread.start()
 

@@ -58,7 +58,7 @@ def main() -> int:
         return run_isolated()
 
     allow_many_files()
-    say(f"seed {options.seed}")
+    say(f"seed {options.seed}" if options.fleet else f"seed {options.seed}, set-up {options.setup}")
     with Run() as run:
         if options.extension:
             use_extension(options.extension, run.scratch / "python")

@@ -10,6 +10,7 @@ from suite.report import program
 
 from . import parts
 from .fleet.events import EVENTS as FLEET_EVENTS
+from .setups import WORDS, Setup
 
 ABOUT = "Checks Sinew's promises on real nodes under faults. Exits with 1 if one is broken. Needs root."
 
@@ -24,20 +25,27 @@ def some_of(known: list[str]) -> Callable[[str], list[str]]:
 
 
 def is_possible(name: str, options: argparse.Namespace) -> bool:
-    event = parts.load("events", name)
+    event = parts.load(options.folder, name)
+    if getattr(event, "NEEDS_LOGINS", False) and not options.setup.logins:
+        return False
     return options.nodes >= getattr(event, "LEAST_NODES", 1) and not (options.old and getattr(event, "NEEDS_NEW_NODES", False))
 
 
 def parse() -> argparse.Namespace:
     events = parts.names("events")
     clients = parts.names("clients")
+    days = parts.names("days")
+    choices = ", ".join(map(" or ".join, WORDS))
 
     parser = argparse.ArgumentParser(description=ABOUT)
     parser.add_argument("--sinew", type=program, required=True, metavar="BINARY", help="the binary to check")
     parser.add_argument("--extension", type=pathlib.Path, metavar="LIBRARY", help="cargo's libsinew_python.so (default: the installed package)")
-    parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="picks the events and their victims (default: a new one)")
+    parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="picks the set-up, the events and their victims (default: a new one)")
+    parser.add_argument("--setup", type=some_of([word for pair in WORDS for word in pair]), default=[], help=f"overrides the seed's choices of {choices}")
     parser.add_argument("--seconds", type=float, default=180, help="no further event begins after this time (default 180)")
-    parser.add_argument("--events", type=some_of([*events, *FLEET_EVENTS]), help=f"only these, and each at least once; comma separated, of {', '.join(events)}")
+    parser.add_argument("--events", type=some_of([*events, *days, *FLEET_EVENTS]), help=f"only these, each at least once; comma separated, of {', '.join(events)}")
+    parser.add_argument("--ordinary", action="store_true", help=f"no faults, and nothing may fail, with the events {', '.join(days)}")
+    parser.add_argument("--tokens", type=int, metavar="SECS", help="with --ordinary: the SDK's clients log in with tokens that last this long")
     parser.add_argument("--fleet", action="store_true", help=f"check a leaf and its hub instead, with the events {', '.join(FLEET_EVENTS)}")
     parser.add_argument("--clients", type=some_of(clients), default=clients, help=f"only these; comma separated, of {', '.join(clients)}")
     parser.add_argument("--nodes", type=int, choices=[1, 3, 5], default=3, help="each has a replica (default 3)")
@@ -48,9 +56,16 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--keep", action="store_true", help="keep the logs, files and history of a run that passes, too")
     options = parser.parse_args()
 
-    possible = list(FLEET_EVENTS) if options.fleet else [name for name in events if is_possible(name, options)]
+    options.setup = Setup.pick(options.seed, options.setup + ["logins"] * bool(options.tokens))
+    options.folder = "days" if options.ordinary else "events"
+
+    possible = list(FLEET_EVENTS) if options.fleet else [name for name in parts.names(options.folder) if is_possible(name, options)]
     if impossible := set(options.events or []) - set(possible):
-        parser.error(f"the event {min(impossible)} needs more nodes, only new ones, or the other choice of --fleet")
+        parser.error(f"the event {min(impossible)} needs more nodes, only new ones, logins, or another choice of --fleet and --ordinary")
+    if options.ordinary and (options.fleet or options.old or options.nodes != 3):
+        parser.error("--ordinary needs three new nodes")
+    if options.tokens is not None and (options.tokens < 4 or not options.ordinary):
+        parser.error("--tokens needs --ordinary, and at least 4 seconds")
     if options.fleet and options.old:
         parser.error("--fleet needs new nodes at both ends")
     if options.rate <= 0:

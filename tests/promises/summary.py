@@ -4,8 +4,10 @@ import collections
 import math
 import time
 from collections.abc import Sequence
+from typing import get_args
 
-from .history import History, Violation, Write
+from .checks import ordinary
+from .history import History, Operation, Violation, Write
 
 
 def table(rows: Sequence[Sequence[object]]) -> str:
@@ -63,7 +65,16 @@ def job_queues(history: History) -> str:
     return table(rows)
 
 
-def verdict(history: History, violations: list[Violation]) -> str:
+def ordinary_days(history: History) -> str:
+    failures = list(ordinary.failures(history))
+    counts = collections.Counter(operation for operation, _ in failures)
+    rows = [[operation, counts[operation], "yes" if operation in ordinary.ENFORCED else "no"] for operation in get_args(Operation)]
+
+    unenforced = [violation for operation, violation in failures if operation not in ordinary.ENFORCED]
+    return "\n".join([table([["operation", "failures", "enforced"], *rows]), *(f"not enforced, {line}" for line in grouped(history, unenforced))])
+
+
+def grouped(history: History, violations: list[Violation]) -> list[str]:
     groups: dict[tuple[str, str, str], list[Violation]] = collections.defaultdict(list)
     for violation in sorted(violations, key=lambda violation: violation.at):
         event = history.event_at(violation.at)
@@ -76,8 +87,12 @@ def verdict(history: History, violations: list[Violation]) -> str:
         clock = time.strftime("%H:%M:%SZ", time.gmtime(history.unix_start + first.at))
         lines.append(f"during {during}: {kind}: {what} ({len(group)} x, first at {first.at:.1f} s, {clock}: {first.who} {first.example})")
 
+    return lines
+
+
+def verdict(history: History, violations: list[Violation]) -> str:
     result = f"FAILED: {len(violations)} violations" if violations else "PASSED: no violation"
-    return "\n".join([*lines, f"{result} in {len(history.events)} events"])
+    return "\n".join([*grouped(history, violations), f"{result} in {len(history.events)} events"])
 
 
 def text(history: History, violations: list[Violation]) -> str:
@@ -87,4 +102,6 @@ def text(history: History, violations: list[Violation]) -> str:
         tables.append(table([["copy", "owed", "found", "missed"], *rows]))
     if history.jobs.pushed:
         tables.append(job_queues(history))
+    if history.is_ordinary:
+        tables.append(ordinary_days(history))
     return "\n" + "\n\n".join([*tables, verdict(history, violations)])

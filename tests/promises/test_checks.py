@@ -2,8 +2,9 @@
 
 import unittest
 
-from .checks import judge
+from .checks import judge, ordinary
 from .history import Call, Comparison, Error, Event, Execution, Grant, Health, History, Job, KeyOperation, Life, Notice, Reading, Stored, Subscription, Write
+from .setups import Setup
 
 
 def history_with(*stored: int) -> History:
@@ -77,13 +78,26 @@ class Checks(unittest.TestCase):
         history.events = [Event("kill", 10, 12, 13)]
         self.expect(history)
 
-    def test_a_new_node_may_lose_only_until_it_has_met_the_others(self) -> None:
-        history = history_with(0, 2)
-        history.lives[0].stranger_until = 10.5
-        self.expect(history, "acknowledged, but not stored")
+    def test_sixteen_seeds_have_all_setups(self) -> None:
+        self.assertEqual(len({Setup.pick(seed, []) for seed in range(100, 116)}), 16)
+        self.assertEqual(str(Setup.pick(3, ["open", "no-ids"])), "made-by-nats,open,no-gateway,no-ids")
 
-        history.lives[0].stranger_until = 11.5
+    def test_ordinary_days_forbid_what_faults_allow(self) -> None:
+        history = history_with(0, 1, 2)
+        history.events = [Event("restart", 1, 40, 41)]
+        history.errors = [Error("p", "reconnecting", 5), Error("p", "timed out", 6, "write")]
+        history.readings["r"] = Reading(["p"], True, history.stream, {1: 11, 2: 12, 3: 30})
+        history.writes.append(Write("q", 0, 20, "n1", 21, "taken"))
         self.expect(history)
+
+        history.is_ordinary = True
+        self.expect(history, "a write has failed", "a message came over 15 s late", "taken by a node that did not crash, but not stored")
+
+    def test_ordinary_days_count_repeated_and_buried_jobs(self) -> None:
+        history = History()
+        history.jobs.pushed = [Job("q", 1, None, 1), Job("q", 2, None, 1, buried=9)]
+        history.jobs.executions = [Execution("q", 1, 2, 3), Execution("q", 1, 4, 5)]
+        self.assertEqual([found.what for _, found in ordinary.failures(history)], ["a job ran again", "a job became a dead letter"])
 
     def test_disorder(self) -> None:
         self.expect(history_with(0, 2, 1), "stored after a later message")
@@ -165,7 +179,7 @@ class Checks(unittest.TestCase):
     def test_drops(self) -> None:
         history = history_with(0, 2)
         history.writes[1].outcome = "taken"
-        history.events = [Event("partition", 10, 30, 32)]
+        history.events = [Event("full-disk", 10, 30, 32)]
         history.health = [Health("n1", 15, 16, True), Health("n1", 80, 81, True)]
         self.expect(history)
 

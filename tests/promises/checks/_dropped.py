@@ -7,6 +7,10 @@ from ..history import History, Write
 
 def dropped(history: History) -> Iterator[Write]:
     """Leaves out the last messages before a crash, which may still have been in the node's queue."""
+    if history.is_ordinary:
+        yield from history.missing("taken")
+        return
+
     copies = history.copies()
     last_stored: dict[tuple[str, float], int] = {}
     for write in history.writes:

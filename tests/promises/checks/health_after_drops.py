@@ -12,6 +12,9 @@ SLACK_SECS = 3
 
 
 def check(history: History) -> Iterator[Violation]:
+    if not history.health:
+        return
+
     for write in dropped(history):
         life = history.life_at(write.node, write.answered)
         event = history.event_at(write.answered)

@@ -8,9 +8,10 @@ import traceback
 from collections.abc import Iterator
 from typing import Literal
 
-from ..history import Error, Notice, Outcome, Reading, Stored, Subscription, Violation, Write, now
+from ..history import Error, Notice, Operation, Outcome, Reading, Stored, Subscription, Violation, Write, now
 from ..rig.cluster import STREAM, Cluster
-from ..rig.host import Host
+from ..rig.host import PORTS, Host
+from ..rig.network import BRIDGE_IP
 
 # Short, so that faults cause refusals and unknown outcomes.
 DEADLINE_SECS = 2
@@ -24,6 +25,13 @@ class Client(abc.ABC):
     is_stored = True
     # Whether it moves to another node when its own fails.
     roams = False
+    # The runs in which it takes part. On ordinary days it has all addresses, or that of the balancer.
+    under_faults = True
+    on_ordinary_days = True
+    # The default of its library, which it has on ordinary days.
+    usual_deadline = 10
+    # What fails for the program when `work` ends with a transient error.
+    interrupted: Operation | None = None
     # Whether it is left out of a run with nodes of an earlier release.
     needs_new_nodes = False
     # The most clients of this kind.
@@ -37,7 +45,11 @@ class Client(abc.ABC):
         self.cluster = cluster
         self.history = cluster.history
         self.host = host
-        self.hosts = [host, *cluster.without(host)] if self.roams else [host]
+        self.stays = not (self.roams or self.history.is_ordinary)
+        self.hosts = [host] if self.stays else [host, *cluster.others(host)]
+        # For a client that takes only one address.
+        self.ip = BRIDGE_IP if self.history.is_ordinary else host.ip
+        self.deadline = self.usual_deadline if self.history.is_ordinary else DEADLINE_SECS
         self.rate = rate
 
         self.progressed = 0.0
@@ -62,10 +74,13 @@ class Client(abc.ABC):
             try:
                 self.work()
             except self.transient as error:
-                self.note(error)
+                self.note(error, self.interrupted)
             except Exception:
                 self.history.failures.append(Violation(self.name, "the client has failed", now(), traceback.format_exc()))
                 return
+
+    def url(self, scheme: str) -> str:
+        return f"{scheme}://{self.ip}:{PORTS[scheme]}"
 
     def topic_of(self, publisher: str) -> str:
         return f"{STREAM if self.is_stored else 'live'}.{publisher}"
@@ -78,23 +93,33 @@ class Client(abc.ABC):
         self.progressed = began
         self.history.successes[self.name] += 1
 
-    def note(self, error: Exception | str) -> None:
+    def note(self, error: Exception | str, operation: Operation | None = None) -> None:
         text = error if isinstance(error, str) else f"{type(error).__name__}: {error}"
-        self.history.errors.append(Error(self.name, text, now()))
+        self.history.errors.append(Error(self.name, text, now(), operation))
 
 
 class Publisher(Client):
     """Publishes numbered messages on a topic of its own."""
+
+    unanswered: Write | None = None
 
     def prepare(self) -> None:
         self.topic = self.topic_of(self.name)
         self.numbers = itertools.count()
 
     def begin(self) -> Write:
-        write = Write(self.name, next(self.numbers), now(), None if self.roams else self.host.name)
+        write = Write(self.name, next(self.numbers), now(), self.host.name if self.stays else None)
         writes = self.history.writes if self.is_stored else self.history.live_writes
         writes.append(write)
         return write
+
+    def begin_or_repeat(self) -> Write:
+        """For a publisher that repeats each message until it is answered, with an id if the set-up has ids."""
+        if self.unanswered:
+            self.unanswered.sends += self.cluster.setup.no_ids
+        else:
+            self.unanswered = self.begin()
+        return self.unanswered
 
     def writes(self) -> Iterator[Write]:
         """For a publisher with one message in flight. The first comes at once, to meet a node that has just started."""
@@ -108,6 +133,7 @@ class Publisher(Client):
             self.stopping.wait(self.pause())
 
     def answer(self, write: Write, outcome: Outcome, seq: int | None = None) -> None:
+        self.unanswered = None
         write.answered = now()
         write.outcome = outcome
         write.seq = seq
@@ -120,9 +146,10 @@ class Subscriber(Client):
 
     # It never sends a message twice.
     source = "http"
+    on_ordinary_days = False
 
     def prepare(self) -> None:
-        neighbour = [*self.cluster.without(self.host), self.host][0]
+        neighbour = [*self.cluster.others(self.host), self.host][0]
         self.subscription = Subscription(f"{self.source}.{neighbour.name}")
         self.history.subscriptions[self.name] = self.subscription
         self.topic = self.topic_of(self.subscription.publisher)
@@ -146,14 +173,16 @@ class Reader(Client):
     roams = True
     most: int | None = 1
     once_in_order = False
+    interrupted = "read"
 
     def prepare(self) -> None:
         self.topics = f"{STREAM}.{self.source}.*"
-        publishers = [f"{self.source}.{host.name}" for host in self.cluster.hosts]
+        publishers = [f"{self.source}.{host.name}" for host in self.cluster.everyone]
         self.reading = self.history.readings.setdefault(self.kind, Reading(publishers, self.once_in_order))
 
     def receive(self, seq: int, payload: bytes) -> None:
         self.reading.messages.append(Stored.of(seq, payload.decode()))
+        self.reading.arrivals.setdefault(seq, now())
         self.succeed(now())
 
     def has_caught_up(self) -> bool:

@@ -1,10 +1,11 @@
 """A worker process of `python-jobs`. It prints what it does as lines of JSON, with times by the monotonic clock.
 
-Arguments: the servers, the handlers for each queue, and the options of each queue as JSON.
+Arguments: the servers, the handlers for each queue, and as JSON the options of each queue and of the client.
 """
 
 import asyncio
 import json
+import signal
 import sys
 import time
 from typing import Any
@@ -16,7 +17,7 @@ def tell(*fields: object) -> None:
     print(json.dumps([time.monotonic(), *fields]), flush=True)
 
 
-async def work(client: sinew.Client, queue: str, options: dict[str, Any]) -> None:
+async def work(client: sinew.Client, queue: str, options: dict[str, Any]) -> sinew.Runner:
     async def handle(seconds: float, job: sinew.Attempt) -> None:
         tell("began", queue, job.seq)
         await asyncio.sleep(seconds)
@@ -24,7 +25,7 @@ async def work(client: sinew.Client, queue: str, options: dict[str, Any]) -> Non
 
     runner = await client.queue(queue).runner(handle, **options)
     tell("ready")
-    await runner.wait_closed()
+    return runner
 
 
 async def report_disconnects(events: sinew.Feed[sinew.ConnectionEvent]) -> None:
@@ -33,10 +34,19 @@ async def report_disconnects(events: sinew.Feed[sinew.ConnectionEvent]) -> None:
             tell("disconnected")
 
 
-async def main(servers: str, handlers: str, queues: str) -> None:
-    client = await sinew.connect(servers, wait=True, stream_timeout=90, max_reconnect_delay=0.5)
-    runners = [work(client, queue, {**options, "concurrency": int(handlers)}) for queue, options in json.loads(queues).items()]
-    await asyncio.gather(report_disconnects(client.events()), *runners)
+async def main(servers: str, handlers: str, queues: str, connecting: str) -> None:
+    client = await sinew.connect(servers, **json.loads(connecting))
+    reporting = asyncio.create_task(report_disconnects(client.events()))
+    runners = [await work(client, queue, {**options, "concurrency": int(handlers)}) for queue, options in json.loads(queues).items()]
+
+    def stop() -> None:
+        for runner in runners:
+            runner.stop()
+
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop)
+    await asyncio.gather(*(runner.wait_closed() for runner in runners))
+    reporting.cancel()
+    await client.close()
 
 
 if __name__ == "__main__":

@@ -14,7 +14,9 @@ QUOTA_EXCEEDED = 0x97
 
 
 def make(client: Client, version: MQTTProtocolVersion, clean_session: bool | None = None) -> paho.Client:
-    return paho.Client(CallbackAPIVersion.VERSION2, client.name, clean_session, protocol=version)
+    mqtt = paho.Client(CallbackAPIVersion.VERSION2, client.name, clean_session, protocol=version)
+    mqtt.username_pw_set(client.cluster.login.user, client.cluster.login.password)
+    return mqtt
 
 
 def turn(mqtt: paho.Client, secs: float = 1) -> None:
@@ -23,7 +25,7 @@ def turn(mqtt: paho.Client, secs: float = 1) -> None:
 
 
 def connect(client: Client, mqtt: paho.Client) -> None:
-    mqtt.connect(client.host.ip, keepalive=KEEP_ALIVE_SECS)
+    mqtt.connect(client.ip, keepalive=KEEP_ALIVE_SECS)
     while not mqtt.is_connected():
         turn(mqtt)
 
@@ -57,7 +59,7 @@ class Device(Publisher):
     def answered(self, packet: int, reason: ReasonCode) -> None:
         write = self.in_flight.pop(packet)
         if reason.is_failure:
-            self.note(str(reason))
+            self.note(str(reason), "write")
             # A refusal says nothing about an earlier attempt.
             self.answer(write, "refused" if reason.value == QUOTA_EXCEEDED and write.sends == 1 else "unknown")
         else:

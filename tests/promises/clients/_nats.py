@@ -7,6 +7,7 @@ import contextlib
 import nats
 from nats.aio.client import Client as Connection
 
+from ..history import Write
 from . import RETRY_SECS, Client
 
 TRANSIENT = (nats.errors.Error, OSError)
@@ -16,6 +17,7 @@ class NatsClient(Client):
     """The library reconnects those that roam. The others start anew, so that they know where a connection has ended."""
 
     transient = TRANSIENT
+    usual_deadline = 5
 
     @abc.abstractmethod
     async def use(self, connection: Connection) -> None: ...
@@ -28,7 +30,9 @@ class NatsClient(Client):
             self.note(error)
 
         connection = await nats.connect(
-            [host.url("nats") for host in self.hosts],
+            [host.url("nats") for host in self.hosts] if self.roams else self.url("nats"),
+            user=self.cluster.login.user,
+            password=self.cluster.login.password,
             dont_randomize=True,
             allow_reconnect=self.roams,
             max_reconnect_attempts=-1,
@@ -40,6 +44,9 @@ class NatsClient(Client):
         finally:
             with contextlib.suppress(*TRANSIENT):
                 await connection.close()
+
+    def id_of(self, write: Write) -> dict[str, str] | None:
+        return None if self.cluster.setup.no_ids else {"Nats-Msg-Id": write.payload}
 
     def goes_on(self, connection: Connection) -> bool:
         return not self.stopping.is_set() and not connection.is_closed

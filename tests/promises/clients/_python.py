@@ -4,11 +4,12 @@ import abc
 import asyncio
 import contextlib
 import logging
+from typing import Any
 
 import sinew
 
 from ..rig.host import PATIENCE_SECS
-from . import DEADLINE_SECS, Client
+from . import Client
 
 # Lost connections are expected here, and the history has what follows from them.
 logging.getLogger("sinew").setLevel(logging.CRITICAL)
@@ -23,10 +24,19 @@ class SdkClient(Client):
     def work(self) -> None:
         asyncio.run(self.connect_and_use())
 
+    def servers(self) -> list[str]:
+        return [host.server for host in self.hosts]
+
+    def options(self, deadline: float) -> dict[str, Any]:
+        """On ordinary days the defaults must do."""
+        tuned = {} if self.history.is_ordinary else {"stream_timeout": deadline, "max_reconnect_delay": 0.5}
+        return {"wait": True, **tuned, **self.cluster.login.sdk}
+
+    async def connect(self) -> sinew.Client:
+        return await sinew.connect(self.servers(), name=self.name, **self.options(PATIENCE_SECS if self.source else self.deadline))
+
     async def connect_and_use(self) -> None:
-        servers = [host.server for host in self.hosts]
-        deadline = PATIENCE_SECS if self.source else DEADLINE_SECS
-        client = await sinew.connect(servers, name=self.name, wait=True, stream_timeout=deadline, max_reconnect_delay=0.5)
+        client = await self.connect()
 
         # A publisher ends after its last answer, but a reader would wait for ever.
         task = asyncio.create_task(self.use(client))

@@ -1,6 +1,6 @@
 """`sinew pub --level acked`, with a process for each message."""
 
-from . import DEADLINE_SECS, Publisher
+from . import Publisher
 
 
 class Command(Publisher):
@@ -9,12 +9,13 @@ class Command(Publisher):
         return 2 * super().pause()
 
     def work(self) -> None:
+        flags = [*self.host.login, *(f"--server={host.server}" for host in self.hosts), "--json", f"--timeout={self.deadline}s"]
         for write in self.writes():
-            done = self.host.sinew("pub", self.topic, write.payload, "--level=acked", f"--timeout={DEADLINE_SECS}s")
+            done = self.host.execute(self.host.binary, "pub", self.topic, write.payload, "--level=acked", *flags)
             if done.returncode == 0:
                 self.answer(write, "acknowledged")
             else:
-                self.note(f"exit code {done.returncode}: {done.stdout}{done.stderr}")
+                self.note(f"exit code {done.returncode}: {done.stdout}{done.stderr}", "write")
 
 
 CLIENT = Command

@@ -1,23 +1,21 @@
-"""`POST /pub` at level acked, repeated with the same id until the status is 200."""
+"""`POST /pub` at level acked, repeated until the status is 200. It has an id if the set-up has ids."""
 
-from ..history import Write
-from . import DEADLINE_SECS, Publisher, _http
+from . import Publisher, _http
 
 
 class PostWithId(Publisher):
     transient = _http.TRANSIENT
-    unanswered: Write | None = None
+    interrupted = "write"
 
     def work(self) -> None:
         with _http.connect(self) as connection:
             while not self.stopping.wait(self.pause()):
-                write = self.unanswered or self.begin()
-                self.unanswered = write
+                write = self.begin_or_repeat()
+                named = "" if self.cluster.setup.no_ids else f"&id={self.name}-{write.number}"
 
-                path = f"/pub/{self.topic}?level=acked&id={self.name}-{write.number}&timeout={DEADLINE_SECS}s"
-                if _http.post(self, connection, path, write.payload):
+                path = f"/pub/{self.topic}?level=acked{named}&timeout={self.deadline}s"
+                if _http.ask(self, connection, "POST", path, write.payload):
                     self.answer(write, "acknowledged")
-                    self.unanswered = None
 
 
 CLIENT = PostWithId

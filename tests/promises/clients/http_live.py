@@ -5,6 +5,7 @@ from .http import Post
 
 class LivePost(Post):
     is_stored = False
+    on_ordinary_days = False
 
 
 CLIENT = LivePost

@@ -11,7 +11,7 @@ class Get(Subscriber):
     def work(self) -> None:
         with _http.connect(self) as connection:
             # The heartbeat lets this thread see that it is to stop.
-            connection.request("GET", f"/sub/{self.topic}?heartbeat=2s", headers={"Accept": "text/event-stream"})
+            connection.request("GET", f"/sub/{self.topic}?heartbeat=2s", headers={"Accept": "text/event-stream", **_http.login(self)})
             response = connection.getresponse()
             self.notice("gap")
 

@@ -14,6 +14,7 @@ from ._nats import NatsClient
 class Ordered(NatsClient, Reader):
     source = "jetstream"
     roams = False
+    on_ordinary_days = False
     most = None
     once_in_order = True
 

@@ -5,13 +5,12 @@ import asyncio
 from nats.aio.client import Client as Connection
 
 from ..rig.cluster import STREAM
-from . import DEADLINE_SECS
 from ._consumer import Consumer
 
 
 class Push(Consumer):
     async def use(self, connection: Connection) -> None:
-        jetstream = connection.jetstream(timeout=DEADLINE_SECS)
+        jetstream = connection.jetstream(timeout=self.deadline)
         await self.create(jetstream, push_to="pushed")
         await jetstream.subscribe(self.topics, stream=STREAM, durable=self.kind, cb=self.handle, manual_ack=True)
 

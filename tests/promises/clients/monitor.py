@@ -7,6 +7,8 @@ PAUSE_SECS = 2.5
 
 
 class Monitor(Client):
+    on_ordinary_days = False
+
     def work(self) -> None:
         health = self.host.check()
         self.history.health.append(health)

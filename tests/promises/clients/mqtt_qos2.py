@@ -9,6 +9,7 @@ from ._mqtt import Device
 class ExactlyOnce(Device):
     qos = 2
     clean_session = False
+    on_ordinary_days = False
 
     def prepare(self) -> None:
         super().prepare()

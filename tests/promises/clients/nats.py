@@ -4,7 +4,7 @@ import asyncio
 
 from nats.aio.client import Client as Connection
 
-from . import DEADLINE_SECS, Publisher
+from . import Publisher
 from ._nats import NatsClient
 
 
@@ -13,11 +13,12 @@ class Core(NatsClient, Publisher):
         while self.goes_on(connection):
             write = self.begin()
             self.answer(write, "unknown")
-            await connection.publish(self.topic, write.payload.encode())
+            # An id sends a message another way through the node, where it must keep its place.
+            await connection.publish(self.topic, write.payload.encode(), headers=self.id_of(write) if write.number % 4 == 3 else None)
 
             # The library writes a PING at once, and so ahead of a message that still waits in its buffer.
-            await connection.flush(DEADLINE_SECS)
-            await connection.flush(DEADLINE_SECS)
+            await connection.flush(self.deadline)
+            await connection.flush(self.deadline)
             self.answer(write, "taken")
 
             await asyncio.sleep(self.pause())

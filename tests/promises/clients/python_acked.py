@@ -2,7 +2,7 @@
 
 import sinew
 
-from . import DEADLINE_SECS, Publisher
+from . import Publisher
 from ._python import SdkClient
 
 
@@ -10,11 +10,13 @@ class Acked(SdkClient, Publisher):
     async def use(self, client: sinew.Client) -> None:
         for write in self.writes():
             try:
-                report = await client.publish_acked(self.topic, write.payload, timeout=DEADLINE_SECS)
+                report = await client.publish_acked(self.topic, write.payload, timeout=self.deadline)
             except sinew.Error as error:
-                self.note(error)
+                self.note(error, "write")
             else:
                 self.answer(write, "acknowledged" if report.complete else "unknown")
+                if not report.complete:
+                    self.note(repr(report), "write")
 
 
 CLIENT = Acked

@@ -12,6 +12,8 @@ SERVICE = "where"
 
 
 class Calls(SdkClient, Client):
+    on_ordinary_days = False
+
     async def where(self, _: bytes) -> str:
         return self.host.name
 
@@ -22,7 +24,7 @@ class Calls(SdkClient, Client):
         answered = [answer.result for answer in answers if not answer.error]
         failed = [answer.node for answer in answers if answer.error]
         self.history.calls.append(Call(self.host.name, began, now(), answered, failed))
-        if len(set(answered)) == len(self.cluster.hosts):
+        if len(set(answered)) == len(self.cluster.everyone):
             self.succeed(began)
 
     async def use(self, client: sinew.Client) -> None:

@@ -13,7 +13,7 @@ class Durable(SdkClient, Publisher):
     roams = True
 
     def fail(self, write: Write, error: sinew.Error) -> None:
-        self.note(error)
+        self.note(error, "write")
         self.answer(write, "refused" if error.executed == "no" else "unknown")
 
     async def wait(self, write: Write, receipt: sinew.Receipt) -> None:

@@ -7,6 +7,7 @@ import pathlib
 import random
 import signal
 import sys
+import threading
 
 import sinew
 from suite.process import Failed, Process
@@ -68,19 +69,41 @@ class JobQueues(SdkClient, Client):
         self.jobs = self.history.jobs
         self.unfinished: list[Job] = []
         self.workers: dict[int, Worker] = {}
+        self.deployment = threading.Event()
+        self.cluster.deployments.append(self.deployment)
+        # Those that a deployment has told to stop.
+        self.leaving: list[Worker] = []
 
     def start_worker(self, number: int) -> None:
         first = self.hosts[number % len(self.hosts)]
-        servers = ",".join(host.server for host in [first, *self.cluster.without(first)])
+        servers = ",".join(host.server for host in [first, *self.cluster.others(first)])
         package = pathlib.Path(sinew.__file__).parents[1]
         script = pathlib.Path(__file__).with_name("_job_worker.py")
 
         # -P keeps the other clients' files from hiding modules such as `http`.
         command = ["env", f"PYTHONPATH={package}", sys.executable, "-P", script, servers, self.jobs.handlers, json.dumps(QUEUES)]
+        command.append(json.dumps(self.options(PATIENCE_SECS)))
         self.cluster.workers[number] = self.cluster.run.start(command)
         self.workers[number] = Worker(self.cluster.workers[number], self.jobs)
 
+    def deploy(self) -> None:
+        """Takes the next step, without waiting."""
+        if not self.leaving:
+            for number, worker in self.workers.items():
+                self.leaving.append(worker)
+                self.start_worker(number)
+                worker.process.signal("SIGTERM")
+        elif all(worker.process.child.poll() is not None for worker in self.leaving):
+            for worker in self.leaving:
+                worker.process.end(0)
+                worker.read()
+            self.leaving.clear()
+            self.deployment.clear()
+
     def tend_workers(self) -> None:
+        if self.deployment.is_set():
+            self.deploy()
+
         for number, worker in self.workers.items():
             code = worker.process.child.poll()
             worker.read()
@@ -98,7 +121,7 @@ class JobQueues(SdkClient, Client):
             stored = await queue.push(seconds, key=key)
         except sinew.Error as error:
             self.jobs.outages.append(sent)
-            self.note(error)
+            self.note(error, "write")
         else:
             self.jobs.pushed.append(Job(queue.name, stored.seq, key, sent))
             self.unfinished.append(self.jobs.pushed[-1])
@@ -109,7 +132,7 @@ class JobQueues(SdkClient, Client):
             dead = {(name, letter.source[1]) for name in QUEUES for letter in await client.dead_letters(name).list() if letter.source}
         except sinew.Error as error:
             self.jobs.outages.append(began)
-            self.note(error)
+            self.note(error, "read")
             dead = set()
 
         for job in self.jobs.pushed:

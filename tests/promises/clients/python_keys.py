@@ -24,7 +24,7 @@ class Keys(SdkClient, Client):
         try:
             entry = await bucket.get(key)
         except sinew.Error as error:
-            self.note(error)
+            self.note(error, "read")
             return None
 
         revision = entry.revision if entry else 0
@@ -43,7 +43,7 @@ class Keys(SdkClient, Client):
             put.revision = error.current
             put.result = "conflict"
         except sinew.Error as error:
-            self.note(error)
+            self.note(error, "write")
             put.result = "refused" if error.executed == "no" else "unknown"
 
         put.ended = now()

@@ -40,7 +40,7 @@ class Locks(SdkClient, Client):
                 # A new handle creates its bucket if the node knows of none.
                 await self.hold(client.bucket(LOCKS))
             except sinew.Error as error:
-                self.note(error)
+                self.note(error, "write")
 
             await asyncio.sleep(self.pause())
 

@@ -33,7 +33,7 @@ def damage_file(host: Host, earlier: pathlib.Path, chance: random.Random) -> Non
 
 def take_away(cluster: Cluster, host: Host, chance: random.Random) -> None:
     if chance.random() < 0.5:
-        host.drop_packets_from(cluster.without(host))
+        host.drop_packets_from(cluster.others(host))
     else:
         host.kill()
 

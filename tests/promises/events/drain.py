@@ -7,7 +7,7 @@ from ..rig.cluster import Cluster
 
 
 def happen(cluster: Cluster, chance: random.Random) -> None:
-    host = chance.choice([cluster.settle(), chance.choice(cluster.hosts)])
+    host = chance.choice([cluster.settle(), chance.choice(cluster.everyone)])
     host.drain()
 
     time.sleep(chance.uniform(1, 5))

@@ -14,11 +14,11 @@ ALONE_SECS = 12
 
 def happen(cluster: Cluster, chance: random.Random) -> None:
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        list(pool.map(Host.drain, cluster.hosts))
+        list(pool.map(Host.drain, cluster.everyone))
 
-    early = chance.choice(cluster.hosts)
+    early = chance.choice(cluster.everyone)
     early.launch()
     time.sleep(ALONE_SECS)
 
-    cluster.start(cluster.without(early))
+    cluster.start(cluster.others(early))
     early.wait_until_ready()

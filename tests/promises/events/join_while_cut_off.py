@@ -3,7 +3,6 @@
 import random
 import time
 
-from ..history import now
 from ..rig.cluster import LOCKS, Cluster
 from . import expect
 
@@ -11,13 +10,11 @@ LEAST_NODES = 3
 NEEDS_NEW_NODES = True
 # Longer than a node waits for others before it is ready alone.
 ALONE_SECS = 12
-# A node asks the leader for the stored topics at least this often.
-LEARNS_SECS = 2
 NOT_FOUND = 4
 
 
 def happen(cluster: Cluster, chance: random.Random) -> None:
-    host = chance.choice(cluster.hosts)
+    host = chance.choice(cluster.everyone)
     host.destroy()
     cluster.cut_off(host)
     host.start()
@@ -29,5 +26,4 @@ def happen(cluster: Cluster, chance: random.Random) -> None:
 
     cluster.repair()
     host.wait_until_it_stores()
-    host.life.stranger_until = now() + LEARNS_SECS
     cluster.settle()

@@ -9,7 +9,7 @@ LEAST_NODES = 3
 
 
 def happen(cluster: Cluster, chance: random.Random) -> None:
-    alone = chance.choice(cluster.hosts)
+    alone = chance.choice(cluster.everyone)
     cluster.cut_off(alone)
     time.sleep(chance.uniform(3, 10))
 

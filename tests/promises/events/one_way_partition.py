@@ -11,7 +11,7 @@ LEAST_NODES = 3
 
 def happen(cluster: Cluster, chance: random.Random) -> None:
     leader = cluster.settle()
-    others = cluster.without(leader)
+    others = cluster.others(leader)
     if chance.random() < 0.5:
         leader.drop_packets_from(others)
     else:

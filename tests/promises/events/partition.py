@@ -11,7 +11,7 @@ LEAST_NODES = 3
 
 
 def happen(cluster: Cluster, chance: random.Random) -> None:
-    alone = chance.choice([cluster.settle(), chance.choice(cluster.hosts)])
+    alone = chance.choice([cluster.settle(), chance.choice(cluster.everyone)])
     cluster.cut_off(alone)
     end = now() + LONG_FAULT_SECS
 

@@ -12,7 +12,7 @@ NEEDS_NEW_NODES = True
 
 
 def happen(cluster: Cluster, chance: random.Random) -> None:
-    alone = chance.choice(cluster.hosts)
+    alone = chance.choice(cluster.everyone)
     chance.choice([alone.drain, alone.kill])()
     cluster.cut_off(alone)
     began = now()

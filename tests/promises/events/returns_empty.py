@@ -9,7 +9,7 @@ NEEDS_NEW_NODES = True
 
 
 def happen(cluster: Cluster, chance: random.Random) -> None:
-    host = chance.choice([cluster.settle(), chance.choice(cluster.hosts)])
+    host = chance.choice([cluster.settle(), chance.choice(cluster.everyone)])
     host.destroy()
 
     host.start()

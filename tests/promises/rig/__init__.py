@@ -5,7 +5,9 @@ import subprocess
 from suite.process import Failed
 
 
-def shell(*words: object) -> None:
-    done = subprocess.run(list(map(str, words)), capture_output=True, text=True, check=False)
+def shell(*words: object) -> str:
+    done = subprocess.run(list(map(str, words)), stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise Failed(f"{' '.join(done.args)}: {done.stderr.strip()}")
+
+    return done.stdout

@@ -1,15 +1,22 @@
-"""Nodes that all have a replica. The clients write to `STREAM`, `BUCKET` and `LOCKS`, and the events to the stream `probe`."""
+"""The nodes of a run. The clients write to `STREAM`, `BUCKET` and `LOCKS`, and the events to the stream `probe`."""
 
 import argparse
+import asyncio
 import pathlib
 import re
+import threading
 import time
 from typing import Any
 
+import nats
 from suite.process import Failed, Process, Run, wait_until
 
 from ..history import History, Stored, Violation, now
+from ..setups import Setup
+from . import shell
+from .balancer import start_balancer
 from .host import PATIENCE_SECS, Host
+from .logins import Login, Realm
 from .network import make_bridge
 
 STREAM = "load"
@@ -17,6 +24,8 @@ BUCKET = "keys"
 LOCKS = "locks"
 # The default of ten minutes would leave no time for other events.
 HEAL_SOON = "--set=store.heal_after=10s"
+# A client may repeat an id for as long as a fault lasts.
+DEDUP_SECS = 600
 # The topic and payload of the messages in `STREAM` that are no client's.
 FILLER = (f"{STREAM}.filler", "x")
 
@@ -43,40 +52,90 @@ class Cluster:
     def __init__(self, run: Run, history: History, options: argparse.Namespace, on_images: bool) -> None:
         self.run = run
         self.history = history
+        self.options = options
+        self.setup: Setup = options.setup
+        self.login = Login()
+        # A client deploys its program anew when its flag is set, and then clears it.
+        self.deployments: list[threading.Event] = []
         # The processes that run jobs.
         self.workers: dict[int, Process] = {}
         make_bridge()
 
         old = options.old_nodes if options.old else 0
-        binaries = [options.old if index < old else options.sinew for index in range(options.nodes)]
-        self.hosts = [Host(run, history, binary, number, options.transport, on_images) for number, binary in enumerate(binaries, 1)]
-        history.old_nodes = [host.name for host in self.hosts[:old]]
+        running = options.nodes + self.setup.gateway
+        binaries = [options.old if index < old else options.sinew for index in range(running + 1 + options.ordinary)]
+        self.machines = [Host(run, history, binary, number, options.transport, on_images) for number, binary in enumerate(binaries, 1)]
+        # Those with a replica.
+        self.hosts = self.machines[: options.nodes]
+        self.gateways = self.machines[options.nodes : running]
+        # It runs only within an event. On ordinary days it changes places with the hosts, so the clients know its address.
+        self.spare = self.machines[running]
+        self.known = self.machines[: running + options.ordinary]
 
-        # It has no clients, and runs only within an event.
-        self.spare = Host(run, history, options.sinew, options.nodes + 1, options.transport, on_images)
+        # Releases before 0.1.3 all call themselves 0.1.0.
+        history.old_nodes = [host.name for host in self.hosts[:old] if " 0.1.0" in shell(host.binary, "--version")]
+        self.realm = Realm(run, options.sinew, [host.ip for host in self.hosts]) if self.setup.logins else None
+        for host in self.machines:
+            self.configure(host)
 
-        for host in [*self.hosts, self.spare]:
-            host.flags += [f"--bootstrap={other.mesh}" for other in self.hosts if other is not host]
-            if host.name not in history.old_nodes:
-                host.flags.append(HEAL_SOON)
+    @property
+    def everyone(self) -> list[Host]:
+        return self.hosts + self.gateways
+
+    def configure(self, host: Host) -> None:
+        if self.realm:
+            host.flags.append(self.realm.join_flag)
+            host.login = [f"--identity={self.realm.identity}"]
+        else:
+            host.flags.append("--open")
+            host.bootstrap_from(self.hosts)
+
+        if host in self.gateways:
+            host.flags.append("--set=store.replica=never")
+
+        if self.history.is_ordinary:
+            # For the balancer.
+            host.flags.append("--admin=0.0.0.0:4600")
+        elif host.name not in self.history.old_nodes:
+            host.flags.append(HEAL_SOON)
 
     def create(self) -> None:
-        self.start(self.hosts)
+        self.start(self.everyone)
 
         first = self.hosts[0]
-        wait_until("the nodes to meet", lambda: first.admin("peers", "--json").stdout.count('"state":"up"') == len(self.hosts) - 1, PATIENCE_SECS, 0.5)
+        wait_until("the nodes to meet", lambda: first.admin("peers", "--json").stdout.count('"state":"up"') == len(self.everyone) - 1, PATIENCE_SECS, 0.5)
+        if self.realm:
+            self.login = self.realm.admit_clients(self.options.tokens)
 
         first.must("stream", "create", "probe", "--keep=30m", "--replicas", len(self.hosts))
-        # A client may repeat an id for as long as a fault lasts.
-        first.must("stream", "create", STREAM, "--dedup=10m")
+        if self.setup.made_by_nats:
+            asyncio.run(self.create_with_nats())
+        else:
+            first.must("stream", "create", STREAM, f"--dedup={DEDUP_SECS}s")
         first.must("kv", "create", BUCKET, "--history", 10**9)
         first.must("kv", "create", LOCKS)
         self.settle()
 
+        # The invite names these hosts. One that is wiped and cut off cannot tell that it is not the realm's first.
+        for host in self.hosts:
+            if self.realm and not self.history.is_ordinary and host.binary != self.options.old:
+                host.flags.append("--set=store.expected=true")
+
+        if self.history.is_ordinary:
+            start_balancer(self.run, self.machines)
+
+    async def create_with_nats(self) -> None:
+        async with await nats.connect(self.hosts[0].url("nats"), user=self.login.user, password=self.login.password) as connection:
+            await connection.jetstream(timeout=PATIENCE_SECS).add_stream(name=STREAM, subjects=[f"{STREAM}.>"], duplicate_window=DEDUP_SECS)
+
+    def others(self, host: Host) -> list[Host]:
+        """The other nodes that clients know, beginning with the next one."""
+        index = self.known.index(host)
+        return self.known[index + 1 :] + self.known[:index]
+
     def without(self, host: Host) -> list[Host]:
-        """The others, beginning with the next one."""
-        index = self.hosts.index(host)
-        return self.hosts[index + 1 :] + self.hosts[:index]
+        """Those of the others that have a replica."""
+        return [other for other in self.others(host) if other in self.hosts]
 
     def start(self, hosts: list[Host]) -> None:
         for host in hosts:
@@ -108,26 +167,26 @@ class Cluster:
             time.sleep(0.5)
 
     def cut_off(self, alone: Host) -> None:
-        alone.drop_packets_from(self.without(alone))
-        for host in self.without(alone):
+        alone.drop_packets_from(self.others(alone))
+        for host in self.others(alone):
             host.drop_packets_from([alone])
 
     def repair(self) -> None:
-        for host in self.hosts:
+        for host in self.everyone:
             host.network.heal()
             host.disk.free()
 
-        self.start([host for host in self.hosts if not host.is_running()])
+        self.start([host for host in self.everyone if not host.is_running()])
 
     def read_everywhere(self) -> dict[str, list[Stored]]:
         """Reads up to a last message, because a follower may be behind."""
-        for host in self.hosts:
+        for host in self.everyone:
             # Behind the unacknowledged messages that this node may still hold.
             host.must("pub", *FILLER, "--level=acked")
         last = self.hosts[0].must("pub", *FILLER, "--level=durable")[0]["seq"]
 
         streams = {}
-        for host in self.hosts:
+        for host in self.everyone:
             rows = [row for row in host.must("sub", f"{STREAM}.>", "--from=first", "--count", last) if "seq" in row]
             if [row["seq"] for row in rows] != list(range(1, last + 1)):
                 raise Failed(f"the stream on {host.name} does not have the numbers from 1 to {last}")
@@ -141,7 +200,7 @@ class Cluster:
         return {key: [(row["revision"], int(row["value"])) for row in leader.must("kv", "history", f"{BUCKET}/{key}")] for key in keys}
 
     def close(self) -> None:
-        for host in self.hosts:
+        for host in self.everyone:
             host.process.child.kill()
             host.process.stop()
 

@@ -29,8 +29,10 @@ class Host(Node):
         self.ip = self.network.ip
         self.server = self.url(transport)
         self.mesh = f"/ip4/{self.ip}/udp/4500/quic-v1"
+        # Of the commands that are its clients.
+        self.login: list[str] = []
 
-        flags = ["--open", "--name", name, "--mesh", self.mesh, *(f"--listen={self.url(scheme)}" for scheme in PORTS)]
+        flags = ["--name", name, "--mesh", self.mesh, *(f"--listen={self.url(scheme)}" for scheme in PORTS)]
         super().__init__(run, binary, self.disk.path / name, flags, self.network.inside)
         self.files = self.directory / "store/0"
 
@@ -54,6 +56,22 @@ class Host(Node):
         self.tell("drains")
         super().drain(secs)
         self.life.ended = now()
+
+    def retire(self) -> None:
+        self.tell("retires")
+        done = self.admin("drain", "--retire")
+        if done.returncode != 0:
+            raise Failed(f"sinew drain --retire on {self.name}: {done.stderr.strip()}")
+
+        self.process.end(PATIENCE_SECS)
+        self.life.ended = now()
+
+    def wait_for_readyz(self) -> None:
+        wait_until(f"{self.name} to be ready", lambda: self.admin("healthcheck").returncode == 0, PATIENCE_SECS, 0.5)
+
+    def bootstrap_from(self, hosts: list["Host"]) -> None:
+        self.flags = [flag for flag in self.flags if not str(flag).startswith("--bootstrap=")]
+        self.flags += [f"--bootstrap={other.mesh}" for other in hosts if other is not self]
 
     def kill(self) -> None:
         self.tell("is killed")
@@ -103,7 +121,7 @@ class Host(Node):
         return Health(self.name, began, now(), done.returncode == 0, done.stdout.partition("|")[0].strip())
 
     def sinew(self, *words: object) -> subprocess.CompletedProcess[str]:
-        return self.execute(self.binary, *words, "--server", self.server, "--json")
+        return self.execute(self.binary, *words, *self.login, "--server", self.server, "--json")
 
     def must(self, *words: object) -> list[Any]:
         done = self.sinew(*words, "--timeout=60s")

@@ -8,13 +8,14 @@ from suite.process import Run
 from . import shell
 
 BRIDGE = "nodes"
+BRIDGE_IP = "10.77.0.254"
 
 
 def make_bridge() -> None:
     shell("ip", "link", "set", "lo", "up")
     # Without an address of its own, a bridge changes it when ports are added.
     shell("ip", "link", "add", BRIDGE, "address", "02:00:00:00:00:fe", "type", "bridge")
-    shell("ip", "address", "add", "10.77.0.254/24", "dev", BRIDGE)
+    shell("ip", "address", "add", f"{BRIDGE_IP}/24", "dev", BRIDGE)
     shell("ip", "link", "set", BRIDGE, "up")
 
 
