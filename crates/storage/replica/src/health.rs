@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use sinew_store::Space;
 
-use crate::consensus::leader::CAUGHT_UP;
+use crate::consensus::lag::CAUGHT_UP;
 use crate::error::LogError;
 use crate::notice::{Counts, DiskFault};
 use crate::shared::Shared;
@@ -139,7 +139,7 @@ impl StoreHealth {
 
 /// Whether it is down, cannot write or has not caught up.
 pub(crate) const fn is_behind(replica: &ReplicaStatus) -> bool {
-    !replica.up || replica.full || replica.stalled || replica.behind > CAUGHT_UP
+    !replica.up || replica.full || replica.stalled || replica.lagging || replica.behind > CAUGHT_UP
 }
 
 pub(crate) fn free_bytes(shared: &Shared, status: &Status) -> u64 {

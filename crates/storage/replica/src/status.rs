@@ -82,6 +82,8 @@ pub struct ReplicaStatus {
     pub up: bool,
     /// Committed batches that it had not applied at its last report, or lacks now if it is down.
     pub behind: u64,
+    /// Whether it is up, and lacks more than 64 batches or 8 MiB.
+    pub lagging: bool,
     /// Free space on its disk.
     pub free_bytes: u64,
     /// Whether its disk has only the reserve left.

@@ -79,6 +79,14 @@ impl Directory {
         Ok(Space { free: space.free.saturating_add(lent), ..space })
     }
 
+    /// The bytes that deleting the log would free. Files that a backup shares free nothing.
+    pub fn own_bytes(&self) -> Result<u64> {
+        let names = self.list()?;
+        // A running replica may delete a file at any time.
+        let files = names.iter().filter(|name| *name != BALLAST).filter_map(|name| self.open(name).ok());
+        files.filter(|handle| !handle.file.is_linked()).map(|handle| handle.size()).sum()
+    }
+
     pub(crate) fn loan(&self) -> Loan {
         Loan { lent: Arc::clone(&self.lent), bytes: 0 }
     }

@@ -13,6 +13,7 @@ use sinew_wire::PeerId;
 use super::checkpoint::{READ_BYTES, Summary};
 use super::files::Loaded;
 use super::history::Excerpt;
+use super::lag::Sizes;
 use super::members::{FORMAT, MAX_REPLICAS, Members};
 use super::message::{Envelope, Report, WITH_HISTORY};
 use super::reads::Reads;
@@ -47,6 +48,7 @@ pub(super) const OLDEST: &[u8] = b"oldest";
 pub(crate) struct Limits {
     pub(super) message_bytes: u64,
     pub(super) messages_in_flight: usize,
+    pub(super) probe_bytes: usize,
     pub(super) tail_bytes: usize,
     pub(super) unwritten_bytes: usize,
 }
@@ -56,6 +58,7 @@ impl Limits {
         Self {
             message_bytes: READ_BYTES,
             messages_in_flight: 16,
+            probe_bytes: 4 << 10,
             tail_bytes: cache_bytes,
             unwritten_bytes: cache_bytes,
         }
@@ -100,6 +103,10 @@ pub(super) struct Contact {
     pub(super) at: u64,
     pub(super) report: Report,
     pub(super) behind: u64,
+    /// It had not caught up with this replica.
+    pub(super) lags: bool,
+    /// This replica had not caught up with it.
+    pub(super) is_ahead: bool,
     format: u8,
     /// The first batch at which its history is known to differ. This replica then ignores its Raft messages.
     differs_from: Option<u64>,
@@ -130,6 +137,7 @@ pub(crate) struct Core {
     pub(super) limits: Limits,
     pub(super) writes: Writes,
     pub(super) reads: Reads,
+    pub(super) sizes: Sizes,
     pub(super) contacts: BTreeMap<u64, Contact>,
     pub(super) output: Output,
     /// The term and vote that were last scheduled for writing.
@@ -172,6 +180,7 @@ impl Core {
             limits,
             writes: Writes::default(),
             reads: Reads::new(seed),
+            sizes: Sizes::default(),
             contacts: BTreeMap::new(),
             output: Output::default(),
             vote,
@@ -364,13 +373,22 @@ impl Core {
             .filter(|message| message.msg_type != MessageType::MsgAppend || known_format >= self.members().format);
         let reader = self.contacts.get(&to).filter(|contact| contact.format >= WITH_HISTORY);
         let history = reader.map(|contact| Excerpt::of(self.applied(), contact.report.applied));
-        let envelope = Envelope { format: FORMAT, from: self.id(), to, report: self.report, history, message };
+        let is_ahead = self.contacts.get(&to).is_some_and(|contact| self.lags(to, contact.report.applied));
+        let report = Report { busy: self.is_busy, ..self.report };
+        let envelope = Envelope { format: FORMAT, from: self.id(), to, report, is_ahead, history, message };
         self.output.messages.extend(self.node_of(to).map(|node| (node, envelope)));
+    }
+
+    /// Whether a replica that has the batches up to `index` has not caught up. A leader may know that it has more.
+    pub(super) fn lags(&self, id: u64, index: u64) -> bool {
+        let progress = self.node.raft.prs().get(id).filter(|_| self.is_leader());
+        let index = progress.map_or(index, |progress| progress.matched.max(index));
+        self.sizes.is_far(self.applied().index.saturating_sub(index))
     }
 
     /// `node` is the authenticated sender.
     pub(crate) fn receive(&mut self, node: PeerId, envelope: Envelope) -> std::result::Result<(), Stop> {
-        let Envelope { format, from, to, report, history, message } = envelope;
+        let Envelope { format, from, to, report, is_ahead, history, message } = envelope;
         let is_genuine = self.node_of(from).map_or(self.contacts.len() < 4 * MAX_REPLICAS, |known| known == node);
         if to != self.id() || from == raft::INVALID_ID || !is_genuine || format < self.members().format {
             return Ok(());
@@ -378,7 +396,9 @@ impl Core {
         let behind = self.applied().index.saturating_sub(report.applied);
         let known = self.contacts.get(&from).and_then(|contact| contact.differs_from);
         let differs_from = known.or_else(|| history.as_ref()?.first_difference(self.applied()));
-        self.contacts.insert(from, Contact { node, at: self.now, report, behind, format, differs_from });
+        let lags = self.lags(from, report.applied);
+        self.contacts
+            .insert(from, Contact { node, at: self.now, report, behind, lags, is_ahead, format, differs_from });
         if format >= WITH_HISTORY && history.is_none() {
             // The sender has not heard from this replica yet. After this answer it sends its history.
             self.send(from, None);
@@ -407,7 +427,7 @@ impl Core {
             // A copy would overwrite a different history without a trace.
             return if is_compared { Err(Stop::Behind { source: node, index: message.index }) } else { Ok(()) };
         }
-        let _from_a_removed_replica = self.node.step(message);
+        self.step_raft(message);
         Ok(())
     }
 

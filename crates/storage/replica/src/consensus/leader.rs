@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raft::ProgressState;
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::Message;
 use sinew_store::{Kind, Record};
 
 use super::core::{Core, OLDEST};
@@ -12,8 +12,6 @@ use crate::channel::json;
 
 /// While this many batches are uncommitted, the next one keeps growing.
 const BATCHES_IN_FLIGHT: u64 = 4;
-/// A replica has caught up if it lacks at most this many committed batches.
-pub(crate) const CAUGHT_UP: u64 = 64;
 /// A leader hands over if a write takes this long, and a follower has finished it.
 const SLOW_WRITE_MS: u64 = 1_000;
 /// No batches are written during a handover, so a failed one is not repeated at once.
@@ -89,7 +87,7 @@ impl Core {
     fn has_caught_up(&self, id: u64) -> bool {
         let matched = self.matched(id);
         let is_working = self.report_of(id).is_some_and(|report| !report.stalled);
-        is_working && matched > 0 && matched + CAUGHT_UP >= self.node.raft.raft_log.committed
+        is_working && matched > 0 && !self.lags(id, matched)
     }
 
     pub(super) fn supervise_replicas(&mut self) {
@@ -120,11 +118,8 @@ impl Core {
     /// A follower that cannot accept this append copies files, and accepts a later one.
     fn probe_at_oldest(&mut self) {
         for to in self.node.store().too_far_behind.take() {
-            let (from, term, log) = (self.id(), self.term(), &self.node.raft.raft_log);
-            let index = log.first_index() - 1;
-            let mut probe = Message { msg_type: MessageType::MsgAppend, from, to, term, index, ..Message::default() };
-            (probe.log_term, probe.commit, probe.context) = (log.term(index).unwrap_or(0), index, OLDEST.into());
-            self.node.raft.msgs.push(probe);
+            let probe = self.empty_append(to, self.node.raft.raft_log.first_index() - 1);
+            self.node.raft.msgs.push(Message { context: OLDEST.into(), ..probe });
         }
     }
 

@@ -38,6 +38,8 @@ pub(crate) struct Report {
     pub(crate) draining: bool,
     /// It drains, and its node has not yet stored all that its clients have published.
     pub(crate) finishing: bool,
+    /// It takes no batches until it has applied more.
+    pub(crate) busy: bool,
 }
 
 /// A report and, optionally, a Raft message.
@@ -48,6 +50,8 @@ pub(crate) struct Envelope {
     pub(super) from: u64,
     pub(crate) to: u64,
     pub(super) report: Report,
+    /// The receiver has not caught up with the sender. Only the sender knows the size of what it lacks.
+    pub(super) is_ahead: bool,
     /// Sent only to a replica that is known to read it.
     pub(super) history: Option<Excerpt>,
     pub(super) message: Option<Message>,
@@ -59,14 +63,27 @@ impl Envelope {
         self.message.as_ref().is_some_and(|message| message.msg_type == MessageType::MsgAppend)
     }
 
+    pub(crate) fn has_batches(&self) -> bool {
+        self.is_append() && self.message.as_ref().is_some_and(|message| !message.entries.is_empty())
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
-        let Self { format, from, to, report, history, message } = self;
+        let Self { format, from, to, report, is_ahead, history, message } = self;
         let entries = message.iter().flat_map(|message| message.entries.iter());
         let mut out = Vec::with_capacity(256 + entries.map(|entry| 40 + entry.data.len()).sum::<usize>());
         let kind = message.as_ref().and_then(|message| KINDS.iter().position(|kind| *kind == message.msg_type));
         let rejects = message.as_ref().is_some_and(|message| message.reject);
-        let flags = [report.full, report.draining, rejects, history.is_some(), report.finishing, report.stalled];
-        let flags = flags.into_iter().zip(0..).map(|(flag, bit)| u8::from(flag) << bit).sum();
+        let flags = [
+            report.full,
+            report.draining,
+            rejects,
+            history.is_some(),
+            report.finishing,
+            report.stalled,
+            report.busy,
+            *is_ahead,
+        ];
+        let flags = flags.into_iter().zip(0..8).map(|(flag, bit)| u8::from(flag) << bit).sum();
         out.put_slice(&[*format, kind.map_or(0, |position| position as u8 + 1), flags]);
         put_numbers(&[*from, *to, report.clock, report.applied, report.free_bytes], &mut out);
         history.iter().for_each(|history| history.encode(&mut out));
@@ -83,10 +100,11 @@ impl Envelope {
         let [format, kind, flags] = *bytes.first_chunk()?;
         bytes.advance(3);
         let [from, to, clock, applied, free_bytes] = take_numbers(&mut bytes)?;
-        let [full, draining, finishing, stalled] = [1, 2, 16, 32].map(|flag| flags & flag != 0);
-        let report = Report { clock, applied, free_bytes, full, stalled, draining, finishing };
+        let [full, draining, finishing, stalled, busy, is_ahead] =
+            [1, 2, 16, 32, 64, 128].map(|flag| flags & flag != 0);
+        let report = Report { clock, applied, free_bytes, full, stalled, draining, finishing, busy };
         let history = if flags & 8 == 0 { None } else { Some(Excerpt::decode(&mut bytes)?) };
-        let envelope = Self { format, from, to, report, history, message: None };
+        let envelope = Self { format, from, to, report, is_ahead, history, message: None };
         let Some(position) = kind.checked_sub(1) else { return Some(envelope) };
         let msg_type = *KINDS.get(usize::from(position))?;
         let mut message = Message { msg_type, from, to, reject: flags & 4 != 0, ..Message::default() };
@@ -161,7 +179,7 @@ mod tests {
         [message.term, message.log_term, message.index, message.commit] = [6, 5, 8, 7];
         message.entries.push(to_entry(record));
         let report = Report { clock: 3, applied: 4, free_bytes: 5, full: true, ..Report::default() };
-        Envelope { format: 1, from: 1, to: 2, report, history: None, message: Some(message) }
+        Envelope { format: 1, from: 1, to: 2, report, is_ahead: false, history: None, message: Some(message) }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use sinew_wire::PeerId;
 
 use super::core::Core;
-use super::leader::CAUGHT_UP;
+use super::lag::CAUGHT_UP;
 use super::members::Members;
 use crate::status::{ReplicaStatus, Status};
 
@@ -12,8 +12,10 @@ pub(crate) struct Overview {
     pub(crate) members: Members,
     pub(crate) applied: u64,
     pub(crate) last: u64,
-    /// Every replica has applied the log up to here.
+    /// Every replica with room for more has applied the log up to here.
     pub(crate) applied_by_all: u64,
+    /// The free bytes of the last of them. Keeping more of the log for it would only keep it from copying the files.
+    pub(crate) room_of_last: Option<u64>,
     spare_voters: Option<usize>,
     disks_full: bool,
     term: u64,
@@ -33,6 +35,7 @@ impl Overview {
         let last_report = |id| {
             core.report_of(id).or_else(|| core.contacts.get(&id).map(|contact| contact.report)).unwrap_or_default()
         };
+        let lags_itself = core.contacts.get(&core.node.raft.leader_id).is_some_and(|leader| leader.is_ahead);
         let row = |id| {
             let (report, up) = (last_report(id), core.report_of(id).is_some());
             let contact = core.contacts.get(&id).filter(|_| up);
@@ -42,6 +45,7 @@ impl Overview {
             ReplicaStatus {
                 up,
                 behind,
+                lagging: if id == core.id() { lags_itself } else { contact.is_some_and(|contact| contact.lags) },
                 free_bytes,
                 full,
                 stalled: up && report.stalled,
@@ -55,15 +59,21 @@ impl Overview {
             let own_node = members.node_of(core.id());
             let mut on_own_node = members.replicas.iter().filter(|replica| Some(replica.node) == own_node);
             let has_its_place = own_node.is_some() && on_own_node.all(|replica| replica.id == core.id());
-            core.report.full || (has_its_place && applied_on(leader) <= applied + CAUGHT_UP)
+            core.report.full || (has_its_place && !lags_itself && applied_on(leader) <= applied + CAUGHT_UP)
         };
+
+        let is_full = |node| members.newest_on(node).and_then(|id| core.report_of(id)).is_some_and(|it| it.full);
+        let receivers = members.placements.iter().map(|it| it.node).filter(|node| core.disks_full() || !is_full(*node));
+        let last = receivers.min_by_key(|node| applied_on(*node));
+        let last_contact = last.and_then(|node| core.contacts.get(&members.newest_on(node)?));
         Self {
             differences: core.differences().collect(),
             is_current: core.leader().map(is_current),
             members: members.clone(),
             applied,
             last: applied + core.unapplied(),
-            applied_by_all: members.placements.iter().map(|placement| applied_on(placement.node)).min().unwrap_or(0),
+            applied_by_all: last.map_or(0, applied_on),
+            room_of_last: last_contact.map(|contact| contact.report.free_bytes),
             spare_voters: core.spare_voters(),
             disks_full: core.disks_full(),
             term: core.term(),
@@ -91,7 +101,7 @@ impl Overview {
     }
 
     pub(crate) fn has_caught_up(&self, node: PeerId) -> bool {
-        self.row(node).is_some_and(|(_, row)| row.up && row.behind < self.applied.min(CAUGHT_UP))
+        self.row(node).is_some_and(|(_, row)| row.up && !row.lagging && row.behind < self.applied)
     }
 
     pub(crate) fn tolerates_failure(&self) -> bool {

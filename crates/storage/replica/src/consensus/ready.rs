@@ -49,6 +49,7 @@ impl Core {
     }
 
     fn handle_ready(&mut self) -> Result<()> {
+        self.shorten_probes();
         let mut ready = self.node.ready();
         let vote = (self.term(), self.node.raft.vote);
         if std::mem::replace(&mut self.vote, vote) != vote {
@@ -94,6 +95,7 @@ impl Core {
     fn apply(&mut self, record: Record) -> Result<()> {
         let old = (record.kind == Kind::Members).then(|| self.members().clone());
         self.node.mut_store().applied.apply(&record)?;
+        self.sizes.push(record.data.len());
         self.output.committed.push(record);
         let Some(old) = old else { return Ok(()) };
         // raft-rs panics if a leader or candidate is not a member.

@@ -107,7 +107,7 @@ fn check_may_go_on(shared: &Shared, directory: &Directory) -> Result<()> {
     if shared.stop.is_cancelled() {
         Err(LogError::not_running())
     } else if space.free < space.reserve() / 2 {
-        Err(LogError::unavailable("the disk is too full to copy the log"))
+        Err(LogError::DiskFull)
     } else {
         Ok(())
     }

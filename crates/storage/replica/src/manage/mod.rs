@@ -10,4 +10,5 @@ pub(crate) mod locate;
 pub(crate) mod operator;
 mod place;
 mod readiness;
+mod room;
 pub(crate) mod supervisor;

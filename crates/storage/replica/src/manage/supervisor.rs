@@ -19,6 +19,7 @@ use tracing::{error, info, warn};
 
 use super::calls::{Call, call};
 use super::readiness::{CatchUp, Progress};
+use super::room::{FullDisk, new_copy_helps};
 use super::{copy, locate, place};
 use crate::consensus::applied::flush_bytes;
 use crate::consensus::core::Stop;
@@ -62,6 +63,7 @@ pub(crate) struct Supervisor {
     directory: Directory,
     run: Option<Run>,
     retry_at: Instant,
+    full_disk: FullDisk,
 }
 
 impl Supervisor {
@@ -76,7 +78,19 @@ impl Supervisor {
             CatchUp { pending: shared.had_replica || (shared.has_replica() && !shared.other_replicas().is_empty()) };
         // A check fails until its first report.
         let (check, now) = (catch_up.pending.then(|| health.check("store", Scope::Ready)), clock::now());
-        Self { shared, application, health, check, catch_up, busy_at: now, path, directory, run: None, retry_at: now }
+        Self {
+            shared,
+            application,
+            health,
+            check,
+            catch_up,
+            busy_at: now,
+            path,
+            directory,
+            run: None,
+            retry_at: now,
+            full_disk: FullDisk::default(),
+        }
     }
 
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
@@ -240,6 +254,8 @@ impl Supervisor {
         };
         match copy.await {
             Ok(()) => self.start().await,
+            Err(LogError::DiskFull) if new_copy_helps(&self.shared, &self.directory).await => self.make_room().await,
+            Err(LogError::DiskFull) => self.fail(LogError::unavailable("the disk is too full to copy the log")).await,
             Err(error) => self.fail(LogError::Unavailable(format!("copying the log failed: {error}"))).await,
         }
     }
@@ -284,10 +300,22 @@ impl Supervisor {
             if let Err(error) = self.retire(superseded || self.run.is_none()).await {
                 self.fail(error).await;
             }
+        } else if !matches!(self.shared.phase(), Phase::Stopped(LogError::Refused(_)))
+            && self.full_disk.needs_new_copy(&self.shared, &self.directory).await
+        {
+            self.make_room().await;
         } else if matches!(self.shared.phase(), Phase::Stopped(LogError::Unavailable(_)))
             && clock::now() >= self.retry_at
         {
             self.start().await;
+        }
+    }
+
+    /// The leader then invites this node like one that has lost its files.
+    async fn make_room(&mut self) {
+        warn!("the replica has no room to catch up, but the log fits on its disk again; copying it anew");
+        if let Err(error) = self.retire(false).await {
+            self.fail(error).await;
         }
     }
 

@@ -59,7 +59,10 @@ impl Links {
         let pair = self.pair(node);
         pair.used = true;
         let sender = pair.links[usize::from(envelope.is_append())].0.lock();
-        let permit = sender.as_ref().and_then(|sender| sender.try_reserve().ok());
+        // Empty appends pile up behind a large batch, and must leave room for the next ones.
+        let is_empty = envelope.is_append() && !envelope.has_batches();
+        let sender = sender.as_ref().filter(|sender| !is_empty || sender.capacity() > sender.max_capacity() / 2);
+        let permit = sender.and_then(|sender| sender.try_reserve().ok());
         permit.map(|permit| permit.send(envelope.encode())).is_some()
     }
 

@@ -142,7 +142,8 @@ impl Maintenance {
 
     fn compact(&mut self, space: Space, thread: &dyn Thread) -> Result<()> {
         let (applied_by_all, started) = (self.shared.overview.lock().applied_by_all, clock::now());
-        let limit = compaction_limit(&self.running.store.sealed(), applied_by_all, space.spare());
+        let room = self.shared.overview.lock().room_of_last.unwrap_or(u64::MAX);
+        let limit = compaction_limit(&self.running.store.sealed(), applied_by_all, space.spare().min(room / 2));
 
         // The less room there is, the less it takes to make a rewrite worthwhile.
         self.may_rewrite |= space.is_tight();

@@ -283,7 +283,7 @@ impl Task {
         for (node, envelope) in &output.messages {
             if !self.links.send(*node, envelope) {
                 self.shared.counters.unsent.inc();
-                if envelope.is_append() {
+                if envelope.has_batches() {
                     self.core.unreachable(envelope.to);
                 }
             }

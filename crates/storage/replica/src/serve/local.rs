@@ -7,10 +7,11 @@ use bytes::BytesMut;
 use parking_lot::{Mutex, RwLock};
 use sinew_pubsub::PubSub;
 use sinew_stream::{Item, Outcome, State};
-use sinew_wire::stream::{Operation, Rejection, Response, Written};
+use sinew_wire::stream::{Breach, Rejection, Response, Written};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::advisories::Advisories;
+use super::deletes::{hides_delete, kind_of};
 use super::errand::Reply;
 use super::lanes::turn_of;
 use super::metrics::StreamMetrics;
@@ -19,7 +20,7 @@ use crate::error::LogError;
 use crate::host::{self, HashMap};
 use crate::log::Log;
 use crate::machine::Batch;
-use crate::proposals::{Proposal, Turn};
+use crate::proposals::Turn;
 use crate::shared::View;
 use crate::tables::Failure;
 
@@ -119,6 +120,10 @@ impl Local {
         let mut proposed = self.proposed.lock();
         match self.submit(&mut proposed, item, entries, turn_of(item)) {
             Ok(ticket) => drop(proposed.waiters.insert(ticket, Waiter::Reply(reply))),
+            // After this answer, writers of every release send the writes of a series one by one.
+            Err(LogError::DiskFull) if hides_delete(item, entries) => {
+                reply.send(Response::NotExecuted(Breach::Format.into()));
+            }
             Err(error) => reply.send(Response::NotExecuted(error.into())),
         }
     }
@@ -145,11 +150,7 @@ impl Local {
         if !self.check_term(proposed) {
             return Err(LogError::NotLeader);
         }
-        let kind = match item.operation().and_then(Operation::append) {
-            Some(append) if !append.delete => Proposal::Data,
-            None if !entries.is_empty() => Proposal::Data,
-            _ => Proposal::Control,
-        };
+        let kind = kind_of(item, entries);
         proposed.last_ticket = proposed.last_ticket.wrapping_add(1);
         proposed.buffer.clear();
         item.encode(proposed.last_ticket, entries, &mut proposed.buffer);

@@ -20,6 +20,7 @@ mod consumer_change;
 mod context;
 mod copy;
 mod copy_health;
+mod deletes;
 mod errand;
 mod execute;
 mod failures;

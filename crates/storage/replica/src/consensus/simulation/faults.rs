@@ -46,6 +46,23 @@ pub(super) fn failover_ms(mut world: World) -> u64 {
     world.now - killed_at
 }
 
+/// A replica misses 4 MB in large batches, and gets them over a slow link. Returns the bytes that were sent.
+pub(super) fn catch_up_bytes(mut world: World) -> usize {
+    world.form_group(2);
+    world.cut_until[0][1] = u64::MAX;
+    for _ in 0..4 {
+        while !world.nodes[0].core().unwrap().wants_batch() && world.step(u64::MAX) {}
+        world.drive(0, |process| process.core.propose(vec![7; 1_000_000].into()));
+    }
+
+    world.cut_until[0][1] = 0;
+    world.link_free_at = Some(0);
+    let end = world.now + 6_000;
+    while world.step(end) {}
+    assert_eq!(world.nodes[1].core().unwrap().applied().index, world.checks.committed());
+    world.link_bytes
+}
+
 impl World {
     pub(super) fn leader(&self) -> Option<usize> {
         self.nodes.iter().position(|node| node.core().is_some_and(|core| core.is_leading()))

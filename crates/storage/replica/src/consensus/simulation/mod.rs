@@ -58,6 +58,14 @@ fn three_of_five_replicas_elect_a_leader_within_one_and_a_half_seconds() {
 }
 
 #[test]
+fn a_replica_on_a_slow_link_is_sent_what_it_has_missed_once() {
+    for seed in 0..6 {
+        let bytes = faults::catch_up_bytes(World::new(seed));
+        assert!((4_000_000..4_100_000).contains(&bytes), "seed {seed}: {bytes} bytes");
+    }
+}
+
+#[test]
 fn replicas_whose_histories_differ_say_so_when_they_meet() {
     for seed in seeds() {
         assert!(catch_unwind(|| damage::split_history(World::new(seed))).is_ok(), "seed {seed}");

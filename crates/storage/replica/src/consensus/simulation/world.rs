@@ -54,6 +54,9 @@ pub(super) struct World {
     pub(super) loss: f64,
     /// The replica whose files were damaged last.
     pub(super) damaged: Option<u64>,
+    /// If set, appends stay in line on a link of one kilobyte per millisecond, which is taken until then.
+    pub(super) link_free_at: Option<u64>,
+    pub(super) link_bytes: usize,
     elected: BTreeSet<(u64, u64)>,
     events: BTreeMap<(u64, u64), (usize, Event)>,
     counter: u64,
@@ -65,7 +68,7 @@ impl World {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = SmallRng::seed_from_u64(seed);
         let usual = Limits::new(sinew_store::CACHE_BYTES);
-        let tiny = Limits { message_bytes: 1, messages_in_flight: 2, tail_bytes: 1_000, ..usual };
+        let tiny = Limits { message_bytes: 1, messages_in_flight: 2, probe_bytes: 0, tail_bytes: 1_000, ..usual };
         let file_bytes = random.random_range(300..3_000);
         let mut world = Self {
             now: 0,
@@ -75,6 +78,8 @@ impl World {
             cut_until: Default::default(),
             loss: 0.0,
             damaged: None,
+            link_free_at: None,
+            link_bytes: 0,
             elected: BTreeSet::new(),
             events: BTreeMap::new(),
             counter: 0,
@@ -275,6 +280,13 @@ impl World {
             return;
         }
         let received = Box::new(Envelope::decode(envelope.encode()).unwrap());
+        if let Some(free_at) = self.link_free_at.filter(|_| envelope.is_append()) {
+            let bytes = envelope.encode().len();
+            let delay = free_at.saturating_sub(self.now) + 1 + bytes as u64 / 1_000;
+            self.link_free_at = Some(self.now + delay);
+            self.link_bytes += bytes;
+            return self.schedule(delay..=delay, to, Event::Deliver(from, received));
+        }
         if self.random.random_bool(self.loss) {
             self.schedule(1..=2_000, to, Event::Deliver(from, received.clone()));
         }
