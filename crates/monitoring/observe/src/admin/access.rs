@@ -21,7 +21,7 @@ pub(crate) const HEALTH: [&str; 3] = ["/livez", "/readyz", "/healthz"];
 /// Paths that need no token, for orchestrators, load balancers and metrics collectors.
 const OPEN: [&str; 4] = [HEALTH[0], HEALTH[1], HEALTH[2], "/metrics"];
 
-/// This path stops the node, so even local requests need the token if there is one.
+/// This path and those below it take the node out, so even local requests need the token if there is one.
 const DRAIN: &str = "/api/v1/drain";
 
 /// The cookie that holds the token.
@@ -79,7 +79,7 @@ impl Access {
         if in_header.is_some_and(|token| self.is_token(token)) {
             return Verdict::Allowed;
         }
-        let needs_token = uri.path() == DRAIN && self.token.is_some();
+        let needs_token = uri.path().starts_with(DRAIN) && self.token.is_some();
         match ends.filter(|ends| ends.are_on_one_host() && !needs_token) {
             Some(ends) if is_own_name(headers, ends.to) => Verdict::Allowed,
             Some(_) => Verdict::WrongHost,

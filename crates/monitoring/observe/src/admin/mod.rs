@@ -169,8 +169,12 @@ fn routes(sources: Arc<Sources>) -> Router {
     let mut router = dashboard::routes();
     for route in sources.views.routes.iter().cloned() {
         let path = route.path;
-        let respond = move |State(sources), RawQuery(query)| respond_blocking(sources, move |_| route.respond(query));
-        router = router.route(path, get(respond));
+        let is_action = route.is_action;
+        let respond = move |State(sources), RawQuery(query), headers: HeaderMap| {
+            let is_refused = is_action && headers.contains_key(header::ORIGIN);
+            respond_blocking(sources, move |_| if is_refused { refuse_web_page() } else { route.respond(query) })
+        };
+        router = router.route(path, if is_action { post(respond) } else { get(respond) });
         paths.push(path);
     }
     router
@@ -225,10 +229,14 @@ async fn metrics(State(sources): State<Arc<Sources>>, headers: HeaderMap) -> Res
     .await
 }
 
+fn refuse_web_page() -> Response {
+    error(StatusCode::FORBIDDEN, "a web page can't request a drain", Value::Null)
+}
+
 /// Passes a drain request to the program that runs the node. Browser requests are refused: any site could send one.
 async fn drain(State(sources): State<Arc<Sources>>, headers: HeaderMap) -> Response {
     if headers.contains_key(header::ORIGIN) {
-        return error(StatusCode::FORBIDDEN, "a web page can't request a drain", Value::Null);
+        return refuse_web_page();
     }
     match sources.drain.send(true) {
         Ok(()) => (StatusCode::ACCEPTED, Json(json!({ "draining": true }))).into_response(),

@@ -11,12 +11,13 @@ use super::error::error;
 
 type Handler = dyn Fn(&Query) -> Result<Value, RouteError> + Send + Sync;
 
-/// A `GET` route that returns JSON. The admin token protects it, and its handler runs on a blocking thread.
+/// A route that returns JSON. The admin token protects it, and its handler runs on a blocking thread.
 #[derive(Clone)]
 pub struct Route {
     pub(super) path: &'static str,
     handler: Arc<Handler>,
     pub(super) is_open: bool,
+    pub(super) is_action: bool,
 }
 
 /// The query string of a request.
@@ -39,7 +40,13 @@ impl Route {
         path: &'static str,
         handler: impl Fn(&Query) -> Result<Value, RouteError> + Send + Sync + 'static,
     ) -> Self {
-        Self { path, handler: Arc::new(handler), is_open: false }
+        Self { path, handler: Arc::new(handler), is_open: false, is_action: false }
+    }
+
+    /// An action takes `POST` instead of `GET`. Its path must be below `/api/v1/drain/`, which is protected like a drain.
+    #[must_use]
+    pub fn action(self) -> Self {
+        Self { is_action: true, ..self }
     }
 
     /// An open route needs no token.
