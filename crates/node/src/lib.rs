@@ -49,6 +49,7 @@ mod error;
 mod find;
 mod handles;
 mod health;
+mod leaving;
 mod live;
 mod memory;
 mod metrics;

@@ -23,6 +23,7 @@ const MAX_INSTANCES: usize = 256;
 
 pub(crate) fn views(handles: &Arc<Handles>, mut routes: Vec<Route>) -> Views {
     routes.extend([crate::find::route(handles), crate::uplinks::route(&handles.leaves)]);
+    routes.extend(crate::leaving::routes(&handles.log));
     let view = |show: fn(&Handles) -> Value| {
         let handles = Arc::clone(handles);
         Arc::new(move || show(&handles)) as sinew_observe::View

@@ -24,6 +24,9 @@ Examples:
 pub(crate) struct Check {
     #[command(flatten)]
     pub(crate) admin: AdminFlags,
+    /// Check only whether the store keeps its majority if this node stops now: exit code 0 if so, 2 if not
+    #[arg(long)]
+    pub(crate) may_stop: bool,
     /// Critical when fewer other nodes are up
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) min_peers: u32,
@@ -80,6 +83,7 @@ and exits. Exit code 3 if it has not exited in time; it keeps draining.
 
 Examples:
   sinew drain
+  sinew drain --retire                                       before the machine is deleted
   sinew drain --server quic://127.0.0.1:4402                 the third node of `sinew up --nodes 5`";
 
 #[derive(Debug, Args)]
@@ -87,6 +91,9 @@ Examples:
 pub(crate) struct Drain {
     #[command(flatten)]
     pub(crate) admin: AdminFlags,
+    /// The node will not return: first move its replica to a free node, or else shrink the store
+    #[arg(long)]
+    pub(crate) retire: bool,
     /// How long to wait until the node has ended
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     pub(crate) wait: Duration,

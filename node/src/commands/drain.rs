@@ -1,23 +1,36 @@
-//! `sinew drain`: stops a node as SIGTERM does, and waits until it has exited.
+//! `sinew drain`: stops a node as SIGTERM does, and waits until it has exited. It can first retire the replica.
 
 use std::time::Duration;
 
 use anyhow::bail;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
+use sinew_replica::Retirement;
 use tokio::time::{Instant, sleep};
 
 use super::admin::{self, Admin};
 use crate::cli::{Common, Drain};
 use crate::exit::{Code, code_of, failure};
+use crate::human::bytes;
 use crate::output::Output;
 
 /// Interval between checks that the node is still running.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RETIRE_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between the lines about one copy.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(drain: Drain, common: Common, output: Output) -> anyhow::Result<Code> {
     let admin = Admin::find_named(drain.admin, &common).await?;
     let node = admin::view(&admin, "/api/v1/node", common.timeout()).await?["node"].clone();
+    if drain.retire {
+        retire(&admin, drain.wait, output).await?;
+    } else if let Ok(answer) = admin::view(&admin, "/api/v1/may-stop", common.timeout()).await
+        && let Some(reason) = answer["reason"].as_str()
+    {
+        output.say_always(format_args!("warning: {reason}. Keep this node's data directory, and start it again"));
+    }
+
     match admin::post(&admin, "/api/v1/drain", common.timeout()).await? {
         (202, _) => {}
         (status, answer) => bail!("{}: status {status}: {answer}", admin.address),
@@ -33,6 +46,61 @@ pub(crate) async fn run(drain: Drain, common: Common, output: Output) -> anyhow:
     }
     output.result(&json!({ "node": node, "drained": true }), "drained")?;
     Ok(Code::Ok)
+}
+
+/// Returns when the store no longer needs the node. A copy may take any time, and all else up to `patience`.
+async fn retire(admin: &Admin, patience: Duration, output: Output) -> anyhow::Result<()> {
+    let mut advanced = Instant::now();
+    let mut shown: Option<(Retirement, Instant)> = None;
+    loop {
+        let (status, answer) = admin::post(admin, "/api/v1/drain/retire", patience).await?;
+        let mut state = answer["error"].as_str().unwrap_or_default().to_owned();
+        match status {
+            200 => {
+                let step: Retirement = serde_json::from_value(answer)?;
+                state = describe(&step);
+                if shown.as_ref().is_none_or(|(last, at)| is_news(&step, last, at.elapsed())) {
+                    output.say(&state);
+                    shown = Some((step.clone(), Instant::now()));
+                }
+                match step {
+                    Retirement::Done => return Ok(()),
+                    Retirement::Leaving => {}
+                    _ => advanced = Instant::now(),
+                }
+            }
+            404 => bail!("the node's release cannot retire; use `sinew store replace` or `sinew store remove`"),
+            // For example during an election.
+            500.. => {}
+            _ => bail!("the node keeps running: {state}"),
+        }
+
+        if advanced.elapsed() >= patience {
+            return Err(failure(Code::TimedOut, format!("the node keeps running, after {patience:?}: {state}")));
+        }
+        sleep(RETIRE_INTERVAL).await;
+    }
+}
+
+fn is_news(step: &Retirement, last: &Retirement, since: Duration) -> bool {
+    let is_same_copy = matches!((step, last), (Retirement::Moving { .. }, Retirement::Moving { .. }));
+    step != last && (!is_same_copy || since >= PROGRESS_INTERVAL)
+}
+
+fn describe(step: &Retirement) -> String {
+    match step {
+        Retirement::Waiting => "waiting for another change of the replicas".to_owned(),
+        Retirement::Moving { to, copied_bytes, bytes: all } => {
+            format!("moving the replica to {to}: {} of {}", bytes(*copied_bytes as f64), bytes(*all as f64))
+        }
+        Retirement::Shrinking { replicas: 1 } => "no node is free: the store shrinks to a single copy".to_owned(),
+        Retirement::Shrinking { replicas: 2 } => {
+            "no node is free: the store shrinks to 2 replicas, of which one votes".to_owned()
+        }
+        Retirement::Shrinking { replicas } => format!("no node is free: the store shrinks to {replicas} replicas"),
+        Retirement::Leaving => "removing the replica".to_owned(),
+        Retirement::Done => "the store does not need this node any more".to_owned(),
+    }
 }
 
 /// Returns when the node has stopped or restarted.

@@ -10,6 +10,7 @@
 //! | `notice`, `verdict`, `health` | what every node knows of the store: which log is the realm's, and how it is |
 //! | [`serve`] | the requests of clients: streams, consumers and buckets |
 
+mod arrival;
 mod bugs;
 mod cache;
 mod channel;
@@ -42,4 +43,4 @@ pub use network::{Network, Peer, PeerPath, Tag};
 pub use proposals::{Lane, Proposal, Turn};
 pub use shared::{LogConfig, Offer, View, store_directory};
 pub use sinew_store::CACHE_BYTES;
-pub use status::{IndexRecovery, Recovery, RefilledStream, ReplicaStatus, Status, StoreRequest};
+pub use status::{IndexRecovery, Recovery, RefilledStream, ReplicaStatus, Retirement, Status, StoreRequest};

@@ -19,11 +19,11 @@ use crate::consensus::core::JOINT_STOP_MS;
 use crate::error::{LogError, Result};
 use crate::health::StoreHealth;
 use crate::machine::{Application, Location, extent};
-use crate::manage::{accept, announce, create, locate, operator, supervisor};
+use crate::manage::{accept, announce, create, leave, locate, operator, rollout, supervisor};
 use crate::network::{Network, Purpose};
 use crate::proposals::{Lane, Proposal, Turn};
 use crate::shared::{Command, LogConfig, Phase, Shared, View};
-use crate::status::Status;
+use crate::status::{Retirement, Status};
 
 /// Capacity of the supervisor's queue. Operators' requests wait when it is full, and invitations are repeated.
 const COMMANDS: usize = 4;
@@ -66,7 +66,8 @@ impl Log {
         if let Some(commands) = self.startup.commands.lock().take() {
             self.startup.application.get_or_init(|| Arc::downgrade(&application));
             let announcing = announce::run(Arc::clone(&self.shared), Arc::clone(&application), health.clone());
-            let supervisor = supervisor::Supervisor::new(Arc::clone(&self.shared), application, health);
+            let supervisor = supervisor::Supervisor::new(Arc::clone(&self.shared), application, health.clone());
+            rollout::start(&self.shared, &health);
             tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(announce::keep_saved(&self.shared)));
             tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(announcing));
             self.startup.supervisor.spawn(supervisor.run(commands));
@@ -218,7 +219,24 @@ impl Log {
             let passed = async { drop(view.wait_for(|view| !view.leading || view.stopping).await) };
             let heard = tokio::time::sleep(Duration::from_millis(JOINT_STOP_MS));
             let _timed_out = timeout(limit, async { tokio::join!(passed, heard) }).await;
+
+            // Replicas that drain together are meant to stop the store.
+            let View { stopping, needed, .. } = *view.borrow();
+            if stopping && !needed {
+                tracing::warn!("the store has no majority without this node, and stops until enough replicas are back");
+            }
         }
+    }
+
+    /// Fails, with the reason, if the store would have no working majority without this node. Cancel safe.
+    pub async fn may_stop(&self) -> Result<()> {
+        leave::may_stop(&self.shared).await
+    }
+
+    /// Moves this node's replica to a free node, or else shrinks the log. Repeat it until it is [`Retirement::Done`], also
+    /// after errors other than [`LogError::Refused`]. The node takes no replica for a minute after a call. Cancel safe.
+    pub async fn retire(&self) -> Result<Retirement> {
+        leave::retire(&self.shared).await
     }
 
     /// Call it when the clients are gone. If the replicas stop together, it waits up to `limit` until the clients of the

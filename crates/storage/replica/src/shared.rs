@@ -15,6 +15,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::arrival::Arrival;
 use crate::cache::Cache;
 use crate::channel::Channel;
 use crate::consensus::members::Members;
@@ -224,6 +225,11 @@ pub(crate) struct Shared {
     notice: Mutex<Option<Notice>>,
     /// Whether this node had one of several replicas when it last ran.
     pub(crate) had_replica: bool,
+    pub(crate) arrival: Mutex<Arrival>,
+    /// When this node was last asked to retire.
+    pub(crate) retiring: Mutex<Option<Instant>>,
+    /// The count of copied bytes when the latest copy began.
+    pub(crate) copied_before: AtomicU64,
     pub(crate) draining: AtomicBool,
     /// The draining node has nothing more to store.
     pub(crate) finished: AtomicBool,
@@ -239,6 +245,7 @@ impl Shared {
     pub(crate) fn new(config: LogConfig, network: Option<Arc<dyn Network>>, commands: mpsc::Sender<Command>) -> Self {
         let data_dir = config.data_dir.as_ref().filter(|_| network.is_some());
         let last_seen = data_dir.map(|path| crate::seen::load(path, &config.realm)).unwrap_or_default();
+        let arrival = Arrival::new(data_dir.is_some() && last_seen.replicas.is_empty());
         Self {
             config,
             network,
@@ -259,6 +266,9 @@ impl Shared {
             seen: watch::Sender::new(last_seen),
             claim: Mutex::default(),
             notice: Mutex::default(),
+            arrival: Mutex::new(arrival),
+            retiring: Mutex::default(),
+            copied_before: AtomicU64::new(0),
             draining: AtomicBool::new(false),
             finished: AtomicBool::new(false),
             erased_through: AtomicU64::new(0),
@@ -321,6 +331,15 @@ impl Shared {
 
     pub(crate) fn peers(&self) -> Vec<Peer> {
         self.network.iter().flat_map(|network| network.peers()).collect()
+    }
+
+    /// Whether the node is up in the mesh, whatever its replica does.
+    pub(crate) fn is_member_up(&self, node: PeerId) -> bool {
+        node == self.config.node || self.paths().iter().any(|path| path.node == node)
+    }
+
+    pub(crate) fn is_newcomer(&self) -> bool {
+        self.arrival.lock().is_within(self.config.heal_after)
     }
 
     pub(crate) fn is_joining(&self) -> bool {

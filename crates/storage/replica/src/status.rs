@@ -94,6 +94,22 @@ pub struct ReplicaStatus {
     pub differs: bool,
 }
 
+/// How far a node is with giving up its replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "step", rename_all = "snake_case")]
+pub enum Retirement {
+    /// Another change of the replicas comes first.
+    Waiting,
+    /// The node named `to` copies the log, which has about `bytes`.
+    Moving { to: String, copied_bytes: u64, bytes: u64 },
+    /// No node is free, so the log goes on with this many replicas.
+    Shrinking { replicas: u8 },
+    /// The replica gives up its vote and its files.
+    Leaving,
+    /// The log does not need the node any more.
+    Done,
+}
+
 /// What a forced recovery keeps and loses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -28,7 +28,8 @@ const MIN_CPU_WAIT_SECONDS: f64 = 0.25;
 const EXPECTED_DROPS: [&str; 6] = ["conflated", "expired", "subscriber_gone", "draining", "denied", "node_away"];
 
 pub(crate) async fn run(check: Check, common: Common, output: Output) -> anyhow::Result<Code> {
-    let report = look(&check, &common).await.unwrap_or_else(|error| Report::new(vec![unanswered(&error)]));
+    let report = if check.may_stop { may_stop(&check, &common).await } else { look(&check, &common).await };
+    let report = report.unwrap_or_else(|error| Report::new(vec![unanswered(&error)]));
     output.result(&report, &report)?;
     Ok(report.state.code())
 }
@@ -40,6 +41,21 @@ fn unanswered(error: &anyhow::Error) -> Finding {
         _ => State::Unknown,
     };
     Finding::new("answers", state, format!("{error:#}"))
+}
+
+/// Asks the node that `sinew drain` would stop with the same flags.
+async fn may_stop(check: &Check, common: &Common) -> anyhow::Result<Report> {
+    let admin = Admin::find_named(check.admin.clone(), common).await?;
+    let node = admin::view(&admin, "/api/v1/node", common.timeout()).await?;
+    let (status, answer) = admin::get(&admin, "/api/v1/may-stop", common.timeout()).await?;
+
+    let (state, detail) = match answer["may_stop"].as_bool() {
+        Some(true) => (State::Ok, "this node may stop"),
+        Some(false) => (State::Critical, answer["reason"].as_str().unwrap_or_default()),
+        None if status == 404 => (State::Unknown, "the node's release cannot tell: see `sinew store`"),
+        None => (State::Unknown, answer["error"].as_str().unwrap_or_default()),
+    };
+    Ok(Report { name: Some(node_name(&node)), ..Report::new(vec![Finding::new("may_stop", state, detail)]) })
 }
 
 async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {

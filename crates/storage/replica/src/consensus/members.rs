@@ -25,11 +25,20 @@ pub(crate) struct Placement {
     pub(crate) read_only: bool,
     /// This node's placement ends once the new replica has caught up.
     pub(crate) replaces: Option<PeerId>,
+    /// The node, and its name, whose place this one has got as a newcomer. Until the new replica has caught up, that
+    /// node can take its place back. Releases before 0.1.4 skip the field, and complete the replacement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) predecessor: Option<(PeerId, String)>,
 }
 
 impl Placement {
     pub(crate) const fn new(node: PeerId, name: String) -> Self {
-        Self { node, name, read_only: false, replaces: None }
+        Self { node, name, read_only: false, replaces: None, predecessor: None }
+    }
+
+    /// The node whose return would end this placement.
+    pub(crate) fn stands_in_for(&self) -> Option<PeerId> {
+        self.replaces.filter(|_| self.predecessor.is_some())
     }
 }
 
@@ -113,6 +122,22 @@ impl Members {
         self.voters.contains(&id) || self.outgoing.contains(&id)
     }
 
+    pub(crate) fn has_several_voters(&self) -> bool {
+        self.voters.len() > 1
+    }
+
+    /// Whether a majority still counts a replica that is to lose its vote.
+    pub(crate) fn is_moving_votes(&self) -> bool {
+        let is_placed = |id: &u64| self.node_of(*id).is_some_and(|node| self.placement(node).is_some());
+        !self.outgoing.is_empty() || !self.voters.iter().all(is_placed)
+    }
+
+    /// Whether the replica is taking over from another one.
+    pub(crate) fn is_taking_over(&self, id: u64) -> bool {
+        let placement = self.node_of(id).and_then(|node| self.placement(node));
+        placement.is_some_and(|it| it.replaces.is_some()) || (!self.votes(id) && self.is_moving_votes())
+    }
+
     /// Adds the replica that a node has started, without a vote.
     pub(crate) fn admit(&mut self, replica: Replica) {
         if replica.id != 0 && self.placement(replica.node).is_some() && self.node_of(replica.id).is_none() {
@@ -177,4 +202,16 @@ impl Members {
         let enough = voters.len() >= self.voters.len().min(voters_among(self.eligible().count()));
         (enough && voters.iter().filter(|id| ready(**id)).count() > voters.len() / 2).then_some(voters)
     }
+}
+
+#[test]
+fn a_stored_placement_is_read_with_and_without_a_predecessor() {
+    let old = [2; 32];
+    let read = |more: &str| {
+        let text = format!(r#"{{"node":{:?},"name":"d","read_only":false,"replaces":{old:?}{more}}}"#, [1; 32]);
+        serde_json::from_str::<Placement>(&text).unwrap().stands_in_for()
+    };
+
+    assert_eq!(read(""), None);
+    assert_eq!(read(&format!(r#","predecessor":[{old:?},"a"]"#)), Some(PeerId::from_public_key(old)));
 }

@@ -58,7 +58,9 @@ impl Overview {
         let is_current = |leader| {
             let own_node = members.node_of(core.id());
             let mut on_own_node = members.replicas.iter().filter(|replica| Some(replica.node) == own_node);
-            let has_its_place = own_node.is_some() && on_own_node.all(|replica| replica.id == core.id());
+            let has_its_place = own_node.is_some()
+                && !members.is_taking_over(core.id())
+                && on_own_node.all(|replica| replica.id == core.id());
             core.report.full || (has_its_place && !lags_itself && applied_on(leader) <= applied + CAUGHT_UP)
         };
 

@@ -7,7 +7,8 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::calls::{Call, Info};
-use super::{copy, create, operator};
+use super::{copy, create, leave, operator, rollout};
+use crate::arrival::Arrival;
 use crate::channel::{Channel, json};
 use crate::error::{LogError, Result};
 use crate::machine::Application;
@@ -43,6 +44,12 @@ async fn answer_calls(shared: &Shared, mut channel: Channel) -> Result<()> {
             }
             Call::Want(replicas) => json(&operator::want_here(shared, replicas).await),
             Call::Operator(request) => json(&operator::execute_here(shared, request).await),
+            Call::Creating => {
+                *shared.arrival.lock() = Arrival::Resident;
+                json(&Result::Ok(()))
+            }
+            Call::Replacement => json(&rollout::replacement(shared).await),
+            Call::Retire => json(&leave::retire_here(shared, channel.peer).await),
         };
         channel.send_bytes(reply).await?;
     }

@@ -1,9 +1,16 @@
 //! Requests between nodes outside Raft. A request and its reply, a `Result`, are one JSON message each.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
 use futures::StreamExt;
+use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use sinew_connection::clock;
 use sinew_wire::PeerId;
+use tokio::time::timeout;
 
 use crate::channel::Channel;
 use crate::consensus::members::{FORMAT, MAX_REPLICAS};
@@ -14,6 +21,9 @@ use crate::status::StoreRequest;
 
 /// The most nodes that are asked at once.
 pub(super) const PARALLEL: usize = 32;
+const ROLL_CALL: Duration = Duration::from_secs(2);
+/// A node takes no replica for this long after it was asked to retire. By then it drains, or the operator has given up.
+const RETIRING: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -37,6 +47,12 @@ pub(super) enum Call {
     Want(u8),
     /// Returns the status.
     Operator(StoreRequest),
+    /// Says that the caller creates the log, so the node is no newcomer. This and the next ones came with 0.1.4.
+    Creating,
+    /// Returns whether the leader is replacing a replica.
+    Replacement,
+    /// Takes the next step in retiring the caller's replica, and returns it.
+    Retire,
 }
 
 /// What a node says about itself.
@@ -69,6 +85,15 @@ pub(super) struct Info {
     /// Its replica has failed.
     #[serde(default)]
     pub(super) stopped: bool,
+    /// Releases before 0.1.4 leave it out.
+    pub(super) newcomer: Option<bool>,
+    /// The id of its replica.
+    pub(super) replica: Option<u64>,
+    #[serde(default)]
+    pub(super) draining: bool,
+    /// How far its latest copy of the files has got.
+    #[serde(default)]
+    pub(super) copied_bytes: u64,
 }
 
 impl Info {
@@ -81,7 +106,12 @@ impl Info {
         let replicas_seen = shared.other_replicas().into_iter().map(|(peer, _)| peer).take(MAX_REPLICAS).collect();
         let follows = shared.seen.borrow().winner.map(|claim| claim.log);
         let stopped = matches!(shared.phase(), Phase::Stopped(_));
-        let offer = shared.config.offer;
+        let draining = shared.draining.load(Ordering::Relaxed);
+        let is_retiring = shared.retiring.lock().is_some_and(|asked| clock::since(asked) < RETIRING);
+        let offer = if draining || is_retiring { Offer::Never } else { shared.config.offer };
+        let newcomer = Some(shared.is_newcomer());
+        let replica = shared.local.lock().vote.map(|vote| vote.replica);
+        let copied_before = shared.copied_before.load(Ordering::Relaxed);
         Self {
             region: shared.config.region.clone(),
             host: shared.config.host.clone(),
@@ -100,7 +130,15 @@ impl Info {
             offer,
             ephemeral: shared.config.is_ephemeral,
             stopped,
+            newcomer,
+            replica,
+            draining,
+            copied_bytes: shared.counters.copied_bytes.get().saturating_sub(copied_before),
         }
+    }
+
+    pub(super) const fn knows_rollouts(&self) -> bool {
+        self.newcomer.is_some()
     }
 
     /// A node with a higher value is a better place for a replica.
@@ -121,7 +159,7 @@ impl Info {
         );
         let with_reserve = bytes + (bytes / 3).min(1 << 30);
         if self.offer == Offer::Never {
-            Some("it has `store.replica = never`")
+            Some("it has `store.replica = never`, or is about to stop")
         } else if self.free_bytes.is_none() {
             Some("it has no data directory")
         } else if self.format < shared.overview.lock().members.format {
@@ -146,6 +184,20 @@ pub(super) async fn call_on<T: DeserializeOwned>(channel: &mut Channel, call: &C
 
 pub(super) async fn call<T: DeserializeOwned>(shared: &Shared, node: PeerId, call: &Call) -> Result<T> {
     call_on(&mut shared.open(node, Purpose::Calls).await?, call).await
+}
+
+/// Those of the nodes that answer now, and do not drain. This node may be among them.
+pub(super) async fn roll_call(shared: &Shared, mut nodes: Vec<PeerId>) -> BTreeMap<PeerId, Info> {
+    let ask = |node: PeerId| async move {
+        if node == shared.config.node {
+            return Some((node, Info::of(shared)));
+        }
+        Some((node, timeout(ROLL_CALL, call(shared, node, &Call::Info)).await.ok()?.ok()?))
+    };
+
+    nodes.retain(|node| shared.is_member_up(*node));
+    let answers = join_all(nodes.into_iter().map(ask)).await;
+    answers.into_iter().flatten().filter(|(_, info)| !info.draining).collect()
 }
 
 /// Asks each node for its [`Info`].

@@ -25,6 +25,12 @@ pub(super) struct Candidate {
     pub(super) has_stayed: bool,
 }
 
+impl Candidate {
+    pub(super) fn is_newcomer(&self) -> bool {
+        self.info.newcomer == Some(true)
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Candidates {
     /// The nodes that have a replica.

@@ -4,6 +4,7 @@
 //! that it lacks, and gets the last index covered and the records.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -28,9 +29,7 @@ struct Head(u64, usize, #[serde(default, skip_serializing_if = "Option::is_none"
 
 pub(super) async fn serve(shared: &Shared, mut channel: Channel, id: LogId) -> Result<()> {
     let running = shared.running()?;
-    if shared.log_id() != Some(id) || !shared.members().includes(channel.peer) {
-        return Err(LogError::Refused("a node that is no replica asked for the log's files".to_owned()));
-    }
+    check_receiver(shared, channel.peer, id)?;
     let export = Arc::new(running.read(Store::export).await?);
     let state = &export.state;
     let tables = state.tables.as_ref().map(|tables| tables.iter().map(|table| table.to_numbers()).collect());
@@ -43,6 +42,7 @@ pub(super) async fn serve(shared: &Shared, mut channel: Channel, id: LogId) -> R
         let mut offset = 0;
         while offset < table.size() {
             sleep_until(due).await;
+            check_receiver(shared, channel.peer, id)?;
             let (export, started) = (Arc::clone(&export), Instant::now());
             let part = running.read(move |_| export.table_part(table, offset)).await?;
             offset += part.len() as u64;
@@ -52,12 +52,21 @@ pub(super) async fn serve(shared: &Shared, mut channel: Channel, id: LogId) -> R
     }
     while let Ok((first, last)) = channel.receive_json().await {
         sleep_until(due).await;
+        check_receiver(shared, channel.peer, id)?;
         let (export, started) = (Arc::clone(&export), Instant::now());
         let (records, through) = running.read(move |_| export.records(first..=last)).await?;
         let mut reply = through.to_le_bytes().to_vec();
         records.iter().for_each(|record| encode_record(record, &mut reply));
         due = started + Duration::from_secs_f64(reply.len() as f64 / BYTES_PER_SECOND);
         channel.send_bytes(reply).await?;
+    }
+    Ok(())
+}
+
+/// A receiver may lose its place while it copies.
+fn check_receiver(shared: &Shared, node: PeerId, id: LogId) -> Result<()> {
+    if shared.log_id() != Some(id) || !shared.members().includes(node) {
+        return Err(LogError::Refused("a node that is no replica asked for the log's files".to_owned()));
     }
     Ok(())
 }
@@ -70,6 +79,7 @@ pub(super) async fn fetch(
     fresh: Vote,
     at_least: u64,
 ) -> Result<()> {
+    shared.copied_before.store(shared.counters.copied_bytes.get(), Ordering::Relaxed);
     let mut channel = shared.open(source, Purpose::Copy(LogId::of(fresh))).await?;
     let Head(index, size, tables) = channel.receive_json().await?;
     if index < at_least {

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::calls::{Call, Info, PARALLEL, call, survey};
 use super::locate::not_joined;
+use crate::arrival::Arrival;
 use crate::consensus::members::FORMAT;
 use crate::error::{LogError, Result};
 use crate::host;
@@ -120,8 +121,19 @@ async fn attempt(shared: &Shared, without: &[String], single: bool) -> Result<bo
     if without.is_empty() || !answers.is_empty() {
         shared.accept(log);
     }
+    make_residents(shared, &answers).await;
     *shared.created.lock() = Some(clock::now());
     shared.command(|reply| Command::Create { log, format, automatic: !single, reply }).await.map(|()| true)
+}
+
+/// The nodes that see the creation have not come to replace anybody.
+async fn make_residents(shared: &Shared, answers: &[(Peer, Info)]) {
+    *shared.arrival.lock() = Arrival::Resident;
+
+    let nodes: Vec<_> =
+        answers.iter().filter(|(_, info)| info.newcomer == Some(true)).map(|(peer, _)| peer.node).collect();
+    let tell = |node| async move { drop(call::<()>(shared, node, &Call::Creating).await) };
+    futures::stream::iter(nodes).for_each_concurrent(PARALLEL, tell).await;
 }
 
 async fn ask_members(shared: &Shared, without: &[String]) -> Result<Vec<(Peer, Info)>> {

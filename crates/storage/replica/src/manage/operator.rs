@@ -105,22 +105,40 @@ pub(super) async fn execute_here(shared: &Shared, request: StoreRequest) -> Resu
         StoreRequest::Add { node, read_only } => {
             add(shared, Placement { read_only, ..resolve(shared, &node, false)? }).await?;
         }
-        StoreRequest::Replace { old, new } => {
-            let (old, new) = (resolve(shared, &old, true)?, resolve(shared, &new, false)?);
-            if old.node == new.node {
-                return Err(LogError::Refused(format!("cannot replace {} with itself", old.name)));
-            }
-            add(shared, Placement { read_only: old.read_only, replaces: Some(old.node), ..new }).await?;
-        }
+        StoreRequest::Replace { old, new } => replace(shared, &old, &new).await?,
         StoreRequest::Want { replicas } => set_wanted(shared, replicas).await?,
         StoreRequest::ConfirmTime => return confirm_time(shared).await,
         StoreRequest::Upgrade => return upgrade(shared).await,
+        StoreRequest::Remove { node } if successor(shared, &node).is_some() => {}
         StoreRequest::Remove { node } => remove(shared, resolve(shared, &node, true)?.node).await?,
     }
     // A leader that removes itself hands over, and may never learn that it is gone.
     let is_placed = |members: &Members| members.placement(shared.config.node).is_some();
     wait_until(shared, |members| members.is_complete() || (!is_placed(members) && !shared.has_replica())).await;
     status(shared).await
+}
+
+async fn replace(shared: &Shared, old: &str, new: &str) -> Result<()> {
+    let old_place = successor(shared, old).map_or_else(|| resolve(shared, old, true), Ok)?;
+    let new = resolve(shared, new, false)?;
+    if old_place.node != new.node {
+        add(shared, Placement { read_only: old_place.read_only, replaces: Some(old_place.node), ..new }).await
+    } else if succeeds(&old_place, old) {
+        Ok(())
+    } else {
+        Err(LogError::Refused(format!("cannot replace {} with itself", old_place.name)))
+    }
+}
+
+/// The newcomer that has replaced the node `text` before the operator could.
+fn successor(shared: &Shared, text: &str) -> Option<Placement> {
+    let placements = shared.members().placements;
+    let is_placed = placements.iter().any(|it| is_named(it.node, &it.name, text));
+    placements.into_iter().find(|it| !is_placed && succeeds(it, text))
+}
+
+fn succeeds(placement: &Placement, text: &str) -> bool {
+    placement.predecessor.as_ref().is_some_and(|(node, name)| is_named(*node, name, text))
 }
 
 async fn set_wanted(shared: &Shared, replicas: u8) -> Result<()> {
@@ -199,6 +217,8 @@ async fn add(shared: &Shared, new: Placement) -> Result<()> {
     }
     let edit = |members: &mut Members| {
         let new = Placement { replaces: new.replaces.filter(|old| members.placement(*old).is_some()), ..new.clone() };
+        // The operator's choice overrides the leader's.
+        members.placements.retain(|it| new.replaces.is_none() || it.stands_in_for() != new.replaces);
         match members.placements.iter_mut().find(|placement| placement.node == new.node) {
             Some(placement) if new.replaces.is_some() && *placement != new => {
                 return Err(LogError::Refused(format!("{} already has a replica; use `sinew store remove`", new.name)));

@@ -93,6 +93,7 @@ async fn keep_placing(shared: &Shared) {
     let mut pause = SURVEY_PAUSE;
     loop {
         sleep(SURVEY_PAUSE / 2).await;
+        let _no_longer_leading = drop_stand_ins(shared).await;
         let overdue = overdue(shared, &mut failed_since);
         let members = shared.members();
         if (overdue.is_none() && members.missing() + members.growth() == 0) || shared.refusal().is_some() {
@@ -112,18 +113,43 @@ async fn keep_placing(shared: &Shared) {
         surveyed = clock::now();
 
         let _no_longer_leading = add_missing(shared).await;
-        let Some(old) = overdue else { continue };
-        if call::<Info>(shared, old.node, &Call::Info).await.is_ok_and(|info| info.is_loading()) {
+        let Some((old, cause)) = overdue else { continue };
+        if cause == Cause::Failed
+            && call::<Info>(shared, old.node, &Call::Info).await.is_ok_and(|info| info.is_loading())
+        {
             failed_since.remove(&old.node);
         } else {
-            let _no_longer_leading = replace(shared, &old).await;
+            let _no_longer_leading = replace(shared, &old, cause).await;
         }
     }
 }
 
+/// Ends the copy to a newcomer if the old replica is back.
+async fn drop_stand_ins(shared: &Shared) -> Result<()> {
+    let overview = shared.overview.lock().clone();
+    let is_needless = |it: &Placement| it.stands_in_for().is_some_and(|old| overview.is_up(old));
+    let Some(needless) = overview.members.placements.iter().find(|it| is_needless(it)) else { return Ok(()) };
+
+    info!(name = needless.name, "a replica is back; dropping the copy that was to replace it");
+    let edit = |members: &mut Members| {
+        members.placements.retain(|it| it != needless);
+        Ok(())
+    };
+    change(shared, edit).await
+}
+
+/// Why a replica is replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    /// Its node has left the mesh. That may be a restart, unless a newcomer is there to take its place.
+    Left,
+    /// It has not worked for `heal_after`.
+    Failed,
+}
+
 /// The next replica to replace. While one replacement is under way, only its new replica can be that.
-fn overdue(shared: &Shared, failed_since: &mut HashMap<PeerId, Instant>) -> Option<Placement> {
-    let overview = shared.overview.lock();
+fn overdue(shared: &Shared, failed_since: &mut HashMap<PeerId, Instant>) -> Option<(Placement, Cause)> {
+    let overview = shared.overview.lock().clone();
     let placements = &overview.members.placements;
     // An operator has chosen the site of a read-only replica.
     let failed: Vec<_> = placements.iter().filter(|it| !it.read_only && overview.has_failed(it.node)).collect();
@@ -131,16 +157,20 @@ fn overdue(shared: &Shared, failed_since: &mut HashMap<PeerId, Instant>) -> Opti
     *failed_since = failed.iter().map(|it| (it.node, since(it.node))).collect();
 
     let is_replacing = placements.iter().any(|it| it.replaces.is_some() && !it.read_only);
-    let is_due = |it: &Placement| clock::since(failed_since[&it.node]) >= shared.config.heal_after;
-    let due = failed.into_iter().filter(|it| it.node != shared.config.node && is_due(it));
+    let cause = |node: PeerId| {
+        let has_left = overview.members.has_several_voters() && !overview.is_up(node) && !shared.is_member_up(node);
+        let is_due = clock::since(failed_since[&node]) >= shared.config.heal_after;
+        if is_due { Some(Cause::Failed) } else { has_left.then_some(Cause::Left) }
+    };
+    let next = failed.into_iter().filter(|it| it.node != shared.config.node && it.replaces.is_some() == is_replacing);
     let votes = |it: &Placement| overview.members.newest_on(it.node).is_some_and(|id| overview.members.votes(id));
-    due.filter(|it| it.replaces.is_some() == is_replacing).max_by_key(|it| votes(it)).cloned()
+    next.filter_map(|it| Some((it.clone(), cause(it.node)?))).max_by_key(|(it, cause)| (*cause, votes(it)))
 }
 
 /// Does nothing unless a suitable node is free. The old replica leaves when the new one has caught up.
-async fn replace(shared: &Shared, old: &Placement) -> Result<()> {
+async fn replace(shared: &Shared, old: &Placement, cause: Cause) -> Result<()> {
     let mut candidates = Candidates::find(shared).await;
-    candidates.free.retain(|candidate| candidate.is_suitable);
+    candidates.free.retain(|it| it.is_suitable && (cause == Cause::Failed || it.is_newcomer()));
     let Some(new) = candidates.choose(1).pop() else {
         debug!(name = old.name, "no suitable node is free to replace a failed replica");
         return Ok(());
@@ -152,12 +182,16 @@ async fn replace(shared: &Shared, old: &Placement) -> Result<()> {
             // A replacement that has failed itself passes its task on.
             members.placements.retain(|other| other != old || old.replaces.is_none());
             let replaces = old.replaces.or(Some(old.node));
-            members.placements.push(Placement { replaces, ..Placement::new(new.node, new.name.clone()) });
+            let predecessor = match old.replaces {
+                Some(_) => old.predecessor.clone(),
+                None => (cause == Cause::Left).then(|| (old.node, old.name.clone())),
+            };
+            members.placements.push(Placement { replaces, predecessor, ..Placement::new(new.node, new.name.clone()) });
             members.placements.truncate(MAX_REPLICAS);
         }
         Ok(())
     };
-    warn!(old = old.name, new = new.name, "replacing a failed replica");
+    warn!(old = old.name, new = new.name, ?cause, "replacing a failed replica");
     shared.counters.replacements.inc();
     change(shared, edit).await
 }

@@ -64,6 +64,8 @@ pub(crate) struct Supervisor {
     run: Option<Run>,
     retry_at: Instant,
     full_disk: FullDisk,
+    /// The log of which the directory holds nothing but an unfinished copy.
+    first_copy: Option<LogId>,
 }
 
 impl Supervisor {
@@ -90,6 +92,7 @@ impl Supervisor {
             run: None,
             retry_at: now,
             full_disk: FullDisk::default(),
+            first_copy: None,
         }
     }
 
@@ -117,9 +120,13 @@ impl Supervisor {
                     }
                 }
                 Some(command) = commands.recv() => self.execute(command).await,
-                _ = reviews.tick(), if self.shared.has_replica() || self.catch_up.pending => self.review().await,
+                _ = reviews.tick(), if self.needs_reviews() => self.review().await,
             }
         }
+    }
+
+    fn needs_reviews(&self) -> bool {
+        self.shared.has_replica() || self.catch_up.pending || self.first_copy.is_some()
     }
 
     async fn execute(&mut self, command: Command) {
@@ -131,6 +138,9 @@ impl Supervisor {
             Command::Join { source, id } => {
                 let is_free = matches!(self.shared.phase(), Phase::Absent | Phase::Stopped(LogError::Damaged(_)));
                 if is_free && self.shared.log_id().is_none_or(|own| own == id) {
+                    if !self.shared.has_replica() {
+                        self.first_copy = Some(id);
+                    }
                     self.copy(source, Some(id), 0).await;
                 }
             }
@@ -193,6 +203,7 @@ impl Supervisor {
         let placing = AbortOnDropHandle::new(tokio::spawn(place::run(Arc::clone(&shared))));
         let task = tokio::spawn(crate::run::run(shared, Arc::clone(&self.application), opened, stop.clone()));
         self.busy_at = clock::now();
+        self.first_copy = None;
         self.run = Some(Run { task, stop, _placing: placing });
         Ok(())
     }
@@ -254,6 +265,7 @@ impl Supervisor {
         };
         match copy.await {
             Ok(()) => self.start().await,
+            Err(_) if self.first_copy.is_some() && self.is_removed().await => self.give_up(false).await,
             Err(LogError::DiskFull) if new_copy_helps(&self.shared, &self.directory).await => self.make_room().await,
             Err(LogError::DiskFull) => self.fail(LogError::unavailable("the disk is too full to copy the log")).await,
             Err(error) => self.fail(LogError::Unavailable(format!("copying the log failed: {error}"))).await,
@@ -296,10 +308,8 @@ impl Supervisor {
             return self.start().await;
         }
         let superseded = self.is_superseded();
-        if superseded || timeout(SEARCH, self.is_member()).await == Ok(Some(false)) {
-            if let Err(error) = self.retire(superseded || self.run.is_none()).await {
-                self.fail(error).await;
-            }
+        if superseded || self.is_removed().await {
+            self.give_up(superseded || (self.run.is_none() && self.first_copy.is_none())).await;
         } else if !matches!(self.shared.phase(), Phase::Stopped(LogError::Refused(_)))
             && self.full_disk.needs_new_copy(&self.shared, &self.directory).await
         {
@@ -314,7 +324,11 @@ impl Supervisor {
     /// The leader then invites this node like one that has lost its files.
     async fn make_room(&mut self) {
         warn!("the replica has no room to catch up, but the log fits on its disk again; copying it anew");
-        if let Err(error) = self.retire(false).await {
+        self.give_up(false).await;
+    }
+
+    async fn give_up(&mut self, keep_files: bool) {
+        if let Err(error) = self.retire(keep_files).await {
             self.fail(error).await;
         }
     }
@@ -325,9 +339,13 @@ impl Supervisor {
             .is_some_and(|own| self.shared.other_replicas().iter().any(|(peer, id)| peer.up && id.supersedes(own)))
     }
 
+    async fn is_removed(&self) -> bool {
+        timeout(SEARCH, self.is_member()).await == Ok(Some(false))
+    }
+
     /// The leader sends nothing to a removed replica, so a replica without a leader has to ask.
     async fn is_member(&self) -> Option<bool> {
-        let id = self.shared.log_id().filter(|_| self.shared.view.borrow().leader.is_none())?;
+        let id = self.shared.log_id().or(self.first_copy).filter(|_| self.shared.view.borrow().leader.is_none())?;
         let leader = locate::ask_replicas(&self.shared, |info| info.leading).await?;
         call(&self.shared, leader, &Call::IsMember(id)).await.ok()
     }
@@ -335,6 +353,7 @@ impl Supervisor {
     /// Gives up the replica. Its files are kept under another name if they may hold the only copy of something.
     async fn retire(&mut self, keep_files: bool) -> Result<()> {
         self.stop().await;
+        self.first_copy = None;
         let (path, aside) = (self.path.clone(), self.path.with_extension(format!("old-{}", host::wall_clock_ms())));
         if keep_files {
             warn!(files = %aside.display(), "the log continues without this replica; delete its files when you no longer need them");

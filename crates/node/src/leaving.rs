@@ -1,0 +1,26 @@
+//! The admin routes behind `sinew check --may-stop` and `sinew drain --retire`.
+
+use serde_json::json;
+use sinew_observe::{Route, RouteError};
+use sinew_replica::{Log, LogError};
+use tokio::runtime::Handle;
+
+pub(crate) fn routes(log: &Log) -> [Route; 2] {
+    [may_stop(log.clone()), retire(log.clone())]
+}
+
+fn may_stop(log: Log) -> Route {
+    Route::with_query("/api/v1/may-stop", move |_| {
+        let reason = Handle::current().block_on(log.may_stop()).err().map(|error| error.to_string());
+        Ok(json!({ "may_stop": reason.is_none(), "reason": reason }))
+    })
+}
+
+fn retire(log: Log) -> Route {
+    let route = Route::with_query("/api/v1/drain/retire", move |_| match Handle::current().block_on(log.retire()) {
+        Ok(step) => Ok(json!(step)),
+        Err(LogError::Refused(cause)) => Err(RouteError::BadRequest(cause)),
+        Err(error) => Err(RouteError::Unavailable(error.to_string())),
+    });
+    route.action()
+}

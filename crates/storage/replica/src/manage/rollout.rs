@@ -1,0 +1,192 @@
+//! Keeps a new node unready while the leader replaces a replica, so that a rollout does not stop the next machine.
+//!
+//! Once the leader has said that nothing is missing, the node stays ready: by then it has clients.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use sinew_connection::clock;
+use sinew_observe::{Health, Scope};
+use tokio::time::sleep;
+use tracing::{debug, warn};
+
+use super::calls::{Call, Info, call, roll_call};
+use super::candidates::Candidates;
+use super::locate;
+use crate::arrival::Arrival;
+use crate::consensus::members::{MAX_REPLICAS, Members, Placement};
+use crate::error::{LogError, Result};
+use crate::shared::{Offer, Shared};
+use crate::status::{Status, StoreRequest};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long a new node waits for a first member, and then for a leader. Without one, nobody can make a copy.
+const LEADER_WAIT: Duration = Duration::from_secs(10);
+/// How long the leader may take to find a new node suitable. Its first path may be relayed or busy.
+const SUITABLE_WAIT: Duration = Duration::from_secs(30);
+/// How many members are asked whether there is a store.
+const INFORMANTS: usize = 3;
+const LOOKING: &str = "this new node does not know yet whether the store lacks a replica";
+
+/// How far the leader is with replacing a replica. Nodes are given by name.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Replacement {
+    NotNeeded,
+    UnderWay,
+    /// No node can take the place of this one.
+    Blocked(String),
+    /// A leader before 0.1.4 replaces this one only after `heal_after`.
+    Later(String),
+}
+
+/// Adds the health check of a new node.
+pub(crate) fn start(shared: &Arc<Shared>, health: &Health) {
+    if shared.has_replica() {
+        *shared.arrival.lock() = Arrival::Resident;
+    } else if shared.is_newcomer() {
+        let weak = Arc::downgrade(shared);
+        let probe = move || weak.upgrade().and_then(|shared| why_unready(&shared)).map_or(Ok(()), Err);
+        health.probe("rollout", Scope::Ready, probe);
+        tokio::spawn(shared.stop.clone().run_until_cancelled_owned(arrive(Arc::clone(shared))));
+    }
+}
+
+fn why_unready(shared: &Shared) -> Option<String> {
+    let arrival = shared.arrival.lock().clone();
+    match arrival {
+        Arrival::Joining(since) if clock::since(since) < LEADER_WAIT => {
+            let is_invited = !shared.network.as_ref()?.inviters().is_empty();
+            (is_invited && (shared.is_joining() || !shared.paths().is_empty())).then(|| LOOKING.to_owned())
+        }
+        Arrival::Waiting(reason) => Some(reason),
+        _ => None,
+    }
+}
+
+async fn arrive(shared: Arc<Shared>) {
+    let Some(mut changes) = shared.network.as_ref().map(|network| network.changes()) else { return };
+    while shared.paths().is_empty() && changes.changed().await.is_ok() {}
+
+    if let Some(reason) = why_unready(&shared) {
+        shared.arrival.lock().hold(reason);
+        if has_store(&shared).await {
+            return wait_for_replacement(&shared).await;
+        }
+    }
+
+    shared.arrival.lock().release();
+    while locate::replicas(&shared).is_empty() && changes.changed().await.is_ok() {}
+    wait_for_replacement(&shared).await;
+}
+
+/// The first member may arrive before the tags of the replicas do.
+async fn has_store(shared: &Shared) -> bool {
+    let sees_replica = || !locate::replicas(shared).is_empty();
+    let knows_replica = |info: &Info| info.running || info.replicas_seen.iter().any(|peer| peer.up);
+    let members = shared.peers().iter().filter(|peer| peer.up).map(|peer| peer.node).take(INFORMANTS).collect();
+    sees_replica() || roll_call(shared, members).await.values().any(knows_replica) || sees_replica()
+}
+
+async fn wait_for_replacement(shared: &Shared) {
+    let mut answered = clock::now();
+    let mut advanced = answered;
+    while shared.is_newcomer() {
+        let answer = ask_leader(shared).await;
+        if answer.is_ok() {
+            answered = clock::now();
+        }
+
+        let is_late = matches!(answer, Ok(Replacement::Later(_)));
+        let patience = SUITABLE_WAIT + if is_late { shared.config.heal_after } else { Duration::ZERO };
+        match answer {
+            Ok(Replacement::NotNeeded) => break,
+            Ok(Replacement::UnderWay) => {
+                advanced = answered;
+                shared.arrival.lock().hold("a replica is being replaced, and its copy does not vote yet".to_owned());
+            }
+            Ok(Replacement::Blocked(name) | Replacement::Later(name)) => {
+                if shared.config.offer != Offer::Auto || clock::since(advanced) >= patience {
+                    warn!(
+                        replica = name,
+                        "no suitable node replaces a missing replica; stop no other node that has one"
+                    );
+                    break;
+                }
+                shared
+                    .arrival
+                    .lock()
+                    .hold(format!("the replica on {name} is missing, and this node may have to take it"));
+            }
+            Err(error) => {
+                debug!(%error, "no leader says whether a replica is missing");
+                if clock::since(answered) >= LEADER_WAIT {
+                    shared.arrival.lock().release();
+                }
+            }
+        }
+        sleep(INTERVAL).await;
+    }
+    shared.arrival.lock().release();
+}
+
+async fn ask_leader(shared: &Shared) -> Result<Replacement> {
+    let leader = locate::leader(shared).await?;
+    if leader == shared.config.node {
+        replacement(shared).await
+    } else if call::<Info>(shared, leader, &Call::Info).await?.knows_rollouts() {
+        call(shared, leader, &Call::Replacement).await
+    } else {
+        let status = call(shared, leader, &Call::Operator(StoreRequest::Status)).await?;
+        Ok(judge_status(shared, &status))
+    }
+}
+
+/// The rollout that brings this release meets leaders that cannot be asked.
+fn judge_status(shared: &Shared, status: &Status) -> Replacement {
+    let nodes = shared.paths().into_iter().map(|path| path.node).chain([shared.config.node]);
+    let members: Vec<_> = nodes.map(|node| node.to_string()).collect();
+    if status.replicas.iter().any(|it| it.role == "joining" && !it.full && members.contains(&it.node)) {
+        return Replacement::UnderWay;
+    }
+
+    let mut voters = status.replicas.iter().filter(|it| matches!(it.role.as_str(), "follower" | "leaving"));
+    let gone = voters.find(|it| !members.contains(&it.node));
+    gone.map_or(Replacement::NotNeeded, |it| Replacement::Later(it.name.clone()))
+}
+
+/// The leader's answer. It asks the replicas, because one may have stopped a moment ago.
+pub(super) async fn replacement(shared: &Shared) -> Result<Replacement> {
+    let members = shared.members();
+    let placed: Vec<_> = members.placements.iter().filter(|it| !it.read_only).collect();
+    let present = roll_call(shared, placed.iter().map(|it| it.node).collect()).await;
+    if !shared.is_leading() || shared.refusal().is_some() {
+        return Err(LogError::NotLeader);
+    } else if !members.has_several_voters() {
+        return Ok(Replacement::NotNeeded);
+    }
+
+    let mut answers = placed.iter().filter_map(|it| Some((*it, present.get(&it.node)?)));
+    if let Some((new, info)) = answers.find(|(it, info)| is_joining(&members, it, info)) {
+        let has_other_log = info.log.is_some() && info.log != shared.log_id();
+        let is_stuck = info.full || info.stopped || info.format < members.format || has_other_log;
+        return Ok(if is_stuck { Replacement::Blocked(new.name.clone()) } else { Replacement::UnderWay });
+    }
+
+    let Some(gone) = placed.iter().find(|it| !present.contains_key(&it.node)) else {
+        return Ok(if members.is_moving_votes() { Replacement::UnderWay } else { Replacement::NotNeeded });
+    };
+
+    let has_newcomer = Candidates::find(shared).await.free.iter().any(|it| it.is_suitable && it.is_newcomer());
+    // The newcomer is no longer free if it has been chosen meanwhile.
+    let can_copy = (has_newcomer && members.placements.len() < MAX_REPLICAS) || shared.members() != members;
+    Ok(if can_copy { Replacement::UnderWay } else { Replacement::Blocked(gone.name.clone()) })
+}
+
+/// Whether the node's replica has yet to take its place. A new machine may have the key of the old one.
+fn is_joining(members: &Members, placement: &Placement, info: &Info) -> bool {
+    let ids = members.replicas.iter().filter(|it| it.node == placement.node).map(|it| it.id);
+    let is_new = info.replica.is_some_and(|id| !ids.eq([id]) || members.is_taking_over(id));
+    is_new || !info.running || placement.replaces.is_some()
+}
