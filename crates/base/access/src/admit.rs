@@ -22,6 +22,7 @@ use crate::rules::Verb;
 use crate::signed::{LineProof, SignedList};
 use crate::spelling;
 use crate::text::{Name, Timestamp};
+use crate::token_claims::{ClaimRules, Claims};
 use crate::users::User;
 
 /// An immutable snapshot of a node's list and revocations, from [`Spread::access`](crate::Spread::access).
@@ -248,7 +249,11 @@ impl Access {
                 self.check_certified(signed, *key, certificate, verified, client_id, now)
             }
             Claim::Key(_) | Claim::Anonymous => check_unlisted(list, claim.key(), client_id, origin),
-            Claim::Issued(login) => self.check_user(list, &list.issued_user(login)?, client_id, origin),
+            Claim::Issued { login, claims, used } => {
+                let user = list.issued_user(login, Claims::new(claims))?;
+                *used = user.issuer.claims.used(user.claims).into();
+                self.check_user(list, &user, client_id, origin)
+            }
             Claim::Tls(login) => self.check_user(list, &list.tls_user(login)?, client_id, origin),
             Claim::Rejected(refusal) => Err(*refusal),
             _ => Err(Refusal::WrongLogin),
@@ -262,8 +267,11 @@ impl Access {
         client_id: ClientId<'_>,
         origin: Origin,
     ) -> Result<Permissions, Refusal> {
-        if self.is_revoked(user.id) {
+        if self.has_revocations() && user.ids(list).into_iter().any(|id| self.is_revoked(id)) {
             return Err(Refusal::Revoked);
+        }
+        if !user.issuer.admits(user.claims) {
+            return Err(Refusal::WRONG_CLAIMS);
         }
         if origin == Origin::Plaintext && !user.issuer.plain {
             return Err(Refusal::Plaintext(user.line));
@@ -411,7 +419,7 @@ impl List {
                 _ => "a queue group needs one, and so does the SDK outside _INBOX.$".to_owned(),
             });
         }
-        (decision.allowed, reasons.join("; "))
+        (decision.allowed, reasons.join("; ") + self.caveat(client))
     }
 
     /// Like [`explain`](Self::explain), for all that an operation needs.
@@ -429,7 +437,14 @@ impl List {
                 }
                 Ok(())
             });
-        checked.map_or_else(|refusal| (false, refusal), |()| (true, reasons.join("; ")))
+
+        let caveat = self.caveat(client);
+        checked.map_or_else(|refusal| (false, refusal + caveat), |()| (true, reasons.join("; ") + caveat))
+    }
+
+    fn caveat(&self, client: &str) -> &'static str {
+        let uses_claims = self.user_named(client).is_some_and(|user| user.issuer.claims != ClaimRules::default());
+        if uses_claims { "; its token's claims can change that, and GET /whoami shows the result" } else { "" }
     }
 
     /// Whether a deny rule applies to the action, or to some topics of a subscription. An additional allow rule would
@@ -446,7 +461,9 @@ impl List {
     fn permissions_of(&self, client: &str, client_id: ClientId<'_>) -> Permissions {
         let grant = match (self.by_user(client), self.user_named(client)) {
             (Some(Entry::Client(name, _)), _) => self.grant_of(name, client_id),
-            (_, Some(user)) if self.revoked.contains(&Revoked::Key(user.id)) => Err(Refusal::Revoked),
+            (_, Some(user)) if user.ids(self).into_iter().any(|id| self.revoked.contains(&Revoked::Key(id))) => {
+                Err(Refusal::Revoked)
+            }
             (_, Some(user)) => user.grant(self, client_id),
             _ => client.parse().map_or(Err(Refusal::UnknownName), |name| self.grant_of(&name, client_id)),
         };

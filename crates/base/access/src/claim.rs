@@ -8,7 +8,7 @@ use crate::certificate::Certificate;
 use crate::entry::Entry;
 use crate::issuer::tls_id;
 use crate::list::List;
-use crate::login::{Credential, Login, SAVED_ISSUED, SAVED_TLS, verify_nkey};
+use crate::login::{Credential, Login, SAVED_CLAIMS, SAVED_ISSUED, SAVED_TLS, verify_nkey};
 use crate::refusal::Refusal;
 
 /// What a client has presented. Signatures and password hashes are computed once per connection.
@@ -30,7 +30,13 @@ pub(crate) enum Claim {
     /// A user and password that match no line so far.
     Unmatched(Box<str>, Box<str>),
     /// The token's expiry ends the connection, not the admission, so that an MQTT session outlasts it.
-    Issued(Box<str>),
+    Issued {
+        login: Box<str>,
+        /// All of them, because a later list may ask for any.
+        claims: Box<str>,
+        /// Those that its line looks at.
+        used: Box<str>,
+    },
     Tls(Box<str>),
     Rejected(Refusal),
 }
@@ -47,7 +53,9 @@ impl Claim {
             Login::Nkey { nkey, nonce, signature } => verify_nkey(nkey, nonce, signature)
                 .map_or(Self::Invalid, |key| Self::Proven(key, Box::new(Credential::Nkey(key)))),
             Login::Proven(id) => Self::Saved(id),
-            Login::Issued(login) => Self::Issued(login.into()),
+            Login::Issued(login, claims) => {
+                Self::Issued { login: login.into(), claims: claims.0.into(), used: Box::default() }
+            }
             Login::Tls(login) => Self::Tls(login.into()),
             Login::Rejected(refusal) => Self::Rejected(refusal),
             Login::Anonymous => Self::Anonymous,
@@ -72,7 +80,8 @@ impl Claim {
     /// What a saved login needs after its id, which has no line.
     pub(crate) fn saved_name(&self) -> Vec<u8> {
         match self {
-            Self::Issued(login) => [&[SAVED_ISSUED], login.as_bytes()].concat(),
+            Self::Issued { login, used, .. } if used.is_empty() => [&[SAVED_ISSUED], login.as_bytes()].concat(),
+            Self::Issued { login, used, .. } => [&[SAVED_CLAIMS], login.as_bytes(), &[0], used.as_bytes()].concat(),
             Self::Tls(login) => [&[SAVED_TLS], login.as_bytes()].concat(),
             _ => Vec::new(),
         }

@@ -113,8 +113,10 @@ impl List {
     /// have only a certificate.
     pub fn revoke(&self, target: &str, at: Timestamp) -> Result<Self, Error> {
         if let Some(user) = self.user_named(target) {
-            let line = format!("revoked.{} = {{ was = {}, at = {at} }}", user.id, toml::Value::from(target));
-            return self.with_revocations([&Arc::new(Line::parse(&line)?)]);
+            // Older nodes and retained values know a user only by the id that it has on each line.
+            let was = toml::Value::from(target);
+            let line = |id| Line::parse(&format!("revoked.{id} = {{ was = {was}, at = {at} }}")).map(Arc::new);
+            return self.with_revocations(&user.ids(self).into_iter().map(line).collect::<Result<Vec<_>, _>>()?);
         }
 
         let subject = self.resolve(target)?;

@@ -13,8 +13,9 @@ use crate::MAX_LINE_BYTES;
 use crate::error::{Error, ensure, invalid, within};
 use crate::issuer::{Issuer, Keys, Provider};
 use crate::login::Credential;
-use crate::rules::{Effect, MANAGE_PREFIX, Replies, Rule, Rules, Verb};
+use crate::rules::{Effect, MANAGE_PREFIX, OWN_FIELDS, Replies, Rules, Verb};
 use crate::text::{Name, Timestamp, is_hidden};
+use crate::token_claims::ClaimRules;
 
 /// The role of NATS, MQTT and HTTP clients that send no login.
 pub(crate) const ANONYMOUS_ROLE: &str = "anonymous";
@@ -309,7 +310,12 @@ impl Fields {
     fn issuer(&mut self) -> Result<Option<Issuer>, Error> {
         let role = self.string("role", str::parse)?;
         if self.flag("tls")? {
-            return Ok(role.map(|role| Issuer { role, plain: false, provider: None }));
+            return Ok(role.map(|role| Issuer {
+                role: Some(role),
+                plain: false,
+                provider: None,
+                claims: ClaimRules::default(),
+            }));
         }
 
         let filled = |value: &Value| owned_string(value).filter(|text| !text.is_empty());
@@ -318,13 +324,19 @@ impl Fields {
         let claim = self.take("claim", "one string that is not empty", filled)?.unwrap_or_else(|| "sub".to_owned());
         let keys = self.keys()?;
         let plain = self.flag("plain")?;
+        let claims = ClaimRules::take(&mut self.0)?;
+
+        let names_client = |value: &Value| owned_string(value).filter(|claim| claim == "client_id" || claim == "azp");
+        let audience_claim = self.take("audience_claim", r#""client_id" or "azp""#, names_client)?;
 
         // An unknown field may be another source of keys.
-        let (Some(role), Some(issuer), Some(audience), true) = (role, issuer, audience, self.0.is_empty()) else {
+        let is_complete = self.0.is_empty() && (role.is_some() || !claims.role_by.is_empty());
+        let Some((issuer, audience)) = issuer.zip(audience).filter(|_| is_complete) else {
             return Ok(None);
         };
         let keys = keys.map_or_else(|| Keys::discovered(&issuer), Ok)?;
-        Ok(Some(Issuer { role, plain, provider: Some(Arc::new(Provider { issuer, audience, claim, keys })) }))
+        let provider = Provider { issuer, audience, audience_claim, claim, keys };
+        Ok(Some(Issuer { role, plain, provider: Some(Arc::new(provider)), claims }))
     }
 
     fn keys(&mut self) -> Result<Option<Keys>, Error> {
@@ -350,16 +362,15 @@ impl Fields {
     }
 
     fn rules(&mut self) -> Result<Rules, Error> {
-        let common = self.add_rules(Rules::default())?;
-        if let Some(Rule { verb, pattern, effect, .. }) = common.patterns.iter().find(|rule| rule.needs_own_field()) {
-            let deny = if *effect == Effect::Deny { "deny." } else { "" };
-            return Err(invalid!(
-                "patterns with {{user}} or {{client}} have their own field: write personal.{deny}{verb} = [\"{pattern}\"]"
-            ));
+        let mut rules = self.add_rules(Rules::default())?;
+        for field in OWN_FIELDS {
+            rules.check_not_in(field)?;
+
+            let mut inner = self.table(field)?;
+            rules = inner.add_rules(rules)?;
+            self.restore(field, inner);
         }
-        let mut personal = self.table("personal")?;
-        let rules = personal.add_rules(common)?;
-        self.restore("personal", personal);
+
         self.add_terms(rules)
     }
 

@@ -12,6 +12,7 @@ use sinew_wire::PeerId;
 use crate::crypto::Hash;
 use crate::error::{Error, ensure, invalid};
 use crate::text::{Name, is_word};
+use crate::token_claims::{ClaimRules, Claims};
 
 /// Separates an issuer's name from that of its user. No name of a line has it.
 pub(crate) const SEPARATOR: char = ':';
@@ -19,19 +20,44 @@ pub(crate) const SEPARATOR: char = ':';
 /// The fields of an `issuers` line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issuer {
-    /// The role of all its users.
-    pub role: Name,
+    /// The role of all its users. Without one, it admits only those who get a role by a claim.
+    pub role: Option<Name>,
     /// Whether its tokens are accepted without TLS beyond loopback.
     pub plain: bool,
     /// `None` for `tls = true`, which stands for the certificate authorities that a node trusts.
     pub provider: Option<Arc<Provider>>,
+    pub(crate) claims: ClaimRules,
 }
 
 impl Issuer {
     /// Whether both are for the same tokens, or both for certificates.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         let [ours, theirs] = [self, other].map(|line| line.provider.as_ref().map(|its| (&its.issuer, &its.audience)));
-        ours == theirs
+        ours == theirs && self.claims.require == other.claims.require
+    }
+
+    /// Whether a token with these claims meets the line's conditions, and gets a role.
+    pub fn admits(&self, claims: Claims<'_>) -> bool {
+        self.claims.are_met(claims) && !self.roles_for(claims).is_empty()
+    }
+
+    /// The role of all users comes last, so that the quotas of a chosen one override it.
+    pub(crate) fn roles_for(&self, claims: Claims<'_>) -> Vec<&Name> {
+        let chosen =
+            self.claims.role_by.iter().filter(|choice| claims.values(&choice.path).contains(choice.value.as_str()));
+
+        let mut roles = Vec::new();
+        for role in chosen.map(|choice| &choice.role).chain(&self.role) {
+            if !roles.contains(&role) {
+                roles.push(role);
+            }
+        }
+        roles
+    }
+
+    /// Every role that it can give.
+    pub(crate) fn roles(&self) -> impl Iterator<Item = &Name> {
+        self.claims.role_by.iter().map(|choice| &choice.role).chain(&self.role)
     }
 }
 
@@ -42,6 +68,8 @@ pub struct Provider {
     pub issuer: String,
     /// A value of their claim `aud`.
     pub audience: String,
+    /// The claim that takes the place of `aud` in a token without one: `client_id` or `azp`.
+    pub audience_claim: Option<String>,
     /// The claim that names the user.
     pub claim: String,
     /// The keys that sign them.
@@ -189,7 +217,14 @@ pub(crate) fn issued_id(login: &str) -> PeerId {
     PeerId::from_public_key(Hash::of(&[b"sinew issued 1\n", login.as_bytes()]).0)
 }
 
-/// The same for the name in a TLS certificate, with or without a line.
+/// The id under which a provider's user is revoked on all lines, also on those that are added or renamed later.
+pub(crate) fn subject_id(issuer: &str, claim: &str, value: &[u8]) -> PeerId {
+    PeerId::from_public_key(
+        Hash::of(&[b"sinew subject 1\n", issuer.as_bytes(), b"\0", claim.as_bytes(), b"\0", value]).0,
+    )
+}
+
+/// The id for the name in a TLS certificate, with or without a line.
 pub(crate) fn tls_id(login: &str) -> PeerId {
     PeerId::from_public_key(Hash::of(&[b"sinew tls 1\n", login.as_bytes()]).0)
 }

@@ -69,10 +69,12 @@ mod refusal;
 pub mod report;
 pub mod request;
 mod rules;
+mod shared_issuers;
 mod signed;
 mod spelling;
 mod spread;
 mod text;
+mod token_claims;
 mod tree;
 mod users;
 mod verifier;
@@ -107,6 +109,7 @@ pub use sinew_topic::{covers, overlaps};
 pub use sinew_wire::{OverQuota, Quota};
 pub use spread::Spread;
 pub use text::{Name, Timestamp};
+pub use token_claims::Claims;
 pub use verifier::{NodeVerifier, RealmPin};
 
 /// The fields and sections of the list that this release of Sinew understands.
@@ -145,6 +148,11 @@ pub const FIELDS: &[&str] = &[
     "quota",
     "explicit",
     "via",
+    "require",
+    "role_by",
+    "fill",
+    "claimed",
+    "audience_claim",
 ];
 
 /// Maximum size of a list in bytes, with LF line endings. Revocations have a separate allowance of the same size.

@@ -94,9 +94,11 @@ impl List {
     }
 
     fn check_names(&self, entry: &Entry) -> Result<(), Error> {
-        if let Entry::Client(_, Client { role: Some(role), .. })
-        | Entry::Invite(_, _, InviteScope::Role(role), _)
-        | Entry::Issuer(_, Issuer { role, .. }) = entry
+        if let Entry::Issuer(name, issuer) = entry {
+            issuer.roles().try_for_each(|role| self.check_issued_role(name, issuer, role))?;
+        }
+        if let Entry::Client(_, Client { role: Some(role), .. }) | Entry::Invite(_, _, InviteScope::Role(role), _) =
+            entry
         {
             ensure!(self.get(&format!("roles.{role}")).is_some(), "there is no role \"{role}\"");
         }
@@ -116,6 +118,21 @@ impl List {
             return Err(invalid!("issuers {name} and {other} admit the same users: remove one"));
         }
         self.check_rules(entry)
+    }
+
+    /// A misspelt `{claim:NAME}` would silently allow nothing.
+    fn check_issued_role(&self, name: &Name, issuer: &Issuer, role: &Name) -> Result<(), Error> {
+        let (_, entry) = self.get(&format!("roles.{role}")).ok_or_else(|| invalid!("there is no role \"{role}\""))?;
+        let Some(own) = entry.rules().filter(|_| issuer.provider.is_some()) else { return Ok(()) };
+
+        let included = own.included.iter().filter_map(|role| self.get(&format!("roles.{role}"))?.1.rules());
+        for claim in included.chain([own]).flat_map(|rules| &rules.patterns).flat_map(|rule| rule.claims()) {
+            ensure!(
+                issuer.claims.fill.contains_key(claim),
+                "role {role} uses {{claim:{claim}}}, so issuers.{name} needs fill = {{ {claim} = \"CLAIM\" }}"
+            );
+        }
+        Ok(())
     }
 
     fn check_rules(&self, entry: &Entry) -> Result<(), Error> {

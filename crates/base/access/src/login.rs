@@ -12,6 +12,7 @@ use crate::issuer::tls_id;
 use crate::password::{MAX_COST, MAX_ITERATIONS, PasswordHash};
 use crate::refusal::Refusal;
 use crate::text::Name;
+use crate::token_claims::Claims;
 
 /// The user whose password a token without a name is.
 pub const TOKEN_USER: &str = "token";
@@ -57,10 +58,10 @@ pub enum Login<'a> {
     /// The id of a password, secret or nkey that a client has proven **to a node of the realm**, for a saved session.
     Proven(PeerId),
     /// The [login](crate::issued_login) of a provider's user, **whose token a node of the realm has verified**.
-    Issued(&'a str),
+    Issued(&'a str, Claims<'a>),
     /// A name in a TLS certificate **that a node of the realm has verified**.
     Tls(&'a str),
-    /// A token that the node could not verify, and why.
+    /// A token or TLS certificate that the node could not verify, and why.
     Rejected(Refusal),
     /// A client of another protocol that sent no login.
     Anonymous,
@@ -69,9 +70,12 @@ pub enum Login<'a> {
 /// The origins by their number in a saved login.
 pub(crate) const ORIGINS: [Origin; 4] = [Origin::Plaintext, Origin::Encrypted, Origin::Loopback, Origin::Owner];
 
-/// In a saved login, these bytes follow the id and precede a name. Releases that know neither refuse such a login.
+/// In a saved login, these bytes follow the id and precede a name. Releases that do not know one refuse such a login.
 pub(crate) const SAVED_ISSUED: u8 = 1;
 pub(crate) const SAVED_TLS: u8 = 2;
+
+/// Like [`SAVED_ISSUED`], with a zero byte and [`Claims`] after the name.
+pub(crate) const SAVED_CLAIMS: u8 = 3;
 
 impl<'a> Login<'a> {
     /// Reads what [`Permissions::saved_login`](crate::Permissions::saved_login) wrote.
@@ -80,7 +84,11 @@ impl<'a> Login<'a> {
         let login = match rest.split_first_chunk() {
             None if rest.is_empty() => Self::Anonymous,
             Some((id, [])) => Self::Proven(PeerId::from_public_key(*id)),
-            Some((_, [SAVED_ISSUED, login @ ..])) => Self::Issued(str::from_utf8(login).ok()?),
+            Some((_, [SAVED_ISSUED, login @ ..])) => Self::Issued(str::from_utf8(login).ok()?, Claims::default()),
+            Some((_, [SAVED_CLAIMS, rest @ ..])) => {
+                let (login, claims) = str::from_utf8(rest).ok()?.split_once('\0')?;
+                Self::Issued(login, Claims::new(claims))
+            }
             Some((_, [SAVED_TLS, login @ ..])) => Self::Tls(str::from_utf8(login).ok()?),
             _ => return None,
         };
@@ -109,7 +117,7 @@ impl fmt::Debug for Login<'_> {
             Self::Secret { .. } => f.write_str("Secret(..)"),
             Self::Nkey { .. } => f.write_str("Nkey(..)"),
             Self::Proven(id) => write!(f, "Proven({id})"),
-            Self::Issued(login) => write!(f, "Issued({login:?})"),
+            Self::Issued(login, _) => write!(f, "Issued({login:?})"),
             Self::Tls(login) => write!(f, "Tls({login:?})"),
             Self::Rejected(refusal) => write!(f, "Rejected({refusal})"),
             Self::Anonymous => f.write_str("Anonymous"),

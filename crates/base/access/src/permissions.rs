@@ -256,7 +256,7 @@ impl Permissions {
     pub fn claimed_name(&self) -> Option<&str> {
         match &self.claim {
             Claim::Certified { certificate, .. } => Some(certificate.name.as_str()),
-            Claim::Unmatched(user, _) | Claim::Issued(user) | Claim::Tls(user) => Some(user),
+            Claim::Unmatched(user, _) | Claim::Issued { login: user, .. } | Claim::Tls(user) => Some(user),
             _ => None,
         }
     }

@@ -69,6 +69,9 @@ pub enum Refusal {
 impl Refusal {
     /// No line names the token's issuer.
     pub const UNKNOWN_ISSUER: Self = Self::Token("comes from an issuer that is not in the list");
+
+    /// The token fails a condition of its line, or gets no role.
+    pub const WRONG_CLAIMS: Self = Self::Token("lacks the claims that its issuer's line asks for");
 }
 
 /// Refusals travel as text, also between releases. These functions are the only ones that read it.

@@ -10,12 +10,18 @@ use sinew_wire::stream::check_name;
 
 use crate::MAX_LINE_BYTES;
 use crate::error::{Error, ensure, invalid};
-use crate::placeholder::{CLIENT, ClientId, NAME, USER, Values, token};
+use crate::placeholder::{CLIENT, NAME, USER, claim_name, is_placeholder, token};
 use crate::spelling;
 use crate::text::Name;
 
 /// The field for `manage` by the start of a name. In `manage` itself, `team-*` would make an older node refuse the list.
 pub(crate) const MANAGE_PREFIX: &str = "manage_prefix";
+
+const PERSONAL: &str = "personal";
+const CLAIMED: &str = "claimed";
+
+/// The fields for patterns with newer placeholders, oldest first.
+pub(crate) const OWN_FIELDS: [&str; 2] = [PERSONAL, CLAIMED];
 
 /// What a part of [`Rules::split`] leaves of a line for its name and the names of its fields.
 const LINE_RESERVE: usize = 768;
@@ -100,28 +106,18 @@ impl Rule {
         self.pattern.tokens().any(|token| token == placeholder)
     }
 
-    /// Whether the rule is written in the field `personal`. A node that does not know these placeholders would refuse
-    /// the whole list, with its revocations. An unknown field costs only one line.
-    pub(crate) fn needs_own_field(&self) -> bool {
-        self.has(USER) || self.has(CLIENT)
+    /// The names in its placeholders `{claim:NAME}`.
+    pub(crate) fn claims(&self) -> BTreeSet<&str> {
+        self.pattern.tokens().filter_map(claim_name).collect()
     }
 
-    /// The rule with its placeholders filled in. For a value that is missing or fits in no name, an allow grants
-    /// nothing, and a deny applies to every value.
-    pub(crate) fn for_client(&self, values: Values<'_>) -> Option<Self> {
-        if !self.personal {
-            return Some(self.clone());
+    /// The one of [`OWN_FIELDS`] that the rule is written in. A node that does not know its placeholders would refuse
+    /// the whole list, with its revocations. An unknown field costs only one line.
+    fn own_field(&self) -> Option<&'static str> {
+        if !self.claims().is_empty() {
+            return Some(CLAIMED);
         }
-        if self.effect == Effect::Deny && self.has(CLIENT) && matches!(values.client, ClientId::Any) {
-            return None;
-        }
-        let filled = self.fill(|placeholder, is_first| match (placeholder, values.client) {
-            (NAME, _) => token(values.name, is_first),
-            (USER, _) => token(values.user, is_first),
-            (_, ClientId::Of(id)) => token(id?, is_first),
-            (_, ClientId::Any) => Some("*".to_owned()),
-        });
-        filled.or_else(|| self.fill(|_, _| Some("*".to_owned())).filter(|_| self.effect == Effect::Deny))
+        (self.has(USER) || self.has(CLIENT)).then_some(PERSONAL)
     }
 
     /// The same deny in Sinew's spelling. An allow has none, so that no signed list grants more than it did.
@@ -135,11 +131,11 @@ impl Rule {
         patterns.into_iter().map(|pattern| Self { pattern, ..*self })
     }
 
-    /// `value` gets a placeholder, and whether it is the first token.
-    fn fill(&self, value: impl Fn(&str, bool) -> Option<String>) -> Option<Self> {
-        let tokens = self.pattern.tokens().enumerate().map(|(index, token)| match token {
-            NAME | USER | CLIENT => value(token, index == 0),
-            literal => Some(literal.to_owned()),
+    /// `value` gets a placeholder, and the index of its token.
+    pub(crate) fn fill(&self, value: impl Fn(&str, usize) -> Option<String>) -> Option<Self> {
+        let tokens = self.pattern.tokens().enumerate().map(|(index, token)| match is_placeholder(token) {
+            true => value(token, index),
+            false => Some(token.to_owned()),
         });
         let pattern = Pattern::parse(&tokens.collect::<Option<Vec<_>>>()?.join(".")).ok()?;
         Some(Self { pattern, ..*self })
@@ -148,9 +144,9 @@ impl Rule {
 
 /// Allow and deny patterns. An action needs a matching allow and no matching deny.
 ///
-/// The token `{name}` stands for the name of the client's line or certificate, `{user}` for its login, and `{client}`
-/// for its MQTT client identifier. Any other use of braces is an error, because a misspelt placeholder would silently
-/// disable a deny.
+/// The token `{name}` stands for the name of the client's line or certificate, `{user}` for its login, `{client}` for
+/// its MQTT client identifier, and `{claim:NAME}` for each value of a claim in its token. Any other use of braces is an
+/// error, because a misspelt placeholder would silently disable a deny.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules {
     pub(crate) patterns: Vec<Rule>,
@@ -313,8 +309,8 @@ impl Rules {
 
         let pattern = Pattern::parse(text).map_err(|error| invalid!("{verb} pattern {text:?}: {error}"))?;
         ensure!(
-            pattern.tokens().all(|token| matches!(token, NAME | USER | CLIENT) || !token.contains(['{', '}'])),
-            "{verb} pattern {text:?}: the only placeholders are {NAME}, {USER} and {CLIENT}, each as a whole token"
+            pattern.tokens().all(|token| is_placeholder(token) || !token.contains(['{', '}'])),
+            "{verb} pattern {text:?}: the only placeholders are {NAME}, {USER}, {CLIENT} and {{claim:NAME}}, each as a whole token"
         );
         Pattern::parse(&text.replace(NAME, &"n".repeat(Name::MAX_BYTES)))
             .map_err(|error| invalid!("{verb} pattern {text:?}, with the longest name: {error}"))?;
@@ -334,13 +330,13 @@ impl Rules {
     /// Repeats each pattern with `{name}` for a login that is not a valid name. Its client knows only the login.
     #[must_use]
     pub fn also_for_login(mut self, login: &str) -> Self {
-        let fill = |placeholder: &str, is_first| match placeholder {
-            NAME => token(login, is_first).filter(|token| !token.contains(['{', '}'])),
+        let fill = |placeholder: &str, index: usize| match placeholder {
+            NAME => token(login, index == 0).filter(|token| !token.contains(['{', '}'])),
             other => Some(other.to_owned()),
         };
         let copies: Vec<_> =
             self.patterns.iter().filter(|rule| rule.has(NAME)).filter_map(|rule| rule.fill(fill)).collect();
-        self.patterns.extend(copies.into_iter().map(|rule| Rule { personal: rule.needs_own_field(), ..rule }));
+        self.patterns.extend(copies.into_iter().map(|rule| Rule { personal: rule.own_field().is_some(), ..rule }));
         self
     }
 
@@ -349,12 +345,26 @@ impl Rules {
         self.patterns.iter().any(|rule| rule.has(NAME))
     }
 
+    /// Fails for a pattern that belongs in this one of [`OWN_FIELDS`].
+    pub(crate) fn check_not_in(&self, field: &str) -> Result<(), Error> {
+        let misplaced = self.patterns.iter().find(|rule| rule.own_field() == Some(field));
+        let Some(Rule { verb, pattern, effect, .. }) = misplaced else { return Ok(()) };
+
+        let deny = if *effect == Effect::Deny { "deny." } else { "" };
+        Err(invalid!(
+            "patterns with this placeholder have their own field: write {field}.{deny}{verb} = [\"{pattern}\"]"
+        ))
+    }
+
     /// The rules as fields of an inline TOML table.
     pub(crate) fn fields(&self) -> Vec<String> {
-        let (personal, common): (Vec<_>, Vec<_>) = self.patterns.iter().partition(|rule| rule.needs_own_field());
-        let mut all = fields(&common);
-        if !personal.is_empty() {
-            all.push(format!("personal = {{ {} }}", fields(&personal).join(", ")));
+        let part = |field| fields(&self.patterns.iter().filter(|rule| rule.own_field() == field).collect::<Vec<_>>());
+        let mut all = part(None);
+        for field in OWN_FIELDS {
+            let inner = part(Some(field));
+            if !inner.is_empty() {
+                all.push(format!("{field} = {{ {} }}", inner.join(", ")));
+            }
         }
 
         let allows = |verb| self.patterns.iter().any(|rule| rule.effect == Effect::Allow && rule.verb == verb);

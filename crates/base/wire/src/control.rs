@@ -282,7 +282,7 @@ pub struct SecretLogin {
 
 impl SecretLogin {
     /// The most bytes of both fields, so that they fit in a frame.
-    pub const MAX_BYTES: usize = 12 << 10;
+    pub const MAX_BYTES: usize = 15 << 10;
 }
 
 impl std::fmt::Debug for SecretLogin {

@@ -26,7 +26,7 @@ pub(super) async fn in_editor(mut operator: Operator) -> Result<Code> {
     let work = async {
         edit.list = loop {
             run_editor(&path)?;
-            let checked = |list: List| Ok(list.check_new_revocations(&edit.base).map(|()| list)?);
+            let checked = |list: List| check_new_lines(&list, &edit.base).map(|()| list);
             match read_list(&path).and_then(checked) {
                 Err(error) if !operator.yes && prompt::ask(&format!("{}. Edit again?", words(&error)))? => {}
                 list => break list?,
@@ -44,6 +44,11 @@ pub(super) async fn in_editor(mut operator: Operator) -> Result<Code> {
         output.say_always(format_args!("your text is saved; to use it: sinew acl apply {}", path.keep()?.display()));
     }
     outcome?.print(output)
+}
+
+fn check_new_lines(list: &List, base: &List) -> Result<()> {
+    list.check_new_revocations(base)?;
+    Ok(list.check_new_issuers(base)?)
 }
 
 fn run_editor(path: &Path) -> Result<()> {
@@ -92,7 +97,7 @@ pub(super) async fn apply(path: &Path, dry_run: bool, overwrite: bool, invocatio
         }
         merged
     };
-    edit.list.check_new_revocations(&edit.base)?;
+    check_new_lines(&edit.list, &edit.base)?;
     let warnings = edit.list.new_warnings(&edit.base);
     if dry_run {
         warnings.iter().for_each(|warning| output.say_always(warning));

@@ -1,5 +1,6 @@
 //! `sinew check`: reports a node's health in the format of a Nagios plugin.
 
+mod issuers;
 mod paths;
 mod report;
 mod samples;
@@ -80,6 +81,8 @@ async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
     findings.extend(store::state(&readiness["store"]));
     findings.extend(store::full_streams(&readiness["store"], &after));
     findings.extend(writes::held(&readiness["stored_topics"]));
+    findings.extend(issuers::without_keys(&after));
+    findings.extend(issuers::without_condition(&after));
     findings.extend(writes::failing(&after));
     findings.extend(writes::lost(&after));
     findings.extend(writes::damaged_files(&after, &node));

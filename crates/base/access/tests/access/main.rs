@@ -1,6 +1,7 @@
 //! All tests of the crate, through its public API.
 
 mod admission;
+mod claims;
 mod decoders;
 mod formats;
 mod issuers;

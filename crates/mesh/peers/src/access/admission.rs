@@ -137,7 +137,7 @@ impl Admissions {
                     Login::Key(key, certificate) => {
                         (Some(*key), certificate.map(|certificate| certificate.name.as_str()))
                     }
-                    Login::Secret { name, .. } | Login::Issued(name) | Login::Tls(name) => (None, Some(*name)),
+                    Login::Secret { name, .. } | Login::Issued(name, _) | Login::Tls(name) => (None, Some(*name)),
                     _ => (None, None),
                 };
                 self.record(peer, &source, None, *refusal);

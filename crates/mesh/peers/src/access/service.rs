@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sinew_access::JoinFile;
+use sinew_access::{JoinFile, Name};
 use sinew_observe::Readings;
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;
@@ -15,6 +15,7 @@ use tracing::warn;
 use super::control::Inbox;
 use super::denials::now;
 use super::state::{AccessParts, State, blocking};
+use super::tokens::Tokens;
 use super::{contact, save, server, sync};
 
 /// Capacity of the queues of new links and of overlay messages.
@@ -146,6 +147,17 @@ impl AccessStatus {
         gauge("access_issuers_unreachable", "Identity providers whose keys could not be fetched", |status| {
             status.0.control.tokens.unreachable() as u64
         });
+
+        let by_issuer = |name, help, lines: fn(&Tokens) -> Vec<Name>| {
+            let tokens = Arc::clone(&self.0.control.tokens);
+            readings.gauges_by(name, help, ["issuer"], move || {
+                lines(&tokens).iter().map(|line| ([line.to_string()], 1)).collect()
+            });
+        };
+        by_issuer("access_issuer_without_keys", "1 for a line of whose provider no key is known", Tokens::without_keys);
+        let help = "1 for a line that admits all customers of a shared issuer";
+        by_issuer("access_issuer_without_condition", help, Tokens::without_condition);
+
         let counter = |name, help, value| readings.counter(name, help, read(value));
         counter("access_closed", "Clients disconnected by a change or an expiry", |status| status.0.closed_total.get());
         counter("access_overlay_refused", "Overlay connections refused by the list", |status| {

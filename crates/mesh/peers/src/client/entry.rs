@@ -238,7 +238,7 @@ pub(crate) async fn admit(
         _ => None,
     };
     let login = match &verified {
-        Some(Ok((user, _))) => Login::Issued(user),
+        Some(Ok(token)) => token.login(),
         Some(Err(refusal)) => Login::Rejected(*refusal),
         None => login,
     };
@@ -255,5 +255,5 @@ pub(crate) async fn admit(
         }
         _ => access.clients.admit(&login, client_id.as_deref(), origin, source),
     };
-    Ok((admitted.map_err(LoginError::Access)?, verified.and_then(Result::ok).map(|(_, validity)| validity)))
+    Ok((admitted.map_err(LoginError::Access)?, verified.and_then(Result::ok).map(|token| token.validity)))
 }

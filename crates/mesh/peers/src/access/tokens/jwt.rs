@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::Algorithm::{self, ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
 use jsonwebtoken::DecodingKey;
 use serde_json::Value;
-use sinew_access::{PublicKey, Refusal};
+use sinew_access::{Claims, Provider, PublicKey, Refusal};
 use sinew_wire::SecretLogin;
 
 /// The algorithms of each type of key. A token can choose only among those of the key, so never a shared secret.
@@ -17,6 +17,9 @@ const EDDSA: &[Algorithm] = &[EdDSA];
 
 /// How far the provider's clock may be ahead. A token is often used in the second in which it becomes valid.
 const CLOCK_AHEAD_SECONDS: f64 = 60.0;
+
+/// The most bytes of a token's claims, with the path repeated for each value.
+const MAX_CLAIM_BYTES: usize = 64 << 10;
 
 /// A JSON Web Token. Nothing in it is true until a [`Key`] has signed it.
 pub(super) struct Token<'a> {
@@ -29,17 +32,38 @@ pub(super) struct Token<'a> {
 impl<'a> Token<'a> {
     /// `None` for any other password.
     pub(super) fn parse(text: &'a str) -> Option<Self> {
-        let (signed, signature) = text.trim().rsplit_once('.').filter(|_| text.len() <= SecretLogin::MAX_BYTES)?;
+        let (signed, signature) = text.trim().rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         let object = |part: &str| serde_json::from_slice(&BASE64.decode(part).ok()?).ok().filter(Value::is_object);
         Some(Self { header: object(header)?, claims: object(claims)?, signed, signature })
     }
 
-    pub(super) fn is_for(&self, audience: &str) -> bool {
-        match &self.claims["aud"] {
-            Value::Array(audiences) => audiences.iter().any(|one| one == audience),
-            one => one == audience,
+    pub(super) const fn check_size(&self) -> Result<(), Refusal> {
+        let fits = self.signed.len() + ".".len() + self.signature.len() <= SecretLogin::MAX_BYTES;
+        if fits {
+            Ok(())
+        } else {
+            Err(Refusal::Token("has more than 15 KiB; have its issuer put fewer groups into it"))
         }
+    }
+
+    pub(super) fn is_for(&self, provider: &Provider) -> bool {
+        let audience = provider.audience.as_str();
+        match (&self.claims["aud"], &provider.audience_claim) {
+            // With an `aud`, the same client has asked for a token for another service.
+            (Value::Null, Some(claim)) => self.claims[claim] == audience,
+            (Value::Array(audiences), _) => audiences.iter().any(|one| one == audience),
+            (one, _) => one == audience,
+        }
+    }
+
+    /// The text for [`Claims::new`].
+    pub(super) fn encode_claims(&self) -> Result<String, Refusal> {
+        let mut encoded = String::new();
+        for (name, value) in self.claims.as_object().into_iter().flatten().filter(|(name, _)| self.is_verified(name)) {
+            flatten(name, value, &mut encoded)?;
+        }
+        Ok(encoded)
     }
 
     pub(super) fn algorithm(&self) -> Result<Algorithm, Refusal> {
@@ -69,13 +93,42 @@ impl<'a> Token<'a> {
         let user = self.claims[claim].as_str().filter(|user| !user.is_empty());
         let user = user.ok_or(Refusal::Token("lacks the claim that names its user as a string"))?;
 
-        // Anybody can enter another's address in a profile. Some providers write the flag as a string.
-        let verified = &self.claims[format!("{claim}_verified")];
-        let is_verified = verified.as_bool() == Some(true) || verified == "true";
-        if matches!(claim, "email" | "phone_number") && !is_verified {
+        if !self.is_verified(claim) {
             return Err(Refusal::Token("names its user by an address or number that is not verified"));
         }
         Ok(user)
+    }
+
+    /// Anybody can enter another's address in a profile. Some providers write the flag as a string.
+    fn is_verified(&self, claim: &str) -> bool {
+        if !matches!(claim, "email" | "phone_number") {
+            return true;
+        }
+
+        let flag = &self.claims[format!("{claim}_verified")];
+        flag.as_bool() == Some(true) || flag == "true"
+    }
+}
+
+fn flatten(path: &str, value: &Value, out: &mut String) -> Result<(), Refusal> {
+    match value {
+        Value::Null => {}
+        Value::Object(fields) => {
+            fields.iter().try_for_each(|(name, inner)| flatten(&format!("{path}.{name}"), inner, out))?
+        }
+        Value::Array(items) => items.iter().try_for_each(|item| flatten(path, item, out))?,
+        // OAuth writes this list with spaces.
+        Value::String(text) if matches!(path, "scope" | "scp") => {
+            text.split_ascii_whitespace().for_each(|scope| Claims::encode(path, scope, out));
+        }
+        Value::String(text) => Claims::encode(path, text, out),
+        Value::Bool(_) | Value::Number(_) => Claims::encode(path, &value.to_string(), out),
+    }
+
+    if out.len() <= MAX_CLAIM_BYTES {
+        Ok(())
+    } else {
+        Err(Refusal::Token("has more than 64 KiB of claims and their names"))
     }
 }
 
@@ -114,7 +167,7 @@ impl Key {
         };
 
         let (algorithms, key) = match (text("kty")?, text("crv")) {
-            _ if text("use").is_some_and(|purpose| purpose != "sig") => return None,
+            _ if text("use").is_some_and(|purpose| !matches!(purpose, "sig" | "jwt-svid")) => return None,
             ("RSA", _) => (RSA, Ok(DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?))),
             ("EC", Some("P-256" | "P-384")) => (ECDSA, DecodingKey::from_ec_components(text("x")?, text("y")?)),
             ("OKP", Some("Ed25519")) => (EDDSA, DecodingKey::from_ed_components(text("x")?)),

@@ -9,12 +9,15 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
-use sinew_access::{Name, Refusal, SharedAccess, issued_login};
+use sinew_access::{Claims, Login, Name, Refusal, SharedAccess, issued_login};
 use tracing::info;
 
 use self::cache::KeyCache;
 use self::jwt::{Key, Token};
 use crate::client::table::{Client, Dismissal};
+
+/// How far the clock of an operator who signs a list may be ahead. `sinew` refuses to sign beyond it.
+const OPERATOR_AHEAD: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 pub(crate) struct Tokens {
@@ -38,13 +41,26 @@ pub(crate) struct Validity {
     signer: Weak<Key>,
 }
 
+/// A token that its issuer has signed.
+pub(crate) struct Verified {
+    pub(crate) user: String,
+    claims: String,
+    pub(crate) validity: Validity,
+}
+
+impl Verified {
+    pub(crate) fn login(&self) -> Login<'_> {
+        Login::Issued(&self.user, Claims::new(&self.claims))
+    }
+}
+
 impl Tokens {
     pub(crate) fn new(access: SharedAccess) -> Arc<Self> {
         Arc::new(Self { access, caches: Mutex::default(), holders: Mutex::default() })
     }
 
     /// The login of a token's user. `None` if the secret is no JWT, or the list has no provider. Cancel safe.
-    pub(crate) async fn verify(&self, secret: &str) -> Option<Result<(String, Validity), Refusal>> {
+    pub(crate) async fn verify(&self, secret: &str) -> Option<Result<Verified, Refusal>> {
         let caches = Some(self.caches()).filter(|caches| !caches.is_empty())?;
         let token = Token::parse(secret)?;
 
@@ -56,25 +72,50 @@ impl Tokens {
         Some(verdict)
     }
 
-    async fn check(
-        &self,
-        token: &Token<'_>,
-        caches: &BTreeMap<Name, Arc<KeyCache>>,
-    ) -> Result<(String, Validity), Refusal> {
-        let (name, cache) = line_for(token, caches)?;
+    async fn check(&self, token: &Token<'_>, caches: &BTreeMap<Name, Arc<KeyCache>>) -> Result<Verified, Refusal> {
+        token.check_size()?;
+        let claims = token.encode_claims()?;
+        let (name, cache) = self.line_for(token, Claims::new(&claims), caches)?;
         token.algorithm()?;
         let until = Instant::now() + token.time_left(self.clock())?;
         let user = token.user(&cache.provider.claim)?;
 
         // Last, because it may ask the provider.
         let signer = cache.signer(token).await?;
-        Ok((issued_login(name, user.as_bytes()), Validity { until, signer }))
+        Ok(Verified { user: issued_login(name, user.as_bytes()), claims, validity: Validity { until, signer } })
     }
 
-    /// As for the dates in the list, a clock that is behind counts as the time at which the list was signed.
+    /// The first line, by name, that admits such a token.
+    fn line_for<'a>(
+        &self,
+        token: &Token<'_>,
+        claims: Claims<'_>,
+        caches: &'a BTreeMap<Name, Arc<KeyCache>>,
+    ) -> Result<(&'a Name, &'a Arc<KeyCache>), Refusal> {
+        let mut lines = caches.iter().filter(|(_, cache)| token.claims["iss"] == cache.provider.issuer).peekable();
+        lines.peek().ok_or(Refusal::UNKNOWN_ISSUER)?;
+
+        let mut lines = lines.filter(|(_, cache)| token.is_for(&cache.provider)).peekable();
+        let first = *lines.peek().ok_or(Refusal::Token(match token.claims["aud"].is_null() {
+            true => "is for another audience; it has no aud, so its line needs audience_claim",
+            false => "is for another audience",
+        }))?;
+
+        // If none fits, the admission refuses the token. By then its signature is checked, so nobody can probe the
+        // conditions with a forged one.
+        let access = self.access.load();
+        let issuers = || access.signed().into_iter().flat_map(|signed| signed.list().issuers());
+        let admitting = lines.find(|(name, _)| issuers().any(|(_, its, line)| its == *name && line.admits(claims)));
+        Ok(admitting.unwrap_or(first))
+    }
+
+    /// A clock that is far behind must not revive old tokens, so the list's date sets a floor.
     fn clock(&self) -> Duration {
         let signed_at = self.access.load().signed().map_or(0, |signed| signed.head().note().at.unix());
-        SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().max(Duration::from_secs(signed_at))
+        SystemTime::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .max(Duration::from_secs(signed_at).saturating_sub(OPERATOR_AHEAD))
     }
 
     /// Lets [`Self::sweep`] disconnect a client that has logged in with a token.
@@ -108,6 +149,24 @@ impl Tokens {
         self.caches.lock().by_name.values().filter(|cache| cache.has_failed()).count()
     }
 
+    /// The lines that admit nobody, because the node has no key of their provider.
+    pub(crate) fn without_keys(&self) -> Vec<Name> {
+        self.caches
+            .lock()
+            .by_name
+            .iter()
+            .filter(|(_, cache)| cache.count() == 0)
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// The lines that admit all customers of a shared issuer.
+    pub(crate) fn without_condition(&self) -> Vec<Name> {
+        let access = self.access.load();
+        let lines = access.signed().into_iter().flat_map(|signed| signed.list().issuers());
+        lines.filter(|(_, _, line)| line.lacks_condition().is_some()).map(|(_, name, _)| name.clone()).collect()
+    }
+
     /// Brings the caches in line with the current list.
     fn caches(&self) -> Arc<BTreeMap<Name, Arc<KeyCache>>> {
         let mut caches = self.caches.lock();
@@ -125,13 +184,4 @@ impl Tokens {
         }
         Arc::clone(&caches.by_name)
     }
-}
-
-fn line_for<'a>(
-    token: &Token<'_>,
-    caches: &'a BTreeMap<Name, Arc<KeyCache>>,
-) -> Result<(&'a Name, &'a Arc<KeyCache>), Refusal> {
-    let mut lines = caches.iter().filter(|(_, cache)| token.claims["iss"] == cache.provider.issuer).peekable();
-    lines.peek().ok_or(Refusal::UNKNOWN_ISSUER)?;
-    lines.find(|(_, cache)| token.is_for(&cache.provider.audience)).ok_or(Refusal::Token("is for another audience"))
 }
