@@ -133,12 +133,21 @@ async fn load_tls(settings: &Settings) -> io::Result<Option<TlsConfig>> {
     let Some((certificate, key)) = settings.tls_certificate.clone().zip(settings.tls_key.clone()) else {
         return Ok(None);
     };
-    let client_ca = settings.tls_client_ca.clone();
-    let verifies_clients = client_ca.is_some();
-    let loading = tokio::task::spawn_blocking(move || ServerTls::load(&certificate, &key, client_ca.as_deref()));
+    let load = |client_ca: Option<std::path::PathBuf>| {
+        let certificate = certificate.clone();
+        let key = key.clone();
+        tokio::task::spawn_blocking(move || ServerTls::load(&certificate, &key, client_ca.as_deref()))
+    };
+
+    let server = load(settings.tls_client_ca.clone()).await??;
+    let verifies_clients = settings.tls_client_ca.is_some();
+    let only_on = match settings.tls_client_ca_ports.as_slice() {
+        [] => None,
+        ports => Some((ports.into(), load(None).await??)),
+    };
 
     let fields = settings.tls_login.iter().map(|field| CertificateField::parse(field));
     let login = fields.collect::<Result<_, _>>().map_err(io::Error::other)?;
     let login_ports = settings.tls_login_ports.as_slice().into();
-    Ok(Some(TlsConfig { server: loading.await??, verifies_clients, login, login_ports }))
+    Ok(Some(TlsConfig { server, verifies_clients, only_on, login, login_ports }))
 }

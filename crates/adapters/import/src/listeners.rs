@@ -118,8 +118,7 @@ pub(crate) fn translate(listeners: &[Listener], files: &mut Files<'_>, plan: &mu
         plan.require("open", true);
     }
 
-    let secured: Vec<_> =
-        listeners.iter().filter_map(|listener| Some((&listener.at, listener.tls.as_ref()?))).collect();
+    let secured: Vec<_> = listeners.iter().filter_map(|listener| Some((listener, listener.tls.as_ref()?))).collect();
     let Some((_, first)) = secured.first() else { return Ok(()) };
     let client_ca = secured.iter().find_map(|(_, tls)| tls.client_ca.as_ref());
     let paths =
@@ -131,7 +130,10 @@ pub(crate) fn translate(listeners: &[Listener], files: &mut Files<'_>, plan: &mu
         }
         plan.require(key, found.as_deref().unwrap_or(named));
     }
-    for (at, tls) in &secured {
+
+    let verifying = listeners.iter().filter(|listener| listener.needs_certificate());
+    let ports: Vec<_> = verifying.map(|listener| i64::from(listener.port)).collect();
+    for (listener, tls) in &secured {
         if tls.certificate.0 != first.certificate.0 {
             let used = &first.certificate.1;
             plan.differs(&tls.certificate.1, format_args!("all TLS listeners use one certificate, that of {used}"));
@@ -140,12 +142,13 @@ pub(crate) fn translate(listeners: &[Listener], files: &mut Files<'_>, plan: &mu
             (Some((named, used)), Some((own, at))) if own != named => {
                 return Err(at.error(format_args!("all listeners trust the same authorities: use the file of {used}")));
             }
-            (Some((_, used)), None) => {
+            (Some((_, used)), None) if ports.contains(&i64::from(listener.port)) => {
                 plan.differs(
-                    at,
-                    format_args!("clients of all TLS listeners need a certificate from the authority of {used}"),
+                    &listener.at,
+                    format_args!("all clients on this port need a certificate from the authority of {used}"),
                 );
             }
+            (Some(_), None) => plan.require("tls.client_ca_ports", ports.clone()),
             _ => {}
         }
     }

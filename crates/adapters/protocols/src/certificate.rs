@@ -1,14 +1,31 @@
 //! Reads the names in a client's TLS certificate.
 
 use std::fmt::Write;
-use std::sync::Arc;
+use std::time::SystemTime;
 
+use serde::{Deserialize, Serialize};
+use sinew_access::{Access, Login, Refusal, Timestamp};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 /// The names in a verified certificate that can be its login, the preferred one first.
-pub(crate) type Names = Arc<[String]>;
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Names {
+    names: Box<[String]>,
+    until: Option<Timestamp>,
+}
+
+impl Names {
+    /// An HTTP connection or a ticket can log in long after the handshake, so this checks the date again.
+    pub(crate) fn login(&self, access: &Access) -> Login<'_> {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        match self.until {
+            Some(until) if until.unix() < now => Login::Rejected(Refusal::CertificateExpired(until)),
+            _ => access.tls_login(&self.names),
+        }
+    }
+}
 
 /// The attributes of a subject, as OpenSSL abbreviates them.
 const ATTRIBUTES: &[(&str, &str)] = &[
@@ -95,7 +112,9 @@ impl CertificateField {
 /// An unreadable certificate has no names, and so is no login.
 pub(crate) fn names(der: &[u8], fields: &[CertificateField]) -> Names {
     let Ok((_, certificate)) = x509_parser::parse_x509_certificate(der) else { return Names::default() };
-    fields.iter().filter_map(|field| field.read(&certificate)).flatten().collect()
+    let names = fields.iter().filter_map(|field| field.read(&certificate)).flatten().collect();
+    let until = certificate.validity().not_after.timestamp().try_into().unwrap_or(0);
+    Names { names, until: Some(Timestamp::from_unix(until)) }
 }
 
 /// The library's own text escapes nothing, so a common name with a comma could pass for another subject.

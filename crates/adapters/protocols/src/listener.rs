@@ -27,6 +27,8 @@ pub struct TlsConfig {
     pub server: ServerTls,
     /// Whether clients need a certificate too.
     pub verifies_clients: bool,
+    /// If they need one only on some ports: these ports, and the server for the others.
+    pub only_on: Option<(Arc<[u16]>, ServerTls)>,
     /// The fields of a client's certificate that are its login. If empty, it logs in as without a certificate.
     pub login: Arc<[CertificateField]>,
     /// The ports to which `login` applies. If empty, all.
@@ -34,6 +36,15 @@ pub struct TlsConfig {
 }
 
 impl TlsConfig {
+    fn for_port(&self, port: u16) -> Self {
+        match &self.only_on {
+            Some((ports, server)) if !ports.contains(&port) => {
+                Self { server: server.clone(), verifies_clients: false, login: Arc::default(), ..self.clone() }
+            }
+            _ => self.clone(),
+        }
+    }
+
     /// `None` if certificates are no logins on this port.
     fn names_in(&self, certificate: Option<Vec<u8>>, port: u16) -> Option<Names> {
         let applies = !self.login.is_empty() && (self.login_ports.is_empty() || self.login_ports.contains(&port));
@@ -63,7 +74,8 @@ pub(crate) struct Accepted {
 impl Listener {
     /// Binds `address`, which is one of the node's `all`. A scheme with TLS needs `tls`.
     pub async fn bind(address: &ListenAddress, all: &[ListenAddress], tls: Option<&TlsConfig>) -> io::Result<Self> {
-        let tls = address.is_tls().then(|| tls.cloned().ok_or_else(|| io::Error::other("there is no certificate")));
+        let tls = tls.map(|tls| tls.for_port(address.port));
+        let tls = address.is_tls().then(|| tls.ok_or_else(|| io::Error::other("there is no certificate")));
         let neighbours =
             || all.iter().filter(|other| address.port != 0 && other.port == address.port && *other != address);
         let shares_port = neighbours().any(|other| other.interface == address.interface);

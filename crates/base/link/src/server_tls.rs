@@ -9,7 +9,7 @@ use ::ring::digest::{SHA256, digest};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
@@ -119,7 +119,7 @@ impl Files {
         let chain = certificates(certificate)?;
         let secret = private_key(key)?;
         provider.key_provider.load_private_key(secret.clone_key()).map_err(|_| unusable(key, KEY_TYPES))?;
-        let config = ServerConfig::builder_with_provider(provider)
+        let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_client_cert_verifier(verifier).with_single_cert(chain, secret))
             .map_err(|error| match error {
@@ -135,6 +135,13 @@ impl Files {
                 }
                 error => unusable(key, error),
             })?;
+
+        // A resumed session has its certificate unchecked, and gets a new ticket, so it would outlive any expiry.
+        if client_ca.is_some() {
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+        }
+
         Ok(Arc::new(config))
     }
 }

@@ -121,9 +121,11 @@ declare! {
         /// PEM file with certificate authorities. If set, clients of `nats+tls`, `mqtts` and `https` need a certificate
         /// from one of these authorities.
         tls_client_ca as "tls.client_ca": Option<PathBuf> = None, PATH;
+        /// Ports of the listeners that `tls.client_ca` applies to. If empty, all with TLS.
+        tls_client_ca_ports as "tls.client_ca_ports": Vec<u16> = Vec::new(), PORTS;
         /// Makes a client's certificate its login, by these fields: `common_name`, `subject`, `email`, `dns` or `uri`.
         tls_login as "tls.login": Vec<String> = Vec::new(), CERTIFICATE_FIELDS;
-        /// Ports of the listeners that `tls.login` applies to. If empty, all with TLS.
+        /// Ports of the listeners that `tls.login` applies to. If empty, all that need a certificate.
         tls_login_ports as "tls.login_ports": Vec<u16> = Vec::new(), PORTS;
         /// Addresses and networks of load balancers. Their TCP connections must start with a PROXY header, version 1
         /// or 2, which names the client. Nobody else may send one.

@@ -42,7 +42,7 @@ impl Hello {
             Credentials::Password { user, .. } if user.is_empty() => Login::Anonymous,
             Credentials::Password { user, password } => Login::Secret { name: user, secret: password },
             Credentials::Token(token) => gateway.access().await.token_login(token),
-            Credentials::Certificate(names) => gateway.access().await.tls_login(names),
+            Credentials::Certificate(names) => names.login(&*gateway.access().await),
             Credentials::Nkey { nkey, nonce, signature } => Login::Nkey { nkey, nonce: nonce.as_bytes(), signature },
         };
         let client = NewClient {
