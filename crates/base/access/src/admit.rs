@@ -458,6 +458,16 @@ impl List {
         }
     }
 
+    /// What a line such as `clients.hall` or `roles.sensor` allows, to show it to an operator.
+    pub fn permissions_on(&self, id: &str) -> Option<Permissions> {
+        let (line, holder) = match self.get(id)? {
+            (line, Entry::Client(name, client)) => (line, Holder::of_line(name, client)),
+            (line, Entry::Role(name, ..)) => (line, Holder::of_role(name, name)),
+            _ => return None,
+        };
+        Some(permissions(grant(self, line, holder, ClientId::Any).ok()?, None))
+    }
+
     fn permissions_of(&self, client: &str, client_id: ClientId<'_>) -> Permissions {
         let grant = match (self.by_user(client), self.user_named(client)) {
             (Some(Entry::Client(name, _)), _) => self.grant_of(name, client_id),

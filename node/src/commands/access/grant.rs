@@ -4,12 +4,13 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use sinew_access::{Client, Credential, Entry, ImportedUser, InviteFile, Name, PasswordFile};
+use sinew_access::{Client, Credential, Entry, ImportedUser, InviteFile, List, Name, PasswordFile};
 use sinew_client::PeerId;
 use sinew_link::Identity;
 
 use super::invocation::Invocation;
-use super::role::{PERMISSION_FLAGS, allowed, rules};
+use super::rights;
+use super::role::{PERMISSION_FLAGS, allowed, reading_only, rules};
 use crate::cli::Grant;
 use crate::exit::{Code, usage};
 use crate::operator::change::Operator;
@@ -44,9 +45,15 @@ pub(super) async fn run(grant: &Grant, invocation: &Invocation) -> Result<Code> 
 }
 
 /// The fields of a client's line.
-fn client(grant: &Grant, credential: Credential) -> Result<Client> {
+fn client(grant: &Grant, credential: Credential, before: &List, name: &Name) -> Result<Client> {
+    let flags = &grant.rules;
+    let rules = match grant.role {
+        Some(_) => rights::over_role(rules(flags)?, flags)?,
+        None => reading_only(rules(flags)?, flags, before, &format!("clients.{name}")),
+    };
+
     let plain = grant.plain && !matches!(credential, Credential::Key(_));
-    Ok(Client { credential, user: None, role: grant.role.clone(), rules: rules(&grant.rules)?, plain })
+    Ok(Client { credential, user: None, role: grant.role.clone(), rules, plain })
 }
 
 async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<Code> {
@@ -61,12 +68,17 @@ async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<
     let known = given.or_else(|| existing.as_ref().map(|client| client.credential));
     let identity = Identity::generate();
     let credential = known.unwrap_or_else(|| Credential::Key(identity.peer_id()));
-    let mut line = client(grant, credential)?;
+    let mut line = client(grant, credential, &edit.base, name)?;
     if let Some(existing) = &existing {
         line.user.clone_from(&existing.user);
         line.plain |= existing.plain;
     }
     edit.list = edit.list.grant(name, &line)?;
+
+    let id = format!("clients.{name}");
+    rights::check_no_read(&edit.list, &id, &grant.rules)?;
+    let rights = rights::describe(&edit.list, &id);
+
     if existing.is_some() && grant.secret {
         operator.confirm(&mut edit, &format!("Replace the password of {name}?")).await?;
     } else if let Some(invite) = edit.list.invite_for(name).filter(|_| existing.is_none() && grant.peer.is_none()) {
@@ -76,20 +88,26 @@ async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<
         operator.confirm(&mut edit, &question).await?;
     }
 
-    let (fields, text) = if let Some(secret) = secret {
+    let created = if let Some(secret) = secret {
         let (user, token) = (line.user.as_deref().unwrap_or(name.as_str()), format!("{name}.{secret}"));
         let text = format!("user      {user}\npassword  {secret}\ntoken     {token}");
-        (json!({ "name": name.as_str(), "secret": secret, "token": token }), text)
+        Some((json!({ "name": name.as_str(), "secret": secret, "token": token }), text))
     } else if known.is_none() {
         let hosts = hosts_or(&grant.at, operator.file.client_hosts())?;
         let profile = profile(operator.file.key.realm(), operator.session.signed().head().version(), &hosts)?;
         let identity = if grant.plain { identity } else { identity.with_profile(profile) };
         // Saved before the list changes, so that no line exists whose key is lost.
-        save(name, &identity, grant, |old| operator.session.access().is_revoked(old))?
+        Some(save(name, &identity, grant, |old| operator.session.access().is_revoked(old))?)
     } else {
-        return operator.commit(edit).await?.print(operator.output);
+        None
     };
-    operator.commit(edit).await?.print_with(operator.output, &fields, &text)
+
+    let outcome = operator.commit(edit).await?;
+    operator.output.say(rights);
+    match created {
+        Some((fields, text)) => outcome.print_with(operator.output, &fields, &text),
+        None => outcome.print(operator.output),
+    }
 }
 
 fn certify(name: &Name, path: &Path, grant: &Grant, output: Output) -> Result<Code> {
@@ -153,7 +171,7 @@ async fn import(path: &Path, grant: &Grant, mut operator: Operator) -> Result<Co
         if let Some(reason) = skipped {
             operator.output.say_always(format_args!("skipping user {login:?}: {reason}"));
         } else {
-            let mut line = client(grant, password)?;
+            let mut line = client(grant, password, &edit.base, &name)?;
             if login != name.as_str() {
                 if role_uses_name && edit.base.get(&format!("clients.{name}")).is_none() {
                     operator.output.say(format_args!(
@@ -166,6 +184,10 @@ async fn import(path: &Path, grant: &Grant, mut operator: Operator) -> Result<Co
         }
     }
     edit.list = edit.list.grant_all(&lines)?;
+    if let Some((name, _)) = lines.first() {
+        rights::check_no_read(&edit.list, &format!("clients.{name}"), &grant.rules)?;
+    }
+
     if edit.base.diff(&edit.list).iter().any(|change| change.before.is_some()) {
         operator.confirm(&mut edit, "This replaces passwords or permissions of existing users. Continue?").await?;
     }

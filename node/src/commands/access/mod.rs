@@ -11,6 +11,7 @@ mod invocation;
 mod join;
 mod recover;
 mod revoke;
+mod rights;
 mod role;
 mod status;
 
