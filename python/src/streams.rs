@@ -95,11 +95,7 @@ impl Changes {
         if is_single || !self.without.is_empty() {
             client.replicate(&name, Replicas::at_least(is_single.into()).without(self.without)).await?;
         }
-        if is_new {
-            client.create_stream(config).await?
-        } else {
-            client.update_stream(config).await?
-        }
+        client.put_stream(config, !is_new, self.no_ack == Some(true)).await?;
         if let Some(no_ack) = self.no_ack {
             client.set_no_ack(&name, no_ack).await?;
         }

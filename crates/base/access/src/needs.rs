@@ -90,6 +90,10 @@ impl Permissions {
             Need::PublishAll => topics.try_for_each(|topic| {
                 visit(Verb::Publish, topic.as_str(), self.check_pattern(Verb::Publish, topic, Extent::Whole))
             }),
+            Need::PublishAllOrStore => {
+                let lacks_store = self.check(Verb::Manage, "$store").reason.is_refusal();
+                self.walk_need(if lacks_store { Need::PublishAll } else { Need::Store }, target, visit)
+            }
             Need::Call => one(Verb::Call, target.name),
             Need::Serve => one(Verb::Serve, target.name),
             Need::Manage => one(Verb::Manage, target.stream),

@@ -13,6 +13,8 @@ pub enum Need {
     Publish,
     /// `publish` for all of the topics.
     PublishAll,
+    /// `publish` for all of the topics, or else `manage` for `$store`.
+    PublishAllOrStore,
     /// `call` for the name.
     Call,
     /// `serve` for the name.
@@ -39,6 +41,7 @@ impl fmt::Display for Need {
         f.write_str(match self {
             Self::Publish => "`publish`",
             Self::PublishAll => "`publish` for all its topics",
+            Self::PublishAllOrStore => "`publish` for all its topics, or `manage` for `$store`",
             Self::Call => "`call`",
             Self::Serve => "`serve`",
             Self::Subscribe => "`subscribe`",
@@ -127,6 +130,8 @@ operations! {
         [Manage, Read(Whole)], &["API.STREAM.CREATE.S"];
     Update = "update", "change its settings",
         [Manage, Read(Whole)], &["API.STREAM.UPDATE.S"];
+    Refuse = "refuse", "create or change a stream so that it refuses publishers",
+        [PublishAllOrStore], &[];
     Remove = "remove", "remove it",
         [Manage], &["API.STREAM.DELETE.S"];
     Purge = "purge", "remove its messages or dead letters",
@@ -145,7 +150,7 @@ operations! {
         [Manage, Store], &["API.STREAM.UPDATE.S"];
     Import = "import", "import a stream of another store",
         [Store, Manage], &[];
-    Store = "store", "run `sinew store`, or choose the number of replicas",
+    Store = "store", "run `sinew store`, or change the number of replicas",
         [Store], &[];
     Backup = "backup", "back up the store over the network",
         [Store, ReadAll], READ;

@@ -141,8 +141,35 @@ impl Client {
             return Err(Rejection::Invalid(format!("a {} always waits for the store", config.kind)).into());
         }
 
+        self.define_acks(config, rules, true, no_ack).await
+    }
+
+    /// Creates or updates a stream that is to get [`Client::set_no_ack`] next, if `no_ack` is set.
+    #[doc(hidden)]
+    pub async fn put_stream(&self, config: StreamConfig, exists: bool, no_ack: bool) -> Result<(), StreamError> {
+        let result = match exists {
+            true => self.update_stream(config.clone()).await,
+            false => self.create_stream(config.clone()).await,
+        };
+        if !no_ack || !matches!(result, Err(StreamError::Rejected(Rejection::Denied(_)))) {
+            return result;
+        }
+
+        // This login may have the stream only if it never refuses a publisher, so it takes both in one step.
+        let rules = if exists { self.stream_details(&config.name).await?.rules } else { None };
+        self.define_acks(config, rules, exists, true).await
+    }
+
+    async fn define_acks(
+        &self,
+        config: StreamConfig,
+        rules: Option<StreamRules>,
+        exists: bool,
+        no_ack: bool,
+    ) -> Result<(), StreamError> {
         // Its first rules would change the default. A node or log that lacks the setting cannot keep the value.
-        if rules.is_none() {
+        if exists && rules.is_none() {
+            let name = &config.name;
             let kept = async { self.set_replies(name, self.replies(name).await?).await }.await;
             match kept {
                 Err(StreamError::Rejected(refusal)) if !matches!(refusal, Rejection::Unavailable(_)) => {}
@@ -151,10 +178,14 @@ impl Client {
         }
 
         // These allow what a stream without rules does.
-        let first_rules =
-            || StreamRules { alias: name.to_owned(), allow_ttl: true, allow_direct: true, ..StreamRules::default() };
+        let first_rules = || StreamRules {
+            alias: config.name.clone(),
+            allow_ttl: true,
+            allow_direct: true,
+            ..StreamRules::default()
+        };
         let rules = StreamRules { no_ack, ..rules.unwrap_or_else(first_rules) };
-        let definition = StreamDefinition { config, rules, exists: true, next_seq: 0 };
+        let definition = StreamDefinition { config, rules, exists, next_seq: 0 };
         self.shared().execute(Operation::Define(Box::new(definition))).await
     }
 

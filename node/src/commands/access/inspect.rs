@@ -42,7 +42,9 @@ fn explain(list: &List, asked: &AclCheck) -> Result<(bool, String)> {
     let has_stream = has_consumer || needs.contains(&Need::Manage);
     let subject = asked.subject.as_deref().ok_or_else(|| usage(format!("to check {operation}, give its subject")))?;
     let subject = if has_stream { own_name(subject).to_owned() } else { own_topic(subject) };
-    if !matches!(needs, [Need::Subscribe | Need::Read(_) | Need::PublishAll]) && validate_topic(&subject).is_err() {
+    if !matches!(needs, [Need::Subscribe | Need::Read(_) | Need::PublishAll | Need::PublishAllOrStore])
+        && validate_topic(&subject).is_err()
+    {
         return Err(usage(format!("to check {operation}, give one name without wildcards")));
     }
 

@@ -59,7 +59,7 @@ pub(super) async fn create(
     if is_single || !settings.without.is_empty() {
         client.replicate(&config.name, Replicas::at_least(is_single.into()).without(&settings.without)).await?;
     }
-    client.create_stream(config.clone()).await?;
+    client.put_stream(config.clone(), false, settings.no_ack).await?;
     replicate(client, &config, settings, output).await
 }
 
@@ -74,7 +74,7 @@ async fn set(
     if !topics.is_empty() {
         config.topics = topics;
     }
-    client.update_stream(config.clone()).await?;
+    client.put_stream(config.clone(), true, settings.no_ack).await?;
     replicate(client, &config, settings, output).await
 }
 

@@ -8,11 +8,6 @@ use sinew_wire::stream::{
     Start, StreamConfig, StreamDefinition, Which, check_name,
 };
 
-/// The number of a `Prepare` that counts. Anyone may ask for one replica, but only an operator keeps the realm at one.
-pub(super) fn allowed_replicas(permit: &Permit, asked: u8) -> u8 {
-    if asked == 1 && !Gate::new(permit).allows(Row::Store, Target::REALM) { 0 } else { asked }
-}
-
 /// Checks the requests of one client, and records its refusals. It also validates their names.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Gate<'a> {
@@ -47,7 +42,10 @@ impl<'a> Gate<'a> {
             | Request::History(list) => list.name.as_deref().map_or(Ok(()), check_name),
             Request::Consumers { stream, .. } | Request::ConsumerDetails { stream, .. } => check_name(stream),
             Request::CopyHealth(stream) | Request::Replies(stream) => check_name(stream),
-            Request::Prepare { stream, replicas: 0 | 1, without } if without.is_empty() => {
+            // `lookups::prepare` checks the number.
+            Request::Prepare { stream, replicas, without }
+                if without.is_empty() && (*replicas <= 1 || !self.allows(Row::Store, Target::REALM)) =>
+            {
                 self.on_stream(Row::Manage, stream)
             }
             // Replicas belong to the whole realm.
@@ -58,7 +56,7 @@ impl<'a> Gate<'a> {
         }
     }
 
-    /// A change of a consumer must pass [`super::consumer_change`] as well.
+    /// A change of a stream or consumer must pass [`super::lookups`] as well.
     pub(super) fn operation(self, operation: &Operation) -> Result<(), Rejection> {
         match operation {
             Operation::Append(append) | Operation::Put(append, _) if append.topic.starts_with(DEAD_PREFIX) => {

@@ -16,10 +16,10 @@ use sinew_wire::stream::{Append, ConsumerRef, Operation, Pull, Rejection, Reques
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::authorize::{Gate, allowed_replicas};
-use super::consumer_change;
+use super::authorize::Gate;
 use super::context::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
 use super::errand::{Answer, Errand, accepted};
+use super::lookups;
 use super::quotas;
 use super::republish::Republisher;
 use super::visible::filter_answer;
@@ -67,8 +67,7 @@ impl Caller {
         let generation = self.permit.generation();
         let answer = match request.clone() {
             Request::Prepare { replicas, without, .. } => {
-                let replicas = allowed_replicas(&self.permit, replicas);
-                Response::Replicas(self.context.local.log.ensure(replicas, &without).await?).into()
+                lookups::prepare(&self.context, &self.permit, replicas, &without).await?
             }
             Request::Pull(pull) => match wait_ms {
                 Some(wait_ms) => self.send(Errand::Take(pull, wait_ms), Bytes::new()).await,
@@ -132,9 +131,9 @@ impl Caller {
 
     async fn write(&self, mut operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
         self.gate().operation(&operation)?;
-        if consumer_change::needs_lookup(self.gate(), &operation) {
+        if lookups::is_needed(self.gate(), &operation) {
             // Boxed, so that an append does not pay for its size.
-            operation = Box::pin(consumer_change::check(self.gate(), operation, &self.context.router)).await?;
+            operation = Box::pin(lookups::check(self.gate(), operation, &self.context.router)).await?;
         }
 
         let item = quotas::charged(&self.permit, Item::Unnumbered(self.peer, operation));

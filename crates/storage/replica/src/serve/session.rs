@@ -13,13 +13,13 @@ use sinew_wire::stream::{self, ConsumerRef, MAX_REQUEST_HEAD, Operation, Rejecti
 use sinew_wire::{DecodeError, Features, MAX_PAYLOAD, Refusal};
 use tokio::sync::mpsc;
 
-use super::authorize::{Gate, allowed_replicas};
+use super::authorize::Gate;
 use super::caller::Caller;
 use super::client::{AppendError, StoreClient};
-use super::consumer_change;
 use super::context::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
 use super::errand::{Answer, Errand, Reply, answer_queue};
 use super::large;
+use super::lookups;
 use super::outbox::Outbox;
 use super::quotas;
 use super::republish::Republisher;
@@ -257,12 +257,12 @@ impl Task {
                     Errand::Propose(quotas::charged(permit, Item::Write { client, session, sequence, operation }))
                 };
 
-                if consumer_change::needs_lookup(Gate::new(&self.permit), &operation) {
+                if lookups::is_needed(Gate::new(&self.permit), &operation) {
                     // The log declines the writes that overtake this one, and the client repeats them.
                     let context = Arc::clone(&self.context);
                     let permit = self.permit.clone();
                     return reply.spawn(async move {
-                        let operation = consumer_change::check(Gate::new(&permit), operation, &context.router).await?;
+                        let operation = lookups::check(Gate::new(&permit), operation, &context.router).await?;
                         Ok(context.router.ask(propose(&permit, operation), entries).await)
                     });
                 }
@@ -283,10 +283,9 @@ impl Task {
                 Errand::Propose(Item::Pull(pull))
             }
             Request::Prepare { replicas, without, .. } => {
-                let replicas = allowed_replicas(&self.permit, replicas);
-                let log = log();
-                return reply
-                    .spawn(async move { Ok(Response::Replicas(log.ensure(replicas, &without).await?).into()) });
+                let context = Arc::clone(&self.context);
+                let permit = self.permit.clone();
+                return reply.spawn(async move { lookups::prepare(&context, &permit, replicas, &without).await });
             }
             Request::Requeue { stream_id, seq } => {
                 return reply.spawn(requeue(StoreClient::new(self.caller(), REQUEUE_TIME), stream_id, seq));
