@@ -77,7 +77,7 @@ class ConnectOptions(ClientOptions, total=False):
     token: str | None
     """From `sinew grant --secret`, or from an identity provider."""
     token_file: Path | None
-    """Holds the token. It is read for each connection, so the token can be renewed."""
+    """Holds the token. It is read again before the token expires, and a newer one keeps the connection open."""
     wait: bool
     """Waits for a node that is not up yet."""
     max_reconnects: int | None

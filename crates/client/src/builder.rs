@@ -58,6 +58,7 @@ impl Client {
             dialer: None,
             credentials: Credentials::default(),
             config: Config {
+                login: None,
                 compression: false,
                 connect_timeout: Duration::from_secs(5),
                 close_timeout: Duration::from_secs(5),
@@ -163,6 +164,9 @@ impl Builder {
 
     /// Asks `source` for a [token](Builder::token) before each attempt to connect. If it fails, or takes longer than
     /// the [connect timeout](Builder::connect_timeout), that attempt fails with [`ConnectError::NoToken`].
+    ///
+    /// It also asks whenever half of the token's remaining time has passed, and renews it on the open connection. The
+    /// new token must be of the same login, and its permissions apply from then on.
     pub fn token_with<F, E>(mut self, source: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<String, E>> + Send + 'static,
@@ -173,7 +177,8 @@ impl Builder {
         self
     }
 
-    /// Reads the [token](Builder::token) from a file before each attempt to connect, so another program can renew it.
+    /// Reads the [token](Builder::token) from a file as often as [`Builder::token_with`] asks, so another program
+    /// can renew it.
     pub fn token_file(self, path: impl Into<PathBuf>) -> Self {
         let path = path.into();
         self.token_with(move || {
@@ -299,6 +304,7 @@ impl Builder {
             },
         };
         hello.validate().map_err(ConnectError::Options)?;
+        config.login.clone_from(&credentials.login);
         config.frame_limits = FrameLimits::for_payload(config.max_received());
         let link = LinkConfig {
             frame_limits: config.frame_limits,

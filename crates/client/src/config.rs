@@ -1,12 +1,16 @@
 //! The settings that a client keeps after it has connected.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_wire::FrameLimits;
 
+use crate::login::Login;
+
 /// See [`Builder`](crate::Builder) for the meaning of each field.
 #[derive(Debug, Clone)]
 pub(crate) struct Config {
+    pub(crate) login: Option<Arc<Login>>,
     pub(crate) compression: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) close_timeout: Duration,

@@ -181,6 +181,7 @@ mod state;
 pub mod streams;
 mod subscribe;
 mod subscription;
+mod token_renewal;
 
 pub use attention::Attention;
 pub use builder::Builder;

@@ -20,20 +20,23 @@ pub(crate) struct Credentials {
 pub(crate) struct Login {
     user: Option<String>,
     source: Source,
+    /// Whether the source can have another secret later.
+    pub(crate) is_renewable: bool,
     /// What a node has last named as the id of this login.
     pub(crate) id: Mutex<Option<PeerId>>,
 }
 
 impl Login {
     pub(crate) fn new(user: Option<String>, source: Source) -> Arc<Self> {
-        Arc::new(Self { user, source, id: Mutex::default() })
+        Arc::new(Self { user, source, is_renewable: true, id: Mutex::default() })
     }
 
     pub(crate) fn fixed(user: Option<String>, secret: String) -> Arc<Self> {
-        Self::new(user, Box::new(move || Box::pin(std::future::ready(Ok(secret.clone())))))
+        let source: Source = Box::new(move || Box::pin(std::future::ready(Ok(secret.clone()))));
+        Arc::new(Self { user, source, is_renewable: false, id: Mutex::default() })
     }
 
-    /// The login for the next connection.
+    /// The login for the next connection or renewal.
     pub(crate) async fn current(&self) -> Result<SecretLogin, ConnectError> {
         let mut secret = (self.source)().await.map_err(ConnectError::NoToken)?;
         if self.user.is_none() {

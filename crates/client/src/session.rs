@@ -24,6 +24,7 @@ use crate::outgoing::write_loop;
 use crate::received::RunData;
 use crate::standby::{SEARCH_AFTER, Standby, lossless_failover_after, overdue};
 use crate::state::Shared;
+use crate::token_renewal::TokenRenewal;
 
 /// The shortest keep-alive interval, so that a node cannot make a client spin.
 const MIN_KEEP_ALIVE: Duration = Duration::from_millis(50);
@@ -111,6 +112,7 @@ pub(crate) fn start_session(established: Established, shared: &Arc<Shared>) -> S
             inboxes: HashMap::new(),
             touched: Vec::new(),
             leases_touched: false,
+            _token_renewal: TokenRenewal::default(),
         },
         activity,
         node: welcome.node,
@@ -318,6 +320,7 @@ struct FrameHandler {
     touched: Vec<Arc<Inbox>>,
     /// A frame has changed a lease, so the renewal timer must be set again.
     leases_touched: bool,
+    _token_renewal: TokenRenewal,
 }
 
 impl Handler for FrameHandler {
@@ -407,6 +410,9 @@ impl FrameHandler {
                 }
             }
             Control::Pong { nonce } => self.shared.on_pong(nonce),
+            Control::TokenExpires { in_ms, refusal } => {
+                self._token_renewal = TokenRenewal::schedule(&self.shared, self.link, in_ms, refusal);
+            }
             Control::Goodbye(goodbye) => return Err(End::Goodbye(goodbye.reason)),
             Control::Announced { lease, ttl_ms } => {
                 self.shared.on_announced(lease, ttl_ms);

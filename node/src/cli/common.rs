@@ -31,7 +31,7 @@ pub(crate) struct Common {
     /// prefer SINEW_LOGIN
     #[arg(long = "login", global = true, value_name = "LOGIN")]
     pub(crate) secret_login: Option<Token>,
-    /// Log in with the token in this file, which is read for each connection. Needs --pin
+    /// Log in with the token in this file, which is read again for a renewal. Needs --pin
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "secret_login")]
     pub(crate) token_file: Option<PathBuf>,
     /// Connect only to these nodes: the output of `sinew realm pin`, or the keys of nodes

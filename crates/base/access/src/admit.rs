@@ -195,6 +195,16 @@ impl Access {
         )
     }
 
+    /// Admits a connected client by a newer token. The caller has checked that it is of the same login.
+    pub fn renew(
+        &self,
+        client: &Permissions,
+        login: &Login<'_>,
+        clock: Timestamp,
+    ) -> Result<Arc<Permissions>, Refusal> {
+        self.admit_on(client.listener, login, client.client_id.as_deref(), client.origin, clock)
+    }
+
     fn judge(&self, mut claim: Claim, client_id: Option<&str>, origin: Origin, clock: Timestamp) -> Permissions {
         let key = claim.key();
         let refused = |refusal| permissions(Grant::Nothing(refusal), key);

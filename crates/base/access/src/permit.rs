@@ -95,6 +95,19 @@ impl Permit {
         self.0.generation.fetch_add(1, Ordering::Release);
     }
 
+    /// Like [`replace`](Self::replace), but equivalent permissions keep the generation, so that nothing is checked
+    /// again. Returns whether they differ.
+    pub fn renew(&self, permissions: Arc<Permissions>) -> bool {
+        let differs = !permissions.is_equivalent(&self.permissions());
+        if differs {
+            self.replace(permissions);
+        } else {
+            // The next list is applied to the claims of the new token.
+            self.0.permissions.store(permissions);
+        }
+        differs
+    }
+
     /// Starts at 1 and increases with each change. To cache a verdict, read this before the check.
     #[inline]
     pub fn generation(&self) -> u64 {

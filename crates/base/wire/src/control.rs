@@ -269,6 +269,16 @@ pub enum Control {
         /// The id under which the client publishes.
         id: PeerId,
     },
+    /// Node to a client with [`Features::RENEWAL`] whose token expires: after the welcome, and as the answer to
+    /// [`Control::RenewToken`].
+    TokenExpires {
+        /// The connection ends after this many milliseconds.
+        in_ms: u64,
+        /// Why a new token has not replaced the old one.
+        refusal: Option<Refusal>,
+    },
+    /// Client to node, once for each [`Control::TokenExpires`]: a newer token of the same login.
+    RenewToken(SecretLogin),
 }
 
 /// A user and password, or a token. `Debug` shows no secret.
@@ -378,6 +388,9 @@ impl Features {
     /// The client has a password or token, and asks for [`Control::LoginWanted`]. Not among [`Features::OURS`].
     pub const LOGIN: Self = Self(1 << 28);
 
+    /// Supports [`Control::TokenExpires`] and [`Control::RenewToken`].
+    pub const RENEWAL: Self = Self(1 << 40);
+
     /// Supports subscriptions with a minimum interval between messages.
     pub const EVERY: Self = Self(1 << 6);
 
@@ -468,6 +481,7 @@ impl Features {
         .with(Self::RESUMES)
         .with(Self::ACCESS)
         .with(Self::RIGHTS)
+        .with(Self::RENEWAL)
         .with(Self::EVERY)
         .with(Self::FIND)
         .with(Self::STREAMS)

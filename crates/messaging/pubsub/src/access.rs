@@ -30,6 +30,14 @@ impl PubSub {
         values.filter_map(|value| Some((value.record().publisher, Topic::parse(value.topic()).ok()?))).collect()
     }
 
+    /// Rebuilds all routes, after one client has got other permissions under the same list.
+    pub fn permit_changed(&self) {
+        for shard in &self.0.shards {
+            shard.revise(|subscription| self.renew_claim(subscription));
+        }
+        self.0.followers.touch_all();
+    }
+
     /// Rebuilds all routes, and removes the retained values that their publishers may no longer publish.
     ///
     /// Call it at startup and after the permits of the clients were replaced, always with the same `access`. Each

@@ -70,9 +70,11 @@ const fn place(control: &Control) -> usize {
         Control::LoginWanted { .. } => 40,
         Control::Login(_) => 41,
         Control::LoggedIn { .. } => 42,
+        Control::TokenExpires { .. } => 43,
+        Control::RenewToken(_) => 44,
     }
 }
-const CONTROLS: usize = 43;
+const CONTROLS: usize = 45;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -317,6 +319,11 @@ fn controls() -> Vec<(Control, &'static str)> {
         (
             Control::LoggedIn { id: PeerId::from_public_key([7; 32]) },
             "24000000 01 2a000000 0707070707070707070707070707070707070707070707070707070707070707",
+        ),
+        (Control::TokenExpires { in_ms: 7, refusal: None }, "0d000000 01 2b000000 0700000000000000 00"),
+        (
+            Control::RenewToken(crate::SecretLogin { user: None, secret: "s".into() }),
+            "0e000000 01 2c000000 00 0100000000000000 73",
         ),
     ]
 }

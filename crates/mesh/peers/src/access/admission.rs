@@ -33,6 +33,27 @@ impl Admission {
         self.permit().permissions().refusal()
     }
 
+    /// Gives the client the permissions of a newer token, and returns whether they differ. A refusal changes nothing.
+    pub(crate) fn renew(&self, login: &Login<'_>) -> Result<bool, Refusal> {
+        let Registration { client, table, .. } = &*self.0;
+        let _updating = client.updating.lock();
+        let before = client.permit.permissions();
+
+        let renewed = match *login {
+            Login::Issued(user, _) if before.claimed_name() == Some(user) => {
+                table.access.load().renew(&before, login, now())
+            }
+            Login::Rejected(refusal) => Err(refusal),
+            _ => Err(Refusal::Token("is for another login than this connection")),
+        };
+        let after = renewed.inspect_err(|refusal| {
+            table.record((before.id(), before.claimed_name()), &client.source, None, *refusal)
+        })?;
+
+        table.note(client, &after);
+        Ok(client.permit.renew(after))
+    }
+
     /// Counts a new session that outlives its connection.
     pub fn new_session(&self) -> Result<Option<Seat>, OverQuota> {
         self.seat(Quota::Sessions, rand::random(), Some(self.permit()))

@@ -7,6 +7,7 @@ mod idle;
 mod liveness;
 mod monitor;
 mod provider;
+mod renewal;
 mod requests;
 pub(crate) mod session;
 mod subscriptions;

@@ -25,6 +25,7 @@ use crate::client::context::Context;
 use crate::client::liveness::DEAD_AFTER;
 use crate::client::monitor::{Findings, Registration};
 use crate::client::provider::{ProviderCheck, Trigger, Verdict};
+use crate::client::renewal::Renewal;
 use crate::client::requests::Requests;
 use crate::client::subscriptions::Subscriptions;
 use crate::client::table::{Client, ClientSlot};
@@ -54,6 +55,7 @@ struct Session {
     endpoint: CallEndpoint,
     /// Started by the first stream frame.
     streams: Option<Box<StreamSession>>,
+    renewal: Option<Renewal>,
     provider: ProviderCheck,
     monitor: Registration,
     /// When the last frame arrived.
@@ -132,6 +134,7 @@ impl Session {
             requests: Requests::new(context, &outgoing, owner, client.permit()),
             endpoint: context.calls.client(owner, client.permit().clone(), Arc::clone(&calls)),
             streams: None,
+            renewal: Renewal::start(context, client, &outgoing, features),
             provider: ProviderCheck::new(Arc::clone(&trigger), Arc::clone(&calls), config.provider_silence),
             monitor: context.monitor.register(Arc::clone(&outgoing), reader.signs()),
             heard: Instant::now(),
@@ -271,6 +274,12 @@ impl Session {
             }
             Control::Ping { nonce } => self.publisher.barrier(nonce),
             Control::Pong { .. } => {}
+            Control::RenewToken(token) => {
+                self.renewal
+                    .as_ref()
+                    .ok_or_else(|| End::violation("this login has no token to renew"))?
+                    .offer(token)?;
+            }
             Control::Goodbye(goodbye) => return Err(End::Goodbye(goodbye.reason)),
             Control::Hello(_) => return Err(End::violation("a second hello")),
             request => {

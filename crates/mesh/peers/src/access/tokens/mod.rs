@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
+use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::{Claims, Login, Name, Refusal, SharedAccess, issued_login};
 use tracing::info;
@@ -23,8 +24,8 @@ const OPERATOR_AHEAD: Duration = Duration::from_secs(3600);
 pub(crate) struct Tokens {
     access: SharedAccess,
     caches: Mutex<Caches>,
-    /// Bounded by the connected clients, and those that have left since the last sweep.
-    holders: Mutex<Vec<(Weak<Client>, Validity)>>,
+    /// By session. Bounded by the connected clients, and those that have left since the last sweep.
+    holders: Mutex<HashMap<u64, (Weak<Client>, Validity)>>,
 }
 
 /// One for each provider in the list.
@@ -43,7 +44,7 @@ pub(crate) struct Validity {
 
 /// A token that its issuer has signed.
 pub(crate) struct Verified {
-    pub(crate) user: String,
+    user: String,
     claims: String,
     pub(crate) validity: Validity,
 }
@@ -118,11 +119,17 @@ impl Tokens {
             .max(Duration::from_secs(signed_at).saturating_sub(OPERATOR_AHEAD))
     }
 
-    /// Lets [`Self::sweep`] disconnect a client that has logged in with a token.
+    /// Lets [`Self::sweep`] disconnect a client that has logged in with a token. Replaces its earlier token.
     pub(crate) fn watch(&self, client: &Arc<Client>, validity: Option<Validity>) {
         if let Some(validity) = validity {
-            self.holders.lock().push((Arc::downgrade(client), validity));
+            self.holders.lock().insert(client.session, (Arc::downgrade(client), validity));
         }
+    }
+
+    /// `None` for a client without a token that counts.
+    pub(crate) fn time_left(&self, client: &Client) -> Option<Duration> {
+        let until = self.holders.lock().get(&client.session)?.1.until;
+        Some(until.saturating_duration_since(Instant::now()))
     }
 
     /// Dismisses the clients whose tokens have ended, and returns them.
@@ -130,11 +137,11 @@ impl Tokens {
         // A new provider's keys are fetched before its first user comes, and those of a changed line are dropped.
         self.caches();
 
-        let is_over = |(client, validity): &mut (Weak<Client>, Validity)| {
+        let is_over = |_: &u64, (client, validity): &mut (Weak<Client>, Validity)| {
             client.strong_count() == 0 || validity.until <= now || validity.signer.strong_count() == 0
         };
         let ended: Vec<_> =
-            self.holders.lock().extract_if(.., is_over).filter_map(|(client, _)| client.upgrade()).collect();
+            self.holders.lock().extract_if(is_over).filter_map(|(_, (client, _))| client.upgrade()).collect();
         ended.iter().for_each(|client| client.dismiss(Dismissal::TokenEnded));
         ended
     }
