@@ -30,6 +30,8 @@ class Request(Readable):
     deadline: float = field(default_factory=lambda: time.monotonic() + 10)
     """By `time.monotonic`."""
     _call: _native.Call | None = field(default=None, repr=False, compare=False)
+    login: str | None = None
+    """The name of the caller's login, which its node sets. `None` without one, and after a node before 0.1.4."""
 
     @property
     def time_left(self) -> float:
@@ -45,8 +47,8 @@ class Request(Readable):
 
 
 def _request(call: _native.Call) -> Request:
-    headers, caller, left = call.details()
-    return Request(call.body(), _codec.text_headers(headers), caller, time.monotonic() + left, call)
+    headers, caller, login, left = call.details()
+    return Request(call.body(), _codec.text_headers(headers), caller, time.monotonic() + left, call, login)
 
 
 def _item_kind(kind: Any) -> Any:

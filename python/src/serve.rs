@@ -77,6 +77,7 @@ async fn hand_over(request: Request, waiting: mpsc::Sender<Incoming>) -> Result<
         wants_items: request.wants_items(),
         body: request.body,
         caller: request.caller,
+        login: request.login,
         items: request.items.into(),
         sender: request.sender.into(),
         answer: Mutex::new(Some(answer)),
@@ -90,6 +91,7 @@ struct Incoming {
     body: Bytes,
     headers: HeaderList,
     caller: PeerId,
+    login: Option<String>,
     deadline: Instant,
     wants_items: bool,
     items: tokio::sync::Mutex<Items>,
@@ -116,11 +118,11 @@ impl Call {
         Ok(&self.0.get()?.body)
     }
 
-    /// The headers, the caller's id, and the seconds until the deadline.
-    fn details(&self) -> PyResult<(HeaderList, String, f64)> {
+    /// The headers, the caller's id and login, and the seconds until the deadline.
+    fn details(&self) -> PyResult<(HeaderList, String, Option<String>, f64)> {
         let call = self.0.get()?;
         let left = call.deadline.saturating_duration_since(Instant::now());
-        Ok((call.headers.clone(), call.caller.to_string(), left.as_secs_f64()))
+        Ok((call.headers.clone(), call.caller.to_string(), call.login.clone(), left.as_secs_f64()))
     }
 
     fn wants_items(&self) -> PyResult<bool> {

@@ -102,8 +102,8 @@ pub(crate) enum Strategy {
 const SERVE_HELP: &str = "\
 With --exec a shell runs the command once per call, with the argument on standard input. Its output is the result. A non-zero \
 exit code reaches the caller as an application error, with the command's standard error. Its process group is killed when the \
-call is cancelled or its deadline passes. Its environment has SINEW_CALL_NAME, SINEW_CALL_CALLER, and TRACEPARENT if the \
-caller gave one.
+call is cancelled or its deadline passes. Its environment has SINEW_CALL_NAME, SINEW_CALL_CALLER, SINEW_CALL_LOGIN, and \
+TRACEPARENT if the caller gave one.
 
 With --workers the command keeps running. For each call it reads one line, and prints and flushes one line; anything else goes \
 to standard error. A worker that ends, or whose call is cancelled, is replaced. An argument of several lines is refused.

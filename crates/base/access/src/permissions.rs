@@ -6,6 +6,8 @@ use sinew_topic::{Pattern, covers, overlaps, validate_topic};
 use sinew_wire::{PeerId, Quota};
 
 use crate::claim::Claim;
+use crate::entry::ANONYMOUS_ROLE;
+use crate::list::LOCAL_ROLE;
 use crate::login::{ORIGINS, Origin};
 use crate::refusal::Refusal;
 use crate::rules::{Effect, Replies, Rule, Terms, Verb};
@@ -250,6 +252,11 @@ impl Permissions {
     /// The name of the client's line or certificate, or `local`.
     pub fn name(&self) -> Option<&Name> {
         if let Grant::Rules { name, .. } = &self.grant { Some(name) } else { None }
+    }
+
+    /// The [name](Self::name), unless it is one that the clients without a login share.
+    pub fn login(&self) -> Option<&str> {
+        self.name().map(Name::as_str).filter(|name| ![LOCAL_ROLE, ANONYMOUS_ROLE].contains(name))
     }
 
     /// The name in the client's certificate, or a user name that matches no line. It is not verified.

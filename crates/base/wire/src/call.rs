@@ -203,7 +203,10 @@ pub struct Request<'a> {
     pub answers: u16,
     /// The procedure, not yet validated as a name.
     pub name: &'a str,
-    /// With [`Strategy::Sticky`]: calls of the same key go to the same provider.
+    /// From a client, with [`Strategy::Sticky`]: calls of the same key go to the same provider.
+    ///
+    /// From a node: the name of the caller's login, if it is known. No release passes a client's key on, so no client
+    /// can choose that name.
     pub key: &'a [u8],
     /// Headers.
     pub headers: Headers<'a>,

@@ -102,6 +102,7 @@ impl State {
             flags: request.flags,
             until,
             caller: request.caller,
+            login: str::from_utf8(request.key).ok().filter(|name| !name.is_empty()).map(str::to_owned),
             extra_credit: window.saturating_sub(INITIAL_WINDOW),
             headers,
             body,

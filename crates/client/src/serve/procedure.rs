@@ -40,6 +40,7 @@ pub(crate) struct IncomingCall {
     pub(crate) flags: Flags,
     pub(crate) until: Instant,
     pub(crate) caller: PeerId,
+    pub(crate) login: Option<String>,
     /// Credit beyond the initial window, granted when the handler starts reading.
     pub(crate) extra_credit: u32,
     pub(crate) headers: Bytes,
@@ -200,6 +201,7 @@ mod tests {
             flags: Flags::default(),
             until: Instant::now(),
             caller: PeerId::from_public_key([1; 32]),
+            login: None,
             extra_credit: 0,
             headers: Bytes::new(),
             body: Bytes::new(),

@@ -28,6 +28,11 @@ pub struct Request {
     pub body: Bytes,
     /// The caller's identity, as authenticated by its node.
     pub caller: PeerId,
+    /// The name of the caller's login, such as `hall` or `acme:4711`. Its node sets it, and no client can. A call from a
+    /// leaf has the leaf's name.
+    ///
+    /// `None` if the caller has no login in an access list, or the call has passed a node before 0.1.4.
+    pub login: Option<String>,
     /// The caller's stream; it ends at once if there is none.
     pub items: Items,
     /// Sends a stream to the caller, if it asked for one.
@@ -39,7 +44,7 @@ pub struct Request {
 
 impl Request {
     pub(crate) fn from_call(shared: &Arc<Shared>, call: IncomingCall) -> Self {
-        let IncomingCall { pipe, flags, until, caller, extra_credit, headers, body } = call;
+        let IncomingCall { pipe, flags, until, caller, login, extra_credit, headers, body } = call;
         let items = flags
             .contains(Flags::ITEMS_IN)
             .then(|| ItemReader::new(Arc::clone(shared), Arc::clone(&pipe), extra_credit));
@@ -47,6 +52,7 @@ impl Request {
         Self {
             body,
             caller,
+            login,
             items: Items { reader: items, given: VecDeque::new() },
             sender: ItemSender { writer: sender, capture: None },
             headers,
@@ -131,6 +137,7 @@ impl Request {
         Self {
             body: body.into(),
             caller: PeerId::from_public_key([0; 32]),
+            login: None,
             items: Items { reader: None, given: VecDeque::new() },
             sender: ItemSender { writer: None, capture: None },
             headers: Bytes::new(),

@@ -115,7 +115,8 @@ impl CallBridge {
                     }
                     CallFrame::Request(request) => {
                         let (caller, strategy) = (PeerId::from_public_key([0; PeerId::LEN]), Default::default());
-                        Request { target: 0, caller, strategy, ..request }.encode(&mut changed);
+                        // The names of this realm's logins mean nothing in the other.
+                        Request { target: 0, caller, strategy, key: &[], ..request }.encode(&mut changed);
                     }
                     CallFrame::Reply(reply) => Reply { health: ProviderHealth::Degraded, ..reply }.encode(&mut changed),
                     _ => changed.extend_from_slice(frame),

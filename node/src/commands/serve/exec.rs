@@ -50,6 +50,7 @@ impl Exec {
         command
             .env("SINEW_CALL_NAME", &self.name)
             .env("SINEW_CALL_CALLER", request.caller.to_string())
+            .env("SINEW_CALL_LOGIN", request.login.as_deref().unwrap_or_default())
             .env_remove("TRACEPARENT")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use sinew_access::Verb;
 use sinew_observe::SpanKind;
 use sinew_topic::Topic;
@@ -83,7 +84,8 @@ impl Router {
         let reply_to = ReplyTo::Peer { link: Arc::clone(link), number: request.call };
         let entry = CallEntry::new(reply_to, caller, request.flags, request.priority, frame, deadline, now);
         let out_credit = request.window.min(self.config.max_window);
-        let entry = Box::new(CallEntry { route, span, _memory: Some(memory), out_credit, ..entry });
+        let login = login(link, request);
+        let entry = Box::new(CallEntry { login, route, span, _memory: Some(memory), out_credit, ..entry });
         let attempt = self.insert(link, request.call, entry)?.attempt(0);
         // A new access list arrived after the check, and its scan of the table may have missed this call.
         if self.rechecks.load(Ordering::Acquire) != rechecks && self.end_if_denied(attempt.call, now) {
@@ -172,6 +174,15 @@ impl Router {
     fn limit(&self, limit: Limit, allowed: u64) -> Rejection {
         self.metrics.limit_refused(limit).inc();
         Rejection::Refused(Refusal::Limit { limit, allowed })
+    }
+}
+
+/// Only a node of the realm vouches for another's login. A leaf is a client, so its calls get its own name.
+fn login(link: &CallLink, request: &Request<'_>) -> Bytes {
+    match link.is_client() {
+        true if link.permit.is_unrestricted() => Bytes::new(),
+        true => Bytes::copy_from_slice(link.permit.permissions().login().unwrap_or_default().as_bytes()),
+        false => Bytes::copy_from_slice(request.key),
     }
 }
 

@@ -51,9 +51,17 @@ impl Router {
             entry.sent = now;
             entry.dispatching = true;
             link.begun();
-            Some((entry.request.clone(), entry.flags, entry.caller, target, entry.out_credit, entry.deadline))
+            Some((
+                entry.request.clone(),
+                entry.flags,
+                entry.caller,
+                entry.login.clone(),
+                target,
+                entry.out_credit,
+                entry.deadline,
+            ))
         });
-        let Some(Some((frame, flags, caller, target, window, deadline))) = fields else { return false };
+        let Some(Some((frame, flags, caller, login, target, window, deadline))) = fields else { return false };
         let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame) else {
             return !self.dispatch_failed(attempt, link, CallQueueError::Closed, now);
         };
@@ -67,7 +75,7 @@ impl Router {
             deadline_ms,
             window,
             answers: 0,
-            key: &[],
+            key: &login,
             body: &[],
             ..request
         };

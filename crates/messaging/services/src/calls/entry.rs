@@ -24,6 +24,8 @@ use crate::choice::{InstanceId, Pick};
 pub(crate) struct CallEntry {
     pub(crate) reply_to: ReplyTo,
     pub(crate) caller: PeerId,
+    /// The name of the caller's login, or empty.
+    pub(crate) login: Bytes,
     pub(crate) flags: Flags,
     pub(crate) priority: u8,
     /// Index of the current attempt. Frames and events of earlier attempts are ignored.
@@ -188,6 +190,7 @@ impl CallEntry {
         Self {
             reply_to,
             caller,
+            login: Bytes::new(),
             flags,
             priority,
             attempt: 0,
@@ -222,7 +225,13 @@ impl CallEntry {
         now: Instant,
     ) -> Box<Self> {
         let child = Self::new(reply_to, self.caller, flags, self.priority, self.request.clone(), self.deadline, now);
-        Box::new(Self { route: Some(Box::new(route)), in_credit: 0, out_credit: window, ..child })
+        Box::new(Self {
+            login: self.login.clone(),
+            route: Some(Box::new(route)),
+            in_credit: 0,
+            out_credit: window,
+            ..child
+        })
     }
 
     /// Schedules the next check for when the call is twice as old. A check scans a whole queue or all providers, so
