@@ -1,6 +1,7 @@
 //! Splits a client's bytes into operations, without copying or allocating.
 
 use memchr::memchr;
+use sinew_wire::SecretLogin;
 
 use crate::error::{MAX_LINE, Violation};
 
@@ -69,8 +70,22 @@ pub(crate) fn line(input: &[u8]) -> Result<Option<&[u8]>, Violation> {
     let longest = MAX_LINE + 2;
     match memchr(b'\n', &input[..input.len().min(longest)]) {
         Some(end) => Ok(Some(&input[..=end])),
-        None if input.len() >= longest => Err(Violation::LongLine),
+        None if input.len() >= longest => long_line(input),
         None => Ok(None),
+    }
+}
+
+/// Only `CONNECT` may be longer, by the size of a token.
+#[cold]
+fn long_line(input: &[u8]) -> Result<Option<&[u8]>, Violation> {
+    if !input.first_chunk::<7>().is_some_and(|name| name.eq_ignore_ascii_case(b"CONNECT")) {
+        return Err(Violation::LongLine);
+    }
+
+    let longest = MAX_LINE + SecretLogin::MAX_BYTES;
+    match memchr(b'\n', &input[..input.len().min(longest)]) {
+        None if input.len() >= longest => Err(Violation::LongLine),
+        end => Ok(end.map(|end| &input[..=end])),
     }
 }
 

@@ -1,7 +1,5 @@
 //! Finds the route of a request, logs its client in, and calls its handler.
 
-use std::time::Instant;
-
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -13,21 +11,25 @@ use super::client::{HttpClient, Login};
 use super::console::Console;
 use super::error::HttpError;
 use super::parameters::Parameters;
+use super::realm_tickets::RealmTickets;
 use super::routes::{self, Action};
-use super::tickets::{Target, Tickets};
 use super::{admin, exchange, login, message, services, store, subscribe, topics};
+use crate::context::Context;
 
 const USAGE: &str =
     "use POST /pub/TOPIC, GET /sub/PATTERN, POST /req/NAME or GET /last/TOPIC; GET /openapi.json lists all";
 
-#[derive(Default)]
 pub(super) struct Api {
-    tickets: Tickets,
+    tickets: RealmTickets,
 }
 
 impl Api {
+    pub(super) fn new(context: &Context) -> Self {
+        Self { tickets: RealmTickets::start(context) }
+    }
+
     pub(super) fn export(&self, readings: &Readings) {
-        let evicted = self.tickets.evicted.clone();
+        let evicted = self.tickets.own.evicted.clone();
         readings
             .counter("tickets_evicted", "Tickets that ended early because there were too many", move || evicted.get());
     }
@@ -70,12 +72,14 @@ impl Api {
         uri: &Uri,
         headers: &HeaderMap,
     ) -> Result<Box<Login>, HttpError> {
-        let target = Target::of(uri.path_and_query().map_or("", |url| url.as_str()));
-        let login = self
-            .tickets
-            .login(ticket, &target, Instant::now())
-            .filter(|_| matches!(*method, Method::GET | Method::HEAD));
-        let text = "the ticket has expired, or is for another URL or node: get a new one with POST /ticket";
+        let url = uri.path_and_query().map_or("", |url| url.as_str());
+        let login = match *method {
+            // Boxed, so that other requests keep no room for asking a node.
+            Method::GET | Method::HEAD => self.tickets.login(ticket, url).boxed().await,
+            _ => None,
+        };
+
+        let text = "the ticket has expired, is for another URL, or its node is gone: get a new one with POST /ticket";
         client.log_in(login.ok_or_else(|| HttpError(StatusCode::UNAUTHORIZED, text.to_owned()))?, headers).await
     }
 

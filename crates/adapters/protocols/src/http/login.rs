@@ -1,17 +1,17 @@
 //! The paths about the login itself: `GET /whoami` and `POST /ticket`.
 
-use std::time::Instant;
-
-use axum::http::{Method, header};
+use axum::http::Method;
 use axum::response::Response;
 use serde_json::{Map, Value, json};
 use sinew_access::Verb;
+use sinew_wire::SecretLogin;
 
 use super::admin;
 use super::asked::Asked;
 use super::client::Login;
 use super::error::{HttpError, ok};
-use super::tickets::{LIFETIME, MAX_BYTES, Target, Tickets};
+use super::realm_tickets::RealmTickets;
+use super::tickets::{LIFETIME, MAX_URL_BYTES, Target};
 use super::{message, routes};
 use crate::connection::Remote;
 use crate::session::ClientSession;
@@ -28,12 +28,12 @@ pub(super) fn who_am_i(session: &ClientSession, remote: Remote) -> Response {
     }))
 }
 
-pub(super) async fn ticket(login: &mut Login, tickets: &Tickets, asked: Asked) -> Result<Response, HttpError> {
-    let login_bytes = asked.request.headers().get(header::AUTHORIZATION).map_or(0, |value| value.len());
+pub(super) async fn ticket(login: &mut Login, tickets: &RealmTickets, asked: Asked) -> Result<Response, HttpError> {
     let body = message::read_body(asked.request.into_body(), login.session.context()).await?;
-    if body.len().max(login_bytes) > MAX_BYTES {
+    if body.len() > MAX_URL_BYTES || login.credentials.secret_bytes() > SecretLogin::MAX_BYTES {
         return Err(HttpError::bad_request(format!(
-            "the URL and the login of a ticket may have {MAX_BYTES} bytes each"
+            "the URL of a ticket may have {MAX_URL_BYTES} bytes, and its login {}",
+            SecretLogin::MAX_BYTES
         )));
     }
     let url = without_origin(std::str::from_utf8(&body).unwrap_or_default().trim());
@@ -46,7 +46,7 @@ pub(super) async fn ticket(login: &mut Login, tickets: &Tickets, asked: Asked) -
             "a ticket only reads, and a queue group takes messages from its other members",
         ));
     }
-    let ticket = tickets.issue(url, login.session.login(), login.credentials.clone(), Instant::now());
+    let ticket = tickets.issue(url, login.session.login(), login.credentials.clone());
     let url = format!("{url}{}ticket={ticket}", if url.contains('?') { '&' } else { '?' });
     Ok(ok(&json!({ "ticket": ticket, "url": url, "expires_seconds": LIFETIME.as_secs() })))
 }

@@ -15,6 +15,7 @@ mod message;
 mod openapi;
 pub(crate) mod origin;
 mod parameters;
+mod realm_tickets;
 mod routes;
 mod services;
 pub(crate) mod store;
@@ -69,7 +70,12 @@ pub(crate) struct HttpServer {
 
 impl HttpServer {
     pub(crate) fn new(context: &Arc<Context>, origins: &[String], upgraded: Upgraded) -> Arc<Self> {
-        Arc::new(Self { context: Arc::clone(context), origins: Origins::new(origins), api: Api::default(), upgraded })
+        Arc::new(Self {
+            context: Arc::clone(context),
+            origins: Origins::new(origins),
+            api: Api::new(context),
+            upgraded,
+        })
     }
 
     pub(crate) fn export(&self, readings: &Readings) {

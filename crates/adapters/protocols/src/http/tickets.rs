@@ -20,8 +20,10 @@ pub(super) const LIFETIME: Duration = Duration::from_secs(3_600);
 /// Beyond this the oldest ticket of the login that has most ends early.
 const MAX_TICKETS: usize = 10_000;
 
-/// The most bytes of a ticket's URL, and of its login.
-pub(super) const MAX_BYTES: usize = 2 << 10;
+/// The same for the bytes of their passwords and tokens.
+const MAX_SECRET_BYTES: usize = 32 << 20;
+
+pub(super) const MAX_URL_BYTES: usize = 2 << 10;
 
 /// What a URL asks for, however it is encoded.
 #[derive(Debug, PartialEq, Eq)]
@@ -60,6 +62,7 @@ struct Table {
     tickets: HashMap<u128, (String, Credentials)>,
     issued: Shares<(Instant, u128)>,
     last_serial: u64,
+    secret_bytes: usize,
 }
 
 impl Table {
@@ -68,8 +71,17 @@ impl Table {
             && now.saturating_duration_since(issued) >= LIFETIME
         {
             self.issued.remove(serial);
-            self.tickets.remove(&ticket);
+            self.forget(ticket);
         }
+    }
+
+    fn forget(&mut self, ticket: u128) {
+        self.secret_bytes -= self.tickets.remove(&ticket).map_or(0, |(_, login)| login.secret_bytes());
+    }
+
+    fn evict(&mut self) -> Option<u128> {
+        let room = if self.secret_bytes > MAX_SECRET_BYTES { 0 } else { MAX_TICKETS };
+        self.issued.evict_beyond(room).map(|(_, ticket)| ticket)
     }
 }
 
@@ -82,10 +94,11 @@ impl Tickets {
         let ticket = rand::random::<u128>();
         table.last_serial += 1;
         table.issued.insert(table.last_serial, owner, (now, ticket));
+        table.secret_bytes += login.secret_bytes();
         table.tickets.insert(ticket, (url.to_owned(), login));
 
-        if let Some((_, evicted)) = table.issued.evict_beyond(MAX_TICKETS) {
-            table.tickets.remove(&evicted);
+        while let Some(evicted) = table.evict() {
+            table.forget(evicted);
             self.evicted.inc();
         }
 

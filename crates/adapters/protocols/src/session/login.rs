@@ -1,5 +1,6 @@
 //! What a client presents when it connects.
 
+use serde::{Deserialize, Serialize};
 use sinew_access::Login;
 use sinew_peers::{ClientEntry, Gateway, LoginError, NewClient};
 use sinew_wire::Refusal;
@@ -7,8 +8,8 @@ use sinew_wire::Refusal;
 use crate::certificate::Names;
 use crate::connection::Remote;
 
-/// Has no `Debug`, so that no secret reaches a log.
-#[derive(Clone, PartialEq, Eq)]
+/// Has no `Debug`, so that no secret reaches a log. Nodes send it to each other as JSON, for tickets.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Credentials {
     Anonymous,
     Password {
@@ -23,6 +24,17 @@ pub(crate) enum Credentials {
         nonce: String,
         signature: String,
     },
+}
+
+impl Credentials {
+    /// The size of a token, or of a user and password.
+    pub(crate) fn secret_bytes(&self) -> usize {
+        match self {
+            Self::Password { user, password } => user.len() + password.len(),
+            Self::Token(token) => token.len(),
+            Self::Anonymous | Self::Certificate(_) | Self::Nkey { .. } => 0,
+        }
+    }
 }
 
 pub(crate) struct Hello {
