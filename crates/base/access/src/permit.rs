@@ -22,6 +22,9 @@ use crate::text::Timestamp;
 /// How many allowed patterns the text of a denial lists.
 const SHOWN_PATTERNS: usize = 4;
 
+/// The longest that a write waits for the quota `rate`. The SDK gives up after 10 s.
+const MAX_PACING: Duration = Duration::from_secs(8);
+
 /// An action that the list does not allow. The text names the line, and is meant for the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -187,6 +190,23 @@ impl Permit {
 
         self.charge(bytes, now);
         Ok(())
+    }
+
+    /// Counts the bytes of a write, and returns how long it has to wait. Fails if that is more than 8 s. Records both.
+    pub fn pace(&self, bytes: usize, now: Instant) -> Result<Duration, OverQuota> {
+        let Some(allowed) = self.rate() else { return Ok(Duration::ZERO) };
+        let over = OverQuota { quota: Quota::Rate, allowed };
+
+        let wait = self.charge(0, now);
+        if !wait.is_zero() {
+            self.record_quota(over);
+        }
+        if wait > MAX_PACING {
+            return Err(over);
+        }
+
+        self.charge(bytes, now);
+        Ok(wait)
     }
 
     /// Checks an action on one topic or service, and records a refusal.

@@ -3,6 +3,7 @@
 //! The stream `OBJ_NAME` has each object's chunks on `$O.NAME.C.ID`, and its description on `$O.NAME.M.NAME64`.
 
 use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
@@ -11,25 +12,33 @@ use rand::distr::{Alphanumeric, SampleString};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use sinew_wire::encode_header;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
     Append, Operation, Put, Rejection, Rollup, Start, StreamConfig, StreamDefinition, StreamRules, WhenFull,
 };
+use sinew_wire::{Quota, encode_header};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::error::StreamError;
 use super::manage::Replicas;
 use super::message::StoredMessage;
 use super::reader::ReadEvent;
+use super::receipt::Receipt;
 use super::scope::scope_of;
 use super::stream::Stream;
 use crate::client::Client;
+use crate::clock::deadline_in;
 
 const CHUNK_BYTES: usize = 128 << 10;
 
 /// Chunks that may wait for their receipt.
 const MAX_OPEN: usize = 32;
+
+/// A later receipt means that the link or the quota `rate` sets the pace. More open chunks would then only time out.
+const SLOW: Duration = Duration::from_secs(2);
+
+/// The pause after the node has refused a write because the login is far ahead of its rate.
+const RATE_PAUSE: Duration = Duration::from_secs(4);
 
 /// Describes a stored object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -171,16 +180,31 @@ impl Objects {
         let publisher = self.client.publisher(self.topic("C", &info.nuid)).map_err(StreamError::from)?;
         let (mut hash, mut chunk, mut receipts) =
             (Context::new(&SHA256), Vec::with_capacity(CHUNK_BYTES), VecDeque::new());
+        let mut quick = 0;
         while (&mut input).take(CHUNK_BYTES as u64).read_to_end(&mut chunk).await? > 0 {
             hash.update(&chunk);
             (info.size, info.chunks) = (info.size + chunk.len() as u64, info.chunks + 1);
-            receipts.push_back(publisher.send_durable(&chunk).await?);
+
+            let sent = Instant::now();
+            if receipts.is_empty() && quick < 2 {
+                // Only a chunk that is alone can be sent again without changing the order.
+                self.at_rate(|| publisher.send_durable(&chunk)).await?;
+                quick = count_quick(quick, sent);
+            } else {
+                receipts.push_back((sent, publisher.send_durable(&chunk).await?));
+            }
             chunk.clear();
-            if let Some(oldest) = (receipts.len() > MAX_OPEN).then(|| receipts.pop_front()).flatten() {
+
+            while receipts.len() >= quick
+                && let Some((sent, oldest)) = receipts.pop_front()
+            {
                 oldest.await?;
+                quick = count_quick(quick, sent);
             }
         }
-        futures::future::try_join_all(receipts).await?;
+        for (_, receipt) in receipts {
+            receipt.await?;
+        }
 
         // The first chunks of a stalled upload may have been taken for abandoned ones.
         let stored = self.matching(self.topic("C", &info.nuid)).topics().await?;
@@ -189,6 +213,20 @@ impl Objects {
         }
         info.digest = format!("SHA-256={}", URL_SAFE.encode(hash.finish()));
         Ok(())
+    }
+
+    /// Repeats a write while the quota `rate` refuses it.
+    async fn at_rate<F>(&self, send: impl Fn() -> F) -> Result<(), StreamError>
+    where
+        F: Future<Output = Result<Receipt, StreamError>>,
+    {
+        loop {
+            match send().await?.await {
+                Err(StreamError::Rejected(cause)) if cause.quota().is_some_and(|over| over.quota == Quota::Rate) => {}
+                stored => return stored.map(drop),
+            }
+            self.client.shared().clock.sleep_until(deadline_in(RATE_PAUSE)).await;
+        }
     }
 
     /// If `former` is out of date, updates it and returns false. So whoever replaces an object knows its chunks.
@@ -202,7 +240,7 @@ impl Objects {
         let put = Operation::Put(append, Box::new(Put { if_last_on, rollup: Some(Rollup::Topic), ..Put::default() }));
         let payload = description.to_string();
         let entry = Entry { id: &[], headers: &headers, payload: payload.as_bytes() };
-        match self.client.send_operation(put, Some(entry)).await?.await {
+        match self.at_rate(|| self.client.send_operation(put.clone(), Some(entry))).await {
             Err(StreamError::Rejected(Rejection::WrongRevision { current, .. })) => {
                 // A description that was lost to damage has a number, but cannot be read.
                 *former = self.last_description(&info.name).await?;
@@ -303,3 +341,8 @@ fn description_in(message: &StoredMessage) -> Option<ObjectInfo> {
 }
 
 debug_fields!(Objects, bucket);
+
+/// The receipts in a row that were not [`SLOW`]. As many chunks may be open.
+fn count_quick(before: usize, sent: Instant) -> usize {
+    if sent.elapsed() < SLOW { MAX_OPEN.min(before + 1) } else { 0 }
+}

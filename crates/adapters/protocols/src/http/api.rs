@@ -54,7 +54,8 @@ impl Api {
                 }
             }
         };
-        let request = match message::metered(request, login.session.permit()) {
+        let permit = login.session.permit().clone();
+        let request = match message::metered(request, &permit).await {
             Ok(request) => request,
             Err(error) => {
                 client.keep(login);

@@ -60,8 +60,8 @@ pub(super) async fn read(
     Ok((headers, payload))
 }
 
-/// Counts the body against the quota `rate` as it arrives. Fails while the login has sent too much.
-pub(super) fn metered(request: Request, permit: &Permit) -> Result<Request, HttpError> {
+/// Counts the body against the quota `rate` as it arrives. Waits or fails while the login has sent too much.
+pub(super) async fn metered(request: Request, permit: &Permit) -> Result<Request, HttpError> {
     if permit.rate().is_none() || request.method().is_safe() {
         return Ok(request);
     }
@@ -70,7 +70,10 @@ pub(super) fn metered(request: Request, permit: &Permit) -> Result<Request, Http
     let headers = request.headers().iter().filter(|(name, _)| name.as_str().starts_with(PREFIX));
     let url = request.uri().path_and_query().map_or(0, |url| url.as_str().len());
     let head = url + headers.map(|(_, value)| value.len()).sum::<usize>();
-    permit.spend(head, Instant::now()).map_err(Refusal::from)?;
+    let wait = permit.pace(head, Instant::now()).map_err(Refusal::from)?;
+    if !wait.is_zero() {
+        tokio::time::sleep(wait).await;
+    }
 
     let permit = permit.clone();
     Ok(request.map(|body| {

@@ -1,11 +1,12 @@
 //! Serves the stream requests of one connection, on the client's node.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_access::Permit;
-use sinew_connection::{Outgoing, clock};
+use sinew_connection::{Outgoing, clock, sleep_until};
 use sinew_core::{Budget, Reservation};
 use sinew_stream::{ClientId, Item};
 use sinew_wire::entry::{self, EntryLimits, Summary};
@@ -104,6 +105,7 @@ impl StreamSession {
             answers,
             answered,
             open: HashMap::default(),
+            paced: VecDeque::new(),
             last_errand: 0,
             workers: HashMap::default(),
             has_written: false,
@@ -213,6 +215,8 @@ struct Task {
     answered: mpsc::Receiver<(u64, Answer)>,
     /// By the number of the errand, because a client could reuse its ids.
     open: HashMap<u64, Box<Open>>,
+    /// The writes that wait for the quota `rate`, and until when. Bounded by the client's window.
+    paced: VecDeque<(Instant, Box<Open>)>,
     last_errand: u64,
     workers: HashMap<u64, ConsumerRef>,
     has_written: bool,
@@ -223,12 +227,18 @@ struct Task {
 impl Task {
     async fn run(mut self, mut events: mpsc::Receiver<Event>) {
         let closed = loop {
+            let due = self.paced.front().map(|(due, _)| *due);
             tokio::select! {
                 biased;
                 Some((errand, answer)) = self.answered.recv() => self.answer(errand, answer),
                 () = self.republisher.advance(), if self.republisher.is_blocked() => {}
+                () = sleep_until(due), if due.is_some() => {
+                    if let Some((_, open)) = self.paced.pop_front() {
+                        self.request(open);
+                    }
+                }
                 event = events.recv() => match event {
-                    Some(Event::Request(open)) => self.request(open),
+                    Some(Event::Request(open)) => self.pace(open),
                     Some(Event::PermissionsChanged) => self.recheck(),
                     Some(Event::Closed) => break true,
                     None => break false,
@@ -238,9 +248,24 @@ impl Task {
         let _timed_out = tokio::time::timeout(CLEANUP_TIME, self.clean_up(closed)).await;
     }
 
+    /// A write also waits behind earlier ones, which keeps their order. Reads pass.
+    fn pace(&mut self, open: Box<Open>) {
+        let wait = match open.entries.len() {
+            0 => Ok(Duration::ZERO),
+            bytes => self.permit.pace(bytes, open.received),
+        };
+        let is_behind = !self.paced.is_empty() && matches!(open.request, Request::Write(..) | Request::Series(_));
+
+        match wait {
+            Ok(wait) if wait.is_zero() && !is_behind => self.request(open),
+            Ok(wait) => self.paced.push_back((open.received + wait, open)),
+            Err(over) => self.outbox.send(open.id, &Response::NotExecuted(over.into()), Bytes::new()),
+        }
+    }
+
     fn request(&mut self, mut open: Box<Open>) {
         open.generation = self.permit.generation();
-        if let Err(rejection) = admit(&self.permit, &open) {
+        if let Err(rejection) = Gate::new(&self.permit).request(&open.request) {
             return self.outbox.send(open.id, &Response::NotExecuted(rejection), Bytes::new());
         }
         self.last_errand += 1;
@@ -457,14 +482,6 @@ impl Task {
             self.republisher.advance().await;
         }
     }
-}
-
-fn admit(permit: &Permit, open: &Open) -> Result<(), Rejection> {
-    Gate::new(permit).request(&open.request)?;
-    if !open.entries.is_empty() {
-        permit.spend(open.entries.len(), open.received)?;
-    }
-    Ok(())
 }
 
 /// Answers with the number of letters that it has removed.
