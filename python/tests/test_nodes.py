@@ -147,6 +147,13 @@ def test_an_identity_enters_a_secured_realm_and_is_held_to_its_permissions(start
     with pytest.raises(sinew.Denied):
         sinew.blocking.connect(url, pin=pin, user="plug", password="wrong")
 
+    def who(request: sinew.Request) -> str:
+        return str(request.login)
+
+    command("grant", "plug", "--call", "who", "--serve", "who", "--yes")
+    with sinew.blocking.connect(url, pin=pin, token=login["token"]) as client, client.serve("who", who):
+        assert client.call("who", result=str) == "plug"
+
     node.send_signal(signal.SIGINT)
     assert node.wait() == 0
 

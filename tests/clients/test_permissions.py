@@ -20,14 +20,15 @@ MANAGES = "create update remove purge manage remove-consumer change-consumer sou
 
 # The flags of each role, and all that it may do.
 ROLES = {
-    "writer": ("--publish t.> --call t.>", "publish fill clear call"),
+    "writer": ("--publish t.> --call t.>", "publish fill refuse clear call"),
     "subscriber": ("--subscribe t.> --serve t.>", f"subscribe serve {READS} {WORKS}"),
     "watcher": ("--subscribe t.> --no-consume", f"subscribe {READS}"),
+    "reader": ("--read t.>", READS),
     "live": ("--subscribe t.> --no-read", "subscribe"),
     "worker": ("--consume *.work", "consume ack"),
-    "mender": ("--read t.> --read $dead.> --publish t.>", f"publish fill clear compare requeue {READS} {WORKS}"),
-    "team": ("--subscribe t.> --publish t.> --manage t-*", f"publish fill subscribe clear compare {READS} {WORKS} {MANAGES}"),
-    "core": ("--everything --deny publish=$JS.>", "publish fill subscribe call serve compare manage import store admin"),
+    "mender": ("--read t.> --read $dead.> --publish t.>", f"publish fill refuse clear compare requeue {READS} {WORKS}"),
+    "team": ("--subscribe t.> --publish t.> --manage t-*", f"publish fill refuse subscribe clear compare {READS} {WORKS} {MANAGES}"),
+    "core": ("--everything --deny publish=$JS.>", "publish fill refuse subscribe call serve compare manage import store admin"),
 }
 
 
@@ -69,6 +70,8 @@ OPERATIONS = {
         "http PATCH /streams/@S?keep-count=9",
         'nats $JS.API.STREAM.UPDATE.@S {"name":"@S","subjects":["@T.>"],"max_msgs":9}',
     ),
+    # It comes with `create` or `update`. REFUSING has the ways.
+    "refuse": ("@T.>",),
     "remove": ("@S", "cli stream rm @S", "http DELETE /streams/@S", "nats $JS.API.STREAM.DELETE.@S"),
     "purge": ("@S", "cli stream purge @S", "nats $JS.API.STREAM.PURGE.@S"),
     "clear": ("@T.a", 'nats $JS.API.STREAM.PURGE.@S {"filter":"@T.a"}'),
@@ -85,6 +88,22 @@ OPERATIONS = {
     "backup": ("",),
     "admin": ("", "http GET /denials"),
 }
+REFUSING = (
+    "cli stream create @Sn --topics @Tn --keep-count 9 --full refuse",
+    "cli stream set @S --keep-bytes 100",
+    "http PUT /streams/@Sn?topics=@Tn&keep-bytes=9000000&full=refuse",
+    "http PATCH /streams/@S?keep-count=9&full=refuse",
+    'nats $JS.API.STREAM.CREATE.@Sn {"name":"@Sn","subjects":["@Tn"],"max_msg_size":9}',
+    'nats $JS.API.STREAM.UPDATE.@S {"name":"@S","subjects":["@T.>"],"sealed":true}',
+)
+HARMLESS = (
+    "cli stream create @Sn --topics @Tn --keep-count 9 --full refuse --no-ack",
+    "cli stream set @S --keep-bytes 100 --no-ack",
+    "cli queue create @Sn --keep-count 9",
+    "http PUT /streams/@Sn?kind=bucket&keep-bytes=100",
+    "http PATCH /streams/@S?keep-count=9&keep-bytes=1048576",
+    'nats $JS.API.STREAM.CREATE.@Sn {"name":"@Sn","subjects":["@Tn"],"max_msgs":9,"discard":"new","no_ack":true}',
+)
 STREAMS = (f"t-{number}" for number in itertools.count())
 
 
@@ -211,6 +230,51 @@ async def test_every_protocol_allows_the_same(role: str, admin: Login, connect: 
             if await attempt(filled, stream, admin, login, client, device) != expected:
                 wrong.append(way)
     assert wrong == []
+
+
+@pytest.mark.parametrize("more", ["", "--publish t.>", "--manage $store"])
+async def test_a_reader_makes_no_stream_refuse_publishers(more: str, admin: Login, connect: Connect, name: str) -> None:
+    login = Login(admin.node, name, f"--subscribe t.> --manage t-* {more}")
+    owner = await connect(admin.node, token=admin.token)
+    client = await connect(admin.node, token=login.token)
+
+    assert sinew(admin.node.home, "acl", "check", name, "refuse", "t.>", check=False).returncode == (0 if more else 6)
+    for way in REFUSING + HARMLESS:
+        stream, filled = await prepare(admin, owner, way)
+        assert await attempt(filled, stream, admin, login, client, None) == (bool(more) or way in HARMLESS), way
+
+
+def test_a_reader_keeps_what_a_stream_and_the_store_have(admin: Login, name: str) -> None:
+    login = Login(admin.node, name, "--subscribe t.> --manage t-*")
+    stream = next(STREAMS)
+    declaration = f"PUT /streams/{stream}?topics=t.{stream}&keep-count=9&full=refuse"
+    admin.ok(declaration)
+
+    login.ok(declaration)
+    login.ok(f"PATCH /streams/{stream}?keep-count=10&replicas=1")
+    for change, hint in (("keep-count=9", "--no-ack"), (f"topics=t.{stream}.more", "--no-ack"), ("replicas=3", "$store")):
+        status, text = login.http(f"PATCH /streams/{stream}?{change}")
+        assert status == 403 and hint in text, text
+    assert [login.cli(f"stream set {stream} {flag}").returncode for flag in ("--no-ack", "--ack")] == [0, 6]
+
+
+def test_a_flag_grants_what_it_says(admin: Login, name: str) -> None:
+    def grant(flags: str) -> list[str]:
+        printed = sinew(admin.node.home, "grant", name, "--secret", "--yes", *flags.split()).stderr.decode()
+        asked = {"read": "$queue.q.>", "consume": "q.workers"}
+        allowed = [verb for verb in asked if sinew(admin.node.home, "acl", "check", name, verb, asked[verb], check=False).returncode == 0]
+        assert allowed == re.findall(r"^ +(read|consume) ", printed, re.MULTILINE), printed
+        return allowed
+
+    assert grant("--read $queue.q.>") == grant("--read $queue.>") == ["read"]
+    assert grant("--subscribe $queue.q.>") == grant("--read $queue.q.>") == ["read", "consume"]
+
+    sinew(admin.node.home, "role", name, "--read", "$queue.q.>", "--consume", "q.workers")
+    assert grant(f"--role {name} --no-consume") == ["read"]
+    assert grant(f"--role {name} --no-read") == ["consume"]
+
+    sinew(admin.node.home, "role", name, "--read", "$app.>", "--yes")
+    assert sinew(admin.node.home, "grant", name, "--role", name, "--no-read", check=False).returncode == 2
 
 
 async def test_a_named_consumer_gives_no_other_and_is_not_created(admin: Login, connect: Connect, name: str) -> None:

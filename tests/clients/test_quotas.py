@@ -1,5 +1,6 @@
 """While one login runs into each of its quotas, another with the same quotas loses nothing."""
 
+import os
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -133,6 +134,22 @@ def test_beyond_the_rate_requests_are_refused(node: Node, name: str, mqtt: Any) 
 
     greedy.change("--everything --quota rate=1MiB")
     greedy.ok("POST /pub/a", "x")
+
+
+@pytest.mark.parametrize(("rate", "size"), [(100_000, 500_000), (13_000, 140_000)])
+def test_large_writes_are_paced(node: Node, name: str, tmp_path: Any, rate: int, size: int) -> None:
+    camera = Login(node, name, f"--everything --quota rate={rate}")
+    photo = os.urandom(size)
+    (tmp_path / "photo").write_bytes(photo)
+
+    began = time.monotonic()
+    done = camera.cli(f"object put {name}/door --file {tmp_path}/photo")
+    assert done.returncode == 0, done.stderr
+    assert time.monotonic() - began > size / rate - 2, "a busy machine only takes longer"
+    assert camera.cli(f"object get {name}/door").stdout == photo
+
+    for _ in range(2):
+        camera.ok(f"PUT /kv/{name}/a", "x" * 2 * rate)
 
 
 async def test_nats_and_mqtt_clients_share_the_rate_and_lose_nothing(node: Node, name: str, mqtt: Any, connect: Connect) -> None:
