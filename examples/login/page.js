@@ -32,20 +32,21 @@ async function main() {
   if (!user || user.expired) return users.signinRedirect();
   users.events.addUserLoaded((renewed) => (user = renewed));
 
-  // The node has filled in {user}, so the page need not know how a name is escaped.
+  // The node has filled in {user} and a room for each group, so the page need not know how a name is escaped.
   const answer = await fetch(`${NODE}/whoami`, { headers: { authorization: `Bearer ${user.access_token}` } });
   if (!answer.ok) throw new Error(await answer.text());
   const { name, allowed } = await answer.json();
-  const [own] = allowed.subscribe;
+  const [own, ...rooms] = allowed.subscribe;
 
   // A connection ends with its token, and the next one takes the newest.
   const authenticator = tokenAuthenticator(() => user.access_token);
   const nats = await wsconnect({ servers: NODE.replace('http', 'ws'), authenticator, ignoreAuthErrorAbort: true, maxReconnectAttempts: -1 });
   const callback = (error, message) => error || show(`${message.subject}: ${message.string()}`);
-  nats.subscribe(own, { callback });
+  for (const pattern of allowed.subscribe) nats.subscribe(pattern, { callback });
   await nats.flush();
 
   document.forms.publish.topic.value = own.replace(/>$/, 'notes');
+  document.querySelector('#rooms').textContent = rooms.join(' ') || 'none';
   onSubmit(document.forms.publish, ({ topic, text }) => nats.publish(topic, text));
   onSubmit(document.forms.subscribe, ({ pattern }) => nats.subscribe(pattern, { callback }));
   status.textContent = `Connected as ${name}`;

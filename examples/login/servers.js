@@ -7,6 +7,12 @@ import Provider from 'oidc-provider';
 
 const COOKIE_KEY = randomUUID();
 
+/** The groups of each user, which the provider puts into the access token. */
+export const GROUPS = new Map([
+  ['anna', ['/sales']],
+  ['ben', ['/sales', '/support']],
+]);
+
 export function newKey() {
   const { privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 });
   return { ...privateKey.export({ format: 'jwk' }), kid: randomUUID() };
@@ -27,6 +33,7 @@ export function provider(issuer, page, keys) {
     clients: [client],
     clientBasedCORS: (_, origin) => origin === new URL(page).origin,
     cookies: { keys: [COOKIE_KEY] },
+    extraTokenClaims: (_, token) => ({ groups: GROUPS.get(token.accountId) ?? [] }),
     features: { resourceIndicators },
     findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub }) }),
     issueRefreshToken: () => true,

@@ -1,4 +1,4 @@
-// examples/login with a real OpenID provider: `node login.js SINEW`.
+// examples/login with a real OpenID provider, and two nodes behind nginx: `node login.js SINEW`.
 
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
@@ -10,12 +10,16 @@ import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { newKey, provider, servePage } from '../../examples/login/servers.js';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+import { GROUPS, newKey, provider, servePage } from '../../examples/login/servers.js';
 import { openBrowser, openPage } from './browser.js';
 
 const USERS = Number(process.env.LOGIN_USERS ?? 10_000);
 const ISSUER = 'http://127.0.0.1:9000';
 const NODE = 'http://127.0.0.1:4700';
+const BALANCER = 'http://127.0.0.1:8080';
+const SECOND = '--data-dir second --listen quic://127.0.0.1:4401 --listen http://127.0.0.1:4701 --admin 127.0.0.1:4601 --mesh /ip4/127.0.0.1/tcp/4501';
 const PATIENCE = 60_000;
 
 const binary = process.argv[2];
@@ -23,8 +27,9 @@ const home = mkdtempSync(join(tmpdir(), 'sinew-login-'));
 const place = { cwd: home, env: { HOME: home } };
 const sinew = (...args) => execFileSync(binary, args, { ...place, encoding: 'utf8', stdio: 'pipe' });
 
-const address = await servePage(8000, ISSUER, NODE);
+const address = await servePage(8000, ISSUER, BALANCER);
 const browser = await openBrowser();
+const others = [];
 let server;
 
 function stopProvider() {
@@ -48,8 +53,8 @@ function signer(jwk) {
   };
 }
 
-async function answerTo(token) {
-  const response = await fetch(`${NODE}/whoami`, { headers: { authorization: `Bearer ${token}` } });
+async function answerTo(token, node = NODE) {
+  const response = await fetch(`${node}/whoami`, { headers: { authorization: `Bearer ${token}` } });
   return `${response.status} ${await response.text()}`;
 }
 
@@ -99,6 +104,53 @@ async function eachSeesOnlyTheirOwn(users, text) {
   console.log(`ok      ${users.length} users see only their own topics ${text}`);
 }
 
+async function startBalancer() {
+  const stdio = ['ignore', 'pipe', openSync(join(home, 'others.log'), 'w')];
+  const config = fileURLToPath(new URL('../../examples/login/nginx.conf', import.meta.url));
+  others.push(spawn(binary, ['up', '--json', '--set=join_file=secrets/join', ...SECOND.split(' ')], { ...place, stdio }));
+  others.push(spawn('/usr/sbin/nginx', ['-p', home, '-c', config, '-e', 'stderr', '-g', 'user root;'], { stdio }));
+
+  const signal = AbortSignal.timeout(PATIENCE);
+  await once(others[0].stdout, 'data', { signal });
+  while (!/^sinew_peers 1/m.test(await (await fetch('http://127.0.0.1:4600/metrics')).text())) await sleep(100, null, { signal });
+}
+
+async function aGroupSharesARoom(token) {
+  const room = 'rooms.=2fsales';
+  GROUPS.set('eve', ['*', '>', '#', '+', '', '.', '=2fsales', '/sales.>', '/sales ', '/sales\0', '/Sales', 'x\0groups\0/sales', '{claim:room}']);
+  const members = [await logIn('anna'), await logIn('ben')];
+  const eve = await logIn('eve');
+
+  for (const pattern of [room, 'rooms.*', 'rooms.>']) {
+    await eve.page.fill('[name=pattern]', pattern);
+    await eve.page.click('#subscribe button');
+    await eve.page.getByText(`Violation for Subscription to "${pattern}"`).waitFor();
+  }
+  await publish(eve, room, 'from outside');
+  await eve.page.getByText(`Violation for Publish to "${room}"`).waitFor();
+
+  for (const [number, member] of members.entries()) {
+    await publish(member, room, `hello ${number}`);
+    await Promise.all(members.map(({ page }) => page.getByText(`${room}: hello ${number}`).waitFor()));
+  }
+  await publish(eve, eve.topic, 'last');
+  await eve.page.getByText(`${eve.topic}: last`).waitFor();
+  assert.deepEqual(await Promise.all([...members, eve].map(({ page }) => page.locator('li', { hasText: /^rooms\./ }).count())), [2, 2, 0]);
+
+  // Two requests in a row reach both nodes.
+  for (const [name, status] of [['anna', 200], ['eve', 403]]) {
+    const headers = { authorization: `Bearer ${token({ groups: GROUPS.get(name) })}` };
+    const { url } = await (await fetch(`${BALANCER}/ticket`, { method: 'POST', body: `/sub/${room}`, headers })).json();
+    for (const response of [await fetch(BALANCER + url), await fetch(BALANCER + url)]) {
+      assert.equal(response.status, status);
+      await response.body.cancel();
+    }
+  }
+
+  await Promise.all([...members, eve].map(({ page }) => page.close()));
+  console.log('ok      two users share a room by their group, and a third stays outside');
+}
+
 /** Connects a new user over NATS, who gets a message on their own topic and stays connected. */
 async function connectUser(token) {
   const sub = randomUUID();
@@ -129,9 +181,11 @@ async function crowd(token) {
 async function check() {
   const [first, second, unknown] = Array.from({ length: 3 }, newKey);
   await startProvider(first);
-  sinew('role', 'user', '--publish', 'users.{user}.>', '--subscribe', 'users.{user}.>');
-  writeFileSync(join(home, 'list'), `${sinew('acl')}issuers.shop = { issuer = "${ISSUER}", audience = "sinew", role = "user" }\n`);
+  await startBalancer();
+  sinew('role', 'user', ...['users.{user}.>', 'rooms.{claim:room}'].flatMap((pattern) => ['--publish', pattern, '--subscribe', pattern]));
+  writeFileSync(join(home, 'list'), `${sinew('acl')}issuers.shop = { issuer = "${ISSUER}", audience = "sinew", role = "user", fill = { room = "groups" } }\n`);
   sinew('acl', 'apply', 'list', '--yes');
+  await aGroupSharesARoom(signer(first));
 
   const users = [await logIn('anna+shop@example.com'), await logIn(randomUUID())];
   await eachSeesOnlyTheirOwn(users, 'at first');
@@ -142,7 +196,7 @@ async function check() {
   assert.match(await users[0].page.textContent('#status'), /^Connected as/);
 
   stopProvider();
-  assert.match(await answerTo(signer(unknown)()), /^503 .*cannot fetch the keys/);
+  for (const node of [NODE, 'http://127.0.0.1:4701']) assert.match(await answerTo(signer(unknown)(), node), /^503 .*cannot fetch the keys/);
   await users[1].page.reload();
   await users[1].page.getByText('Connected as').waitFor();
   await eachSeesOnlyTheirOwn(users, 'while the provider is down');
@@ -173,6 +227,7 @@ const exited = once(node, 'exit');
 const error = await Promise.race([once(node.stdout, 'data'), exited]).then(check).catch((thrown) => thrown);
 await browser.close();
 node.kill('SIGKILL');
+await Promise.all(others.filter((other) => other.kill('SIGKILL')).map((other) => once(other, 'exit')));
 await exited;
 
 if (error) console.log(`FAILED  ${error.stack}\nThe node's log is ${log}`);
