@@ -147,6 +147,14 @@ def test_a_last_attempt_does_not_wait_in_a_worker(sinew_client: sinew.blocking.C
     assert queue.consumers()[0].dead == 0
 
 
+def test_replies_are_set_and_shown(sinew_client: sinew.blocking.Client) -> None:
+    orders = sinew_client.stream("orders")
+    orders.create(replies="always")
+    assert orders.replies() == "always"
+    with pytest.raises(ValueError, match="if-unanswered"):
+        orders.update(replies="yes")
+
+
 def test_messages_are_found_and_purged(sinew_client: sinew.blocking.Client) -> None:
     orders = sinew_client.stream("orders")
     orders.create(no_ack=True)
