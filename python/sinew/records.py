@@ -245,6 +245,8 @@ class StreamInfo:
     dedup: float
     id: int = field(default=0, compare=False)
     """Tells it from earlier streams of the same name."""
+    is_stale: bool = field(default=False, compare=False)
+    """No leader has confirmed this description, so it may be out of date."""
 
 
 @dataclass(frozen=True)

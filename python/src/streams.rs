@@ -112,7 +112,7 @@ impl Changes {
     }
 }
 
-/// The stream's name, kind and topics, its size, its limits, and its id.
+/// The stream's name, kind and topics, its size, its limits, and its id with whether all this may be old.
 fn info_row(info: StreamInfo) -> impl for<'py> IntoPyObject<'py> + Send + 'static {
     let StreamConfig { name, kind, topics, keep, keep_bytes, keep_count, keep_last, full, dedup, .. } = info.config;
     let full = if full == WhenFull::Refuse { "refuse" } else { "drop-oldest" };
@@ -120,7 +120,7 @@ fn info_row(info: StreamInfo) -> impl for<'py> IntoPyObject<'py> + Send + 'stati
         (name, kind.to_string(), topics),
         (info.messages, info.bytes, info.first_seq, info.last_seq, info.consumers),
         (keep.map(|keep| keep.as_secs_f64()), keep_bytes, keep_count, keep_last, full, dedup.as_secs_f64()),
-        (info.id,),
+        (info.id, info.is_stale),
     )
 }
 
@@ -176,8 +176,8 @@ impl Stream {
 
     fn update(&self, options: &Options<'_>) -> PyResult<Operation> {
         let (client, changes) = (self.client.get()?.clone(), configure(Changes::default(), options, Changes::set)?);
-        let stream = client.stream(&self.name);
-        Operation::new(async move { changes.apply(&client, stream.info().await?.config, false).await })
+        let name = self.name.clone();
+        Operation::new(async move { changes.apply(&client, client.current_info(&name).await?.config, false).await })
     }
 
     fn info(&self) -> PyResult<Operation> {

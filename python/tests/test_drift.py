@@ -70,6 +70,7 @@ RENAMED = {
 NOT_NEEDED = {
     "Bucket.existing": "a handle asks nothing until it is used",
     "Objects.existing": "the same",
+    "Client.stale_reads": "each goes to `logging`",
     "Reader.last_seq_at_start": "`follow=False` and `CaughtUp` mark the end",
     "StreamConfig.log": "always 0",
     "Worker.end_reason": "iteration raises it",

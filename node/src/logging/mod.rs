@@ -41,7 +41,7 @@ pub(crate) fn client(common: &Common) -> anyhow::Result<()> {
     let level = match (common.quiet, common.verbose) {
         (true, _) => "error",
         // The commands report these failures themselves.
-        (false, 0) => "warn,quinn_udp=error,sinew_client::flush=error",
+        (false, 0) => "warn,quinn_udp=error,sinew_client::flush=error,sinew_client::stale=error",
         (false, 1) => "info",
         (false, _) => "debug",
     };

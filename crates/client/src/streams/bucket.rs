@@ -110,6 +110,8 @@ impl Bucket {
     }
 
     /// The current values of the keys that match `pattern`, sorted by key. `>` matches all keys.
+    ///
+    /// Without a leader they may be out of date, which counts in [`Client::stale_reads`].
     #[doc(alias = "keys", alias = "list")]
     pub async fn entries(&self, pattern: &str) -> Result<Vec<Entry>, StreamError> {
         let changes = self.open(pattern, true, true).await?.until_caught_up().await?;
@@ -124,7 +126,8 @@ impl Bucket {
     }
 
     async fn open(&self, pattern: &str, current_only: bool, finite: bool) -> Result<Watch, StreamError> {
-        let (info, is_stale) = self.client.find_stream(&self.name).await?;
+        let info = self.client.stream_info(&self.name).await?;
+        let is_stale = info.is_stale;
         check_kind(&info, StreamKind::Bucket)?;
         let fetch = first_fetch(info, vec![format!("$kv.{}.{pattern}", self.name)], Start::First);
         Reader::open(self.client.clone(), Fetch { current_only, ..fetch }, finite, is_stale).await.map(Watch)

@@ -99,7 +99,7 @@ impl DeadLetters {
     /// `None` if the realm has never had a consumer.
     async fn find(&self) -> Result<Option<(StreamInfo, Scope, RangeInclusive<u64>)>, StreamError> {
         check_name(&self.source)?;
-        let info = match self.client.stream_info(DEAD_LETTERS).await {
+        let info = match self.client.current_info(DEAD_LETTERS).await {
             Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => return Ok(None),
             info => info?,
         };

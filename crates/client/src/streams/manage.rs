@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use sinew_topic::validate_topic;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    ConsumerInfo, CopyDirection, CopyHealth, CopyInfo, List, Operation, Rejection, Replies, Request, Response,
-    StreamConfig, StreamDefinition, StreamDetails, StreamInfo, StreamKind, StreamRules, check_name,
+    ConsumerInfo, CopyDirection, CopyHealth, CopyInfo, Freshness, LEADER_WAIT, List, Operation, Rejection, Replies,
+    Request, Response, StreamConfig, StreamDefinition, StreamDetails, StreamInfo, StreamKind, StreamRules, check_name,
 };
 
 use super::error::StreamError;
@@ -17,9 +17,6 @@ use crate::client::Client;
 use crate::clock::deadline_in;
 use crate::error::messages::PublishError;
 use crate::publisher::check_entry;
-
-/// How long a listing waits for the leader before it asks any replica.
-pub(super) const LEADER_WAIT: Duration = Duration::from_secs(2);
 
 /// The time limit of requests that change the replicas. The node's own limit is shorter.
 const STORE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -84,7 +81,7 @@ impl Client {
     /// # Errors
     /// No replica answers.
     pub async fn streams(&self) -> Result<Vec<StreamInfo>, StreamError> {
-        self.list_streams(&mut List::default()).await
+        self.list_streams(List::default()).await
     }
 
     /// Like [`Client::streams`], but only those that store a topic that matches `pattern`.
@@ -92,7 +89,7 @@ impl Client {
     /// # Errors
     /// The pattern is invalid, or no replica answers.
     pub async fn streams_for(&self, pattern: &str) -> Result<Vec<StreamInfo>, StreamError> {
-        self.list_streams(&mut List { pattern: Some(pattern.to_owned()), ..List::default() }).await
+        self.list_streams(List { pattern: Some(pattern.to_owned()), ..List::default() }).await
     }
 
     /// Sends one request of `sinew store`. It is never repeated.
@@ -103,6 +100,16 @@ impl Client {
             Ok(Ok((Response::Done, response))) => Ok(response.into()),
             Ok(Err(error)) => Err(error),
             _ => Err(StreamError::unknown(NO_ANSWER, None)),
+        }
+    }
+
+    /// The next part of a backup, from 0 on. They end with the connection.
+    #[doc(hidden)]
+    pub async fn backup_part(&self, part: u64) -> Result<bytes::Bytes, StreamError> {
+        let limit = if part == 0 { self.shared().config.stream_timeout } else { STORE_TIMEOUT };
+        match self.shared().ask_within(&Request::Backup { part }, limit).await? {
+            (Response::Done, bytes) => Ok(bytes),
+            _ => Err(StreamError::Protocol),
         }
     }
 
@@ -239,15 +246,20 @@ impl Client {
         self.shared().write_when_room(|writes| writes.push(operation, entry.as_ref(), false, Instant::now())).await
     }
 
-    pub(super) async fn stream_info(&self, name: &str) -> Result<StreamInfo, StreamError> {
-        Ok(self.find_stream(name).await?.0)
+    /// How many listings and reads have started from a replica that no leader had confirmed, and so may have been out of
+    /// date. Each is also logged as a warning.
+    pub fn stale_reads(&self) -> u64 {
+        self.shared().state.lock().streams.stale_reads
     }
 
-    /// Also returns whether the answer is stale, because no leader has confirmed it.
-    pub(super) async fn find_stream(&self, name: &str) -> Result<(StreamInfo, bool), StreamError> {
-        let mut list = List { name: Some(name.to_owned()), ..List::default() };
-        let info = self.list_streams(&mut list).await?.pop().ok_or_else(|| Rejection::NoSuchStream(name.to_owned()))?;
-        Ok((info, list.stale))
+    /// A stream as the leader has it. A change must not be based on an older description.
+    #[doc(hidden)]
+    pub async fn current_info(&self, name: &str) -> Result<StreamInfo, StreamError> {
+        only(self.look_up(named(name), Freshness::Leader).await?, name)
+    }
+
+    pub(super) async fn stream_info(&self, name: &str) -> Result<StreamInfo, StreamError> {
+        only(self.list_streams(named(name)).await?, name)
     }
 
     pub(super) async fn list_consumers(&self, stream: &str) -> Result<(StreamInfo, Vec<ConsumerInfo>), StreamError> {
@@ -263,7 +275,8 @@ impl Client {
 
     /// Creates a bucket or a queue unless it exists, with whatever settings.
     pub(super) async fn ensure_stream(&self, config: StreamConfig) -> Result<(), StreamError> {
-        match self.stream_info(&config.name).await {
+        let found = self.look_up(named(&config.name), Freshness::PreferLeader).await;
+        match found.and_then(|found| only(found, &config.name)) {
             Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => self.create_stream(config).await,
             // It exists. The refusal of the next request names the permission that this request needs.
             Err(StreamError::Rejected(Rejection::Denied(_))) => Ok(()),
@@ -271,24 +284,48 @@ impl Client {
         }
     }
 
-    /// Prefers the leader's state. Without a leader it uses any replica's, so that reading continues.
-    async fn list_streams(&self, list: &mut List) -> Result<Vec<StreamInfo>, StreamError> {
-        let (shared, mut all) = (self.shared(), Vec::new());
+    /// The start of every read that works without a leader.
+    async fn list_streams(&self, list: List) -> Result<Vec<StreamInfo>, StreamError> {
+        let streams = self.look_up(list, Freshness::PreferLeader).await?;
+        if streams.iter().any(|stream| stream.is_stale) {
+            self.shared().state.lock().streams.stale_reads += 1;
+            tracing::warn!(target: "sinew_client::stale", "no leader is reachable, so a result may be out of date");
+        }
+        Ok(streams)
+    }
+
+    async fn look_up(&self, mut list: List, mut freshness: Freshness) -> Result<Vec<StreamInfo>, StreamError> {
+        let shared = self.shared();
+        let mut all = Vec::new();
         loop {
-            let limit = if list.stale { shared.config.stream_timeout } else { LEADER_WAIT };
-            match shared.ask_within(&Request::List(list.clone()), limit).await {
-                Ok((Response::Streams(page, more), _)) => {
+            list.stale = freshness.allows_stale();
+            let limit = freshness.limit().unwrap_or(shared.config.stream_timeout);
+            let answer = match shared.ask_within(&Request::List(list.clone()), limit).await {
+                Err(StreamError::Rejected(rejection)) => Err(rejection),
+                answer => Ok(answer?.0),
+            };
+
+            let Some(answer) = freshness.judge(answer) else { continue };
+            match answer {
+                Ok(Response::Streams(page, more)) => {
                     all.extend(page);
                     let Some(last) = more else { return Ok(all) };
                     list.after = last;
                 }
                 Ok(_) => return Err(StreamError::Protocol),
-                Err(StreamError::Rejected(Rejection::NoLog)) => return Ok(all),
-                Err(StreamError::Rejected(Rejection::Unavailable(_))) if !list.stale => list.stale = true,
-                Err(error) => return Err(error),
+                Err(Rejection::NoLog) => return Ok(all),
+                Err(rejection) => return Err(rejection.into()),
             }
         }
     }
+}
+
+fn named(name: &str) -> List {
+    List { name: Some(name.to_owned()), ..List::default() }
+}
+
+fn only(mut found: Vec<StreamInfo>, name: &str) -> Result<StreamInfo, StreamError> {
+    found.pop().ok_or_else(|| Rejection::NoSuchStream(name.to_owned()).into())
 }
 
 pub(super) fn check_kind(info: &StreamInfo, wanted: StreamKind) -> Result<(), StreamError> {

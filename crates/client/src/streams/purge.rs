@@ -48,7 +48,7 @@ impl Purge {
     }
 
     async fn run(self) -> Result<u64, StreamError> {
-        let info = self.client.stream_info(&self.stream).await?;
+        let info = self.client.current_info(&self.stream).await?;
         let (scope, through) = (scope_of(&info, &self.filter), self.through.min(info.last_seq));
         let mut limit = u64::MAX;
         if self.keep > 0 {

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_wire::Features;
-use sinew_wire::stream::{CopyHealth, List, Rejection, Request, Response};
+use sinew_wire::stream::{CopyHealth, LEADER_WAIT, List, Rejection, Request, Response};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
-use super::manage::LEADER_WAIT;
 use crate::state::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -39,7 +39,8 @@ impl Stream {
     /// [`Start::Last`] needs a leader to begin. It also holds 8 bytes for each topic.
     #[doc(alias = "replay")]
     pub async fn read(&self, start: Start) -> Result<Reader, StreamError> {
-        let (info, is_stale) = self.client.find_stream(&self.name).await?;
+        let info = self.client.stream_info(&self.name).await?;
+        let is_stale = info.is_stale;
         let (scope, mut numbers) = (scope_of(&info, &self.filter), Vec::new());
         if start == Start::Last {
             self.client.visit_topics(&scope, info.last_seq, false, |row| numbers.push(row.last_seq)).await?;

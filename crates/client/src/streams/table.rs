@@ -41,6 +41,7 @@ pub(crate) struct StreamTable {
     pub(super) ticking: bool,
     pub(super) reads: HashMap<u64, OpenRead>,
     pub(super) last_read: u64,
+    pub(super) stale_reads: u64,
     /// The number of workers. A node redelivers their messages when the link ends.
     pub(super) workers: usize,
     /// Counts the links that have ended.

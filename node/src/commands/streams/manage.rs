@@ -70,7 +70,7 @@ async fn set(
     settings: &StreamSettings,
     output: Output,
 ) -> Result<()> {
-    let mut config = with_settings(client.stream(name).info().await?.config, settings);
+    let mut config = with_settings(client.current_info(name).await?.config, settings);
     if !topics.is_empty() {
         config.topics = topics;
     }
@@ -189,9 +189,11 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
     let range =
         if info.messages > 0 { format!(", from {} to {}", info.first_seq, info.last_seq) } else { String::new() };
     // A node of 0.1.1 knows no rules.
-    let rules = client.stream_details(name).await.ok().and_then(|details| details.rules).as_ref().map(rule_words);
-    let replies = client.replies(name).await.ok();
-    let copy = client.copy_info(name).await.ok().flatten().and_then(|info| info.copy);
+    let (details, replies, copy) =
+        tokio::join!(client.stream_details(name), client.replies(name), client.copy_info(name));
+    let rules = details.ok().and_then(|details| details.rules).as_ref().map(rule_words);
+    let replies = replies.ok();
+    let copy = copy.ok().flatten().and_then(|info| info.copy);
     let health = if copy.is_some() { client.copy_health(name).await.ok().flatten() } else { None };
     let copied = copy.map(|copy| {
         let way = if copy.direction == CopyDirection::ToHub { "to" } else { "from" };
@@ -307,10 +309,13 @@ fn config_json(config: &StreamConfig) -> Value {
 }
 
 fn stream_json(info: &StreamInfo, is_full: bool) -> Value {
-    let size = json!({
+    let mut size = json!({
         "messages": info.messages, "bytes": info.bytes, "first_seq": info.first_seq, "last_seq": info.last_seq,
         "consumer_count": info.consumers, "is_full": is_full,
     });
+    if info.is_stale {
+        size["stale"] = true.into();
+    }
     merged(config_json(&info.config), size)
 }
 

@@ -1,5 +1,7 @@
 //! What the commands for streams share.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use sinew_client::streams::Consumer;
 use sinew_client::{Client, Reconnect};
 
@@ -7,6 +9,9 @@ use crate::cli::{Common, Redelivery};
 use crate::commands::connect::{close_on_error, connect, report_events};
 use crate::exit::Code;
 use crate::output::Output;
+
+/// A reader warns as it goes, which is not repeated at the end of its command.
+static HAS_WARNED: AtomicBool = AtomicBool::new(false);
 
 /// Runs `work` with a connection. It reconnects without a limit, because each request has its own timeout.
 pub(crate) async fn with_client(
@@ -16,7 +21,12 @@ pub(crate) async fn with_client(
 ) -> anyhow::Result<Code> {
     let client = connect(common, name, Reconnect::default()).await?;
     tokio::spawn(report_events(client.events(), Output::new(common)));
-    close_on_error(std::slice::from_ref(&client), work(&client)).await?;
+    let result = close_on_error(std::slice::from_ref(&client), work(&client)).await;
+    if client.stale_reads() > 0 && !HAS_WARNED.load(Ordering::Relaxed) {
+        report_stale(true, Output::new(common));
+    }
+    result?;
+
     // What was reported as stored is stored, however the connection ends.
     let _closed = client.close().await;
     Ok(Code::Ok)
@@ -30,6 +40,7 @@ pub(crate) fn configured(consumer: Consumer, flags: &Redelivery) -> Consumer {
 
 /// Warns even with `--quiet` or `--json`, because the output looks the same as that of a quiet stream.
 pub(crate) fn report_stale(is_stale: bool, output: Output) {
+    HAS_WARNED.store(true, Ordering::Relaxed);
     output.say_always(if is_stale {
         "stale: no leader is reachable, or a copy does not follow its hub, so the output may be out of date; check \
          `sinew store` and `sinew uplinks`, or use another --server"

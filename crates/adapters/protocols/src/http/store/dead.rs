@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::append::receipt;
 use super::pages::{SEARCH_TIME, Shape, backwards, fetch, shown};
+use super::stale::listing;
 use super::stored;
 use crate::http::asked::{Asked, number};
 use crate::http::error::{HttpError, done, ok};
@@ -35,7 +36,7 @@ pub(super) async fn list(store: &StoreClient, Asked { parameters, .. }: Asked) -
         });
         match next {
             Some(earlier) if rows.is_empty() && Instant::now() < deadline => before = earlier,
-            _ => return Ok(ok(&json!({ "messages": shown(rows), "next": next }))),
+            _ => return Ok(listing(json!({ "messages": shown(rows), "next": next }), letters.is_stale)),
         }
     }
 }

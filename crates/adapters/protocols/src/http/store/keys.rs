@@ -15,6 +15,7 @@ use sinew_wire::{Headers, Refusal};
 use super::append::lacks_stream;
 use super::conditions::{Conditions, Needs};
 use super::pages::{Shape, fetch, forwards, shown};
+use super::stale::listing;
 use super::stored;
 use crate::context::Context;
 use crate::http::asked::{Asked, pattern};
@@ -44,7 +45,7 @@ async fn page(store: &StoreClient, asked: Asked, keys: String, current_only: boo
     fetch.from = fetch.from.max(info.first_seq);
     let keep = if current_only { |key: &StoredMessage| !key.run.label.deleted } else { |_: &StoredMessage| true };
     let (rows, next) = forwards(store, fetch, shape, keep).await?;
-    Ok(ok(&json!({ "keys": shown(rows), "next": next })))
+    Ok(listing(json!({ "keys": shown(rows), "next": next }), info.is_stale))
 }
 
 pub(super) async fn get(store: &StoreClient, context: &Context, asked: Asked) -> Result<Response, HttpError> {

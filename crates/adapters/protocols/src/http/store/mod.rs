@@ -8,6 +8,7 @@ mod keys;
 mod open;
 mod pages;
 mod replay;
+mod stale;
 mod stored;
 mod streams;
 

@@ -9,9 +9,10 @@ use sinew_replica::serve::{Found, StoreClient, StoredMessage};
 use sinew_wire::stream::{Fetch, Rejection, Start, StreamInfo};
 use tokio::time::{Instant, timeout_at};
 
+use super::stale::listing;
 use super::stored;
 use crate::http::asked::{Asked, pattern};
-use crate::http::error::{HttpError, ok};
+use crate::http::error::HttpError;
 use crate::http::parameters::Parameters;
 
 /// A page is full at this many bytes of payloads and headers, even below its limit of messages.
@@ -87,12 +88,13 @@ pub(super) async fn messages(
     if start.is_some() {
         parameters.refuse(&["before"], "it does not go with from")?;
     }
-    let fetch = fetch(&store.find(&name).await?, filter, start.unwrap_or(Start::First));
+    let info = store.find(&name).await?;
+    let fetch = fetch(&info, filter, start.unwrap_or(Start::First));
     let (rows, next) = match start {
         Some(_) => forwards(store, fetch, shape, |_| true).await?,
         None => backwards(store, &fetch, before.unwrap_or(u64::MAX), shape).await?,
     };
-    Ok(ok(&json!({ "messages": shown(rows), "next": next })))
+    Ok(listing(json!({ "messages": shown(rows), "next": next }), info.is_stale))
 }
 
 /// The oldest messages from the start of `fetch` on.

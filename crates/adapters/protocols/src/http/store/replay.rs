@@ -12,7 +12,7 @@ use sinew_wire::stream::{Fetch, List, Page, Rejection, Start, StreamInfo, Stream
 
 use super::open::open;
 use super::pages::fetch;
-use super::stored;
+use super::{stale, stored};
 use crate::http::asked::{Asked, pattern};
 use crate::http::error::HttpError;
 use crate::http::events::{Events, Feed, respond};
@@ -36,7 +36,7 @@ pub(in crate::http) async fn replay(session: ClientSession, asked: Asked) -> Res
 
     let incarnation = store.incarnation_of(info).await?;
     let fetch = fetch(info, Some(filter), resumed(&asked, info, incarnation)?.or(start).unwrap_or(Start::First));
-    follow(session, store, fetch, incarnation, stored::as_message, asked).await
+    follow(session, store, fetch, incarnation, info.is_stale, stored::as_message, asked).await
 }
 
 pub(in crate::http) async fn watch(session: ClientSession, asked: Asked) -> Result<Response, HttpError> {
@@ -47,7 +47,7 @@ pub(in crate::http) async fn watch(session: ClientSession, asked: Asked) -> Resu
     let (keys, start) =
         (format!("$kv.{}.{}", asked.name, pattern(&asked.second)), resumed(&asked, &info, incarnation)?.or(start));
     let fetch = Fetch { current_only: start.is_none(), ..fetch(&info, Some(keys), start.unwrap_or(Start::First)) };
-    follow(session, store, fetch, incarnation, stored::as_key, asked).await
+    follow(session, store, fetch, incarnation, info.is_stale, stored::as_key, asked).await
 }
 
 fn resumed(asked: &Asked, info: &StreamInfo, incarnation: Incarnation) -> Result<Option<Start>, HttpError> {
@@ -58,6 +58,11 @@ fn resumed(asked: &Asked, info: &StreamInfo, incarnation: Incarnation) -> Result
     let name = &info.config.name;
     let problem = match cursor.seq_in(incarnation) {
         Some(seq) if seq <= info.last_seq => return Ok(Some(Start::Seq(seq + 1))),
+        _ if info.is_stale => {
+            return Err(
+                Rejection::Unavailable(format!("no leader is reachable, and this replica lacks {cursor}")).into()
+            );
+        }
         Some(seq) => format!("{name} ends at {}, before {seq}: it may have been created anew", info.last_seq),
         None => format!("{name} was created anew after the event {cursor}: start again without Last-Event-ID"),
     };
@@ -71,6 +76,7 @@ async fn follow(
     store: StoreClient,
     fetch: Fetch,
     incarnation: Incarnation,
+    is_stale: bool,
     show: fn(&StoredMessage, Option<usize>) -> Value,
     asked: Asked,
 ) -> Result<Response, HttpError> {
@@ -79,7 +85,19 @@ async fn follow(
     // The first page decides the status.
     let Found { messages, page, .. } = store.fetch(&fetch).await?;
     let reading = futures::future::pending().boxed();
-    let mut replay = Replay { session, store, fetch, incarnation, show, follows, is_caught_up: false, events, reading };
+    let stale_changed = futures::future::pending().boxed();
+    let mut replay = Replay {
+        session,
+        store,
+        fetch,
+        incarnation,
+        show,
+        follows,
+        is_caught_up: false,
+        events,
+        reading,
+        stale_changed,
+    };
     if replay.events.is_sse() {
         let start = if replay.fetch.since_ms > 0 {
             messages.first().map_or(page.next, |first| first.seq)
@@ -87,9 +105,10 @@ async fn follow(
             replay.fetch.from
         };
         replay.events.position(incarnation.at(start.saturating_sub(1).min(replay.fetch.live_after)));
+        replay.set_stale(is_stale);
     }
     replay.put(messages, &page);
-    Ok(respond(replay))
+    Ok(stale::marked(respond(replay), is_stale))
 }
 
 struct Replay {
@@ -103,6 +122,8 @@ struct Replay {
     events: Events,
     /// The next page.
     reading: BoxFuture<'static, Read>,
+    /// Never resolves for JSON lines, whose readers cannot skip a new kind of event.
+    stale_changed: BoxFuture<'static, bool>,
 }
 
 impl Replay {
@@ -138,6 +159,13 @@ impl Replay {
         self.reading = async move { store.fetch(&fetch).await }.boxed();
     }
 
+    fn set_stale(&mut self, is_stale: bool) {
+        if is_stale {
+            self.events.event(&json!({ "event": "stale" }));
+        }
+        self.stale_changed = stale::next_change(self.store.clone(), self.fetch.stream.clone(), is_stale);
+    }
+
     fn catch_up(&mut self) {
         if !std::mem::replace(&mut self.is_caught_up, true) && self.events.is_sse() && self.events.left > 0 {
             self.events.event(&json!({ "event": "caught-up" }));
@@ -159,6 +187,12 @@ impl Feed for Replay {
                     self.session.ended(&End::Closed(reason));
                 }
                 () = &mut heartbeat => self.events.beat(),
+                is_stale = &mut self.stale_changed => {
+                    if !is_stale {
+                        self.events.event(&json!({ "event": "resumed" }));
+                    }
+                    self.set_stale(is_stale);
+                }
                 read = &mut self.reading => match read {
                     Ok(Found { messages, page, .. }) => self.put(messages, &page),
                     Err(rejection) => self.events.close(&rejection.to_string()),

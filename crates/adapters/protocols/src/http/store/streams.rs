@@ -3,25 +3,27 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use sinew_replica::serve::StoreClient;
 use sinew_wire::stream::{
     ConsumerInfo, List, Operation, Rejection, Replies, StreamConfig, StreamInfo, WhenFull, check_name,
 };
 
+use super::stale::listing;
 use crate::http::asked::{Asked, pattern};
-use crate::http::error::{HttpError, done, json_response, ok};
+use crate::http::error::{HttpError, done, ok};
 use crate::http::parameters::{Parameters, parse_duration, parse_positive};
 
 pub(super) async fn list(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
     let after = asked.parameters.text("after").unwrap_or_default().to_owned();
     let (streams, next) = store.list(List { after, ..List::default() }).await?;
-    Ok(ok(&json!({ "streams": streams.iter().map(stream).collect::<Value>(), "next": next })))
+    let is_stale = streams.iter().any(|info| info.is_stale);
+    Ok(listing(json!({ "streams": streams.iter().map(stream).collect::<Value>(), "next": next }), is_stale))
 }
 
 pub(super) async fn show(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
-    Ok(ok(&describe(store, &asked.name).await?))
+    describe(store, &asked.name).await
 }
 
 pub(super) async fn create(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
@@ -40,18 +42,18 @@ pub(super) async fn create(store: &StoreClient, asked: Asked) -> Result<Response
     let is_new = matches!(store.find(name).await, Err(Rejection::NoSuchStream(_)));
     store.execute(Operation::Create(config)).await?;
     set_replies(store, name, replies).await?;
-    Ok(json_response(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &describe(store, name).await?))
+    Ok((if is_new { StatusCode::CREATED } else { StatusCode::OK }, describe(store, name).await?).into_response())
 }
 
 pub(super) async fn change(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
     asked.parameters.refuse(&["kind"], "it cannot be changed")?;
     let name = asked.name.clone();
-    let (config, replicas) = settings(store.find(&name).await?.config, &asked)?;
+    let (config, replicas) = settings(store.find_current(&name).await?.config, &asked)?;
     let replies = asked.parameters.get("replies", |text| text.parse())?;
     store.prepare(&name, replicas).await?;
     store.execute(Operation::Update(config)).await?;
     set_replies(store, &name, replies).await?;
-    Ok(ok(&describe(store, &name).await?))
+    describe(store, &name).await
 }
 
 pub(super) async fn remove(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
@@ -76,7 +78,7 @@ async fn set_replies(store: &StoreClient, name: &str, replies: Option<Replies>) 
     Ok(())
 }
 
-async fn describe(store: &StoreClient, name: &str) -> Result<Value, Rejection> {
+async fn describe(store: &StoreClient, name: &str) -> Result<Response, HttpError> {
     let info = store.find(name).await?;
     let mut described = stream(&info);
 
@@ -86,7 +88,7 @@ async fn describe(store: &StoreClient, name: &str) -> Result<Value, Rejection> {
     {
         described["replies"] = json!(replies);
     }
-    Ok(described)
+    Ok(listing(described, info.is_stale))
 }
 
 /// Also returns the number of replicas, or 0.

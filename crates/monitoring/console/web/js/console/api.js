@@ -55,7 +55,14 @@ export async function send(method, url, { query = {}, body, headers = {}, also =
 }
 
 /** @param {string} url @param {object} [query] @param {AbortSignal} [signal] @returns {Promise<any>} */
-export const get = async (url, query, signal) => (await send('GET', url, { query, signal })).json();
+export async function get(url, query, signal) {
+  const body = await (await send('GET', url, { query, signal })).json();
+  if (/^\/(streams|kv|dead)/.test(url)) showUnconfirmed(body.stale === true);
+  return body;
+}
+
+/** @param {boolean} isShown */
+export const showUnconfirmed = (isShown) => document.getElementById('unconfirmed')?.toggleAttribute('hidden', !isShown);
 
 /** @param {string} pattern @param {string} topic */
 export function matches(pattern, topic) {

@@ -1,7 +1,7 @@
 // Starts the console: logs in, and names its pages.
 
 import { access, watchDenials } from './access.js';
-import { get, send } from './api.js';
+import { get, send, showUnconfirmed } from './api.js';
 import { buckets } from './buckets.js';
 import { clients } from './clients.js';
 import { dead } from './dead.js';
@@ -22,6 +22,7 @@ export async function enter() {
   const { admin } = await logIn();
   for (const link of document.querySelectorAll('[data-site=console]')) link.removeAttribute('hidden');
   document.body.classList.toggle('no-live', !admin);
+  addEventListener('hashchange', () => showUnconfirmed(false));
   const pages = { topics, services, streams, buckets, queues, dead, clients, access };
   if (admin) watchDenials();
   else for (const page of ['overview', 'clients', 'access', 'nodes', 'traffic', 'events']) pages[page] = notAllowed;

@@ -1,22 +1,27 @@
 //! Describes streams, their consumers and their topics.
 
-use std::time::Duration;
-
+use bytes::Bytes;
+use sinew_connection::clock;
 use sinew_wire::stream::{
-    Breach, ConsumerDetails, ConsumerInfo, CopyInfo, History, JobPage, JobQuery, List, Rejection, Replies, Request,
-    Response, Scope, StreamDetails, StreamInfo, StreamKind, TopicInfo, TopicQuery,
+    Breach, ConsumerDetails, ConsumerInfo, CopyInfo, Freshness, History, JobPage, JobQuery, List, Rejection, Replies,
+    Request, Response, Scope, StreamDetails, StreamInfo, StreamKind, TopicInfo, TopicQuery,
 };
 
 use super::cursor::Incarnation;
 use super::requests::{Answer, StoreClient, unexpected};
 
-/// How long a listing waits for the leader before it asks any replica.
-const LEADER_WAIT: Duration = Duration::from_secs(2);
-
 impl StoreClient {
-    /// One page of streams, and the name to go on after. Without a leader any replica answers, so that reading continues.
+    /// One page of streams, and the name to go on after. Without a leader they are [marked](StreamInfo::is_stale).
     pub async fn list(&self, list: List) -> Result<(Vec<StreamInfo>, Option<String>), Rejection> {
-        match self.ask_leader_first(Request::List, list).await {
+        self.list_with(list, Freshness::PreferLeader).await
+    }
+
+    async fn list_with(
+        &self,
+        list: List,
+        freshness: Freshness,
+    ) -> Result<(Vec<StreamInfo>, Option<String>), Rejection> {
+        match self.look_up(Request::List, list, freshness).await {
             Ok((Response::Streams(streams, next), _)) => Ok((streams, next)),
             Ok(_) => Err(unexpected()),
             Err(Rejection::NoLog) => Ok((Vec::new(), None)),
@@ -24,14 +29,22 @@ impl StoreClient {
         }
     }
 
-    async fn ask_leader_first(&self, request: fn(List) -> Request, list: List) -> Answer {
-        let wait = LEADER_WAIT.min(self.deadline);
-        match self.within(wait).ask(request(list.clone())).await {
-            Err(Rejection::Unavailable(_)) => {
-                self.within(self.deadline - wait).ask(request(List { stale: true, ..list })).await
+    async fn look_up(&self, request: fn(List) -> Request, mut list: List, mut freshness: Freshness) -> Answer {
+        let started = clock::now();
+        loop {
+            list.stale = freshness.allows_stale();
+            let left = self.deadline.saturating_sub(clock::since(started));
+            let answer = self.within(freshness.limit().unwrap_or(left).min(left)).ask(request(list.clone())).await;
+
+            if let Some(answer) = freshness.judge(answer.map(|(response, _)| response)) {
+                return Ok((answer?, Bytes::new()));
             }
-            answer => answer,
         }
+    }
+
+    /// One stream as the leader has it. A change must not be based on an older description.
+    pub async fn find_current(&self, name: &str) -> Result<StreamInfo, Rejection> {
+        only(self.list_with(named(name), Freshness::Leader).await?.0, name)
     }
 
     /// One stream, as [`Self::list`] describes it.
@@ -54,7 +67,7 @@ impl StoreClient {
 
     /// The incarnation of a stream that [`Self::list`] has found. It needs no leader either.
     pub async fn incarnation_of(&self, info: &StreamInfo) -> Result<Incarnation, Rejection> {
-        match with_lineage(self.ask_leader_first(Request::Copies, named(&info.config.name)).await)? {
+        match with_lineage(self.look_up(Request::Copies, named(&info.config.name), Freshness::PreferLeader).await)? {
             Some(found) if found.stream.id != info.id => {
                 Err(Rejection::Unavailable(format!("{} was just created again", info.config.name)))
             }

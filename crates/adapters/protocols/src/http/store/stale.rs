@@ -1,0 +1,44 @@
+//! Says that a response may be out of date, because no leader has confirmed it.
+
+use std::time::Duration;
+
+use axum::http::HeaderValue;
+use axum::response::Response;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use serde_json::Value;
+use sinew_replica::serve::StoreClient;
+
+use crate::http::error::ok;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) fn listing(mut body: Value, is_stale: bool) -> Response {
+    if is_stale {
+        body["stale"] = true.into();
+    }
+    marked(ok(&body), is_stale)
+}
+
+pub(super) fn marked(mut response: Response, is_stale: bool) -> Response {
+    if is_stale {
+        response.headers_mut().insert("sinew-stale", HeaderValue::from_static("true"));
+    }
+    response
+}
+
+/// Resolves to the new value when `is_stale` no longer holds. A fetch cannot tell a quiet stream from a replica that is
+/// cut off.
+pub(super) fn next_change(store: StoreClient, stream: String, is_stale: bool) -> BoxFuture<'static, bool> {
+    async move {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+
+            // The reader's fetch reports errors.
+            if store.find(&stream).boxed().await.is_ok_and(|info| info.is_stale != is_stale) {
+                return !is_stale;
+            }
+        }
+    }
+    .boxed()
+}

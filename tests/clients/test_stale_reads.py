@@ -1,0 +1,95 @@
+"""Without a leader, every read says that it may be old, or fails."""
+
+import json
+import signal
+import urllib.error
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from nats.errors import TimeoutError as NoAnswer
+from nats.js.errors import ServiceUnavailableError
+
+from nodes import PATIENCE, wait_until
+from store_support import wait_for_voters
+
+COMMANDS = ["kv ls", "kv ls config", "kv history config/mode", "stream ls", "stream info config", "stream export config"]
+PAGES = ["/streams", "/streams/config", "/streams/config/messages", "/kv/config", "/kv/config/mode?history"]
+UNAVAILABLE = 503
+
+
+def get(node, path, **headers):
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    return direct.open(urllib.request.Request(node.url("http") + path, headers=headers), timeout=PATIENCE)
+
+
+def warnings(node):
+    """How often each command and each page says that it may be old."""
+
+    def of_command(line):
+        done = node.sinew(*line.split(), "--quiet")
+        assert done.stdout
+        return done.stderr.count(b"stale:")
+
+    def of_page(path):
+        with get(node, path) as response:
+            assert json.load(response).get("stale", False) == ("Sinew-Stale" in response.headers)
+            return len(response.headers.get_all("Sinew-Stale", []))
+
+    with ThreadPoolExecutor(len(COMMANDS)) as pool:
+        return {*pool.map(of_command, COMMANDS), *pool.map(of_page, PAGES)}
+
+
+def send(nodes, number):
+    for node in nodes:
+        node.process.send_signal(number)
+
+
+@pytest.fixture
+def replicas(nodes):
+    mesh = nodes.mesh(3)
+    mesh[0].sinew("kv", "put", "config/mode", "old", "--timeout=20s")
+    wait_for_voters(*mesh)
+    return mesh
+
+
+def test_reads_warn_while_no_leader_confirms_them(replicas):
+    alone, *others = replicas
+    with get(alone, "/watch/config/**", Accept="text/event-stream") as events:
+        send(others, signal.SIGSTOP)
+        assert warnings(alone) == {1}
+        assert b"event: stale\n" in events
+        with get(alone, "/watch/config/**?count=1") as lines:
+            assert (lines.headers["Sinew-Stale"], json.load(lines)["value"]) == ("true", "old")
+
+        send(others, signal.SIGCONT)
+        assert b"event: resumed\n" in events
+    wait_until(lambda: warnings(alone) == {0}, "nothing warns")
+
+
+async def test_only_a_leader_says_that_a_stream_is_missing(replicas, connect):
+    alone, *others = replicas
+    js = (await connect(alone)).jetstream(timeout=1)
+    bucket = await (await connect(alone)).jetstream(timeout=PATIENCE).key_value("config")
+    assert await bucket.keys() == ["mode"]
+
+    send(others, signal.SIGSTOP)
+    assert b"unavailable" in alone.sinew("stream", "info", "orders", "--timeout=2s", check=False).stderr
+    for asked in (js.stream_info("orders"), js.streams_info(), js.get_msg("KV_config", 1, direct=True)):
+        with pytest.raises((NoAnswer, ServiceUnavailableError)):
+            await asked
+    with pytest.raises(urllib.error.HTTPError) as refused:
+        get(alone, "/streams/orders")
+    with refused.value as response:
+        assert response.status == UNAVAILABLE
+
+
+def test_the_first_use_of_a_bucket_waits_for_the_leader(replicas):
+    alone, *others = replicas
+    send(others, signal.SIGSTOP)
+    with alone.running("kv", "put", "new/key", "1", "--timeout=60s") as put:
+        # By the end of these, the put has asked the replica too.
+        for _ in range(2):
+            assert b"stale:" in alone.sinew("stream", "ls").stderr
+        send(others, signal.SIGCONT)
+        assert put.wait(PATIENCE) == 0, put.stderr.read()
