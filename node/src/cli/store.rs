@@ -13,7 +13,7 @@ Examples:
   sinew store                          the replicas, their leader and their free space
   sinew store add node4
   sinew store replace node2 node5
-  sinew store backup /backups/monday   on the host of a replica";
+  sinew store backup /backups/monday   on the host of a replica, or with --server from anywhere";
 
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
@@ -56,7 +56,7 @@ pub(crate) enum StoreCommand {
     Upgrade,
     /// Confirm that the clock is right after the store was off for long; what is too old then expires
     ConfirmTime,
-    /// Copy the replica on this host, whether or not its node is running
+    /// Copy the replica on this host, running or not; or with only --server, over the network
     Backup {
         /// Directory for the backup; a node can later use it as its --data-dir
         dir: PathBuf,

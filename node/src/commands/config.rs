@@ -157,9 +157,17 @@ pub(crate) fn node_data_dir(host: &cli::HostFlags) -> anyhow::Result<PathBuf> {
     if let Some(dir) = &host.data_dir {
         return Ok(dir.clone());
     }
+    host_config(host)?.data_dir.context("there is no data directory here: name one with --data-dir DIR")
+}
+
+/// The realm that `sinew up` would use with these flags, unless it has joined one.
+pub(super) fn configured_realm(host: &cli::HostFlags) -> Option<String> {
+    Some(host_config(host).ok()?.realm)
+}
+
+fn host_config(host: &cli::HostFlags) -> anyhow::Result<Config> {
     // The configuration may have listeners that are allowed only after joining.
-    let loaded = loader(host.config.as_deref())?.flag("open", "--open", &["true".to_owned()])?.finish()?;
-    loaded.config.data_dir.context("there is no data directory here: name one with --data-dir DIR")
+    Ok(loader(host.config.as_deref())?.flag("open", "--open", &["true".to_owned()])?.finish()?.config)
 }
 
 impl cli::ConfigFlags {

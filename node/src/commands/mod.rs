@@ -3,6 +3,7 @@
 mod about;
 mod access;
 mod admin;
+mod backup;
 mod bench;
 mod call;
 mod check;

@@ -1,19 +1,17 @@
 //! `sinew store`: the replicas of the realm's log.
 
-use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use serde::de::DeserializeOwned;
-use serde_json::json;
 use sinew_client::Reconnect;
-use sinew_replica::{IndexRecovery, Recovery, ReplicaStatus, Status, StoreRequest, store_directory};
+use sinew_replica::{IndexRecovery, Recovery, ReplicaStatus, Status, StoreRequest};
 
-use super::config::node_data_dir;
+use super::backup;
 use super::connect::connect;
 use super::table::Listing;
-use crate::cli::{Common, HostFlags, Store, StoreCommand};
-use crate::exit::{Code, usage};
+use crate::cli::{Common, Store, StoreCommand};
+use crate::exit::Code;
 use crate::human;
 use crate::output::Output;
 
@@ -26,7 +24,7 @@ pub(crate) async fn run(store: Store, common: Common, output: Output) -> Result<
         StoreCommand::Want { replicas } => StoreRequest::Want { replicas },
         StoreCommand::Upgrade => StoreRequest::Upgrade,
         StoreCommand::ConfirmTime => StoreRequest::ConfirmTime,
-        StoreCommand::Backup { dir, host } => return backup(&dir, &host, &common, output),
+        StoreCommand::Backup { dir, host } => return backup::run(&dir, &host, &common, output).await,
         StoreCommand::Recover { force, skip_ahead } => return recover(force, skip_ahead, &common, output).await,
     };
     let status: Status = ask(&common, &request).await?;
@@ -92,49 +90,6 @@ fn cells(replica: &ReplicaStatus) -> [String; 6] {
     let free = if replica.up { human::bytes(replica.free_bytes as f64) } else { "-".to_owned() };
     let id = human::short(&replica.node);
     [replica.name.clone(), id, replica.role.clone(), state.to_owned(), replica.behind.to_string(), free]
-}
-
-fn backup(dir: &Path, host: &HostFlags, common: &Common, output: Output) -> Result<Code> {
-    let is_named = host.data_dir.is_some() || host.config.is_some() || std::env::var_os("SINEW_DATA_DIR").is_some();
-    if let (Some(server), false) = (common.named_servers().first(), is_named) {
-        return Err(usage(format_args!(
-            "a backup copies files and cannot use the server {server}; run it on that host, with the node's --data-dir"
-        )));
-    }
-    let data_dir = node_data_dir(host)?;
-    let (from, to) = (store_directory(&data_dir), store_directory(dir));
-    if !from.try_exists().with_context(|| format!("cannot read {}", from.display()))? {
-        let advice =
-            "run this on the host of a replica, and give that node's --data-dir (with `up --nodes`, its node-N)";
-        return Err(usage(format_args!("{} holds no replica; {advice}", data_dir.display())));
-    } else if std::path::absolute(dir)?.starts_with(std::path::absolute(&from)?) {
-        return Err(usage(format_args!("{} is inside the replica; use another directory", dir.display())));
-    } else if to.exists() {
-        return Err(usage(format_args!("{} already holds a backup or a replica; use a new directory", dir.display())));
-    }
-    crate::runtime::raise_file_limit();
-    let backup = sinew_store::backup(&from, &to)
-        .with_context(|| format!("cannot back up {} to {}", from.display(), dir.display()))?;
-    let result = json!({
-        "dir": dir.to_string_lossy(), "last_batch": backup.last, "bytes": backup.bytes, "linked": backup.linked,
-        "damage": backup.damage,
-    });
-    let size = human::bytes(backup.bytes as f64);
-    output.result(
-        &result,
-        format_args!("{}: {size} up to batch {}, from {}", dir.display(), backup.last, data_dir.display()),
-    )?;
-    if backup.linked > 0 {
-        output.say("the backup shares files with the replica through hard links; copy it to another disk");
-    }
-    if backup.damage.is_empty() {
-        return Ok(Code::Ok);
-    }
-    backup.damage.iter().for_each(|damage| output.error(damage));
-    output.error(
-        "the backup has this damage too, and would lose messages; keep the older ones, and back up another replica",
-    );
-    Ok(Code::Failure)
 }
 
 fn describe_index(index: &IndexRecovery) -> Vec<String> {

@@ -50,6 +50,11 @@ impl Target {
         Ok(Self { servers, realm, identity })
     }
 
+    /// One node, without an identity.
+    pub(super) fn at(server: Address, realm: Option<String>) -> Self {
+        Self { servers: vec![server], realm, identity: None }
+    }
+
     /// Whether there is an identity file with the addresses of nodes.
     pub(super) fn is_named_by_identity(common: &Common) -> bool {
         let identity = common.identity.as_deref().and_then(|path| load_identity(path).ok());

@@ -7,10 +7,12 @@
 //! | `run` | the task and threads of a running replica |
 //! | `host` | randomness, the wall clock and files, which the simulation replaces |
 //! | `manage` | creating the log, adding and removing replicas, copying files, forced recovery |
+//! | `backup` | backups over the network |
 //! | `notice`, `verdict`, `health` | what every node knows of the store: which log is the realm's, and how it is |
 //! | [`serve`] | the requests of clients: streams, consumers and buckets |
 
 mod arrival;
+mod backup;
 mod bugs;
 mod cache;
 mod channel;
@@ -33,6 +35,7 @@ mod status;
 mod tables;
 mod verdict;
 
+pub use backup::{BackupHead, receive_backup};
 pub use channel::Channel;
 #[doc(hidden)]
 pub use consensus::message::fuzz_envelope;

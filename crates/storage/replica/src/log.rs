@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use tokio_util::sync::DropGuard;
 use tokio_util::task::TaskTracker;
 
+use crate::backup::Parts;
 use crate::channel::Channel;
 use crate::consensus::core::JOINT_STOP_MS;
 use crate::error::{LogError, Result};
@@ -346,6 +347,10 @@ impl Log {
     pub async fn ensure(&self, replicas: u8, without: &[String]) -> Result<Vec<String>> {
         create::ensure(&self.shared, without, replicas == 1).await?;
         operator::want(&self.shared, replicas).await
+    }
+
+    pub(crate) async fn backup(&self) -> Result<Parts> {
+        Parts::open(&self.shared).await
     }
 
     /// Executes a `StoreRequest`. The request and the reply are JSON.

@@ -42,6 +42,10 @@ pub(crate) fn export(shared: &Arc<Shared>, readings: &Readings) {
         log.status().as_ref().map_or(0, replicas_behind)
     });
     let log = Arc::clone(shared);
+    readings.gauge("store_backups", "Backups that are being read from this replica", move || {
+        crate::backup::running(&log) as u64
+    });
+    let log = Arc::clone(shared);
     readings.gauges("store_health", "The realm's store, as this node sees it", move || StoreHealth::readings(&log));
     let log = Arc::clone(shared);
     readings.counters("store", "Events of this node's replica", move || {

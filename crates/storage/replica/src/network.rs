@@ -115,6 +115,7 @@ pub(crate) enum Purpose {
     Application,
     Calls,
     Copy(LogId),
+    Backup,
     /// `run` is random, and changes when the sender's replica restarts.
     Raft {
         id: LogId,

@@ -214,6 +214,10 @@ pub(crate) struct Shared {
     pub(crate) cache: RwLock<Cache>,
     pub(crate) read_tickets: AtomicU64,
     pub(crate) readable: watch::Sender<u64>,
+    /// A committed batch that is at least as new as what the readable tickets have waited for.
+    pub(crate) readable_index: AtomicU64,
+    /// Each backup that is read from this replica holds a clone.
+    pub(crate) backups: Arc<()>,
     /// Held while this node checks that it may create the log.
     pub(crate) creating: tokio::sync::Mutex<()>,
     /// When this process created the log.
@@ -260,6 +264,8 @@ impl Shared {
             cache: RwLock::default(),
             read_tickets: AtomicU64::new(0),
             readable: watch::Sender::default(),
+            readable_index: AtomicU64::new(0),
+            backups: Arc::default(),
             creating: tokio::sync::Mutex::default(),
             had_replica: last_seen.own,
             created: Mutex::default(),

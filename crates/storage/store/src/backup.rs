@@ -14,7 +14,7 @@ use crate::store::Store;
 use crate::synced::Synced;
 use crate::tables::{self, Table};
 use crate::vote::{self, Condition, Vote};
-use crate::writer::Write;
+use crate::writer::{Write, Writer};
 
 /// An attempt fails if a compaction replaces files while they are being opened.
 const ATTEMPTS: usize = 5;
@@ -24,12 +24,38 @@ const ATTEMPTS: usize = 5;
 pub struct Backup {
     /// The last batch.
     pub last: u64,
+    /// Its term, or 0 if the state includes it.
+    pub last_term: u64,
+    /// The id of the log.
+    pub log: u64,
+    /// See [`Vote::generation`].
+    pub generation: u64,
     /// The size of the log files.
     pub bytes: u64,
     /// The files that are hard links, and so share their disk blocks with the original.
     pub linked: usize,
     /// What is wrong with the original, and so with the backup. Its intact parts can still be restored.
     pub damage: Vec<String>,
+}
+
+impl Backup {
+    /// Marks a copy of a log as a complete backup, and checks its sealed files.
+    pub fn finish(mut writer: Writer) -> Result<Self> {
+        writer.write(&Write::default())?;
+        writer.file.handle.truncate(writer.end)?;
+
+        let vote = Vote { condition: Condition::Backup, replica: 0, voted_for: writer.last(), ..writer.vote };
+        vote.write(writer.store.directory())?;
+        Ok(Self {
+            last: writer.last(),
+            last_term: writer.last.term,
+            log: vote.label.log,
+            generation: vote.generation,
+            bytes: writer.store.bytes(),
+            linked: 0,
+            damage: verify(&writer.store)?,
+        })
+    }
 }
 
 /// Copies the log in `from` to the new directory `to`, with all that was synced before the call, and checks every
@@ -79,16 +105,13 @@ fn attempt(from: &Path, to: &Path) -> Result<Backup> {
     }
     state.write(&target, "")?;
     target.replace(vote::NAME, &Vote { condition: Condition::Backup, ..vote }.file())?;
-    let mut writer = open(&target)?.writer;
+    let writer = open(&target)?.writer;
     synced.map_or(Ok(()), |synced| check_end(&writer.store, &writer.file, writer.last(), synced.end))?;
-    writer.write(&Write::default())?;
-    writer.file.handle.truncate(writer.end)?;
-    Vote { condition: Condition::Backup, replica: 0, voted_for: writer.last(), ..vote }.write(&target)?;
-    let mut damage = verify(&writer.store)?;
+    let mut backup = Backup { linked, ..Backup::finish(writer)? };
     if vote.condition == Condition::Damaged {
-        damage.push("the replica had stopped because of damage".to_owned());
+        backup.damage.push("the replica had stopped because of damage".to_owned());
     }
-    Ok(Backup { last: writer.last(), bytes: writer.store.bytes(), linked, damage })
+    Ok(backup)
 }
 
 /// The damage in the sealed files. Opening the log has checked the others.

@@ -51,7 +51,7 @@ pub use record::{Extent, Kind, Record};
 pub use recovery::{Opened, inspect, open};
 pub use salvage::{Salvage, salvage, salvage_with, whole_batches};
 pub use state::State;
-pub use store::{Export, Store};
+pub use store::{Export, Store, Tail};
 pub use tables::{FILTERED, Keeper, TableInfo, TableSizes, Tables};
 pub use vote::{Condition, Vote};
 pub use writer::{Write, Writer};

@@ -280,6 +280,21 @@ impl Store {
         Ok(Export { segments: self.sealed_through(state.index), state, tables, index: Mutex::default() })
     }
 
+    /// Holds on to committed batches. Fails with [`StoreError::Removed`] unless all are stored and complete.
+    pub fn tail(&self, range: RangeInclusive<u64>) -> Result<Tail> {
+        let mut parts = VecDeque::new();
+        let (mut next, last) = range.into_inner();
+        while next <= last {
+            next = self.with_index(next, |file, slots, compacted| {
+                let slots = segment::select(slots, &(next..=last), CHUNK);
+                let through = slots.last().filter(|_| !compacted)?.extent.index;
+                parts.push_back((file.clone(), slots.to_vec()));
+                Some(through + 1)
+            })?;
+        }
+        Ok(Tail(parts))
+    }
+
     pub(crate) fn sealed_through(&self, index: u64) -> Vec<Arc<Segment>> {
         self.files.lock().sealed.iter().take_while(|segment| segment.trailer.last <= index).cloned().collect()
     }
@@ -318,5 +333,17 @@ impl Export {
         let records = segment.file.records(segment::select(&index.1, &range, CHUNK))?;
         let through = records.last().map_or(segment.trailer.last, |record| record.index);
         Ok((records, through.min(*range.end())))
+    }
+}
+
+/// Yields the batches that follow an [`Export`], a few megabytes at a time. It keeps its files open too.
+#[derive(Debug)]
+pub struct Tail(VecDeque<(LogFile, Vec<Slot>)>);
+
+impl Iterator for Tail {
+    type Item = Result<Vec<Record>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.0.pop_front().map(|(file, slots)| file.records(&slots))
     }
 }

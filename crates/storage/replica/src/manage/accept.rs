@@ -21,6 +21,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, application: Arc<dyn Application>
         Ok(Ok(Purpose::Application)) => return application.accept(channel),
         Ok(Ok(Purpose::Raft { id, run })) => links::receive(&shared, channel, id, run).await,
         Ok(Ok(Purpose::Copy(id))) => copy::serve(&shared, channel, id).await,
+        Ok(Ok(Purpose::Backup)) => crate::backup::serve(&shared, channel).await,
         Ok(Ok(Purpose::Calls)) => answer_calls(&shared, channel).await,
         Ok(Err(error)) => Err(error),
         Err(elapsed) => Err(LogError::unavailable(elapsed)),

@@ -305,6 +305,7 @@ impl Task {
         self.start_leading();
         self.publish(members_changed);
         if let Some(ticket) = self.backlog.take_readable() {
+            self.shared.readable_index.store(self.core.applied().index, Ordering::SeqCst);
             self.shared.readable.send_replace(ticket);
         }
         Ok(())

@@ -12,6 +12,7 @@ mod advisories;
 mod ages;
 mod archive;
 mod authorize;
+mod backup;
 mod caller;
 mod capture;
 mod catalog;

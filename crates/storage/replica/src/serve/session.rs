@@ -15,6 +15,7 @@ use sinew_wire::{DecodeError, Features, MAX_PAYLOAD, Refusal};
 use tokio::sync::mpsc;
 
 use super::authorize::Gate;
+use super::backup::OpenBackup;
 use super::caller::Caller;
 use super::client::{AppendError, StoreClient};
 use super::context::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
@@ -109,6 +110,7 @@ impl StreamSession {
             last_errand: 0,
             workers: HashMap::default(),
             has_written: false,
+            backup: OpenBackup::default(),
             max_payload: room.max(MAX_PAYLOAD),
         };
         tokio::spawn(context.stopped.clone().run_until_cancelled_owned(task.run(received)));
@@ -220,6 +222,7 @@ struct Task {
     last_errand: u64,
     workers: HashMap<u64, ConsumerRef>,
     has_written: bool,
+    backup: OpenBackup,
     /// The largest message that the client takes, and for which this node can have memory.
     max_payload: usize,
 }
@@ -316,6 +319,7 @@ impl Task {
                 return reply.spawn(requeue(StoreClient::new(self.caller(), REQUEUE_TIME), stream_id, seq));
             }
             Request::CopyHealth(stream) => return reply.spawn(self.caller().copy_health(stream)),
+            Request::Backup { part } => return reply.spawn(self.backup.clone().part(self.caller(), part)),
             Request::Store => {
                 let log = log();
                 return reply.spawn(async move { Ok(Answer::new(Response::Done, log.manage(&entries).await?.into())) });

@@ -1,0 +1,192 @@
+//! `sinew store backup`: copies the files of a replica on this host, or fetches the log from a node.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
+use sinew_client::{Address, Client, Reconnect};
+use sinew_node::SOCKET_NAME;
+use sinew_replica::{BackupHead, receive_backup, store_directory};
+use sinew_store::{Backup, Disk, FileSystem};
+use tokio::sync::{mpsc, oneshot};
+
+use super::config::{configured_realm, node_data_dir};
+use super::connect::{close_on_error, connect};
+use super::signals::Signals;
+use super::target::Target;
+use crate::cli::{Common, HostFlags};
+use crate::exit::{self, Code, usage};
+use crate::human;
+use crate::output::Output;
+
+const CLIENT_NAME: &str = "sinew store backup";
+
+/// Between two lines of progress, where there is no terminal.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+struct Made {
+    backup: Backup,
+    source: String,
+    /// Why it may lack acknowledged messages.
+    doubt: Option<String>,
+}
+
+pub(super) async fn run(dir: &Path, host: &HostFlags, common: &Common, output: Output) -> Result<Code> {
+    if store_directory(dir).exists() {
+        return Err(usage(format_args!("{} already holds a backup or a replica; use a new directory", dir.display())));
+    }
+    crate::runtime::raise_file_limit();
+
+    let made = if is_remote(host, common) {
+        let client = connect(common, CLIENT_NAME, Reconnect::never()).await?;
+        let made = close_on_error(std::slice::from_ref(&client), fetch(&client, dir, output)).await;
+        let made = made.context("no backup was made")?;
+        let _the_backup_counts = client.close().await;
+        made
+    } else {
+        copy(host, dir, common).await?
+    };
+    report(dir, &made, output)
+}
+
+fn is_remote(host: &HostFlags, common: &Common) -> bool {
+    if host.data_dir.is_some() || host.config.is_some() || std::env::var_os("SINEW_DATA_DIR").is_some() {
+        return false;
+    }
+
+    let has_replica = || node_data_dir(host).is_ok_and(|dir| store_directory(&dir).exists());
+    !common.named_servers().is_empty() || (Target::is_named_by_identity(common) && !has_replica())
+}
+
+async fn copy(host: &HostFlags, dir: &Path, common: &Common) -> Result<Made> {
+    let data_dir = &node_data_dir(host)?;
+    let from = store_directory(data_dir);
+    if !from.try_exists().with_context(|| format!("cannot read {}", from.display()))? {
+        let advice = "give the --data-dir of a node that has one (with `up --nodes`, its node-N), or only a --server";
+        return Err(usage(format_args!("{} holds no replica; {advice}", data_dir.display())));
+    } else if std::path::absolute(dir)?.starts_with(std::path::absolute(&from)?) {
+        return Err(usage(format_args!("{} is inside the replica; use another directory", dir.display())));
+    }
+
+    let head = ask_leader(data_dir, host, common).await;
+    let backup = sinew_store::backup(&from, &store_directory(dir))
+        .with_context(|| format!("cannot back up {} to {}", from.display(), dir.display()))?;
+
+    let doubt = match head {
+        Ok(head) if head.is_covered_by(&backup) => None,
+        Ok(head) if head.is_log_of(&backup) => Some(format!(
+            "this replica is behind its leader, which had batch {}; back up with --server in place of --data-dir",
+            head.last
+        )),
+        Ok(head) => Some(format!("{} has another log, or has recovered it since", head.node)),
+        Err(error) => Some(format!("no leader has confirmed it: {}", exit::words(&error))),
+    };
+    Ok(Made { backup, source: data_dir.display().to_string(), doubt })
+}
+
+/// Asks the named server, or else the directory's node.
+async fn ask_leader(data_dir: &Path, host: &HostFlags, common: &Common) -> Result<BackupHead> {
+    let socket = std::path::absolute(data_dir.join(SOCKET_NAME))?;
+    let builder = if !common.named_servers().is_empty() {
+        Target::of(common)?.builder(common, CLIENT_NAME)
+    } else if socket.exists() {
+        let joined = sinew_node::access::joined(data_dir).ok().flatten().map(|realm| realm.name().to_owned());
+        let realm = joined.or_else(|| common.realm.clone()).or_else(|| configured_realm(host));
+        Target::at(Address::Unix(socket), realm).builder(common, CLIENT_NAME)
+    } else {
+        bail!("no node listens on {}; if one is running, add its --server", socket.display());
+    };
+
+    let client = builder.reconnect(Reconnect::never()).connect().await?;
+    let head = client.backup_part(0).await;
+    let _the_reply_counts = client.close().await;
+    Ok(BackupHead::decode(&head?)?)
+}
+
+async fn fetch(client: &Client, dir: &Path, output: Output) -> Result<Made> {
+    let head = BackupHead::decode(&client.backup_part(0).await?)?;
+    let mut signals = Signals::listen()?;
+
+    // The files get their place only when they are complete.
+    let to = store_directory(dir);
+    let parent = FileSystem(to.with_file_name(""));
+    parent.create().with_context(|| format!("cannot create {}", parent.0.display()))?;
+    let staging = tempfile::Builder::new().prefix("incomplete-").tempdir_in(&parent.0)?;
+    let files = staging.path().join("files");
+    FileSystem(files.clone()).create()?;
+
+    let (ask, asked) = mpsc::channel(1);
+    let writing = tokio::task::spawn_blocking({
+        let head = head.clone();
+        let files = files.clone();
+        let parts = std::iter::from_fn(move || {
+            let (reply, part) = oneshot::channel();
+            ask.blocking_send(reply).ok()?;
+            part.blocking_recv().ok()
+        });
+        move || receive_backup(&head, &files, parts)
+    });
+    let fetched = tokio::select! {
+        fetched = fetch_parts(client, asked, head.bytes, output) => fetched,
+        () = signals.next() => Err(anyhow::anyhow!("interrupted")),
+    };
+    let written = writing.await?;
+    fetched?;
+    let backup = written?;
+
+    std::fs::rename(&files, &to).with_context(|| format!("cannot create {}", to.display()))?;
+    parent.sync()?;
+    Ok(Made { backup, source: human::clean(&head.node), doubt: None })
+}
+
+async fn fetch_parts(
+    client: &Client,
+    mut asked: mpsc::Receiver<oneshot::Sender<bytes::Bytes>>,
+    size: u64,
+    output: Output,
+) -> Result<()> {
+    let bar = if output.shows_progress() { ProgressBar::new(size) } else { ProgressBar::hidden() };
+    bar.set_style(ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes} {eta}")?);
+    let mut reported = Instant::now();
+
+    for number in 1.. {
+        let Some(reply) = asked.recv().await else { break };
+        let part = client.backup_part(number).await.context("the transfer has stopped")?;
+        bar.inc(part.len() as u64);
+        let _writer_waits = reply.send(part);
+
+        if bar.is_hidden() && reported.elapsed() >= PROGRESS_INTERVAL {
+            reported = Instant::now();
+            output.say(format_args!("{} of about {}", human::bytes(bar.position() as f64), human::bytes(size as f64)));
+        }
+    }
+    bar.finish_and_clear();
+    Ok(())
+}
+
+fn report(dir: &Path, Made { backup, source, doubt }: &Made, output: Output) -> Result<Code> {
+    let result = json!({
+        "dir": dir.to_string_lossy(), "last_batch": backup.last, "bytes": backup.bytes, "linked": backup.linked,
+        "damage": backup.damage, "stale": doubt.is_some(),
+    });
+    let size = human::bytes(backup.bytes as f64);
+    output.result(&result, format_args!("{}: {size} up to batch {}, from {source}", dir.display(), backup.last))?;
+
+    if let Some(doubt) = doubt {
+        output.say_always(format_args!("stale: the backup may be out of date, because {doubt}"));
+    }
+    if backup.linked > 0 {
+        output.say("the backup shares files with the replica through hard links; copy it to another disk");
+    }
+    if backup.damage.is_empty() {
+        return Ok(Code::Ok);
+    }
+
+    backup.damage.iter().for_each(|damage| output.error(damage));
+    output.error(
+        "the backup has this damage too, and would lose messages; keep the older ones, and back up another replica",
+    );
+    Ok(Code::Failure)
+}

@@ -1,0 +1,113 @@
+"""A backup has all that was acknowledged before it, or says that it may not."""
+
+import json
+import os
+import shutil
+import signal
+
+from nodes import HERE, PATIENCE, sinew, wait_until
+from realm_support import Login, start
+from store_support import wait_for_voters
+
+DENIED = 6
+
+
+def exported(node, stream):
+    return node.sinew("stream", "export", stream).stdout.splitlines()
+
+
+def restore(nodes, backup):
+    shutil.copytree(backup, nodes.home / f"node{len(nodes.started)}")
+    node = nodes.node(listen=())
+    assert json.loads(node.sinew("store", "recover", "--force", "--json").stdout)["lost"] == []
+    return node
+
+
+def fill(node):
+    """Stores more than one log file holds, and returns the object."""
+    content = os.urandom(70 << 20)
+    (node.home / "large").write_bytes(content)
+    node.sinew("object", "put", "files/large", "--file", node.home / "large", "--timeout=25s")
+    return content
+
+
+def test_a_backup_under_load_through_any_node_restores_all_that_was_acknowledged(nodes):
+    mesh = nodes.mesh(2, listen=())
+    mesh[0].sinew("stream", "create", "orders")
+    content = fill(mesh[0])
+
+    with mesh[0].running("pub", "orders.new", "x", "--level=durable", "--count=1000000", "--rate=200"):
+        for number, node in enumerate(mesh):
+            before = wait_until(lambda: exported(mesh[0], "orders"), "the load has begun")
+            node.sinew("kv", "put", "config/last", number)
+            backup = nodes.home / f"backup{number}"
+            assert not json.loads(node.sinew("store", "backup", backup, "--json").stdout)["stale"]
+            assert os.listdir(backup / "store") == ["0"]
+
+            restored = restore(nodes, backup)
+            assert exported(restored, "orders")[: len(before)] == before
+            assert int(restored.sinew("kv", "get", "config/last").stdout) == number
+            is_same = restored.sinew("object", "get", "files/large").stdout == content
+            assert is_same
+
+
+def test_an_interrupted_backup_leaves_nothing(nodes):
+    node = nodes.node(listen=())
+    fill(node)
+    backup = nodes.home / "backup"
+
+    for interrupt in (lambda command: command.terminate(), lambda _: node.kill()):
+        wait_until(lambda: node.metric("sinew_store_backups") == 0, "no backup holds the files")
+        with node.running("store", "backup", backup) as command:
+            wait_until(lambda: list(backup.glob("store/*")), "it has begun")
+            interrupt(command)
+            assert command.wait(PATIENCE) > 0
+            assert b"no backup was made" in command.stderr.read()
+        assert os.listdir(backup / "store") == []
+
+
+def test_a_log_of_the_first_format_is_backed_up_over_the_network(nodes):
+    shutil.copytree(HERE.parent / "store-format-1.1", nodes.home / "old/store/0")
+    node = restore(nodes, nodes.home / "old")
+    node.sinew("kv", "put", "later/key", "1")
+    node.sinew("store", "backup", nodes.home / "backup")
+    assert restore(nodes, nodes.home / "backup").sinew("stream", "ls").stdout == node.sinew("stream", "ls").stdout
+
+
+def test_a_local_backup_asks_its_own_node_and_needs_none(nodes):
+    node = nodes.node(listen=(f"unix://{nodes.home}/node0/sinew.sock",))
+    node.sinew("kv", "put", "config/mode", "1")
+    assert not sinew(nodes.home, "store", "backup", nodes.home / "a", "--data-dir", node.directory, "--quiet").stderr
+
+    node.kill()
+    done = sinew(nodes.home, "store", "backup", nodes.home / "b", "--data-dir", node.directory, "--quiet", "--json")
+    assert json.loads(done.stdout)["stale"] and b"no leader has confirmed it" in done.stderr
+
+
+def test_a_replica_that_is_behind_or_alone_gives_no_current_backup(nodes):
+    first, second, behind = nodes.mesh(3, listen=())
+    first.sinew("stream", "create", "orders")
+    wait_for_voters(first, second, behind)
+    behind.stop()
+    first.sinew("pub", "orders.new", "x", "--level=durable", "--timeout=20s")
+    assert b"behind its leader" in first.sinew("store", "backup", nodes.home / "a", "--data-dir", behind.directory).stderr
+
+    second.process.send_signal(signal.SIGSTOP)
+    assert first.sinew("store", "backup", nodes.home / "b", check=False).returncode > 0
+    assert not (nodes.home / "b").exists()
+
+
+def test_a_login_must_manage_the_store_and_read_everything(nodes):
+    node = start(nodes, 4437)
+    admin = Login(node, "admin", "--everything --subscribe $app.>")
+    admin.ok("PUT /streams/orders")
+    reads = "--read > --read $kv.> --read $queue.> --read $dead.> --read $O.>"
+
+    for number, flags in enumerate([reads, "--manage $store --read >", "--everything --deny subscribe=pay.>", "--everything --deny publish=$JS.>"]):
+        assert Login(node, f"less{number}", flags).cli(f"store backup {nodes.home}/denied").returncode == DENIED, flags
+
+    login = Login(node, "backup", f"--manage $store {reads}")
+    sinew(nodes.home, "store", "backup", nodes.home / "allowed", login.identity)
+    admin.ok("PUT /streams/app?topics=$app.a")
+    assert login.cli(f"store backup {nodes.home}/denied").returncode == DENIED
+    assert not (nodes.home / "denied").exists()
