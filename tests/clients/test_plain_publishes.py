@@ -1,6 +1,5 @@
 """A NATS client's plain publishes have one guarantee, whoever made the stream."""
 
-import asyncio
 import random
 
 import nats
@@ -51,11 +50,9 @@ async def test_they_outlast_a_long_outage_and_their_connection(nodes):
     for text in "abc":
         for stream in "command", "client":
             await client.publish(f"{stream}.1", text.encode(), headers={"Nats-Msg-Id": text} if text == "b" else None)
-    # A request waits behind them for as long as an acknowledged write would.
-    with pytest.raises(nats.errors.NoRespondersError):
-        await client.request("$JS.API.INFO", timeout=PATIENCE)
     await client.close()
+    wait_until(lambda: edge.metric("sinew_store_failing_seconds") > 16, "an acknowledged write would have been given up")
 
-    await asyncio.to_thread(store.start, "--bootstrap", edge.ready["mesh"][0])
+    store.start("--bootstrap", edge.ready["mesh"][0])
     wait_until(lambda: edge.metric("sinew_store_waiting_bytes") == 0, "nothing waits")
     assert payloads(store, "command") == payloads(store, "client") == list("abc")

@@ -70,6 +70,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_rows_of_0_1_4_are_read() {
+        let contents = parse(include_bytes!("../../../tests/stored/stored-topics.json"), "default").unwrap();
+        let [CatalogRow::Stream(stream), CatalogRow::Replies { .. }] = &contents.rows[..] else {
+            panic!("{contents:?}")
+        };
+        assert_eq!(stream.topics, ["meters.>"]);
+        assert_eq!(contents.knowledge, Knowledge::Own);
+    }
+
+    #[test]
     fn version_1_is_read() {
         let text = br#"{"version":1,"realm":"r","no_ack_by_pattern":{"logs.>":true,"meters.>":false}}"#;
         let contents = parse(text, "r").unwrap();
