@@ -75,3 +75,25 @@ async def test_a_publish_that_crosses_the_goodbye_is_answered_on_the_next_node(r
         assert json.loads((await inbox.next_msg(PATIENCE)).data)["seq"] == answered + 2
     await stopping
     assert await stored(client.jetstream(timeout=PATIENCE), "s") == sent + 1
+
+
+async def test_an_inbox_gets_one_notice_and_its_consumer_counts_on(replicas: Mesh, connect: Connect) -> None:
+    js = (await connect(replicas[2])).jetstream(timeout=PATIENCE)
+    config = api.ConsumerConfig(name="page", ack_policy=api.AckPolicy.NONE, max_deliver=1, inactive_threshold=HOUR)
+
+    # The first drain moves the reader into the log, and the second one finds it there.
+    for number, node in enumerate(replicas[:2], 1):
+        client: Any = await connect(node)
+        if number == 1:
+            await client.jetstream(timeout=PATIENCE).add_consumer("s", config)
+        received: asyncio.Queue[Any] = asyncio.Queue()
+        await client.subscribe("_INBOX.page", cb=received.put)
+        for _ in range(3):
+            await client.publish("$JS.API.CONSUMER.MSG.NEXT.s.page", b'{"batch":9}', "_INBOX.page")
+        await js.publish("s.a")
+        assert (await asyncio.wait_for(received.get(), PATIENCE)).metadata.sequence.consumer == number
+
+        info = await client.jetstream(timeout=PATIENCE).consumer_info("s", "page")
+        assert (info.delivered.consumer_seq, info.config.metadata) == (number, None)
+        await asyncio.to_thread(node.stop)
+        assert [received.get_nowait().headers["Status"] for _ in range(received.qsize())] == ["409"]

@@ -1,6 +1,6 @@
 //! The way back to one client. Nothing is dropped here, except for copies of what is delivered to others.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -115,6 +115,8 @@ pub(crate) struct Port {
     known: Mutex<HashMap<ConsumerName, Option<Arc<ConsumerRef>>>>,
     /// The readers that the client has used, by stream id and name, each with the token of its removal.
     readers: Mutex<HashMap<(u64, String), CancellationToken>>,
+    /// The inboxes that have been told of the shutdown. Beyond [`MAX_KNOWN`], further ones may be told repeatedly.
+    dismissed: Mutex<HashSet<Topic>>,
     pub(crate) closed: CancellationToken,
 }
 
@@ -134,6 +136,7 @@ impl Port {
             flows,
             known,
             readers: Mutex::default(),
+            dismissed: Mutex::default(),
             closed,
         }
     }
@@ -164,6 +167,16 @@ impl Port {
 
     pub(crate) fn reply_status(&self, inbox: &Inbox, text: &str) {
         self.reply(inbox, status(text, &[]), Bytes::new());
+    }
+
+    /// Returns whether the inbox has yet to be told of the shutdown.
+    pub(crate) fn dismiss(&self, inbox: &Inbox) -> bool {
+        let mut dismissed = self.dismissed.lock();
+        let is_new = !dismissed.contains(&inbox.topic);
+        if is_new && dismissed.len() < MAX_KNOWN {
+            dismissed.insert(inbox.topic.clone());
+        }
+        is_new
     }
 
     pub(crate) fn send(&self, message: Outgoing) {

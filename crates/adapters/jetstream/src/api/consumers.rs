@@ -210,6 +210,10 @@ async fn update(
     if has_moved && (is_bound(call, &old) || matches!(found, Found::Reader(_))) {
         return Err(ApiError::invalid(10_013, "consumer name already in use"));
     }
+    let config = match &found {
+        Found::Stored(consumer) => config.continuing(ConsumerConfig::earlier_deliveries(consumer)),
+        Found::Reader(_) => config,
+    };
     let Found::Reader(reader) = found else {
         let definition =
             ConsumerDefinition { replaces: Some(old.reference(stream).topics), ..config.definition(Start::New) };
@@ -363,7 +367,8 @@ fn describe(
     config: &ConsumerConfig,
     consumer: &ConsumerDetails,
 ) -> Value {
-    let numbers = |mark: Mark| json!({ "consumer_seq": mark.delivery, "stream_seq": mark.seq });
+    let earlier = ConsumerConfig::earlier_deliveries(consumer);
+    let numbers = |mark: Mark| json!({ "consumer_seq": earlier + mark.delivery, "stream_seq": mark.seq });
     let mut info = json!({
         "stream_name": alias,
         "name": config.name,

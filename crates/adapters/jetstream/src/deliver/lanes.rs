@@ -11,7 +11,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 
 use super::consumers::Consumers;
-use super::pull::{MAX_WAITING, Pulled, SHUTDOWN, Stage, TOO_MANY, refuse, serve};
+use super::pull::{MAX_WAITING, Pulled, Stage, TOO_MANY, refuse, serve, turn_away};
 use crate::format::pull::PullRequest;
 use crate::format::subject::ConsumerName;
 use crate::port::{Inbox, Port};
@@ -55,13 +55,14 @@ impl Pulls {
         payload: &[u8],
         inbox: Inbox,
     ) {
-        if port.closed.is_cancelled() {
-            return port.reply_status(&inbox, SHUTDOWN);
-        }
         let request = match PullRequest::parse(payload) {
             Ok(request) => request,
             Err(status) => return refuse(port, &name, &inbox, &status),
         };
+        if port.closed.is_cancelled() {
+            return turn_away(port, &inbox, &request);
+        }
+
         let Some(subscriptions) = port.address(&inbox).map(|address| address.subscriptions) else { return };
         let Some(lanes) = self.lanes(&name) else { return refuse(port, &name, &inbox, TOO_MANY) };
 

@@ -1,8 +1,7 @@
 //! Moves a reader into the log when its node drains.
 //!
 //! A client that reconnects only subscribes or pulls again, and the node can't know where. A consumer in the log is found
-//! by every node, and by this one after its restart. It numbers its deliveries from 1, at which an ordered consumer or a
-//! watch starts a new reader from its own position. Other clients simply go on.
+//! by every node, and by this one after its restart. It goes on with the reader's next message and number.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +48,7 @@ async fn define(log: &Log, reader: &Reader, next: u64) -> Result<(), Rejection> 
     }
     StreamLimit::Consumers.admit(stream.consumers as usize + SPARE_CONSUMERS)?;
 
-    let config = reader.config().awaiting_client(RECONNECT_TIME);
+    let config = reader.config().awaiting_client(RECONNECT_TIME, reader.position().delivered.delivery);
     let definition = Box::new(config.definition(Start::Seq(next)));
     log.store.execute(Operation::DefineConsumer(config.reference(&stream), definition)).await
 }

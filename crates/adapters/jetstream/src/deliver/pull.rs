@@ -25,7 +25,7 @@ use crate::port::{Address, Inbox, Outgoing, Port};
 pub(super) const MAX_WAITING: usize = 4_096;
 
 /// Makes the client pull again, on its next node.
-pub(super) const SHUTDOWN: &str = "409 Server Shutdown";
+const SHUTDOWN: &str = "409 Server Shutdown";
 
 pub(super) const TOO_MANY: &str = "409 Exceeded MaxWaiting";
 
@@ -102,7 +102,25 @@ pub(super) async fn serve(
             }
         }
     }
-    next.iter().for_each(|Pulled { inbox, .. }| port.reply_status(inbox, SHUTDOWN));
+    say_goodbye(&port, &mut queue);
+    next.iter().for_each(|Pulled { inbox, request, .. }| turn_away(&port, inbox, request));
+}
+
+/// Each inbox gets one notice, however many pulls it has open: clients call the application's error handler for each.
+fn say_goodbye(port: &Port, queue: &mut Queue) {
+    queue.retain(|Asker { inbox, .. }| {
+        if port.dismiss(inbox) {
+            port.reply_status(inbox, SHUTDOWN);
+        }
+        false
+    });
+}
+
+/// Answers a pull that comes after the goodbye. A client that asks for no heartbeats would wait for its timeout.
+pub(super) fn turn_away(port: &Port, inbox: &Inbox, request: &PullRequest) {
+    if port.dismiss(inbox) || !request.has_heartbeats() {
+        port.reply_status(inbox, SHUTDOWN);
+    }
 }
 
 async fn receive(requests: &mut mpsc::Receiver<Pulled>) -> Option<Pulled> {
@@ -262,7 +280,7 @@ impl Puller<'_> {
                         stop.cancel();
                     }
                 }
-                () = port.closed.cancelled(), if is_waiting => self.say_goodbye(),
+                () = port.closed.cancelled(), if is_waiting => say_goodbye(port, self.queue),
                 () = sleep_until(due) => {
                     self.about.touch(&port.log, Instant::now());
                     self.queue.tick(Instant::now(), &mut tell(port, self.about.last));
@@ -278,8 +296,11 @@ impl Puller<'_> {
     fn admit(&mut self, Pulled { request, inbox, arrived, stage }: Pulled) -> Option<Instant> {
         let (About { name, stream_id, config, .. }, now) = (&self.about, Instant::now());
         let waiting = self.consumers.waiting(*stream_id, &name.consumer) - self.counted + self.queue.len();
-        let address = self.port.address(&inbox).filter(|_| !self.port.closed.is_cancelled())?;
-        if let Err(status) = request.check(config) {
+        let address = self.port.address(&inbox)?;
+        if self.port.closed.is_cancelled() {
+            turn_away(self.port, &inbox, &request);
+            return None;
+        } else if let Err(status) = request.check(config) {
             refuse(self.port, name, &inbox, &status);
             return None;
         } else if waiting as i64 >= config.max_waiting || self.queue.len() >= MAX_WAITING {
@@ -301,19 +322,11 @@ impl Puller<'_> {
 
     fn forget_unheard(&mut self) {
         if self.port.closed.is_cancelled() {
-            self.say_goodbye();
+            say_goodbye(self.port, self.queue);
         } else if self.unsubscribed.has_changed().unwrap_or(true) {
             self.unsubscribed.mark_unchanged();
             self.recheck_inboxes();
         }
-    }
-
-    /// In a drain, this makes the client pull again on its next node.
-    fn say_goodbye(&mut self) {
-        self.queue.retain(|Asker { inbox, .. }| {
-            self.port.reply_status(inbox, SHUTDOWN);
-            false
-        });
     }
 
     fn recheck_inboxes(&mut self) {

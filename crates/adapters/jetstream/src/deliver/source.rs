@@ -90,8 +90,10 @@ impl Source {
             None => match port.log.consumer(&name.stream, &name.consumer).await? {
                 (stream, Some(consumer)) => {
                     let config = ConsumerConfig::of(&consumer);
-                    let worker = Kind::Worker(Worker::new(config.reference(&stream)));
-                    (worker, stream.id, stream.rules.is_some(), config, consumer.delivered)
+                    let earlier = ConsumerConfig::earlier_deliveries(&consumer);
+                    let worker = Kind::Worker(Worker::new(config.reference(&stream), earlier));
+                    let last = Mark { delivery: earlier + consumer.delivered.delivery, ..consumer.delivered };
+                    (worker, stream.id, stream.rules.is_some(), config, last)
                 }
                 (stream, None) => consumers
                     .reader(stream.id, &name.consumer)
@@ -206,7 +208,11 @@ impl Source {
                     pending -= u64::from(message.deliveries == 1);
                     offer(
                         message,
-                        if counts.first_delivery == 0 { message.seq } else { counts.first_delivery + at },
+                        if counts.first_delivery == 0 {
+                            message.seq
+                        } else {
+                            worker.earlier + counts.first_delivery + at
+                        },
                         pending,
                     )
                 });

@@ -16,11 +16,13 @@ pub(crate) struct Worker {
     pub(crate) consumer: ConsumerRef,
     id: u64,
     pulls: u64,
+    /// The consumer's deliveries that the log has not counted.
+    pub(crate) earlier: u64,
 }
 
 impl Worker {
-    pub(crate) fn new(consumer: ConsumerRef) -> Self {
-        Self { consumer, id: rand::random(), pulls: 0 }
+    pub(crate) fn new(consumer: ConsumerRef, earlier: u64) -> Self {
+        Self { consumer, id: rand::random(), pulls: 0, earlier }
     }
 
     /// Leases messages. To stop waiting, cancel `stop` and go on polling: messages of a dropped pull would time out.

@@ -17,6 +17,10 @@ use super::names;
 use super::stream::{Retention, StreamConfig};
 use super::time::{self, SECOND};
 
+/// The key in the stored metadata for [`ConsumerConfig::continuing`]. Clients can set no key with this prefix, and
+/// earlier releases could not read a new field.
+const EARLIER_DELIVERIES: &str = "_nats.sinew.earlier_deliveries";
+
 const UNSUPPORTED: [&str; 7] =
     ["priority_groups", "priority_policy", "priority_timeout", "rate_limit_bps", "sample_freq", "direct", "sourcing"];
 
@@ -304,12 +308,31 @@ impl ConsumerConfig {
         limit(self.inactive_threshold).map(Duration::from_nanos)
     }
 
-    /// The settings with which it outlasts an absence of its client.
-    pub(crate) fn awaiting_client(self, absence: Duration) -> Self {
-        // The client of an ordered consumer replaces it, so it should not stay for the usual minutes.
-        let is_ordered = self.flow_control && self.max_deliver == 1;
-        let own = if is_ordered { 0 } else { self.inactive_threshold };
-        Self { inactive_threshold: own.max(time::nanos(absence)), ..self }
+    /// The settings with which it outlasts an absence of its client, after this many deliveries.
+    pub(crate) fn awaiting_client(self, absence: Duration, deliveries: u64) -> Self {
+        // The client of an ordered push silently replaces it when its numbers restart, and so gets a reader again.
+        if self.flow_control && self.max_deliver == 1 {
+            return Self { inactive_threshold: time::nanos(absence), ..self };
+        }
+        Self { inactive_threshold: self.inactive_threshold.max(time::nanos(absence)), ..self }.continuing(deliveries)
+    }
+
+    /// The settings to store for a consumer that has made deliveries before the log began to count them.
+    pub(crate) fn continuing(mut self, deliveries: u64) -> Self {
+        if deliveries > 0 {
+            self.metadata.insert(EARLIER_DELIVERIES.to_owned(), deliveries.to_string());
+        }
+        self
+    }
+
+    /// What [`ConsumerConfig::continuing`] has noted.
+    pub(crate) fn earlier_deliveries(consumer: &ConsumerDetails) -> u64 {
+        let noted = Self::noted(consumer).and_then(|noted| noted.metadata.get(EARLIER_DELIVERIES)?.parse().ok());
+        noted.unwrap_or(0_u64).min(u64::MAX / 4)
+    }
+
+    fn noted(consumer: &ConsumerDetails) -> Option<Self> {
+        serde_json::from_str(&consumer.rules.as_ref()?.notes).ok()
     }
 
     /// Sets the end of its pause, or removes it.
@@ -393,8 +416,7 @@ impl ConsumerConfig {
     /// The settings of a consumer, which Sinew's own tools may have made or changed.
     pub(crate) fn of(consumer: &ConsumerDetails) -> Self {
         let config = &consumer.config;
-        let noted: Option<Self> = consumer.rules.as_ref().and_then(|rules| serde_json::from_str(&rules.notes).ok());
-        let mut shown = noted.unwrap_or_else(|| {
+        let mut shown = Self::noted(consumer).unwrap_or_else(|| {
             let mut filter_subjects: Vec<_> = config.filter.iter().map(|topic| names::subject(topic)).collect();
             Self {
                 durable_name: config.name.clone(),
@@ -407,6 +429,7 @@ impl ConsumerConfig {
                 ..Self::default()
             }
         });
+        shown.metadata.remove(EARLIER_DELIVERIES);
         if shown.needs_acks() && config.ack_wait > Duration::from_millis(1) {
             shown.ack_wait = time::nanos(config.ack_wait);
         }
