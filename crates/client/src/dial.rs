@@ -36,6 +36,8 @@ pub(crate) struct Established {
     pub(crate) welcome: Welcome,
     /// How long the node took to answer the hello.
     pub(crate) round_trip: Duration,
+    /// What was read from the link before its session began.
+    pub(crate) unhandled: Vec<Control>,
 }
 
 /// Dials a server and exchanges the greeting, within the connect timeout or six round trips.
@@ -98,7 +100,7 @@ async fn greet(
     };
     check(&welcome, greeting.peer, hello).map_err(|problem| violation(&server, problem))?;
     let (reader, writer) = greeting.finish();
-    Ok(Established { server, reader, writer, welcome, round_trip })
+    Ok(Established { server, reader, writer, welcome, round_trip, unhandled: Vec::new() })
 }
 
 /// Sends one frame of the greeting and reads the answer.

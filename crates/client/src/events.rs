@@ -136,6 +136,8 @@ pub enum DisconnectReason {
     Protocol(String),
     /// The node did not answer for this long.
     Silent(Duration),
+    /// The node did not reach the store, and the client has moved to one that does.
+    NoStore,
 }
 
 impl fmt::Display for DisconnectReason {
@@ -144,6 +146,7 @@ impl fmt::Display for DisconnectReason {
             Self::Goodbye(refusal) => write!(f, "the node said goodbye: {refusal}"),
             Self::Broken(how) => write!(f, "the link broke: {how}"),
             Self::Protocol(how) => write!(f, "the node broke the protocol: {how}"),
+            Self::NoStore => f.write_str("the node does not reach the store, and another one does"),
             Self::Silent(time) => write!(f, "no answer from the node for {time:.1?}"),
         }
     }

@@ -168,6 +168,7 @@ mod outgoing;
 mod publisher;
 mod received;
 mod reconnect;
+mod relocate;
 mod report;
 mod request;
 mod results;

@@ -9,6 +9,7 @@ use crate::config::{Config, Reconnect};
 use crate::dial::{Connector, Established};
 use crate::error::messages::ConnectError;
 use crate::events::{ConnectionEvent, DisconnectReason};
+use crate::relocate::better_node;
 use crate::search::Servers;
 use crate::session::{Session, SessionEnd, start_session};
 use crate::standby::Standby;
@@ -80,7 +81,9 @@ impl ConnectionTask {
         loop {
             let since = Instant::now();
             let standby = backoff.allow_any().then(|| Standby::new(&self.servers, &self.connector));
-            let end = session.run(standby).await;
+            let others = if standby.is_some() { self.servers.alternatives() } else { Vec::new() };
+            let better = Box::pin(better_node(&self.shared, &self.connector, others, session.node));
+            let end = session.run(standby, better).await;
             let unconfirmed = self.shared.detach();
             let (reason, next) = match end {
                 SessionEnd::Closed => return ConnectionEvent::Closed,
@@ -140,7 +143,7 @@ impl ConnectionTask {
 const fn is_node_failure(reason: &DisconnectReason) -> bool {
     match reason {
         DisconnectReason::Goodbye(refusal) => matches!(refusal, Refusal::Draining),
-        DisconnectReason::Broken(_) | DisconnectReason::Silent(_) => true,
+        DisconnectReason::Broken(_) | DisconnectReason::Silent(_) | DisconnectReason::NoStore => true,
         DisconnectReason::Protocol(_) => false,
     }
 }

@@ -74,6 +74,12 @@ impl Servers {
         Search::new(connector, list, self.is_one_node)
     }
 
+    /// The addresses that may lead to another node. The present one is last, since it may be that of a balancer.
+    pub(crate) fn alternatives(&self) -> Vec<Address> {
+        let present = self.list.front().filter(|server| matches!(server, Address::Quic { .. } | Address::Tls { .. }));
+        self.list.iter().skip(1).chain(present).filter(|_| !self.is_one_node).cloned().collect()
+    }
+
     /// Dials all servers but the first. With `and_first`, dials that one last.
     pub(crate) fn search_others(&self, connector: &Arc<Connector>, and_first: bool) -> Search {
         if self.is_one_node {

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use hashbrown::HashMap;
 use sinew_connection::{CLOSE_TIMEOUT, End, Handler};
 use sinew_topic::TopicList;
@@ -55,7 +56,9 @@ pub(crate) struct Session {
     heard: Instant,
     /// The time of the last heartbeat check, and the bytes received until then.
     last_heartbeat: (Instant, u64),
-    node: PeerId,
+    pub(crate) node: PeerId,
+    /// See [`Established::unhandled`].
+    unhandled: Vec<Control>,
     round_trip: Duration,
     keep_alive: Duration,
     idle_timeout: Duration,
@@ -68,13 +71,13 @@ pub(crate) enum SessionEnd {
     Closed,
     /// The connection was lost.
     Lost(DisconnectReason),
-    /// The node is silent, and a replacement link is ready.
+    /// The node is silent or lacks the store, and a replacement link is ready.
     Moved(DisconnectReason, Box<Established>),
 }
 
 /// Attaches a link to the client and starts its writer.
 pub(crate) fn start_session(established: Established, shared: &Arc<Shared>) -> Session {
-    let Established { server, mut reader, writer, welcome, round_trip } = established;
+    let Established { server, mut reader, writer, welcome, round_trip, unhandled } = established;
     let config = &shared.config;
     // The dialer may be that of another client.
     reader.set_frame_limits(config.frame_limits);
@@ -117,6 +120,7 @@ pub(crate) fn start_session(established: Established, shared: &Arc<Shared>) -> S
         activity,
         node: welcome.node,
         round_trip,
+        unhandled,
         keep_alive,
         // A timeout below two keep-alive intervals could expire on a healthy link.
         idle_timeout: Duration::from_millis(welcome.idle_timeout_ms).max(keep_alive * 2),
@@ -129,8 +133,18 @@ fn saturate(bytes: u64) -> usize {
 
 impl Session {
     /// Reads until the link ends or is replaced. `standby` dials a replacement while the node is silent; it is `None`
-    /// if reconnecting is disabled.
-    pub(crate) async fn run(mut self, mut standby: Option<Standby<'_>>) -> SessionEnd {
+    /// if reconnecting is disabled. `better` finds one while the node lacks the store.
+    pub(crate) async fn run(
+        mut self,
+        mut standby: Option<Standby<'_>>,
+        mut better: BoxFuture<'_, Established>,
+    ) -> SessionEnd {
+        for control in std::mem::take(&mut self.unhandled) {
+            if let Err(end) = self.handler.control(control) {
+                return self.end(end).await;
+            }
+        }
+
         let mut idle_check = pin!(tokio::time::sleep(self.keep_alive));
         // When the next lease is to be renewed, if there is one.
         let mut renew = pin!(tokio::time::sleep(Duration::ZERO));
@@ -147,8 +161,12 @@ impl Session {
                     shared.leave();
                     closing = true;
                 }
-                // This branch comes before the reader's, which may always be ready and would otherwise starve it.
+                // These two come before the reader's branch, which may always be ready and would starve them.
                 _ = deadlines.tick(), if calls => calls = shared.tick(tokio::time::Instant::now()),
+                next = &mut better, if !closing => {
+                    self.say_goodbye(Some(Refusal::Replaced)).await;
+                    return SessionEnd::Moved(DisconnectReason::NoStore, Box::new(next));
+                }
                 readable = self.connection.readable() => {
                     if !self.connection.writer_ended() {
                         self.on_received(&mut standby);

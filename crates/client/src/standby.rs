@@ -96,7 +96,7 @@ impl<'a> Standby<'a> {
 }
 
 /// Closes a replacement link that is no longer needed.
-fn decline(established: Established) {
+pub(crate) fn decline(established: Established) {
     let Established { reader, writer, .. } = established;
     let mut goodbye = BytesMut::new();
     encode_control(&Control::Goodbye(Goodbye { reason: Refusal::Closed }), &mut goodbye);

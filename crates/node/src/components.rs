@@ -97,6 +97,7 @@ impl Components {
         let access = access.start(config, identity, &gateway, (health, readings)).await;
         let protocols = protocols.open(config, &gateway, &realm, &budget).await?;
         let log_guard = replicated_log::start(&log, &streams, &realm, health, readings);
+        replicated_log::check_leader(&streams, &pubsub, health);
         let leaves = uplinks::start(config, &gateway, &streams, &budget, &protocols)?;
         leaves.export(readings);
         for listener in listeners {

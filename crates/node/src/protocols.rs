@@ -54,6 +54,7 @@ impl ProtocolListeners {
             advertise,
             origins: settings.http_origins.clone(),
             expected_peers: 0,
+            store_timeout: settings.protocol_store_timeout,
             open_monitoring: settings.open_monitoring,
         };
         let offline = OfflineLimits {

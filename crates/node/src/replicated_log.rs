@@ -3,16 +3,16 @@
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sinew_connection::Channel;
 use sinew_core::Budget;
-use sinew_observe::{Health, Readings};
+use sinew_observe::{Health, Readings, Scope};
 use sinew_overlay::BootstrapStatus;
 use sinew_peers::{NodeInfo, PeerInfo};
 use sinew_pubsub::PubSub;
 use sinew_replica::serve::{Settle, Streams};
-use sinew_replica::{Log, LogConfig, Network, Peer, PeerPath, Tag};
+use sinew_replica::{Log, LogConfig, Network, Outage, Peer, PeerPath, Tag};
 use sinew_wire::{Features, PeerId};
 use tokio_util::sync::DropGuard;
 
@@ -77,6 +77,22 @@ pub(crate) fn start(log: &Log, streams: &Streams, realm: &Realm, health: &Health
         others.mesh.on_channel(NAME, log.acceptor());
     }
     guard
+}
+
+/// Adds the check of `/readyz?store`.
+pub(crate) fn check_leader(streams: &Streams, pubsub: &PubSub, health: &Health) {
+    let outage = streams.outage();
+    let pubsub = pubsub.clone();
+    let started = Instant::now();
+    health.probe("store leader", Scope::Store, move || {
+        let since = outage.borrow().map(|outage| outage.since);
+        match since.or_else(|| pubsub.intake().is_in_doubt().then_some(started)) {
+            Some(since) if since.elapsed() >= Outage::GRACE => {
+                Err("this node reaches no leader of the store".to_owned())
+            }
+            _ => Ok(()),
+        }
+    });
 }
 
 fn peer(node: PeerId, name: Option<String>, up: bool) -> Peer {

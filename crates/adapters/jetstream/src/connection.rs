@@ -380,10 +380,14 @@ impl Connection {
         })
     }
 
+    /// Whether a write or a request is open.
+    pub fn awaits_store(&self) -> bool {
+        self.active.as_ref().is_some_and(|active| !active.writes.is_empty() || !active.requests.is_empty())
+    }
+
     /// Whether all writes and requests are answered.
     pub fn is_idle(&self) -> bool {
-        self.port.is_idle()
-            && self.active.as_ref().is_none_or(|active| active.writes.is_empty() && active.requests.is_empty())
+        self.port.is_idle() && !self.awaits_store()
     }
 
     /// From now on it takes no messages from consumers. It still serves the requests of the client.

@@ -1,7 +1,7 @@
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use sinew_core::{Budget, Reservation};
 use sinew_jetstream::JetStream;
@@ -9,10 +9,12 @@ use sinew_mqtt::MqttConfig;
 use sinew_observe::{Counter, Metrics};
 use sinew_peers::{Gateway, GatewayConfig, HandshakeLimiter};
 use sinew_pubsub::PubSub;
+use sinew_replica::Outage;
+use sinew_replica::serve::Streams;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
 use sinew_wire::{Limit, Refusal};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -41,6 +43,9 @@ pub(crate) struct Context {
     pub(crate) discovery: Discovery,
     pub(crate) metrics: Metrics,
     pub(crate) refused_messages: Counter,
+    outage: Option<watch::Receiver<Option<Outage>>>,
+    pub(crate) store_timeout: Duration,
+    pub(crate) store_timeouts: Counter,
     pub(crate) settles: Semaphore,
     /// The connections that are past their first handshake timeout. It has a quarter of a listener's places, so that
     /// idle sockets leave the rest to others.
@@ -57,11 +62,14 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(gateway: &Gateway, mqtt: &MqttConfig, expected_peers: usize) -> Self {
+    pub(crate) fn new(gateway: &Gateway, mqtt: &MqttConfig, expected_peers: usize, store_timeout: Duration) -> Self {
         let services = gateway.services();
         let jetstream =
             |streams| JetStream::new(streams, services.pubsub.clone(), Arc::clone(&mqtt.budget), gateway.draining());
         Self {
+            outage: services.streams.as_ref().map(Streams::outage),
+            store_timeout,
+            store_timeouts: Counter::default(),
             jetstream: services.streams.map(jetstream).map(Arc::new),
             gateway: gateway.clone(),
             limits: gateway.config().clone(),
@@ -80,6 +88,12 @@ impl Context {
             draining: gateway.draining(),
             abort: gateway.abort(),
         }
+    }
+
+    /// Whether this node cannot store messages, while others might.
+    pub(crate) fn may_be_cut_off(&self) -> bool {
+        let outage = self.outage.as_ref().and_then(|outage| *outage.borrow());
+        outage.map_or_else(|| self.pubsub.intake().is_in_doubt(), |outage| outage.may_be_cut_off)
     }
 
     /// Counts that a limit was reached, and returns the refusal.

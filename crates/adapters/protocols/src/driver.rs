@@ -22,6 +22,7 @@ use tracing::warn;
 use crate::connection::Connection;
 use crate::context::LARGE_BUFFER;
 use crate::session::ClientSession;
+use crate::stranded::Stranded;
 
 /// Reading from a client pauses while this many bytes wait to be written to it. Otherwise replies would pile up for a
 /// client that sends but never reads.
@@ -45,7 +46,7 @@ thread_local! {
 /// Serves a client until its connection is over. The caller then closes the connection. Cancel safe.
 pub(crate) async fn drive(connection: &mut Connection, codec: &mut impl Codec, session: &mut ClientSession) -> End {
     connection.end_handshake();
-    let Err(end) = Driver { connection, codec, session, shrink_at: None }.run().await;
+    let Err(end) = Driver { connection, codec, session, shrink_at: None, stranded: Stranded::default() }.run().await;
     end
 }
 
@@ -54,6 +55,7 @@ struct Driver<'a, C> {
     codec: &'a mut C,
     session: &'a mut ClientSession,
     shrink_at: Option<Instant>,
+    stranded: Stranded,
 }
 
 enum Event {
@@ -75,8 +77,11 @@ impl<C: Codec> Driver<'_, C> {
             if self.session.is_drained() {
                 return Err(self.finish_drain().await);
             }
+            if self.stranded.due.is_none() && self.session.awaits_store() {
+                self.stranded.watch(full_second(now));
+            }
             // Deadlines mostly move later. Letting the timer fire early is cheaper than resetting it each time.
-            let deadlines = [self.codec.deadline(), self.session.deadline(), self.shrink_at];
+            let deadlines = [self.codec.deadline(), self.session.deadline(), self.shrink_at, self.stranded.due];
             let deadline = deadlines.into_iter().flatten().fold(now + MAX_SLEEP, Instant::min);
             if deadline < timer.deadline().into_std() || timer.is_elapsed() {
                 let early = full_second(deadline);
@@ -218,7 +223,25 @@ impl<C: Codec> Driver<'_, C> {
             self.session.shrink();
         }
         self.session.advance(now);
+        if self.stranded.due.is_some_and(|at| at <= now) {
+            self.check_store(now)?;
+        }
         self.codec.tick(&mut self.connection.output, now).map_err(ended_by_codec)
+    }
+
+    fn check_store(&mut self, now: Instant) -> Result<(), End> {
+        let context = self.session.context();
+        let waited = self.stranded.check(self.session.awaits_store(), context.may_be_cut_off(), now);
+        if context.store_timeout.is_zero() || waited < context.store_timeout {
+            return Ok(());
+        }
+
+        context.store_timeouts.inc();
+        let reason =
+            Refusal::Unavailable("this node has not reached the store within protocols.store_timeout".to_owned());
+        warn!(session = self.session.number(), %reason, "closed a connection, so that its client tries another node");
+        self.codec.close(&reason, &mut self.connection.output);
+        Err(End::Closed(reason))
     }
 
     async fn finish_drain(&mut self) -> End {

@@ -29,6 +29,7 @@ mod shared_payload;
 mod shares;
 mod shown;
 mod start;
+mod stranded;
 mod survey;
 
 pub use address::{HTTP_PORT, ListenAddress, ListenAddressError};

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use sinew_mqtt::MqttConfig;
 use sinew_observe::{Pulse, Readings, Route};
@@ -28,6 +29,8 @@ pub struct ServerConfig {
     pub expected_peers: usize,
     /// Whether the monitoring paths of NATS need no admin token.
     pub open_monitoring: bool,
+    /// How long a connection waits for the store while the node may be cut off. Zero is for ever.
+    pub store_timeout: Duration,
 }
 
 /// Serves the NATS, MQTT and HTTP clients of a node, until its [`Gateway`] drains. Clones share one server.
@@ -43,7 +46,7 @@ pub struct Server {
 impl Server {
     /// Creates a server without listeners. Needs a tokio runtime.
     pub fn new(gateway: &Gateway, config: ServerConfig, mqtt: MqttConfig) -> Self {
-        let context = Arc::new(Context::new(gateway, &mqtt, config.expected_peers));
+        let context = Arc::new(Context::new(gateway, &mqtt, config.expected_peers, config.store_timeout));
         let nats = NatsServer::new(&context, config.name, &config.advertise);
         let mqtt = MqttServer::new(&context, mqtt, config.expected_peers > 0);
         let (tasks, nats_server, mqtt_server) = (context.tasks.clone(), Arc::clone(&nats), Arc::clone(&mqtt));
@@ -84,6 +87,9 @@ impl Server {
         let refused = self.context.refused_messages.clone();
         let help = "Messages of NATS and MQTT clients that were refused for their topic, size or permissions";
         readings.counter("protocol_refused", help, move || refused.get());
+        let closed = self.context.store_timeouts.clone();
+        let help = "NATS and MQTT connections that were closed because the node did not reach the store";
+        readings.counter("protocol_store_timeouts", help, move || closed.get());
         self.context.jetstream.iter().for_each(|jetstream| jetstream.export(readings));
         self.mqtt.export(readings);
         self.http.export(readings);

@@ -21,6 +21,7 @@
 
 mod bucket;
 mod dead;
+mod doubt;
 pub(crate) mod error;
 mod handler;
 mod lease;

@@ -96,9 +96,8 @@ impl Shared {
             if !state.streams.features.contains(request.needs()) {
                 return Err(Rejection::lacks("the node", request.needs()).into());
             }
-            state.streams.last_read += 1;
-            state.streams.reads.insert(state.streams.last_read, read);
-            state.batch.frames(|out| stream::encode_frame(state.streams.last_read, request, entries, out));
+            let id = state.streams.add_read(request, read);
+            state.batch.frames(|out| stream::encode_frame(id, request, entries, out));
             Ok(())
         })
     }
@@ -140,6 +139,7 @@ impl Shared {
     /// Adds a write without waiting for room.
     pub(super) fn write(self: &Arc<Self>, state: &mut State, add: impl FnOnce(&mut Writes) -> Receipt) -> Receipt {
         let receipt = add(&mut state.streams.writes);
+        state.streams.watch();
         if state.phase == LinkPhase::Closed && state.connection.is_none() {
             state.streams.close();
         } else if !std::mem::replace(&mut state.streams.ticking, true) {

@@ -6,7 +6,7 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
 use sinew_wire::Features;
-use sinew_wire::stream::{Rejection, Response};
+use sinew_wire::stream::{Rejection, Request, Response};
 use tokio::sync::{Notify, oneshot};
 
 use super::pages::PageSender;
@@ -16,6 +16,8 @@ use super::writes::{WRITE_ID, Writes};
 #[derive(Debug, Default)]
 pub(super) struct WriteSignals {
     pub(super) ended: Notify,
+    /// See [`StreamTable::watch`].
+    pub(super) used: Notify,
     /// Orders the publishers that wait for room.
     pub(super) turn: tokio::sync::Mutex<()>,
 }
@@ -48,6 +50,14 @@ pub(crate) struct StreamTable {
     pub(super) lost_links: u64,
     /// The log has answered before.
     log_exists: bool,
+    /// A read that waits for no message. It may have been answered since.
+    pub(super) prompt_read: Option<u64>,
+    /// A request has found the store unavailable.
+    pub(super) has_failed: bool,
+    /// Counts the answers of the log to writes.
+    pub(super) executed: u64,
+    /// The task that looks for overdue requests sleeps.
+    pub(super) is_unwatched: bool,
 }
 
 impl StreamTable {
@@ -89,6 +99,27 @@ impl StreamTable {
         }
     }
 
+    /// Wakes the task that looks for overdue and failed requests.
+    pub(super) fn watch(&mut self) {
+        if std::mem::take(&mut self.is_unwatched) {
+            self.signals.used.notify_one();
+        }
+    }
+
+    /// Returns the id of the request.
+    pub(super) fn add_read(&mut self, request: &Request, read: OpenRead) -> u64 {
+        self.last_read += 1;
+        self.reads.insert(self.last_read, read);
+
+        let may_wait =
+            matches!(request, Request::Fetch(_) | Request::FetchPages(..) | Request::Pull(_) | Request::Store);
+        if !may_wait && self.prompt_read.is_none_or(|id| !self.reads.contains_key(&id)) {
+            self.prompt_read = Some(self.last_read);
+            self.watch();
+        }
+        self.last_read
+    }
+
     pub(super) fn update_due(&mut self) {
         self.due = self.supported == Some(true) && self.writes.sendable().is_some();
     }
@@ -102,6 +133,15 @@ impl StreamTable {
             Response::NotExecuted(_) => {}
             _ => self.log_exists = true,
         }
+        match response {
+            Response::Interrupted | Response::NotExecuted(Rejection::Unavailable(_)) => {
+                self.has_failed = true;
+                self.watch();
+            }
+            Response::NotExecuted(_) => {}
+            _ => self.executed += u64::from(id & WRITE_ID != 0),
+        }
+
         if id & WRITE_ID != 0 {
             self.writes.on_response(id & !WRITE_ID, response, Instant::now());
             self.update_due();

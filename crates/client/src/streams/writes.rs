@@ -106,6 +106,10 @@ impl Writes {
         self.open.is_empty()
     }
 
+    pub(super) fn oldest(&self) -> Option<u64> {
+        self.open.keys().next().copied()
+    }
+
     /// Whether the application has received a result for every write.
     pub(super) fn is_settled(&self) -> bool {
         self.open.values().next_back().is_none_or(|write| write.overdue)

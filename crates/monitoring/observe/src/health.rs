@@ -25,13 +25,15 @@ struct Inner {
     facts: Mutex<BTreeMap<&'static str, Value>>,
 }
 
-/// Which question a check answers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Which question a check answers. Each includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     /// Liveness: a failure calls for a restart. Counts for readiness too.
     Live,
     /// Readiness: whether clients should be sent to this node.
     Ready,
+    /// Whether clients that need the store should be sent to this node.
+    Store,
 }
 
 #[derive(Debug)]
@@ -157,10 +159,10 @@ impl Health {
         self.0.facts.lock().insert(name, value.into());
     }
 
-    /// Evaluates the checks. [`Scope::Ready`] covers all, [`Scope::Live`] only the liveness checks.
+    /// Evaluates the checks that `scope` includes.
     pub fn report(&self, scope: Scope) -> Report {
         let rows = self.0.rows.lock();
-        let asked = rows.iter().filter(|row| scope == Scope::Ready || row.scope == Scope::Live);
+        let asked = rows.iter().filter(|row| row.scope <= scope);
         let checks: Vec<CheckState> = asked.map(Row::evaluate).collect();
         drop(rows);
         let failing = |state: &CheckState| {

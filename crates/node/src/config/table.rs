@@ -111,6 +111,9 @@ declare! {
         /// Where NATS, MQTT and HTTP clients connect. The schemes are `nats`, `nats+tls`, `mqtt`, `mqtts`, `http` and
         /// `https`; the last two include WebSocket. You can also put these URLs in the top-level `listen`.
         protocol_listeners as "protocols.listen": Vec<ListenAddress> = Vec::new(), PROTOCOL_ADDRESSES;
+        /// An MQTT or NATS connection is closed when it has waited this long for the store, on a node that may be cut off
+        /// from the other replicas. With 0 it stays open.
+        protocol_store_timeout as "protocols.store_timeout": Duration = secs(30), TIME in ..=DAY;
         /// This node's URLs for NATS clients that fail over from other nodes, one per scheme. If empty, the node
         /// advertises its listeners, except those on a wildcard address such as `0.0.0.0`.
         protocol_advertise as "protocols.advertise": Vec<ListenAddress> = Vec::new(), PROTOCOL_ADDRESSES;

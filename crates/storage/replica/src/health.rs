@@ -12,7 +12,7 @@ use crate::status::{ReplicaStatus, Status};
 #[derive(Debug, Default)]
 pub(crate) struct StoreHealth {
     pub(crate) counts: Counts,
-    has_leader: bool,
+    pub(crate) has_leader: bool,
     problem: Option<String>,
     /// What is damaged in this node's replica, while that still runs.
     damage: Option<String>,

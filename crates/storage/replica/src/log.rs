@@ -22,6 +22,7 @@ use crate::health::StoreHealth;
 use crate::machine::{Application, Location, extent};
 use crate::manage::{accept, announce, create, leave, locate, operator, rollout, supervisor};
 use crate::network::{Network, Purpose};
+use crate::outage::Outage;
 use crate::proposals::{Lane, Proposal, Turn};
 use crate::shared::{Command, LogConfig, Phase, Shared, View};
 use crate::status::{Retirement, Status};
@@ -277,6 +278,10 @@ impl Log {
     /// This node's role, and its changes.
     pub fn view(&self) -> watch::Receiver<View> {
         self.shared.view.subscribe()
+    }
+
+    pub(crate) fn outage(&self) -> watch::Receiver<Option<Outage>> {
+        self.shared.outage.subscribe()
     }
 
     /// The log as the local replica sees it, if there is one.

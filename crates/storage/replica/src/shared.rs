@@ -25,6 +25,7 @@ use crate::error::{LogError, Result};
 use crate::host;
 use crate::network::{LogId, Network, Peer, PeerPath, Purpose, Tag};
 use crate::notice::{Claim, Notice, Standing};
+use crate::outage::Outage;
 use crate::proposals::Proposals;
 use crate::seen::Seen;
 use crate::status::{Recovery, RecoveryMode, Status};
@@ -204,6 +205,7 @@ pub(crate) struct Shared {
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) local: Mutex<Local>,
     pub(crate) view: watch::Sender<View>,
+    pub(crate) outage: watch::Sender<Option<Outage>>,
     pub(crate) overview: Mutex<Overview>,
     pub(crate) time: Mutex<Time>,
     pub(crate) proposals: Mutex<Proposals>,
@@ -256,6 +258,7 @@ impl Shared {
             commands,
             local: Mutex::default(),
             view: watch::Sender::default(),
+            outage: watch::Sender::default(),
             overview: Mutex::default(),
             time: Mutex::default(),
             proposals: Mutex::default(),

@@ -97,8 +97,14 @@ impl NatsServer {
                 self.events.connected(&client);
                 let (end, traffic) = self.run(&mut connection, info, &mut session).await;
                 self.events.disconnected(&client, traffic, &end);
+                let is_sent_away = matches!(end, End::Closed(Refusal::Unavailable(_)));
                 // NATS has no goodbye, so the end of the stream is the orderly way to leave.
                 session.ended(&if matches!(end, End::Eof) { End::Goodbye(Refusal::Closed) } else { end });
+                if is_sent_away {
+                    // The session lasts until its messages are stored, and the client must not wait for that.
+                    self.context.tasks.spawn(connection.close());
+                    return Box::pin(session.finish()).await;
+                }
                 Box::pin(session.finish()).await;
             }
             Err(reason) => connection.log_refused("nats", &reason),

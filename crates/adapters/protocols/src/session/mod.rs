@@ -319,6 +319,12 @@ impl ClientSession {
         }
     }
 
+    /// Whether the client waits for an answer that needs the store.
+    pub(crate) fn awaits_store(&self) -> bool {
+        (self.runs.awaits_reports() && self.runs.publisher.awaits_store())
+            || self.jetstream.as_ref().is_some_and(|jetstream| jetstream.awaits_store())
+    }
+
     pub(crate) fn is_draining(&self) -> bool {
         self.phase != Phase::Serving
     }

@@ -102,6 +102,12 @@ pub enum Request {
 }
 
 impl Request {
+    /// Asks whether the node reaches the store's leader. It is an empty page of a listing, so nodes of every release
+    /// answer it, and for every login. From 0.1.4 on they wait only a second for the leader.
+    pub fn probe() -> Self {
+        Self::List(List { after: char::MAX.to_string(), ..List::default() })
+    }
+
     /// What a node must support in order to read it, beyond streams.
     pub fn needs(&self) -> Features {
         match self {

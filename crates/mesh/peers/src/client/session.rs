@@ -87,6 +87,7 @@ pub(crate) async fn run(greeting: Box<Greeting>, welcome: Welcome, slot: ClientS
         End::Goodbye(Refusal::Idle(_)) => {
             (CloseReason::Client, "the client timed out waiting for this node".to_owned())
         }
+        End::Goodbye(Refusal::Replaced) => (CloseReason::Client, "the client has moved to another node".to_owned()),
         End::Goodbye(_) => (CloseReason::Client, Refusal::Closed.to_string()),
         End::Closed(reason) | End::Refused(reason) => (reason.into(), reason.to_string()),
         End::Eof | End::Broken(_) | End::Silent(_) => {
@@ -401,8 +402,10 @@ impl Session {
 
     /// Releases everything that the session holds, and sends the goodbye.
     async fn end(mut self, end: &End, close: CloseReason, connection: &mut Connection) {
-        if let (Some(streams), End::Goodbye(Refusal::Closed)) = (self.streams.take(), end) {
-            streams.close();
+        match (self.streams.take(), end) {
+            (Some(streams), End::Goodbye(Refusal::Closed)) => streams.close(),
+            (Some(streams), End::Goodbye(Refusal::Replaced)) => streams.moved(),
+            _ => {}
         }
         let may_resume = self.may_resume(end);
         let Self { context, client, outgoing, calls, publisher, mut subscriptions, requests, mut endpoint, .. } = self;

@@ -32,6 +32,11 @@ impl Publisher {
         self.account().emptied()
     }
 
+    /// Whether some of its messages wait for the store, and not just for room in a stream.
+    pub fn awaits_store(&self) -> bool {
+        self.account.as_ref().is_some_and(|account| !account.is_empty())
+    }
+
     /// Keeps the messages from `seq` on out of the store, because a patient client will send them again.
     pub(super) fn cut(&mut self, seq: u64) {
         self.account().cut_at.fetch_min(seq, Relaxed);

@@ -68,6 +68,10 @@ pub(crate) struct Account {
 }
 
 impl Account {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes.load(Relaxed) == 0
+    }
+
     /// Only one task may wait.
     pub(crate) async fn emptied(self: Arc<Self>) {
         while self.bytes.load(Relaxed) > 0 {

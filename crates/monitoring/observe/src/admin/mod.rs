@@ -179,7 +179,7 @@ fn routes(sources: Arc<Sources>) -> Router {
     }
     router
         .route("/livez", get(|State(sources): State<Arc<Sources>>| async move { sources.health(Scope::Live) }))
-        .route("/readyz", get(|State(sources): State<Arc<Sources>>| async move { sources.health(Scope::Ready) }))
+        .route("/readyz", get(readiness))
         .route("/healthz", get(nats_health))
         .route("/metrics", get(metrics))
         .route("/api/v1/node", view(&sources.views.node))
@@ -202,6 +202,13 @@ impl Sources {
         let status = if report.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         (status, Json(report)).into_response()
     }
+}
+
+async fn readiness(State(sources): State<Arc<Sources>>, RawQuery(query): RawQuery) -> Response {
+    let query = query.unwrap_or_default();
+    let mut parameters = form_urlencoded::parse(query.as_bytes());
+    let needs_store = parameters.any(|(name, value)| name == "store" && !matches!(&*value, "false" | "0"));
+    sources.health(if needs_store { Scope::Store } else { Scope::Ready })
 }
 
 /// The health check of nats-server. Its Helm chart marks the liveness probe with a parameter.

@@ -12,6 +12,7 @@ use crate::health::{StoreHealth, own_disk};
 use crate::host;
 use crate::machine::Application;
 use crate::notice::{Counts, Notice};
+use crate::outage::{Departures, Outage};
 use crate::seen;
 use crate::shared::Shared;
 
@@ -34,6 +35,7 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
     let mut counted_at = clock::now();
     let mut full_streams = 0;
     let mut was_reported = false;
+    let mut departures = Departures::default();
     loop {
         review_standing(&shared, &mut probation_end);
         shared.renew_claim();
@@ -48,6 +50,7 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
         }
 
         update_notice(&shared, state.as_ref().map(|state| state.counts));
+        update_outage(&shared, state.as_ref(), &mut departures);
         was_reported |= state.is_some();
         if was_reported {
             health.state_fact("store", state.map(|state| state.fact()));
@@ -83,6 +86,20 @@ fn review_standing(shared: &Shared, probation_end: &mut Option<Instant>) {
     if network.is_inviter() || probation_end.is_some_and(|end| end <= now) {
         shared.accept(id.log);
     }
+}
+
+fn update_outage(shared: &Shared, health: Option<&StoreHealth>, departures: &mut Departures) {
+    let listed: Vec<_> = shared.tags().replicas.into_iter().map(|(peer, _)| peer).collect();
+    let have_drained = departures.follow(&listed);
+    let is_only_copy = shared.has_replica() && shared.other_replicas().is_empty() && shared.view.borrow().voters <= 1;
+
+    shared.outage.send_if_modified(|known| {
+        let outage = health.filter(|health| !health.has_leader).map(|_| Outage {
+            since: known.map_or_else(clock::now, |outage| outage.since),
+            may_be_cut_off: !have_drained && !is_only_copy,
+        });
+        std::mem::replace(known, outage) != outage
+    });
 }
 
 fn update_notice(shared: &Shared, counts: Option<Counts>) {

@@ -34,6 +34,7 @@ mod ordered;
 mod orphans;
 mod outbox;
 mod plain;
+mod probe;
 mod pull;
 mod quotas;
 mod read;

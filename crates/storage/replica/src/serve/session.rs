@@ -23,6 +23,7 @@ use super::errand::{Answer, Errand, Reply, answer_queue};
 use super::large;
 use super::lookups;
 use super::outbox::Outbox;
+use super::probe::probe;
 use super::quotas;
 use super::republish::Republisher;
 use super::visible::filter_answer;
@@ -70,6 +71,8 @@ enum Event {
     PermissionsChanged,
     /// The client has closed, and will not reconnect.
     Closed,
+    /// The client goes on at another node.
+    Moved,
 }
 
 /// The stream requests of one connection. Dropping it gives the messages of the client's workers to other workers.
@@ -164,6 +167,11 @@ impl StreamSession {
         let _full = self.events.try_send(Event::PermissionsChanged);
     }
 
+    /// Ends the session of a client that goes on at another node. Its workers keep their messages.
+    pub fn moved(self) {
+        let _full = self.events.try_send(Event::Moved);
+    }
+
     /// Ends the session of a client that will not reconnect.
     pub fn close(self) {
         let _full = self.events.try_send(Event::Closed);
@@ -243,6 +251,7 @@ impl Task {
                 event = events.recv() => match event {
                     Some(Event::Request(open)) => self.pace(open),
                     Some(Event::PermissionsChanged) => self.recheck(),
+                    Some(Event::Moved) => self.workers.clear(),
                     Some(Event::Closed) => break true,
                     None => break false,
                 },
@@ -324,6 +333,7 @@ impl Task {
                 let log = log();
                 return reply.spawn(async move { Ok(Answer::new(Response::Done, log.manage(&entries).await?.into())) });
             }
+            Request::List(_) if request == Request::probe() => return reply.spawn(probe(Arc::clone(&self.context))),
             read => Errand::Read(read),
         };
         self.context.router.send(errand, entries, reply);

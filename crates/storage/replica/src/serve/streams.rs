@@ -12,7 +12,7 @@ use sinew_pubsub::{Attendance, Origin, PubSub};
 use sinew_store::Tables;
 use sinew_stream::{Calendar, ClientId, State};
 use sinew_wire::entry::EntryLimits;
-use sinew_wire::stream::{ConsumerInfo, Rejection, StreamInfo};
+use sinew_wire::stream::{ConsumerInfo, Rejection, Response, StreamInfo};
 use sinew_wire::{Features, PeerId};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -26,6 +26,7 @@ use super::context::{AskUplink, Context};
 use super::execute::{Executor, RELOAD_CATALOG, RELOAD_COPIES};
 use super::local::Local;
 use super::metrics::{STREAM_GAUGES, by_stream, consumer_lag, refuses, table_limits, table_sizes};
+use super::probe::probe;
 use super::route::Router;
 use super::session::StreamSession;
 use super::{orphans, plain, sources};
@@ -33,6 +34,7 @@ use crate::channel::Channel;
 use crate::error::LogError;
 use crate::log::Log;
 use crate::machine::{Application, Batch};
+use crate::outage::Outage;
 use crate::tables::Failure;
 
 const LEADER_POLL: Duration = Duration::from_millis(50);
@@ -84,6 +86,16 @@ impl Streams {
         while let Err(Rejection::Unavailable(_)) = Source::Router(&self.context.router).version(None).await {
             tokio::time::sleep(LEADER_POLL).await;
         }
+    }
+
+    /// Since when this node has known no leader, if the realm has a store.
+    pub fn outage(&self) -> watch::Receiver<Option<Outage>> {
+        self.local().log.outage()
+    }
+
+    /// Whether a leader confirms a read of this node within a second. Cancel safe.
+    pub async fn reaches_leader(&self) -> bool {
+        probe(Arc::clone(&self.context)).await.is_ok_and(|answer| matches!(answer.response, Response::Streams(..)))
     }
 
     /// Waits until the plain publishes of this node's clients are stored, or their stream is full. Cancel safe.

@@ -1,0 +1,21 @@
+//! Finds out whether this node can serve the store now. Clients and leaves choose their node by it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use sinew_wire::stream::{Rejection, Request};
+use tokio::time::timeout;
+
+use super::context::Context;
+use super::errand::{Answer, Errand};
+use crate::error::LogError;
+
+/// The node measures this time, because a client could not tell a missing leader from its own slow link.
+const PROBE_TIME: Duration = Duration::from_secs(1);
+
+/// Answers [`Request::probe`].
+pub(super) async fn probe(context: Arc<Context>) -> Result<Answer, Rejection> {
+    let answer = context.router.ask(Errand::Read(Request::probe()), Bytes::new());
+    timeout(PROBE_TIME, answer).await.map_err(|_| LogError::no_leader().into())
+}
