@@ -237,7 +237,11 @@ impl Node {
         self.tasks.end();
         self.live.leave().await;
         info!(name = self.handles.name, clients = self.client_count(), "draining");
-        self.handles.log.hand_over(left(Step::Calls).min(replicated_log::DRAIN_STEP)).await;
+        // Leaves move first, while this node still takes their calls.
+        tokio::join!(
+            self.handles.log.hand_over(left(Step::Calls).min(replicated_log::DRAIN_STEP)),
+            self.handles.leaves.hand_over(left(Step::Calls) * 2 / 3),
+        );
         self.handles.realm.finish_calls(left(Step::Calls)).await;
         let cut = self.handles.gateway.drain(left(Step::Clients)).await;
         self.handles.leaves.drain(left(Step::Clients)).await;

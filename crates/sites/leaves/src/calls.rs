@@ -17,6 +17,8 @@ use sinew_uplink::{Lane, MAX_WANTS, Pipe};
 use sinew_wire::call::{CallFrame, Reply, Request, Status};
 use sinew_wire::{HEADER_LEN, PeerId, Procedure, ProviderHealth, Serve};
 
+use crate::held_calls::HeldCalls;
+
 /// Bytes of calls that may wait for the link. Further calls are refused as overloaded.
 const QUEUE_BYTES: usize = 4 << 20;
 
@@ -35,7 +37,11 @@ pub(crate) struct CallBridge {
     last_lease: u32,
     pub(crate) renewal: Option<Instant>,
     /// The services that the other realm has been offered.
-    offered: HashSet<Arc<str>>,
+    pub(crate) offered: HashSet<Arc<str>>,
+    /// Those of `theirs` that are from before this session, and were not offered again.
+    inherited: HashSet<String>,
+    /// While a leaf leaves its node.
+    pub(crate) held: Option<HeldCalls>,
 }
 
 impl CallBridge {
@@ -44,7 +50,19 @@ impl CallBridge {
         let (owner, queue) = (Owner { session, peer: key, instance: session }, CallQueue::new(QUEUE_BYTES));
         let endpoint = services.calls.client(owner, permit.clone(), Arc::clone(&queue));
         let (theirs, last_lease, renewal, offered) = Default::default();
-        Self { services, owner, permit, queue, endpoint, theirs, last_lease, renewal, offered }
+        Self {
+            services,
+            owner,
+            permit,
+            queue,
+            endpoint,
+            theirs,
+            last_lease,
+            renewal,
+            offered,
+            inherited: HashSet::new(),
+            held: None,
+        }
     }
 
     /// Returns what to tell the other realm, now that a service has this many instances here.
@@ -57,6 +75,9 @@ impl CallBridge {
 
     /// Serves a service of the other realm, or no longer. An error is worth telling that realm.
     pub(crate) fn offer(&mut self, name: String, is_offered: bool, now: Instant) -> Result<(), String> {
+        if self.inherited.remove(&name) && is_offered && matches!(self.theirs.get(&name), Some(Some(_))) {
+            return Ok(());
+        }
         if let Some(Some(lease)) = self.theirs.remove(&name) {
             let _expired = self.services.calls.withdraw(self.owner.session, lease);
         }
@@ -96,8 +117,30 @@ impl CallBridge {
         }
     }
 
+    /// Keeps the other realm's services until [`CallBridge::end_inherited`], unless they are offered again.
+    pub(crate) fn inherit(&mut self) {
+        self.inherited = self.theirs.keys().cloned().collect();
+    }
+
+    pub(crate) fn end_inherited(&mut self, now: Instant) {
+        for name in std::mem::take(&mut self.inherited) {
+            let _only_offers_fail = self.offer(name, false, now);
+        }
+    }
+
+    /// Fails the open calls, and keeps the services.
+    pub(crate) fn abandon(&mut self, now: Instant) {
+        let mut next = Self::new(self.services.clone(), self.owner.peer, self.permit.clone());
+        next.offered = std::mem::take(&mut self.offered);
+        next.theirs = self.theirs.keys().map(|name| (name.clone(), None)).collect();
+        next.renew(now);
+        *self = next;
+    }
+
+    /// Whether this session has no open call.
     pub(crate) fn is_idle(&self) -> bool {
-        self.endpoint.open() + self.endpoint.incoming() + self.queue.bytes() == 0
+        let held = self.held.as_ref().map_or(0, HeldCalls::count);
+        self.endpoint.open() <= held && self.endpoint.incoming() + self.queue.bytes() == 0
     }
 
     /// Sends the frames that the node has for this client.
@@ -106,11 +149,14 @@ impl CallBridge {
         while pipe.has_room(Lane::Control) && self.queue.collect(&mut chunks, 1) > 0 {
             for frame in frames(&std::mem::take(&mut chunks).concat()) {
                 let mut changed = BytesMut::new();
-                match CallFrame::decode(&frame[HEADER_LEN..]).map_err(Violation::new)? {
+                let decoded = CallFrame::decode(&frame[HEADER_LEN..]).map_err(Violation::new)?;
+                match decoded {
                     CallFrame::Request(request) if request.caller == self.owner.peer => {
-                        Reply::failure(request.call, Status::NoProvider, "the call came from that realm")
-                            .encode(&mut changed);
-                        self.endpoint.frame(&changed[HEADER_LEN..], now).map_err(Violation::new)?;
+                        self.refuse(request.call, Status::NoProvider, "the call came from that realm", now)?;
+                        continue;
+                    }
+                    CallFrame::Request(request) if self.held.as_ref().is_some_and(HeldCalls::is_full) => {
+                        self.refuse(request.call, Status::Overloaded, "too many calls wait for the uplink", now)?;
                         continue;
                     }
                     CallFrame::Request(request) => {
@@ -121,10 +167,20 @@ impl CallBridge {
                     CallFrame::Reply(reply) => Reply { health: ProviderHealth::Degraded, ..reply }.encode(&mut changed),
                     _ => changed.extend_from_slice(frame),
                 }
-                pipe.send(Lane::Control, encode(&Message::Call, &changed[HEADER_LEN..]));
+
+                let message = encode(&Message::Call, &changed[HEADER_LEN..]);
+                if !self.held.as_mut().is_some_and(|held| held.take(&decoded, &message)) {
+                    pipe.send(Lane::Control, message);
+                }
             }
         }
         if self.queue.stuck() { Err(Violation::new("it does not read the answers to its calls")) } else { Ok(()) }
+    }
+
+    fn refuse(&mut self, call: u64, status: Status, text: &str, now: Instant) -> Result<(), Violation> {
+        let mut reply = BytesMut::new();
+        Reply::failure(call, status, text).encode(&mut reply);
+        self.endpoint.frame(&reply[HEADER_LEN..], now).map_err(Violation::new)
     }
 
     /// Takes a frame of the other realm, which may call only the services that it was offered.

@@ -21,14 +21,14 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    /// `None` if the leaf has another session.
-    pub(crate) async fn new(context: &Arc<Context>, key: PeerId, own: Claimant) -> Option<Self> {
+    /// `None` if the leaf has another session. One that `succeeds` may start beside the one that it replaces.
+    pub(crate) async fn new(context: &Arc<Context>, key: PeerId, own: Claimant, succeeds: bool) -> Option<Self> {
         let (pubsub, topic) = (&context.services.pubsub, Topic::parse(&format!("$leaf.{key}")).ok()?);
         let mut claim = Self { own, tap: pubsub.tap(topic.clone().into(), 16, Instant::now()) };
         let (until, mut announcer) = (Instant::now() + CLAIM_TIME, pubsub.announcer(context.node));
         context.settle().await;
         loop {
-            match own.bid(pubsub.subscribers(&topic).saturating_sub(1), &claim.take()) {
+            match own.bid(pubsub.subscribers(&topic).saturating_sub(1 + u64::from(succeeds)), &claim.take()) {
                 Bid::Start => return Some(claim),
                 Bid::Announce if Instant::now() <= until => {}
                 Bid::Announce | Bid::GiveUp => return None,

@@ -4,14 +4,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt;
+use futures::future::select_ok;
 use futures::stream::FuturesUnordered;
 use sinew_access::{Certificate, NodeVerifier, Realm, Timestamp, Version};
 use sinew_connection::{Channel, End, Greeting};
 use sinew_link::{Address, DialError, Dialer, Identity, Link, LinkConfig};
 use sinew_peers::UPLINK_CHANNEL;
 use sinew_uplink::Filters;
-use sinew_uplink::message::{FEATURES, Hello, Welcome, decode, encode};
-use sinew_wire::{Control, Features, PROTOCOL_VERSION, Refusal, Role, encode_control};
+use sinew_uplink::message::{FEATURES, HANDOVERS, Hello, Succession, Welcome, decode, encode};
+use sinew_wire::{Control, Features, PROTOCOL_VERSION, PeerId, Refusal, Role, encode_control};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +21,10 @@ const WELCOME_TIME: Duration = Duration::from_secs(15);
 
 /// The timeout of a patient dial.
 const PATIENT_DIAL: Duration = Duration::from_secs(12);
+
+/// A leaf that moves dials its next address after this delay, and greets at most this many nodes.
+const MOVE_STAGGER: Duration = Duration::from_millis(200);
+const MOVE_ATTEMPTS: usize = 4;
 
 /// Where a leaf finds its hub, and what crosses.
 #[derive(Debug, Clone)]
@@ -85,6 +90,8 @@ pub(crate) struct Welcomed {
     pub(crate) above: Vec<u64>,
     /// The hub's wall clock, unless it runs 0.1.2.
     pub(crate) clock: Option<u64>,
+    /// See [`Succession::is_seamless`].
+    pub(crate) is_seamless: bool,
 }
 
 #[derive(Debug)]
@@ -188,7 +195,60 @@ impl HubDialer {
         resume: Option<(u64, u64)>,
         closed: CancellationToken,
     ) -> Result<Welcomed, Failure> {
-        let (server, link) = self.reach(first).await?;
+        self.greet(self.reach(first).await?, resume, &[], closed).await
+    }
+
+    /// Opens a session on another node than the present one, which is `node` at `server`.
+    pub(crate) async fn successor(
+        &self,
+        server: usize,
+        node: PeerId,
+        succession: &Succession,
+        closed: CancellationToken,
+    ) -> Option<Welcomed> {
+        let body = encode(succession, &[]);
+        let mut tried = vec![node];
+        for _ in 0..MOVE_ATTEMPTS {
+            let reached = self.reach_other(server, &tried).await?;
+            tried.push(reached.1.peer());
+            match self.greet(reached, None, &body, closed.clone()).await {
+                Ok(welcomed) => {
+                    let is_seamless = succession.is_seamless() && welcomed.features & HANDOVERS != 0;
+                    return Some(Welcomed { is_seamless, ..welcomed });
+                }
+                Err(failure) => tracing::debug!(?failure, "a node of the hub does not take the uplink over"),
+            }
+        }
+        None
+    }
+
+    async fn reach_other(&self, present: usize, tried: &[PeerId]) -> Option<(usize, Link)> {
+        // The transport that works comes first, and the leaves of one node spread over the others.
+        let mut order: Vec<_> = (0..self.servers.len()).filter(|server| *server != present).collect();
+        order.sort_by_cached_key(|server| {
+            (rank(&self.servers[*server]) != rank(&self.servers[present]), rand::random::<u32>())
+        });
+        // It may be the address of a balancer.
+        order.extend([present; 3]);
+
+        let attempt = |(turn, server): (u32, usize)| {
+            Box::pin(async move {
+                tokio::time::sleep(MOVE_STAGGER * turn.min(4)).await;
+                let link = self.dialer.dial(&self.servers[server]).await.ok();
+                link.filter(|link| !tried.contains(&link.peer())).map(|link| (server, link)).ok_or(())
+            })
+        };
+        let attempts: Vec<_> = (0..).zip(order).map(attempt).collect();
+        select_ok(attempts).await.ok().map(|(reached, _)| reached)
+    }
+
+    async fn greet(
+        &self,
+        (server, link): (usize, Link),
+        resume: Option<(u64, u64)>,
+        body: &[u8],
+        closed: CancellationToken,
+    ) -> Result<Welcomed, Failure> {
         let mut greeting = Greeting::new(link, Duration::from_secs(5));
         let limit = greeting.timeout() + WELCOME_TIME;
         self.log_in(&mut greeting).await?;
@@ -197,14 +257,14 @@ impl HubDialer {
             [&self.filters.0, &self.filters.1].map(|all| all.iter().map(ToString::to_string).collect());
         channel
             .sender
-            .send(encode(&Hello { features: FEATURES, process: self.process, resume, send, receive }, &[]))
+            .send(encode(&Hello { features: FEATURES, process: self.process, resume, send, receive }, body))
             .await?;
         let welcome = timeout(limit, channel.receiver.recv(64 << 10)).await.map_err(|_| End::Silent(limit))??;
         let (welcome, body) = decode(&welcome).map_err(|violation| Failure::Refused(violation.to_string()))?;
         let clock = body.first_chunk().copied().map(u64::from_le_bytes);
         match welcome {
             Welcome::Open { features, session, received, above } => {
-                Ok(Welcomed { channel, server, features, session, received, above, clock })
+                Ok(Welcomed { channel, server, features, session, received, above, clock, is_seamless: false })
             }
             Welcome::Refused(problem) => Err(Failure::Refused(format!("the hub says: {problem}"))),
         }

@@ -4,17 +4,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use sinew_access::{Permissions, Permit, Verb};
 use sinew_connection::{Channel, Greeting};
 use sinew_observe::{CloseReason, wall_clock_ms};
 use sinew_peers::{ClientEntry, ClientEvent};
+use sinew_replica::Outage;
 use sinew_topic::overlaps;
-use sinew_uplink::message::{FEATURES, Hello, Welcome, decode, encode};
+use sinew_uplink::message::{Cause, FEATURES, Hello, Succession, Welcome, decode, encode};
 use sinew_uplink::{Claimant, Filters, State};
 use sinew_wire::PeerId;
-use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
 
 use crate::board::{Board, Terms};
 use crate::claim::Claim;
@@ -24,12 +27,21 @@ use crate::status::LinkStatus;
 
 const MAX_HELLO: usize = 512 << 10;
 
+/// After a leaf has left, its session waits for the messages that are on their way from other nodes, and then for the
+/// replies to its last requests.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+const REPLY_TIME: Duration = Duration::from_millis(200);
+
+/// The longest pause between two requests to look for a node with the store. Each costs the leaves a few handshakes.
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+
 /// A connection whose hello has been read.
 struct Visit {
     channel: Channel,
     remote: String,
     entry: ClientEntry,
     hello: Hello,
+    succession: Option<Succession>,
     terms: Terms,
 }
 
@@ -48,11 +60,45 @@ pub(crate) struct Hub {
     sessions: Mutex<HashMap<(PeerId, u64), Known>>,
     /// For the roster. If it is full, the roster keeps what it last saw of the leaf.
     ended: mpsc::Sender<LinkStatus>,
+    /// Asks the leaves to move. In a drain, only the sessions whose leaf can do so keep their receiver.
+    leave: watch::Sender<Option<Cause>>,
 }
 
 impl Hub {
     pub(crate) fn new(board: Arc<Board>, limit: usize, ended: mpsc::Sender<LinkStatus>) -> Self {
-        Self { board, limit, sessions: Mutex::default(), ended }
+        Self { board, limit, sessions: Mutex::default(), ended, leave: watch::Sender::default() }
+    }
+
+    /// Asks the leaves to go to other nodes, and waits until they have. Cancel safe.
+    pub(crate) async fn hand_over(&self) {
+        self.leave.send_replace(Some(Cause::Drain));
+        self.leave.closed().await;
+    }
+
+    fn is_draining(&self) -> bool {
+        *self.leave.borrow() == Some(Cause::Drain)
+    }
+
+    /// Asks the leaves to look for another node, for as long as this one may be cut off from the store.
+    pub(crate) async fn follow_store(self: Arc<Self>) {
+        let is_cut_off = |outage: &Option<Outage>| outage.is_some_and(|outage| outage.may_be_cut_off);
+        let mut outage = self.board.context.streams.outage();
+        while outage.wait_for(is_cut_off).await.is_ok() {
+            let mut pause = Outage::GRACE;
+            while timeout(pause, outage.wait_for(|outage| !is_cut_off(outage))).await.is_err() {
+                self.leave.send_if_modified(|cause| *cause.get_or_insert(Cause::NoStore) == Cause::NoStore);
+                pause = (pause * 2).min(LONGEST_PAUSE);
+            }
+        }
+    }
+
+    /// Why a leaf that leaves another node would be no better off here.
+    async fn objection(&self, cause: Cause) -> Option<&'static str> {
+        if self.is_draining() {
+            return Some("this node is shutting down");
+        }
+        let lacks_store = cause == Cause::NoStore && !self.board.context.streams.reaches_leader().await;
+        lacks_store.then_some("this node does not reach the store either")
     }
 
     pub(crate) fn leaves(&self) -> Vec<LinkStatus> {
@@ -70,11 +116,17 @@ impl Hub {
                 visit = ended;
             }
         }
+        let succession = visit.succession.take();
+        if let Some(succession) = &succession
+            && let Some(problem) = Box::pin(self.objection(succession.cause)).await
+        {
+            return Box::pin(self.refuse(visit.channel, &visit.entry, problem.to_owned())).await;
+        }
         Box::pin(self.board.open()).await;
         Box::pin(self.board.context.jetstream.ready()).await;
 
         let own = Claimant { session: rand::random(), process: visit.hello.process };
-        let Some(claim) = Box::pin(Claim::new(&self.board.context, key, own)).await else {
+        let Some(claim) = Box::pin(Claim::new(&self.board.context, key, own, succession.is_some())).await else {
             let problem =
                 "this leaf is connected already, from another of its nodes or from a clone with the same identity file";
             return Box::pin(self.refuse(visit.channel, &visit.entry, problem.to_owned())).await;
@@ -93,6 +145,15 @@ impl Hub {
         let terms = (visit.terms.clone(), permit.clone());
         let mut session = Box::new(Session::new(own.session, visit.hello.features, &self.board, terms, copies, status));
         unpermitted(&visit.terms, permit).into_iter().for_each(|problem| session.complain(problem));
+        session.set_process(own.process);
+        if !succession.as_ref().is_some_and(Succession::is_seamless) {
+            session.report_gap();
+        }
+        if let Some(interest) = succession.and_then(|succession| succession.interest) {
+            session.prepare(interest);
+            Box::pin(self.board.context.settle()).await;
+        }
+
         let entry = self.welcome(&mut session, *visit, 0);
         let entry = self.serve(&mut session, entry, (claim, permit), visitors).await;
         session.status.lock().enter(State::Offline);
@@ -112,11 +173,12 @@ impl Hub {
         let (key, remote, limit) = (greeting.peer, greeting.remote.clone(), greeting.timeout());
         let mut channel = Channel::accept(greeting, self.board.context.stopped.clone()).await.ok()?;
         let hello = timeout(limit * 2, channel.receiver.recv(MAX_HELLO)).await.ok()?.ok()?;
-        let (hello, _): (Hello, _) = decode(&hello).ok()?;
+        let (hello, body): (Hello, _) = decode(&hello).ok()?;
+        let succession = decode(&body).ok().map(|(succession, _)| succession);
         match Filters::parse(&hello.send)
             .and_then(|inbound| Ok(Terms { key, inbound, outbound: Filters::parse(&hello.receive)? }))
         {
-            Ok(terms) => Some(Box::new(Visit { channel, remote, entry, hello, terms })),
+            Ok(terms) => Some(Box::new(Visit { channel, remote, entry, hello, succession, terms })),
             Err(problem) => {
                 self.refuse(channel, &entry, problem).await;
                 None
@@ -153,6 +215,14 @@ impl Hub {
         Some(entry)
     }
 
+    fn last_messages(&self) -> BoxFuture<'_, ()> {
+        let arrived = async {
+            let _cut_off = timeout(SETTLE_TIME, self.board.context.settle()).await;
+            sleep(REPLY_TIME).await;
+        };
+        arrived.boxed()
+    }
+
     /// Returns when the session is over.
     async fn serve(
         &self,
@@ -162,13 +232,32 @@ impl Hub {
         mut visitors: mpsc::Receiver<Box<Visit>>,
     ) -> Option<ClientEntry> {
         let mut permissions = permit.permissions();
+        let mut leave = Some(self.leave.subscribe());
+        leave.iter_mut().filter(|_| self.is_draining()).for_each(watch::Receiver::mark_changed);
+        let mut last_messages: Option<BoxFuture<'_, ()>> = None;
+        let mut is_moving = false;
+        let mut has_left = false;
+
         let (reason, text) = loop {
             tokio::select! {
                 event = session.serve() => match event {
                     Event::Disconnected(end) => entry.take().into_iter().for_each(|mut entry| entry.set_close_reason(CloseReason::Lost, end.to_string())),
-                    Event::Absent | Event::Above(_) => {}
+                    Event::Left => {
+                        has_left = true;
+                        last_messages = Some(self.last_messages());
+                    }
+                    Event::Absent | Event::Above(_) | Event::Leave(_) | Event::Parted => {}
                     Event::Ended(problem) => break (CloseReason::Client, problem.unwrap_or_else(|| "the link was closed".to_owned())),
                 },
+                Some(cause) = next_cause(&mut leave) => {
+                    let is_asked = session.ask_to_leave(cause);
+                    is_moving = is_asked && cause == Cause::Drain;
+                    leave.take_if(|_| !is_asked && cause == Cause::Drain);
+                }
+                Some(()) = OptionFuture::from(last_messages.as_mut()) => {
+                    last_messages = None;
+                    session.finish();
+                }
                 Some(visit) = visitors.recv() => {
                     let has = visit.hello.resume.map_or(0, |(_, received)| received);
                     let is_same = visit.terms == *session.terms() && follow(session, permit, &mut permissions);
@@ -180,6 +269,8 @@ impl Hub {
                     false => session.probe(),
                 },
                 Some(event) = async { Some(entry.as_mut()?.changed().await) } => match event {
+                    ClientEvent::Drain if has_left => {}
+                    ClientEvent::Drain if is_moving => session.finish_early(),
                     ClientEvent::Drain => session.finish(),
                     ClientEvent::Permissions if follow(session, permit, &mut permissions) => {}
                     // The leaf dials again, and gets a session with its new permissions or the reason why not.
@@ -193,6 +284,13 @@ impl Hub {
         entry.iter_mut().for_each(|entry| entry.set_close_reason(reason, text.clone()));
         entry
     }
+}
+
+/// Cancel safe.
+async fn next_cause(leave: &mut Option<watch::Receiver<Option<Cause>>>) -> Option<Cause> {
+    let leave = leave.as_mut()?;
+    leave.changed().await.ok()?;
+    *leave.borrow_and_update()
 }
 
 /// Applies the changes since the `known` permissions. Returns false if they take something away: what waits for the link

@@ -91,6 +91,7 @@ impl Leaves {
         let limit = gateway.config().max_clients;
         let (ends, ended) = mpsc::channel(limit.clamp(1, 1 << 20));
         let hub = Arc::new(Hub::new(Arc::clone(&board), limit, ends));
+        context.spawn(Arc::clone(&hub).follow_store());
 
         let draining = CancellationToken::new();
         let dialling = TaskTracker::new();
@@ -131,6 +132,17 @@ impl Leaves {
     pub fn on_leaf(&self) -> OnLeaf {
         let (context, hub) = (Arc::clone(&self.context), Arc::clone(&self.hub));
         Arc::new(move |greeting, entry| context.spawn(Arc::clone(&hub).accept(greeting, entry)))
+    }
+
+    /// Sends this node's leaves to the hub's other nodes, and waits up to `limit` for that.
+    pub async fn hand_over(&self, limit: Duration) {
+        let has_others = self.context.services.mesh.as_ref().is_some_and(|mesh| mesh.peer_count() > 0);
+        if has_others && tokio::time::timeout(limit, self.hub.hand_over()).await.is_err() {
+            tracing::warn!(
+                ?limit,
+                "some leaves have not moved to another node yet; slow links need a longer drain_timeout"
+            );
+        }
     }
 
     /// Empties and closes the uplink, within `limit`. The gateway's drain does the same for the leaves.

@@ -24,6 +24,7 @@ mod context;
 mod copies;
 mod declared;
 mod dial;
+mod held_calls;
 mod hub;
 mod jetstream;
 mod leaves;

@@ -1,7 +1,6 @@
 //! Subscribes to what the other realm wants, and sends it.
 
 use std::collections::{BTreeMap, HashMap};
-use std::hash::RandomState;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -35,6 +34,8 @@ struct Wish {
     floor: Interval,
     every: Interval,
     since: Instant,
+    /// It is from before this session, and the other end has not repeated it.
+    is_inherited: bool,
     subscription: Arc<Subscription>,
 }
 
@@ -68,15 +69,20 @@ pub(crate) struct Outflow {
     /// The link has been down for too long, so messages are only counted.
     pub(crate) is_absent: bool,
     /// The other end is a hub that knows [`To::OnlyHub`].
-    marks_requests: bool,
+    pub(crate) marks_requests: bool,
     pub(crate) sent: u64,
     pub(crate) dropped: u64,
-    hasher: RandomState,
+    /// See [`Source::of`].
+    pub(crate) seed: u64,
+    /// While a leaf leaves its node: how many messages may still go there. The others wait for the next session.
+    pub(crate) allowance: Option<u64>,
+    /// Is mixed into the other end's tokens, so that a late result does not confirm a run of the next session.
+    pub(crate) token_mask: u64,
 }
 
 impl Outflow {
     pub(crate) fn new(context: Arc<Context>, far: FarSide, marks_requests: bool) -> Self {
-        let (wishes, numbers, last_number, has_intervals, backlog, waiting, missed, is_absent, sent, dropped, hasher) =
+        let (wishes, numbers, last_number, has_intervals, backlog, waiting, missed, is_absent, sent, dropped) =
             Default::default();
         let (direct, copied) = (PatternTrie::new(), PatternTrie::new());
         Self {
@@ -96,7 +102,9 @@ impl Outflow {
             marks_requests,
             sent,
             dropped,
-            hasher,
+            seed: rand::random(),
+            allowance: None,
+            token_mask: 0,
         }
     }
 
@@ -121,6 +129,7 @@ impl Outflow {
         self.has_intervals |= !every.is_zero();
         if let Some(wish) = self.numbers.get(&want).and_then(|number| self.wishes.get_mut(number)) {
             wish.every = every;
+            wish.is_inherited = false;
             pubsub.set_watcher(&wish.subscription, is_watched);
             return pubsub.set_every(&wish.subscription, every).map_err(|error| error.to_string());
         } else if self.wishes.len() + self.refused.len() >= MAX_WANTS {
@@ -136,7 +145,8 @@ impl Outflow {
             self.direct.insert(&want.0, self.last_number);
         }
         self.numbers.insert(want.clone(), self.last_number);
-        self.wishes.insert(self.last_number, Wish { want, floor, every, since: now, subscription });
+        self.wishes
+            .insert(self.last_number, Wish { want, floor, every, since: now, is_inherited: false, subscription });
         Ok(())
     }
 
@@ -164,6 +174,24 @@ impl Outflow {
         let groups: Vec<_> = groups.map(|wish| (wish.want.clone(), wish.subscription.is_watcher())).collect();
         groups.iter().for_each(|(want, _)| self.end(want));
         groups
+    }
+
+    /// Keeps the present wants until [`Outflow::end_inherited`], unless they are repeated.
+    pub(crate) fn inherit(&mut self) {
+        self.refused.clear();
+        self.wishes.values_mut().for_each(|wish| wish.is_inherited = true);
+    }
+
+    pub(crate) fn end_inherited(&mut self) {
+        let wishes = self.wishes.values().filter(|wish| wish.is_inherited);
+        let wants: Vec<_> = wishes.map(|wish| wish.want.clone()).collect();
+        wants.iter().for_each(|want| self.end(want));
+    }
+
+    /// Tells the other realm of a gap of unknown size.
+    pub(crate) fn miss_some(&mut self) {
+        let direct = self.wishes.iter().filter(|(_, wish)| wish.want.1.is_none());
+        self.missed.extend(direct.map(|(number, _)| (*number, u64::MAX)));
     }
 
     /// Takes no new messages. The queued ones are still sent.
@@ -194,8 +222,9 @@ impl Outflow {
         self.backlog.bytes()
     }
 
+    /// Whether it has nothing more for this session.
     pub(crate) fn is_empty(&self) -> bool {
-        self.backlog.is_empty() && self.missed.is_empty() && self.far.queue().is_empty()
+        self.allowance == Some(0) || (self.backlog.is_empty() && self.missed.is_empty() && self.far.queue().is_empty())
     }
 
     /// Moves messages from the queue through the backlog into the pipe. Returns whether the queue may have more.
@@ -213,7 +242,10 @@ impl Outflow {
                 Some(Queued::Published(result)) => {
                     let refused = if result.refusal.is_some() { u64::from(result.messages) } else { 0 };
                     let counts = [result.matched.max(refused), result.delivered, result.dropped.max(refused)];
-                    pipe.send(Lane::Control, encode(&Message::Outcome(result.first_seq, counts), &[]));
+                    pipe.send(
+                        Lane::Control,
+                        encode(&Message::Outcome(result.first_seq ^ self.token_mask, counts), &[]),
+                    );
                 }
                 Some(Queued::Barrier(_)) => {}
                 None => return false,
@@ -264,7 +296,7 @@ impl Outflow {
 
     /// Returns whether a run has left the backlog.
     fn send_next(&mut self, pipe: &mut Pipe, is_up: bool, now: Instant) -> bool {
-        let can_send = is_up && pipe.has_room(Lane::Topics);
+        let can_send = is_up && pipe.has_room(Lane::Topics) && self.allowance != Some(0);
         if !(can_send || self.is_absent) {
             return false;
         }
@@ -275,6 +307,7 @@ impl Outflow {
         }
         let Some(waiting) = self.backlog.pop(now) else { return false };
         self.left(&waiting);
+        self.allowance = self.allowance.map(|left| left.saturating_sub(waiting.slice.messages() as u64));
         match self.head_of(&waiting, now) {
             Ok(head) => {
                 pipe.send(Lane::Topics, encode(&Message::Run(head), waiting.slice.block()));
@@ -300,7 +333,7 @@ impl Outflow {
         } else if slice.bytes() > MAX_MESSAGE - 1_024 {
             return Err(DropReason::PayloadTooLarge);
         }
-        let Some(source) = Source::of((origin.peer, origin.instance), &self.hasher) else {
+        let Some(source) = Source::of((origin.peer, origin.instance), self.seed) else {
             self.context.counters.circling.inc_by(slice.messages() as u64);
             return Err(DropReason::Expired);
         };

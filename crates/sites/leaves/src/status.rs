@@ -145,17 +145,36 @@ pub(crate) struct Counters {
     pub(crate) sessions: Counter,
     pub(crate) resumed: Counter,
     pub(crate) refused: Counter,
+    pub(crate) moved: Counter,
+    pub(crate) untracked: Counter,
 }
 
 impl Counters {
     pub(crate) fn export(&self, readings: &Readings) {
         let all = self.clone();
         readings.counters("uplink_events", "What has happened on the links to the hub and to leaves", move || {
-            let Self { sent, received, dropped, circling, sent_bytes, received_bytes, sessions, resumed, refused } =
-                &all;
-            let messages = [("sent", sent), ("received", received), ("dropped", dropped), ("circling", circling)];
+            let Self {
+                sent,
+                received,
+                dropped,
+                circling,
+                sent_bytes,
+                received_bytes,
+                sessions,
+                resumed,
+                refused,
+                moved,
+                untracked,
+            } = &all;
+            let messages = [
+                ("sent", sent),
+                ("received", received),
+                ("dropped", dropped),
+                ("circling", circling),
+                ("untracked", untracked),
+            ];
             let bytes = [("sent_bytes", sent_bytes), ("received_bytes", received_bytes)];
-            let links = [("sessions", sessions), ("resumed", resumed), ("refused", refused)];
+            let links = [("sessions", sessions), ("resumed", resumed), ("refused", refused), ("moved", moved)];
             messages.into_iter().chain(bytes).chain(links).map(|(name, count)| (name, count.get())).collect()
         });
     }

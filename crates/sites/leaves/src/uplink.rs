@@ -9,7 +9,9 @@ use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_connection::sleep_until;
 use sinew_core::request::node_tag;
+use sinew_uplink::message::Cause;
 use sinew_uplink::{Duty, MAX_DEPTH, Redial, Setback, Standing, State, WAIT_TIME};
+use sinew_wire::PeerId;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -32,6 +34,12 @@ pub(crate) struct Uplink {
     session: Option<Box<Session>>,
     /// The hub's node to dial first.
     server: usize,
+    /// The one that has the session.
+    node: Option<PeerId>,
+    /// The search for another one, after that node has asked for it.
+    search: Option<BoxFuture<'static, (Cause, Option<Welcomed>)>>,
+    /// What that has found, until the session with the old node is over.
+    successor: Option<Welcomed>,
     above: Vec<u64>,
     /// When this node took the uplink, or last had a connection.
     since: Instant,
@@ -53,6 +61,9 @@ impl Uplink {
             status,
             session: None,
             server,
+            node: None,
+            search: None,
+            successor: None,
             above: Vec::new(),
             since,
             redial: Redial::default(),
@@ -126,6 +137,7 @@ impl Uplink {
             }
             let offline_at = matches!(state, State::Connecting | State::Reconnecting).then(|| self.since + WAIT_TIME);
             let session = &mut self.session;
+            let search = &mut self.search;
             tokio::select! {
                 Some(event) = async { Some(session.as_mut()?.serve().await) } => {
                     if matches!(event, Event::Ended(_)) {
@@ -137,6 +149,7 @@ impl Uplink {
                     dialling = None;
                     pause = dialled.and_then(|welcomed| self.attach(welcomed)).map_or_else(|failure| self.failed(failure), |()| Duration::ZERO);
                 }
+                Some((cause, found)) = async { Some(search.as_mut()?.await) } => self.searched(cause, found),
                 () = sleep_until(offline_at) => self.enter(State::Offline),
                 () = members.changed() => {}
             }
@@ -158,6 +171,31 @@ impl Uplink {
             hub.connect(server, resume, stopped).await
         }
         .boxed()
+    }
+
+    fn start_search(&mut self, cause: Cause) {
+        let Some((session, node)) = self.session.as_mut().zip(self.node) else { return };
+        if self.search.is_some() && cause == Cause::NoStore {
+            return;
+        }
+
+        let succession = session.succession(cause);
+        let hub = Arc::clone(&self.hub);
+        let server = self.server;
+        let stopped = self.board.context.stopped.clone();
+        self.search = Some(async move { (cause, hub.successor(server, node, &succession, stopped).await) }.boxed());
+    }
+
+    fn searched(&mut self, cause: Cause, found: Option<Welcomed>) {
+        self.search = None;
+        let Some(session) = &mut self.session else { return };
+        if found.is_none() && cause == Cause::NoStore {
+            return session.stay();
+        }
+
+        info!(?cause, has_successor = found.is_some(), "the uplink leaves its node at the hub");
+        session.leave(cause, found.is_some());
+        self.successor = found;
     }
 
     /// Returns the pause before the next dial.
@@ -190,7 +228,7 @@ impl Uplink {
 
     fn attach(
         &mut self,
-        Welcomed { channel, server, features, session: id, received, above, clock }: Welcomed,
+        Welcomed { channel, server, features, session: id, received, above, clock, is_seamless }: Welcomed,
     ) -> Result<(), Failure> {
         self.check_above(above)?;
         if let Some(date) = clock {
@@ -198,21 +236,24 @@ impl Uplink {
         }
 
         let is_resumed = self.session.as_ref().is_some_and(|session| session.id == id);
-        let mut session = self.session.take().filter(|_| is_resumed).unwrap_or_else(|| {
-            let (outbound, inbound) = self.hub.filters.clone();
-            let (terms, copies) = (
-                Terms { key: self.hub.dialer.peer_id(), inbound, outbound },
-                Copies::of_leaf(self.copies.plans.subscribe()),
-            );
-            Box::new(Session::new(
-                id,
-                features,
-                &self.board,
-                (terms, Permit::unrestricted()),
-                copies,
-                Arc::clone(&self.status),
-            ))
-        });
+        let copies = Copies::of_leaf(self.copies.plans.subscribe());
+        let mut session = match self.session.take() {
+            Some(session) if is_resumed => session,
+            Some(mut session) if session.has_parted() => {
+                session.restart(id, features, copies, is_seamless);
+                session
+            }
+            former => {
+                // The new session would take its subscriptions for those of this realm.
+                drop(former);
+                let (outbound, inbound) = self.hub.filters.clone();
+                let terms = (Terms { key: self.hub.dialer.peer_id(), inbound, outbound }, Permit::unrestricted());
+                let session = Session::new(id, features, &self.board, terms, copies, Arc::clone(&self.status));
+                session.report_gap();
+                Box::new(session)
+            }
+        };
+        self.node = Some(channel.peer);
         session.attach(channel, received).map_err(|violation| Failure::Refused(violation.to_string()))?;
         self.board.context.counters.resumed.inc_by(is_resumed.into());
         info!(hub = %self.hub.servers[server], is_resumed, "the uplink is up");
@@ -228,6 +269,19 @@ impl Uplink {
     async fn handle(&mut self, event: Event) -> Duration {
         let failure = match event {
             Event::Disconnected(end) => Failure::Unreachable(format!("the connection has ended: {end}")),
+            Event::Leave(cause) => {
+                self.start_search(cause);
+                return Duration::ZERO;
+            }
+            Event::Left => return Duration::ZERO,
+            Event::Parted => match self.successor.take().map(|successor| self.attach(successor)) {
+                Some(Ok(())) => {
+                    self.board.context.counters.moved.inc();
+                    return Duration::ZERO;
+                }
+                Some(Err(failure)) => failure,
+                None => Failure::Unreachable("the hub's node has closed the link".to_owned()),
+            },
             Event::Absent => {
                 self.enter(State::Offline);
                 return Duration::ZERO;
@@ -252,6 +306,9 @@ impl Uplink {
                 )
             }
         };
+        self.search = None;
+        self.successor = None;
+        self.session.iter_mut().for_each(|session| session.stay());
         (self.since, self.above) = (Instant::now(), Vec::new());
         self.enter(if self.session.is_some() { State::Reconnecting } else { State::Connecting });
         self.failed(failure)

@@ -14,8 +14,11 @@ pub const HISTORIES: u64 = 1;
 /// The feature of an end that knows [`Message::Watches`].
 pub const WATCHERS: u64 = 1 << 4;
 
+/// The feature of an end that knows [`Message::Leave`], [`Message::Left`] and [`Succession`].
+pub const HANDOVERS: u64 = 1 << 1;
+
 /// The features of this release.
-pub const FEATURES: u64 = HISTORIES | WATCHERS;
+pub const FEATURES: u64 = HISTORIES | WATCHERS | HANDOVERS;
 
 /// The other end has broken the protocol.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -55,6 +58,31 @@ pub struct Hello {
     pub send: Vec<String>,
     /// Its filters for what comes down.
     pub receive: Vec<String>,
+}
+
+/// Why a leaf should go to another of the hub's nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    /// Its node is about to stop.
+    Drain,
+    /// Its node does not reach the store. Only one that does may take over.
+    NoStore,
+}
+
+/// The body of a [`Hello`] that asks for a session beside the one that the leaf is about to end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Succession {
+    /// What the present node has said.
+    pub cause: Cause,
+    /// The leaf's wants and offers, unless they are too many. The whole hub knows them before the welcome.
+    pub interest: Option<Vec<Message>>,
+}
+
+impl Succession {
+    /// Whether each message reaches at least one of the two sessions.
+    pub fn is_seamless(&self) -> bool {
+        self.cause == Cause::Drain && self.interest.is_some()
+    }
 }
 
 /// The hub's answer to [`Hello`].
@@ -156,6 +184,10 @@ pub enum Message {
     Lost(Option<String>),
     /// Like [`Message::Wants`], for subscribers that answer no request. It needs [`WATCHERS`].
     Watches(Vec<(WantName, Option<u32>)>),
+    /// From the hub: the leaf should look for another node. It needs [`HANDOVERS`].
+    Leave(Cause),
+    /// Answers [`Message::Leave`]: the leaf keeps new messages and calls for its next session, so this one may finish.
+    Left,
 }
 
 /// What a leaf asks of its hub, in order to copy a stream.

@@ -7,8 +7,6 @@
 //! mark 28 bits | realms 4 bits | hash of the publisher 32 bits
 //! ```
 
-use std::hash::BuildHasher;
-
 use serde::{Deserialize, Serialize};
 use sinew_wire::PeerId;
 
@@ -24,6 +22,14 @@ pub struct Source {
     hops: u8,
 }
 
+/// Spreads each bit over the whole word.
+const fn mix(word: u64) -> u64 {
+    const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
+    let word = (word ^ (word >> 32)).wrapping_mul(ODD);
+    let word = (word ^ (word >> 29)).wrapping_mul(ODD);
+    word ^ (word >> 32)
+}
+
 const fn hops_of(instance: u64) -> u8 {
     if instance >> 36 == MARK { (instance >> 32) as u8 & MAX_HOPS } else { 0 }
 }
@@ -35,9 +41,13 @@ pub fn came_by(key: PeerId, (peer, instance): (PeerId, u64)) -> bool {
 
 impl Source {
     /// `None` if the publisher's messages have crossed too many realms, which means that they circle.
-    pub fn of(publisher: (PeerId, u64), hasher: &impl BuildHasher) -> Option<Self> {
+    ///
+    /// With the same `seed`, every node and release gives the same result, so a leaf that moves recognises publishers.
+    pub fn of(publisher: (PeerId, u64), seed: u64) -> Option<Self> {
         let hops = hops_of(publisher.1) + 1;
-        (hops <= MAX_HOPS).then(|| Self { hash: hasher.hash_one(publisher) as u32, hops })
+        let words = publisher.0.public_key().as_chunks().0.iter().copied().map(u64::from_le_bytes);
+        let hash = words.chain([publisher.1]).fold(seed, |hash, word| mix(hash ^ word));
+        (hops <= MAX_HOPS).then_some(Self { hash: hash as u32, hops })
     }
 
     /// The instance to publish under.

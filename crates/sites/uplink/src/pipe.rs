@@ -131,6 +131,13 @@ impl Pipe {
         self.unacknowledged.is_empty() && self.lanes.iter().all(|queue| queue.messages.is_empty())
     }
 
+    /// Whether the other end has acknowledged everything in one lane.
+    pub fn has_delivered(&self, lane: Lane) -> bool {
+        let is_in_lane =
+            |part: &Unacknowledged| matches!(decode(&part.frame), Ok((Frame::Part(its, _), _)) if its == lane);
+        self.queued(lane) == 0 && !self.unacknowledged.iter().any(is_in_lane)
+    }
+
     /// Whether the other end owes an answer.
     pub const fn is_waiting(&self) -> bool {
         self.written.0 > 0 || self.pinged.is_some()

@@ -120,6 +120,11 @@ impl Wanted {
         self.is_changed
     }
 
+    /// All that the other end has been told, in the form of [`Wanted::take`].
+    pub fn told(&self) -> Vec<(Want, Option<Interval>)> {
+        self.told.iter().map(|(want, (manner, _))| (want.clone(), Some(manner.every))).collect()
+    }
+
     /// When a lingering want ends.
     pub const fn due(&self) -> Option<Instant> {
         self.due

@@ -1,20 +1,22 @@
 //! One end of one link, through all its connections.
 
+mod handover;
+mod news;
 mod receive;
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_connection::{Channel, End, sleep_until};
 use sinew_core::Interval;
 use sinew_replica::serve::StoreClient;
-use sinew_uplink::message::{HISTORIES, Message, Violation, WATCHERS, encode};
+use sinew_uplink::message::{Cause, HISTORIES, Message, Violation, encode};
 use sinew_uplink::{Lane, Pipe, SESSION_TIME, State, WAIT_TIME, Want};
 
+use self::handover::Handover;
 use crate::board::{Board, Mailbox, Terms};
 use crate::calls::CallBridge;
 use crate::connection::Connection;
@@ -27,9 +29,6 @@ use crate::status::LinkStatus;
 /// The session ends if the other end leaves this many bytes of control messages unread.
 const MAX_CONTROL_BYTES: usize = 32 << 20;
 
-/// The most wants in one message.
-const WANTS_PER_MESSAGE: usize = 1_024;
-
 /// Why [`Session::serve`] has returned.
 #[derive(Debug)]
 pub(crate) enum Event {
@@ -39,6 +38,12 @@ pub(crate) enum Event {
     Absent,
     /// The hub has told the keys above this realm.
     Above(Vec<u64>),
+    /// The hub's node asks the leaf to look for another one.
+    Leave(Cause),
+    /// The leaf has done so, and the hub's node may finish.
+    Left,
+    /// The leaf's node at the hub is gone. What waits for the hub is kept for [`Session::restart`].
+    Parted,
     /// The session is over, for this reason or in order.
     Ended(Option<String>),
 }
@@ -85,6 +90,7 @@ pub(crate) struct Session {
     settle_asked: Option<u64>,
     settling: Option<BoxFuture<'static, u64>>,
     finish: Finish,
+    handover: Handover,
     /// The live messages that the other end has sent, and that it has dropped.
     received: (u64, u64),
 }
@@ -104,9 +110,6 @@ impl Session {
         let far = services.pubsub.far_side(permit.clone(), key);
         let permitted = terms.permitted(&permit);
         let mailbox = board.join(far.number(), terms, &permitted);
-        // Nobody knows what the other realm has published before this session.
-        let patterns = mailbox.news.lock().wanted.patterns();
-        patterns.iter().for_each(|pattern| far.report_missed(pattern, None, None));
         let retained = RetainedSync::new(services.pubsub.clone(), permit.clone(), &mailbox.terms, &mut pipe, now);
         // Its comparison finds again what is still lost.
         status.lock().lost_here = None;
@@ -135,6 +138,7 @@ impl Session {
             settle_asked: None,
             settling: None,
             finish: Finish::default(),
+            handover: Handover::default(),
             received: (0, 0),
         }
     }
@@ -149,7 +153,7 @@ impl Session {
 
     /// The count for the greeting of the next connection. `None` if the session is ending.
     pub(crate) fn resumable(&self) -> Option<u64> {
-        (!self.finish.is_wanted).then(|| self.pipe.received())
+        (!self.finish.is_wanted && !self.has_parted()).then(|| self.pipe.received())
     }
 
     /// Continues on a new connection, to an end that has `received` this many parts.
@@ -172,12 +176,12 @@ impl Session {
         Ok(())
     }
 
-    pub(crate) fn detach(&mut self) {
-        if self.connection.take().is_some() {
-            self.disconnected = Instant::now();
-            self.mailbox.news.lock().is_up = false;
-            self.status.lock().enter(State::Reconnecting);
-        }
+    pub(crate) fn detach(&mut self) -> Option<Connection> {
+        let connection = self.connection.take()?;
+        self.disconnected = Instant::now();
+        self.mailbox.news.lock().is_up = false;
+        self.status.lock().enter(State::Reconnecting);
+        Some(connection)
     }
 
     /// Asks the other end for a sign of life. Without one, the connection ends.
@@ -225,6 +229,7 @@ impl Session {
     /// Takes no new messages and calls, and ends when both ends have sent what they had.
     pub(crate) fn finish(&mut self) {
         self.finish.is_wanted = true;
+        self.outflow.allowance.take_if(|_| !self.finish.is_sent);
         self.outflow.stop();
         self.calls.suspend();
     }
@@ -242,6 +247,8 @@ impl Session {
             if let Err(event) = self.turn().await {
                 if matches!(event, Event::Disconnected(_)) {
                     self.detach();
+                } else if matches!(event, Event::Ended(None)) && self.handover.is_leaving() && !self.finish.is_wanted {
+                    return self.part();
                 }
                 return event;
             }
@@ -291,6 +298,8 @@ impl Session {
             let terms = &self.mailbox.terms;
             if is_up {
                 self.calls.flush(&mut self.pipe, now)?;
+            }
+            if is_up && self.outflow.allowance != Some(0) {
                 retained_due = self.retained.flush(&mut self.pipe, &self.outflow, terms, now);
             }
             has_more = self.outflow.flush(&mut self.pipe, terms, is_up, now);
@@ -305,17 +314,25 @@ impl Session {
         }
         self.update_status();
         let is_written = self.connection.as_ref().is_none_or(|link| !link.is_writing() && self.pipe.is_empty());
-        if self.finish.is_wanted && is_written && (!is_up || (self.finish.is_sent && self.finish.is_received)) {
+        let is_over = self.is_ending() && is_written && (!is_up || (self.finish.is_sent && self.finish.is_received));
+        if is_over || self.handover.deadline.is_some_and(|at| at <= now) {
             return Err(Event::Ended(None));
         } else if self.pipe.queued(Lane::Control) > MAX_CONTROL_BYTES {
             return Err(Violation::new("it does not read").into());
         }
-        let due = [absent_at, wants_due, self.calls.renewal, retained_due, link_due].into_iter().flatten().min();
+        let due = [absent_at, wants_due, self.calls.renewal, retained_due, link_due, self.handover.deadline]
+            .into_iter()
+            .flatten()
+            .min();
         Ok((!has_more && due.is_none_or(|due| due > now)).then_some(due))
     }
 
+    fn is_ending(&self) -> bool {
+        self.finish.is_wanted || self.handover.is_leaving()
+    }
+
     fn lost(&self, end: End) -> Event {
-        if self.finish.is_wanted { Event::Ended(None) } else { Event::Disconnected(end) }
+        if self.is_ending() { Event::Ended(None) } else { Event::Disconnected(end) }
     }
 
     fn check_absence(&mut self, now: Instant) -> Result<Option<Instant>, Event> {
@@ -332,62 +349,16 @@ impl Session {
     }
 
     fn check_finish(&mut self) {
-        let Finish { is_wanted, is_sent, .. } = &mut self.finish;
+        let is_due = self.finish.is_wanted || self.finish.is_received;
         let has_answered = || self.publishes.as_ref().is_none_or(|publishes| publishes.clients.is_idle());
-        if *is_wanted && !*is_sent && has_answered() && self.outflow.is_empty() && self.calls.is_idle() {
-            *is_sent = true;
+        if is_due && !self.finish.is_sent && has_answered() && self.outflow.is_empty() && self.calls.is_idle() {
+            self.finish.is_sent = true;
+            self.outflow.allowance = self.outflow.allowance.map(|_| 0);
             self.pipe.send(Lane::Topics, encode(&Message::Finish, &[]));
         }
-        if *is_wanted {
+        if is_due {
             self.pipe.hurry();
         }
-    }
-
-    /// Passes on what the board has noted. Returns when a want ends.
-    fn tell_news(&mut self, now: Instant) -> Option<Instant> {
-        if self.settling.is_none()
-            && let Some(number) = self.settle_asked.take()
-        {
-            let context = Arc::clone(&self.board.context);
-            self.settling = Some(async move { context.settle().map(|()| number).await }.boxed());
-        }
-        // While the link is down or slow, later changes replace earlier ones.
-        if !self.is_up() || !self.pipe.has_room(Lane::Control) {
-            return None;
-        }
-        let mut news = self.mailbox.news.lock();
-        let named = |((pattern, group), every): &(Want, Option<Interval>)| {
-            ((pattern.to_string(), group.as_deref().map(str::to_owned)), every.map(Interval::millis))
-        };
-        let wants = news.wanted.take(now);
-        let is_watched = |(want, _): &&(Want, _)| self.features & WATCHERS != 0 && news.wanted.is_watched(want);
-        let watches: Vec<_> = wants.iter().filter(is_watched).map(named).collect();
-        let others: Vec<_> = wants.iter().filter(|want| !is_watched(want)).map(named).collect();
-
-        // The wants that end are among the others, and must come last.
-        let mut messages: Vec<_> =
-            watches.chunks(WANTS_PER_MESSAGE).map(|some| Message::Watches(some.to_vec())).collect();
-        messages.extend(others.chunks(WANTS_PER_MESSAGE).map(|some| Message::Wants(some.to_vec())));
-        messages.extend(
-            std::mem::take(&mut news.services).into_iter().filter_map(|(name, count)| self.calls.changed(name, count)),
-        );
-        if !messages.is_empty() {
-            (self.settle_sent, news.is_settling) = (self.settle_sent + 1, true);
-            messages.push(Message::Settle(self.settle_sent));
-        }
-        messages.extend(news.above.take().filter(|_| !self.is_leaf).map(Message::Above));
-        messages.iter().for_each(|message| self.pipe.send(Lane::Control, encode(message, &[])));
-        let (retained, excess, due) =
-            (news.retained.replace(Default::default()), news.wanted.excess, news.wanted.due());
-        drop(news);
-        if retained.as_ref().is_some_and(|topics| self.retained.is_mended_by(topics)) {
-            self.report_lost(None);
-        }
-        self.retained.note(retained, &self.mailbox.terms, now);
-        if excess > 0 && !wants.is_empty() {
-            self.complain("too many queue groups: some get no jobs across this link".to_owned());
-        }
-        due
     }
 
     fn update_status(&self) {

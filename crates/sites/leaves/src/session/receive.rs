@@ -11,7 +11,7 @@ use sinew_pubsub::{Arrival, FarSide};
 use sinew_topic::{Pattern, Topic};
 use sinew_uplink::message::{HISTORIES, Message, Run, To, Violation, WantName, decode, encode};
 use sinew_uplink::{Lane, Received, Want};
-use sinew_wire::entry::Entries;
+use sinew_wire::entry::{Entries, prefix_len};
 
 use super::{Event, Session};
 
@@ -47,7 +47,7 @@ impl Session {
         Ok(())
     }
 
-    fn handle(&mut self, (message, body): (Message, Bytes), now: Instant) -> Result<(), Event> {
+    pub(super) fn handle(&mut self, (message, body): (Message, Bytes), now: Instant) -> Result<(), Event> {
         let terms = &self.mailbox.terms;
         match message {
             Message::Run(run) => self.publish(run, &body, now)?,
@@ -61,8 +61,14 @@ impl Session {
             Message::Offer(name, is_offered) if terms.outbound.allows(&name) => {
                 self.calls.offer(name, is_offered, now).unwrap_or_else(|problem| self.complain(problem));
             }
-            Message::Settle(number) => self.settle_asked = Some(number),
-            Message::Settled(number) => self.mailbox.news.lock().is_settling &= number != self.settle_sent,
+            Message::Settle(number) => {
+                self.settle_asked = Some(number);
+                self.end_inherited(now);
+            }
+            Message::Settled(number) => {
+                self.mailbox.news.lock().is_settling &= number != self.settle_sent;
+                self.end_inherited(now);
+            }
             Message::Call => self.calls.receive(&body, &mut self.pipe, now)?,
             // It costs a search through the retained values, so a leaf may send only one.
             Message::Digest(_) if !self.is_leaf && std::mem::replace(&mut self.has_digest, true) => {}
@@ -96,9 +102,12 @@ impl Session {
             }
             Message::Finish => {
                 self.finish.is_received = true;
-                self.finish();
+                if self.is_leaf && !self.finish.is_wanted { self.hold() } else { self.finish() }
             }
-            Message::Offer(..) | Message::Copied(_) | Message::Above(_) => {
+            Message::Leave(_) if self.is_ending() => {}
+            Message::Leave(cause) if self.is_leaf => return Err(Event::Leave(cause)),
+            Message::Left if !self.is_leaf => return Err(Event::Left),
+            Message::Offer(..) | Message::Copied(_) | Message::Above(_) | Message::Leave(_) | Message::Left => {
                 return Err(Violation::new("it sent what only the other end may").into());
             }
         }
@@ -128,14 +137,23 @@ impl Session {
             }
             To::Reply => (FarSide::is_reply_address(&topic), None),
         };
-        if !is_allowed {
+
+        let first_seq = first_seq.min(u64::MAX - (1 << 32));
+        let messages = Entries::new(entries).count() as u64;
+        let run = first_seq..first_seq + messages;
+        let repeated = if to == To::Direct { self.repeated(source.instance(), &topic, run, now) } else { 0 };
+        let entries = entries.get(prefix_len(entries, repeated as usize)..).unwrap_or_default();
+
+        if !is_allowed || (repeated > 0 && entries.is_empty()) {
             confirm
                 .iter()
                 .for_each(|(token, _)| self.pipe.send(Lane::Control, encode(&Message::Outcome(*token, [0; 3]), &[])));
             return Ok(());
         }
         let (topic, instance) = (Topic::parse(&topic).map_err(Violation::new)?, source.instance());
-        let result = confirm.map(|(token, millis)| (token, Duration::from_millis(millis.into()).min(MAX_DEADLINE)));
+        let result = confirm.map(|(token, millis)| {
+            (token ^ self.outflow.token_mask, Duration::from_millis(millis.into()).min(MAX_DEADLINE))
+        });
 
         let others = match self.publishes.as_mut().filter(|_| confirm.is_none() && to != To::Reply) {
             Some(publishes) => {
@@ -145,14 +163,14 @@ impl Session {
         };
         let whole = [(0, 0..entries.len())];
         for (before, part) in others.as_deref().unwrap_or(&whole) {
-            let first_seq = first_seq.min(u64::MAX - (1 << 32)) + before;
+            let first_seq = first_seq + repeated + before;
             let entries = entries.get(part.clone()).unwrap_or_default();
             let arrival =
                 Arrival { instance, group: group.clone(), topic: topic.clone(), first_seq, entries, ttl_ms, result };
             self.outflow.far.publish(arrival, now).map_err(Violation::new)?;
         }
 
-        let messages = Entries::new(entries).count() as u64;
+        let messages = messages - repeated;
         self.received.0 += messages;
         self.board.context.counters.received.inc_by(messages);
         Ok(())

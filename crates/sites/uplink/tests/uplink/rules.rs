@@ -1,4 +1,3 @@
-use std::hash::RandomState;
 use std::time::{Duration, Instant};
 
 use sinew_core::Interval;
@@ -151,9 +150,7 @@ fn exactly_one_candidate_holds_unless_several_are_connected() {
 
 #[test]
 fn a_message_stops_after_fifteen_links_and_never_returns_by_its_own() {
-    let cross = |(peer, instance): &(PeerId, u64)| {
-        Some((node(2), Source::of((*peer, *instance), &RandomState::new())?.instance()))
-    };
+    let cross = |(peer, instance): &(PeerId, u64)| Some((node(2), Source::of((*peer, *instance), 7)?.instance()));
     let path: Vec<_> = std::iter::successors(Some((node(2), 7)), cross).collect();
     assert_eq!(path.len(), 16);
     assert_eq!([came_by(node(2), path[0]), came_by(node(2), path[1]), came_by(node(3), path[1])], [false, true, false]);
@@ -179,4 +176,16 @@ fn a_copy_without_epochs_continues_after_its_source_was_recreated_or_restored() 
     let position = Some(source.info.at(3));
     source.info.copy = Some(CopyState { direction: CopyDirection::ToHub, position, missed: 0 });
     assert_eq!(source.resume_to_hub(&Held::default()).0.after, 3, "what retention has removed since counts as missed");
+}
+
+#[test]
+fn a_leaf_that_moves_skips_only_what_it_has_had() {
+    let mut overlap = sinew_uplink::Overlap::default();
+    assert!(overlap.note(1, "a", 10..12) && overlap.note(1, "a", 15..20));
+
+    assert_eq!(overlap.repeated(1, "b", 12..15), 0);
+    assert_eq!(overlap.repeated(2, "a", 15..17), 0);
+    assert_eq!(overlap.repeated(1, "a", 15..17), 2);
+    assert_eq!(overlap.repeated(1, "a", 17..25), 3);
+    assert_eq!(overlap.repeated(1, "a", 25..26), 0);
 }
