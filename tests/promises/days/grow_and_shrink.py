@@ -17,5 +17,6 @@ def happen(cluster: Cluster, chance: random.Random) -> None:
     for host in chance.sample([old, fifth], 2):
         host.retire()
 
+    cluster.spare.must("store", "want", 3)
     fifth.erase()
     give_place_to_spare(cluster, old)

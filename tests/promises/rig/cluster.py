@@ -32,10 +32,14 @@ FILLER = (f"{STREAM}.filler", "x")
 
 def is_well(replica: dict[str, Any]) -> bool:
     can_write = replica["up"] and not replica["full"] and not replica.get("stalled")
-    return bool(can_write and replica["behind"] < 64 and replica["role"] in ("leader", "follower"))
+    return bool(can_write and replica["behind"] < 64 and replica["role"] in ("leader", "follower", "spare"))
 
 
 def are_on(replicas: list[dict[str, Any]], hosts: list[Host]) -> bool:
+    # The number of voters is odd.
+    if sum(replica["role"] == "spare" for replica in replicas) != 1 - len(hosts) % 2:
+        return False
+
     return all(map(is_well, replicas)) and sorted(replica["node"] for replica in replicas) == sorted(host.life.id for host in hosts)
 
 

@@ -59,7 +59,7 @@ class Host(Node):
 
     def retire(self) -> None:
         self.tell("retires")
-        done = self.admin("drain", "--retire")
+        done = self.admin("drain", "--retire", "--admin-token=" + (self.directory / "admin-token").read_text().strip())
         if done.returncode != 0:
             raise Failed(f"sinew drain --retire on {self.name}: {done.stderr.strip()}")
 
@@ -106,7 +106,7 @@ class Host(Node):
             raise Failed(str(error)) from None
 
     def admin(self, *words: object) -> subprocess.CompletedProcess[str]:
-        """Runs a command on the node's own host, where it needs no token."""
+        """Runs a command on the node's own host, where reading needs no token."""
         return self.execute(*self.network.inside, self.binary, *words, "--admin=127.0.0.1:4600")
 
     def check(self) -> Health:
