@@ -97,9 +97,9 @@ def test_a_replica_that_is_behind_or_alone_gives_no_current_backup(nodes):
     assert not (nodes.home / "b").exists()
 
 
-def test_a_login_must_manage_the_store_and_read_everything(nodes):
+async def test_a_login_must_manage_the_store_and_read_everything(nodes, jetstream):
     node = start(nodes, 4437)
-    admin = Login(node, "admin", "--everything --subscribe $app.>")
+    admin = Login(node, "admin", "--everything")
     admin.ok("PUT /streams/orders")
     reads = "--read > --read $kv.> --read $queue.> --read $dead.> --read $O.>"
 
@@ -108,6 +108,6 @@ def test_a_login_must_manage_the_store_and_read_everything(nodes):
 
     login = Login(node, "backup", f"--manage $store {reads}")
     sinew(nodes.home, "store", "backup", nodes.home / "allowed", login.identity)
-    admin.ok("PUT /streams/app?topics=$app.a")
+    await (await jetstream(node, token=admin.token)).add_stream(name="advisories", subjects=["$JS.EVENT.>"])
     assert login.cli(f"store backup {nodes.home}/denied").returncode == DENIED
     assert not (nodes.home / "denied").exists()
