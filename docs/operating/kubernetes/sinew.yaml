@@ -82,11 +82,11 @@ spec:
           env:
             # For `sinew peers` and the dashboard from elsewhere than the node's own container. Without the secret each node makes a
             # token of its own: kubectl create secret generic sinew --from-literal=admin-token=...
-            # Once the realm has a stream: a pod that starts with an empty volume then waits for the store.
-            # - { name: SINEW_STORE_EXPECTED, value: "true" }
             - name: SINEW_ADMIN_TOKEN
               valueFrom:
                 secretKeyRef: { name: sinew, key: admin-token, optional: true }
+            # Once the realm has a stream: a pod that starts with an empty volume then waits for the store.
+            # - { name: SINEW_STORE_EXPECTED, value: "true" }
           ports:
             - { name: quic, containerPort: 4400, protocol: UDP }
             - { name: tls, containerPort: 4400, protocol: TCP }
