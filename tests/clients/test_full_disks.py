@@ -54,7 +54,7 @@ async def test_every_kind_of_delete_works_on_a_full_disk(nodes: Nodes, jetstream
     node.sinew("kv", "delete", "config/a")
     await asyncio.gather(keys.delete("b"), keys.purge("c"))
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    direct.open(urllib.request.Request(node.url("http") + "/v1/kv/config/d", method="DELETE"), timeout=PATIENCE).close()
+    direct.open(urllib.request.Request(node.url("http") + "/kv/config/d", method="DELETE"), timeout=PATIENCE).close()
     assert await keys.keys() == ["e", "f"]
 
     await finish(await take(pull, 1))

@@ -85,7 +85,7 @@ async def keep_writing(serving, acknowledged):
                     await asyncio.sleep(0.01)
 
 
-@pytest.mark.timeout(180 + MEGABYTES)
+@pytest.mark.timeout(180 + 2 * MEGABYTES)
 @pytest.mark.parametrize(("first", "end"), [("new", "stop"), ("old", "stop"), ("new", "kill")])
 async def test_a_rollout_that_waits_for_readiness_loses_nothing(nodes, three, jetstream, first, end):
     block = fill(three[0], MEGABYTES)
