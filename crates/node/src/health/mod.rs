@@ -100,8 +100,13 @@ impl PeriodicChecks {
             self.evaluate();
             // Checks are expected to fail during a drain, so don't log them.
             if !self.draining.load(Ordering::Relaxed) {
-                // This check fails briefly at every cluster start, and logs a lasting failure itself.
-                self.health.changes().iter().filter(|change| change.check != alone::CHECK).for_each(log_change);
+                // These checks fail briefly at every cluster start, and log a lasting failure themselves.
+                let log_themselves = [alone::CHECK, sinew_replica::ROLLOUT_CHECK];
+                self.health
+                    .changes()
+                    .iter()
+                    .filter(|change| !log_themselves.contains(&&*change.check))
+                    .for_each(log_change);
             }
         }
     }

@@ -43,6 +43,7 @@ pub use consensus::message::fuzz_envelope;
 pub use error::LogError;
 pub use log::Log;
 pub use machine::{Application, Batch, Location};
+pub use manage::rollout::ROLLOUT_CHECK;
 pub use network::{Network, Peer, PeerPath, Tag};
 pub use outage::Outage;
 pub use proposals::{Lane, Proposal, Turn};

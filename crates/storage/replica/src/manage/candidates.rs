@@ -53,7 +53,9 @@ impl Candidates {
         let probes = futures::stream::iter(peers).map(|peer| probe(shared, peer));
         let answers: Vec<_> = probes.buffer_unordered(PARALLEL).collect().await;
         let paths = shared.paths();
-        for (peer, info, is_near) in answers.into_iter().flatten() {
+        let votes = |peer: &Peer| members.newest_on(peer.node).is_some_and(|id| members.votes(id));
+        let slowest_voter = answers.iter().flatten().filter(|(peer, ..)| votes(peer)).map(|(.., time)| *time).max();
+        for (peer, info, round_trip) in answers.into_iter().flatten() {
             if members.includes(peer.node) {
                 found.used.push(info);
             } else if info.obstacle(shared).is_none()
@@ -63,6 +65,7 @@ impl Candidates {
                 let lasts = !info.ephemeral || own.ephemeral;
                 // A node whose disk hangs cannot even give up the replica that was replaced.
                 let is_willing = info.offer == Offer::Auto && !info.has_replica;
+                let is_near = round_trip <= longest_path(&info, slowest_voter);
                 let is_suitable = is_willing && lasts && is_near && !path.is_relayed;
                 found.free.push(Candidate { peer, info, is_suitable, has_stayed: has_stayed(shared, path.since) });
             }
@@ -94,20 +97,36 @@ pub(super) fn has_stayed(shared: &Shared, since: Instant) -> bool {
     clock::since(since) >= shared.config.heal_after || shared.created.lock().is_some_and(|created| since <= created)
 }
 
-/// Also returns whether the path is short.
-async fn probe(shared: &Shared, peer: Peer) -> Option<(Peer, Info, bool)> {
+/// A rollout must not lose the store because its voters are far apart, or its leader is busy.
+fn longest_path(candidate: &Info, slowest_voter: Option<Duration>) -> Duration {
+    let usual = slowest_voter.filter(|_| candidate.newcomer == Some(true)).unwrap_or_default();
+    SHORT_PATH.max(2 * usual)
+}
+
+/// Also returns the round trip.
+async fn probe(shared: &Shared, peer: Peer) -> Option<(Peer, Info, Duration)> {
     let mut channel = shared.open(peer.node, Purpose::Calls).await.ok()?;
     let mut probes = 0;
+    let mut best = Duration::MAX;
     loop {
         let sent = clock::now();
         let info = call_on(&mut channel, &Call::Info).await.ok()?;
-        let is_near = clock::since(sent) <= SHORT_PATH;
+        best = best.min(clock::since(sent));
 
         probes += 1;
-        if is_near || probes == PROBES {
-            return Some((peer, info, is_near));
+        if best <= SHORT_PATH || probes == PROBES {
+            return Some((peer, info, best));
         }
     }
+}
+
+#[test]
+fn only_a_newcomer_may_be_as_far_away_as_the_voters() {
+    let limit = |newcomer, voter_ms| {
+        let info = Info { newcomer: Some(newcomer), ..Info::default() };
+        longest_path(&info, Some(Duration::from_millis(voter_ms))).as_millis()
+    };
+    assert_eq!([limit(true, 1), limit(true, 80), limit(false, 80)], [50, 160, 50]);
 }
 
 #[test]

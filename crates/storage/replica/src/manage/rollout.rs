@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sinew_connection::clock;
 use sinew_observe::{Health, Scope};
 use tokio::time::sleep;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use super::calls::{Call, Info, call, roll_call};
 use super::candidates::Candidates;
@@ -19,6 +19,9 @@ use crate::consensus::members::{MAX_REPLICAS, Members, Placement};
 use crate::error::{LogError, Result};
 use crate::shared::{Offer, Shared};
 use crate::status::{Status, StoreRequest};
+
+/// The name of a new node's health check. It fails for a moment at each first start, and logs what lasts longer itself.
+pub const ROLLOUT_CHECK: &str = "rollout";
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a new node waits for a first member, and then for a leader. Without one, nobody can make a copy.
@@ -48,7 +51,7 @@ pub(crate) fn start(shared: &Arc<Shared>, health: &Health) {
     } else if shared.is_newcomer() {
         let weak = Arc::downgrade(shared);
         let probe = move || weak.upgrade().and_then(|shared| why_unready(&shared)).map_or(Ok(()), Err);
-        health.probe("rollout", Scope::Ready, probe);
+        health.probe(ROLLOUT_CHECK, Scope::Ready, probe);
         tokio::spawn(shared.stop.clone().run_until_cancelled_owned(arrive(Arc::clone(shared))));
     }
 }
@@ -85,8 +88,16 @@ async fn arrive(shared: Arc<Shared>) {
 async fn has_store(shared: &Shared) -> bool {
     let sees_replica = || !locate::replicas(shared).is_empty();
     let knows_replica = |info: &Info| info.running || info.replicas_seen.iter().any(|peer| peer.up);
-    let members = shared.peers().iter().filter(|peer| peer.up).map(|peer| peer.node).take(INFORMANTS).collect();
-    sees_replica() || roll_call(shared, members).await.values().any(knows_replica) || sees_replica()
+    let begun = clock::now();
+    while !sees_replica() && clock::since(begun) < LEADER_WAIT {
+        let members = shared.peers().iter().filter(|peer| peer.up).map(|peer| peer.node).take(INFORMANTS).collect();
+        let answers = roll_call(shared, members).await;
+        if !answers.is_empty() {
+            return answers.values().any(knows_replica) || sees_replica();
+        }
+        sleep(INTERVAL).await;
+    }
+    sees_replica()
 }
 
 async fn wait_for_replacement(shared: &Shared) {
@@ -104,7 +115,7 @@ async fn wait_for_replacement(shared: &Shared) {
             Ok(Replacement::NotNeeded) => break,
             Ok(Replacement::UnderWay) => {
                 advanced = answered;
-                shared.arrival.lock().hold("a replica is being replaced, and its copy does not vote yet".to_owned());
+                hold(shared, "a replica is being replaced, and its copy does not vote yet".to_owned());
             }
             Ok(Replacement::Blocked(name) | Replacement::Later(name)) => {
                 if shared.config.offer != Offer::Auto || clock::since(advanced) >= patience {
@@ -114,10 +125,7 @@ async fn wait_for_replacement(shared: &Shared) {
                     );
                     break;
                 }
-                shared
-                    .arrival
-                    .lock()
-                    .hold(format!("the replica on {name} is missing, and this node may have to take it"));
+                hold(shared, format!("the replica on {name} is missing, and this node may have to take it"));
             }
             Err(error) => {
                 debug!(%error, "no leader says whether a replica is missing");
@@ -129,6 +137,13 @@ async fn wait_for_replacement(shared: &Shared) {
         sleep(INTERVAL).await;
     }
     shared.arrival.lock().release();
+}
+
+fn hold(shared: &Shared, reason: String) {
+    if why_unready(shared).as_ref() != Some(&reason) {
+        info!(%reason, "this new node is not ready yet");
+    }
+    shared.arrival.lock().hold(reason);
 }
 
 async fn ask_leader(shared: &Shared) -> Result<Replacement> {
