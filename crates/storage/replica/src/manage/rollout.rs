@@ -112,6 +112,9 @@ async fn wait_for_replacement(shared: &Shared) {
         let is_late = matches!(answer, Ok(Replacement::Later(_)));
         let patience = SUITABLE_WAIT + if is_late { shared.config.heal_after } else { Duration::ZERO };
         match answer {
+            Ok(Replacement::NotNeeded) if shared.has_replica() && shared.overview.lock().is_current == Some(false) => {
+                shared.arrival.lock().hold("the new replica is catching up with the others".to_owned());
+            }
             Ok(Replacement::NotNeeded) => break,
             Ok(Replacement::UnderWay) => {
                 advanced = answered;

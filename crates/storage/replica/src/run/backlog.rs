@@ -8,6 +8,7 @@ use sinew_store::Record;
 
 use super::worker::Jobs;
 use crate::consensus::applied::{Applied, Flush};
+use crate::consensus::lag::CAUGHT_UP;
 use crate::error::Result;
 use crate::host;
 use crate::machine::{Application, Batch};
@@ -55,6 +56,10 @@ impl Backlog {
 
     pub(super) fn is_empty(&self) -> bool {
         self.records.is_empty()
+    }
+
+    pub(super) fn is_long(&self) -> bool {
+        self.records.len() as u64 > CAUGHT_UP
     }
 
     /// If so, a follower takes no more batches.

@@ -212,7 +212,10 @@ impl Task {
     }
 
     fn refresh_overview(&self) {
-        let overview = Overview::of(&self.core);
+        let mut overview = Overview::of(&self.core);
+        // The core counts the backlog as applied, but reads and a new leader wait for it.
+        overview.is_current = overview.is_current.map(|is_current| is_current && !self.backlog.is_long());
+
         let mut current = self.shared.overview.lock();
         if current.differences.is_empty()
             && let Some(cause) = overview.difference()
