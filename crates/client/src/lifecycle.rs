@@ -86,6 +86,7 @@ impl Shared {
             state.batch.clear();
             state.urgent = BytesMut::new();
             state.results.open.clear();
+            state.results.is_draining = false;
             state.queries.clear();
             state.withdrawals.clear();
             state.calls.abandon();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::Flags;
-use sinew_wire::{Limit, MAX_RUN_BYTES, MAX_RUN_MESSAGES, PublishResult, RefusedRun};
+use sinew_wire::{Control, Limit, MAX_RUN_BYTES, MAX_RUN_MESSAGES, PublishResult, RefusedRun};
 use tokio::sync::oneshot;
 
 use crate::clock::{deadline_in, millis};
@@ -17,6 +17,9 @@ use crate::state::{Shared, State};
 /// How long after the deadline the result may arrive. The node starts the deadline when it reads the message, which may
 /// be queued behind others.
 const GRACE: Duration = Duration::from_secs(5);
+
+/// The nonce of the ping with which a node announces its drain. Its goodbye waits a while for the answer.
+pub(crate) const LAST_PING: u64 = u64::MAX;
 
 /// The outcome of a publish, counted in deliveries: messages times subscribers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -163,6 +166,9 @@ impl Shared {
                 if !Arc::ptr_eq(&state.results.permits, &permits) {
                     return Ok(Some(None));
                 }
+                if state.results.is_draining {
+                    return Ok(None);
+                }
                 Ok(state.append(publication)?.map(|seq| permit.take().map(|permit| state.results.expect(seq, permit))))
             };
             if let Some(result) = self.in_turn(append).await? {
@@ -172,11 +178,27 @@ impl Shared {
     }
 
     /// Passes a result to its publisher. Duplicate and unsolicited results are ignored.
-    pub(crate) fn on_publish_result(&self, result: PublishResult) {
-        let waiter = self.state.lock().results.open.remove(&result.first_seq);
-        if let Some((answer, permit)) = waiter {
-            drop(permit);
-            let _cancelled = answer.send(result);
+    pub(crate) fn on_publish_result(&self, link: u64, result: PublishResult) {
+        let mut state = self.state.lock();
+        let Some((answer, permit)) = state.results.open.remove(&result.first_seq) else { return };
+        let is_draining = state.results.is_draining;
+        drop(state);
+
+        drop(permit);
+        let _cancelled = answer.send(result);
+        if is_draining {
+            self.on_last_ping(link);
+        }
+    }
+
+    /// Holds new runs back, and lets the node say goodbye if no result is open.
+    pub(crate) fn on_last_ping(&self, link: u64) {
+        let is_done = self.with(|state| {
+            state.results.is_draining = true;
+            state.results.open.is_empty()
+        });
+        if is_done {
+            self.urgent(link, &Control::Pong { nonce: LAST_PING });
         }
     }
 }

@@ -14,11 +14,13 @@ pub(crate) struct PendingResults {
     max: usize,
     /// One permit per open run. Closed and replaced when the limit changes.
     pub(crate) permits: Arc<Semaphore>,
+    /// The node drains, so new runs wait for the next link.
+    pub(crate) is_draining: bool,
 }
 
 impl PendingResults {
     pub(crate) fn new(max: usize) -> Self {
-        Self { open: HashMap::new(), max, permits: Arc::new(Semaphore::new(max)) }
+        Self { open: HashMap::new(), max, permits: Arc::new(Semaphore::new(max)), is_draining: false }
     }
 
     /// Applies the limit of a new link.

@@ -23,6 +23,7 @@ use crate::inbox::Inbox;
 use crate::liveness::{LivenessEvent, NodeMonitor, ResponseTimer, WriteActivity};
 use crate::outgoing::write_loop;
 use crate::received::RunData;
+use crate::report::LAST_PING;
 use crate::standby::{SEARCH_AFTER, Standby, lossless_failover_after, overdue};
 use crate::state::Shared;
 use crate::token_renewal::TokenRenewal;
@@ -405,7 +406,7 @@ impl FrameHandler {
             Control::PublishCredit { bytes } => {
                 self.shared.on_publish_credit(bytes).map_err(|error| End::violation(error.to_string()))?;
             }
-            Control::PublishResult(result) => self.shared.on_publish_result(result),
+            Control::PublishResult(result) => self.shared.on_publish_result(self.link, result),
             Control::PublishDenied { topic, reason } => self.shared.on_publish_denied(topic, reason),
             Control::Lagged { subscription, missed } => {
                 let to_wake = self.inbox(subscription).filter(|inbox| inbox.lag(missed));
@@ -422,6 +423,7 @@ impl FrameHandler {
                 }
                 self.inboxes.remove(&subscription);
             }
+            Control::Ping { nonce: LAST_PING } => self.shared.on_last_ping(self.link),
             Control::Ping { nonce } => {
                 if !self.shared.urgent(self.link, &Control::Pong { nonce }) {
                     return Err(End::violation("the node sends pings but does not read the answers"));

@@ -37,6 +37,12 @@ const IDLE: Duration = Duration::from_secs(1);
 /// allows. Pings need this limit because they cost no credit.
 const MAX_WAITING_PINGS: usize = 65_536;
 
+/// The nonce of the ping that announces a drain. A client answers it once its publishes have their results.
+const LAST_PING: u64 = u64::MAX;
+
+/// How long the goodbye waits for that answer.
+const LAST_PING_WAIT: Duration = Duration::from_secs(2);
+
 /// Default deadline of an acknowledged publish.
 const ACK_DEADLINE: Duration = Duration::from_secs(10);
 
@@ -66,6 +72,8 @@ struct Session {
     /// The generation of the permit that subscriptions and leases were last checked against.
     permit_generation: u64,
     draining: bool,
+    /// Set while the client has yet to answer [`LAST_PING`].
+    goodbye_due: Option<Instant>,
     /// The current batch of frames has announced a procedure.
     serves: bool,
 }
@@ -142,6 +150,7 @@ impl Session {
             heard_late: None,
             permit_generation: 1,
             draining: false,
+            goodbye_due: None,
             serves: false,
         };
         let (bytes_out, written) = (context.metrics.bytes_out.clone(), session.monitor.written());
@@ -160,7 +169,7 @@ impl Session {
         // A drain may have started before the session registered with the monitor.
         self.check_monitor()?;
         loop {
-            let deadline = self.publisher.deadline();
+            let deadline = self.publisher.deadline().into_iter().chain(self.goodbye_due).min();
             tokio::select! {
                 biased;
                 // These two branches come first, because a busy client's connection is always readable.
@@ -180,6 +189,9 @@ impl Session {
                 () = sleep_until(deadline) => self.publisher.advance(Instant::now()),
             }
             self.return_credit();
+            if self.goodbye_due.take_if(|due| *due <= Instant::now()).is_some() {
+                self.outgoing.close(Refusal::Draining, true);
+            }
             if !self.draining
                 && let Some(reason) = overflow(&self.outgoing, &self.calls)
             {
@@ -274,6 +286,7 @@ impl Session {
                 return Err(End::violation("too much sent while a publish waits"));
             }
             Control::Ping { nonce } => self.publisher.barrier(nonce),
+            Control::Pong { nonce: LAST_PING } => self.goodbye_due = self.goodbye_due.and(Some(now)),
             Control::Pong { .. } => {}
             Control::RenewToken(token) => {
                 self.renewal
@@ -339,7 +352,8 @@ impl Session {
         self.context.pubsub.set_silent(&self.subscriptions.state, silent);
         self.flush_credit();
         if self.context.draining.is_cancelled() && !std::mem::replace(&mut self.draining, true) {
-            self.outgoing.close(Refusal::Draining, true);
+            self.outgoing.control(&Control::Ping { nonce: LAST_PING });
+            self.goodbye_due = Some(Instant::now() + if silent { Duration::ZERO } else { LAST_PING_WAIT });
         }
         let allowed = self.context.config.idle_timeout.as_millis() as u64;
         match dead {
