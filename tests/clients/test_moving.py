@@ -11,6 +11,7 @@ import pytest
 
 from hosts import Host, bridged
 from mqtt_client import V3
+from nats_support import serve as serve
 from nodes import PATIENCE, SINEW, environment, sinew, wait_until
 from store_support import wait_for_voters
 
