@@ -258,6 +258,7 @@ class _Managed(_Wrapper[_streams.Managed]):
     create = _blocks(_streams.Managed.create)
     update = _blocks(_streams.Managed.update)
     info = _blocks(_streams.Managed.info)
+    replies = _blocks(_streams.Managed.replies)
     consumers = _blocks(_streams.Managed.consumers)
     remove = _blocks(_streams.Managed.remove)
 
