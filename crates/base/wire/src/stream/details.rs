@@ -138,3 +138,15 @@ pub struct CatalogPage {
     /// Whether more may follow.
     pub has_more: bool,
 }
+
+impl CatalogStream {
+    /// The value that applies, given the one that was chosen for the stream.
+    pub fn replies(&self, chosen: Option<Replies>) -> Replies {
+        match chosen {
+            _ if self.no_ack => Replies::Never,
+            Some(chosen) => chosen,
+            None if self.alias.is_some() || self.kind == StreamKind::Bucket => Replies::Always,
+            None => Replies::IfUnanswered,
+        }
+    }
+}

@@ -5,9 +5,6 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::config::StreamKind;
-use super::details::CatalogStream;
-
 /// Which requests of NATS clients a stream answers with JetStream's acknowledgement.
 ///
 /// A JetStream publish and a request to a subscriber look the same. The stream stores both in any case.
@@ -42,18 +39,6 @@ impl FromStr for Replies {
             "if-unanswered" => Ok(Self::IfUnanswered),
             "never" => Ok(Self::Never),
             _ => Err("write always, if-unanswered or never"),
-        }
-    }
-}
-
-impl CatalogStream {
-    /// The value that applies, given the one that was chosen for the stream.
-    pub fn replies(&self, chosen: Option<Replies>) -> Replies {
-        match chosen {
-            _ if self.no_ack => Replies::Never,
-            Some(chosen) => chosen,
-            None if self.alias.is_some() || self.kind == StreamKind::Bucket => Replies::Always,
-            None => Replies::IfUnanswered,
         }
     }
 }
