@@ -32,6 +32,9 @@ mod run;
 mod seen;
 pub mod serve;
 mod shared;
+// Only with this flag of `.cargo/config.toml` does tokio take a seed.
+#[cfg(all(test, tokio_unstable))]
+mod simulation;
 mod status;
 mod tables;
 mod verdict;
