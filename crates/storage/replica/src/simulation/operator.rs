@@ -9,7 +9,7 @@ use super::mesh::name_of;
 use super::node::Role;
 use super::world::World;
 use crate::channel::json;
-use crate::{Status, StoreRequest};
+use crate::{LogError, Retirement, Status, StoreRequest};
 
 impl World {
     /// Starts the first machines, creates the streams, and lets the clients in.
@@ -57,6 +57,26 @@ impl World {
         let encoded = json(request);
         let result = self.call(machine, |node| async move { node.log.manage(&encoded).await });
         result.map(drop).map_err(|error| format!("progress: {request:?} fails: {error}"))
+    }
+
+    pub(super) fn want(&mut self, replicas: usize) {
+        self.setup.replicas = replicas;
+        self.command(self.dice.pick(&self.all()), &StoreRequest::Want { replicas: replicas as u8 }).unwrap();
+    }
+
+    /// Runs `sinew drain --retire`, and deletes the machine unless that is refused.
+    pub(super) fn retire(&mut self, machine: usize) -> Result<(), String> {
+        info!(machine, "retire");
+        self.stir();
+        self.wait_for(|| match self.call(machine, |node| async move { node.log.retire().await }) {
+            Ok(Retirement::Done) => Ok(Ok(())),
+            Err(LogError::Refused(cause)) => Ok(Err(cause)),
+            step => Err(format!("progress: n{machine} does not retire: {step:?}")),
+        })?;
+
+        self.drain(&[machine]);
+        self.discard(machine);
+        Ok(())
     }
 
     pub(super) fn leader(&self) -> Option<usize> {

@@ -1,12 +1,9 @@
 //! Failures of processes, networks, disks and clocks.
 
-use std::time::Duration;
-
 use tracing::info;
 
 use crate::StoreRequest;
 use crate::simulation::hardware::Condition;
-use crate::simulation::mesh::name_of;
 use crate::simulation::node::Role;
 use crate::simulation::world::World;
 
@@ -133,11 +130,7 @@ pub(super) fn lose_machine(world: &mut World) {
     world.discard(old);
     world.pass(0..8_000);
 
-    let new = world.launch(Role::Server);
-    if world.setup.heal_after > Duration::from_secs(60) {
-        let replace = StoreRequest::Replace { old: name_of(old), new: name_of(new) };
-        world.wait_for(|| if world.replicas().contains(&new) { Ok(()) } else { world.command(new, &replace) });
-    }
+    world.launch(Role::Server);
     interrupt_copy(world);
 }
 

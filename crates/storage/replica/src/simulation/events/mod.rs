@@ -37,4 +37,10 @@ pub(super) const EVENTS: &[Event] = &[
     fault("restore", 1, faults::restore),
     routine("restart-each", 3, ordinary::restart_each),
     routine("move-replica", 1, ordinary::move_replica),
+    routine("replace-new-first", 3, ordinary::replace_new_first),
+    routine("replace-old-first", 3, ordinary::replace_old_first),
+    routine("retire-each", 1, ordinary::retire_each),
+    routine("grow", 1, ordinary::grow),
+    routine("shrink", 3, ordinary::shrink),
+    routine("stop-while-allowed", 3, ordinary::stop_while_allowed),
 ];
