@@ -10,7 +10,7 @@ use sinew_connection::clock;
 use tokio::time::sleep;
 
 use super::calls::{Call, Info, PARALLEL, call, survey};
-use super::locate::not_joined;
+use super::locate::{no_answer, not_joined};
 use crate::arrival::Arrival;
 use crate::consensus::members::FORMAT;
 use crate::error::{LogError, Result};
@@ -162,12 +162,5 @@ fn remembered(replicas: &[&Peer]) -> LogError {
     tracing::debug!(nodes, "no log is created, because the realm remembers one");
     LogError::Refused(format!(
         "the realm's streams were last seen on {nodes}; bring that data back, or if it is lost for good, pass `--without {nodes}` to `sinew stream create`"
-    ))
-}
-
-fn no_answer(silent: &[String], without: &str) -> LogError {
-    LogError::Refused(format!(
-        "no answer from {}, which may already hold the realm's streams; if not, pass `--without {without}` to `sinew stream create`",
-        silent.join(", ")
     ))
 }

@@ -73,8 +73,24 @@ pub(crate) fn why_unavailable(shared: &Shared) -> LogError {
     match shared.fault() {
         Some(fault) => LogError::Unavailable(fault),
         None if shared.has_replica() || verdict.replicas.iter().any(|(peer, _)| peer.up) => LogError::no_leader(),
-        None => verdict.last_on.map_or_else(not_joined, |nodes| LogError::all_down(&nodes)),
+        None => verdict.last_on.map_or_else(|| not_met(shared), |nodes| LogError::all_down(&nodes)),
     }
+}
+
+fn not_met(shared: &Shared) -> LogError {
+    let silent = shared.network.as_ref().map(|network| network.silent_bootstrap()).unwrap_or_default();
+    if silent.is_empty() || shared.is_joining() {
+        not_joined()
+    } else {
+        LogError::unavailable(no_answer(&silent, "all"))
+    }
+}
+
+pub(super) fn no_answer(silent: &[String], without: &str) -> LogError {
+    LogError::Refused(format!(
+        "no answer from {}, which may already hold the realm's streams; if not, pass `--without {without}` to `sinew stream create`",
+        silent.join(", ")
+    ))
 }
 
 pub(super) fn not_joined() -> LogError {

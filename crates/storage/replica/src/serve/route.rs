@@ -12,6 +12,7 @@ use sinew_wire::{Features, PeerId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use super::catalog::Catalog;
 use super::errand::{Answer, Errand, Reply, WRONG_NODE};
 use super::execute::{Executor, INTERIM, MAX_CHANNEL_ERRANDS, channel_message};
 use super::large;
@@ -47,7 +48,8 @@ impl Router {
     pub(super) fn start(executor: Arc<Executor>, stopped: &CancellationToken) -> Self {
         let remote = [Target::Leader, Target::AnyReplica].map(|target| {
             let (sender, errands) = mpsc::channel(MAX_CHANNEL_ERRANDS);
-            let forwarder = Forwarder { local: Arc::clone(&executor.local), target, errands };
+            let catalog = Arc::clone(&executor.catalog);
+            let forwarder = Forwarder { local: Arc::clone(&executor.local), catalog, target, errands };
             tokio::spawn(stopped.clone().run_until_cancelled_owned(forwarder.run()));
             sender
         });
@@ -116,6 +118,7 @@ fn needed_by(errand: &Errand) -> Features {
 /// Keeps one channel to its target, from the first errand on.
 struct Forwarder {
     local: Arc<Local>,
+    catalog: Arc<Catalog>,
     target: Target,
     errands: mpsc::Receiver<Queued>,
 }
@@ -125,7 +128,11 @@ impl Forwarder {
         let mut wait = CONNECT_WAIT;
         while let Some(first) = self.errands.recv().await {
             let mut first = Some(first);
-            let connected = self.connect(&mut first, wait).await;
+            let connected = match self.connect(&mut first, wait).await {
+                // Clients would take it to mean that their key or stream does not exist.
+                Err(LogError::NoLog) if self.catalog.awaits_members() => Err(self.local.log.why_unavailable()),
+                connected => connected,
+            };
             wait = if matches!(connected, Err(LogError::Unavailable(_))) { Duration::ZERO } else { CONNECT_WAIT };
             match connected {
                 Ok(channel) => self.forward(first, channel).await,

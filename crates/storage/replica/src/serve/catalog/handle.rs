@@ -38,6 +38,8 @@ pub(super) struct State {
     pub(super) leader: Option<PeerId>,
     /// While this is set, any topic may be stored.
     pub(super) doubt: Option<Doubt>,
+    /// Whether all addresses to join had answered when the doubt was last reviewed.
+    pub(super) has_met_all: bool,
     /// Changes with the rows.
     version: u64,
 }
@@ -101,6 +103,13 @@ impl Catalog {
     /// Waits until it is not in doubt. Cancel safe.
     pub async fn known(&self) {
         let _never_closed = self.state.subscribe().wait_for(|state| state.doubt.is_none()).await.is_ok();
+    }
+
+    /// Whether a store may be on a node that this one has yet to meet. Other doubts last until the first stream is
+    /// created, which begins with learning that there is none.
+    pub(in crate::serve) fn awaits_members(&self) -> bool {
+        let state = self.state.borrow();
+        state.doubt.is_some() && !state.has_met_all
     }
 
     /// Whether there is or may be a store, even if no replica is known.

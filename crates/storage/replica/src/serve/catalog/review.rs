@@ -90,6 +90,7 @@ impl Review {
         self.catalog.edit(|state| {
             state.contents.knowledge = if is_lasting { Knowledge::NoStore } else { Knowledge::Unknown };
             state.doubt = doubt;
+            state.has_met_all = facts.has_met_all;
         });
         opinion
     }
