@@ -67,6 +67,8 @@ pub(crate) struct Proposals {
     /// The term in which this replica leads.
     term: Option<u64>,
     pub(crate) disks_full: bool,
+    /// The leader hands over, so no lane has room.
+    pub(crate) is_closed: bool,
     /// Why the log takes nothing at all.
     pub(crate) refusal: Option<String>,
     pub(crate) bytes: usize,
@@ -105,7 +107,7 @@ impl Proposals {
 
     /// A lane grows only while it is smaller than the free room, so that a flood leaves room for the others.
     pub(crate) fn has_room(&self, lane: Lane) -> bool {
-        self.bytes + self.lanes.get(&lane).map_or(0, |backlog| backlog.bytes) < QUEUE_BYTES
+        !self.is_closed && self.bytes + self.lanes.get(&lane).map_or(0, |backlog| backlog.bytes) < QUEUE_BYTES
     }
 
     pub(crate) fn take(&mut self) -> Option<Bytes> {

@@ -131,6 +131,8 @@ pub(crate) struct Core {
     pub(crate) report: Report,
     /// Set by the caller while it cannot apply more. The replica then takes no batches from the leader.
     pub(crate) is_busy: bool,
+    /// Whether a handover now would leave proposed items without an outcome.
+    pub(crate) has_open_items: bool,
     /// Set by a caller that calls [`Core::lead_from`] in a log with a calendar.
     pub(crate) has_timekeeper: bool,
     pub(super) node: RawNode<Tail>,
@@ -146,6 +148,8 @@ pub(crate) struct Core {
     /// Set when this replica starts to lead. New batches get their timestamps from it.
     pub(super) log_clock: LogClock,
     pub(super) next_handover: u64,
+    /// Since when a handover waits for the open items.
+    pub(super) handover_since: Option<u64>,
     random: SmallRng,
     election_ticks: usize,
     retry_ticks: usize,
@@ -175,6 +179,7 @@ impl Core {
             now: 0,
             report: Report::default(),
             is_busy: false,
+            has_open_items: false,
             has_timekeeper: false,
             node,
             limits,
@@ -187,6 +192,7 @@ impl Core {
             fetching: false,
             log_clock: LogClock::default(),
             next_handover: 0,
+            handover_since: None,
             random: SmallRng::seed_from_u64(seed),
             election_ticks: ELECTION_TICKS.start,
             retry_ticks: QUICK_RETRY_TICKS.start,
@@ -289,7 +295,7 @@ impl Core {
         } else {
             self.tick_election();
         }
-        if self.ticks.is_multiple_of(HEARTBEAT_TICKS) && self.is_leader() {
+        if (self.ticks.is_multiple_of(HEARTBEAT_TICKS) || self.handover_since.is_some()) && self.is_leader() {
             self.supervise_replicas();
         }
         if self.ticks.is_multiple_of(REPORT_TICKS) {

@@ -16,6 +16,8 @@ const BATCHES_IN_FLIGHT: u64 = 4;
 const SLOW_WRITE_MS: u64 = 1_000;
 /// No batches are written during a handover, so a failed one is not repeated at once.
 const HANDOVER_INTERVAL_MS: u64 = 1_500;
+/// How long a handover waits for the open items. Clients cannot repeat a write that has neither a number nor an id.
+const OPEN_ITEMS_MS: u64 = 500;
 
 impl Core {
     fn may_append(&self) -> bool {
@@ -93,9 +95,15 @@ impl Core {
     pub(super) fn supervise_replicas(&mut self) {
         self.pause_full_followers();
         self.probe_at_oldest();
+
+        let since = self.handover_since.take().unwrap_or(self.now);
         if let Some(successor) = self.successor() {
-            self.next_handover = self.now + HANDOVER_INTERVAL_MS;
-            self.node.transfer_leader(successor);
+            if self.has_open_items && !self.is_slow() && self.now - since < OPEN_ITEMS_MS {
+                self.handover_since = Some(since);
+            } else {
+                self.next_handover = self.now + HANDOVER_INTERVAL_MS;
+                self.node.transfer_leader(successor);
+            }
         } else if let Some(next) = self.members().next_step(self.id(), &|id| self.has_caught_up(id)) {
             self.change_members(&next);
         }
@@ -123,6 +131,14 @@ impl Core {
         }
     }
 
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.is_leader() && (self.handover_since.is_some() || self.node.raft.lead_transferee.is_some())
+    }
+
+    fn is_slow(&self) -> bool {
+        self.writes.is_writing() && self.now - self.writes.started >= SLOW_WRITE_MS
+    }
+
     /// The voter to hand over to, if this replica should not lead.
     fn successor(&self) -> Option<u64> {
         let (own, members) = (self.id(), self.members());
@@ -131,7 +147,7 @@ impl Core {
                 && members.eligible().any(|placement| members.node_of(id) == Some(placement.node))
                 && self.report_of(id).is_some_and(|report| !report.draining)
         };
-        let is_slow = self.writes.is_writing() && self.now - self.writes.started >= SLOW_WRITE_MS;
+        let is_slow = self.is_slow();
         let has_room = |id| self.report_of(id).is_some_and(|report| !report.full);
         // A write that hangs may hold no batch, and then no follower ever gets ahead.
         let cannot_write = self.report.full || self.report.stalled;

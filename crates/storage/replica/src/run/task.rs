@@ -188,7 +188,20 @@ impl Task {
             self.links.close_unused();
         }
         self.ticks += 1;
+        self.prepare_handover();
         self.core.tick(self.first_complete);
+    }
+
+    /// Declines new items during a handover, and tells the core when the earlier ones are answered.
+    fn prepare_handover(&mut self) {
+        let is_closed = self.core.is_handing_over();
+        let mut proposals = self.shared.proposals.lock();
+        if std::mem::replace(&mut proposals.is_closed, is_closed) && !is_closed {
+            self.shared.room.notify_waiters();
+        }
+
+        let is_settled = is_closed && proposals.bytes == 0 && self.core.unapplied() == 0 && self.backlog.is_empty();
+        self.core.has_open_items = !is_settled;
     }
 
     fn keep_time(&mut self) {

@@ -28,6 +28,8 @@ const CONNECT_WAIT: Duration = Duration::from_millis(100);
 
 /// A node without a replica asks for the leader again when an errand has been open for one to two of these periods.
 const OVERDUE: Duration = Duration::from_millis(400);
+/// How long the former leader may still answer the writes that have no number, and so cannot be repeated.
+const LAST_ANSWERS: Duration = Duration::from_millis(300);
 
 type Queued = (Errand, Bytes, Reply);
 
@@ -177,6 +179,7 @@ impl Forwarder {
         let open = Mutex::new(HashMap::<u64, Reply>::default());
         // The open errands that a working leader answers at once.
         let prompt = Mutex::new(BTreeSet::new());
+        let unnumbered = Mutex::new(BTreeSet::new());
         let send = async {
             for id in 0.. {
                 let (mut errand, entries, reply) =
@@ -222,6 +225,9 @@ impl Forwarder {
                 if self.target == Target::Leader && !may_wait {
                     prompt.lock().insert(id);
                 }
+                if matches!(errand, Errand::Propose(Item::Unnumbered(..))) {
+                    unnumbered.lock().insert(id);
+                }
                 tx.send(channel_message(id, &errand, &entries)).await.ok()?;
             }
             Some(())
@@ -233,6 +239,7 @@ impl Forwarder {
                 let wrong_node =
                     matches!(&response, Response::NotExecuted(Rejection::Unavailable(reason)) if reason == WRONG_NODE);
                 prompt.lock().remove(&id);
+                unnumbered.lock().remove(&id);
                 pass_on(&mut open.lock(), id, Answer::new(response, message.slice_ref(entries)));
                 if wrong_node {
                     return Some(());
@@ -247,6 +254,21 @@ impl Forwarder {
             () = replaced_while_overdue(&self.local, peer, &prompt) => {}
             _ = send => {}
         }
+
+        let mut open = open.into_inner();
+        open.retain(|id, _| unnumbered.lock().contains(id));
+        if !open.is_empty() {
+            tokio::spawn(tokio::time::timeout(LAST_ANSWERS, take_last_answers(Channel { peer, tx, rx }, open)));
+        }
+    }
+}
+
+async fn take_last_answers(mut channel: Channel, mut open: HashMap<u64, Reply>) {
+    while !open.is_empty()
+        && let Some(message) = channel.rx.recv().await
+        && let Ok((id, response, entries)) = stream::decode(&message)
+    {
+        pass_on(&mut open, id, Answer::new(response, message.slice_ref(entries)));
     }
 }
 
