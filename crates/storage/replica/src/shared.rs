@@ -87,7 +87,7 @@ pub enum Offer {
 pub struct View {
     /// Whether a replica is running here.
     pub replica: bool,
-    /// Whether the local replica stores no batches, because its disk is full or hangs. Reads then go to the leader.
+    /// Whether the local replica is still catching up, or its disk is full or hangs. Reads then go to the leader.
     pub paused: bool,
     /// The leader, if the local replica knows one.
     pub leader: Option<PeerId>,

@@ -51,6 +51,8 @@ pub(super) struct Task {
     sealed: (u64, u64),
     view: View,
     last_term_with_leader: u64,
+    /// Whether the replica has been current since it last had no leader.
+    has_caught_up: bool,
 }
 
 impl Task {
@@ -80,6 +82,7 @@ impl Task {
             sealed: (0, 0),
             view: View::default(),
             last_term_with_leader: 0,
+            has_caught_up: false,
         }
     }
 
@@ -328,9 +331,14 @@ impl Task {
     }
 
     fn publish(&mut self, members_changed: bool) {
+        // A short lag under load does not count, or reads would move back and forth.
+        let is_current = self.shared.overview.lock().is_current;
+        self.has_caught_up = is_current.is_some_and(|is_current| is_current || self.has_caught_up);
+        let is_catching_up = is_current.is_some() && !self.has_caught_up;
+
         let (core, voters) = (&self.core, self.core.members().voters.len() as u8);
         let follows = core.leader().is_some_and(|leader| leader != self.shared.config.node);
-        let paused = follows && (core.report.stalled || (core.report.full && !core.disks_full()));
+        let paused = follows && (is_catching_up || core.report.stalled || (core.report.full && !core.disks_full()));
         let view = View {
             replica: true,
             paused,
