@@ -127,18 +127,22 @@ def test_a_token_is_renewed_with_its_own_rights_and_only_by_the_same_login(node,
 
     login = ("--token-file", tmp_path / "token", "--pin", pin(node))
     hand_out("dora", "red")
-    expiry = time.time() + 10
     with node.running("sub", "rooms.red", *login) as process:
-        first = wait_until(sessions, "the command has subscribed")
+        first = wait_until(lambda: hand_out("dora", "red") or sessions(), "the command has subscribed")
+        expiry = time.time() + 10
         closed = node.metric("sinew_access_closed_total")
 
-        hand_out("eve", "red")
-        wait_until(lambda: "for another login" in node.log.read_text(), "the other token is refused")
         wait_until(lambda: hand_out("dora", "red") or time.time() > expiry + 2, "the first token has expired")
         assert sessions() == first
 
         wait_until(lambda: hand_out("dora", "blue") or process.poll() is not None, "the subscription has ended")
         assert process.returncode == 6 and node.metric("sinew_access_closed_total") == closed
+
+    wait_until(lambda: hand_out("dora", "red") or not sessions(), "the command has left")
+    with node.running("sub", "rooms.red", *login):
+        wait_until(lambda: hand_out("dora", "red") or sessions(), "the command has subscribed")
+        wait_until(lambda: hand_out("eve", "red") or not sessions(), "the connection has ended with its last token")
+        assert "for another login" in node.log.read_text()
 
 
 def test_a_provider_learns_the_login_and_no_caller_chooses_it(pair, node, provider, nodes):
@@ -146,7 +150,7 @@ def test_a_provider_learns_the_login_and_no_caller_chooses_it(pair, node, provid
     with pair[1].running("serve", "who", "--exec", 'printf "<%s>" "$SINEW_CALL_LOGIN"', *as_admin(node, provider)):
         for each in pair:
             wait_until(lambda each=each: post(each, "/req/who", token, "x") == b"<app:anna>", "the provider answers")
-            for flag in ("--key=app:root", "--all"):
+            for flag in ("--key=app:root", "--strategy=all"):
                 assert b"<app:anna>" in each.sinew("call", "who", "x", flag, "--login", token, "--pin", pin(node)).stdout
 
         sinew(node.home, "grant", "ship", "--call", "who", cwd=node.home)
