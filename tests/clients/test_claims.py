@@ -217,6 +217,25 @@ def test_a_shared_issuer_needs_a_condition_and_check_reports_missing_keys(node):
     assert check.returncode == 2 and b"issuers.ci" in check.stdout
 
 
+def test_a_resumed_session_has_the_rights_of_the_new_token(node, provider, mqtt):
+    def resume(*groups):
+        return mqtt(node, id="tablet", clean=False, login=("any", provider.token("fay", groups=groups)), SessionExpiryInterval=600)
+
+    first = resume("sales", "all")
+    assert first.subscribe("rooms/sales") == first.subscribe("rooms/all") == 1
+    first.disconnect()
+
+    sender = mqtt(node, login=("any", provider.token("gus", groups=["sales", "all", "dev"])))
+    sender.publish("rooms/sales", b"stored")
+    sender.publish("rooms/all", b"kept")
+
+    second = resume("dev", "all")
+    assert second.publish("rooms/sales") == NOT_AUTHORIZED and second.subscribe("rooms/dev") == 1
+    sender.publish("rooms/sales", b"live")
+    sender.publish("rooms/dev", b"new")
+    assert second.payloads(2) == ["kept", "new"]
+
+
 def test_a_session_keeps_its_room_through_a_restart(pair, node, provider, mqtt):
     def resume():
         return mqtt(node, id="phone", clean=False, login=("any", provider.token("ben", groups=["/a b"])), SessionExpiryInterval=600)

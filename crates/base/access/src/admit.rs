@@ -259,8 +259,8 @@ impl Access {
                 self.check_certified(signed, *key, certificate, verified, client_id, now)
             }
             Claim::Key(_) | Claim::Anonymous => check_unlisted(list, claim.key(), client_id, origin),
-            Claim::Issued { login, claims, used } => {
-                let user = list.issued_user(login, Claims::new(claims))?;
+            Claim::Issued { login, claims, used, is_saved } => {
+                let user = list.issued_user(login, Claims { encoded: claims, is_saved: *is_saved })?;
                 *used = user.issuer.claims.used(user.claims).into();
                 self.check_user(list, &user, client_id, origin)
             }

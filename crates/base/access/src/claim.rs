@@ -36,6 +36,7 @@ pub(crate) enum Claim {
         claims: Box<str>,
         /// Those that its line looks at.
         used: Box<str>,
+        is_saved: bool,
     },
     Tls(Box<str>),
     Rejected(Refusal),
@@ -53,9 +54,12 @@ impl Claim {
             Login::Nkey { nkey, nonce, signature } => verify_nkey(nkey, nonce, signature)
                 .map_or(Self::Invalid, |key| Self::Proven(key, Box::new(Credential::Nkey(key)))),
             Login::Proven(id) => Self::Saved(id),
-            Login::Issued(login, claims) => {
-                Self::Issued { login: login.into(), claims: claims.0.into(), used: Box::default() }
-            }
+            Login::Issued(login, claims) => Self::Issued {
+                login: login.into(),
+                claims: claims.encoded.into(),
+                is_saved: claims.is_saved,
+                used: Box::default(),
+            },
             Login::Tls(login) => Self::Tls(login.into()),
             Login::Rejected(refusal) => Self::Rejected(refusal),
             Login::Anonymous => Self::Anonymous,

@@ -84,10 +84,10 @@ impl<'a> Login<'a> {
         let login = match rest.split_first_chunk() {
             None if rest.is_empty() => Self::Anonymous,
             Some((id, [])) => Self::Proven(PeerId::from_public_key(*id)),
-            Some((_, [SAVED_ISSUED, login @ ..])) => Self::Issued(str::from_utf8(login).ok()?, Claims::default()),
+            Some((_, [SAVED_ISSUED, login @ ..])) => Self::Issued(str::from_utf8(login).ok()?, Claims::saved("")),
             Some((_, [SAVED_CLAIMS, rest @ ..])) => {
                 let (login, claims) = str::from_utf8(rest).ok()?.split_once('\0')?;
-                Self::Issued(login, Claims::new(claims))
+                Self::Issued(login, Claims::saved(claims))
             }
             Some((_, [SAVED_TLS, login @ ..])) => Self::Tls(str::from_utf8(login).ok()?),
             _ => return None,

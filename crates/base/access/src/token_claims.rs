@@ -13,12 +13,20 @@ const END: char = '\0';
 ///
 /// A nested claim has a path such as `realm_access.roles`, and a list has a pair for each item.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Claims<'a>(pub(crate) &'a str);
+pub struct Claims<'a> {
+    pub(crate) encoded: &'a str,
+    /// A saved session has only some of its token's claims.
+    pub(crate) is_saved: bool,
+}
 
 impl<'a> Claims<'a> {
     /// Reads what [`Claims::encode`] has written.
     pub const fn new(encoded: &'a str) -> Self {
-        Self(encoded)
+        Self { encoded, is_saved: false }
+    }
+
+    pub(crate) const fn saved(encoded: &'a str) -> Self {
+        Self { encoded, is_saved: true }
     }
 
     /// Appends a pair, each part followed by a zero byte. A pair with such a byte is left out: it could forge others.
@@ -34,7 +42,7 @@ impl<'a> Claims<'a> {
     }
 
     pub(crate) fn pairs(self) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let mut parts = self.0.split_terminator(END);
+        let mut parts = self.encoded.split_terminator(END);
         std::iter::from_fn(move || parts.next().zip(parts.next()))
     }
 
@@ -93,7 +101,11 @@ impl ClaimRules {
     }
 
     pub(crate) fn are_met(&self, claims: Claims<'_>) -> bool {
-        self.require.iter().all(|(path, wanted)| claims.values(path).into_iter().any(|value| wanted.contains(value)))
+        self.require.iter().all(|(path, wanted)| {
+            // A new condition must not cost a saved session its messages. Only a token that meets it can resume one.
+            let values = claims.values(path);
+            (claims.is_saved && values.is_empty()) || values.into_iter().any(|value| wanted.contains(value))
+        })
     }
 
     /// The encoded claims that these rules look at. A saved session holds no others, as they are personal data.

@@ -92,8 +92,12 @@ impl ClientSession {
         }
     }
 
-    /// Continues with the slot of a new login.
+    /// Continues with the slot and the permissions of a new login.
     pub(crate) fn attach(&mut self, mut fresh: Self) {
+        if self.presence.admission.adopt(&fresh.presence.admission) {
+            self.context.pubsub.permit_changed();
+        }
+
         let entry = fresh.presence.entry.take();
         self.presence.replace(entry.inspect(|entry| entry.on_listing(self.subscriptions.listing(&self.queue))));
         self.context.pubsub.set_silent(self.queue.client(), false);

@@ -65,6 +65,11 @@ fn a_saved_login_has_only_the_claims_that_its_line_uses() {
 
     let (login, origin) = Login::from_saved(&saved).unwrap();
     assert!(node(lines()).access().admit(&login, origin, at(0)).unwrap().is_equivalent(&user));
+
+    let under =
+        |condition: &str| node(&lines().replace("active = true", condition)).access().admit(&login, origin, at(0));
+    under("later = true").unwrap();
+    fails(under("active = false"), "lacks the claims");
 }
 
 #[test]

@@ -54,6 +54,17 @@ impl Admission {
         Ok(client.permit.renew(after))
     }
 
+    /// Gives a resumed session the login of its new connection, whose token may have other claims. Returns whether the
+    /// permissions differ.
+    pub fn adopt(&self, fresh: &Self) -> bool {
+        let Registration { client, table, .. } = &*self.0;
+        let _updating = client.updating.lock();
+
+        let after = table.access.load().readmit(&fresh.permit().permissions(), now());
+        table.note_expiry(&after);
+        client.permit.renew(after)
+    }
+
     /// Counts a new session that outlives its connection.
     pub fn new_session(&self) -> Result<Option<Seat>, OverQuota> {
         self.seat(Quota::Sessions, rand::random(), Some(self.permit()))
