@@ -267,6 +267,8 @@ def test_a_flag_grants_what_it_says(admin: Login, name: str) -> None:
         return allowed
 
     assert grant("--read $queue.q.>") == grant("--read $queue.>") == ["read"]
+    sinew(admin.node.home, "grant", name, "--subscribe", "weather", "--yes")
+    assert grant("--read $queue.q.>") == ["read"]
     assert grant("--subscribe $queue.q.>") == grant("--read $queue.q.>") == ["read", "consume"]
 
     sinew(admin.node.home, "role", name, "--read", "$queue.q.>", "--consume", "q.workers")

@@ -9,7 +9,7 @@ use crate::placeholder::{
     CLIENT, ClientId, Filling, NAME, USER, Values, claim_name, claim_token, key_token, login_token, token,
 };
 use crate::refusal::Refusal;
-use crate::rules::{Effect, Rule, Rules, Terms};
+use crate::rules::{Effect, Rule, Rules, Terms, Verb};
 use crate::text::Name;
 
 /// The most patterns that the claims of one token may fill.
@@ -54,14 +54,14 @@ pub(crate) fn grant(list: &List, line: usize, holder: Holder<'_>, client: Client
         // The role has a field that this release does not know. It may be a restriction, so grant nothing.
         (line, _) => Err(Refusal::UnknownField(line)),
     };
-    for role in roles {
+    for &role in &roles {
         sources.push(rules_of(role)?);
     }
 
     let included: Result<Vec<_>, _> = sources.iter().flat_map(|(_, rules)| &rules.included).map(rules_of).collect();
     sources.extend(included?);
 
-    let terms = sources.iter().fold(Terms::default(), |terms, (_, rules)| terms.inherit(&rules.terms));
+    let mut terms = sources.iter().fold(Terms::default(), |terms, (_, rules)| terms.inherit(&rules.terms));
     if !sources.iter().any(|(_, rules)| rules.allows_any()) {
         return Err(Refusal::NoPermissions(line));
     }
@@ -76,10 +76,43 @@ pub(crate) fn grant(list: &List, line: usize, holder: Holder<'_>, client: Client
         rules.extend(rule.for_client(values).into_iter().map(|rule| (line, rule)));
     }
 
+    // `read` and `consume` narrow only the role that has them, so that one more group takes nothing away.
+    if roles.len() > 1 {
+        for &role in &roles {
+            let (line, own) = rules_of(role)?;
+            let mut parts = own.included.iter().map(rules_of).collect::<Result<Vec<_>, _>>()?;
+            parts.push((line, own));
+            keep_defaults(&parts, &mut rules, &mut terms);
+        }
+    }
+
     let respelled: Vec<_> = rules.iter().flat_map(|(line, rule)| rule.respelled().map(|rule| (*line, rule))).collect();
     rules.extend(respelled);
 
     Ok(Grant::Rules { name: name.clone(), line, rules, terms })
+}
+
+/// Spells out what a role, made of these lines, allows by lacking `read` or `consume`.
+fn keep_defaults(parts: &[(usize, &Rules)], rules: &mut Vec<(usize, Rule)>, terms: &mut Terms) {
+    let lists = |verb: Verb| parts.iter().any(|(_, part)| part.terms.listed.contains(&verb));
+    let reading = if lists(Verb::Read) { Verb::Read } else { Verb::Subscribe };
+
+    let mut readable: Vec<(usize, Rule)> = Vec::new();
+    for (line, part) in parts {
+        // An earlier call may have added rules under the number of a line that two roles include.
+        if part.patterns.iter().any(|rule| rule.effect == Effect::Allow && rule.verb == reading) {
+            let own =
+                rules.iter().filter(|(its, rule)| its == line && rule.effect == Effect::Allow && rule.verb == reading);
+            readable.extend(own.cloned());
+        }
+    }
+
+    if !lists(Verb::Consume) && terms.listed.contains(&Verb::Consume) {
+        terms.consumable.extend(readable.iter().map(|(_, rule)| rule.pattern.clone()));
+    }
+    if !lists(Verb::Read) && terms.listed.contains(&Verb::Read) {
+        rules.extend(readable.into_iter().map(|(line, rule)| (line, Rule { verb: Verb::Read, ..rule })));
+    }
 }
 
 /// One value for each `{claim:NAME}` of a pattern.

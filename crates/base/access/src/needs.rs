@@ -109,10 +109,14 @@ impl Permissions {
                 self.walk_read(&all, Extent::Whole, visit)
             }
             Need::Consume => {
-                one(Verb::Consume, &format!("{}.{}", target.stream, target.consumer))?;
+                let name = format!("{}.{}", target.stream, target.consumer);
+                let by_name = self.check(Verb::Consume, &name);
+                let by_reading = self.consumes_by_reading(target.topics);
+                let is_waived = by_reading && self.lists(Verb::Consume);
+                visit(Verb::Consume, &name, if is_waived { self.waive_allow(by_name) } else { by_name })?;
 
                 // A worker may be given any message of its consumer, so no deny may overlap them.
-                if !self.lists(Verb::Consume) {
+                if by_reading {
                     return self.walk_read(target.topics, Extent::Whole, visit);
                 }
                 topics.try_for_each(|topic| {

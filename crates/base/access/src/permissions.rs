@@ -206,6 +206,14 @@ impl Permissions {
         !verb.is_optional() || self.terms().is_some_and(|terms| terms.listed.contains(&verb))
     }
 
+    /// Whether reading these topics is enough to use their consumer.
+    pub(crate) fn consumes_by_reading(&self, topics: &[Pattern]) -> bool {
+        let is_covered = |topic: &Pattern| {
+            self.terms().is_some_and(|terms| terms.consumable.iter().any(|allow| covers(allow, topic)))
+        };
+        !self.lists(Verb::Consume) || (!topics.is_empty() && topics.iter().all(is_covered))
+    }
+
     /// The value of a quota. `None` without one, and while the list is open.
     pub fn quota(&self, quota: Quota) -> Option<u64> {
         self.terms().filter(|_| !self.open)?.quotas.get(&quota).copied()

@@ -165,6 +165,8 @@ pub(crate) struct Terms {
     pub(crate) is_explicit: bool,
     /// The listeners that each line with `via` names.
     pub(crate) via: Vec<Vec<String>>,
+    /// The topics whose consumers one role allows by reading, while another has `consume`.
+    pub(crate) consumable: Vec<Pattern>,
 }
 
 impl Terms {

@@ -1,7 +1,7 @@
 //! Makes a line grant what its flags say, and says what that is.
 
 use anyhow::Result;
-use sinew_access::{List, Permissions, Rules, Verb, covers};
+use sinew_access::{List, Permissions, Rules, Verb, covers, overlaps};
 use sinew_client::Pattern;
 
 use crate::cli::RuleFlags;
@@ -10,9 +10,23 @@ use crate::exit::usage;
 /// `>` does not match the names that start with `$`.
 const ALL_STORED: [&str; 7] = [">", "$kv.>", "$queue.>", "$dead.>", "$O.>", "$JS.>", "$SYS.>"];
 
-/// Whether the line with this id may use the consumers of what it reads, without naming them.
-pub(super) fn consumes_by_reading(list: &List, id: &str) -> bool {
-    list.permissions_on(id).is_some_and(|old| !old.lists(Verb::Consume) && !usable(&old, reading_verb(&old)).is_empty())
+/// Whether the line with this id may use the consumers of some of these topics, without naming them.
+pub(super) fn consumes_by_reading(list: &List, id: &str, topics: &[String]) -> bool {
+    let Some(old) = list.permissions_on(id).filter(|old| !old.lists(Verb::Consume)) else { return false };
+
+    let readable: Vec<_> =
+        usable(&old, reading_verb(&old)).iter().filter_map(|text| Pattern::parse(text).ok()).collect();
+    topics.iter().filter_map(|topic| for_anybody(topic)).any(|topic| readable.iter().any(|old| overlaps(old, &topic)))
+}
+
+/// A flag's pattern in the list's spelling, with a wildcard for each placeholder.
+fn for_anybody(pattern: &str) -> Option<Pattern> {
+    let tokens = pattern.split('.').map(|token| match token {
+        "$KV" => "$kv",
+        _ if token.starts_with('{') => "*",
+        _ => token,
+    });
+    Pattern::parse(&tokens.collect::<Vec<_>>().join(".")).ok()
 }
 
 /// The allows of a line and its role add up, so only a deny wins over the role, also over what it gets later.

@@ -86,7 +86,7 @@ pub(super) fn rules(flags: &RuleFlags) -> Result<Rules> {
 /// With only `--read`, a line takes nobody's jobs, unless the line that it replaces could.
 pub(super) fn reading_only(rules: Rules, flags: &RuleFlags, before: &List, id: &str) -> Rules {
     let only_reads = !flags.read.is_empty() && allowed(flags).all(|(verb, _)| verb == Verb::Read);
-    if only_reads && !consumes_by_reading(before, id) { rules.only_listed(Verb::Consume) } else { rules }
+    if only_reads && !consumes_by_reading(before, id, &flags.read) { rules.only_listed(Verb::Consume) } else { rules }
 }
 
 /// `config` for the bucket that NATS clients call `KV_config`. `KV_*` must not become every stream.

@@ -73,6 +73,22 @@ fn a_saved_login_has_only_the_claims_that_its_line_uses() {
 }
 
 #[test]
+fn a_further_role_takes_nothing_away() {
+    let node = node(
+        "roles.worker = { subscribe = ['jobs.>'] }\n\
+        roles.auditor = { subscribe = ['live.>'], read = ['audit.>'], consume = [] }\n\
+        issuers.a = { issuer = 'https://a.example', audience = 'a', role = 'worker', role_by.group.x = 'auditor' }",
+    );
+    let user = log_in(&node, "a:anna", &[("group", "x")]).unwrap();
+
+    for (topic, expected) in [("jobs.>", [true, true]), ("audit.>", [true, false]), ("live.>", [false, false])] {
+        let topics = [topic.parse().unwrap()];
+        let target = Target { topics: &topics, consumer: "c", ..Target::stream("s") };
+        assert_eq!([Operation::Read, Operation::Consume].map(|row| user.grants(row, target)), expected, "{topic}");
+    }
+}
+
+#[test]
 fn the_patterns_of_one_token_have_a_bound() {
     let groups: Vec<_> = (0..=2048).map(|number| number.to_string()).collect();
     let pairs: Vec<_> = groups.iter().map(|group| ("groups", group.as_str())).collect();

@@ -19,7 +19,7 @@ const EDDSA: &[Algorithm] = &[EdDSA];
 const CLOCK_AHEAD_SECONDS: f64 = 60.0;
 
 /// The most bytes of a token's claims, with the path repeated for each value.
-const MAX_CLAIM_BYTES: usize = 64 << 10;
+const MAX_CLAIM_BYTES: usize = 256 << 10;
 
 /// A JSON Web Token. Nothing in it is true until a [`Key`] has signed it.
 pub(super) struct Token<'a> {
@@ -128,7 +128,7 @@ fn flatten(path: &str, value: &Value, out: &mut String) -> Result<(), Refusal> {
     if out.len() <= MAX_CLAIM_BYTES {
         Ok(())
     } else {
-        Err(Refusal::Token("has more than 64 KiB of claims and their names"))
+        Err(Refusal::Token("has more than 256 KiB of claims and their names"))
     }
 }
 
