@@ -88,7 +88,8 @@ impl StoredTopics {
             self.leader == Leader::Older(other.remote.node()) && other.interest.blocking > 0 && !other.remote.is_away()
         };
         let is_guess = acknowledge.is_none() && self.may_store(topic.as_str());
-        matched.stored = acknowledge.or(is_guess.then_some(Acknowledge::WhenStored)).map(|acknowledge| Stored {
+        let guess = is_guess.then_some(Acknowledge::WhenStored);
+        matched.stored = acknowledge.or(guess).map(|acknowledge| Stored {
             is_guess,
             acknowledge,
             capture,

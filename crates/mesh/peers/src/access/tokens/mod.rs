@@ -97,10 +97,11 @@ impl Tokens {
         lines.peek().ok_or(Refusal::UNKNOWN_ISSUER)?;
 
         let mut lines = lines.filter(|(_, cache)| token.is_for(&cache.provider)).peekable();
-        let first = *lines.peek().ok_or(Refusal::Token(match token.claims["aud"].is_null() {
+        let mismatch = Refusal::Token(match token.claims["aud"].is_null() {
             true => "is for another audience; it has no aud, so its line needs audience_claim",
             false => "is for another audience",
-        }))?;
+        });
+        let first = *lines.peek().ok_or(mismatch)?;
 
         // If none fits, the admission refuses the token. By then its signature is checked, so nobody can probe the
         // conditions with a forged one.
