@@ -13,8 +13,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sinew_access::Permit;
 use sinew_uplink::message::{Cause, HANDOVERS, HISTORIES, Message, Succession, encode};
-use sinew_uplink::{Lane, Overlap, Pipe, WAIT_TIME};
+use sinew_uplink::{Lane, Pipe, WAIT_TIME};
 
+use super::handover_state::{Handover, Phase};
 use super::{Event, Finish, Session};
 use crate::copies::link::Copies;
 use crate::held_calls::HeldCalls;
@@ -25,37 +26,6 @@ const MAX_INTEREST_BYTES: usize = 256 << 10;
 
 /// How long a node that is cut off may take to finish. One that drains has its own limit.
 const FINISH_TIME: Duration = Duration::from_secs(3);
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Phase {
-    #[default]
-    Staying,
-    /// The old session finishes.
-    Leaving,
-    /// It is over, and the next one has not begun.
-    Between {
-        /// Each end has got all that the other has sent.
-        is_complete: bool,
-    },
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Handover {
-    phase: Phase,
-    /// When the leaf stops waiting for the old session.
-    pub(super) deadline: Option<Instant>,
-    /// What the old node has sent since it asked the leaf to leave.
-    seen: Option<Overlap>,
-    /// The same in the next session, and until when it matters.
-    skipped: Option<(Overlap, Instant)>,
-    has_inherited: bool,
-}
-
-impl Handover {
-    pub(super) fn is_leaving(&self) -> bool {
-        self.phase == Phase::Leaving
-    }
-}
 
 /// The hub's part.
 impl Session {

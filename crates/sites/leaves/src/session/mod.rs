@@ -1,6 +1,7 @@
 //! One end of one link, through all its connections.
 
 mod handover;
+mod handover_state;
 mod news;
 mod receive;
 
@@ -16,7 +17,7 @@ use sinew_replica::serve::StoreClient;
 use sinew_uplink::message::{Cause, HISTORIES, Message, Violation, encode};
 use sinew_uplink::{Lane, Pipe, SESSION_TIME, State, WAIT_TIME, Want};
 
-use self::handover::Handover;
+use self::handover_state::Handover;
 use crate::board::{Board, Mailbox, Terms};
 use crate::calls::CallBridge;
 use crate::connection::Connection;
