@@ -80,6 +80,7 @@ def test_clients_of_a_node_that_is_cut_off_keep_their_lock_and_their_job(nodes, 
         wait_until(lambda: alone.metric("sinew_clients") == 0, "both have moved")
         wait_until(lambda: not passes(alone, "/readyz?store"), "balancers avoid the node")
         assert all(passes(node, "/readyz?store") for node in hosts)
+        sinew(home, "store", "backup", home / "backup", "--timeout=25s", addresses)
 
         # The old node must not give the job back when it reaches the store again.
         alone.heal(*hosts)
