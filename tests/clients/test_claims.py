@@ -222,7 +222,7 @@ def test_a_resumed_session_has_the_rights_of_the_new_token(node, provider, mqtt)
         return mqtt(node, id="tablet", clean=False, login=("any", provider.token("fay", groups=groups)), SessionExpiryInterval=600)
 
     first = resume("sales", "all")
-    assert first.subscribe("rooms/sales") == first.subscribe("rooms/all") == 1
+    assert first.subscribe("rooms/+") == 1
     first.disconnect()
 
     sender = mqtt(node, login=("any", provider.token("gus", groups=["sales", "all", "dev"])))
@@ -230,10 +230,15 @@ def test_a_resumed_session_has_the_rights_of_the_new_token(node, provider, mqtt)
     sender.publish("rooms/all", b"kept")
 
     second = resume("dev", "all")
-    assert second.publish("rooms/sales") == NOT_AUTHORIZED and second.subscribe("rooms/dev") == 1
+    assert second.publish("rooms/sales") == NOT_AUTHORIZED
     sender.publish("rooms/sales", b"live")
     sender.publish("rooms/dev", b"new")
     assert second.payloads(2) == ["kept", "new"]
+
+    # As after a change of the list, a session ends if it loses a whole subscription.
+    assert second.subscribe("rooms/dev") == 1
+    assert resume("all").closed() == NOT_AUTHORIZED
+    assert not resume("all").session_present
 
 
 def test_a_session_keeps_its_room_through_a_restart(pair, node, provider, mqtt):
