@@ -65,7 +65,7 @@ async fn retire(admin: &Admin, patience: Duration, output: Output) -> anyhow::Re
                 }
                 match step {
                     Retirement::Done => return Ok(()),
-                    Retirement::Leaving => {}
+                    Retirement::Leaving { .. } => {}
                     _ => advanced = Instant::now(),
                 }
             }
@@ -98,7 +98,7 @@ fn describe(step: &Retirement) -> String {
             "no node is free: the store shrinks to 2 replicas, of which one votes".to_owned()
         }
         Retirement::Shrinking { replicas } => format!("no node is free: the store shrinks to {replicas} replicas"),
-        Retirement::Leaving => "removing the replica".to_owned(),
+        Retirement::Leaving { replicas } => format!("removing the replica; the store keeps {replicas}"),
         Retirement::Done => "the store does not need this node any more".to_owned(),
     }
 }

@@ -236,7 +236,7 @@ impl Log {
     }
 
     /// Moves this node's replica to a free node, or else shrinks the log. Repeat it until it is [`Retirement::Done`], also
-    /// after errors other than [`LogError::Refused`]. The node takes no replica for a minute after a call. Cancel safe.
+    /// after errors other than [`LogError::Refused`]. The node takes no replica for 10 min after a call. Cancel safe.
     pub async fn retire(&self) -> Result<Retirement> {
         leave::retire(&self.shared).await
     }

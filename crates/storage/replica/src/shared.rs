@@ -124,6 +124,7 @@ pub(crate) enum Event {
 pub(crate) enum Command {
     Create { log: u64, format: u8, automatic: bool, reply: oneshot::Sender<Result<()>> },
     Join { source: PeerId, id: LogId },
+    Leave,
     Recover { mode: RecoveryMode, reply: oneshot::Sender<Result<Recovery>> },
 }
 

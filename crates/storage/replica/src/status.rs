@@ -104,8 +104,8 @@ pub enum Retirement {
     Moving { to: String, copied_bytes: u64, bytes: u64 },
     /// No node is free, so the log goes on with this many replicas.
     Shrinking { replicas: u8 },
-    /// The replica gives up its vote and its files.
-    Leaving,
+    /// The replica gives up its vote and its files, and this many remain.
+    Leaving { replicas: u8 },
     /// The log does not need the node any more.
     Done,
 }

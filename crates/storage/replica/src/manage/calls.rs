@@ -23,7 +23,7 @@ use crate::status::StoreRequest;
 pub(super) const PARALLEL: usize = 32;
 const ROLL_CALL: Duration = Duration::from_secs(2);
 /// A node takes no replica for this long after it was asked to retire. By then it drains, or the operator has given up.
-const RETIRING: Duration = Duration::from_secs(60);
+const RETIRING: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

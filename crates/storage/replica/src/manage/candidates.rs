@@ -19,6 +19,8 @@ const PROBES: usize = 3;
 pub(super) struct Candidate {
     pub(super) peer: Peer,
     info: Info,
+    /// Whether it is suitable, apart from its path.
+    pub(super) is_willing: bool,
     /// Whether it may get a replica that nobody has asked for.
     pub(super) is_suitable: bool,
     /// See [`has_stayed`].
@@ -64,10 +66,16 @@ impl Candidates {
                 // Where the log is in a passing directory already, more such copies are better than one.
                 let lasts = !info.ephemeral || own.ephemeral;
                 // A node whose disk hangs cannot even give up the replica that was replaced.
-                let is_willing = info.offer == Offer::Auto && !info.has_replica;
+                let is_willing = info.offer == Offer::Auto && !info.has_replica && lasts;
                 let is_near = round_trip <= longest_path(&info, slowest_voter);
-                let is_suitable = is_willing && lasts && is_near && !path.is_relayed;
-                found.free.push(Candidate { peer, info, is_suitable, has_stayed: has_stayed(shared, path.since) });
+                let is_suitable = is_willing && is_near && !path.is_relayed;
+                found.free.push(Candidate {
+                    peer,
+                    info,
+                    is_willing,
+                    is_suitable,
+                    has_stayed: has_stayed(shared, path.since),
+                });
             }
         }
         found
@@ -134,6 +142,7 @@ fn replicas_spread_over_regions_then_hosts_then_by_free_space() {
     let node = |(name, region, host, free): (&str, &str, &str, u64)| Candidate {
         peer: Peer { node: sinew_wire::PeerId::from_public_key([0; 32]), name: name.into(), up: true },
         info: Info { region: region.into(), host: host.into(), free_bytes: Some(free << 30), ..Info::default() },
+        is_willing: true,
         is_suitable: true,
         has_stayed: true,
     };

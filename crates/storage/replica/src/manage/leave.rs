@@ -1,10 +1,7 @@
 //! Takes a node out: whether the store can do without it for a while, and moving its replica away for good.
 
-use std::time::Duration;
-
 use sinew_connection::clock;
 use sinew_wire::PeerId;
-use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::calls::{Call, Info, call, roll_call};
@@ -13,13 +10,9 @@ use super::locate;
 use super::place::change;
 use crate::consensus::members::{MAX_REPLICAS, Members, Placement};
 use crate::error::{LogError, Result};
-use crate::network::Peer;
-use crate::shared::Shared;
+use crate::network::{Peer, names};
+use crate::shared::{Command, Shared};
 use crate::status::Retirement;
-
-/// A busy node may seem too far away, and one such look must not shrink the store.
-const SURVEYS: usize = 3;
-const SURVEY_PAUSE: Duration = Duration::from_millis(300);
 
 /// Fails if the store would have no working majority without this node.
 pub(crate) async fn may_stop(shared: &Shared) -> Result<()> {
@@ -37,6 +30,10 @@ pub(crate) async fn may_stop(shared: &Shared) -> Result<()> {
         // A node that has lost its files votes again only under the id of its new replica.
         let left = working.iter().filter_map(|node| members.newest_on(*node)).filter(|id| voters.contains(id)).count();
         if nodes.contains(&shared.config.node) && left <= voters.len() / 2 {
+            if voters.len() > 1 && shared.view.borrow().leader.is_none() {
+                return Err(LogError::unavailable("this node reaches no leader, so the store may need it"));
+            }
+
             let cause = match voters.len() {
                 1 => "it has the only voting replica".to_owned(),
                 count => format!("only {left} of its {count} voters would be up and current"),
@@ -63,7 +60,10 @@ pub(crate) async fn retire(shared: &Shared) -> Result<Retirement> {
     match ask_leader(shared).await {
         Err(_) if !shared.has_replica() => Ok(Retirement::Done),
         // Until its files are deleted, the members would remember this node as one with a replica.
-        Ok(Retirement::Done) if shared.has_replica() && shared.fault().is_none() => Ok(Retirement::Leaving),
+        Ok(Retirement::Done) if shared.has_replica() && shared.fault().is_none() => {
+            let _repeated_in_the_next_step = shared.commands.try_send(Command::Leave);
+            Ok(leaving(&shared.members()))
+        }
         Err(LogError::Refused(cause)) => {
             warn!(%cause, "this node cannot retire");
             *shared.retiring.lock() = None;
@@ -109,7 +109,7 @@ pub(super) async fn retire_here(shared: &Shared, node: PeerId) -> Result<Retirem
 
 async fn plan(shared: &Shared, members: &mut Members, node: PeerId) -> Result<Retirement> {
     let Some(old) = members.placement(node).cloned() else {
-        return Ok(if members.includes(node) { Retirement::Leaving } else { Retirement::Done });
+        return Ok(if members.includes(node) { leaving(members) } else { Retirement::Done });
     };
 
     if let Some(new) = members.placements.iter().find(|it| it.replaces == Some(node)).cloned() {
@@ -126,10 +126,10 @@ async fn plan(shared: &Shared, members: &mut Members, node: PeerId) -> Result<Re
     // No majority counts on these, and an operator has chosen the site of a read-only one.
     if old.read_only || old.replaces.is_some() {
         members.placements.retain(|it| *it != old);
-        return Ok(Retirement::Leaving);
+        return Ok(leaving(members));
     }
 
-    let Some(new) = free_node(shared, members).await else { return shrink(shared, members, &old).await };
+    let Some(new) = free_node(shared, members).await? else { return shrink(shared, members, &old).await };
     info!(old = old.name, new = new.name, "moving the replica of a retiring node");
     members.placements.push(Placement { replaces: Some(node), ..Placement::new(new.node, new.name.clone()) });
     Ok(moving(shared, new.name, 0))
@@ -140,20 +140,26 @@ fn moving(shared: &Shared, to: String, copied_bytes: u64) -> Retirement {
     Retirement::Moving { to, copied_bytes: copied_bytes.min(bytes), bytes }
 }
 
-async fn free_node(shared: &Shared, members: &Members) -> Option<Peer> {
-    for _ in 0..SURVEYS {
-        let mut candidates = Candidates::find(shared).await;
-        if candidates.free.is_empty() || members.placements.len() >= MAX_REPLICAS {
-            break;
-        }
+fn leaving(members: &Members) -> Retirement {
+    Retirement::Leaving { replicas: members.eligible().count() as u8 }
+}
 
-        candidates.free.retain(|it| it.is_suitable);
-        if let Some(peer) = candidates.choose(1).pop() {
-            return Some(peer);
-        }
-        sleep(SURVEY_PAUSE).await;
+/// Fails if only their paths speak against the free nodes. They may just be busy, which must not shrink the store.
+async fn free_node(shared: &Shared, members: &Members) -> Result<Option<Peer>> {
+    if members.placements.len() >= MAX_REPLICAS {
+        return Ok(None);
     }
-    None
+
+    let mut candidates = Candidates::find(shared).await;
+    let willing = names(candidates.free.iter().filter(|it| it.is_willing).map(|it| &it.peer));
+    candidates.free.retain(|it| it.is_suitable);
+    match (candidates.choose(1).pop(), willing) {
+        (None, Some(nodes)) => Err(LogError::Unavailable(format!(
+            "{nodes} could take the replica, but the path there is slow or relayed; decide with `sinew store replace` \
+             or `sinew store remove`"
+        ))),
+        (chosen, _) => Ok(chosen),
+    }
 }
 
 /// Any of the other replicas may become the only voter, so all of them must work.

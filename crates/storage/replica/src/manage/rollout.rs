@@ -26,6 +26,8 @@ pub const ROLLOUT_CHECK: &str = "rollout";
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a new node waits for a first member, and then for a leader. Without one, nobody can make a copy.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
+/// How long it waits for the answer of a member that says that it leads.
+const BUSY_LEADER_WAIT: Duration = Duration::from_secs(60);
 /// How long the leader may take to find a new node suitable. Its first path may be relayed or busy.
 const SUITABLE_WAIT: Duration = Duration::from_secs(30);
 /// How many members are asked whether there is a store.
@@ -132,7 +134,9 @@ async fn wait_for_replacement(shared: &Shared) {
             }
             Err(error) => {
                 debug!(%error, "no leader says whether a replica is missing");
-                if clock::since(answered) >= LEADER_WAIT {
+                let has_leader = shared.tags().notices.iter().any(|(_, notice)| notice.counts.is_some());
+                let limit = if has_leader { BUSY_LEADER_WAIT } else { LEADER_WAIT };
+                if clock::since(answered) >= limit {
                     shared.arrival.lock().release();
                 }
             }

@@ -135,6 +135,9 @@ impl Supervisor {
             Command::Create { log, format, automatic, reply } => {
                 drop(reply.send(self.create(log, format, automatic).await))
             }
+            // The leader has confirmed the removal. A review decides about files that may be worth keeping.
+            Command::Leave if self.run.is_some() && !self.is_superseded() => self.give_up(false).await,
+            Command::Leave => {}
             Command::Join { source, id } => {
                 let is_free = matches!(self.shared.phase(), Phase::Absent | Phase::Stopped(LogError::Damaged(_)));
                 if is_free && self.shared.log_id().is_none_or(|own| own == id) {
