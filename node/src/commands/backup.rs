@@ -13,7 +13,7 @@ use sinew_store::{Backup, Disk, FileSystem};
 use tokio::sync::{mpsc, oneshot};
 
 use super::config::{configured_realm, node_data_dir};
-use super::connect::{close_on_error, connect};
+use super::connect::{close_on_error, connect, few_retries};
 use super::signals::Signals;
 use super::target::Target;
 use crate::cli::{Common, HostFlags};
@@ -40,7 +40,7 @@ pub(super) async fn run(dir: &Path, host: &HostFlags, common: &Common, output: O
     crate::runtime::raise_file_limit();
 
     let made = if is_remote(host, common) {
-        let client = connect(common, CLIENT_NAME, Reconnect::never()).await?;
+        let client = connect(common, CLIENT_NAME, few_retries()).await?;
         let made = close_on_error(std::slice::from_ref(&client), fetch(&client, dir, output)).await;
         let made = made.context("no backup was made")?;
         let _the_backup_counts = client.close().await;

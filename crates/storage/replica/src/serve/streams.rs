@@ -93,7 +93,7 @@ impl Streams {
         self.local().log.outage()
     }
 
-    /// Whether a leader confirms a read of this node within a second. Cancel safe.
+    /// Whether a leader confirms a read of this node within 2.5 s. Cancel safe.
     pub async fn reaches_leader(&self) -> bool {
         probe(Arc::clone(&self.context)).await.is_ok_and(|answer| matches!(answer.response, Response::Streams(..)))
     }
