@@ -191,14 +191,14 @@ impl Shared {
         }
     }
 
-    /// Holds new runs back, and lets the node say goodbye if no result is open.
+    /// Holds new runs and calls back, and lets the node say goodbye if no result is open.
     pub(crate) fn on_last_ping(&self, link: u64) {
-        let is_done = self.with(|state| {
+        self.with(|state| {
             state.results.is_draining = true;
-            state.results.open.is_empty()
+            if state.results.open.is_empty() && state.can_write(link) {
+                // Behind the calls in the batch, so that the node refuses them before its goodbye.
+                state.batch.control(&Control::Pong { nonce: LAST_PING });
+            }
         });
-        if is_done {
-            self.urgent(link, &Control::Pong { nonce: LAST_PING });
-        }
     }
 }

@@ -14,7 +14,7 @@ pub(crate) struct PendingResults {
     max: usize,
     /// One permit per open run. Closed and replaced when the limit changes.
     pub(crate) permits: Arc<Semaphore>,
-    /// The node drains, so new runs wait for the next link.
+    /// The node drains, so new runs and calls wait for the next link.
     pub(crate) is_draining: bool,
 }
 

@@ -177,7 +177,13 @@ impl CallSpec<'_> {
         if self.until <= now {
             return Err(CallError::TimedOut { maybe_executed: false });
         }
-        shared.with(|state| Ok(state.begin_call(self, now)?.inspect(|_| shared.start_ticking(state))))
+        shared.with(|state| {
+            // It could cross the goodbye, and nobody would know whether it was executed.
+            if state.results.is_draining {
+                return Ok(None);
+            }
+            Ok(state.begin_call(self, now)?.inspect(|_| shared.start_ticking(state)))
+        })
     }
 }
 
