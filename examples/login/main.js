@@ -1,6 +1,7 @@
 // Serves the page and the provider to this host.
 
 import { createServer } from 'node:http';
+import process from 'node:process';
 import { newKey, provider, servePage } from './servers.js';
 
 const issuer = 'http://127.0.0.1:9000';
