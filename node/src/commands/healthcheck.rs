@@ -28,10 +28,13 @@ pub(crate) async fn run(flags: AdminFlags, common: Common, output: Output) -> an
 
 /// The failing checks in words.
 pub(super) fn failing(report: &Value) -> String {
-    let rows = report["failing"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let mut rows: Vec<_> = report["failing"].as_array().into_iter().flatten().collect();
+    // A new node that cannot join also fails this check, and the cause should come first.
+    rows.sort_by_key(|row| row["check"] == "rollout");
+
     let words =
         |row: &Value| format!("{}: {}", row["check"].as_str().unwrap_or("?"), row["reason"].as_str().unwrap_or("?"));
-    rows.iter().map(words).collect::<Vec<_>>().join("; ")
+    rows.into_iter().map(words).collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]
