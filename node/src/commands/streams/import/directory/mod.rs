@@ -31,6 +31,9 @@ use crate::exit::{Code, usage};
 use crate::human;
 use crate::output::Output;
 
+/// The first format of the log that takes imports.
+const IMPORT_FORMAT: u8 = 6;
+
 /// Whether the argument names files. A server may be given as a bare host, and a directory may have that name too.
 pub(super) fn is_meant(source: &str) -> bool {
     let has_slash = source.trim_end_matches('/').contains('/') && !source.contains("://") && !source.contains('@');
@@ -53,7 +56,7 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
         client.replicate(first.name(), Replicas::default()).await?;
         let reply = client.manage_store(serde_json::to_vec(&StoreRequest::Status)?).await?;
         let status: Status = serde_json::from_slice(&reply)?;
-        ensure!(!status.may_upgrade(), Breach::Format);
+        ensure!(!(1..IMPORT_FORMAT).contains(&status.format), Breach::Format);
         let log = u64::from_str_radix(&status.log, 16).context("the node knows no log; see `sinew store`")?;
 
         let mut partial = Vec::new();
