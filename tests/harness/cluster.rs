@@ -78,6 +78,11 @@ impl Cluster {
     pub async fn joined(count: usize, flags: &[&str]) -> Result<Self> {
         let cluster = Self::start(count, flags).await?;
         cluster.join().await?;
+
+        // Until then, any topic may be stored, and so is in demand.
+        for node in &cluster.nodes {
+            node.metric_becomes("sinew_store_topics_unknown", |unknown| unknown == 0.0).await?;
+        }
         Ok(cluster)
     }
 
