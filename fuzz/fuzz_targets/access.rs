@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use sinew_access::PublicKey;
+use sinew_access::{Keys, Provider, PublicKey};
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     decoders::exercise(input);
@@ -30,7 +30,15 @@ fn token(input: &[u8]) {
     let text = lines.map(|line| BASE64.encode(line)).collect::<Vec<_>>().join(".");
     let Some(token) = jwt::Token::parse(&text) else { return };
 
-    let _fits = token.is_for("app");
+    let provider = Provider {
+        issuer: "https://id.example.org".to_owned(),
+        audience: "app".to_owned(),
+        audience_claim: Some("client_id".to_owned()),
+        claim: "email".to_owned(),
+        keys: Keys::Listed(Vec::new()),
+    };
+    let _fits = token.is_for(&provider) && token.check_size().is_ok();
+    let _claims = token.encode_claims();
     let _user = token.user("email");
     if token.time_left(Duration::from_secs(1_000)).is_ok() {
         assert!(token.claims["exp"].is_number() && token.claims.get("nbf").is_none_or(|start| start.is_number()));
