@@ -210,7 +210,12 @@ async fn a_node_that_has_lost_its_files_is_ready_only_when_it_votes_again() -> R
 async fn no_log_is_created_while_a_bootstrap_node_is_silent() -> Result<()> {
     let unused = std::net::TcpListener::bind("127.0.0.1:0")?;
     let silent = format!("/ip4/127.0.0.1/tcp/{}", unused.local_addr()?.port());
-    let nodes = Cluster::joined(2, &["--bootstrap", &silent]).await?.nodes;
+
+    // Not `joined`, which waits for the stored topics: the silent node may have streams.
+    let cluster = Cluster::start(2, &["--bootstrap", &silent]).await?;
+    cluster.join().await?;
+
+    let nodes = cluster.nodes;
     fails(&nodes[1], "kv put locks/x bob --if-revision 0", &format!("no answer from {silent}")).await?;
     ok(&nodes[1], "stream create orders --without all").await.map(drop)
 }
