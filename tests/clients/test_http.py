@@ -1,8 +1,10 @@
 """curl, and nats.js and EventSource in Node and Chromium."""
 
 import asyncio
+import http.client
 import json
 import subprocess
+import time
 
 import pytest
 
@@ -87,6 +89,25 @@ def test_an_event_stream_reports_a_reconnect_and_a_drain(nodes):
     node.stop()
     assert [line for line in stream.communicate()[0].splitlines() if line.startswith("event:")] == ["event: lagged", "event: closed"]
     assert stream.returncode == 0
+
+
+def test_a_drain_answers_the_next_request_of_a_connection_in_use(nodes):
+    node = nodes.node()
+    connection = http.client.HTTPConnection("127.0.0.1", node.port("http"))
+
+    def publish():
+        connection.request("POST", "/pub/a", b"1")
+        with connection.getresponse() as response:
+            response.read()
+            return response.status, response.getheader("Connection")
+
+    assert publish() == (200, None)
+    node.process.terminate()
+    while (answer := publish()) == (200, None):
+        time.sleep(0.2)
+
+    assert answer == (200, "close")
+    assert node.process.wait() == 0
 
 
 def test_http_is_on_by_default_unless_the_node_has_its_own_listeners(nodes):

@@ -132,6 +132,23 @@ def test_a_node_that_keeps_only_its_key_is_unready_until_it_votes_again(three):
     assert_works(second)
 
 
+def test_a_node_that_still_copies_gives_current_answers(nodes, three):
+    first, _, third = three
+    fill(first, 50)
+    first.sinew("kv", "put", "config/mode", "new")
+    new = ready(join(nodes, first))
+
+    third.stop()
+    wait_until((new.directory / "store/0").exists, "the copy begins")
+
+    def read_until_it_votes():
+        answer = new.sinew("kv", "get", "config/mode", "--timeout=20s")
+        assert (answer.stdout.strip(), answer.stderr) == (b"new", b"")
+        return role(first, new) == "follower"
+
+    wait_until(read_until_it_votes, "the copy votes")
+
+
 def test_a_restart_copies_nothing_without_a_newcomer(nodes):
     mesh = nodes.mesh(4, listen=())
     first = mesh[0]

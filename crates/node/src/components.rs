@@ -11,7 +11,7 @@ use sinew_observe::{
     wall_clock_ms,
 };
 use sinew_peers::{AccessService, Gateway, Services};
-use sinew_protocols::ListenAddress;
+use sinew_protocols::{ListenAddress, Server};
 use sinew_pubsub::PubSub;
 use sinew_replica::serve::Streams;
 use sinew_wire::PeerId;
@@ -52,6 +52,7 @@ impl Monitoring {
 /// The running components.
 pub(crate) struct Components {
     pub(crate) handles: Arc<Handles>,
+    pub(crate) protocol_server: Option<Server>,
     pub(crate) protocol_addresses: Vec<ListenAddress>,
     pub(crate) protocol_routes: Vec<Route>,
     pub(crate) retained: RetainedValues,
@@ -128,8 +129,9 @@ impl Components {
             viewers: Viewers::default(),
         });
         crate::metrics::register(&handles, readings, config.mesh.pool_max as u64);
+        let protocol_server = protocols.server.clone();
         let (protocol_addresses, protocol_routes) = protocols.serve(&handles, readings, tasks);
-        Ok(Self { handles, protocol_addresses, protocol_routes, retained, access, log_guard })
+        Ok(Self { handles, protocol_server, protocol_addresses, protocol_routes, retained, access, log_guard })
     }
 }
 

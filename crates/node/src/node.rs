@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use sinew_link::Address;
 use sinew_observe::{Admin, AdminConfig, Check, Jam, Scope};
 use sinew_peers::{AccessService, PeerInfo};
-use sinew_protocols::ListenAddress;
+use sinew_protocols::{ListenAddress, Server};
 use sinew_wire::PeerId;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -41,6 +41,7 @@ const LAST_SPANS: Duration = Duration::from_millis(500);
 pub struct Node {
     peer: PeerId,
     handles: Arc<Handles>,
+    protocol_server: Option<Server>,
     protocol_addresses: Vec<ListenAddress>,
     drain_timeout: Duration,
     serving: Check,
@@ -91,7 +92,7 @@ impl Node {
         let serving = monitoring.health.check("serving", Scope::Ready);
         let admin_listener = bind_admin(config.admin).await?;
         let admin_address = admin_listener.as_ref().map(|(address, _)| *address);
-        let Components { handles, protocol_addresses, protocol_routes, retained, access, log_guard } =
+        let Components { handles, protocol_server, protocol_addresses, protocol_routes, retained, access, log_guard } =
             Components::start(&config, &storage.identity, access, admin_address, &mut monitoring).await?;
 
         let Monitoring { registry, health, readings, mut tasks, .. } = monitoring;
@@ -121,6 +122,7 @@ impl Node {
         Ok(Self {
             peer,
             handles,
+            protocol_server,
             protocol_addresses,
             drain_timeout: config.drain_timeout,
             serving,
@@ -237,8 +239,14 @@ impl Node {
         self.tasks.end();
         self.live.leave().await;
         info!(name = self.handles.name, clients = self.client_count(), "draining");
-        // Leaves move first, while this node still takes their calls.
+
+        // Leaves and HTTP clients move first, while this node still takes their calls.
+        let requests = async {
+            let Some(server) = &self.protocol_server else { return };
+            let _late = timeout(left(Step::Calls) * 2 / 3, server.finish_requests()).await;
+        };
         tokio::join!(
+            requests,
             self.handles.log.hand_over(left(Step::Calls).min(replicated_log::DRAIN_STEP)),
             self.handles.leaves.hand_over(left(Step::Calls) * 2 / 3),
         );

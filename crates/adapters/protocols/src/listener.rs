@@ -9,7 +9,9 @@ use sinew_link::{ByteStream, Proxies, ServerTls, listen_tcp, read_proxy_header};
 use sinew_observe::Beats;
 use sinew_peers::{HandshakeLimiter, Queued};
 use sinew_wire::Limit;
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::address::ListenAddress;
@@ -103,13 +105,19 @@ impl Listener {
         &self.address
     }
 
-    /// Passes connections to `serve` until the node drains.
-    pub(crate) async fn accept(self, context: Arc<Context>, mut beats: Beats, serve: impl Fn(Accepted)) {
+    /// Passes connections to `serve` until `stop`.
+    pub(crate) async fn accept(
+        self,
+        context: Arc<Context>,
+        stop: CancellationToken,
+        mut beats: Beats,
+        serve: impl Fn(Accepted),
+    ) {
         let limiter = HandshakeLimiter::new(context.limits.max_pending_handshakes);
         loop {
             tokio::select! {
                 biased;
-                () = context.draining.cancelled() => return,
+                () = stop.cancelled() => break,
                 () = beats.due() => beats.beat().await,
                 accepted = self.socket.accept() => match accepted {
                     Ok((stream, from)) => self.admit(stream, from, &limiter, &context).into_iter().for_each(&serve),
@@ -120,6 +128,23 @@ impl Listener {
                 },
             }
         }
+
+        // Closing the socket would reset the connections that wait, whose clients may have sent a request already.
+        let mut waiting = Vec::new();
+        while waiting.len() < context.limits.max_pending_handshakes
+            && let Some((stream, from)) = self.accept_now()
+        {
+            waiting.push(self.admit(stream, from, &limiter, &context));
+        }
+        drop(self);
+        waiting.into_iter().flatten().for_each(serve);
+    }
+
+    /// Asks the kernel, because the runtime may not have seen the newest connection yet.
+    fn accept_now(&self) -> Option<(TcpStream, SocketAddr)> {
+        let (socket, from) = SockRef::from(&self.socket).accept().ok()?;
+        socket.set_nonblocking(true).ok()?;
+        Some((TcpStream::from_std(socket.into()).ok()?, from.as_socket()?))
     }
 
     fn admit(

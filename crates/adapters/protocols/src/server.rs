@@ -74,7 +74,22 @@ impl Server {
             self.mqtt.join_realm();
         }
         let serve = move |accepted| server.spawn(protocol, accepted, Arc::clone(&console));
-        (self.context.tasks.spawn(listener.accept(Arc::clone(&self.context), pulse.beats(), serve)), pulse)
+
+        let is_http = protocol == Protocol::Http;
+        let stop = if is_http { &self.http.keep_alive.closing } else { &self.context.draining };
+        let expected = is_http.then(|| self.http.keep_alive.expect_connections());
+        let accepting = listener.accept(Arc::clone(&self.context), stop.clone(), pulse.beats(), serve);
+        let task = self.context.tasks.spawn(async move {
+            accepting.await;
+            drop(expected);
+        });
+        (task, pulse)
+    }
+
+    /// Stops accepting HTTP connections, and waits until each one that is in use has had its last response. Call it
+    /// while the node still serves every request. Cancel safe.
+    pub async fn finish_requests(&self) {
+        self.http.keep_alive.close().await;
     }
 
     /// The node's JetStream, which also serves the publishes of leaves.
@@ -102,6 +117,8 @@ impl Server {
 
     fn spawn(&self, protocol: Protocol, accepted: Accepted, console: Arc<Console>) {
         let server = self.clone();
+        let expected = (protocol == Protocol::Http).then(|| self.http.keep_alive.expect_request());
+
         // A second task, so that each session has only the size of its own protocol.
         self.context.tasks.spawn(async move {
             let Some(accepted) = accepted.identified(&server.context).await else { return };
@@ -109,7 +126,7 @@ impl Server {
             match protocol {
                 Protocol::Nats => tasks.spawn(server.nats.serve_tcp(Box::new(accepted))),
                 Protocol::Mqtt => tasks.spawn(server.mqtt.serve_tcp(Box::new(accepted))),
-                Protocol::Http => tasks.spawn(server.http.serve(accepted, console)),
+                Protocol::Http => tasks.spawn(server.http.serve(accepted, console, expected)),
             };
         });
     }

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use sinew_connection::End;
 use sinew_peers::Queued;
 use sinew_wire::Refusal;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::console::Console;
 use super::error::HttpError;
@@ -28,6 +29,8 @@ pub(super) struct HttpClient {
     pub(super) certified: Option<Names>,
     /// Bounds the connections that have not logged in.
     pub(super) pending: Mutex<Option<Queued>>,
+    /// Holds a drain back while another request may come.
+    pub(super) expected: Mutex<Option<TaskTrackerToken>>,
     /// Between two requests.
     idle: Mutex<Option<Box<Login>>>,
 }
@@ -46,7 +49,15 @@ impl HttpClient {
         certified: Option<Names>,
         pending: Queued,
     ) -> Self {
-        Self { context, console, remote, certified, pending: Mutex::new(Some(pending)), idle: Mutex::default() }
+        Self {
+            context,
+            console,
+            remote,
+            certified,
+            pending: Mutex::new(Some(pending)),
+            expected: Mutex::default(),
+            idle: Mutex::default(),
+        }
     }
 
     pub(super) fn credentials(&self, headers: &HeaderMap) -> Result<Credentials, HttpError> {

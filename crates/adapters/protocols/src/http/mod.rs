@@ -9,6 +9,7 @@ mod console;
 mod error;
 mod events;
 mod exchange;
+mod keep_alive;
 mod linger;
 mod login;
 mod message;
@@ -41,12 +42,14 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use sinew_observe::{Readings, console_file};
 use socket2::{SockRef, TcpKeepalive};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::{debug, info};
 
 use self::api::Api;
 use self::client::HttpClient;
 pub use self::console::Console;
 use self::error::{HttpError, ok};
+use self::keep_alive::KeepAlive;
 use self::linger::{Lent, lend};
 use self::origin::{Origins, cors_headers};
 use self::upgrade::is_upgrade;
@@ -66,6 +69,7 @@ pub(crate) struct HttpServer {
     origins: Origins,
     api: Api,
     upgraded: Upgraded,
+    pub(crate) keep_alive: KeepAlive,
 }
 
 impl HttpServer {
@@ -75,6 +79,7 @@ impl HttpServer {
             origins: Origins::new(origins),
             api: Api::new(context),
             upgraded,
+            keep_alive: KeepAlive::new(&context.draining),
         })
     }
 
@@ -82,7 +87,12 @@ impl HttpServer {
         self.api.export(readings);
     }
 
-    pub(crate) async fn serve(self: Arc<Self>, accepted: Accepted, console: Arc<Console>) {
+    pub(crate) async fn serve(
+        self: Arc<Self>,
+        accepted: Accepted,
+        console: Arc<Console>,
+        expected: Option<TaskTrackerToken>,
+    ) {
         let (context, remote) = (&self.context, accepted.remote);
         // A subscriber sends nothing, so only TCP can find out that its host is gone.
         let probes = TcpKeepalive::new().with_time(context.limits.idle_timeout);
@@ -90,12 +100,15 @@ impl HttpServer {
         let Ok(Ok(1)) = context.handshake_step(remote.address, accepted.stream.peek(&mut [0])).await else { return };
         let Some((stream, pending, certified)) = accepted.into_stream(context).await else { return };
         let client = Arc::new(HttpClient::new(Arc::clone(context), console, remote, certified, pending));
+        *client.expected.lock() = expected;
 
         let (stream, linger) = lend(stream);
         let serving = self.serve_requests(stream, Arc::clone(&client), Arc::clone(&linger.has_body));
         if let Some(Err(error)) = context.abort.run_until_cancelled(serving).await {
             debug!(protocol = "http", remote = %remote.address, %error, "connection failed");
         }
+
+        client.expected.lock().take();
 
         // Only a connection that counts against a limit may linger, so that their number has a bound.
         if client.may_stay() {
@@ -135,11 +148,19 @@ impl HttpServer {
     }
 
     async fn respond(self: Arc<Self>, client: &HttpClient, request: Request) -> Response {
+        *client.expected.lock() = Some(self.keep_alive.expect_request());
         let mut response = match upgrade::plane(request.headers()) {
             Some(plane) => upgrade::to_sinew(client, request, plane),
-            None => self.respond_to_web(client, request).await,
+            None => Arc::clone(&self).respond_to_web(client, request).await,
         };
-        let must_close = !client.may_stay() && response.status() != StatusCode::SWITCHING_PROTOCOLS;
+
+        // An event stream ends only with the node's other subscribers.
+        if response.body().size_hint().upper().is_none() {
+            client.expected.lock().take();
+        }
+
+        let is_last = !client.may_stay() || self.keep_alive.closing.is_cancelled();
+        let must_close = is_last && response.status() != StatusCode::SWITCHING_PROTOCOLS;
         let mut set =
             |name, value| _ = response.headers_mut().entry(name).or_insert_with(|| HeaderValue::from_static(value));
         // A publisher chooses the payload and its media type, so a browser must never run it. Only the console's files
