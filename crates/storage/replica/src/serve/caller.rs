@@ -129,15 +129,17 @@ impl Caller {
         runtime.spawn(async move { timeout(CLEANUP_TIME, context.router.propose_until_applied(item)).await });
     }
 
-    async fn write(&self, mut operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
+    async fn write(&self, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
         self.gate().operation(&operation)?;
-        if lookups::is_needed(self.gate(), &operation) {
-            // Boxed, so that an append does not pay for its size.
-            operation = Box::pin(lookups::check(self.gate(), operation, &self.context.router)).await?;
-        }
 
-        let item = quotas::charged(&self.permit, Item::Unnumbered(self.peer, operation));
-        let answer = self.send(Errand::Propose(item), entries).await;
+        let item = |operation| Item::Unnumbered(self.peer, operation);
+        let answer = if lookups::is_needed(self.gate(), &operation) {
+            // Boxed, so that an append does not pay for its size.
+            Box::pin(lookups::propose(self.gate(), operation, &self.context.router, item)).await?
+        } else {
+            self.send(Errand::Propose(quotas::charged(&self.permit, item(operation))), entries).await
+        };
+
         quotas::note_response(&self.permit, &answer.response);
         self.context.local.metrics.failures.note_response(&answer.response);
         accepted(answer.response)

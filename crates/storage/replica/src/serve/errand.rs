@@ -6,6 +6,7 @@ use sinew_stream::Item;
 use sinew_wire::stream::{ConsumerRef, Counts, List, Operation, Pull, Rejection, Request, Response};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
+use super::open_changes::Seen;
 use crate::error::LogError;
 
 /// The reason with which a node declines an errand that needs the leader or a replica. The caller then looks for another.
@@ -45,6 +46,8 @@ pub(super) enum Errand {
     KnownRows {
         offset: u64,
     },
+    /// A change of a stream that is allowed only while the stream has these settings.
+    ProposeIf(Item, Box<Seen>),
 }
 
 impl Errand {
@@ -65,6 +68,7 @@ impl Errand {
                 _ => return None,
             },
             Self::Read(_)
+            | Self::ProposeIf(..)
             | Self::Catalog { .. }
             | Self::Ages { .. }
             | Self::Sources { .. }

@@ -16,6 +16,7 @@ use super::catalog::Catalog;
 use super::errand::{Answer, Errand, Reply, answer_queue};
 use super::large;
 use super::local::Local;
+use super::open_changes::Seen;
 use super::pull::Pulls;
 use crate::channel::Channel;
 
@@ -88,7 +89,7 @@ impl Executor {
             return reply.send(Rejection::NoSuchStream(consumer.stream.clone()));
         }
 
-        let mut item = match errand {
+        let (mut item, seen) = match errand {
             Errand::Read(Request::FetchPages(fetch, pages)) => {
                 let pages = Arc::clone(&self.local).fetch_pages(fetch, pages, reply.interim());
                 return reply.spawn(pages);
@@ -109,7 +110,8 @@ impl Executor {
             Errand::Vitals { stream, consumers } => return reply.send(self.local.vitals(&stream, &consumers)),
             Errand::Propose(Item::Pull(pull)) => return reply.spawn(self.pulls.open(&self.local, pull).serve()),
             Errand::Take(pull, wait_ms) => return reply.spawn(self.pulls.open(&self.local, pull).take(wait_ms)),
-            Errand::Propose(item) => item,
+            Errand::Propose(item) => (item, None),
+            Errand::ProposeIf(item, seen) => (item, Some(seen)),
         };
         if matches!(item.operation(), Some(Operation::Fail { .. })) && !self.is_in_format(&item) {
             item.drop_error();
@@ -141,7 +143,7 @@ impl Executor {
                 | Operation::SetReplies { .. }
                 | Operation::SetCopy { .. },
             ) => {
-                return self.change_topics(&item, reply);
+                return self.change_topics(&item, seen.as_deref(), reply);
             }
             Some(Operation::Release { consumer, worker, .. }) => self.pulls.cancel(consumer, *worker),
             Some(Operation::Purge(_)) if self.local.is_leading() => {
@@ -166,8 +168,13 @@ impl Executor {
     }
 
     /// Answers only when the new topics are captured and in all catalogs, so that any publish after the answer is stored.
-    fn change_topics(self: &Arc<Self>, item: &Item, reply: Reply) {
-        let (outcome, this) = (self.local.propose(item, &[]), Arc::clone(self));
+    fn change_topics(self: &Arc<Self>, item: &Item, seen: Option<&Seen>, reply: Reply) {
+        let outcome = match seen {
+            Some(seen) => self.local.propose_if(item, seen),
+            None => self.local.propose(item, &[]).map_err(Rejection::from),
+        };
+
+        let this = Arc::clone(self);
         reply.spawn(async move {
             let Ok(Outcome::Response(response)) = outcome?.await else { return Ok(Response::Interrupted.into()) };
             this.capture.resubscribe();

@@ -1,5 +1,6 @@
 //! This node's copy of the state, and the requests that wait for it to change.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use super::deletes::{hides_delete, kind_of};
 use super::errand::Reply;
 use super::lanes::turn_of;
 use super::metrics::StreamMetrics;
+use super::open_changes::{CHANGED, OpenChange, Seen, changed_by};
 use super::read_ahead::ReadAhead;
 use crate::error::LogError;
 use crate::host::{self, HashMap};
@@ -41,6 +43,7 @@ enum Waiter {
 #[derive(Debug, Default)]
 struct Proposed {
     waiters: HashMap<u64, Waiter>,
+    changes: BTreeMap<u64, OpenChange>,
     /// Starts at a random number, so that the items of other leaders have other tickets.
     last_ticket: u64,
     /// The term in which they were proposed.
@@ -146,15 +149,51 @@ impl Local {
         Ok(outcome)
     }
 
-    fn submit(&self, proposed: &mut Proposed, item: &Item, entries: &[u8], turn: Turn) -> Result<u64, LogError> {
+    /// Like [`Local::propose`], if the stream will still be as `seen` when the item is applied.
+    pub(super) fn propose_if(&self, item: &Item, seen: &Seen) -> Result<oneshot::Receiver<Outcome>, Rejection> {
+        // While both are locked, each earlier change is in the state or still open.
+        let state = self.state.read();
+        let mut proposed = self.proposed.lock();
+        if !self.check_term(&mut proposed) {
+            return Err(LogError::NotLeader.into());
+        }
+
+        if proposed.changes.values().any(|open| open.stream == seen.name) || !seen.is_current(&state) {
+            tracing::debug!(stream = seen.name, "declined a change that was checked against other settings");
+            return Err(Rejection::Unavailable(CHANGED.to_owned()));
+        }
+
+        let turn = turn_of(item);
+        let change = OpenChange { stream: seen.name.clone(), guarded: Some(turn.lane) };
+        let ticket = self.submit(&mut proposed, item, &[], turn)?;
+
+        let (sender, outcome) = oneshot::channel();
+        proposed.changes.insert(ticket, change);
+        proposed.waiters.insert(ticket, Waiter::Task(sender));
+        Ok(outcome)
+    }
+
+    fn submit(&self, proposed: &mut Proposed, item: &Item, entries: &[u8], mut turn: Turn) -> Result<u64, LogError> {
         if !self.check_term(proposed) {
             return Err(LogError::NotLeader);
         }
+
+        let changed = changed_by(item);
+        if let Some(stream) = changed {
+            let guarded = proposed.changes.values().filter(|open| open.stream == stream).find_map(|open| open.guarded);
+            turn.after = guarded.filter(|lane| *lane != turn.lane);
+        }
+
         let kind = kind_of(item, entries);
         proposed.last_ticket = proposed.last_ticket.wrapping_add(1);
         proposed.buffer.clear();
         item.encode(proposed.last_ticket, entries, &mut proposed.buffer);
-        self.log.propose(&proposed.buffer, kind, turn).map(|()| proposed.last_ticket)
+        self.log.propose(&proposed.buffer, kind, turn)?;
+
+        if let Some(stream) = changed {
+            proposed.changes.insert(proposed.last_ticket, OpenChange { stream: stream.to_owned(), guarded: None });
+        }
+        Ok(proposed.last_ticket)
     }
 
     /// Interrupts the items of a term that this node no longer leads. Returns whether it leads now.
@@ -162,6 +201,7 @@ impl Local {
         let View { term, leading, .. } = *self.view.borrow();
         if std::mem::replace(&mut proposed.term, term) != term || !leading {
             proposed.waiters.clear();
+            proposed.changes.clear();
         }
         leading
     }
@@ -186,6 +226,7 @@ impl Local {
             if let Outcome::Response(response) = &mut outcome {
                 set_voters(response, voters);
             }
+            proposed.changes.remove(&ticket);
             match (proposed.waiters.remove(&ticket), outcome) {
                 (Some(Waiter::Reply(reply)), Outcome::Response(response)) => reply.send(response),
                 (Some(Waiter::Task(task)), outcome) => drop(task.send(outcome)),

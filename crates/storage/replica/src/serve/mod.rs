@@ -30,6 +30,7 @@ mod large;
 mod local;
 mod lookups;
 mod metrics;
+mod open_changes;
 mod ordered;
 mod orphans;
 mod outbox;

@@ -80,7 +80,9 @@ impl Router {
     pub(super) fn send(&self, errand: Errand, entries: Bytes, reply: Reply) {
         let local = &self.executor.local;
         let (is_here, target) = match &errand {
-            Errand::Propose(_) | Errand::Take(..) | Errand::Ages { .. } => (local.is_leading(), Target::Leader),
+            Errand::Propose(_) | Errand::ProposeIf(..) | Errand::Take(..) | Errand::Ages { .. } => {
+                (local.is_leading(), Target::Leader)
+            }
             Errand::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
             Errand::KnownTopics { .. } | Errand::KnownRows { .. } => (true, Target::AnyReplica),
             Errand::Read(_)
@@ -106,7 +108,7 @@ fn defer(local: &Local, reply: Reply) {
 fn needed_by(errand: &Errand) -> Features {
     match errand {
         Errand::Read(request) => request.needs(),
-        Errand::Propose(item) => item.needs(),
+        Errand::Propose(item) | Errand::ProposeIf(item, _) => item.needs(),
         Errand::Take(..) | Errand::Catalog { .. } => Features::STREAM_RULES,
         Errand::Ages { .. }
         | Errand::Sources { .. }
@@ -191,6 +193,13 @@ impl Forwarder {
                     item.drop_error();
                 }
 
+                // A leader before 0.1.4 does not check the changes of its own clients either.
+                if let Errand::ProposeIf(item, _) = &errand
+                    && self.local.log.lacks(peer, Features::CATALOG)
+                {
+                    errand = Errand::Propose(item.clone());
+                }
+
                 if let Errand::Read(Request::FetchPages(fetch, _)) = &errand
                     && self.local.log.lacks(peer, Features::STREAM_SERIES)
                 {
@@ -225,7 +234,8 @@ impl Forwarder {
                 if self.target == Target::Leader && !may_wait {
                     prompt.lock().insert(id);
                 }
-                if matches!(errand, Errand::Propose(Item::Unnumbered(..))) {
+                if matches!(errand, Errand::Propose(Item::Unnumbered(..)) | Errand::ProposeIf(Item::Unnumbered(..), _))
+                {
                     unnumbered.lock().insert(id);
                 }
                 tx.send(channel_message(id, &errand, &entries)).await.ok()?;

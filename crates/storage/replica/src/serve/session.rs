@@ -290,21 +290,18 @@ impl Task {
             Request::Write(sequence, operation) => {
                 let client = self.client;
                 let session = self.session;
-                let propose = move |permit: &Permit, operation| {
-                    Errand::Propose(quotas::charged(permit, Item::Write { client, session, sequence, operation }))
-                };
+                let item = move |operation| Item::Write { client, session, sequence, operation };
 
                 if lookups::is_needed(Gate::new(&self.permit), &operation) {
                     // The log declines the writes that overtake this one, and the client repeats them.
                     let context = Arc::clone(&self.context);
                     let permit = self.permit.clone();
                     return reply.spawn(async move {
-                        let operation = lookups::check(Gate::new(&permit), operation, &context.router).await?;
-                        Ok(context.router.ask(propose(&permit, operation), entries).await)
+                        lookups::propose(Gate::new(&permit), operation, &context.router, item).await
                     });
                 }
 
-                propose(&self.permit, operation)
+                Errand::Propose(quotas::charged(&self.permit, item(operation)))
             }
             Request::Series(series) => {
                 Errand::Propose(Item::Series { client: self.client, session: self.session, series })

@@ -11,6 +11,7 @@ use sinew_wire::stream::{
 
 use super::authorize::Gate;
 use super::errand::{Errand, accepted};
+use super::open_changes::Seen;
 use super::route::Router;
 
 /// What a stream takes before it refuses a publisher.
@@ -55,9 +56,10 @@ pub(super) fn needs_lookup(gate: Gate<'_>, operation: &Operation) -> bool {
     config.kind == StreamKind::Stream && may_refuse && !gate.permit.permissions().grants(Row::Store, Target::REALM)
 }
 
-/// Checks each topic on which the stream would refuse more than it does. Records a refusal. Cancel safe.
-pub(super) async fn check(gate: Gate<'_>, operation: &Operation, router: &Router) -> Result<(), Rejection> {
-    let Some((config, rules)) = settings(operation) else { return Ok(()) };
+/// Checks each topic on which the stream would refuse more than it does, and returns what the result depends on.
+/// Records a refusal. Cancel safe.
+pub(super) async fn check(gate: Gate<'_>, operation: &Operation, router: &Router) -> Result<Option<Seen>, Rejection> {
+    let Some((config, rules)) = settings(operation) else { return Ok(None) };
     let old = present(&config.name, router).await?;
     let old_rules = old.as_ref().and_then(|(_, rules)| rules.as_ref());
     let room = Room::of(config, rules.or(old_rules));
@@ -78,7 +80,7 @@ pub(super) async fn check(gate: Gate<'_>, operation: &Operation, router: &Router
         gate.on_topics(Row::Refuse, Target::stream(&config.name), std::slice::from_ref(topic)).map_err(with_hint)?;
     }
 
-    Ok(())
+    Ok(Some(Seen { name: config.name.clone(), settings: old }))
 }
 
 fn with_hint(rejection: Rejection) -> Rejection {
