@@ -217,6 +217,8 @@ impl Operator {
             if edit.base.diff(&edit.list).is_empty() {
                 return Ok(());
             }
+
+            edit.list.check_new_issuers(&edit.base)?;
             winner = self.distribute(&mut edit).await?;
         }
     }

@@ -7,3 +7,4 @@ mod matrix;
 mod nodes;
 mod plant;
 mod services;
+mod shared_issuers;

@@ -120,6 +120,7 @@ pub(super) async fn undo(to: Option<u64>, mut operator: Operator) -> Result<Code
     let earlier = history.version(&mut operator.session, version).await?;
     let mut edit = operator.edit(format!("acl undo to version {version}"))?;
     edit.list = operator.session.access().undo(&earlier)?;
+    edit.list.check_new_issuers(&edit.base).with_context(|| format!("cannot go back to version {version}"))?;
     if !earlier.diff(&edit.list).is_empty() {
         operator.output.say_always("revocations are permanent; to give a client a new key: sinew grant NAME");
     }
@@ -145,5 +146,8 @@ pub(super) async fn merge(prefer: Option<Side>, mut operator: Operator) -> Resul
         };
         edit.merges.push(lost.head.id());
     }
+
+    let advice = "cannot restore a lost line; write it with `sinew acl edit`, then merge with --prefer current";
+    edit.list.check_new_issuers(&edit.base).context(advice)?;
     operator.commit(edit).await?.print(operator.output)
 }
