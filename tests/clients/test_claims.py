@@ -1,5 +1,6 @@
 """Logins as identity providers issue them: with claims, short lives and many groups, on two nodes."""
 
+import asyncio
 import base64
 import http.client
 import json
@@ -13,8 +14,9 @@ import uuid
 import pytest
 
 from issuer_support import NOT_AUTHORIZED, Provider, add_lines, get, nats_admits, openssl, pin, whoami
+from mqtt_client import properties
 from nodes import PATIENCE, SINEW, Nodes, environment, sinew, wait_until
-from realm_support import start
+from realm_support import Login, start
 
 DEVICE_PORT = 8857
 
@@ -85,6 +87,15 @@ def test_a_line_admits_by_claims(node, provider, mqtt, changes, answer):
     token = provider.token("web", **{"aud": "pods", "kubernetes.io": {"namespace": "shop"}, "scope": "openid use", **changes})
     assert answer in whoami(node, token)
     assert nats_admits(node, auth_token=token) == (not mqtt(node, login=("any", token)).reason.is_failure) == (":" in answer)
+
+
+def test_acl_check_takes_claims(node):
+    def check(user, *claims):
+        return sinew(node.home, "acl", "check", user, "publish", "rooms.=2fa", *(f"--claim={claim}" for claim in claims), check=False).returncode
+
+    assert [check("app:x"), check("app:x", "groups=b"), check("app:x", "groups=b", "groups=/a")] == [6, 6, 0]
+    assert check("app:x", "realm_access.roles=ops") == 0
+    assert [check("pods:x", "kubernetes.io.namespace=shop", f"scope={scope}") for scope in ("openid use", "openid")] == [0, 6]
 
 
 def test_a_new_condition_and_a_revocation_reach_open_connections(node, provider, mqtt):
@@ -165,6 +176,28 @@ async def test_a_nats_library_takes_the_users_own_key(node, provider, jetstream)
 
     await bucket.put("app/3aa/40b//c.theme", b"dark")
     assert (await bucket.get("app/3aa/40b//c.theme")).value == b"dark"
+
+
+async def test_two_harmless_changes_at_once_make_no_stream_refuse(pair, node, jetstream):
+    login = Login(node, "racer", "--subscribe race --manage race")
+    clients = [await jetstream(node, token=login.token) for _ in range(4)]
+    await asyncio.gather(*(each.add_stream(name="race", subjects=["race"], max_bytes=100, no_ack=True) for each in clients))
+    js = clients[0]
+
+    # Small limits are allowed without acknowledgements, and acknowledgements without small limits.
+    for turn in range(20):
+        await js.update_stream(name="race", subjects=["race"], no_ack=True)
+        connection = http.client.HTTPConnection("127.0.0.1", pair[turn % 2].port("http"), timeout=PATIENCE)
+        connection.connect()
+
+        acknowledging = asyncio.create_task(js.update_stream(name="race", subjects=["race"]))
+        await asyncio.sleep(turn / 10_000)
+        connection.request("PATCH", "/streams/race?keep-bytes=100", headers={"Authorization": f"Bearer {login.token}", "Connection": "close"})
+        await acknowledging
+        with connection.getresponse() as response:
+            assert response.status in (200, 403), response.read()
+
+        assert (await js.stream_info("race")).config.max_bytes == -1
 
 
 def test_one_port_needs_a_certificate_and_checks_it_for_each_login(pair, provider, certificate, tmp_path):
@@ -255,3 +288,39 @@ def test_a_session_keeps_its_room_through_a_restart(pair, node, provider, mqtt):
     pair[1].start()
     mqtt(node, login=("any", provider.token("carl", groups=["/a b"]))).publish("rooms/=2fa=20b", b"while away")
     assert resume().payloads(1) == ["while away"]
+
+
+def test_a_saved_session_that_lacks_a_new_claim_keeps_its_messages_but_not_its_will(nodes, provider, mqtt):
+    def connect(audience, claims, clean=False, **more):
+        return mqtt(node, id=audience, clean=clean, login=("any", provider.token("ben", aud=audience, **claims)), SessionExpiryInterval=600, **more)
+
+    node = start(nodes, 4458)
+    sinew(node.home, "role", "admin", "--everything")
+    add_lines(node, *(line(provider, name, 'role = "admin"') for name in ("ended", "resumed", "same")))
+    for name in "ended", "resumed", "same":
+        device = connect(name, {}, will={"topic": "wills", "payload": name, "properties": properties("WILLMESSAGE", WillDelayInterval=500)})
+        assert device.subscribe("news") == 1
+        device.crash()
+    wait_until(lambda: not node.api("clients"), "the clients are away")
+
+    node.stop()
+    node.start()
+    text = sinew(node.home, "acl").stdout.decode()
+    for name in "ended", "resumed":
+        text = text.replace(f'audience = "{name}"', f'audience = "{name}", require.team = "a"')
+    (node.home / "list").write_text(text)
+    sinew(node.home, "acl", "apply", node.home / "list", "--yes")
+
+    watcher = mqtt(node, login=("any", provider.token("eve", aud="same")))
+    assert watcher.subscribe("wills") == 1
+    watcher.publish("news", b"kept")
+
+    # A clean start ends the saved session, which makes its will due.
+    for name in "ended", "same":
+        connect(name, {"team": "a"}, clean=True)
+    assert watcher.payloads(1) == ["same"]
+
+    device = connect("resumed", {"team": "a"}, will={"topic": "wills", "payload": "new"})
+    assert device.payloads(1) == ["kept"]
+    device.crash()
+    assert watcher.payloads(1) == ["new"]

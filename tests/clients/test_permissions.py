@@ -14,7 +14,7 @@ from nats_support import flush
 from nodes import HERE, PATIENCE, Node, Nodes, sinew, wait_until
 from realm_support import Login, start
 
-READS = "read get list-topics"
+READS = "read get list-topics list-jobs"
 WORKS = "consume ack add-consumer dismiss"
 MANAGES = "create update remove purge manage remove-consumer change-consumer source"
 
@@ -46,6 +46,8 @@ OPERATIONS = {
     "read": ("@T.>", "cli sub @T.> --from first --count 1", "http GET /streams/@S/messages", 'nats $JS.API.STREAM.MSG.GET.@S {"last_by_subj":"@T.a"}'),
     "get": ("@T.a", "cli stream get @S 1", 'nats $JS.API.STREAM.MSG.GET.@S {"seq":1}'),
     "list-topics": ("@T.>", "cli stream topics @S", 'nats $JS.API.STREAM.INFO.@S {"subjects_filter":">"}'),
+    # A worker may do it too, so it has a test of its own.
+    "list-jobs": ("@T.>",),
     "compare": ("@T.b", "header Nats-Expected-Last-Subject-Sequence=0 Nats-Expected-Last-Subject-Sequence-Subject=@T.b"),
     "consume": ("@S.work --topic @T.>", "cli sub @T.> --consumer work --count 1", "http POST /take/@S?consumer=work", "nats $JS.API.CONSUMER.MSG.NEXT.@S.work 1"),
     "ack": ("@S.work --topic @T.>", "http POST /ack/@R", "ack @R"),
@@ -256,6 +258,20 @@ def test_a_reader_keeps_what_a_stream_and_the_store_have(admin: Login, name: str
         status, text = login.http(f"PATCH /streams/{stream}?{change}")
         assert status == 403 and hint in text, text
     assert [login.cli(f"stream set {stream} {flag}").returncode for flag in ("--no-ack", "--ack")] == [0, 6]
+
+
+@pytest.mark.parametrize(
+    ("flags", "allowed"),
+    [("--read $queue.>", True), ("--consume *.workers", True), ("--publish $queue.>", False), ("--read $queue.> --deny read=$queue.*.5", False)],
+)
+def test_readers_and_workers_list_jobs(flags: str, allowed: bool, admin: Login) -> None:
+    queue = next(STREAMS)
+    admin.ok(f"PUT /streams/{queue}?kind=queue")
+    admin.ok(f"POST /push/{queue}", "x")
+
+    login = Login(admin.node, queue, flags)
+    assert (b"waiting" in login.cli(f"queue jobs {queue}").stdout) == allowed
+    assert login.http(f"GET /jobs/{queue}")[0] == (200 if allowed else 403)
 
 
 def test_a_flag_grants_what_it_says(admin: Login, name: str) -> None:

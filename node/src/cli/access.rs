@@ -334,6 +334,9 @@ pub(crate) struct AclCheck {
     /// The stream that stores the topic, if JetStream's subjects are denied for some streams
     #[arg(long, value_name = "NAME")]
     pub(crate) stream: Option<String>,
+    /// A claim in the token of ISSUER:USER; repeat it for each item of a list
+    #[arg(long, value_name = "KEY=VAL", value_parser = parse_claim)]
+    pub(crate) claim: Vec<(String, String)>,
 }
 
 /// One of the two lists in a merge.
@@ -341,6 +344,11 @@ pub(crate) struct AclCheck {
 pub(crate) enum Side {
     Current,
     Lost,
+}
+
+fn parse_claim(text: &str) -> Result<(String, String), String> {
+    let (path, value) = text.split_once('=').ok_or("is not KEY=VAL, such as groups=/sales")?;
+    Ok((path.to_owned(), value.to_owned()))
 }
 
 fn parse_deny(text: &str) -> Result<(Verb, String), String> {

@@ -37,6 +37,21 @@ pub struct Access {
     pub(crate) carried: Arc<BTreeMap<Revoked, LineProof>>,
 }
 
+/// The client that an operator asks about. A name converts into it.
+#[derive(Debug, Clone, Copy)]
+pub struct Who<'a> {
+    /// The name of a line, login or certificate, `ISSUER:USER`, `local` or `anonymous`.
+    pub name: &'a str,
+    /// The claims of its token, if they are known.
+    pub claims: Option<Claims<'a>>,
+}
+
+impl<'a> From<&'a str> for Who<'a> {
+    fn from(name: &'a str) -> Self {
+        Self { name, claims: None }
+    }
+}
+
 /// Why a node is admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeAdmission {
@@ -286,7 +301,9 @@ impl Access {
         if origin == Origin::Plaintext && !user.issuer.plain {
             return Err(Refusal::Plaintext(user.line));
         }
-        Ok(permissions(user.grant(list, client_id)?, Some(user.id)))
+
+        let misses_claims = user.issuer.claims.misses_any(user.claims);
+        Ok(Permissions { misses_claims, ..permissions(user.grant(list, client_id)?, Some(user.id)) })
     }
 
     fn check_certified(
@@ -409,11 +426,11 @@ impl List {
         }
     }
 
-    /// Tells an operator whether the rules let a client do something, and which line decides. `client` is the name of
-    /// a line, login or certificate, `ISSUER:USER`, `local` or `anonymous`.
+    /// Tells an operator whether the rules let a client do something, and which line decides.
     ///
     /// Ignores dates and `open`. Use it on a [draft](Access::draft), which has all revocations applied.
-    pub fn explain(&self, client: &str, verb: Verb, subject: &Pattern) -> (bool, String) {
+    pub fn explain<'a>(&self, client: impl Into<Who<'a>>, verb: Verb, subject: &Pattern) -> (bool, String) {
+        let client = client.into();
         let permissions = self.permissions_of(client, ClientId::Any);
         let decision = decide(&permissions, verb, subject);
         let mut reasons = vec![decision.reason.to_string()];
@@ -433,7 +450,13 @@ impl List {
     }
 
     /// Like [`explain`](Self::explain), for all that an operation needs.
-    pub fn explain_operation(&self, client: &str, operation: Operation, target: Target<'_>) -> (bool, String) {
+    pub fn explain_operation<'a>(
+        &self,
+        client: impl Into<Who<'a>>,
+        operation: Operation,
+        target: Target<'_>,
+    ) -> (bool, String) {
+        let client = client.into();
         let mut reasons = Vec::new();
         let checked =
             self.permissions_of(client, ClientId::Any).walk(operation, target, &mut |verb, subject, decision| {
@@ -452,15 +475,19 @@ impl List {
         checked.map_or_else(|refusal| (false, refusal + caveat), |()| (true, reasons.join("; ") + caveat))
     }
 
-    fn caveat(&self, client: &str) -> &'static str {
-        let uses_claims = self.user_named(client).is_some_and(|user| user.issuer.claims != ClaimRules::default());
-        if uses_claims { "; its token's claims can change that, and GET /whoami shows the result" } else { "" }
+    fn caveat(&self, client: Who<'_>) -> &'static str {
+        let uses_claims = self.user_named(client.name).is_some_and(|user| user.issuer.claims != ClaimRules::default());
+        if uses_claims && client.claims.is_none() {
+            "; its token's claims can change that: add --claim KEY=VAL"
+        } else {
+            ""
+        }
     }
 
     /// Whether a deny rule applies to the action, or to some topics of a subscription. An additional allow rule would
     /// not override it. The arguments are those of [`explain`](Self::explain).
     pub fn denies(&self, client: &str, verb: Verb, subject: &Pattern) -> bool {
-        let permissions = self.permissions_of(client, ClientId::Any);
+        let permissions = self.permissions_of(client.into(), ClientId::Any);
         match decide(&permissions, verb, subject).reason {
             Reason::Denied(..) | Reason::DeniedPrefix(..) => true,
             Reason::Allowed(..) => verb == Verb::Subscribe && permissions.needs_filter(subject),
@@ -478,12 +505,16 @@ impl List {
         Some(permissions(grant(self, line, holder, ClientId::Any).ok()?, None))
     }
 
-    fn permissions_of(&self, client: &str, client_id: ClientId<'_>) -> Permissions {
-        let grant = match (self.by_user(client), self.user_named(client)) {
+    fn permissions_of(&self, client: Who<'_>, client_id: ClientId<'_>) -> Permissions {
+        let Who { name: client, claims } = client;
+        let user = self.user_named(client).map(|user| User { claims: claims.unwrap_or_default(), ..user });
+
+        let grant = match (self.by_user(client), user) {
             (Some(Entry::Client(name, _)), _) => self.grant_of(name, client_id),
             (_, Some(user)) if user.ids(self).into_iter().any(|id| self.revoked.contains(&Revoked::Key(id))) => {
                 Err(Refusal::Revoked)
             }
+            (_, Some(user)) if claims.is_some() && !user.issuer.admits(user.claims) => Err(Refusal::WRONG_CLAIMS),
             (_, Some(user)) => user.grant(self, client_id),
             _ => client.parse().map_or(Err(Refusal::UnknownName), |name| self.grant_of(&name, client_id)),
         };
@@ -527,6 +558,7 @@ fn permissions(grant: Grant, id: Option<PeerId>) -> Permissions {
         grant,
         id,
         open: false,
+        misses_claims: false,
         expires: None,
         claim: Claim::Invalid,
         origin: Origin::Plaintext,

@@ -79,7 +79,7 @@ mod tree;
 mod users;
 mod verifier;
 
-pub use admit::{Access, NodeAdmission};
+pub use admit::{Access, NodeAdmission, Who};
 pub use certificate::Certificate;
 pub use crypto::SecretKey;
 pub use entry::{Client, Entry, InviteScope, Revoked};

@@ -112,6 +112,8 @@ operations! {
         [Read(Part)], READ;
     ListTopics = "list-topics", "count the topics of a stream",
         [Read(Covered)], &["API.STREAM.INFO.S"];
+    ListJobs = "list-jobs", "list the jobs of a queue or consumer without `consume`",
+        [Read(Whole)], READ;
     Compare = "compare", "store only if another topic has not changed",
         [Read(Whole)], &[];
     Consume = "consume", "take messages of a consumer, or jobs of a queue",

@@ -22,6 +22,7 @@ pub struct Permissions {
     pub(crate) grant: Grant,
     pub(crate) id: Option<PeerId>,
     pub(crate) open: bool,
+    pub(crate) misses_claims: bool,
     pub(crate) expires: Option<Timestamp>,
     pub(crate) claim: Claim,
     pub(crate) origin: Origin,
@@ -291,6 +292,11 @@ impl Permissions {
             .collect()
     }
 
+    /// Whether it is a saved session that has yet to meet a new `require`. It keeps its messages, but must not act.
+    pub fn awaits_token(&self) -> bool {
+        self.misses_claims && !self.open
+    }
+
     /// When the certificate, its invite or the open period ends, whichever is first.
     pub fn expires(&self) -> Option<Timestamp> {
         self.expires
@@ -314,6 +320,7 @@ impl Permissions {
     /// Whether both give the same decisions, with the same reasons, for the same time.
     pub fn is_equivalent(&self, other: &Self) -> bool {
         (&self.grant, self.id, self.open, self.expires) == (&other.grant, other.id, other.open, other.expires)
+            && self.misses_claims == other.misses_claims
     }
 
     /// Whether they are the same client's, and allow all that `earlier` allowed.

@@ -35,7 +35,11 @@ impl<'a> Claims<'a> {
             return;
         }
 
-        for part in [path, value] {
+        // OAuth writes this list with spaces.
+        let is_list = matches!(path, "scope" | "scp");
+        let items = value.split_ascii_whitespace().filter(|_| is_list).chain((!is_list).then_some(value));
+
+        for part in items.flat_map(|item| [path, item]) {
             out.push_str(part);
             out.push(END);
         }
@@ -106,6 +110,11 @@ impl ClaimRules {
             let values = claims.values(path);
             (claims.is_saved && values.is_empty()) || values.into_iter().any(|value| wanted.contains(value))
         })
+    }
+
+    /// Whether a required claim is absent, which only a saved session gets away with.
+    pub(crate) fn misses_any(&self, claims: Claims<'_>) -> bool {
+        self.require.keys().any(|path| claims.values(path).is_empty())
     }
 
     /// The encoded claims that these rules look at. A saved session holds no others, as they are personal data.

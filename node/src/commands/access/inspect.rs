@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use sinew_access::{List, Need, Operation, Target, Verb};
+use sinew_access::{Claims, List, Need, Operation, Target, Verb, Who};
 use sinew_topic::{Pattern, validate_topic};
 use sinew_wire::stream::{DEAD_LETTERS, QUEUE_CONSUMER};
 
@@ -32,10 +32,16 @@ pub(super) fn check(asked: &AclCheck, session: &Session, output: Output) -> Resu
 }
 
 fn explain(list: &List, asked: &AclCheck) -> Result<(bool, String)> {
+    let mut claims = String::new();
+    for (path, value) in &asked.claim {
+        Claims::encode(path, value, &mut claims);
+    }
+    let who = Who { name: &asked.name, claims: (!claims.is_empty()).then(|| Claims::new(&claims)) };
+
     let operation = asked.operation;
     let needs = operation.needs();
     if matches!(needs, [Need::Store | Need::Admin] | [Need::Store, Need::ReadAll]) {
-        return Ok(list.explain_operation(&asked.name, operation, Target::REALM));
+        return Ok(list.explain_operation(who, operation, Target::REALM));
     }
 
     let has_consumer = needs.contains(&Need::Consume) || operation == Operation::RemoveConsumer;
@@ -50,7 +56,7 @@ fn explain(list: &List, asked: &AclCheck) -> Result<(bool, String)> {
 
     // For a single verb there is more to say: inboxes, client identifiers, and what is allowed instead.
     if let Some(verb) = operation.as_str().parse().ok().filter(|verb| !matches!(verb, Verb::Read | Verb::Consume)) {
-        return Ok(list.explain(&asked.name, verb, &Pattern::parse(&subject)?));
+        return Ok(list.explain(who, verb, &Pattern::parse(&subject)?));
     }
 
     let mut target = match subject.split_once('.') {
@@ -74,7 +80,7 @@ fn explain(list: &List, asked: &AclCheck) -> Result<(bool, String)> {
     }
 
     let topics = topics.iter().map(|topic| Pattern::parse(topic)).collect::<Result<Vec<_>, _>>()?;
-    let (allowed, mut reason) = list.explain_operation(&asked.name, operation, Target { topics: &topics, ..target });
+    let (allowed, mut reason) = list.explain_operation(who, operation, Target { topics: &topics, ..target });
     if allowed && topics.is_empty() && matches!(operation, Operation::Create | Operation::Update) {
         reason += "; that is enough for a bucket or queue. For a stream, add --topic PATTERN";
     }

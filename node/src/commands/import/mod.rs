@@ -94,8 +94,9 @@ async fn download(
     let retained = broker::download(address, login, &settings.limits, common.timeout(), output).await?;
     // A broker leaves out the forbidden topics without an error.
     let all = Pattern::parse(">")?;
-    let reads_all =
-        |list: &List, name| list.explain(name, Verb::Subscribe, &all).0 && !list.denies(name, Verb::Subscribe, &all);
+    let reads_all = |list: &List, name: &str| {
+        list.explain(name, Verb::Subscribe, &all).0 && !list.denies(name, Verb::Subscribe, &all)
+    };
     let names = import.user.as_deref().map_or_else(|| vec!["anonymous", "local"], |user| vec![user]);
     if list.is_some_and(|list| !names.iter().any(|name| reads_all(list, name))) {
         output.say_always(

@@ -131,6 +131,13 @@ impl Client {
     /// Publishes the will, if there is one, and waits until it is queued. Otherwise its "offline" could overtake the
     /// "online" of the client's next connection. Cancel safe.
     pub(super) async fn publish_will(&mut self) {
+        if let Some(topic) = self.codec.will_topic()
+            && self.session.permit().permissions().awaits_token()
+        {
+            tracing::info!(topic, "will dropped: its saved session lacks a claim that is now required");
+            self.codec.discard_will();
+        }
+
         let now = Instant::now();
         self.codec.publish_will(&mut self.session, now);
         self.session.flush(now);

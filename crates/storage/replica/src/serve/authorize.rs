@@ -33,7 +33,10 @@ impl<'a> Gate<'a> {
             Request::Topics(scope, _) => self.on_scope(Row::ListTopics, scope),
             Request::Scan(scan) => self.on_scope(Row::Read, &scan.scope),
             Request::Pull(pull) => self.on_consumer(Row::Consume, &pull.consumer),
-            Request::Jobs(query) => self.on_consumer(Row::Consume, &query.consumer),
+            Request::Jobs(query) => {
+                let row = if self.grants(Row::ListJobs, &query.consumer) { Row::ListJobs } else { Row::Consume };
+                self.on_consumer(row, &query.consumer)
+            }
             Request::Get { topic, .. } => self.read(topic),
             // Publishers need the listings too, and they hold no messages. Their answers are filtered.
             Request::List(list)

@@ -117,10 +117,6 @@ fn flatten(path: &str, value: &Value, out: &mut String) -> Result<(), Refusal> {
             fields.iter().try_for_each(|(name, inner)| flatten(&format!("{path}.{name}"), inner, out))?
         }
         Value::Array(items) => items.iter().try_for_each(|item| flatten(path, item, out))?,
-        // OAuth writes this list with spaces.
-        Value::String(text) if matches!(path, "scope" | "scp") => {
-            text.split_ascii_whitespace().for_each(|scope| Claims::encode(path, scope, out));
-        }
         Value::String(text) => Claims::encode(path, text, out),
         Value::Bool(_) | Value::Number(_) => Claims::encode(path, &value.to_string(), out),
     }
