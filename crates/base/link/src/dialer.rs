@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 use quinn::Endpoint;
 use sinew_wire::PeerId;
 use sinew_wire::round_trip::patience;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::address::WebAddress;
 use crate::carrier::Carrier;
+use crate::race::{ATTEMPT_DELAY, race};
 use crate::tls::Credentials;
 use crate::web::dial::{Plane, open_websocket};
 use crate::{Address, DialError, Identity, Link, LinkConfig, LinkError, memory, quic, socket, tcp};
@@ -53,8 +53,8 @@ impl Dialer {
 
     /// Opens a link to `address` and accepts any peer there.
     ///
-    /// Tries the IP addresses of a host name in order, each for at most [`LinkConfig::handshake_timeout`]. Dropping the
-    /// future cancels the dial.
+    /// Tries all IP addresses of a host name, 250 ms apart and each for at most [`LinkConfig::handshake_timeout`].
+    /// Dropping the future cancels the dial.
     pub async fn dial(&self, address: &Address) -> Result<Link, DialError> {
         self.dial_any(address, None).await
     }
@@ -78,29 +78,8 @@ impl Dialer {
         peer: PeerId,
         stagger: Duration,
     ) -> Result<Link, Option<DialError>> {
-        let mut waiting = addresses.iter();
-        let mut dials: JoinSet<Result<Link, DialError>> = JoinSet::new();
-        let mut next = Instant::now();
-        let mut failed = None;
-        loop {
-            if (dials.is_empty() || next <= Instant::now())
-                && let Some(address) = waiting.next()
-            {
-                let (dialer, address) = (self.clone(), address.clone());
-                dials.spawn(async move { dialer.dial_peer(&address, peer).await });
-                next = Instant::now() + stagger;
-            }
-            tokio::select! {
-                dialled = dials.join_next() => match dialled {
-                    Some(Ok(Ok(link))) => return Ok(link),
-                    Some(Ok(Err(error))) => failed = Some(error),
-                    // A panic counts as a failed dial.
-                    Some(Err(_)) => {}
-                    None => return Err(failed),
-                },
-                () = sleep_until(next), if waiting.len() > 0 => {}
-            }
-        }
+        let dials: Vec<_> = addresses.iter().map(|address| self.dial_peer(address, peer)).collect();
+        race(dials, stagger).await.map_err(|mut errors| errors.pop())
     }
 
     async fn dial_any(&self, address: &Address, expected: Option<PeerId>) -> Result<Link, DialError> {
@@ -120,18 +99,23 @@ impl Dialer {
         let resolved = timeout(deadline, socket::resolve(host, port)).await;
         let resolved = resolved.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let resolved = resolved.map_err(|source| DialError::Resolve { host: host.clone(), source })?;
-        let mut failed = None;
+
+        let mut dials = Vec::new();
         for at in resolved {
-            let dialled = match address {
-                Address::Quic { .. } => self.dial_quic(address, at, expected).await,
-                _ => self.dial_tls(address, host, at, expected).await,
-            };
-            match dialled {
-                Ok(link) => return Ok(link),
-                Err(error) => failed = Some(error),
-            }
+            dials.push(async move {
+                match address {
+                    Address::Quic { .. } => self.dial_quic(address, at, expected).await,
+                    _ => self.dial_tls(address, host, at, expected).await,
+                }
+            });
         }
-        Err(failed.expect("a resolved host has an address"))
+
+        // What a node has answered says more than the silence of another address, which ends last.
+        let has_answered = |error: &DialError| {
+            !matches!(error, DialError::TimedOut { .. } | DialError::Refused(_) | DialError::Io { .. })
+        };
+        let dialled = race(dials, ATTEMPT_DELAY).await;
+        dialled.map_err(|errors| errors.into_iter().max_by_key(has_answered).expect("a resolved host has an address"))
     }
 
     async fn dial_quic(&self, address: &Address, at: SocketAddr, expected: Option<PeerId>) -> Result<Link, DialError> {

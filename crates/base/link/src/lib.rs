@@ -47,6 +47,7 @@ mod proxy;
 mod quic;
 #[cfg(unix)]
 mod quic_socket;
+mod race;
 mod reader;
 mod server_tls;
 mod signs;
@@ -77,9 +78,11 @@ pub use probe::Probe;
 pub use profile::RealmProfile;
 #[cfg(feature = "proxy")]
 pub use proxy::{Proxies, read_proxy_header};
+pub use race::{ATTEMPT_DELAY, race};
 pub use reader::{Fill, LinkReader};
 pub use server_tls::{ServerTls, listen_tcp};
 pub use signs::Signs;
+pub use socket::resolve;
 pub use web::dial::{Plane, REFUSAL_HEADER, connect_to_web, open_websocket};
 pub use web::frame::websocket_accept;
 pub use web::stream::WebSocketStream;

@@ -15,7 +15,7 @@ use libp2p::Multiaddr;
 use libp2p::core::transport::{DialOpts, ListenerId, Transport, TransportError, TransportEvent};
 use libp2p::multiaddr::Protocol;
 use parking_lot::Mutex;
-use tokio::net::lookup_host;
+use sinew_link::{ATTEMPT_DELAY, race};
 use tokio::time::timeout;
 
 use crate::address;
@@ -34,12 +34,12 @@ pub(crate) async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
         Some(Protocol::Dns6(name)) => (name.into_owned(), false, true),
         _ => return Ok(vec![address]),
     };
-    let found = timeout(TIMEOUT, lookup_host((name.as_str(), 0)))
+    let found = timeout(TIMEOUT, sinew_link::resolve(&name, 0))
         .await
         .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("name {name}: no answer in {TIMEOUT:?}")))?
         .map_err(|error| io::Error::new(error.kind(), format!("name {name}: {error}")))?;
     let mut resolved = Vec::new();
-    for ip in found.map(|socket| socket.ip()) {
+    for ip in found.into_iter().map(|socket| socket.ip()) {
         let part = match ip {
             IpAddr::V4(ip) if v4 => Protocol::Ip4(ip),
             IpAddr::V6(ip) if v6 => Protocol::Ip6(ip),
@@ -91,19 +91,22 @@ where
         }
         let inner = Arc::clone(&self.inner);
         Ok(async move {
-            let mut last = io::Error::from(io::ErrorKind::NotFound);
+            let mut dials = Vec::new();
             for address in resolve(address).await? {
-                let dial = inner.lock().dial(address, options);
-                match dial {
-                    Ok(dial) => match dial.await {
-                        Ok(output) => return Ok(output),
-                        Err(error) => last = error,
-                    },
-                    Err(TransportError::Other(error)) => last = error,
-                    Err(TransportError::MultiaddrNotSupported(_)) => {}
-                }
+                let inner = Arc::clone(&inner);
+                dials.push(async move {
+                    let dial = inner.lock().dial(address, options);
+                    match dial {
+                        Ok(dial) => dial.await.map_err(Some),
+                        Err(TransportError::Other(error)) => Err(Some(error)),
+                        Err(TransportError::MultiaddrNotSupported(_)) => Err(None),
+                    }
+                });
             }
-            Err(last)
+
+            race(dials, ATTEMPT_DELAY).await.map_err(|errors| {
+                errors.into_iter().flatten().next_back().unwrap_or_else(|| io::Error::from(io::ErrorKind::NotFound))
+            })
         }
         .boxed())
     }

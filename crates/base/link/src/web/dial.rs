@@ -3,13 +3,11 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, Error};
 use tokio::net::TcpStream;
-use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::timeout;
+use tokio::task::spawn_blocking;
 use tokio_rustls::{TlsConnector, TlsStream};
 
 use super::forward_proxy::ForwardProxy;
@@ -19,13 +17,11 @@ use super::stream::WebSocketStream;
 use super::trust;
 use crate::address::{WebAddress, authority};
 use crate::carrier::{ByteStream, Carrier};
+use crate::race::{ATTEMPT_DELAY, race};
 use crate::{socket, tcp};
 
 /// The header in which a node says why it refuses a WebSocket. A proxy may compress or replace the body.
 pub const REFUSAL_HEADER: &str = "sinew-refusal";
-
-/// How long one IP address of a name may be silent before the next is tried as well.
-const STAGGER: Duration = Duration::from_millis(250);
 
 /// What a WebSocket carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,21 +81,11 @@ async fn connect_securely(target: WebAddress<'_>) -> io::Result<Carrier> {
 
 async fn connect(host: &str, port: u16) -> io::Result<Carrier> {
     let resolved = socket::resolve(host, port).await;
-    let mut waiting =
-        resolved.map_err(|error| io::Error::other(format!("cannot resolve {host}: {error}")))?.into_iter();
+    let resolved = resolved.map_err(|error| io::Error::other(format!("cannot resolve {host}: {error}")))?;
 
-    let mut attempts = JoinSet::new();
-    let socket = loop {
-        if let Some(address) = waiting.next() {
-            attempts.spawn(TcpStream::connect(address));
-        }
-        let Ok(Some(attempt)) = timeout(STAGGER, attempts.join_next()).await else { continue };
-        match attempt? {
-            Ok(socket) => break socket,
-            Err(error) if attempts.is_empty() && waiting.len() == 0 => return Err(error),
-            Err(_) => {}
-        }
-    };
+    let attempts: Vec<_> = resolved.into_iter().map(TcpStream::connect).collect();
+    let connected = race(attempts, ATTEMPT_DELAY).await;
+    let socket = connected.map_err(|mut errors| errors.pop().expect("a resolved host has an address"))?;
 
     tcp::set_options(&socket)?;
     // Such probes would only show that a proxy is alive, and a leaf may pay for each byte.

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use futures::stream::{self, FuturesUnordered, StreamExt};
+use futures::stream::{self, StreamExt};
 use hashbrown::HashSet;
 use sinew_access::Refusal;
 use sinew_access::report::AccessError;
 use sinew_access::request::{Introduction, JoinAnswer, Request};
-use sinew_link::{Address, AddressError, Link};
+use sinew_link::{Address, AddressError, Link, race};
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -214,11 +214,9 @@ async fn contact(state: &Arc<State>, target: Target) -> (Target, Outcome) {
 
 /// The first link and its address, or why each address has failed.
 async fn dial(state: &State, target: &Target) -> Result<(Address, Link), String> {
-    let mut dials = FuturesUnordered::new();
-    for (index, address) in (0..).zip(&target.addresses) {
+    let mut dials = Vec::new();
+    for address in &target.addresses {
         dials.push(async move {
-            sleep(STAGGER * index).await;
-
             match timeout(DIAL_TIMEOUT, state.parts.dialer.dial(address)).await {
                 // The address of a known node's container bridge leads to this host.
                 Ok(Ok(link)) if target.key.is_some() && link.peer() == state.node => {
@@ -231,17 +229,11 @@ async fn dial(state: &State, target: &Target) -> Result<(Address, Link), String>
         });
     }
 
-    let mut problems = Vec::new();
-    while let Some(dialled) = dials.next().await {
-        match dialled {
-            Ok(found) => return Ok(found),
-            Err(problem) => problems.push(problem),
-        }
-    }
-
-    problems.sort();
-    problems.dedup();
-    Err(problems.join("; "))
+    race(dials, STAGGER).await.map_err(|mut problems| {
+        problems.sort();
+        problems.dedup();
+        problems.join("; ")
+    })
 }
 
 async fn open(state: &State, link: Link) -> Result<AccessClient, AccessError> {
