@@ -305,6 +305,18 @@ impl CallEntry {
             && self.is_unary()
     }
 
+    /// The provider to credit with a data frame, if that is the first of a stream. The call is then no probe any more.
+    pub(crate) fn first_answer(&mut self) -> Option<(Arc<Procedure>, Pick)> {
+        if self.has_streamed || self.is_unary() {
+            return None;
+        }
+
+        let route = self.route.as_mut()?;
+        let pick = route.pick?;
+        route.pick = Some(Pick { probe: false, ..pick });
+        Some((Arc::clone(&route.procedure), pick))
+    }
+
     /// Whether the request fits one frame and expects a single result.
     pub(crate) const fn is_unary(&self) -> bool {
         !self.flags.contains(Flags::MORE) && !self.flags.contains(Flags::ITEMS_OUT)

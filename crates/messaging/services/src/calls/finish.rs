@@ -11,12 +11,11 @@ use sinew_wire::{PeerId, ProviderHealth, live};
 use crate::calls::entry::{Caching, CallEntry, FailedAttempt, ReplyTo, Stage};
 use crate::calls::id::{Attempt, CallId};
 use crate::calls::link::{CallLink, PeerKind};
-use crate::calls::procedure::Procedure;
 use crate::calls::replies::TOO_LATE;
 use crate::calls::router::Router;
 use crate::calls::service_time::TimeSample;
 use crate::calls::table::{Step, Stepped};
-use crate::choice::{Outcome, Pick};
+use crate::choice::Outcome;
 
 /// Replies up to this size are sent even if the call queue and its backlog are full.
 const SMALL: usize = 1 << 10;
@@ -45,14 +44,6 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    /// Enters the end of an attempt into its provider's statistics.
-    fn record(self, procedure: &Procedure, pick: &Pick, reply: &Reply<'_>, took: Duration, now: Instant) {
-        if matches!((self, reply.status), (Self::Replied, Status::Application)) {
-            procedure.count_error(pick);
-        }
-        procedure.finished(pick, self.outcome(reply, took), took, now);
-    }
-
     /// The outcome to record for the provider.
     fn outcome(self, reply: &Reply<'_>, took: Duration) -> Outcome {
         match self {
@@ -62,9 +53,8 @@ impl Cause {
             // The slow provider has not answered, so the time so far is a lower bound on its latency.
             Self::HedgeWon => Outcome::Success { latency: took, load: 1, health: ProviderHealth::Good },
             Self::Replied => match reply.status {
-                Status::Ok | Status::Application => {
-                    Outcome::Success { latency: took, load: reply.load, health: reply.health }
-                }
+                Status::Ok => Outcome::Success { latency: took, load: reply.load, health: reply.health },
+                Status::Application => Outcome::Error { latency: took, load: reply.load, health: reply.health },
                 Status::Panicked => Outcome::Failure,
                 Status::Unknown | Status::NotSent => Outcome::NetworkFailure,
                 Status::Overloaded => {
@@ -159,7 +149,7 @@ impl Router {
         self.release(attempt, stage, Ending { dispatching, cause, sample: TimeSample::Unknown }, now);
         let attempt = attempt.call.attempt(attempt.index.wrapping_add(1));
         if let Some(pick) = pick {
-            cause.record(&procedure, &pick, reply, took, now);
+            procedure.finished(&pick, cause.outcome(reply, took), took, now);
         }
         if procedure.may_retry(reply.status, now) {
             self.counts.retried.inc();
@@ -208,10 +198,15 @@ impl Router {
         let provider = entry.route.as_ref().and_then(|route| route.provider());
         let sample = cause.sample(reply, took, entry.is_unary());
         self.release(attempt, stage, Ending { dispatching: entry.dispatching, cause, sample }, now);
+        let outcome = match cause.outcome(reply, took) {
+            // The caller decides how long a stream lasts, unless the provider never answers.
+            Outcome::Timeout if entry.has_streamed || !entry.in_ended => Outcome::NotCounted,
+            outcome => outcome,
+        };
         if let Some(route) = &mut entry.route
             && let Some(pick) = route.pick.take()
         {
-            cause.record(&route.procedure, &pick, reply, took, now);
+            route.procedure.finished(&pick, outcome, took, now);
         }
         let reply = &entry.end(reply);
         match &entry.reply_to {

@@ -230,8 +230,9 @@ impl Procedure {
         state.balancer.finished(pick, outcome, now);
     }
 
-    pub(crate) fn count_error(&self, pick: &Pick) {
-        self.state.lock().balancer.count_error(pick);
+    /// See [`Balancer::streaming`].
+    pub(crate) fn streaming(&self, pick: &Pick, now: Instant) {
+        self.state.lock().balancer.streaming(pick, now);
     }
 
     /// Reports that a link to `node` is up again.

@@ -99,10 +99,18 @@ impl Router {
         let checked = self.table.with(attempt, |entry| {
             let is_sender = entry.stage.is_at(link);
             is_sender.then(|| {
-                (self.check_provider_data(entry, data), entry.route.as_mut().and_then(|route| route.hedge.take()))
+                let first = entry.first_answer();
+                (
+                    first,
+                    self.check_provider_data(entry, data),
+                    entry.route.as_mut().and_then(|route| route.hedge.take()),
+                )
             })
         });
-        let Some(Some((action, hedge))) = checked else { return Ok(()) };
+        let Some(Some((first, action, hedge))) = checked else { return Ok(()) };
+        if let Some((procedure, pick)) = first {
+            procedure.streaming(&pick, now);
+        }
         if let Some(hedge) = hedge {
             self.cancel_call(hedge, now);
         }

@@ -5,6 +5,7 @@ use sinew_wire::PeerId;
 use sinew_wire::call::Strategy;
 
 use crate::choice::breaker::Permit;
+use crate::choice::failures::Failures;
 use crate::choice::latency::ProcedureLatency;
 use crate::choice::pool::{Pool, permit};
 use crate::choice::ring::Ring;
@@ -12,7 +13,7 @@ use crate::choice::rng::Rng;
 use crate::choice::stats::{InstanceStats, List, Position};
 use crate::choice::{BalanceConfig, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick};
 
-/// How many instances [`Strategy::Fastest`] samples per choice.
+/// How many instances are sampled for [`Strategy::Fastest`], and to replace an outlier.
 const SAMPLE_SIZE: usize = 8;
 
 /// Chooses among the instances of one procedure. See the [module](super).
@@ -77,8 +78,8 @@ impl Balancer {
         self.ring.insert(added.into_iter());
     }
 
-    /// Picks the instance for the next call, avoiding those in `exclude` (a short list). Returns `None` if no other
-    /// instance is available: see [`Balancer::next_probe`].
+    /// Picks the instance for the next call, avoiding those in `exclude` (a short list). Returns `None` if all others
+    /// are down or unreachable: see [`Balancer::next_probe`].
     ///
     /// An instance that is due for a probe is preferred, except for sticky calls.
     pub fn choose(&mut self, how: Choice<'_>, exclude: &[InstanceId], now: Instant) -> Option<Pick> {
@@ -94,14 +95,15 @@ impl Balancer {
             Strategy::RoundRobin => self.round_robin(exclude),
             Strategy::Balanced | Strategy::Sticky | Strategy::All => self.balanced(exclude, now),
         };
-        let slot = chosen?;
+        let Some(slot) = chosen else { return self.last_resort(exclude) };
+        let slot = self.more_reliable(slot, exclude, now).unwrap_or(slot);
         self.pool.get(slot).map(|instance| instance.pick(slot, false))
     }
 
-    /// All available instances, for [`Strategy::All`]. Leaves out those that are down or have an open breaker.
+    /// All available instances, for [`Strategy::All`]. Leaves out those that are down or unreachable.
     pub fn choose_all(&self, now: Instant) -> impl Iterator<Item = Pick> {
         self.pool.instances().filter_map(move |(slot, instance)| {
-            let permit = permit(instance, now)?;
+            let Some(permit) = permit(instance, now) else { return instance.force(slot) };
             Some(instance.pick(slot, permit == Permit::Probe))
         })
     }
@@ -111,22 +113,24 @@ impl Balancer {
         self.pool.wake(now);
         self.turn = self.turn.wrapping_add(1);
         let turn = self.turn;
-        self.pool.change_picked(pick, |instance| instance.start(turn, pick.probe));
+        self.pool.change_picked(pick, |instance| instance.start(turn, pick.probe, now));
     }
 
     /// Records the end of a [started](Balancer::started) call. The instance may have been removed since.
     pub fn finished(&mut self, pick: &Pick, outcome: Outcome, now: Instant) {
         let typical = self.typical.mean();
         let config = &self.config;
-        self.pool.change_picked(pick, |instance| instance.finish(outcome, pick.probe, typical, config, now));
-        if let Outcome::Success { latency, .. } = outcome {
+        self.pool.change_picked(pick, |instance| instance.finish(outcome, pick, typical, config, now));
+        if let Outcome::Success { latency, .. } | Outcome::Error { latency, .. } = outcome {
             self.typical.observe(latency);
         }
     }
 
-    /// Counts an error of the application, for viewers. It has no effect on the choice.
-    pub fn count_error(&mut self, pick: &Pick) {
-        self.pool.change_picked(pick, |instance| instance.errors += 1);
+    /// Records that a stream has begun to answer. This ends a probe, since the stream may last for days: clear
+    /// [`Pick::probe`] before the call is [finished](Balancer::finished).
+    pub fn streaming(&mut self, pick: &Pick, now: Instant) {
+        let config = &self.config;
+        self.pool.change_picked(pick, |instance| instance.streaming(pick, config, now));
     }
 
     /// Reports that `node` is reachable again. The next calls probe its instances that have open breakers.
@@ -170,6 +174,40 @@ impl Balancer {
         let mut views: Vec<_> = self.pool.instances().map(|(_, instance)| instance.view(now)).collect();
         views.sort_unstable_by_key(|view| view.id);
         views
+    }
+
+    /// The best instance behind a breaker. Its failures may have been the fault of other calls.
+    fn last_resort(&self, exclude: &[InstanceId]) -> Option<Pick> {
+        let wanted = self.pool.instances().filter(|(slot, _)| self.is_wanted(*slot, exclude));
+        let picks = wanted.filter_map(|(slot, instance)| Some((instance.force(slot)?, instance)));
+        let (pick, _) = picks.min_by_key(|(_, one)| (one.breaker.opened, one.in_flight, one.turn))?;
+        Some(pick)
+    }
+
+    /// An instance of the same health that fails far less often than the chosen one, if a sample has any.
+    fn more_reliable(&mut self, chosen: u32, exclude: &[InstanceId], now: Instant) -> Option<u32> {
+        let chosen = self.pool.get(chosen)?;
+        let failures = chosen.recent_failures(self.turn, self.pool.len(), now);
+        if !failures.far_exceed(Failures::NONE) {
+            return None;
+        }
+
+        let lists = match chosen.position {
+            Position::Listed(List::Local | List::Remote, _) => [List::Local, List::Remote],
+            _ => [List::LocalDegraded, List::RemoteDegraded],
+        };
+        let [locals, remotes] = lists.map(|list| self.pool.list(list));
+        let both = locals.len() + remotes.len();
+        let start = self.rng.below(both);
+
+        let all = locals.iter().chain(remotes).copied();
+        let few = all.clone().chain(all).skip(start).take(both.min(SAMPLE_SIZE + exclude.len()));
+        let (slot, _) = few
+            .filter(|slot| self.is_wanted(*slot, exclude))
+            .filter_map(|slot| Some((slot, self.pool.get(slot)?)))
+            .filter(|(_, other)| failures.far_exceed(other.recent_failures(self.turn, self.pool.len(), now)))
+            .min_by_key(|(_, other)| (other.in_flight, other.turn))?;
+        Some(slot)
     }
 
     fn balanced(&mut self, exclude: &[InstanceId], now: Instant) -> Option<u32> {
@@ -303,10 +341,13 @@ impl Balancer {
     }
 
     fn sticky(&self, key: &[u8], exclude: &[InstanceId], now: Instant) -> Option<Pick> {
-        self.ring.find(key, |slot| {
+        let permitted = self.ring.find(key, |slot| {
             let instance = self.pool.get(slot)?;
             let permit = permit(instance, now)?;
             (!exclude.contains(&instance.candidate.id)).then(|| instance.pick(slot, permit == Permit::Probe))
-        })
+        });
+
+        let forced = |slot| self.pool.get(slot)?.force(slot).filter(|pick| !exclude.contains(&pick.id));
+        permitted.or_else(|| self.ring.find(key, forced))
     }
 }

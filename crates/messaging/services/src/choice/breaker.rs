@@ -1,6 +1,6 @@
 use std::time::{Duration, Instant};
 
-use crate::choice::{BreakerConfig, BreakerState};
+use crate::choice::{BreakerConfig, BreakerState, Pick};
 
 /// How a finished call counts for the breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,8 +29,8 @@ pub(crate) struct Breaker {
     network: u32,
     timeouts: u32,
     /// How often it has opened since it was last closed. Each time doubles the wait.
-    opened: u32,
-    /// Whether a network failure opened it.
+    pub(crate) opened: u32,
+    /// Whether it is open because the instance cannot be reached.
     pub(crate) unreachable: bool,
 }
 
@@ -52,11 +52,13 @@ impl Breaker {
     }
 
     /// Records a finished call.
-    pub(crate) fn ended(&mut self, verdict: Verdict, was_probe: bool, config: &BreakerConfig, now: Instant) {
+    pub(crate) fn ended(&mut self, verdict: Verdict, pick: &Pick, config: &BreakerConfig, now: Instant) {
         match self.state {
             State::Closed => self.ended_closed(verdict, config, now),
-            State::HalfOpen { passed, .. } if was_probe => self.ended_probe(verdict, passed, config, now),
-            // The call was sent before the breaker opened, so it adds no information.
+            State::HalfOpen { passed, .. } if pick.probe => self.ended_probe(verdict, passed, config, now),
+            _ if pick.forced && verdict == Verdict::Success => *self = Self::new(),
+            _ if pick.forced && verdict == Verdict::NetworkFailure => self.unreachable = true,
+            // The call was sent before the breaker opened, or has failed as expected.
             State::Open { .. } | State::HalfOpen { .. } => {}
         }
     }

@@ -49,8 +49,10 @@ pub struct Choice<'a> {
 pub struct Pick {
     /// The instance.
     pub id: InstanceId,
-    /// Whether this call tests if a failed instance has recovered. The instance gets no other call meanwhile.
+    /// Whether this call tests if a failed instance has recovered. Other calls avoid the instance meanwhile.
     pub probe: bool,
+    /// Whether it was chosen in spite of its breaker.
+    pub(crate) forced: bool,
     pub(crate) slot: u32,
     /// Distinguishes it from other instances that use the same slot earlier or later.
     pub(crate) serial: u64,
@@ -59,8 +61,17 @@ pub struct Pick {
 /// How a call ended, for the statistics of its provider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The provider answered, with a result or an application error.
+    /// The provider answered with a result.
     Success {
+        /// From the dispatch to the answer.
+        latency: Duration,
+        /// The running and queued calls that the instance reports, including this one.
+        load: u32,
+        /// The health that it reports.
+        health: ProviderHealth,
+    },
+    /// The provider answered with an error of the application. This opens no breaker.
+    Error {
         /// From the dispatch to the answer.
         latency: Duration,
         /// The running and queued calls that the instance reports, including this one.
@@ -88,7 +99,7 @@ pub enum Outcome {
 pub enum BreakerState {
     /// All calls pass.
     Closed,
-    /// No call passes.
+    /// Only calls pass that nobody else can take.
     Open {
         /// Time until the first probe.
         left: Duration,

@@ -6,12 +6,14 @@
 //! - *Balanced* samples two instances at random and takes the one expected to answer sooner. Similar latencies
 //!   ([`BalanceConfig::alike`]) count as equal, so equal providers get equal shares. Local instances are preferred
 //!   while they have a free slot.
-//! - *Circuit breakers*: an instance that fails repeatedly gets no calls for a while, then one probe at a time.
+//! - *Circuit breakers*: an instance that fails repeatedly gets no calls for a while, then one probe at a time. If it
+//!   can be reached, it still gets the calls that nobody else can take.
+//! - *Outliers*: an instance that fails far more often than another leaves its calls to that one.
 //! - *Slow start*: a new instance begins with a small share of the calls.
 //! - [`RetryBudget`] limits retries to a fraction of the calls, so that they cannot multiply an overload.
 //!
-//! A choice takes constant time and allocates nothing. This module does no I/O and reads no clock. The current time and
-//! the random seed are passed in.
+//! A choice allocates nothing, and takes constant time unless all breakers are open. This module does no I/O and reads
+//! no clock. The current time and the random seed are passed in.
 //!
 //! ```
 //! use std::time::{Duration, Instant};
@@ -38,6 +40,7 @@ mod breaker;
 mod budget;
 mod candidate;
 mod config;
+mod failures;
 mod latency;
 mod pool;
 mod ring;

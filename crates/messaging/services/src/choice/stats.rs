@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 use sinew_wire::ProviderHealth;
 
 use crate::choice::breaker::{Breaker, Verdict};
+use crate::choice::failures::Failures;
 use crate::choice::latency::Latency;
 use crate::choice::{BalanceConfig, Candidate, InstanceView, Outcome, Pick};
 
@@ -18,6 +19,10 @@ const MAX_PENALTY_TIME: Duration = Duration::from_secs(5);
 
 /// Half-life of the load that an instance reported.
 const LOAD_HALF_LIFE: Duration = Duration::from_secs(1);
+
+/// An instance that is passed over gets a trial call after missing so many of its turns, and after so long.
+const TRIAL_TURNS: u64 = 8;
+const TRIAL_TIME: Duration = Duration::from_secs(1);
 
 /// Where the pool has indexed an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +56,7 @@ pub(crate) struct InstanceStats {
     /// When its slow start began, if it has one.
     since: Option<Instant>,
     pub(crate) breaker: Breaker,
+    failures: Failures,
     pub(crate) latency: Latency,
     pub(crate) in_flight: u32,
     /// Other nodes' calls to it at its last answer, and the time of that answer.
@@ -58,10 +64,12 @@ pub(crate) struct InstanceStats {
     reported: Instant,
     overloaded_until: Option<Instant>,
     /// Sequence number of its latest call, among all calls to the procedure.
-    turn: u64,
+    pub(crate) turn: u64,
+    /// When that call began.
+    called: Instant,
     started: u64,
     failed: u64,
-    pub(crate) errors: u64,
+    errors: u64,
     pub(crate) position: Position,
 }
 
@@ -98,12 +106,14 @@ impl InstanceStats {
             serial,
             since,
             breaker: Breaker::new(),
+            failures: Failures::NONE,
             latency: Latency::new(now),
             in_flight: 0,
             foreign: 0,
             reported: now,
             overloaded_until: None,
             turn: 0,
+            called: now,
             started: 0,
             failed: 0,
             errors: 0,
@@ -118,19 +128,27 @@ impl InstanceStats {
         self.candidate = candidate;
     }
 
-    pub(crate) const fn start(&mut self, turn: u64, probe: bool) {
+    pub(crate) const fn start(&mut self, turn: u64, probe: bool, now: Instant) {
         self.in_flight = self.in_flight.saturating_add(1);
         self.started = self.started.saturating_add(1);
         self.turn = turn;
+        self.called = now;
         if probe {
             self.breaker.probe();
         }
     }
 
     /// Records a finished call.
-    pub(crate) fn finish(&mut self, outcome: Outcome, probe: bool, typical: f32, config: &BalanceConfig, now: Instant) {
+    pub(crate) fn finish(&mut self, outcome: Outcome, pick: &Pick, typical: f32, config: &BalanceConfig, now: Instant) {
+        match outcome {
+            Outcome::Success { .. } => self.failures.succeeded(),
+            Outcome::Error { .. } | Outcome::Failure | Outcome::Timeout => self.failures.failed(),
+            Outcome::NetworkFailure | Outcome::Overloaded { .. } | Outcome::NotCounted => {}
+        }
+        self.errors += u64::from(matches!(outcome, Outcome::Error { .. }));
+
         let verdict = match outcome {
-            Outcome::Success { latency, load, health } => {
+            Outcome::Success { latency, load, health } | Outcome::Error { latency, load, health } => {
                 self.latency.observe(latency, typical, config, now);
                 self.foreign = load.saturating_sub(self.in_flight);
                 self.reported = now;
@@ -151,7 +169,26 @@ impl InstanceStats {
         if matches!(verdict, Verdict::Failure | Verdict::NetworkFailure | Verdict::Timeout) {
             self.failed = self.failed.saturating_add(1);
         }
-        self.breaker.ended(verdict, probe, &config.breaker, now);
+        self.breaker.ended(verdict, pick, &config.breaker, now);
+    }
+
+    /// Records the first item of a stream.
+    pub(crate) fn streaming(&mut self, pick: &Pick, config: &BalanceConfig, now: Instant) {
+        self.failures.succeeded();
+        self.breaker.ended(Verdict::Success, pick, &config.breaker, now);
+    }
+
+    /// Its failures, or none if it is due for a trial. `turn` counts the calls to all `instances`.
+    pub(crate) fn recent_failures(&self, turn: u64, instances: usize, now: Instant) -> Failures {
+        let is_due = turn.wrapping_sub(self.turn) >= TRIAL_TURNS * instances as u64
+            && now.saturating_duration_since(self.called) >= TRIAL_TIME;
+        if is_due { Failures::NONE } else { self.failures }
+    }
+
+    /// A pick in spite of its breaker, unless it is down or unreachable.
+    pub(crate) fn force(&self, slot: u32) -> Option<Pick> {
+        let may_answer = self.health != ProviderHealth::Down && !self.breaker.unreachable;
+        may_answer.then(|| Pick { forced: true, ..self.pick(slot, false) })
     }
 
     /// The estimated number of its running and queued calls.
@@ -207,7 +244,7 @@ impl InstanceStats {
     }
 
     pub(crate) const fn pick(&self, slot: u32, probe: bool) -> Pick {
-        Pick { id: self.candidate.id, probe, slot, serial: self.serial }
+        Pick { id: self.candidate.id, probe, forced: false, slot, serial: self.serial }
     }
 
     pub(crate) fn view(&self, now: Instant) -> InstanceView {

@@ -1,4 +1,5 @@
 //! The choice of a provider.
 
+mod failing;
 mod model;
 mod spread;

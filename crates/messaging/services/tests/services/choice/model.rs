@@ -34,12 +34,14 @@ struct Instance {
     wrong: Vec<Outcome>,
     state: State,
     opened: u32,
-    open: Vec<Pick>,
+    unreachable: bool,
+    /// Each call, and whether it was sent in spite of the breaker.
+    open: Vec<(Pick, bool)>,
 }
 
 impl Instance {
     fn new(health: ProviderHealth) -> Self {
-        Self { health, wrong: Vec::new(), state: State::Closed, opened: 0, open: Vec::new() }
+        Self { health, wrong: Vec::new(), state: State::Closed, opened: 0, unreachable: false, open: Vec::new() }
     }
 
     /// `Some(true)` for a probe, `None` if nothing may be sent.
@@ -56,16 +58,18 @@ impl Instance {
         self.state = State::Closed;
         self.wrong.clear();
         self.opened = 0;
+        self.unreachable = false;
     }
 
-    fn trip(&mut self, now: Instant) {
+    fn trip(&mut self, outcome: Outcome, now: Instant) {
+        self.unreachable = outcome == Outcome::NetworkFailure;
         let wait = BREAKER.max_open.min(BREAKER.open * 2_u32.pow(self.opened.min(10)));
         self.state = State::Open(now + wait);
         self.wrong.clear();
         self.opened += 1;
     }
 
-    fn finish(&mut self, probe: bool, outcome: Outcome, now: Instant) {
+    fn finish(&mut self, probe: bool, forced: bool, outcome: Outcome, now: Instant) {
         if let Outcome::Success { health, .. } = outcome {
             self.health = health;
         }
@@ -76,10 +80,10 @@ impl Instance {
                 self.wrong.push(outcome);
                 let count = |kind: Outcome| self.wrong.iter().filter(|wrong| **wrong == kind).count();
                 if self.wrong.len() == 4 || count(Outcome::NetworkFailure) == 3 || count(Outcome::Timeout) == 2 {
-                    self.trip(now);
+                    self.trip(outcome, now);
                 }
             }
-            (State::HalfOpen { .. }, _) if probe && went_wrong => self.trip(now),
+            (State::HalfOpen { .. }, _) if probe && went_wrong => self.trip(outcome, now),
             (State::HalfOpen { passed, .. }, Outcome::NotCounted) if probe => {
                 self.state = State::HalfOpen { passed, probing: false };
             }
@@ -87,6 +91,8 @@ impl Instance {
             (State::HalfOpen { passed, .. }, _) if probe => {
                 self.state = State::HalfOpen { passed: passed + 1, probing: false };
             }
+            (_, Outcome::Success { .. }) if forced => self.close(),
+            (_, Outcome::NetworkFailure) if forced => self.unreachable = true,
             _ => {}
         }
     }
@@ -156,7 +162,7 @@ impl Model {
         instances.retain(|id, gone| {
             let stays = candidates.iter().any(|candidate| candidate.id == *id);
             if !stays {
-                orphans.append(&mut gone.open);
+                orphans.extend(gone.open.iter().map(|(pick, _)| *pick));
             }
             stays
         });
@@ -171,13 +177,26 @@ impl Model {
         self.instances.iter().filter_map(|(id, instance)| Some((*id, instance.lets(now)?))).collect()
     }
 
+    /// Those that are allowed, and those that may answer in spite of their breakers.
+    fn reachable(&self, now: Instant) -> BTreeMap<InstanceId, bool> {
+        let alive = self.instances.iter().filter(|(_, one)| one.health != ProviderHealth::Down && !one.unreachable);
+        let mut reachable: BTreeMap<_, _> = alive.map(|(id, _)| (*id, false)).collect();
+        reachable.extend(self.allowed(now));
+        reachable
+    }
+
     /// What a choice must be like.
     fn check(&self, by: By, exclude: &[InstanceId], pick: Option<Pick>, now: Instant) {
         let mut allowed = self.allowed(now);
         allowed.retain(|id, _| !exclude.contains(id));
+        let is_last_resort = allowed.is_empty();
+        if is_last_resort {
+            allowed.extend(self.reachable(now).into_iter().filter(|(id, _)| !exclude.contains(id)));
+        }
+
         let Some(pick) = pick else { return assert!(allowed.is_empty(), "{allowed:?}") };
         assert_eq!(allowed.get(&pick.id), Some(&pick.probe), "{pick:?} of {allowed:?}");
-        if by != By::Sticky {
+        if by != By::Sticky && !is_last_resort {
             assert!(pick.probe || allowed.values().all(|probe| !probe), "a probe was due");
             let health = |id: &InstanceId| self.instances[id].health;
             let good = allowed.keys().any(|id| health(id) == ProviderHealth::Good);
@@ -187,7 +206,8 @@ impl Model {
 
     fn start(&mut self, pick: Pick, now: Instant) {
         let instance = self.instances.get_mut(&pick.id).expect("is there");
-        instance.open.push(pick);
+        let forced = instance.lets(now).is_none();
+        instance.open.push((pick, forced));
         if pick.probe {
             let passed = if let State::HalfOpen { passed, .. } = instance.state { passed } else { 0 };
             assert!(instance.state != State::Closed && instance.lets(now).is_some());
@@ -201,8 +221,8 @@ impl Model {
         let mut n = which.index(count.max(1));
         for instance in self.instances.values_mut() {
             if n < instance.open.len() {
-                let pick = instance.open.remove(n);
-                instance.finish(pick.probe, outcome, now);
+                let (pick, forced) = instance.open.remove(n);
+                instance.finish(pick.probe, forced, outcome, now);
                 return Some(pick);
             }
             n -= instance.open.len();
@@ -212,7 +232,7 @@ impl Model {
 
     fn compare(&mut self, balancer: &Balancer, now: Instant) {
         let all: BTreeMap<_, _> = balancer.choose_all(now).map(|pick| (pick.id, pick.probe)).collect();
-        assert_eq!(all, self.allowed(now));
+        assert_eq!(all, self.reachable(now));
         assert_eq!(balancer.len(), self.instances.len());
         let views = balancer.snapshot(now);
         assert_eq!(views.len(), self.instances.len());
