@@ -156,6 +156,7 @@ pub(crate) fn discovery(config: &Settings) -> DiscoveryConfig {
             default_ttl: config.limits.lease_default,
             ..Limits::default()
         },
+        directory_entries: config.directory_entries,
         fetches: config.limits.max_lookups,
         ..DiscoveryConfig::default()
     }

@@ -15,7 +15,8 @@ use crate::state::{LinkPhase, Shared, State};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ServiceEvent {
-    /// A service's number of instances has changed. Rapid changes are merged.
+    /// An instance of a service has come, gone or been replaced, so the number may be as before. Rapid changes are
+    /// merged.
     Changed {
         /// The service.
         name: String,

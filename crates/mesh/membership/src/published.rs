@@ -39,7 +39,8 @@ impl Published {
     pub(crate) fn set(&mut self, key: Key, value: Option<Value>, config: &MembershipConfig) -> Result<u64, TooMany> {
         let before = self.entries.get(&key);
         let had = before.and_then(|(_, value)| value.as_ref());
-        if had == value.as_ref() {
+        // The instances of a service may change while their number stays.
+        if had == value.as_ref() && !matches!(value, Some(Value::Service(_))) {
             return Ok(before.map_or(self.version, |(version, _)| *version));
         }
         let change = Change { version: self.version + 1, key, value };

@@ -176,7 +176,8 @@ impl Replica {
                     return Err(Refused::TooMuchState(ceiling));
                 }
             }
-            if self.insert(key.clone(), value.clone()) {
+            let has_other_instances = matches!(key, Key::Service(_)) && version > self.version;
+            if self.insert(key.clone(), value.clone()) || has_other_instances {
                 updates.push(KeyUpdate { key, value: Some(value), version });
             }
         }

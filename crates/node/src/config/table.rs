@@ -98,6 +98,9 @@ declare! {
         prefer_local_members as "mesh.prefer_local_members": bool = false, SWITCH;
         /// Number of most recently used links that this node keeps open when idle. The other end may still close them.
         pool_min as "mesh.pool_min": usize = 5, COUNT in ..=MAX_LINKS;
+        /// Services of other nodes that this node lists, counted once per node. Lookups and calls find the rest through
+        /// the DHT.
+        directory_entries as "mesh.directory_entries": usize = 200_000, COUNT in 1..=MAX_TABLE;
         /// When this node takes a replica of the store. `sinew up` defaults to `auto`: whenever the store needs one.
         /// With `on-request` it takes one only for `--replicas` or `sinew store`, or as the best place for a new store.
         store_replica as "store.replica": Offer = Offer::OnRequest, OFFER;

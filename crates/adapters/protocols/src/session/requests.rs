@@ -115,6 +115,7 @@ impl Requests {
                 Err(refusal) => return Err(refusal),
             }
         };
+        let is_served = is_served || (!has_subscribers && may_call && !self.context.discovery.is_directory_whole());
         // Without the permission and without subscribers, the call's refusal is the most useful reply.
         if is_served && published.is_ok() && (may_call || !has_subscribers) {
             self.call(name, request, reply_to, has_subscribers, runs);

@@ -347,6 +347,7 @@ impl Driver {
         self.discovery.set_unseen(member.peer, Some(Unseen::Arriving));
         self.context.members.insert(member);
         self.context.metrics.peers.set(self.context.members.len() as i64);
+        self.discovery.set_members(self.context.members.len());
     }
 
     /// The same incarnation is reachable again, so forwarding resumes where it stopped.
@@ -427,6 +428,7 @@ impl Driver {
         }
         self.discovery.remote_gone(peer);
         self.context.metrics.peers.set(self.context.members.len() as i64);
+        self.discovery.set_members(self.context.members.len());
         if reason == Some(DownReason::Failed) {
             self.context.overlay.disconnect(peer);
             self.away.insert(peer, member);

@@ -7,6 +7,8 @@ use hashbrown::HashSet;
 #[derive(Debug, Default)]
 pub(crate) struct DhtNames {
     max: usize,
+    /// Whether nobody needs the names in the DHT, so that all wait.
+    is_unused: bool,
     /// Published, or about to be.
     provided: HashSet<Arc<str>>,
     waiting: BTreeSet<Arc<str>>,
@@ -28,16 +30,26 @@ impl DhtNames {
             if self.provided.remove(name) | self.tried.remove(name) {
                 self.stopping.insert(Arc::clone(name));
             }
-        } else if self.stopping.remove(name) {
+        } else if !self.is_unused && self.stopping.remove(name) {
+            self.waiting.remove(name);
             self.provided.insert(Arc::clone(name));
         } else if !self.provided.contains(name) {
             self.waiting.insert(Arc::clone(name));
         }
     }
 
+    /// Starts publishing the names, or takes them all back.
+    pub(crate) fn set_used(&mut self, is_used: bool) {
+        self.is_unused = !is_used;
+        if self.is_unused {
+            self.waiting.extend(self.provided.iter().cloned());
+            self.stopping.extend(self.provided.drain().chain(self.tried.drain()));
+        }
+    }
+
     /// The next name to publish, if the limit allows.
     pub(crate) fn next(&mut self) -> Option<Arc<str>> {
-        if self.provided.len() + self.stopping.len() >= self.max {
+        if self.is_unused || self.provided.len() + self.stopping.len() >= self.max {
             return None;
         }
         let name = self.waiting.pop_first()?;
@@ -62,8 +74,9 @@ impl DhtNames {
         self.provided.len()
     }
 
+    /// The names that should be published, and are not.
     pub(crate) fn waiting(&self) -> usize {
-        self.waiting.len()
+        if self.is_unused { 0 } else { self.waiting.len() }
     }
 }
 

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashSet};
 use sinew_wire::{PeerId, ServiceSummaryRow};
 
+/// Room beyond the limit, for the names that somebody watches.
+const WATCHED_ENTRIES: usize = 10_000;
+
 /// How many instances of each service every node has, including this one. Holds no details of the instances.
 #[derive(Debug)]
 pub(crate) struct Directory {
@@ -57,8 +60,14 @@ impl Directory {
         }
     }
 
-    /// Sets a node's instance count. Returns the name if the count changed.
-    pub(crate) fn set_remote(&mut self, node: PeerId, name: &str, instances: u32) -> Result<Option<Arc<str>>, Full> {
+    /// Sets a node's instance count. Returns the name, unless the node had and has no entry for it.
+    pub(crate) fn set_remote(
+        &mut self,
+        node: PeerId,
+        name: &str,
+        instances: u32,
+        is_watched: impl FnOnce() -> bool,
+    ) -> Result<Option<Arc<str>>, Full> {
         if instances == 0 {
             return Ok(self.remove_remote(node, name));
         }
@@ -66,12 +75,12 @@ impl Directory {
             Some((name, row)) => (Arc::clone(name), row.remote.binary_search_by_key(&node, |(node, _)| *node).is_err()),
             None => (Arc::from(name), true),
         };
-        if new && self.entries >= self.max_entries {
+        let excess = self.entries.checked_sub(self.max_entries);
+        if new && excess.is_some_and(|excess| excess >= WATCHED_ENTRIES || !is_watched()) {
             return Err(Full);
         }
         let row = self.rows.entry(Arc::clone(&name)).or_default();
         match row.remote.binary_search_by_key(&node, |(node, _)| *node) {
-            Ok(at) if row.remote[at].1 == instances => return Ok(None),
             Ok(at) => row.remote[at].1 = instances,
             Err(at) => {
                 row.remote.insert(at, (node, instances));
@@ -208,10 +217,10 @@ mod tests {
                         let key = (NAMES[name], node(n));
                         let full = remote.len() == MAX && !remote.contains_key(&key) && instances > 0;
                         let before = remote.get(&key).copied().unwrap_or(0);
-                        let result = directory.set_remote(node(n), NAMES[name], instances);
+                        let result = directory.set_remote(node(n), NAMES[name], instances, || false);
                         prop_assert_eq!(result.is_err(), full);
                         if !full {
-                            prop_assert_eq!(result, Ok((before != instances).then(|| NAMES[name].into())));
+                            prop_assert_eq!(result, Ok((before > 0 || instances > 0).then(|| NAMES[name].into())));
                             remote.insert(key, instances);
                             remote.retain(|_, instances| *instances > 0);
                         }

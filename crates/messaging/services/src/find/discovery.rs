@@ -10,6 +10,7 @@ use sinew_overlay::{Ask, Overlay};
 use sinew_wire::find::FoundRows;
 use sinew_wire::{Limit, LookupOutcome, PeerId, Procedure, ProviderHealth, Refusal, ServiceSummaryRow};
 use tokio::sync::{mpsc, watch};
+use tracing::warn;
 
 use crate::find::answer::answer_all;
 use crate::find::config::DiscoveryConfig;
@@ -194,6 +195,11 @@ impl Discovery {
         self.instances(name) > 0
     }
 
+    /// Whether the directory has had room for all services. If not, only a lookup tells whether one exists.
+    pub fn is_directory_whole(&self) -> bool {
+        self.shared().is_directory_whole()
+    }
+
     /// How many instances of this service the directory lists on all nodes.
     pub fn instances(&self, name: &str) -> u32 {
         self.shared().state.lock().directory.instances(name)
@@ -211,7 +217,7 @@ impl Discovery {
     /// maximum is [`DiscoveryConfig::fetch_timeout`].
     ///
     /// Local instances come first. Remote ones are fetched from the nodes that the directory lists, and cached. If
-    /// there is no local instance and no such node, the DHT is queried. A partial result counts as found. If no
+    /// the directory may lack a node, the DHT is queried. A partial result counts as found. If no
     /// instance is found, the outcome says why:
     ///
     /// | answer | means |
@@ -343,10 +349,9 @@ impl Discovery {
         Ok(Watch::new(Arc::clone(shared), permit.clone(), number, watcher))
     }
 
-    /// Records how many instances of a service another node has (`None` for zero), and drops the name's cached
-    /// instances.
+    /// Records that another node's instances of a service have changed, and how many it has (`None` for zero).
     ///
-    /// The update is counted and ignored if the name is invalid or the directory is full.
+    /// An invalid name is counted and ignored. One for which the directory has no room is counted and left to the DHT.
     pub fn remote_changed(&self, node: PeerId, name: &str, instances: Option<u32>) {
         let shared = self.shared();
         if node == shared.node {
@@ -354,16 +359,37 @@ impl Discovery {
         }
         shared.had_peers.store(true, Ordering::Relaxed);
         let instances = instances.unwrap_or(0);
+        let state = &mut *shared.state.lock();
+        if state.coverage.set_flag(node, name, instances > 0) {
+            return shared.maintenance_due.notify_one();
+        }
         if instances > 0 && check_name(name).is_err() {
             return shared.counts.directory_refused.inc();
         }
-        let mut state = shared.state.lock();
+
         state.gone.retain(|gone| *gone != node);
-        match state.directory.set_remote(node, name, instances) {
-            Ok(Some(name)) => shared.remote_changed(&mut state, &name),
-            Ok(None) => {}
-            Err(_full) => shared.counts.directory_refused.inc(),
+        match state.directory.set_remote(node, name, instances, || state.watchers.any_for(name)) {
+            Ok(Some(name)) => shared.remote_changed(state, &name),
+            Ok(None) if state.coverage.is_whole() => {}
+            Ok(None) => shared.remote_changed(state, &Arc::from(name)),
+            Err(_full) => {
+                if state.coverage.is_whole() {
+                    let limit = shared.config.directory_entries;
+                    warn!(limit, "lists of services are incomplete, and lookups slower: raise mesh.directory_entries");
+                    shared.maintenance_due.notify_one();
+                }
+
+                shared.counts.directory_refused.inc();
+                state.coverage.left_out(node);
+                shared.invalidate(state, name);
+            }
         }
+    }
+
+    /// Records how many other nodes are up.
+    pub fn set_members(&self, members: usize) {
+        self.shared().state.lock().coverage.members = members;
+        self.shared().maintenance_due.notify_one();
     }
 
     /// Removes all services of a node that has left the realm.
@@ -414,6 +440,8 @@ impl Discovery {
             dht_provided: state.dht.provided(),
             dht_left_out: state.dht.waiting(),
             dht_failed: counts.dht_failed.get(),
+            dht_queries: counts.dht_queries.get(),
+            dht_found: counts.dht_found.get(),
             asks_answered: counts.asks_answered.get(),
             asks_refused: counts.asks_refused.get(),
             answers_refused: counts.answers_refused.get(),

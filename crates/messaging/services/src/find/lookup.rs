@@ -13,8 +13,9 @@ use tokio::time::{timeout, timeout_at};
 use tracing::debug;
 
 use crate::find::cache::{FetchOutcome, RemoteInstance, RemoteInstances};
+use crate::find::locate::Located;
 use crate::find::network::Network;
-use crate::find::protocol::{Answer, MAX_INSTANCES, Question, dht_key};
+use crate::find::protocol::{Answer, MAX_INSTANCES, Question};
 use crate::find::scope::Scope;
 use crate::find::state::{DiscoveryState, RunningFetch};
 use crate::find::view::Unseen;
@@ -107,8 +108,10 @@ impl DiscoveryState {
                 fetch.clone()
             } else {
                 let nodes = state.directory.nodes_of(name, self.turn(), scope.nodes(&self.config));
-                let reached = scope.reached(nodes.len(), state.directory.instances(name), &self.config);
-                if nodes.is_empty() && is_local {
+                let is_whole = state.coverage.is_whole();
+                let instances = if is_whole { state.directory.instances(name) } else { u32::MAX };
+                let reached = scope.reached(nodes.len(), instances, &self.config);
+                if nodes.is_empty() && is_local && is_whole {
                     let entry = Arc::new(RemoteInstances::local_only(now, self.config.cache_ttl));
                     self.entries.insert(name.into(), Arc::clone(&entry));
                     return (FetchOutcome::Known(entry), false);
@@ -174,16 +177,11 @@ impl DiscoveryState {
         scope: Scope,
         reached: Scope,
     ) -> FetchOutcome {
-        let known = !nodes.is_empty();
-        let nodes = if known {
-            nodes
-        } else {
-            match self.providers(name).await {
-                Ok(nodes) => nodes,
-                Err(DhtError::NoPeers) => return self.without_peers(Instant::now()),
-                Err(DhtError::TimedOut) => return FetchOutcome::TimedOut,
-                Err(error) => return unavailable(&error.to_string()),
-            }
+        let Located { nodes, are_members } = match self.locate(name, nodes, scope).await {
+            Ok(located) => located,
+            Err(DhtError::NoPeers) => return self.without_peers(Instant::now()),
+            Err(DhtError::TimedOut) => return FetchOutcome::TimedOut,
+            Err(error) => return unavailable(&error.to_string()),
         };
         let stragglers = self.patience(STRAGGLER_TIMEOUT, &nodes);
         let questions: Vec<_> = nodes.into_iter().map(|node| self.ask(network, name, node, scope)).collect();
@@ -204,7 +202,8 @@ impl DiscoveryState {
             };
             match result {
                 Ok(listing) => {
-                    answered = true;
+                    // A node that was asked on the off chance says nothing about those that are silent.
+                    answered |= !listing.instances.is_empty() || self.is_directory_whole();
                     // Many nodes take longer than a few, so a wider fetch goes on while answers keep coming.
                     if !listing.instances.is_empty() && (instances.is_empty() || scope > Scope::Sample) {
                         until = deadline.min(tokio::time::Instant::now() + stragglers);
@@ -214,8 +213,7 @@ impl DiscoveryState {
                 }
                 Err(Failure::TimedOut) => timed_out = true,
                 Err(Failure::Busy) => busy = true,
-                // DHT records outlive their nodes, so only a node from the directory is expected to answer.
-                Err(Failure::Gone) => failed |= known,
+                Err(Failure::Gone) => failed |= are_members,
                 Err(Failure::Other) => failed = true,
             }
         }
@@ -235,23 +233,6 @@ impl DiscoveryState {
         FetchOutcome::Known(Arc::new(
             RemoteInstances::fetched(instances, Instant::now(), ttl).covering(reached, listed),
         ))
-    }
-
-    /// The other nodes that the DHT lists for a service.
-    async fn providers(&self, name: &str) -> Result<Vec<PeerId>, DhtError> {
-        let overlay = self.overlay.as_ref().ok_or(DhtError::NoPeers)?;
-        let begun = Instant::now();
-        let limit = self.config.fetch_timeout;
-        let Ok(Ok(_permit)) = timeout(limit, self.dht_queries.acquire()).await else { return Err(DhtError::TimedOut) };
-        let key = dht_key(&self.config.realm, name);
-        let mut nodes = overlay.providers(&key, limit.saturating_sub(begun.elapsed())).await?;
-        // DHT records outlive their nodes. Skip nodes that are known to have left.
-        let peers = overlay.peers();
-        let state = self.state.lock();
-        let is_gone = |node: &PeerId| state.gone.contains(node) && !peers.iter().any(|peer| peer.peer == *node);
-        nodes.retain(|node| *node != self.node && !is_gone(node));
-        nodes.truncate(self.config.nodes_asked);
-        Ok(nodes)
     }
 
     /// Fetches the instances of one node.

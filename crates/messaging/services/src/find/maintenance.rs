@@ -8,30 +8,47 @@ use sinew_overlay::DhtError;
 use tokio::sync::watch;
 use tracing::debug;
 
+use crate::find::coverage::{COMPLETE, WANTED};
 use crate::find::protocol::dht_key;
 use crate::find::state::DiscoveryState;
 
 /// Delay before the next publication after one has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// How long a record may take to arrive. The DHT does not confirm it.
+const ARRIVAL_TIME: Duration = Duration::from_secs(1);
+
 /// The maintenance task: expires leases and publishes local names in the DHT.
 pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Receiver<bool>, mut beats: Beats) {
     let mut publishing = FuturesUnordered::new();
     let mut paused: Option<Instant> = None;
+    let mut arriving: Option<Instant> = None;
     loop {
         let deadline = shared.expire();
         if let Some(overlay) = &shared.overlay {
-            for name in shared.state.lock().dht.stops() {
+            let mut state = shared.state.lock();
+            let is_wanted = state.coverage.is_wanted();
+            let is_used = is_wanted || state.coverage.is_small_realm();
+            state.dht.set_used(is_used);
+
+            for name in state.dht.stops() {
                 overlay.stop_providing(&dht_key(&shared.config.realm, &name));
             }
             if paused.is_some_and(|until| until <= Instant::now()) {
                 paused = None;
             }
             while paused.is_none() && publishing.len() < shared.config.dht_publications {
-                let Some(name) = shared.state.lock().dht.next() else { break };
+                let Some(name) = state.dht.next() else { break };
                 let key = dht_key(&shared.config.realm, &name);
                 publishing.push(async move { (overlay.provide(&key).await, name) });
             }
+
+            arriving = arriving.filter(|until| *until > Instant::now());
+            let is_complete = state.dht.waiting() == 0 && publishing.is_empty() && arriving.is_none();
+            shared.set_flag(&mut state, COMPLETE, is_wanted && is_complete);
+
+            let is_whole = state.coverage.is_whole();
+            shared.set_flag(&mut state, WANTED, !is_whole);
         }
         tokio::select! {
             // `stop` only ever changes to `true`, so its value needs no check.
@@ -39,9 +56,10 @@ pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Recei
             () = shared.maintenance_due.notified() => {}
             () = sleep_until(deadline) => {}
             () = sleep_until(paused) => {}
+            () = sleep_until(arriving) => {}
             () = beats.due() => beats.beat().await,
             Some((published, name)) = publishing.next() => match published {
-                Ok(()) => {}
+                Ok(()) => arriving = Some(Instant::now() + ARRIVAL_TIME),
                 // The overlay has shut down.
                 Err(DhtError::Closed) => return,
                 Err(error) => {

@@ -16,9 +16,9 @@
 //! A *search* ranks the services by their descriptions. It asks every node that has services for its best matches, and
 //! caches nothing.
 //!
-//! The DHT serves nodes whose directory is not filled yet, or is full. Each node publishes at most
-//! [`DiscoveryConfig::dht_names`] names there, and the rest ([`Stats::dht_left_out`]) can be found only through the
-//! directory. [`DiscoveryConfig`] lists all other limits.
+//! The DHT serves nodes whose directory is full. In a small realm, where it is cheap, it also finds the names that are
+//! still on their way. Each node publishes at most [`DiscoveryConfig::dht_names`] names there, and is asked directly if
+//! it has more. [`DiscoveryConfig`] lists all other limits.
 //!
 //! Locks are held briefly and never across an await. The state is locked before a watcher. A lookup that hits the cache
 //! takes neither lock.
@@ -26,10 +26,12 @@
 mod answer;
 mod cache;
 mod config;
+mod coverage;
 mod dht;
 mod directory;
 mod discovery;
 mod local;
+mod locate;
 mod lookup;
 mod maintenance;
 mod network;

@@ -24,9 +24,12 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long they wait for the service names of new members.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The nodes in the directory whose instances `entry` lacks.
+/// The nodes that may have the service, and whose instances `entry` lacks.
 fn unlisted(state: &Tables, name: &str, entry: Option<&RemoteInstances>) -> Vec<PeerId> {
     let mut nodes = state.directory.nodes_of(name, 0, usize::MAX);
+    nodes.extend(state.coverage.partial());
+    nodes.sort_unstable();
+    nodes.dedup();
     nodes.retain(|node| entry.is_none_or(|entry| !entry.has_all_of(node)));
     nodes
 }
@@ -108,7 +111,7 @@ impl DiscoveryState {
         }
         let state = self.state.lock();
         let entry = entry();
-        let alone = state.directory.nodes_of(name, 0, 1).is_empty();
+        let alone = state.directory.nodes_of(name, 0, 1).is_empty() && state.coverage.is_whole();
         let fresh_until = match &entry {
             Some(entry) => entry.until,
             None if alone => now + self.config.cache_ttl,

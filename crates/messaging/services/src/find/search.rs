@@ -89,7 +89,9 @@ impl DiscoveryState {
     fn sources(&self, searchable: &[PeerId]) -> Sources {
         let mut sources = Sources::default();
         sources.skipped.extend(self.view.borrow().unseen(None, Instant::now().into_std()));
-        for (node, names) in self.state.lock().directory.by_node() {
+
+        let state = self.state.lock();
+        for (node, names) in state.directory.by_node() {
             if searchable.contains(node) {
                 sources.searchable.push(*node);
                 continue;
@@ -98,6 +100,14 @@ impl DiscoveryState {
             sources.lookups.extend(names.iter().take(room).map(|name| (*node, Arc::clone(name))));
             if names.len() > room {
                 sources.skipped.insert(*node);
+            }
+        }
+
+        for node in state.coverage.partial() {
+            if !searchable.contains(&node) {
+                sources.skipped.insert(node);
+            } else if !sources.searchable.contains(&node) {
+                sources.searchable.push(node);
             }
         }
         sources

@@ -15,6 +15,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use crate::counter::Counter;
 use crate::find::cache::{CachedSet, FetchOutcome, RemoteInstances};
 use crate::find::config::DiscoveryConfig;
+use crate::find::coverage::{COMPLETE, Coverage};
 use crate::find::dht::DhtNames;
 use crate::find::directory::Directory;
 use crate::find::network::Network;
@@ -98,6 +99,7 @@ pub(crate) struct Tables {
     pub(crate) directory: Directory,
     pub(crate) changes: ChangeSet,
     pub(crate) dht: DhtNames,
+    pub(crate) coverage: Coverage,
     pub(crate) watchers: Watchers,
     pub(crate) running_fetches: HashMap<Arc<str>, (Scope, RunningFetch)>,
     /// Nodes that have left, oldest first. The DHT still lists them for a while.
@@ -114,6 +116,8 @@ pub(crate) struct Counts {
     pub(crate) asks_refused: Counter,
     pub(crate) answers_refused: Counter,
     pub(crate) dht_failed: Counter,
+    pub(crate) dht_queries: Counter,
+    pub(crate) dht_found: Counter,
     pub(crate) searches: Counter,
     pub(crate) search_nodes_missing: Counter,
 }
@@ -128,6 +132,7 @@ impl DiscoveryState {
             directory: Directory::new(config.directory_entries),
             changes: ChangeSet::new(),
             dht: DhtNames::new(config.dht_names),
+            coverage: Coverage::default(),
             watchers: Watchers::new(config.watchers, config.watch_backlog.max(1)),
             running_fetches: HashMap::new(),
             gone: VecDeque::new(),
@@ -185,8 +190,19 @@ impl DiscoveryState {
             self.note_return(state, name);
             state.watchers.changed(name);
         }
+        // Together with the new name, so that nobody looks for it in the DHT alone.
+        if state.dht.waiting() > 0 {
+            self.set_flag(state, COMPLETE, false);
+        }
         self.next_revision();
         self.maintenance_due.notify_one();
+    }
+
+    /// Tells the other nodes of a flag, if it has changed.
+    pub(crate) fn set_flag(&self, state: &mut Tables, flag: &str, is_set: bool) {
+        if state.changes.exists(flag) != is_set && state.changes.set(&Arc::from(flag), u32::from(is_set)) {
+            self.changed.notify_one();
+        }
     }
 
     pub(crate) fn ended(&self, state: &mut Tables, ended: &[Ended]) {
@@ -206,7 +222,7 @@ impl DiscoveryState {
         self.instances_ended.notify_one();
     }
 
-    /// Propagates a change in the directory's remote counts for `name`.
+    /// Propagates a change of the remote instances of `name`.
     pub(crate) fn remote_changed(&self, state: &mut Tables, name: &Arc<str>) {
         self.note_return(state, name);
         self.invalidate(state, name);
@@ -250,7 +266,9 @@ impl DiscoveryState {
                 state.gone.pop_front();
             }
             state.gone.push_back(node);
+            state.coverage.remove(&node);
         }
+        self.maintenance_due.notify_one();
         loop {
             let mut state = self.state.lock();
             let names = state.directory.remove_node(node, BATCH);
@@ -322,7 +340,9 @@ impl DiscoveryState {
         if connected {
             self.had_peers.store(true, Ordering::Relaxed);
         }
-        !connected && self.state.lock().directory.nodes() == 0
+
+        let state = self.state.lock();
+        !connected && state.directory.nodes() == 0 && state.coverage.is_whole()
     }
 
     /// Whether this node expects peers or has ever had one.

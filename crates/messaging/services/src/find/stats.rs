@@ -22,6 +22,10 @@ pub struct Stats {
     pub dht_left_out: usize,
     /// Publications to the DHT that failed and were, or will be, tried again, since the start.
     pub dht_failed: u64,
+    /// Queries of the DHT, since the start.
+    pub dht_queries: u64,
+    /// Those that named another node.
+    pub dht_found: u64,
     /// Questions of other nodes answered, since the start.
     pub asks_answered: u64,
     /// Questions of other nodes refused since the start, as invalid or over the rate limit.
@@ -52,11 +56,13 @@ impl Stats {
     }
 
     /// The counters, by metric label.
-    pub const fn counters(&self) -> [(&'static str, u64); 8] {
+    pub const fn counters(&self) -> [(&'static str, u64); 10] {
         [
             ("expired", self.expired),
             ("directory_refused", self.directory_refused),
             ("dht_failed", self.dht_failed),
+            ("dht_queries", self.dht_queries),
+            ("dht_found", self.dht_found),
             ("asks_answered", self.asks_answered),
             ("asks_refused", self.asks_refused),
             ("answers_refused", self.answers_refused),

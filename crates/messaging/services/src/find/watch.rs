@@ -8,7 +8,7 @@ use crate::find::watchers::Watcher;
 /// An event of a [`Watch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Watched {
-    /// A service's instance count in the realm has changed. Zero means that it is gone.
+    /// An instance of a service has come, gone or changed. Without instances the service is gone.
     Changed {
         /// The service.
         name: Arc<str>,

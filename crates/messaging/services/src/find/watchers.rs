@@ -81,6 +81,10 @@ impl Watchers {
         self.table.len()
     }
 
+    pub(crate) fn any_for(&self, name: &str) -> bool {
+        self.table.values().any(|watcher| name.starts_with(&*watcher.prefix))
+    }
+
     pub(crate) fn changed(&self, name: &Arc<str>) {
         self.table
             .values()

@@ -1,16 +1,16 @@
 use std::sync::Arc;
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 
-/// Instance counts that other nodes have yet to learn. Repeated changes of one name are merged.
+/// Changes that other nodes have yet to learn. Repeated changes of one name are merged.
 ///
 /// Holds only names that exist or were published. A name that appears and disappears between two calls to
 /// [`ChangeSet::take`] leaves no trace.
 #[derive(Debug, Default)]
 pub struct ChangeSet {
-    /// The counts last returned by `take`.
-    published: HashMap<Arc<str>, u32>,
-    /// Current counts that differ from those.
+    /// The names that `take` last returned with instances.
+    published: HashSet<Arc<str>>,
+    /// The names that have changed since, with their counts. A replaced instance leaves the count as it was.
     changed: HashMap<Arc<str>, u32>,
 }
 
@@ -22,12 +22,17 @@ impl ChangeSet {
 
     /// Sets a name's instance count, 0 if it is gone. Returns whether any change is pending.
     pub fn set(&mut self, name: &Arc<str>, instances: u32) -> bool {
-        if self.published.get(name).copied().unwrap_or(0) == instances {
+        if instances == 0 && !self.published.contains(name) {
             self.changed.remove(name);
         } else {
             self.changed.insert(Arc::clone(name), instances);
         }
         !self.changed.is_empty()
+    }
+
+    /// Whether the name has instances, counting pending changes.
+    pub fn exists(&self, name: &str) -> bool {
+        self.changed.get(name).map_or_else(|| self.published.contains(name), |instances| *instances > 0)
     }
 
     /// Takes up to `max` changed names with their counts (`None` for zero).
@@ -39,7 +44,7 @@ impl ChangeSet {
                 published.remove(&name);
                 return (name, None);
             }
-            published.insert(Arc::clone(&name), instances);
+            published.insert(Arc::clone(&name));
             (name, Some(instances))
         };
         taken.into_iter().map(publish).collect()

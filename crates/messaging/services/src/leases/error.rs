@@ -57,7 +57,7 @@ pub enum AnnounceError {
     /// A key is empty, or a key or value contains a control character, which a listing would print to a terminal.
     #[error("metadata {0}")]
     Metadata(&'static str),
-    /// The client is at its limit of leases, counted over all its sessions.
+    /// The session, or its identity, is at its limit of leases.
     #[error("{allowed} services of this publisher are announced, which is the limit")]
     PerPublisher {
         /// The limit.

@@ -11,7 +11,7 @@ pub type Metadata = Arc<[(String, String)]>;
 pub struct Owner {
     /// The node's number for the session. Never reused.
     pub session: u64,
-    /// The client's authenticated identity. Quotas apply per identity.
+    /// The client's authenticated identity. Several clients may share it.
     pub peer: PeerId,
     /// A number that the client chooses for itself and keeps across reconnects.
     pub instance: u64,

@@ -9,7 +9,7 @@ use crate::leases::AnnounceError;
 pub struct Limits {
     /// Maximum leases on the node. Default 100,000.
     pub services: usize,
-    /// Maximum leases of one client identity, over all its sessions. Default 64.
+    /// Maximum leases of one session. Default 64. All sessions of an identity together may hold 128 times as many.
     pub per_publisher: usize,
     /// Maximum bytes of keys and values per lease. Defaults to and is capped at [`MAX_METADATA_BYTES`], because other
     /// nodes reject more.

@@ -9,6 +9,10 @@ use sinew_wire::{PeerId, ProviderHealth};
 use crate::leases::limits::{bytes_of, check_name, vary_bytes};
 use crate::leases::{AnnounceError, Announced, Ended, Instance, LeaseId, Limits, NoSuchLease, Offer, Owner, Snapshot};
 
+/// An identity holds at most the leases of so many clients, so that one login cannot fill the node. With the default
+/// limits, that is at most half of the metadata.
+const CLIENTS_PER_IDENTITY: usize = 128;
+
 /// The leases of one node.
 ///
 /// Changes need exclusive access. Concurrent readers use a [`Snapshot`].
@@ -85,7 +89,7 @@ impl Registry {
                 .get(&(owner.peer, owner.instance, offer.lease))
                 .map(|session| LeaseId { session: *session, lease: offer.lease }),
         };
-        self.check_quotas(owner.peer, bytes, earlier)?;
+        self.check_quotas(owner, bytes, earlier)?;
 
         let same = self.leases.get(&id).map(|lease| (lease.instance.number, lease.instance.health));
         let (number, health) = same.unwrap_or_else(|| (self.last_number.wrapping_add(1), ProviderHealth::Good));
@@ -110,13 +114,21 @@ impl Registry {
     }
 
     /// Checks the limits for a new lease that replaces `earlier`, if given.
-    fn check_quotas(&self, peer: PeerId, bytes: usize, earlier: Option<LeaseId>) -> Result<(), AnnounceError> {
+    fn check_quotas(&self, owner: Owner, bytes: usize, earlier: Option<LeaseId>) -> Result<(), AnnounceError> {
         let earlier = earlier.and_then(|id| self.leases.get(&id));
         let kept = usize::from(earlier.is_some());
-        let held = self.publishers.get(&peer).copied().unwrap_or(0);
-        if held - kept >= self.limits.per_publisher {
+
+        let moves_here = earlier.is_none_or(|lease| lease.instance.owner.session != owner.session);
+        let held = self.sessions.get(&owner.session).map_or(0, HashSet::len);
+        if moves_here && held >= self.limits.per_publisher {
             return Err(AnnounceError::PerPublisher { allowed: self.limits.per_publisher });
         }
+
+        let allowed = self.limits.per_publisher.saturating_mul(CLIENTS_PER_IDENTITY);
+        if self.publishers.get(&owner.peer).copied().unwrap_or(0) - kept >= allowed {
+            return Err(AnnounceError::PerPublisher { allowed });
+        }
+
         if self.leases.len() - kept >= self.limits.services {
             return Err(AnnounceError::Services { allowed: self.limits.services });
         }

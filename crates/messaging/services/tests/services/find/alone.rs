@@ -210,6 +210,23 @@ async fn a_watch_tells_what_there_is_and_what_changes() {
 }
 
 #[tokio::test]
+async fn a_replaced_instance_is_a_change_also_in_a_full_directory() {
+    let (there, changes) = start(DiscoveryConfig::default());
+    let (here, _changes) = start(DiscoveryConfig { directory_entries: 0, ..DiscoveryConfig::default() });
+    let mut watch = here.watch(&UNRESTRICTED, "web").expect("has room");
+    assert_eq!(watch.take(9), []);
+
+    for lease in 0..3 {
+        there.session_lost(1);
+        there.announce(&UNRESTRICTED, owner(1), spec(lease, "web")).expect("has room");
+        assert_eq!(changes.take(9), [("web".to_owned(), Some(1))]);
+
+        here.remote_changed(peer(1), "web", Some(1));
+        assert_eq!(watch.take(9), [changed("web", 1)]);
+    }
+}
+
+#[tokio::test]
 async fn a_slow_watcher_gets_a_resync() {
     let (discovery, _changes) = start(DiscoveryConfig { watch_backlog: 10, ..DiscoveryConfig::default() });
     let mut watch = discovery.watch(&UNRESTRICTED, "").expect("has room");

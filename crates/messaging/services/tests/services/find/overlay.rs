@@ -56,7 +56,7 @@ pub(crate) struct Node {
     overlay: Overlay,
     pub(crate) discovery: Discovery,
     cached: CacheCounters,
-    _changes: LocalChanges,
+    changes: LocalChanges,
 }
 
 /// Short times, so that a test that waits for one does not wait long.
@@ -76,7 +76,7 @@ impl Node {
         let cached = metrics.cache("services");
         let (discovery, changes) =
             Discovery::start(config, overlay.peer_id(), Some(overlay.clone()), Some(asks), metrics);
-        Self { overlay, discovery, cached, _changes: changes }
+        Self { overlay, discovery, cached, changes }
     }
 
     pub(crate) fn id(&self) -> PeerId {
@@ -127,6 +127,18 @@ impl Node {
             while !holds(self) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
+        })
+        .await;
+    }
+
+    /// Passes its changes on as the membership would, until it has told of `name`.
+    async fn tell(&self, other: &Self, name: &str) {
+        self.until(name, |node| {
+            let changes = node.changes.take(usize::MAX);
+            for (changed, instances) in &changes {
+                other.discovery.remote_changed(node.id(), changed, *instances);
+            }
+            changes.iter().any(|(changed, _)| changed == name)
         })
         .await;
     }
@@ -285,6 +297,43 @@ async fn the_dht_gets_a_bounded_number_of_names() {
     second.discovery.session_lost(1);
     second.until("the others", |node| counts(node) == (3, 0)).await;
     assert_eq!(first.find("n4").await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_realm_uses_the_dht_only_while_a_directory_is_full() {
+    let here = Node::start(&[], DiscoveryConfig { directory_entries: 1, ..config() }).await;
+    let there = Node::start(&here.overlay.listen_addresses(), DiscoveryConfig { dht_names: 3, ..config() }).await;
+    for node in [&here, &there] {
+        node.connected(1).await;
+        node.discovery.set_members(200);
+    }
+
+    there.announce(1, "listed");
+    there.tell(&here, "listed").await;
+    assert_eq!(here.found("listed").await.len(), 1);
+    assert_eq!(here.lookup("missing").await, LookupOutcome::NotFound);
+    assert_eq!((here.discovery.stats().dht_queries, there.discovery.stats().dht_provided), (0, 0));
+
+    there.announce(2, "early");
+    there.announce(3, "recorded");
+    there.tell(&here, "recorded").await;
+    assert_eq!(here.found("early").await.len(), 1, "before it is in the DHT");
+
+    here.tell(&there, "$dht.wanted").await;
+    there.tell(&here, "$dht.complete").await;
+    let answered = there.discovery.stats().asks_answered;
+    here.announce(9, "recorded");
+    assert_eq!(here.found("recorded").await.len(), 2);
+    assert_eq!(here.lookup("unknown").await, LookupOutcome::NotFound);
+    assert_eq!(here.discovery.stats().dht_found, 1);
+    assert_eq!(there.discovery.stats().asks_answered, answered + 1, "the DHT says whom to ask");
+
+    there.announce(4, "surplus");
+    there.tell(&here, "surplus").await;
+    assert_eq!(here.found("surplus").await.len(), 1, "the DHT has no room for it");
+
+    there.discovery.remote_gone(here.id());
+    there.until("the end of its records", |node| node.discovery.stats().dht_provided == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

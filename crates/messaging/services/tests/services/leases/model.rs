@@ -13,7 +13,7 @@ const NAMES: [&str; 4] = ["a", "a.b", "b", "c.d.e"];
 fn limits() -> Limits {
     Limits {
         services: 12,
-        per_publisher: 5,
+        per_publisher: 2,
         metadata_bytes: 20,
         metadata_total: 60,
         min_ttl: Duration::from_millis(10),
@@ -97,7 +97,7 @@ impl Model {
             (other.owner.peer, other.owner.instance, other.lease) == (row.owner.peer, row.owner.instance, row.lease)
         };
         let rest: Vec<_> = self.rows.iter().filter(|other| !same(other)).cloned().collect();
-        if rest.iter().filter(|other| other.owner.peer == row.owner.peer).count() >= limits.per_publisher {
+        if rest.iter().filter(|other| other.owner.session == row.owner.session).count() >= limits.per_publisher {
             return Err("publisher");
         }
         if rest.len() >= limits.services {
@@ -253,7 +253,7 @@ proptest! {
                             Some(instances) => told.insert(name, instances),
                             None => told.remove(&name),
                         };
-                        assert_ne!(before, instances, "nothing is told twice");
+                        assert!(before.is_some() || instances.is_some(), "no end is told twice");
                     }
                 }
             }

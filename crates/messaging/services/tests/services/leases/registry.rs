@@ -60,10 +60,22 @@ fn one_client_gets_its_quota_however_often_it_asks() {
         }
     }
     assert_eq!((registry.len(), refused), (64, 99_936));
-    // Another session of the same publisher shares the quota, another publisher does not.
-    let second = Owner { session: 2, instance: 2, ..owner(1) };
-    assert!(registry.announce(second, offer(0, "x"), now).is_err());
-    assert!(registry.announce(owner(3), offer(0, "x"), now).is_ok());
+}
+
+#[test]
+fn replicas_of_one_identity_each_get_a_quota_but_cannot_fill_the_node() {
+    let mut registry = Registry::new(Limits { per_publisher: 2, ..Limits::default() });
+    let now = Instant::now();
+    let replica = |session| Owner { session, instance: session, ..owner(1) };
+
+    for session in 0..128 {
+        registry.announce(replica(session), offer(0, "x"), now).expect("has room");
+        registry.announce(replica(session), offer(1, "y"), now).expect("has room");
+    }
+
+    let refused = registry.announce(replica(128), offer(0, "x"), now);
+    assert_eq!(refused, Err(AnnounceError::PerPublisher { allowed: 256 }));
+    assert!(registry.announce(owner(500), offer(0, "x"), now).is_ok());
 }
 
 #[test]
