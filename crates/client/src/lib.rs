@@ -36,10 +36,11 @@
 //! | store and replay messages, use keys and work queues | the module [`streams`] |
 //! | call | [`Client::call`]; [`Client::calling`] for deadlines, headers, retries and streamed bodies |
 //! | serve | [`Client::serve`] |
+//! | carry bytes, as TCP does | [`CallBuilder::tunnel`], [`Request::tunnel`] |
 //! | announce and find services | [`Client::announce`], [`Client::lookup`], [`Client::services`], [`Client::watch_services`] |
 //! | use JSON | [`Draft::json`], [`Message::json`], [`Client::call_typed`], [`Request::json`], [`Response::json`] |
 //! | wait until other nodes know a subscription | [`Client::settle`], [`Subscription::ready`] |
-//! | shut down gracefully | [`Subscription::stop`], [`Serving::stop`], [`Client::close`] |
+//! | shut down gracefully | [`Subscription::stop`], [`Serving::run`], [`Serving::stop`], [`Client::close`] |
 //! | test code without a node | [`Request::new`], [`Message::new`] |
 //! | do without `async` | the module [`blocking`] |
 //!
@@ -111,6 +112,8 @@ mod manual {
     struct PublishSubscribe;
     #[doc = include_str!("../../../docs/guides/calls.md")]
     struct Calls;
+    #[doc = include_str!("../../../docs/guides/forwarding.md")]
+    struct Forwarding;
     #[doc = include_str!("../../../docs/guides/embedding.md")]
     struct Embedding;
     #[doc = include_str!("../../../docs/guides/queues.md")]
@@ -176,6 +179,7 @@ mod search;
 mod serve;
 mod services;
 mod session;
+mod signal;
 mod standby;
 mod standing;
 mod state;
@@ -183,6 +187,7 @@ pub mod streams;
 mod subscribe;
 mod subscription;
 mod token_renewal;
+mod tunnel;
 
 pub use attention::Attention;
 pub use builder::Builder;
@@ -204,6 +209,7 @@ pub use serve::{IntoResponse, ItemSender, Items, Request, Response, ServeBuilder
 pub use services::{Announcement, Found, FoundService, Service, ServiceEvent, ServiceWatch, Services, Settled};
 pub use subscribe::SubscriptionBuilder;
 pub use subscription::{Event, RunEvent, Subscription};
+pub use tunnel::Tunnel;
 
 // Types of other crates that appear in this API.
 pub use sinew_link::{Address, AddressError, DialError, Identity, IdentityError, LinkError, WebAddress};

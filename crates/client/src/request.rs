@@ -43,6 +43,10 @@ impl CallBuilder {
     /// Those of [`CallBuilder::send`]. [`CallError::NoProvider`] means that there is no subscriber either. A reply with
     /// the header `Nats-Service-Error-Code` becomes [`CallError::Application`].
     pub async fn request(mut self, body: impl Into<Bytes> + Send) -> Result<Reply, CallError> {
+        if self.instance.is_some() {
+            return self.send(body).await;
+        }
+
         // Waiting for a provider would leave no time for the subscribers.
         self.options.patient = false;
         let until = deadline_in(self.options.deadline.unwrap_or_else(|| self.client.shared().config.call_deadline));

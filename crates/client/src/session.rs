@@ -24,7 +24,7 @@ use crate::liveness::{LivenessEvent, NodeMonitor, ResponseTimer, WriteActivity};
 use crate::outgoing::write_loop;
 use crate::received::RunData;
 use crate::report::LAST_PING;
-use crate::standby::{SEARCH_AFTER, Standby, lossless_failover_after, overdue};
+use crate::standby::{ENDLESS_PATIENCE, SEARCH_AFTER, Standby, lossless_failover_after, overdue};
 use crate::state::Shared;
 use crate::token_renewal::TokenRenewal;
 
@@ -285,6 +285,10 @@ impl Session {
             silence >= lossless_failover_after(self.round_trip, round_trip) && self.shared.block_if_only_streams();
         // Block publishing while the node is silent: if the link is dead, new messages would be lost.
         self.shared.set_blocked(early || overdue >= SEARCH_AFTER);
+        if overdue < ENDLESS_PATIENCE && self.shared.has_endless() {
+            return None;
+        }
+
         let to = standby.as_mut()?.silent(self.node, overdue, early, now)?;
         Some(SessionEnd::Moved(DisconnectReason::Silent(silence), Box::new(to)))
     }

@@ -17,6 +17,9 @@ const FAILOVER_AFTER: Duration = Duration::from_millis(2250);
 /// Replaces both timeouts above while a failover loses nothing. See [`lossless_failover_after`].
 const LOSSLESS_FAILOVER_AFTER: Duration = Duration::from_millis(200);
 
+/// The silence that a client with an endless stream sits out, because a failover would end that stream.
+pub(crate) const ENDLESS_PATIENCE: Duration = Duration::from_secs(10);
+
 /// Extra time before switching to a new link to the same node. A node that was suspended may answer on the new link
 /// just before the old one, and keeping the old link loses no messages.
 const SAME_NODE_GRACE: Duration = Duration::from_secs(1);

@@ -18,6 +18,9 @@
 //! [`Flags::MORE`], or precede the reply. By default they form one body, together with the body of that request or
 //! reply. With [`Flags::ITEMS_IN`] or [`Flags::ITEMS_OUT`] they form a stream, in which [`DataFlags::END_ITEM`] ends
 //! each item.
+//!
+//! An [endless](Request::is_endless) stream has a deadline only until its provider answers [`DataFlags::ACCEPTED`]. The
+//! caller sends no data before that.
 
 use bytes::{BufMut, BytesMut};
 
@@ -48,6 +51,10 @@ pub const MAX_CHUNK: usize = 64 << 10;
 /// Bytes of data frames that a caller may send before the first credit.
 pub const INITIAL_WINDOW: u32 = 64 << 10;
 
+/// The value of [`Request::answers`] that asks for a stream without a deadline. It is no flag, because releases before
+/// 0.1.4 close the link on an unknown one. They clear this field, so it reaches a provider only if every hop knows it.
+pub const ENDLESS: u16 = u16::MAX;
+
 flags! {
     /// The flags of a request.
     pub struct Flags {
@@ -63,6 +70,9 @@ flags! {
         HEDGE = 4,
         /// Not to be answered from a cache.
         FRESH = 5,
+        /// Only the instance [`Request::target`] of the client [`Request::key`] may get the call. From a client to a
+        /// node with [`crate::Features::LASTING_CALLS`].
+        INSTANCE = 6,
     }
 }
 
@@ -75,6 +85,8 @@ flags! {
         END_ITEM = 1,
         /// The caller sends no more data frames. Only with [`DataFlags::CALLER`]: a provider ends with its reply.
         END = 2,
+        /// The provider has started an [endless](Request::is_endless) stream. Its deadline no longer applies.
+        ACCEPTED = 3,
     }
 }
 
@@ -191,7 +203,8 @@ pub struct Request<'a> {
     pub strategy: Strategy,
     /// Under overload, calls with a lower priority are dropped first.
     pub priority: u8,
-    /// From a client: 0. Between nodes: the receiving node's id of the instance. To a provider: its lease number.
+    /// From a client: 0, but see [`Flags::INSTANCE`]. Between nodes: the receiving node's id of the instance. To a
+    /// provider: its lease number.
     pub target: u64,
     /// The caller. A client sends its own id, or zeros with the same meaning.
     pub caller: PeerId,
@@ -199,7 +212,7 @@ pub struct Request<'a> {
     pub deadline_ms: u32,
     /// The initial credit for data frames towards the caller, in bytes.
     pub window: u32,
-    /// With [`Strategy::All`]: stop after this many answers, or wait for all if 0.
+    /// With [`Strategy::All`]: stop after this many answers, or wait for all if 0. Otherwise see [`ENDLESS`].
     pub answers: u16,
     /// The procedure, not yet validated as a name.
     pub name: &'a str,
@@ -366,6 +379,18 @@ impl<'a> Request<'a> {
         })
     }
 
+    /// Whether the caller asks for a stream without a deadline.
+    pub fn is_endless(&self) -> bool {
+        self.answers == ENDLESS
+            && self.strategy != Strategy::All
+            && (self.flags.contains(Flags::ITEMS_IN) || self.flags.contains(Flags::ITEMS_OUT))
+    }
+
+    /// Bytes of data frames that the caller may send before the first credit.
+    pub fn initial_credit(&self) -> u32 {
+        if self.is_endless() { self.window.min(INITIAL_WINDOW) } else { INITIAL_WINDOW }
+    }
+
     /// Sets the parent span in the trace context of `frame`, which must be a copy of this request's frame body. Does
     /// nothing if the request has no trace context.
     pub fn set_parent(&self, frame: &mut Vec<u8>, span: [u8; 8]) {
@@ -479,6 +504,9 @@ impl<'a> Data<'a> {
         reserved(cursor.u16()? == 0)?;
         if flags.contains(DataFlags::END) && !flags.contains(DataFlags::CALLER) {
             return Err(DecodeError::invalid(FLAGS, "END requires CALLER"));
+        }
+        if flags.contains(DataFlags::ACCEPTED) && flags != DataFlags::ACCEPTED {
+            return Err(DecodeError::invalid(FLAGS, "ACCEPTED stands alone"));
         }
         Ok(Self { call: cursor.u64()?, flags, body: cursor.rest() })
     }

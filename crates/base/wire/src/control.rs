@@ -397,6 +397,9 @@ impl Features {
     /// Supports the search for services.
     pub const FIND: Self = Self(1 << 7);
 
+    /// A node that knows [`crate::call::ENDLESS`] and [`crate::call::Flags::INSTANCE`].
+    pub const LASTING_CALLS: Self = Self(1 << 48);
+
     /// Supports durable streams.
     pub const STREAMS: Self = Self(1 << 8);
 
@@ -484,6 +487,7 @@ impl Features {
         .with(Self::RENEWAL)
         .with(Self::EVERY)
         .with(Self::FIND)
+        .with(Self::LASTING_CALLS)
         .with(Self::STREAMS)
         .with(Self::STREAM_TOPICS)
         .with(Self::STREAM_RULES)

@@ -5,8 +5,8 @@ use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_topic::validate_topic;
-use sinew_wire::call::{Flags, MAX_KEY, Strategy};
-use sinew_wire::{TRACEPARENT, encode_call_header};
+use sinew_wire::call::{ENDLESS, Flags, MAX_KEY, Strategy};
+use sinew_wire::{PeerId, ServiceInstance, TRACEPARENT, encode_call_header};
 
 use crate::calls::open::{CallOptions, CallSpec};
 use crate::calls::reply::Reply;
@@ -45,6 +45,8 @@ pub struct CallBuilder {
     pub(crate) name: String,
     pub(crate) options: CallOptions,
     key: Bytes,
+    /// The provider and its instance number.
+    pub(crate) instance: Option<(PeerId, u64)>,
     pub(crate) headers: BytesMut,
     /// The first invalid option, reported when the call is sent.
     invalid: Option<CallError>,
@@ -79,6 +81,7 @@ impl Client {
             name: name.into(),
             options: CallOptions::default(),
             key: Bytes::new(),
+            instance: None,
             headers: BytesMut::new(),
             invalid: None,
         }
@@ -120,6 +123,26 @@ impl CallBuilder {
     #[doc(alias = "timeout")]
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.options.deadline = Some(deadline);
+        self
+    }
+
+    /// Asks for a stream without a deadline, which the provider must [allow](crate::ServeBuilder::endless). It lasts
+    /// until a side ends it, is gone or loses its permission, or a node on its way shuts down.
+    ///
+    /// The [deadline](CallBuilder::deadline) then covers only the opening, which waits until a provider has accepted
+    /// the stream, and is retried as [`CallBuilder::send`] is. That method and [`CallBuilder::gather`] keep their
+    /// deadline.
+    ///
+    /// A node allows each client 4,096 such streams by default, besides its other calls.
+    pub const fn endless(mut self) -> Self {
+        self.options.endless = true;
+        self
+    }
+
+    /// Calls only this instance, which [`Client::lookup`] has returned. If it is gone, the call fails with
+    /// [`CallError::NoProvider`]. Strategy, key, hedging and cached results do not apply.
+    pub const fn instance(mut self, instance: &ServiceInstance) -> Self {
+        self.instance = Some((instance.provider, instance.instance));
         self
     }
 
@@ -276,6 +299,10 @@ impl CallBuilder {
     /// As [`CallBuilder::stream`].
     #[doc(alias = "scatter", alias = "broadcast")]
     pub async fn gather(mut self, body: impl Into<Bytes> + Send) -> Result<Gathered, CallError> {
+        if self.instance.is_some() {
+            return Err(CallError::NotSent("a call to all providers cannot name an instance".to_owned()));
+        }
+
         self.options.strategy = Strategy::All;
         self.stream(body).await.map(|answers| Gathered { answers })
     }
@@ -285,17 +312,24 @@ impl CallBuilder {
             return Err(invalid.clone());
         }
         check_procedure(&self.name)?;
-        let options = CallOptions { flags: self.options.flags.with(flags), ..self.options };
+
+        let mut options = CallOptions { flags: self.options.flags.with(flags), ..self.options };
+        let mut key = &self.key[..];
+        if let Some((provider, instance)) = &self.instance {
+            options.flags = options.flags.with(Flags::INSTANCE);
+            options.strategy = Strategy::Sticky;
+            options.target = *instance;
+            key = provider.public_key();
+        }
+
+        let streams = flags.contains(Flags::ITEMS_IN) || flags.contains(Flags::ITEMS_OUT);
+        options.endless &= streams && options.strategy != Strategy::All;
+        if options.strategy != Strategy::All {
+            options.answers = if options.endless { ENDLESS } else { options.answers.min(ENDLESS - 1) };
+        }
+
         let until = deadline_in(options.deadline.unwrap_or(self.client.shared().config.call_deadline));
-        Ok(CallSpec {
-            name: &self.name,
-            key: &self.key,
-            headers: &self.headers,
-            options,
-            body,
-            until,
-            span: span(&self.name),
-        })
+        Ok(CallSpec { name: &self.name, key, headers: &self.headers, options, body, until, span: span(&self.name) })
     }
 }
 

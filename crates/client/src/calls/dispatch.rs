@@ -17,6 +17,7 @@ impl Shared {
         match frame {
             CallFrame::Request(request) => self.on_request(link, request)?,
             CallFrame::Reply(reply) => self.on_reply(*reply),
+            CallFrame::Data(data) if data.flags.contains(DataFlags::ACCEPTED) => self.on_accepted(data.call),
             CallFrame::Data(data) => self.data(data)?,
             CallFrame::Credit { call, caller: true, bytes } => {
                 if let Some(pipe) = self.served(*call) {
@@ -53,12 +54,21 @@ impl Shared {
         // A call that was already answered or cancelled is no longer in the table.
         let call = self.state.lock().calls.open.remove(&reply.call);
         if let Some(call) = call {
+            // Endless streams have a limit of their own.
             if reply.status == Status::Refused
+                && !call.endless
                 && let Ok(Refusal::Limit { limit, allowed }) = reply.refusal()
             {
                 self.on_limit(limit, allowed);
             }
             call.pipe.end(CallEnd::RawReply(reply.into()));
+        }
+    }
+
+    fn on_accepted(&self, call: u64) {
+        if let Some(call) = self.state.lock().calls.open.get_mut(&call).filter(|call| call.endless) {
+            call.until = None;
+            call.pipe.accept();
         }
     }
 
@@ -77,11 +87,20 @@ impl Shared {
         self.state.lock().calls.open.get(&call).map(|call| Arc::clone(&call.pipe))
     }
 
-    /// Ends expired calls and returns the credit of queue group members. Returns whether any call is still open.
+    /// Whether an endless stream is open, from or to this client.
+    pub(crate) fn has_endless(&self) -> bool {
+        let state = self.state.lock();
+        state.calls.open.values().any(|call| call.until.is_none())
+            || state.serving.open.values().any(|call| call.until.is_none())
+    }
+
+    /// Ends expired calls and returns the credit of queue group members. Returns whether any deadline is left.
     pub(crate) fn tick(&self, now: Instant) -> bool {
         let mut late = Vec::new();
         let more = self.with(|state| {
-            let over = |call: &mut CallEntry| now.saturating_duration_since(call.until) >= DEADLINE_GRACE;
+            let over = |call: &mut CallEntry| {
+                call.until.is_some_and(|until| now.saturating_duration_since(until) >= DEADLINE_GRACE)
+            };
             let State { calls, batch, .. } = state;
             for (number, call) in calls.open.extract_if(|_, call| over(call)) {
                 batch.frames(|out| encode_cancel(number, out));
@@ -95,7 +114,8 @@ impl Shared {
                     encode_control(&credit, &mut state.urgent);
                 }
             }
-            state.calls.ticking = !state.calls.open.is_empty() || !state.serving.open.is_empty();
+            state.calls.ticking = state.calls.open.values().any(|call| call.until.is_some())
+                || state.serving.open.values().any(|call| call.until.is_some());
             state.calls.ticking
         });
         for pipe in late {

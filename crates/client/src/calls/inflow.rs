@@ -60,6 +60,10 @@ impl Inflow {
         Ok(())
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
     /// Takes the next part.
     pub(crate) fn take(&mut self) -> Option<Taken> {
         let Some(first) = self.parts.front_mut() else {

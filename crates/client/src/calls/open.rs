@@ -3,8 +3,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use sinew_wire::call::{Flags, INITIAL_WINDOW, MAX_CHUNK, Request, Strategy, encode_cancel};
-use sinew_wire::{Headers, Limit, PeerId, Refusal};
+use parking_lot::Mutex;
+use sinew_wire::call::{Flags, MAX_CHUNK, Request, Strategy, encode_cancel};
+use sinew_wire::{Features, Headers, Limit, PeerId, Refusal};
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -13,7 +14,7 @@ use crate::calls::reply::Reply;
 use crate::calls::slots::CallSlot;
 use crate::calls::table::{CallEnd, CallEntry, CallerPipe};
 use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
-use crate::calls::window::CallWindow;
+use crate::calls::window::{CallWindow, shared_window};
 use crate::client::Client;
 use crate::clock::{deadline_in, millis, wait_for};
 use crate::error::calls::{CallError, Executed};
@@ -35,6 +36,9 @@ pub(crate) struct CallOptions {
     pub(crate) priority: u8,
     pub(crate) answers: u16,
     pub(crate) patient: bool,
+    pub(crate) endless: bool,
+    /// With [`Flags::INSTANCE`], the number of that instance.
+    pub(crate) target: u64,
     /// `None` for a window that grows.
     pub(crate) window: Option<u32>,
     /// `None` for the client's default.
@@ -49,6 +53,8 @@ impl Default for CallOptions {
             priority: 128,
             answers: 0,
             patient: false,
+            endless: false,
+            target: 0,
             window: None,
             deadline: None,
         }
@@ -72,12 +78,7 @@ impl CallSpec<'_> {
     pub(crate) async fn unary(&self, client: &Client) -> Result<Reply, CallError> {
         let mut maybe_executed = false;
         let result = self.attempts(client, &mut maybe_executed).await;
-        // The last attempt's error must not deny what an earlier one may have done.
-        result.map_err(|error| match error {
-            error if !maybe_executed || error.executed() != Executed::No => error,
-            CallError::TimedOut { .. } => CallError::TimedOut { maybe_executed },
-            _ => CallError::Disconnected { maybe_executed },
-        })
+        result.map_err(|error| of_all_attempts(error, maybe_executed))
     }
 
     async fn attempts(&self, client: &Client, maybe_executed: &mut bool) -> Result<Reply, CallError> {
@@ -86,30 +87,54 @@ impl CallSpec<'_> {
             let open = self.open(client).await?;
             open.send_rest(&self.body).await;
             match open.result().await {
-                Err(CallError::Refused(Refusal::Draining)) => {
-                    // The call was not executed. Retry it on the next connection.
-                    let link = open.pipe.link;
-                    drop(open);
-                    let shared = client.shared();
-                    let link_ended = wait_for(&shared.call_room, || (shared.state.lock().link != link).then_some(()));
-                    let gone = shared.clock.timeout_at(self.until, link_ended).await;
-                    gone.map_err(|_| CallError::Refused(Refusal::Draining))?;
-                }
-                // The node's limit is lower than ours. It is known now, so the retry waits for a slot.
-                Err(CallError::Refused(Refusal::Limit { limit: Limit::CallsPerClient, allowed }))
-                    if allowed < client.shared().call_slots.max as u64 => {}
-                Err(CallError::Disconnected { maybe_executed: false }) => {}
-                Err(CallError::Disconnected { .. }) if self.options.flags.contains(Flags::IDEMPOTENT) => {
-                    *maybe_executed = true;
-                }
-                Err(error) if self.options.patient => {
-                    // Frees the slot for other calls during the delay.
-                    drop(open);
-                    self.wait_to_retry(client, error, &mut delay).await?;
-                }
-                result => return result,
+                Ok(reply) => return Ok(reply),
+                Err(error) => self.prepare_retry(client, open, error, &mut delay, maybe_executed).await?,
             }
         }
+    }
+
+    /// Opens an endless stream. Nothing but the request is sent until it is accepted, so it can be resent.
+    async fn open_endless(&self, client: &Client, maybe_executed: &mut bool) -> Result<Arc<OpenCall>, CallError> {
+        let mut delay = FIRST_RETRY_DELAY;
+        loop {
+            let open = self.open(client).await?;
+            match open.accepted().await {
+                Ok(()) => return Ok(open),
+                Err(error) => self.prepare_retry(client, open, error, &mut delay, maybe_executed).await?,
+            }
+        }
+    }
+
+    /// Waits until a failed call can be resent. Returns `error` if that is not safe, or cannot help.
+    async fn prepare_retry(
+        &self,
+        client: &Client,
+        open: Arc<OpenCall>,
+        error: CallError,
+        delay: &mut Duration,
+        maybe_executed: &mut bool,
+    ) -> Result<(), CallError> {
+        let shared = client.shared();
+        let link = open.pipe.link;
+        // Frees the slot for other calls during a wait.
+        drop(open);
+
+        match error {
+            CallError::Refused(Refusal::Draining) => {
+                // The call was not executed. Retry it on the next connection.
+                let link_ended = wait_for(&shared.call_room, || (shared.state.lock().link != link).then_some(()));
+                let gone = shared.clock.timeout_at(self.until, link_ended).await;
+                gone.map_err(|_| CallError::Refused(Refusal::Draining))?;
+            }
+            // The node's limit is lower than ours. It is known now, so the retry waits for a slot.
+            CallError::Refused(Refusal::Limit { limit: Limit::CallsPerClient, allowed })
+                if allowed < shared.call_slots.max as u64 && !self.options.endless => {}
+            CallError::Disconnected { maybe_executed: false } => {}
+            CallError::Disconnected { .. } if self.options.flags.contains(Flags::IDEMPOTENT) => *maybe_executed = true,
+            error if self.options.patient => self.wait_to_retry(client, error, delay).await?,
+            error => return Err(error),
+        }
+        Ok(())
     }
 
     /// Sleeps before a patient call's next attempt. Returns `error` if waiting cannot help or would pass the deadline.
@@ -131,6 +156,12 @@ impl CallSpec<'_> {
 
     /// Opens a streaming call. A stream cannot be resent, so a patient one first waits until a lookup finds a provider.
     pub(crate) async fn open_stream(&self, client: &Client) -> Result<Arc<OpenCall>, CallError> {
+        if self.options.endless {
+            let mut maybe_executed = false;
+            let opened = self.open_endless(client, &mut maybe_executed).await;
+            return opened.map_err(|error| of_all_attempts(error, maybe_executed));
+        }
+
         let mut delay = FIRST_RETRY_DELAY;
         if self.options.patient {
             loop {
@@ -168,7 +199,7 @@ impl CallSpec<'_> {
     }
 
     fn opened(&self, client: &Client, pipe: Arc<CallerPipe>, slot: CallSlot) -> Arc<OpenCall> {
-        Arc::new(OpenCall { client: client.clone(), pipe, _slot: slot, span: self.span.clone() })
+        Arc::new(OpenCall { client: client.clone(), pipe, slot: Mutex::new(Some(slot)), span: self.span.clone() })
     }
 
     /// Sends the request now. Returns `None` if there is no room or no connection.
@@ -187,11 +218,21 @@ impl CallSpec<'_> {
     }
 }
 
+/// The last attempt's error must not deny what an earlier one may have done.
+fn of_all_attempts(error: CallError, maybe_executed: bool) -> CallError {
+    match error {
+        error if !maybe_executed || error.executed() != Executed::No => error,
+        CallError::TimedOut { .. } => CallError::TimedOut { maybe_executed },
+        _ => CallError::Disconnected { maybe_executed },
+    }
+}
+
 /// An open call. Dropping it cancels the call, unless it has ended.
 pub(crate) struct OpenCall {
     client: Client,
     pub(crate) pipe: Arc<CallerPipe>,
-    _slot: CallSlot,
+    /// `None` for an endless stream that was accepted.
+    slot: Mutex<Option<CallSlot>>,
     span: Span,
 }
 
@@ -216,6 +257,20 @@ impl OpenCall {
             }
         });
         pipe.end(CallEnd::Cancelled);
+    }
+
+    /// Waits until the provider has accepted an endless stream.
+    async fn accepted(&self) -> Result<(), CallError> {
+        if poll_fn(|cx| self.pipe.poll_accepted(cx)).await {
+            *self.slot.lock() = None;
+            return Ok(());
+        }
+
+        if self.pipe.has_ended() {
+            self.result().await?;
+        }
+        let text = "an endless stream needs 0.1.4 or later at the provider, and on the nodes on its way";
+        Err(CallError::Unknown(text.to_owned()))
     }
 
     /// Sends the part of an argument that did not fit into the request frame.
@@ -268,9 +323,18 @@ impl State {
             _ if !self.has_room() => return Ok(None),
             _ => {}
         }
+
+        let options = &spec.options;
+        if (options.endless || options.flags.contains(Flags::INSTANCE))
+            && !self.features.contains(Features::LASTING_CALLS)
+        {
+            let text = "endless streams and calls to an instance need a node of 0.1.4 or later";
+            return Err(CallError::Refused(Refusal::Unavailable(text.to_owned())));
+        }
+
         self.calls.last += 1;
         let call = self.calls.last;
-        let options = &spec.options;
+        let start = if options.endless { shared_window(self.calls.open.len()).min(WINDOW) } else { WINDOW };
         let first = &spec.body[..spec.body.len().min(MAX_CHUNK)];
         let more = first.len() < spec.body.len() || options.flags.contains(Flags::ITEMS_IN);
         let request = Request {
@@ -278,10 +342,10 @@ impl State {
             flags: if more { options.flags.with(Flags::MORE) } else { options.flags },
             strategy: options.strategy,
             priority: options.priority,
-            target: 0,
+            target: options.target,
             caller: PeerId::from_public_key([0; 32]),
             deadline_ms: millis(spec.until.saturating_duration_since(now)),
-            window: options.window.unwrap_or(WINDOW),
+            window: options.window.unwrap_or(start),
             answers: options.answers,
             name: spec.name,
             key: spec.key,
@@ -290,9 +354,11 @@ impl State {
         };
         self.batch.frames(|out: &mut BytesMut| request.encode(out));
         let window =
-            options.window.map_or_else(|| CallWindow::growing(WINDOW, 0, &self.calls.windows), CallWindow::fixed);
-        let pipe = Arc::new(Pipe::new(call, self.link, true, window, INITIAL_WINDOW));
-        self.calls.open.insert(call, CallEntry { pipe: Arc::clone(&pipe), until: spec.until });
+            options.window.map_or_else(|| CallWindow::growing(start, 0, &self.calls.windows), CallWindow::fixed);
+        let pipe = Arc::new(Pipe::new(call, self.link, true, window, request.initial_credit()));
+        self.calls
+            .open
+            .insert(call, CallEntry { pipe: Arc::clone(&pipe), until: Some(spec.until), endless: options.endless });
         Ok(Some(pipe))
     }
 }

@@ -29,6 +29,8 @@ struct PipeState<E> {
     credit: u64,
     /// An item is partly sent.
     mid_item: bool,
+    /// The provider has accepted an endless stream.
+    accepted: bool,
     ended: bool,
     /// `None` again after [`Pipe::take_end`].
     end: Option<E>,
@@ -64,6 +66,7 @@ impl<E> Pipe<E> {
             complete: false,
             credit: credit.into(),
             mid_item: false,
+            accepted: false,
             ended: false,
             end: None,
             wakers: Wakers::default(),
@@ -83,6 +86,25 @@ impl<E> Pipe<E> {
         drop(state);
         wake(waker);
         Ok(())
+    }
+
+    /// Records that the provider has accepted an endless stream.
+    pub(crate) fn accept(&self) {
+        let mut state = self.state.lock();
+        state.accepted = true;
+        let waker = state.wakers.reader.take();
+        drop(state);
+        wake(waker);
+    }
+
+    /// Waits for the provider's first word, and returns whether it has accepted an endless stream.
+    pub(crate) fn poll_accepted(&self, cx: &Context<'_>) -> Poll<bool> {
+        let mut state = self.state.lock();
+        if state.accepted || state.ended || !state.inflow.is_empty() {
+            return Poll::Ready(state.accepted);
+        }
+        register(&mut state.wakers.reader, cx);
+        Poll::Pending
     }
 
     /// Adds credit from the peer.

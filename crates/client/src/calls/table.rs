@@ -42,7 +42,9 @@ pub(crate) struct CallTable {
 #[derive(Debug)]
 pub(crate) struct CallEntry {
     pub(crate) pipe: Arc<CallerPipe>,
-    pub(crate) until: Instant,
+    /// `None` once an endless stream was accepted.
+    pub(crate) until: Option<Instant>,
+    pub(crate) endless: bool,
 }
 
 impl CallTable {

@@ -1,6 +1,7 @@
 //! Reads and writes the streams of an open call, for callers and providers alike.
 
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -9,6 +10,7 @@ use sinew_wire::call::{Data, DataFlags, MAX_CHUNK, encode_credit};
 
 use crate::calls::inflow::Taken;
 use crate::calls::pipe::{NextPart, Pipe};
+use crate::clock::wait_for;
 use crate::error::calls::SendError;
 use crate::state::{Shared, State};
 
@@ -158,8 +160,11 @@ impl<E> ItemWriter<E> {
     async fn part(&self, bytes: &mut Bytes, end: DataFlags) -> Result<(), SendError> {
         loop {
             let room = self.shared.call_room.notified();
-            match self.shared.with(|state| self.try_part(state, bytes, end))? {
-                PartSent::Yes => break,
+            match self.shared.with(|state| self.try_part(state, bytes, DataFlags::default(), end))? {
+                PartSent::Yes(len) => {
+                    bytes.advance(len);
+                    break;
+                }
                 PartSent::NoRoom => room.await,
                 PartSent::NoCredit => poll_fn(|cx| self.pipe.poll_credit(cx)).await,
             }
@@ -170,7 +175,41 @@ impl<E> ItemWriter<E> {
         Ok(())
     }
 
-    fn try_part(&self, state: &mut State, bytes: &mut Bytes, end: DataFlags) -> Result<PartSent, SendError> {
+    /// Sends as much of `bytes` as fits into one frame with these flags. Returns how much that was.
+    pub(crate) fn poll_frame(
+        &self,
+        cx: &mut Context<'_>,
+        room: &mut Option<Room>,
+        bytes: &[u8],
+        flags: DataFlags,
+    ) -> Poll<Result<usize, SendError>> {
+        loop {
+            if let Some(waiting) = room {
+                ready!(waiting.as_mut().poll(cx));
+                *room = None;
+            }
+
+            match self.shared.with(|state| self.try_part(state, bytes, flags, flags))? {
+                PartSent::Yes(len) => return Poll::Ready(Ok(len)),
+                PartSent::NoCredit => ready!(self.pipe.poll_credit(cx)),
+                PartSent::NoRoom => {
+                    let shared = Arc::clone(&self.shared);
+                    *room = Some(Box::pin(async move {
+                        wait_for(&shared.call_room, || shared.state.lock().has_call_room().then_some(())).await;
+                    }));
+                }
+            }
+        }
+    }
+
+    /// The frame has the flags `end` if it takes all of `bytes`, and otherwise `more`.
+    fn try_part(
+        &self,
+        state: &mut State,
+        bytes: &[u8],
+        more: DataFlags,
+        end: DataFlags,
+    ) -> Result<PartSent, SendError> {
         if !state.can_write(self.pipe.link) {
             return Err(SendError::Ended);
         }
@@ -182,15 +221,17 @@ impl<E> ItemWriter<E> {
             return Ok(PartSent::NoCredit);
         }
         let side = if self.pipe.caller { DataFlags::CALLER } else { DataFlags::default() };
-        let flags = if len == bytes.len() { side.with(end) } else { side };
+        let flags = side.with(if len == bytes.len() { end } else { more });
         state.batch.frames(|out| Data { call: self.pipe.call, flags, body: &bytes[..len] }.encode(out));
-        bytes.advance(len);
-        Ok(PartSent::Yes)
+        Ok(PartSent::Yes(len))
     }
 }
 
+/// A wait for room in the outgoing queue.
+pub(crate) type Room = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
+
 enum PartSent {
-    Yes,
+    Yes(usize),
     NoRoom,
     NoCredit,
 }

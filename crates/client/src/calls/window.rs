@@ -21,6 +21,12 @@ const MAX_ROUND: Duration = Duration::from_millis(300);
 /// client.
 const GROWTH_BUDGET: usize = 8 << 20;
 
+/// The first window of an endless stream beside `others`. The windows of a thousand, with all their growth, then fit
+/// into the 32 MiB that a node buffers for a link. So a slow link holds them back, and ends none.
+pub(crate) fn shared_window(others: usize) -> u32 {
+    ((2_usize << 20) / (others + 1)).max(16 << 10) as u32
+}
+
 /// The limits on window growth, shared by a client's calls.
 #[derive(Debug)]
 pub(crate) struct WindowLimits {

@@ -33,15 +33,14 @@ impl Client {
     ///         Ok((number * number).to_string())
     ///     })
     ///     .await?;
-    /// // ... until the process is to end:
-    /// serving.stop().await?;
+    /// serving.run().await?; // until SIGTERM or Ctrl-C
     /// # Ok(())
     /// # }
     /// ```
     #[doc(alias = "reply", alias = "respond")]
     pub fn serve(&self, name: impl Into<String>) -> ServeBuilder {
         let procedure = sinew_wire::Procedure { concurrency: CONCURRENCY, ..sinew_wire::Procedure::default() };
-        ServeBuilder { client: self.clone(), service: Service::new(name), procedure }
+        ServeBuilder { client: self.clone(), service: Service::new(name), procedure, endless: false }
     }
 }
 
@@ -51,6 +50,7 @@ pub struct ServeBuilder {
     client: Client,
     service: Service,
     procedure: sinew_wire::Procedure,
+    endless: bool,
 }
 
 impl ServeBuilder {
@@ -61,6 +61,15 @@ impl ServeBuilder {
             1..=1_024 => calls,
             _ => 1_024,
         };
+        self
+    }
+
+    /// Accepts the streams of callers who ask for [no deadline](crate::CallBuilder::endless). Other calls keep theirs.
+    ///
+    /// Each counts towards the [concurrency](ServeBuilder::concurrency) while it lasts. Beyond that, a new one goes to
+    /// another provider, or fails at once as overloaded.
+    pub const fn endless(mut self) -> Self {
+        self.endless = true;
         self
     }
 
@@ -251,7 +260,7 @@ impl ServeBuilder {
         let Announce { lease, name, ttl_ms, metadata } = self.service.check()?;
         let serve = Serve { lease, name, ttl_ms, metadata, procedure: self.procedure };
         serve.validate().map_err(AnnounceError::Metadata)?;
-        let procedure = Arc::new(Procedure::new(serve.procedure.concurrency, streams, start));
+        let procedure = Arc::new(Procedure::new(serve.procedure.concurrency, streams, self.endless, start));
         let offer = Offer::Procedure(serve, Arc::clone(&procedure));
         let (lease, answer) = self.client.shared().offer(offer).await?;
         // Created before the wait, so that cancellation withdraws the lease.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sinew_wire::call::{Flags, INITIAL_WINDOW, Reply, Request, Status, refused_body};
+use sinew_wire::call::{Data, DataFlags, Flags, Reply, Request, Status, refused_body};
 use sinew_wire::{Headers, Refusal};
 use tokio::time::Instant;
 
@@ -53,6 +53,14 @@ impl Shared {
         }
     }
 
+    /// Ends the endless streams of a procedure.
+    pub(crate) fn end_endless(&self, lease: u32) {
+        let state = self.state.lock();
+        for call in state.serving.open.values().filter(|call| call.lease == lease && call.until.is_none()) {
+            call.pipe.end(ServeEnd::Withdrawn);
+        }
+    }
+
     /// Removes a procedure and ends its calls. Does not withdraw its lease.
     pub(crate) fn unserve(&self, lease: u32) {
         let ended: Vec<_> = {
@@ -86,14 +94,18 @@ impl State {
             return self.refuse(link, &Reply::failure(request.call, Status::NotSent, "it is not served any more"));
         };
         if request.flags.contains(Flags::ITEMS_IN) && !procedure.streams {
-            let refusal = refused_body(&Refusal::Unavailable("this procedure takes no stream".to_owned()));
-            let reply = Reply::failure(request.call, Status::Refused, "");
-            return self.refuse(link, &Reply { body: &refusal, ..reply });
+            return self.unavailable(link, request.call, "this procedure takes no stream");
         }
+        let is_endless = request.is_endless();
+        if is_endless && !procedure.endless {
+            return self.unavailable(link, request.call, "this procedure takes no endless stream");
+        }
+
         let time = Duration::from_millis(request.deadline_ms.into());
-        let until = now + if time.is_zero() { MAX_DEADLINE } else { time };
+        let until = (!is_endless).then(|| now + if time.is_zero() { MAX_DEADLINE } else { time });
+        let credit = request.initial_credit();
         let more = request.flags.contains(Flags::MORE);
-        let window = if more { request.window.clamp(INITIAL_WINDOW, WINDOW) } else { 0 };
+        let window = if more { request.window.clamp(credit, WINDOW) } else { 0 };
         // The node has already reduced the caller's window to its limit, so it accepts that size.
         let growing = CallWindow::growing(window, request.window, &self.calls.windows);
         let pipe = Arc::new(Pipe::new(request.call, link, false, growing, request.window));
@@ -103,7 +115,7 @@ impl State {
             until,
             caller: request.caller,
             login: str::from_utf8(request.key).ok().filter(|name| !name.is_empty()).map(str::to_owned),
-            extra_credit: window.saturating_sub(INITIAL_WINDOW),
+            extra_credit: window.saturating_sub(credit),
             headers,
             body,
         };
@@ -117,7 +129,15 @@ impl State {
             }
         };
         self.serving.open.insert(request.call, ServedEntry { pipe, lease, until });
+        if is_endless && self.can_write(link) {
+            self.batch.frames(|out| Data { call: request.call, flags: DataFlags::ACCEPTED, body: &[] }.encode(out));
+        }
         Ok(started)
+    }
+
+    fn unavailable(&mut self, link: u64, call: u64, text: &str) -> Result<Started, String> {
+        let refusal = refused_body(&Refusal::Unavailable(text.to_owned()));
+        self.refuse(link, &Reply { body: &refusal, ..Reply::failure(call, Status::Refused, "") })
     }
 
     /// Replies without running the handler.
@@ -136,10 +156,11 @@ impl State {
     /// panicked and killed the task, the entry is removed here after a grace period.
     pub(crate) fn expire_served(&mut self, now: Instant) {
         self.serving.open.retain(|_, call| {
-            if call.until <= now {
+            let Some(until) = call.until else { return true };
+            if until <= now {
                 call.pipe.end(ServeEnd::TimedOut);
             }
-            now.saturating_duration_since(call.until) < DEADLINE_GRACE
+            now.saturating_duration_since(until) < DEADLINE_GRACE
         });
     }
 }

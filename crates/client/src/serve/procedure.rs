@@ -38,7 +38,8 @@ pub(crate) enum ServeEnd {
 pub(crate) struct IncomingCall {
     pub(crate) pipe: Arc<ProviderPipe>,
     pub(crate) flags: Flags,
-    pub(crate) until: Instant,
+    /// `None` for an endless stream.
+    pub(crate) until: Option<Instant>,
     pub(crate) caller: PeerId,
     pub(crate) login: Option<String>,
     /// Credit beyond the initial window, granted when the handler starts reading.
@@ -56,6 +57,8 @@ pub(crate) struct Procedure {
     concurrency: usize,
     /// Whether the handler accepts a stream from the caller.
     pub(crate) streams: bool,
+    /// Whether it accepts streams without a deadline.
+    pub(crate) endless: bool,
     health: AtomicU8,
     calls: Mutex<ActiveCalls>,
     /// Notified when the last call ends.
@@ -88,10 +91,11 @@ pub(crate) enum Admitted {
 }
 
 impl Procedure {
-    pub(crate) fn new(concurrency: u32, streams: bool, start: Spawn) -> Self {
+    pub(crate) fn new(concurrency: u32, streams: bool, endless: bool, start: Spawn) -> Self {
         Self {
             concurrency: concurrency as usize,
             streams,
+            endless,
             health: AtomicU8::new(ProviderHealth::Good as u8),
             calls: Mutex::default(),
             idle: Notify::new(),
@@ -120,6 +124,10 @@ impl Procedure {
         if calls.running < self.concurrency {
             calls.running += 1;
             return Admitted::Spawn(call);
+        }
+        // It would wait for streams that may never end.
+        if call.until.is_none() {
+            return Admitted::Overloaded;
         }
         if calls.waiting.len() >= self.concurrency {
             // Ended calls may still be queued here, although the node has already reused their slots.
@@ -171,7 +179,8 @@ pub(crate) struct ServedTable {
 pub(crate) struct ServedEntry {
     pub(crate) pipe: Arc<ProviderPipe>,
     pub(crate) lease: u32,
-    pub(crate) until: Instant,
+    /// `None` for an endless stream.
+    pub(crate) until: Option<Instant>,
 }
 
 impl ServedTable {
@@ -199,7 +208,7 @@ mod tests {
         IncomingCall {
             pipe: Arc::new(Pipe::new(number, 1, false, Default::default(), 0)),
             flags: Flags::default(),
-            until: Instant::now(),
+            until: Some(Instant::now()),
             caller: PeerId::from_public_key([1; 32]),
             login: None,
             extra_credit: 0,
@@ -210,7 +219,7 @@ mod tests {
 
     #[test]
     fn cancelled_calls_do_not_fill_the_queue() {
-        let procedure = Procedure::new(2, false, Box::new(|_, _| {}));
+        let procedure = Procedure::new(2, false, false, Box::new(|_, _| {}));
         assert!(matches!(procedure.admit(call(0)), Admitted::Spawn(_)));
         assert!(matches!(procedure.admit(call(1)), Admitted::Spawn(_)));
         let waiting = [call(2), call(3)];

@@ -38,7 +38,8 @@ pub struct Request {
     /// Sends a stream to the caller, if it asked for one.
     pub sender: ItemSender,
     headers: Bytes,
-    until: tokio::time::Instant,
+    /// `None` for an endless stream.
+    until: Option<tokio::time::Instant>,
     pipe: Arc<ProviderPipe>,
 }
 
@@ -95,9 +96,14 @@ impl Request {
         self.headers().get(TRACEPARENT).and_then(|context| std::str::from_utf8(context).ok())
     }
 
-    /// The call's deadline. The handler's future is dropped then.
+    /// The call's deadline. The handler's future is dropped then. For an endless stream it is always a year away.
     pub fn deadline(&self) -> Instant {
-        self.until.into_std()
+        self.until.unwrap_or_else(|| deadline_in(Duration::MAX)).into_std()
+    }
+
+    /// Whether it is a stream [without a deadline](crate::ServeBuilder::endless).
+    pub const fn is_endless(&self) -> bool {
+        self.until.is_none()
     }
 
     /// Time until [`Request::deadline`].
@@ -141,7 +147,7 @@ impl Request {
             items: Items { reader: None, given: VecDeque::new() },
             sender: ItemSender { writer: None, capture: None },
             headers: Bytes::new(),
-            until: deadline_in(Duration::from_secs(10)),
+            until: Some(deadline_in(Duration::from_secs(10))),
             pipe: Arc::new(ProviderPipe::new(0, 0, false, Default::default(), 0)),
         }
     }
@@ -159,7 +165,7 @@ impl Request {
     /// Sets the value that [`Request::time_left`] counts down from. The deadline is not enforced.
     #[must_use]
     pub fn with_deadline(self, deadline: Duration) -> Self {
-        Self { until: deadline_in(deadline), ..self }
+        Self { until: Some(deadline_in(deadline)), ..self }
     }
 
     /// Sets the items that [`Request::items`] yields.
@@ -182,7 +188,7 @@ impl Request {
 /// The stream ends only if it is complete. If the caller is lost, the handler's future is dropped instead. A separate
 /// task that reads the stream would then wait forever, so it must also await [`Request::cancelled`].
 pub struct Items {
-    reader: Option<ItemReader<ServeEnd>>,
+    pub(crate) reader: Option<ItemReader<ServeEnd>>,
     /// Set by [`Request::with_items`].
     given: VecDeque<Bytes>,
 }
@@ -222,7 +228,7 @@ debug_fields!(Items);
 
 /// Sends a caller the items of a stream. The stream ends when the handler returns.
 pub struct ItemSender {
-    writer: Option<ItemWriter<ServeEnd>>,
+    pub(crate) writer: Option<ItemWriter<ServeEnd>>,
     /// Set by [`Request::capture_items`].
     capture: Option<mpsc::Sender<Bytes>>,
 }

@@ -4,9 +4,11 @@ use std::time::Duration;
 use sinew_wire::{Control, ProviderHealth};
 
 use crate::client::Client;
+use crate::clock::deadline_in;
 use crate::error::services::AnnounceError;
 use crate::serve::procedure::Procedure;
 use crate::services::lease::Lease;
+use crate::signal::stop_requested;
 
 /// A procedure being served. It keeps the client connected. Dropping it withdraws the procedure and ends its open
 /// calls.
@@ -57,8 +59,25 @@ impl Serving {
         self.lease.wait_ended().await
     }
 
+    /// Serves until SIGTERM or Ctrl-C, and then [stops](Serving::stop), so that a deploy fails no call. From now on
+    /// these signals no longer end the process. Join it with those of the other procedures, and [close](Client::close)
+    /// the client afterwards, which sends the last answers.
+    ///
+    /// Dropping the future withdraws the procedure, and ends its open calls.
+    ///
+    /// # Errors
+    /// The lease has [ended](Serving::ended), as after a change of the access list.
+    #[doc(alias = "sigterm", alias = "graceful_shutdown")]
+    pub async fn run(self) -> Result<(), AnnounceError> {
+        tokio::select! {
+            () = stop_requested() => {}
+            ended = self.ended() => return Err(ended),
+        }
+        self.stop().await
+    }
+
     /// Withdraws the procedure and waits for its open calls to finish. Calls already in transit are executed; new ones
-    /// go to other providers.
+    /// go to other providers. Endless streams are ended after the [close timeout](crate::Builder::close_timeout).
     ///
     /// Dropping the future still withdraws the procedure, and ends its open calls.
     ///
@@ -66,8 +85,12 @@ impl Serving {
     /// [`AnnounceError::Closed`]: the client was closed before the node had answered.
     #[doc(alias = "drain")]
     pub async fn stop(self) -> Result<(), AnnounceError> {
-        let withdrawn = self.client.shared().withdraw_and_wait(&self.lease).await;
-        self.procedure.idle().await;
+        let shared = self.client.shared();
+        let withdrawn = shared.withdraw_and_wait(&self.lease).await;
+
+        while shared.clock.timeout_at(deadline_in(shared.config.close_timeout), self.procedure.idle()).await.is_err() {
+            shared.end_endless(self.lease.number);
+        }
         withdrawn
     }
 }

@@ -95,13 +95,7 @@ impl Runner {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let stop = async {
-            if let Err(error) = signal().await {
-                tracing::warn!(%error, "the runner cannot listen for signals");
-                std::future::pending::<()>().await;
-            }
-        };
-        self.run_until(stop, handler).await
+        self.run_until(crate::signal::stop_requested(), handler).await
     }
 
     /// Runs jobs until `stop` is ready. Then it returns those that have not begun, and finishes the others. Dropping
@@ -254,20 +248,6 @@ fn log_failure(attempt: &Attempt, error: Option<&JobError>) {
             "job failed"
         );
     }
-}
-
-#[cfg(unix)]
-async fn signal() -> std::io::Result<()> {
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    tokio::select! {
-        interrupted = tokio::signal::ctrl_c() => interrupted,
-        _ = terminate.recv() => Ok(()),
-    }
-}
-
-#[cfg(not(unix))]
-async fn signal() -> std::io::Result<()> {
-    tokio::signal::ctrl_c().await
 }
 
 debug_fields!(Runner, worker, concurrency, time_limit);

@@ -19,7 +19,7 @@ use crate::soon::soon;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn config(dir: &TempDir) -> Config {
+pub(crate) fn config(dir: &TempDir) -> Config {
     let socket = format!("unix://{}", dir.path().join("node.sock").display());
     let mut config = Config {
         listen: Some(vec![socket.parse().expect("is an address"), "quic://127.0.0.1:0".parse().expect("is one")]),
@@ -33,14 +33,14 @@ fn config(dir: &TempDir) -> Config {
     config
 }
 
-async fn node() -> (TempDir, Node) {
+pub(crate) async fn node() -> (TempDir, Node) {
     let dir = tempfile::tempdir().expect("makes a directory");
     let node = Node::start(config(&dir)).await.expect("starts");
     (dir, node)
 }
 
 /// Over the listener at this place: 0 is the Unix socket, 1 is QUIC.
-async fn connect(node: &Node, listener: usize) -> Client {
+pub(crate) async fn connect(node: &Node, listener: usize) -> Client {
     let reconnect =
         Reconnect { min_delay: Duration::from_millis(5), max_delay: Duration::from_millis(50), max_attempts: None };
     let server = node.client_addresses()[listener].to_string();

@@ -3,6 +3,7 @@
 mod any_thread;
 mod calls;
 mod conveniences;
+mod endless;
 mod mesh;
 mod node;
 mod scripted;

@@ -107,6 +107,12 @@ impl CallBridge {
         }
     }
 
+    /// Takes no new calls, and ends those that would never finish.
+    pub(crate) fn drain(&mut self, now: Instant) {
+        self.suspend();
+        self.endpoint.drain(now);
+    }
+
     pub(crate) fn renew(&mut self, now: Instant) {
         let renew = |lease: &Option<u32>| self.services.discovery.renew(self.owner.session, (*lease)?).ok();
         let ttls: Vec<(String, Option<Duration>)> =

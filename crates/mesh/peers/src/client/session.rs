@@ -324,7 +324,8 @@ impl Session {
     }
 
     fn check_provider(&mut self) -> Result<(), End> {
-        match self.provider.check(|| self.endpoint.open(), self.heard, Instant::now()) {
+        // An endless stream cannot fail over, so it gains nothing from quick checks.
+        match self.provider.check(|| self.endpoint.with_deadline(), self.heard, Instant::now()) {
             Verdict::Fine => {}
             Verdict::Ping => self.outgoing.control(&Control::Ping { nonce: 0 }),
             Verdict::Silent(reason) => return Err(reason.into()),

@@ -12,13 +12,16 @@ use sinew_wire::call::{Flags, Reply, Request, Status, Strategy, refused_body};
 use sinew_wire::{Limit, PeerId, Refusal, TRACEPARENT};
 use tracing::debug;
 
-use crate::calls::entry::{Caching, CallEntry, CallRoute, ReplyTo};
+use crate::calls::entry::{Caching, CallEntry, CallRoute, Endless, ReplyTo};
 use crate::calls::id::CallId;
 use crate::calls::link::{CallLink, PeerKind};
 use crate::calls::provider::LocalProvider;
 use crate::calls::replies::{BUSY_MS, OUT_OF_MEMORY, TABLE_FULL, overloaded, refused};
 use crate::calls::router::Router;
 use crate::calls::span::CallSpan;
+
+/// A client may have this many times more endless streams than calls, because most of them are idle.
+const ENDLESS_PER_CALL: usize = 16;
 
 /// Why a request does not open a call.
 enum Rejection {
@@ -82,11 +85,16 @@ impl Router {
         };
         let (span, frame) = CallSpan::begin(&self.metrics.spans, kind, request, frame);
         let reply_to = ReplyTo::Peer { link: Arc::clone(link), number: request.call };
-        let entry = CallEntry::new(reply_to, caller, request.flags, request.priority, frame, deadline, now);
+        // A named instance concerns only this node, and leaves no second provider to ask.
+        let flags = match request.flags.contains(Flags::INSTANCE) {
+            true => request.flags.without(Flags::INSTANCE).without(Flags::HEDGE),
+            false => request.flags,
+        };
+        let entry = CallEntry::new(reply_to, caller, flags, request.priority, frame, deadline, now);
         let out_credit = request.window.min(self.config.max_window);
         let login = login(link, request);
         let entry = Box::new(CallEntry { login, route, span, _memory: Some(memory), out_credit, ..entry });
-        let attempt = self.insert(link, request.call, entry)?.attempt(0);
+        let attempt = self.insert(link, request, entry)?.attempt(0);
         // A new access list arrived after the check, and its scan of the table may have missed this call.
         if self.rechecks.load(Ordering::Acquire) != rechecks && self.end_if_denied(attempt.call, now) {
             return Ok(());
@@ -132,12 +140,15 @@ impl Router {
         }
 
         let procedure = known.unwrap_or_else(|| self.procedures.get_or_insert(request.name, now));
-        // The cache does not distinguish callers.
-        let bypasses_cache = request.flags.contains(Flags::FRESH) || link.permit.is_personal_call(request.name);
+        let names_instance = request.flags.contains(Flags::INSTANCE);
+        let strategy = if names_instance { Strategy::Sticky } else { request.strategy };
+        // The cache distinguishes neither callers nor providers.
+        let bypasses_cache =
+            names_instance || request.flags.contains(Flags::FRESH) || link.permit.is_personal_call(request.name);
         Ok(Box::new(CallRoute {
             idempotent: request.flags.contains(Flags::IDEMPOTENT),
             caching: if bypasses_cache { Caching::Never } else { Caching::Allowed },
-            ..CallRoute::new(procedure, request.strategy)
+            ..CallRoute::new(procedure, strategy)
         }))
     }
 
@@ -152,7 +163,8 @@ impl Router {
     }
 
     /// Registers the call under the peer's number for it. Reusing the number of an open call is a protocol error.
-    fn insert(&self, link: &CallLink, number: u64, entry: Box<CallEntry>) -> Result<CallId, Rejection> {
+    fn insert(&self, link: &CallLink, request: &Request<'_>, mut entry: Box<CallEntry>) -> Result<CallId, Rejection> {
+        let number = request.call;
         let mut incoming = link.incoming.lock();
         if incoming.closed {
             return Err(Rejection::Fatal(Refusal::Closed));
@@ -160,9 +172,27 @@ impl Router {
         if incoming.calls.contains_key(&number) {
             return Err(Rejection::Fatal(Refusal::Protocol("a call number that is in use".to_owned())));
         }
-        if link.is_client() && incoming.calls.len() >= self.config.max_calls_per_client {
-            return Err(self.limit(Limit::CallsPerClient, self.config.max_calls_per_client as u64));
+
+        let endless = incoming.endless.count();
+        let (open, allowed) = match request.is_endless() {
+            true => (endless, self.config.max_calls_per_client.saturating_mul(ENDLESS_PER_CALL)),
+            false => (incoming.calls.len().saturating_sub(endless), self.config.max_calls_per_client),
+        };
+        if link.is_client() && open >= allowed {
+            return Err(self.limit(Limit::CallsPerClient, allowed as u64));
         }
+
+        if request.is_endless() {
+            // They never make room, so they must leave some.
+            let allowed = self.table.max() / 2;
+            if self.endless.count() >= allowed {
+                return Err(self.limit(Limit::Calls, allowed as u64));
+            }
+            let marks = [self.endless.mark(), incoming.endless.mark()];
+            entry.endless = Some(Box::new(Endless { _marks: marks, accepted: None, is_draining: false }));
+            entry.in_credit = request.initial_credit();
+        }
+
         let id = self.table.insert(entry).ok_or_else(|| match link.is_client() {
             true => self.limit(Limit::Calls, self.table.max() as u64),
             false => Rejection::Overloaded(TABLE_FULL),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sinew_connection::{Body, CallQueueError};
-use sinew_wire::call::{CallFrame, Data, Reply, Request, Status, Strategy, encode_cancel};
+use sinew_wire::call::{CallFrame, Data, ENDLESS, Reply, Request, Status, Strategy, encode_cancel};
 
 use crate::calls::entry::Stage;
 use crate::calls::finish::Cause;
@@ -74,7 +74,7 @@ impl Router {
             caller,
             deadline_ms,
             window,
-            answers: 0,
+            answers: if request.is_endless() { ENDLESS } else { 0 },
             key: &login,
             body: &[],
             ..request

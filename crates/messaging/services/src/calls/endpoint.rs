@@ -51,6 +51,19 @@ impl CallEndpoint {
         self.link.in_flight()
     }
 
+    /// Those of [`CallEndpoint::open`] that have a deadline.
+    pub fn with_deadline(&self) -> usize {
+        self.open().saturating_sub(self.link.endless_served.count())
+    }
+
+    /// Ends the endless streams from and to the peer within a second.
+    pub fn drain(&self, now: Instant) {
+        let link = &self.link;
+        if link.is_busy() {
+            self.router.drain_endless(|entry| entry.came_from(link) || entry.stage.is_at(link), now);
+        }
+    }
+
     /// The number of open calls that the peer has made.
     pub fn incoming(&self) -> usize {
         self.link.incoming.lock().calls.len()

@@ -17,6 +17,7 @@ use crate::calls::link::CallLink;
 use crate::calls::procedure::Procedure;
 use crate::calls::provider::LocalProvider;
 use crate::calls::span::CallSpan;
+use crate::calls::tally::Mark;
 use crate::choice::{InstanceId, Pick};
 
 /// The state of a call on one node, from its request to its end.
@@ -63,6 +64,19 @@ pub(crate) struct CallEntry {
     pub(crate) early_data: Option<Box<EarlyData>>,
     /// Set for a call to all providers.
     pub(crate) gather: Option<Box<Gather>>,
+    /// Set if the caller asks for a stream without a deadline.
+    pub(crate) endless: Option<Box<Endless>>,
+}
+
+/// The state of a stream without a deadline.
+#[derive(Debug)]
+pub(crate) struct Endless {
+    /// Count it for the node, and for the link that it came over.
+    pub(crate) _marks: [Mark; 2],
+    /// Once the provider has accepted it, counts it for the link to the provider.
+    pub(crate) accepted: Option<Mark>,
+    /// Whether a drain waits for it.
+    pub(crate) is_draining: bool,
 }
 
 /// Where the reply goes.
@@ -212,6 +226,7 @@ impl CallEntry {
             out_credit: 0,
             early_data: None,
             gather: None,
+            endless: None,
         }
     }
 
@@ -246,7 +261,7 @@ impl CallEntry {
     pub(crate) fn may_retry(&self, status: Status, attempts: AttemptsConfig, now: Instant) -> bool {
         let Some(route) = &self.route else { return false };
         // The node keeps no copy of forwarded data frames, so it cannot send them again.
-        let has_uploaded = self.flags.contains(Flags::MORE) && self.stage.is_dispatched();
+        let has_uploaded = self.flags.contains(Flags::MORE) && self.stage.is_dispatched() && !self.awaits_acceptance();
         let fits = match status {
             Status::NotSent => true,
             Status::Overloaded => route.refusals + 1 < attempts.refused,
@@ -320,6 +335,16 @@ impl CallEntry {
     /// Whether the request fits one frame and expects a single result.
     pub(crate) const fn is_unary(&self) -> bool {
         !self.flags.contains(Flags::MORE) && !self.flags.contains(Flags::ITEMS_OUT)
+    }
+
+    /// Whether it is an endless stream that its provider has yet to accept.
+    pub(crate) fn awaits_acceptance(&self) -> bool {
+        self.endless.is_some() && !self.is_accepted()
+    }
+
+    /// Whether it is an endless stream that its provider has accepted.
+    pub(crate) fn is_accepted(&self) -> bool {
+        self.endless.as_ref().is_some_and(|endless| endless.accepted.is_some())
     }
 
     /// Whether the request came over this link.

@@ -11,6 +11,7 @@ use sinew_wire::{PeerId, ProviderHealth, live};
 use crate::calls::entry::{Caching, CallEntry, FailedAttempt, ReplyTo, Stage};
 use crate::calls::id::{Attempt, CallId};
 use crate::calls::link::{CallLink, PeerKind};
+use crate::calls::provider::LocalProvider;
 use crate::calls::replies::TOO_LATE;
 use crate::calls::router::Router;
 use crate::calls::service_time::TimeSample;
@@ -88,7 +89,8 @@ impl Cause {
 struct Ending {
     dispatching: bool,
     cause: Cause,
-    sample: TimeSample,
+    /// `None` for an endless stream that freed its slot when it was accepted.
+    sample: Option<TimeSample>,
 }
 
 impl Router {
@@ -146,7 +148,7 @@ impl Router {
             self.cancel_call(hedge, now);
         }
         let took = now.saturating_duration_since(sent);
-        self.release(attempt, stage, Ending { dispatching, cause, sample: TimeSample::Unknown }, now);
+        self.release(attempt, stage, Ending { dispatching, cause, sample: Some(TimeSample::Unknown) }, now);
         let attempt = attempt.call.attempt(attempt.index.wrapping_add(1));
         if let Some(pick) = pick {
             procedure.finished(&pick, cause.outcome(reply, took), took, now);
@@ -196,7 +198,7 @@ impl Router {
             gather.open_children().for_each(|child| self.cancel_call(child, now));
         }
         let provider = entry.route.as_ref().and_then(|route| route.provider());
-        let sample = cause.sample(reply, took, entry.is_unary());
+        let sample = (!entry.is_accepted()).then(|| cause.sample(reply, took, entry.is_unary()));
         self.release(attempt, stage, Ending { dispatching: entry.dispatching, cause, sample }, now);
         let outcome = match cause.outcome(reply, took) {
             // The caller decides how long a stream lasts, unless the provider never answers.
@@ -244,12 +246,19 @@ impl Router {
             Stage::AtProvider(instance) => {
                 instance.link.done();
                 self.counts.served.inc();
-                let done = instance.done(ending.sample, now);
-                self.reject_queued(&instance, done.late, TOO_LATE);
-                if let Some(next) = done.next {
-                    self.start(&instance, next, now);
+                if let Some(sample) = ending.sample {
+                    self.free_slot(&instance, sample, now);
                 }
             }
+        }
+    }
+
+    /// Passes a provider's slot to its next queued call.
+    pub(crate) fn free_slot(self: &Arc<Self>, instance: &Arc<LocalProvider>, sample: TimeSample, now: Instant) {
+        let done = instance.done(sample, now);
+        self.reject_queued(instance, done.late, TOO_LATE);
+        if let Some(next) = done.next {
+            self.start(instance, next, now);
         }
     }
 
@@ -262,10 +271,12 @@ impl Router {
         // Only the caller's node counts a call.
         let Some(route) = &entry.route else { return };
         self.metrics.calls(status).inc();
-        if status != Status::Cancelled {
+        if status != Status::Cancelled && !entry.is_accepted() {
             self.metrics.call_seconds.observe(took, 1);
         }
-        self.report(&route.procedure.name, provider, status, took);
+        // How long an endless stream has lasted is no latency.
+        let latency = if entry.is_accepted() { entry.sent.saturating_duration_since(entry.opened) } else { took };
+        self.report(&route.procedure.name, provider, status, latency);
     }
 
     /// Reports a local client's finished call to the live view.

@@ -152,9 +152,11 @@ impl Calls {
         self.router().set_health(session, lease, health)
     }
 
-    /// Stops accepting calls. Clients get [`Refusal::Draining`], and other nodes try elsewhere. Open calls continue.
+    /// Stops accepting calls. Clients get [`Refusal::Draining`], and other nodes try elsewhere. Open calls continue,
+    /// but endless streams only for a second.
     pub fn drain(&self) {
         self.router().drain();
+        self.router().drain_endless(|_| true, Instant::now());
     }
 
     /// The number of open calls.

@@ -10,6 +10,7 @@ use sinew_connection::CallQueue;
 use sinew_wire::PeerId;
 
 use crate::calls::id::CallId;
+use crate::calls::tally::Tally;
 
 /// Lives as long as the connection to a client or another node.
 #[derive(Debug)]
@@ -23,6 +24,8 @@ pub(crate) struct CallLink {
     pub(crate) queue: Arc<CallQueue>,
     /// Calls that the peer has opened.
     pub(crate) incoming: Mutex<Incoming>,
+    /// Endless streams that the peer has accepted.
+    pub(crate) endless_served: Tally,
     /// Open calls that were dispatched to the peer.
     in_flight: AtomicUsize,
     closed: AtomicBool,
@@ -42,12 +45,24 @@ pub(crate) enum PeerKind {
 #[derive(Debug, Default)]
 pub(crate) struct Incoming {
     pub(crate) calls: HashMap<u64, CallId>,
+    /// The endless streams among them.
+    pub(crate) endless: Tally,
     pub(crate) closed: bool,
 }
 
 impl CallLink {
     pub(crate) fn new(id: u64, peer: PeerId, kind: PeerKind, permit: Permit, queue: Arc<CallQueue>) -> Self {
-        Self { id, peer, kind, permit, queue, incoming: Mutex::default(), in_flight: 0.into(), closed: false.into() }
+        Self {
+            id,
+            peer,
+            kind,
+            permit,
+            queue,
+            incoming: Mutex::default(),
+            endless_served: Tally::default(),
+            in_flight: 0.into(),
+            closed: false.into(),
+        }
     }
 
     pub(crate) fn is_client(&self) -> bool {

@@ -17,8 +17,8 @@
 //!  data, credit ──► stream ────────────────────────────────────────────────► to the other end
 //! ```
 //!
-//! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider`, `serve` and `access`, add methods to one
-//! `Router`. The other files define the state that it holds.
+//! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider`, `endless`, `instance`, `serve` and
+//! `access`, add methods to one `Router`. The other files define the state that it holds.
 //!
 //! **Each call ends once.** A call has one entry in the call table, and the task that removes the entry ends the call.
 //! Attempts are numbered, so a late reply to an earlier attempt is ignored. A hedge, or one part of a call to all
@@ -43,6 +43,7 @@ mod config;
 mod directory;
 mod dispatch;
 mod early_data;
+mod endless;
 mod endpoint;
 mod entry;
 mod finish;
@@ -50,6 +51,7 @@ mod gather;
 mod handle;
 mod hedge;
 mod id;
+mod instance;
 mod link;
 mod no_provider;
 mod node_links;
@@ -63,6 +65,7 @@ mod service_time;
 mod span;
 mod stream;
 mod table;
+mod tally;
 mod timers;
 mod unary;
 mod view;

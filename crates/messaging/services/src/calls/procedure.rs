@@ -161,6 +161,41 @@ impl Procedure {
         }
     }
 
+    /// Like [`Self::choose`], among the providers that the caller has named. [`Chosen::Unknown`] if the set has none.
+    pub(crate) fn choose_named(
+        &self,
+        (node, directory): (PeerId, &dyn Directory),
+        all: Option<&Arc<Providers>>,
+        is_named: impl Fn(&Provider) -> bool,
+        exclude: &[InstanceId],
+        now: Instant,
+    ) -> Chosen {
+        let mut state = self.state.lock();
+        if let Some(all) = all {
+            state.apply(all, node, now);
+        } else if !state.refresh(&self.name, node, directory, now) {
+            return Chosen::Unknown;
+        }
+
+        let providers = state.set.iter().flat_map(|set| &set.instances);
+        let named: Vec<InstanceId> = providers.filter(|one| is_named(one)).map(id_of).collect();
+        if named.is_empty() {
+            return Chosen::Unknown;
+        }
+
+        let pick = state.balancer.choose_all(now).find(|pick| named.contains(&pick.id) && !exclude.contains(&pick.id));
+        let Some(pick) = pick else { return Chosen::Unavailable(state.unavailable(now)) };
+        state.balancer.started(&pick, now);
+        Chosen::One(pick, state.properties.idempotent)
+    }
+
+    /// The health of an instance according to discovery.
+    pub(crate) fn listed_health(&self, id: InstanceId) -> ProviderHealth {
+        let state = self.state.lock();
+        let mut providers = state.last_set.iter().flat_map(|set| &set.instances);
+        providers.find(|one| id_of(one) == id).map(|one| one.health).unwrap_or_default()
+    }
+
     /// Chooses all available providers and counts each as started. Returns `None` if a lookup is needed.
     pub(crate) fn choose_all(
         &self,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sinew_wire::call::{CallFrame, Reply, Status, Strategy};
+use sinew_wire::call::{CallFrame, Flags, Reply, Status, Strategy};
 
 use crate::calls::entry::{Caching, LastFailure, Stage};
 use crate::calls::finish::Cause;
@@ -40,6 +40,9 @@ impl Router {
             return self.gather(attempt, &procedure, all, now);
         }
         let key = match request.as_deref().map(CallFrame::decode) {
+            Some(Ok(CallFrame::Request(request))) if request.flags.contains(Flags::INSTANCE) => {
+                return self.route_to_instance(attempt, &procedure, &request, all, &excluded, now);
+            }
             Some(Ok(CallFrame::Request(request))) => request.key,
             _ => &[],
         };

@@ -21,6 +21,7 @@ use crate::calls::node_links::NodeLinks;
 use crate::calls::procedure::Procedures;
 use crate::calls::provider::LocalProvider;
 use crate::calls::table::Table;
+use crate::calls::tally::Tally;
 use crate::counter::Counter;
 
 /// Maximum bytes in the backlog of the call queue to a client, and to another node.
@@ -35,6 +36,8 @@ pub(crate) struct Router {
     pub(crate) budget: Arc<Budget>,
     pub(crate) metrics: Metrics,
     pub(crate) table: Table,
+    /// The endless streams in the table.
+    pub(crate) endless: Tally,
     pub(crate) procedures: Procedures,
     pub(crate) nodes: NodeLinks,
     pub(crate) instances: RwLock<LocalProviders>,
@@ -105,6 +108,7 @@ impl Router {
         let now = Instant::now();
         Self {
             table: Table::new(config.stripes, config.max_calls, now),
+            endless: Tally::default(),
             procedures: Procedures::new(config.procedures, config.balance.clone(), config.retry, now),
             nodes: NodeLinks::new(config.waiting_per_node),
             instances: RwLock::default(),

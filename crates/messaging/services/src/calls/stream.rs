@@ -67,6 +67,9 @@ impl Router {
         if entry.in_ended {
             return Action::Violation(Refusal::Protocol("a data frame after the end of its stream".to_owned()));
         }
+        if entry.awaits_acceptance() {
+            return Action::Violation(Refusal::Protocol("a data frame before its stream was accepted".to_owned()));
+        }
         let Some(credit) = u32::try_from(data.body.len()).ok().and_then(|bytes| entry.in_credit.checked_sub(bytes))
         else {
             return Action::Violation(self.beyond_credit());
@@ -96,6 +99,10 @@ impl Router {
         now: Instant,
     ) -> Result<(), Refusal> {
         let attempt = Attempt::of_number(data.call);
+        if data.flags.contains(DataFlags::ACCEPTED) {
+            self.accepted(link, attempt, now)?;
+        }
+
         let checked = self.table.with(attempt, |entry| {
             let is_sender = entry.stage.is_at(link);
             is_sender.then(|| {

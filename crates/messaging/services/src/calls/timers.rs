@@ -99,6 +99,7 @@ impl Router {
                 Reply::failure(0, Status::NotSent, "no provider could be reached before the deadline")
             }
             Stage::AwaitingProvider { status, .. } => Reply::failure(0, status, "nobody provides it any more"),
+            _ if entry.is_accepted() => Reply::failure(0, Status::Unknown, "a node on its way is shutting down"),
             _ => Reply { code, ..Reply::failure(0, Status::TimedOut, "the deadline has passed") },
         };
         // A call that never left the queue does not count against the provider, whose own node reports overload.

@@ -65,6 +65,7 @@ impl CallsView {
         let sum = |of: fn(&ProviderView) -> usize| providers.iter().map(of).sum::<usize>() as u64;
         vec![
             ("open", router.table.open() as u64),
+            ("endless", router.endless.count() as u64),
             ("running", sum(|provider| provider.running)),
             ("queued", sum(|provider| provider.queued)),
             ("waiting_for_links", router.nodes.waiting() as u64),

@@ -232,7 +232,7 @@ impl Session {
         self.finish.is_wanted = true;
         self.outflow.allowance.take_if(|_| !self.finish.is_sent);
         self.outflow.stop();
-        self.calls.suspend();
+        self.calls.drain(Instant::now());
     }
 
     pub(crate) async fn close(mut self) {

@@ -1,0 +1,86 @@
+//! Streams without a deadline, and tunnels, through a real node in the same process.
+
+use std::io::ErrorKind;
+
+use sinew_client::{AppError, CallError, Client, Limit, Refusal, Request, Tunnel};
+use sinew_node::Node;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+
+use crate::calls::{config, connect, node};
+use crate::soon::soon;
+
+async fn echo(mut request: Request) -> Result<(), AppError> {
+    let (mut from, mut to) = tokio::io::split(request.tunnel()?);
+    tokio::io::copy(&mut from, &mut to).await?;
+    Ok(())
+}
+
+async fn open(client: &Client) -> Result<Tunnel, CallError> {
+    soon("a tunnel", client.calling("a").tunnel()).await
+}
+
+#[tokio::test]
+async fn a_caller_that_has_closed_a_tunnel_may_drop_it() {
+    const LEN: usize = 3 << 20;
+    let (_dir, node) = node().await;
+    let client = connect(&node, 0).await;
+    let (counted, mut counts) = mpsc::channel::<usize>(1);
+
+    let handler = |counted: mpsc::Sender<usize>, mut request: Request| async move {
+        let mut tunnel = request.tunnel()?;
+        tunnel.shutdown().await?;
+        let len = tunnel.read_to_end(&mut Vec::new()).await?;
+        counted.send(len).await.map_err(AppError::text)
+    };
+    let _serving = client.serve("a").endless().stream_handler_with(counted, handler).await.expect("is served");
+
+    let mut tunnel = open(&client).await.expect("opens");
+    assert_eq!(soon("the end", tunnel.read_to_end(&mut Vec::new())).await.expect("is clean"), 0);
+    soon("room", tunnel.write_all(&vec![7; LEN])).await.expect("writes");
+    soon("the handler", tunnel.shutdown()).await.expect("is clean");
+    assert_eq!(counts.try_recv(), Ok(LEN));
+}
+
+#[tokio::test]
+async fn a_broken_tunnel_never_reads_as_ended() {
+    let (_dir, node) = node().await;
+    let client = connect(&node, 0).await;
+    let serving = client.serve("a").endless().stream_handler(echo).await.expect("is served");
+    let mut tunnel = open(&client).await.expect("opens");
+
+    drop(serving);
+    assert_eq!(soon("the reset", tunnel.broken()).await.kind(), ErrorKind::ConnectionReset);
+    for _ in 0..2 {
+        assert_eq!(tunnel.read_u8().await.expect_err("is reset").kind(), ErrorKind::ConnectionReset);
+        assert_eq!(tunnel.write_u8(1).await.expect_err("is reset").kind(), ErrorKind::ConnectionReset);
+    }
+}
+
+#[tokio::test]
+async fn endless_streams_are_bounded_and_leave_room_for_calls() {
+    let dir = tempfile::tempdir().expect("makes a directory");
+    let mut config = config(&dir);
+    config.limits.max_calls_per_client = 1;
+    config.limits.max_calls = 34;
+    let node = Node::start(config).await.expect("starts");
+    let client = connect(&node, 0).await;
+    let other = connect(&node, 0).await;
+    let _tunnels = other.serve("a").endless().stream_handler(echo).await.expect("is served");
+    let _calls = other.serve("b").handler(|_| async { Ok("b") }).await.expect("is served");
+
+    let mut tunnels = Vec::new();
+    for _ in 0..16 {
+        tunnels.push(open(&client).await.expect("opens"));
+    }
+    let over = open(&client).await.expect_err("is refused");
+    assert_eq!(over, CallError::Refused(Refusal::Limit { limit: Limit::CallsPerClient, allowed: 16 }));
+
+    tunnels.push(open(&other).await.expect("opens"));
+    let over = open(&other).await.expect_err("is refused");
+    assert_eq!(over, CallError::Refused(Refusal::Limit { limit: Limit::Calls, allowed: 17 }));
+    assert_eq!(client.call("b", "").await.expect("has a result").body, "b");
+
+    tunnels.clear();
+    drop(open(&client).await.expect("opens"));
+}
