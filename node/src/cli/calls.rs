@@ -1,8 +1,10 @@
 //! Flags of `call`, `serve` and `svc`.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use sinew_node::parse_duration;
 
@@ -22,7 +24,7 @@ Examples:
   sinew call math.square 12 --count 1000 --parallel 16";
 
 #[derive(Debug, Args)]
-#[command(after_help = CALL_HELP)]
+#[command(after_help = CALL_HELP, group = ArgGroup::new("streams").args(["stream", "lines"]).multiple(true))]
 pub(crate) struct Call {
     /// Name of the procedure: tokens separated by dots
     #[arg(value_parser = parse_topic)]
@@ -48,6 +50,12 @@ pub(crate) struct Call {
     /// Send each line of standard input as an item of a stream, byte for byte: only the LF is removed
     #[arg(long, conflicts_with = "count")]
     pub(crate) lines: bool,
+    /// Keep the stream open without a deadline, if the provider allows that
+    #[arg(long, requires = "streams")]
+    pub(crate) endless: bool,
+    /// Call only this provider, by its id or instance number in `sinew svc get --json`
+    #[arg(long, env = "SINEW_CALL_INSTANCE", hide_env = true, value_name = "ID", conflicts_with_all = ["key", "strategy"])]
+    pub(crate) instance: Option<String>,
     /// Header of the call; may be repeated
     #[arg(long, value_name = "K=V", value_parser = parse_header)]
     pub(crate) header: Vec<(String, String)>,
@@ -108,15 +116,19 @@ TRACEPARENT if the caller gave one.
 With --workers the command keeps running. For each call it reads one line, and prints and flushes one line; anything else goes \
 to standard error. A worker that ends, or whose call is cancelled, is replaced. An argument of several lines is refused.
 
+With --tcp each caller of `sinew forward` gets a connection to that address. The target sees all of them as coming from this \
+host.
+
 SIGINT or SIGTERM withdraws the procedure and waits for the calls that are open; a second one doesn't wait.
 
 Examples:
   sinew serve math.square --exec 'read n; echo $((n * n))'
   sinew serve text.upper --exec 'stdbuf -oL tr a-z A-Z' --workers 4
+  sinew serve ssh.hall --tcp 22
   sinew serve test.echo --echo --concurrency 256";
 
 #[derive(Debug, Args)]
-#[command(after_help = SERVE_HELP, group = ArgGroup::new("how").args(["echo", "exec"]))]
+#[command(after_help = SERVE_HELP, group = ArgGroup::new("how").args(["echo", "exec", "tcp"]))]
 pub(crate) struct Serve {
     /// Name of the procedure: tokens separated by dots
     #[arg(value_parser = parse_topic)]
@@ -127,6 +139,9 @@ pub(crate) struct Serve {
     /// Run this command for each call
     #[arg(long, value_name = "CMD")]
     pub(crate) exec: Option<String>,
+    /// Connect each caller of `sinew forward` to this address; a bare port means loopback
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = parse_target, conflicts_with_all = ["cache", "workers"])]
+    pub(crate) tcp: Option<String>,
     /// Keep N processes of the command running: a line in and a line out for each call. Replaces --concurrency
     // SINEW_WORKERS is a setting of the node.
     #[arg(long, env = "SINEW_SERVE_WORKERS", value_name = "N", requires = "exec", conflicts_with = "echo",
@@ -135,8 +150,9 @@ pub(crate) struct Serve {
     /// Lease: the procedure expires if it is not renewed within this time
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     pub(crate) ttl: Duration,
-    /// Calls that run at once; the others wait at the node
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_024))]
+    /// Calls that run at once; the others wait at the node. With --tcp: 1024, and the others are refused
+    #[arg(long, value_name = "N", default_value_t = 64, default_value_if("tcp", ArgPredicate::IsPresent, "1024"),
+          value_parser = clap::value_parser!(u32).range(1..=1_024))]
     pub(crate) concurrency: u32,
     /// One sentence that says what it does, for `sinew find`; at most 256 bytes
     #[arg(long, value_name = "TEXT")]
@@ -150,6 +166,48 @@ pub(crate) struct Serve {
     /// Let the callers' nodes cache a result for this long
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) cache: Option<Duration>,
+}
+
+const FORWARD_HELP: &str = "\
+The provider chooses the target, and this client needs the permission to call the name. A connection has no deadline. If it \
+breaks, both ends get a reset; without --listen the exit code is then not 0.
+
+Whoever can connect to --listen uses this client's permission.
+
+Examples:
+  sinew forward db.orders --listen 5432
+  ssh -o ProxyCommand='sinew forward ssh.hall' pi@hall";
+
+#[derive(Debug, Args)]
+#[command(after_help = FORWARD_HELP)]
+pub(crate) struct Forward {
+    /// Name of the procedure: tokens separated by dots
+    #[arg(value_parser = parse_topic)]
+    pub(crate) name: String,
+    /// Accept connections here; a bare port means loopback [default: one connection, on standard input and output]
+    // SINEW_LISTEN is a setting of the node.
+    #[arg(long, env = "SINEW_FORWARD_LISTEN", value_name = "[HOST:]PORT", value_parser = parse_tcp)]
+    pub(crate) listen: Option<String>,
+}
+
+/// Gives `HOST:PORT`. A name is resolved when it is used.
+fn parse_tcp(text: &str) -> Result<String, String> {
+    let text = text.strip_prefix("tcp://").unwrap_or(text);
+    if text.parse::<SocketAddr>().is_ok() {
+        return Ok(text.to_owned());
+    }
+
+    let (host, port) = text.rsplit_once(':').unwrap_or(("", text));
+    match port.parse::<u16>() {
+        Ok(port) if host.is_empty() => Ok(format!("127.0.0.1:{port}")),
+        Ok(port) if !host.contains([':', '/', ' ']) => Ok(format!("{host}:{port}")),
+        _ => Err("expected a port up to 65535, or a host and a port: 22, db.local:5432, [::1]:80".to_owned()),
+    }
+}
+
+fn parse_target(text: &str) -> Result<String, String> {
+    let target = parse_tcp(text)?;
+    if target.ends_with(":0") { Err("nothing listens on port 0".to_owned()) } else { Ok(target) }
 }
 
 const ANNOUNCE_HELP: &str = "\

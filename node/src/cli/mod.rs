@@ -29,7 +29,7 @@ pub(crate) use self::access::{
 pub(crate) use self::bench::{
     Bench, BenchCall, BenchFill, BenchPublish, BenchRead, BenchServe, BenchSubscribe, Filling, Reading,
 };
-pub(crate) use self::calls::{Call, Serve, Strategy, Svc};
+pub(crate) use self::calls::{Call, Forward, Serve, Strategy, Svc};
 pub(crate) use self::common::{AdminFlags, Common};
 pub(crate) use self::context::ContextCommand;
 pub(crate) use self::find::Find;
@@ -60,8 +60,8 @@ Commands:
   stream   store and replay messages     grant    admit a client
   kv       read and write keys           revoke   shut out a client or node
   queue    share jobs among workers      acl      check and edit permissions
-  also:  req  invite  role  key  context  config  healthcheck  check  drain
-         lock  object  uplinks  import  bench  completions  man  version  help
+  also:  forward  req  invite  role  key  context  config  healthcheck  check
+  drain  lock  object  uplinks  import  bench  completions  man  version  help
 
 Options: --server URL  --context NAME  --realm REALM  --identity FILE  --json
          --login USER:PASSWORD|TOKEN  --token-file FILE  --pin PIN
@@ -109,6 +109,8 @@ pub(crate) enum Command {
     Req(Call),
     /// Serve a procedure until interrupted
     Serve(Serve),
+    /// Reach a TCP service that `sinew serve --tcp` offers
+    Forward(Forward),
     /// Create and inspect streams, which store messages on disk
     #[command(subcommand)]
     Stream(StreamCommand),
@@ -270,6 +272,8 @@ mod tests {
                     ("rm", "consumer") => "rm-consumer",
                     ("import", "format") => "import-format",
                     ("import", "user") => "broker-user",
+                    ("forward", "listen") => "forward-listen",
+                    (_, "instance") => "call-instance",
                     ("find", "wait") => "find-wait",
                     ("lock", "wait") => "lock-wait",
                     ("lock", "ttl") => "lock-ttl",

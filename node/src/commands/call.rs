@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use serde::Serialize;
-use sinew_client::{CallBuilder, CallError, CallSender, Client, Executed, GatheredAnswer, Reply};
+use sinew_client::{CallBuilder, CallError, CallSender, Client, Executed, GatheredAnswer, Reply, ServiceInstance};
 use tokio::time::timeout;
 
-use super::connect::{CLOSE_TIMEOUT, connect, few_retries};
+use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, few_retries};
 use super::payload::{self, Payload, Values};
 use crate::cli::{Call, Common, Strategy};
-use crate::exit::{Code, call_code};
+use crate::exit::{Code, call_code, failure, usage};
 use crate::output::Output;
 use crate::stdout::{Stdout, stdout_closed};
 use crate::template::Template;
@@ -23,8 +23,14 @@ pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::R
     let (body, headers) = (Template::new(body, call.template)?, Template::headers(&call.header, call.template)?);
     let client = connect(&common, "sinew call", few_retries()).await?;
     let deadline = call.deadline.or_else(|| common.explicit_timeout());
+    let mut builder = builder(&client, &call, deadline);
+    if let Some(id) = &call.instance {
+        let finding = find_instance(&client, &call.name, id, common.timeout());
+        builder = builder.instance(&close_on_error(std::slice::from_ref(&client), finding).await?);
+    }
+
     let job = Job {
-        requests: Requests { builder: builder(&client, &call, deadline), headers, body },
+        requests: Requests { builder, headers, body },
         printer: Printer { name: &call.name, output, out: Stdout::new(), raw: call.raw, code: Code::Ok },
     };
     // A unary call may have side effects, so it continues when stdout is closed.
@@ -45,6 +51,15 @@ pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::R
     Ok(code)
 }
 
+async fn find_instance(client: &Client, name: &str, id: &str, limit: Duration) -> anyhow::Result<ServiceInstance> {
+    let mut found = client.lookup_within(name, limit).await?;
+    found.retain(|one| one.provider.to_string() == id || one.instance.to_string() == id);
+    if found.iter().any(|one| one.instance != found[0].instance) {
+        return Err(usage(format!("{id} has several instances; `sinew svc get {name} --json` shows their numbers")));
+    }
+    found.pop().ok_or_else(|| failure(Code::NobodyThere, format!("{name}: the lookup has found no instance {id}")))
+}
+
 fn builder(client: &Client, call: &Call, deadline: Option<Duration>) -> CallBuilder {
     let mut builder = client.calling(&call.name).strategy(call.strategy.into());
     if let Some(deadline) = deadline {
@@ -62,6 +77,7 @@ fn builder(client: &Client, call: &Call, deadline: Option<Duration>) -> CallBuil
     for (wanted, flag) in [
         (call.idempotent, CallBuilder::idempotent as fn(CallBuilder) -> CallBuilder),
         (call.hedged, CallBuilder::hedged),
+        (call.endless, CallBuilder::endless),
         (call.fresh, CallBuilder::fresh),
     ] {
         if wanted {

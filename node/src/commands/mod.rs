@@ -15,6 +15,7 @@ pub(crate) mod defaults;
 mod doctor;
 mod drain;
 mod find;
+mod forward;
 mod healthcheck;
 mod hints;
 mod import;
@@ -70,6 +71,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
         }
         Command::Call(call) => block_on(call::run(call, common, output)),
         Command::Serve(serve) => block_on(serve::run(serve, common, output)),
+        Command::Forward(flags) => block_on(forward::run(flags, common, output)),
         Command::Stream(command) => block_on(streams::manage::run(command, common, output)),
         Command::Object(command) => block_on(streams::object::run(command, common, output)),
         Command::Kv(command) => block_on(streams::kv::run(command, common, output)),

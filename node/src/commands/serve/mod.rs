@@ -1,4 +1,5 @@
-//! Serves a procedure: by a command that is run for each call, by workers that keep running, or by an echo.
+//! Serves a procedure: by a command that is run for each call, by workers that keep running, by a TCP service, or
+//! by an echo.
 
 mod exec;
 pub(super) mod process;
@@ -14,11 +15,13 @@ use sinew_client::{AnnounceError, AppError, CachePolicy, Client, Reconnect, Requ
 
 use self::workers::Workers;
 use super::connect::{close_on_error, connect, ensure_responsive, lease_refused, report_events, within};
+use super::forward;
 use super::signals::Signals;
 use crate::cli::{Common, Serve};
 use crate::exit::Code;
 use crate::memory;
 use crate::output::Output;
+use crate::runtime::raise_file_limit;
 
 /// Largest result that callers' nodes cache.
 const CACHED_BYTES: u32 = 1 << 20;
@@ -46,7 +49,8 @@ async fn provide(
     }
     let workers = command.zip(serve.workers).map(|(command, count)| Workers::start(command, &serve.name, count));
     let workers = workers.transpose().context("can't start the workers")?;
-    let begin = begin(client.serve(&serve.name), serve, workers).map_err(|error| lease_refused(error, serve.ttl));
+    let begin =
+        begin(client.serve(&serve.name), serve, workers, output).map_err(|error| lease_refused(error, serve.ttl));
     let serving = signals.unless(within(common.timeout(), "serve", begin)).await?;
     let words = format!("serving {}, until interrupted", serving.name());
     let ttl_ms = serving.ttl().as_millis() as u64;
@@ -68,7 +72,12 @@ async fn provide(
     Ok(Code::Ok)
 }
 
-async fn begin(mut builder: ServeBuilder, serve: &Serve, workers: Option<Workers>) -> Result<Serving, AnnounceError> {
+async fn begin(
+    mut builder: ServeBuilder,
+    serve: &Serve,
+    workers: Option<Workers>,
+    output: Output,
+) -> Result<Serving, AnnounceError> {
     builder = builder.ttl(serve.ttl).concurrency(serve.workers.unwrap_or(serve.concurrency));
     for (key, value) in &serve.metadata {
         builder = builder.metadata(key, value);
@@ -83,7 +92,16 @@ async fn begin(mut builder: ServeBuilder, serve: &Serve, workers: Option<Workers
         let ttl_ms = u32::try_from(ttl.as_millis()).unwrap_or(u32::MAX);
         builder = builder.cache(CachePolicy { ttl_ms, max_bytes: CACHED_BYTES, ..CachePolicy::default() });
     }
-    let Some(command) = serve.exec.as_ref().filter(|_| !serve.echo) else { return builder.stream_handler(echo).await };
+    if let Some(target) = serve.tcp.clone() {
+        raise_file_limit();
+        return builder
+            .endless()
+            .stream_handler(move |request| forward::provide(target.clone(), request, output))
+            .await;
+    }
+    let Some(command) = serve.exec.as_ref().filter(|_| !serve.echo) else {
+        return builder.endless().stream_handler(echo).await;
+    };
     if let Some(workers) = workers.map(Arc::new) {
         let handler = move |request: Request| {
             let workers = Arc::clone(&workers);
