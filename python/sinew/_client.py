@@ -21,6 +21,7 @@ from ._rows import stream_info
 from ._services import Announcement, Serving
 from ._session import Session, log
 from ._streams import Bucket, DeadLetters, Queue, Receipt, Stream, as_list
+from ._termination import Termination
 from ._waiting import ASYNCIO, Closing, Opening, Style, opens
 from .errors import ConnectError, Error, InvalidArgument, TimedOut, UnknownOutcome
 from .options import (
@@ -355,7 +356,8 @@ class Client(Closing):
         """The instances of a service. Raises `NotFound` if there are none."""
         rows = await self._run(_native.lookup(self._native, name, timeout))
         return [
-            Instance(name, node, provider, region, dict(metadata)) for name, node, provider, region, metadata in rows
+            Instance(name, node, provider, region, dict(metadata), number)
+            for name, node, provider, region, metadata, number in rows
         ]
 
     async def services(self) -> list[Service]:
@@ -408,8 +410,11 @@ class Client(Closing):
         return [stream_info(row) for row in await self._run(_native.list_streams(self._native, pattern))]
 
     async def wait_closed(self) -> None:
-        """Keeps a program that only serves alive until the client is closed. Raises if it gives up reconnecting."""
-        async with self.events() as events:
+        """Keeps a program that only serves alive until the client is closed. Raises if it gives up reconnecting.
+
+        On SIGTERM it finishes the open calls and raises `SystemExit`, unless the program handles that signal.
+        """
+        async with self.events() as events, Termination(self._session.style, events._source.close):
             if not self._session.is_closed:
                 async for event in events:
                     if event.kind == "lost":

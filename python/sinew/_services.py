@@ -16,6 +16,7 @@ from . import _codec, _native
 from ._feeds import TURN
 from ._handlers import Handler
 from ._session import Session, log
+from ._termination import Termination
 from ._waiting import ASYNCIO, Closing, block, finish, start_now, start_task, when_ready
 from .errors import ConnectError
 from .options import ServeOptions
@@ -40,10 +41,14 @@ class Announcement(Closing):
         return self._lease is not None and self._lease.is_announced()
 
     async def wait_closed(self) -> None:
-        """Waits until it or its client is closed. Raises if the node ends it, as after a change of the access list."""
+        """Waits until it or its client is closed. Raises if the node ends it, as after a change of the access list.
+
+        It treats SIGTERM as `Client.wait_closed` does.
+        """
         try:
-            if self._lease is not None:
-                await self._session.run(self._lease.ended())
+            async with Termination(self._session.style):
+                if self._lease is not None:
+                    await self._session.run(self._lease.ended())
         except ConnectError:
             if not self._session.is_closed:
                 raise

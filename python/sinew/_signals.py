@@ -1,4 +1,4 @@
-"""Lets the first SIGTERM or Ctrl-C stop all runners of the main thread. The second does what it did before."""
+"""Lets the first SIGTERM or Ctrl-C stop the runners and waits of the main thread. The second acts as before."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from types import FrameType
 from typing import Any
 
 _stops: list[Callable[[], None]] = []
+_waits: list[Callable[[bool], None]] = []
 _previous: dict[int, Any] = {}
 
 
@@ -30,6 +31,25 @@ def stopping(stop: Callable[[], None]) -> Iterator[None]:
         with contextlib.suppress(ValueError):  # In a forked child.
             _stops.remove(stop)
         if not _stops:
+            _restore(keep_sigterm=bool(_waits))
+
+
+@contextlib.contextmanager
+def terminating(finish: Callable[[bool], None]) -> Iterator[None]:
+    """Calls `finish` on a SIGTERM that the program does not handle, and tells it whether to exit."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+
+    _waits.append(finish)
+    try:
+        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+            _previous[signal.SIGTERM] = signal.signal(signal.SIGTERM, _on_signal)
+        yield
+    finally:
+        with contextlib.suppress(ValueError):  # In a forked child.
+            _waits.remove(finish)
+        if not _stops and not _waits:
             _restore()
 
 
@@ -38,21 +58,28 @@ def _on_signal(number: int, frame: FrameType | None) -> None:
     own = _previous.get(number) if callable(_previous.get(signal.SIGTERM)) else None
     for stop in _stops:
         stop()
+    terminates = number == signal.SIGTERM and own is None and signal.getsignal(number) is _on_signal
     _restore()
+
+    if terminates:
+        for finish in _waits:
+            # A program goes on after its runners.
+            finish(not _stops)
 
     if callable(own):
         own(number, frame)
 
 
-def _restore() -> None:
-    while _previous:
-        number, handler = _previous.popitem()
-        if signal.getsignal(number) is _on_signal:
+def _restore(keep_sigterm: bool = False) -> None:
+    for number in (signal.SIGINT,) if keep_sigterm else (signal.SIGINT, signal.SIGTERM):
+        handler = _previous.pop(number, None)
+        if handler is not None and signal.getsignal(number) is _on_signal:
             signal.signal(number, handler)
 
 
 def _in_child() -> None:
     _stops.clear()
+    _waits.clear()
     _restore()
 
 

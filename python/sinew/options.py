@@ -10,6 +10,8 @@ from datetime import datetime, timedelta
 from os import PathLike
 from typing import Literal, TypeAlias, TypedDict
 
+from .records import Instance
+
 Time: TypeAlias = float | timedelta
 """Seconds, or a timedelta."""
 
@@ -156,6 +158,10 @@ class CallOptions(TypedDict, total=False):
     """From 0 to 255. Under overload, lower ones are refused first. Default 128."""
     window: int | None
     """The most bytes of answers in transit or unread."""
+    endless: bool
+    """For `call_stream`, `exchange` and `upload`: the timeout covers only the opening. The provider must allow it."""
+    instance: Instance | None
+    """Calls only this result of `lookup`."""
 
 
 class ServiceOptions(TypedDict, total=False):
@@ -172,6 +178,8 @@ class ServeOptions(ServiceOptions, total=False):
     idempotent: bool
     """A call may be executed twice without harm, so nodes retry it."""
     cache: Cache | None
+    endless: bool
+    """Accepts streams without a deadline from callers who ask for that."""
 
 
 class StreamOptions(TypedDict, total=False):

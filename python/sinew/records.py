@@ -135,6 +135,8 @@ class Instance:
     provider: str
     region: str
     metadata: dict[str, str]
+    instance: int = 0
+    """Tells apart the clients that share the identity `provider`."""
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt};
 use pyo3::prelude::*;
-use sinew_client::{Answers, CallBuilder, CallSender, SendError, Strategy};
+use sinew_client::{Answers, CallBuilder, CallSender, PeerId, SendError, ServiceInstance, Strategy};
 use tokio::sync::Mutex;
 
 use crate::arguments::{Options, configure, data, flag, headers, one_of, time, unknown};
@@ -26,6 +26,8 @@ fn builder(client: &Client, name: &str, options: &Options<'_>) -> PyResult<CallB
         "idempotent" => flag(call, given, CallBuilder::idempotent),
         "patient" => flag(call, given, CallBuilder::patient),
         "hedged" => flag(call, given, CallBuilder::hedged),
+        "endless" => flag(call, given, CallBuilder::endless),
+        "instance" => Ok(call.instance(&instance(given)?)),
         "fresh" => flag(call, given, CallBuilder::fresh),
         "strategy" => Ok(call.strategy(match given.extract()? {
             "balanced" => Strategy::Balanced,
@@ -34,6 +36,23 @@ fn builder(client: &Client, name: &str, options: &Options<'_>) -> PyResult<CallB
             _ => return one_of("balanced, fastest or round-robin"),
         })),
         _ => unknown(),
+    })
+}
+
+fn instance(given: &Bound<'_, PyAny>) -> PyResult<ServiceInstance> {
+    let id = |field: &str| -> PyResult<PeerId> {
+        let text = given.getattr(field).and_then(|text| text.extract::<String>());
+        text.ok().and_then(|text| text.parse().ok()).map_or_else(|| one_of("a result of `lookup`"), Ok)
+    };
+
+    Ok(ServiceInstance {
+        node: id("node")?,
+        provider: id("provider")?,
+        instance: given.getattr("instance")?.extract()?,
+        name: String::new(),
+        metadata: Vec::new(),
+        ttl_ms: 0,
+        region: String::new(),
     })
 }
 

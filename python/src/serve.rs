@@ -53,6 +53,7 @@ fn set(builder: ServeBuilder, name: &str, given: &Bound<'_, PyAny>) -> PyResult<
             Ok(metadata(given)?.into_iter().fold(builder, |builder, (key, text)| builder.metadata(key, text)))
         }
         "idempotent" => flag(builder, given, ServeBuilder::idempotent),
+        "endless" => flag(builder, given, ServeBuilder::endless),
         "cache" => {
             let millis = |field| PyResult::Ok(time(&given.getattr(field)?)?.as_millis().try_into().unwrap_or(u32::MAX));
             Ok(builder.cache(CachePolicy {

@@ -28,7 +28,8 @@ pub(crate) fn lookup(client: &Client, name: String, timeout: &Bound<'_, PyAny>) 
     let deadline = time(timeout)?;
     client.operation(|client| async move {
         let found = client.lookup_within(name, deadline).await?.into_iter();
-        let rows = found.map(|of| (of.name, of.node.to_string(), of.provider.to_string(), of.region, of.metadata));
+        let rows = found
+            .map(|of| (of.name, of.node.to_string(), of.provider.to_string(), of.region, of.metadata, of.instance));
         Ok(value(rows.collect::<Vec<_>>()))
     })
 }

@@ -212,6 +212,8 @@ class History:
     # Only for finding a moment in the nodes' logs.
     unix_start: float = field(default_factory=lambda: time.time() - now())
     is_ordinary: bool = False
+    # The id of a call, each time that a provider has run it.
+    call_runs: list[str] = field(default_factory=list)
     # Those before 0.1.3, which promise less.
     old_nodes: list[str] = field(default_factory=list)
     lives: list[Life] = field(default_factory=list)

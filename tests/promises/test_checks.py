@@ -93,6 +93,10 @@ class Checks(unittest.TestCase):
         history.is_ordinary = True
         self.expect(history, "a write has failed", "a message came over 15 s late", "taken by a node that did not crash, but not stored")
 
+    def test_ordinary_days_count_repeated_calls(self) -> None:
+        history = History(call_runs=["a", "b", "a"])
+        self.assertEqual([found.what for _, found in ordinary.failures(history)], ["a call ran again"])
+
     def test_ordinary_days_count_repeated_and_buried_jobs(self) -> None:
         history = History()
         history.jobs.pushed = [Job("q", 1, None, 1), Job("q", 2, None, 1, buried=9)]

@@ -1,4 +1,4 @@
-"""On ordinary days no write, read or call fails, no job repeats and no lock is lost."""
+"""On ordinary days no write, read or call fails, no call or job repeats and no lock is lost."""
 
 import collections
 import math
@@ -30,6 +30,10 @@ def failures(history: History) -> Iterator[tuple[Operation, Violation]]:
             yield error.operation, Violation(error.client, f"a {error.operation} has failed", error.at, error.text)
 
     yield from stalls(history)
+
+    for call, count in collections.Counter(history.call_runs).items():
+        if count > 1:
+            yield "call", Violation("python-service", "a call ran again", 0, call)
 
     runs = collections.Counter[tuple[str, int]]()
     for run in sorted(history.jobs.executions, key=lambda run: run.began):

@@ -1,4 +1,4 @@
-"""Starts new workers and providers, and stops the old ones."""
+"""Starts new workers and providers, and stops the old ones with SIGTERM."""
 
 import random
 

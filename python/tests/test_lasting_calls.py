@@ -1,0 +1,101 @@
+"""Deploys, streams without a deadline, and calls to one instance."""
+
+import asyncio
+import signal
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from conftest import PATIENCE, output, program, wait_until
+
+import sinew
+
+PROVIDER = """
+    import signal
+
+    def pay(order: bytes):
+        while signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+            time.sleep(0.01)
+        print("began")
+        return input()
+
+    async def in_loop():
+        async with sinew.connect() as idle, sinew.connect() as client:
+            await client.serve("pay", pay)
+            await idle.wait_closed()
+
+    client = sinew.blocking.connect()
+    {}
+    print("went on")
+"""
+
+
+def terminate_during_a_call(hub, process, threads):
+    call = threads.submit(hub.call, "pay", patient=True, timeout=PATIENCE)
+    assert process.stdout.readline() == "began\n"
+    process.terminate()
+    wait_until(lambda: not hub.services())
+    return call
+
+
+@pytest.mark.parametrize(
+    "wait",
+    [
+        "asyncio.run(in_loop())",
+        "client.serve('pay', pay); client.wait_closed()",
+        "client.serve('pay', pay).wait_closed()",
+    ],
+)
+def test_sigterm_finishes_the_open_calls_and_exits(hub, start, wait):
+    process = start(*program(PROVIDER.format(wait)))
+    with ThreadPoolExecutor() as threads:
+        call = terminate_during_a_call(hub, process, threads)
+        print("paid", file=process.stdin, flush=True)
+        assert call.result() == b"paid"
+    assert output(process) == ""
+
+
+def test_a_second_sigterm_does_not_wait(hub, start):
+    process = start(*program(PROVIDER.format("asyncio.run(in_loop())")))
+    with ThreadPoolExecutor() as threads:
+        call = terminate_during_a_call(hub, process, threads)
+        process.terminate()
+        assert process.wait(PATIENCE) == -signal.SIGTERM
+        assert call.exception().executed == "maybe"
+
+
+def echo(items: Iterator[bytes]) -> Iterator[bytes]:
+    yield from items
+
+
+async def test_a_stream_is_endless_only_if_both_sides_ask(client):
+    await client.serve("endless", echo, endless=True)
+    await client.serve("usual", echo)
+    deadline_has_passed = asyncio.Event()
+
+    async def items():
+        yield b"early"
+        await deadline_has_passed.wait()
+        yield b"late"
+
+    lasting = client.exchange("endless", items(), endless=True, timeout=2)
+    assert await anext(lasting) == b"early"
+    with pytest.raises(sinew.TimedOut):
+        await client.upload("endless", items(), timeout=2.7)
+
+    deadline_has_passed.set()
+    assert [item async for item in lasting] == [b"late"]
+    with pytest.raises(sinew.Error, match="no endless stream"):
+        await client.upload("usual", items(), endless=True)
+
+
+async def test_a_call_reaches_only_the_instance_that_it_names(client):
+    async with sinew.connect() as other:
+        await client.serve("who", lambda _: "a", metadata={"is": "a"}, cache=sinew.Cache(ttl=60))
+        await other.serve("who", lambda _: "b", metadata={"is": "b"}, cache=sinew.Cache(ttl=60))
+        instances = {instance.metadata["is"]: instance for instance in await client.lookup("who")}
+        for name in "aabbab":
+            assert await client.call("who", instance=instances[name], result=str) == name
+
+    with pytest.raises(sinew.NotFound):
+        await client.call("who", instance=instances["b"])
