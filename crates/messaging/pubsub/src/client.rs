@@ -2,15 +2,15 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_access::{Permit, Reason, Replies, Verb};
-use sinew_connection::{Outgoing, clock};
+use sinew_connection::{Outgoing, WriteBatch, clock};
 use sinew_core::Batch;
 use sinew_topic::{Pattern, covers, overlaps};
-use sinew_wire::Features;
 use sinew_wire::entry::Entries;
+use sinew_wire::{Control, Features, encode_control};
 
 use crate::confirm::{Ack, Outcome, PendingAck, PendingAcks, Reply, Wants};
 use crate::open_requests::OpenRequests;
@@ -18,6 +18,16 @@ use crate::reply;
 use crate::run::Slice;
 use crate::shared_queue::SharedQueue;
 use crate::stored::capture::Acknowledge;
+
+/// After this much silence, a member of a queue group has to answer a ping before it gets more messages.
+const DOUBT_AFTER: Duration = Duration::from_secs(1);
+
+/// The last frame of a client that has members of queue groups.
+#[derive(Debug)]
+struct Heard {
+    at: Instant,
+    is_pinged: bool,
+}
 
 /// The state that a client's publisher and subscriptions share.
 #[derive(Debug)]
@@ -34,6 +44,7 @@ pub struct ClientState {
     requests: Mutex<Option<Box<OpenRequests>>>,
     /// The client is not responding.
     pub(crate) silent: AtomicBool,
+    heard: Mutex<Option<Heard>>,
     /// See [`crate::SessionQueue::filter_wide_patterns`].
     pub(crate) filters_wide_patterns: AtomicBool,
     /// See [`crate::SessionQueue::expect_push_consumers`].
@@ -59,6 +70,7 @@ impl ClientState {
             pending_acks: Mutex::new(PendingAcks::after(0)),
             requests: Mutex::default(),
             silent: AtomicBool::new(false),
+            heard: Mutex::default(),
             filters_wide_patterns: AtomicBool::new(false),
             has_push_consumers: AtomicBool::new(false),
             is_far: AtomicBool::new(false),
@@ -150,6 +162,22 @@ impl ClientState {
     /// What the client supports.
     pub const fn features(&self) -> Features {
         self.features
+    }
+
+    /// Records a frame of the client. Returns whether its members have waited for one.
+    pub(crate) fn heard(&self, now: Instant) -> bool {
+        self.heard.lock().replace(Heard { at: now, is_pinged: false }).is_some_and(|before| before.is_pinged)
+    }
+
+    /// Whether the client has been silent for so long that it may be dead. If so, it is pinged once.
+    pub(crate) fn ping_if_in_doubt(&self, now: Instant, batch: &mut WriteBatch) -> bool {
+        let mut heard = self.heard.lock();
+        let Some(heard) = heard.as_mut().filter(|heard| now >= heard.at + DOUBT_AFTER) else { return false };
+
+        if !std::mem::replace(&mut heard.is_pinged, true) {
+            encode_control(&Control::Ping { nonce: 0 }, batch.head());
+        }
+        true
     }
 
     pub(crate) fn is_silent(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use hashbrown::HashSet;
 use sinew_observe::DropReason;
@@ -32,8 +33,7 @@ impl PubSub {
         if client.silent.swap(silent, Ordering::Relaxed) == silent {
             return;
         }
-        let keys = member_key(client, 0)..=member_key(client, u64::MAX);
-        let members: Vec<_> = self.0.group_members.lock().range(keys).map(|(_, member)| Arc::clone(member)).collect();
+        let members = self.0.members_of(client);
         for member in &members {
             self.0.interest.set_silent(member, silent);
             member.set_silent(silent);
@@ -41,9 +41,22 @@ impl PubSub {
         // Redistribute only after all are marked, because one client may have several members of the same group.
         members.iter().filter(|_| silent).for_each(|member| self.0.redistribute(member));
     }
+
+    /// Records a frame from a client with members of queue groups. From the first call on, the client is pinged before
+    /// it gets a share after a second of silence. If it is dead, the share is then still there for another member.
+    pub fn heard(&self, client: &Arc<ClientState>, now: Instant) {
+        if client.heard(now) {
+            self.0.members_of(client).iter().for_each(Subscription::answered);
+        }
+    }
 }
 
 impl Hub {
+    fn members_of(&self, client: &Arc<ClientState>) -> Vec<Arc<Subscription>> {
+        let keys = member_key(client, 0)..=member_key(client, u64::MAX);
+        self.group_members.lock().range(keys).map(|(_, member)| Arc::clone(member)).collect()
+    }
+
     /// Moves the messages of a silent member to the rest of its group, on the topics that have a responsive member.
     fn redistribute(&self, silent: &Subscription) {
         let Some(name) = silent.group() else { return };

@@ -69,7 +69,7 @@ pub struct Subscription {
     /// Whether this subscription is included in its queue group's count of silent members. `InterestFeed` keeps that
     /// count, and changes this flag under its lock.
     pub(crate) counted_silent: AtomicBool,
-    /// Whether it is a [watcher](crate::watchers). `InterestFeed` changes it under its lock too.
+    /// Whether it is a [watcher](crate::marks::WATCHED). `InterestFeed` changes it under its lock too.
     pub(crate) watches: AtomicBool,
     /// Its client was lost and may resume. See [`PubSub::suspend`](crate::PubSub::suspend).
     suspended: AtomicBool,
@@ -92,6 +92,7 @@ struct State {
     untaken: Option<Box<Untaken>>,
     /// A group member whose client is not responding. Nothing is sent to it, so its messages can still fail over.
     silent: bool,
+    ping: Ping,
     /// Messages sent or reported as missed. The client keeps the same count across its connections to this node.
     position: u64,
     /// The cached result of `needs_filter`: the permit's generation at the last check, and whether the permit denied
@@ -101,6 +102,15 @@ struct State {
     absence: Option<Box<Suspension>>,
     /// Shared with its predecessors, if the client has resumed with it.
     newest: Option<Newest>,
+}
+
+/// The ping that a member of a queue group gets after a silence, instead of its next share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ping {
+    None,
+    Awaited,
+    /// The next write needs no ping, however late its turn comes.
+    Answered,
 }
 
 /// The last subscription with which a client has resumed. A slow publisher may still count a message for one whose
@@ -430,7 +440,11 @@ impl State {
     fn has_work(&self) -> bool {
         let has_messages = !self.queue.is_empty() || !self.replays.is_empty();
         let has_losses = self.has_gap || self.missed.has_unreported();
-        !self.backlog.closed && (has_losses || (has_messages && self.window.available() > 0 && !self.silent))
+        !self.backlog.closed && (has_losses || (has_messages && self.window.available() > 0 && !self.is_paused()))
+    }
+
+    fn is_paused(&self) -> bool {
+        self.silent || self.ping == Ping::Awaited
     }
 }
 
@@ -439,13 +453,16 @@ impl Source for Subscription {
         let mut state = self.state.lock();
         let until = batch.gathered() + max_bytes;
         let needs_filter = self.needs_filter(&mut state);
+        if self.spec.group.is_some() {
+            self.ping_if_in_doubt(&mut state, now, batch);
+        }
         let mut sent = 0;
         let mut oldest = None;
         while !state.backlog.closed {
             self.write_missed(&mut state, batch);
             let room = until.saturating_sub(batch.gathered());
             let allowed = usize::try_from(state.window.available()).unwrap_or(0).min(room);
-            if allowed == 0 || state.silent {
+            if allowed == 0 || state.is_paused() {
                 break;
             }
             let next = match state.replays.is_empty() {

@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use hashbrown::HashSet;
 use parking_lot::MutexGuard;
+use sinew_connection::WriteBatch;
 use sinew_core::Batch;
 use sinew_observe::DropReason;
 use sinew_topic::Topic;
 use sinew_wire::{Features, Policy};
 
-use super::{State, Subscription};
+use super::{Ping, State, Subscription};
 use crate::run::Slice;
 use crate::subscriber::wake_all;
 use crate::subscription::absence::RouteCounter;
@@ -133,6 +135,22 @@ impl Subscription {
         let waiters = state.backlog.waiters.take();
         self.after_push(state);
         wake_all(waiters);
+    }
+
+    /// Keeps the shares of a member in its queue while its client may be dead.
+    #[inline(never)]
+    pub(super) fn ping_if_in_doubt(&self, state: &mut State, now: Instant, batch: &mut WriteBatch) {
+        let is_in_doubt = state.ping != Ping::Answered && self.client.ping_if_in_doubt(now, batch);
+        state.ping = if is_in_doubt { Ping::Awaited } else { Ping::None };
+    }
+
+    /// Sends the shares that have waited for a sign of life.
+    pub(crate) fn answered(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        if state.ping == Ping::Awaited {
+            state.ping = if state.queue.is_empty() { Ping::None } else { Ping::Answered };
+            self.after_push(state);
+        }
     }
 
     /// Whether its client supports resuming. Group members are never suspended, because their messages fail over.

@@ -8,7 +8,7 @@ use sinew_connection::clock;
 use sinew_core::{Limits, Queue, SendWindow};
 use sinew_wire::{Features, Policy};
 
-use super::{State, Subscription};
+use super::{Ping, State, Subscription};
 use crate::client::ClientState;
 use crate::shared_queue::item::Feed;
 use crate::subscriber::{Backlog, Lag, Load, Shared};
@@ -49,6 +49,7 @@ impl Subscription {
             unsent: false,
             untaken,
             silent: false,
+            ping: Ping::None,
             position,
             filter: (0, true),
             absence: None,
