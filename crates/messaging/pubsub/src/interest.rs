@@ -14,11 +14,11 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::inbox;
+use crate::marks::{LATEST, Marks, WATCHED};
 use crate::reach::NodeInterest;
 use crate::stored::capture::{Acknowledge, Mark};
 use crate::subscription::Subscription;
 use crate::subscription::spec::{Kind, Owner};
-use crate::watchers::Marks;
 
 /// An inbox without a wildcard usually serves one request, and replies find it without a claim. So its claim waits up
 /// to this long, and most are never announced.
@@ -43,6 +43,7 @@ struct State {
     delayed: HashSet<Pattern>,
     due: Option<Instant>,
     watched: Marks,
+    latest: Marks,
 }
 
 /// Kept while the pattern has subscriptions, and until its removal is announced.
@@ -50,6 +51,8 @@ struct State {
 struct PatternEntry {
     direct: u32,
     blocking: u32,
+    /// How many of the direct subscriptions have the policy `latest`.
+    latest: u32,
     /// Set if one of the direct subscriptions is a capture.
     capture: Option<Acknowledge>,
     groups: HashMap<Arc<str>, GroupSize>,
@@ -86,6 +89,10 @@ impl PatternEntry {
     }
 
     fn count_role(&mut self, subscription: &Subscription, change: i32) {
+        if subscription.spec.policy == Policy::Latest && subscription.group().is_none() {
+            self.latest = self.latest.saturating_add_signed(change);
+        }
+
         if subscription.may_answer() {
             self.responders = self.responders.saturating_add_signed(change);
         } else if subscription.is_watcher() {
@@ -136,7 +143,7 @@ impl InterestFeed {
     /// Reverted changes are skipped, so a short or empty result does not mean that the feed is empty.
     pub fn take(&self, max: usize) -> Vec<(Pattern, Option<NodeInterest>)> {
         let mut state = self.state.lock();
-        let State { patterns, dirty, watched, .. } = &mut *state;
+        let State { patterns, dirty, watched, latest, .. } = &mut *state;
         let taken: Vec<Pattern> = dirty.iter().take(max).cloned().collect();
         let mut announced = Vec::with_capacity(taken.len());
         for pattern in taken {
@@ -145,16 +152,23 @@ impl InterestFeed {
             let now = entry.current();
             let has_ended = now.is_none();
 
+            // Before the pattern's own change, so that a new subscriber that wants every message loses none.
+            if entry.latest > 0 && entry.latest == entry.direct {
+                latest.add(LATEST, &pattern, &mut announced);
+            } else {
+                latest.remove(LATEST, &pattern, &mut announced);
+            }
+
             // The mark comes first and goes last, so that no node takes a watcher for a responder in between.
             if entry.watchers > 0 && entry.responders == 0 {
-                watched.add(&pattern, &mut announced);
+                watched.add(WATCHED, &pattern, &mut announced);
             }
             if now != entry.announced {
                 entry.announced.clone_from(&now);
                 announced.push((pattern.clone(), now));
             }
             if has_ended || entry.responders > 0 {
-                watched.remove(&pattern, &mut announced);
+                watched.remove(WATCHED, &pattern, &mut announced);
             }
 
             if has_ended {

@@ -6,6 +6,7 @@ mod intervals;
 mod links;
 mod missed;
 mod pressure;
+mod queue;
 pub(crate) mod stats;
 mod thinning;
 
@@ -26,7 +27,8 @@ use tokio::sync::Notify;
 use crate::confirm::{PendingAck, PendingAcks};
 use crate::node::intervals::{Requested, Throttles};
 use crate::node::missed::MissedCounts;
-use crate::node_queue::{Forwarded, InFlight, NodeQueue, Sent, encode_forward};
+use crate::node::queue::NodeQueue;
+use crate::node_queue::{Forwarded, InFlight, Sent, encode_forward};
 use crate::reach::{Listener, Recipients};
 use crate::run::Origin;
 use crate::subscriber::{Backlog, Load, Shared, Waiters, wake_all};
@@ -223,11 +225,30 @@ impl Remote {
     fn push_locked(&self, state: &mut State, item: Forwarded) {
         self.set_byte_limit(state, &item);
         let State { queue, missed, dropped, .. } = state;
-        queue.push(item, |gone| {
+        queue.push(item, &self.shared.budget, self.count_evicted(missed, dropped));
+    }
+
+    /// Returns the function that counts the runs which the queue drops.
+    fn count_evicted(&self, missed: &mut MissedCounts, dropped: &mut u64) -> impl FnMut(Forwarded, DropReason) {
+        move |gone: Forwarded, reason| {
             *dropped += gone.messages() as u64;
-            self.shared.drop_slice(&gone.slice, gone.to.expected(), DropReason::ForwardQueueFull);
+            self.shared.drop_slice(&gone.slice, gone.to.expected(), reason);
             missed.add(&gone.slice.run().topic, gone.messages() as u64, &gone.to);
-        });
+        }
+    }
+
+    /// Records whether all of the node's direct subscriptions to a pattern have the policy `latest`. Returns `false` if
+    /// it has too many such patterns.
+    pub(crate) fn set_latest(&self, pattern: Pattern, is_latest: bool) -> bool {
+        let latest = &mut self.state.lock().queue.latest;
+        if !is_latest {
+            latest.remove(&pattern);
+        } else if latest.len() < self.shared.forwarding.max_patterns {
+            latest.insert(pattern);
+        } else {
+            return false;
+        }
+        true
     }
 
     /// Counts a drop in the metrics and the publisher's result. Unless the node was removed, also records it as missed
@@ -259,6 +280,10 @@ impl Remote {
             }
             let Some(item) = state.queue.pop(usize::try_from(available).unwrap_or(usize::MAX).min(room)) else { break };
             popped = true;
+            if state.queue.has_fallen_behind(&item, now) {
+                let State { queue, missed, dropped, .. } = &mut *state;
+                queue.take_turns(&self.shared.budget, self.count_evicted(missed, dropped));
+            }
             if item.slice.is_expired(now) {
                 self.drop_locked(state, &item, DropReason::Expired);
             } else if item.slice.is_mixed() && !link.features.contains(Features::MIXED_RUNS) {

@@ -63,12 +63,12 @@ impl Batch for Forwarded {
     }
 }
 
-/// The queue for one other node. It holds two kinds of runs. Runs leave in the order they arrived, whatever their kind.
+/// The queue for a node whose link keeps up. It holds two kinds of runs, which leave in the order they arrived.
 ///
 /// The kinds are *droppable* and *waiting*. When there is no room, a droppable run evicts the oldest of its kind, and a
 /// waiting run blocks its publisher. Each kind has its own limits, so a flood of one never displaces the other.
 #[derive(Debug)]
-pub(crate) struct NodeQueue {
+pub(crate) struct ArrivalQueue {
     dropping: Queue<Forwarded>,
     waiting: Queue<Forwarded>,
     /// For each batch in `waiting`, the value of `entered` when it was queued. The batch may leave once `left`
@@ -80,7 +80,7 @@ pub(crate) struct NodeQueue {
     last_serial: u64,
 }
 
-impl NodeQueue {
+impl ArrivalQueue {
     /// The limits apply to each kind separately.
     pub(crate) fn new(limits: Limits) -> Self {
         Self {
@@ -128,7 +128,7 @@ impl NodeQueue {
 
     /// Takes up to `bytes` of the front run, but at least one message.
     pub(crate) fn pop(&mut self, bytes: usize) -> Option<Forwarded> {
-        if self.turns.front().is_some_and(|turn| *turn <= self.left) {
+        if self.is_next_waiting() {
             let before = self.waiting.batches();
             let item = self.waiting.pop(bytes)?;
             if self.waiting.batches() < before {
@@ -141,9 +141,13 @@ impl NodeQueue {
         Some(item)
     }
 
-    /// Empties it, in order.
-    pub(crate) fn drain(&mut self) -> Vec<Forwarded> {
-        std::iter::from_fn(|| self.pop(usize::MAX)).collect()
+    /// Whether the front run is of the waiting kind.
+    pub(crate) fn is_next_waiting(&self) -> bool {
+        self.turns.front().is_some_and(|turn| *turn <= self.left)
+    }
+
+    pub(crate) const fn limits(&self) -> Limits {
+        self.waiting.limits()
     }
 
     pub(crate) const fn set_byte_limit(&mut self, bytes: usize) {
@@ -430,7 +434,7 @@ mod tests {
         /// Droppable and waiting runs leave in order of arrival, and each kind stays within its own limit.
         #[test]
         fn the_queue_behaves_like_a_list_of_single_messages(steps in prop::collection::vec(step(), 0..60)) {
-            let mut queue = NodeQueue::new(Limits { messages: LIMIT, bytes: usize::MAX });
+            let mut queue = ArrivalQueue::new(Limits { messages: LIMIT, bytes: usize::MAX });
             let mut model = Model::default();
             let mut next = 1;
             let (mut got, mut expected, mut dropped) = (Vec::new(), Vec::new(), Vec::new());
@@ -469,7 +473,7 @@ mod tests {
                 prop_assert_eq!(queue.messages(), model.queue.len());
                 prop_assert_eq!(queue.has_room(), model.held(true) < LIMIT);
             }
-            for item in queue.drain() {
+            while let Some(item) = queue.pop(usize::MAX) {
                 let first = item.slice.first_seq();
                 got.extend(first..first + item.messages() as u64);
             }

@@ -11,6 +11,7 @@ use sinew_wire::PeerId;
 
 use crate::hub::PubSub;
 use crate::inbox::{self, Place};
+use crate::marks::{self, LATEST, WATCHED};
 use crate::node::Remote;
 use crate::overlooked::Overlooked;
 use crate::reach::NodeInterest;
@@ -19,7 +20,6 @@ use crate::stored::capture::{Acknowledge, Mark};
 use crate::stored::intake::Intake;
 use crate::stored::topics::StoredTopics;
 use crate::subscription::spec::Owner;
-use crate::watchers;
 
 impl PubSub {
     /// Sets this node's id, which reply addresses and demand messages carry. Only the first call counts.
@@ -42,7 +42,10 @@ impl PubSub {
         if interest.as_ref().is_none_or(|interest| interest.direct == 0) {
             remote.flush_throttle(pattern);
         }
-        if let Some(watched) = watchers::marked_by(pattern) {
+        if let Some(marked) = marks::marked_by(LATEST, pattern) {
+            return remote.set_latest(marked, interest.is_some());
+        }
+        if let Some(watched) = marks::marked_by(WATCHED, pattern) {
             return self.set_watched(remote, pattern, &watched, interest.is_some());
         }
 
@@ -98,7 +101,7 @@ impl PubSub {
             }
         };
         let mark = Mark::pattern(announced).map(|_| Mark::decode(&interest));
-        let is_watched = watchers::mark_of(announced).is_some_and(|name| known.contains_key(&name));
+        let is_watched = marks::mark_of(WATCHED, announced).is_some_and(|name| known.contains_key(&name));
         let interested =
             Interested { remote: Arc::clone(remote), pattern, interest: Arc::new(interest), owner, mark, is_watched };
         if mark.is_some() {

@@ -80,7 +80,8 @@ impl Hub {
     fn wrap(&self, value: &Value, topic: &str, now: Instant) -> Option<Forwarded> {
         let mut entries = BytesMut::new();
         Entry { id: &[], headers: &[], payload: value.encoded() }.encode(&mut entries);
-        let origin = Arc::new(Origin { peer: value.stamp().node, instance: 0 });
+        // With its publisher's instance, the copy stays ahead of the message when publishers take turns.
+        let origin = Arc::new(Origin { peer: value.stamp().node, instance: value.record().instance });
         let summary = Summary { messages: 1, any_id: false, any_headers: false };
         let run = Run::new(Topic::parse(topic).ok()?, &origin, entries.freeze(), summary, 1, now);
         let run = run.admitted(0, &self.shared.budget);

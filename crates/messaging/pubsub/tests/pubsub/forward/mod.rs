@@ -8,6 +8,7 @@ mod live;
 mod lost;
 mod overlooked;
 mod properties;
+mod thin;
 
 use std::collections::BTreeMap;
 
