@@ -30,8 +30,9 @@ class Network:
         shell("ip", "link", "set", f"port{number}", "master", BRIDGE, "up")
         shell(*self.inside, "sh", "-ec", f"ip address add {self.ip}/24 dev eth0; ip link set eth0 up; ip link set lo up")
 
-    def drop_packets_from(self, ips: Iterable[str]) -> None:
-        chain = f"chain input {{ type filter hook input priority 0; ip saddr {{ {', '.join(ips)} }} drop; }}"
+    def drop_packets_from(self, ips: Iterable[str], port: int | None = None) -> None:
+        only = f"meta l4proto {{ tcp, udp }} th dport {port}" if port else ""
+        chain = f"chain input {{ type filter hook input priority 0; ip saddr {{ {', '.join(ips)} }} {only} drop; }}"
         shell(*self.inside, "nft", f"table ip faults {{ {chain}; }}")
 
     def heal(self) -> None:

@@ -1,4 +1,6 @@
 mod backlog;
+mod resume;
+mod unacknowledged;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use sinew_wire::{FrameHeader, FrameLimits, HEADER_LEN};
 use tokio::sync::Notify;
 
 use backlog::{Backlog, CallKey};
+use unacknowledged::Unacknowledged;
 
 /// Bodies up to this size are copied next to their header. The transports would copy them anyway, and a separate chunk
 /// costs more.
@@ -58,6 +61,8 @@ struct State {
     /// Frames and credit that did not fit into the queue. Adding to the backlog need not wake the writer: there is a
     /// backlog only while the queue is more than a quarter full, so the writer already has work.
     backlog: Backlog,
+    /// Set if the queue outlives its link.
+    written: Option<Box<Unacknowledged>>,
 }
 
 /// See [`CallQueue::guard`].
@@ -269,9 +274,10 @@ impl CallQueue {
     /// the backlog. Returns the bytes moved to `chunks`.
     pub fn collect(&self, chunks: &mut Vec<Bytes>, max_bytes: usize) -> usize {
         let mut state = self.state.lock();
-        if state.is_held() {
+        if state.is_held() || state.written.as_ref().is_some_and(|written| !written.has_room()) {
             return 0;
         }
+        let first = chunks.len();
         let mut taken = 0;
         let mut whole = true;
         while (taken < max_bytes || !whole)
@@ -287,6 +293,9 @@ impl CallQueue {
             chunks.push(block);
         }
         state.bytes -= taken;
+        if let Some(written) = &mut state.written {
+            written.extend(&chunks[first..]);
+        }
         // The backlog gets at least a quarter of the freed room. Otherwise a steady flow of new calls would starve it.
         let refill_to = self.data_limit().max(state.bytes + taken / 4).min(self.max.max(1));
         while state.bytes < refill_to
@@ -302,6 +311,8 @@ impl CallQueue {
             }
         }
         self.has_backlog.store(!state.backlog.is_empty(), Ordering::Release);
+        // After a recall, the backlog may have refilled a queue that was empty.
+        self.wake_if(taken == 0 && max_bytes > 0 && state.bytes > 0);
         taken
     }
 
@@ -335,6 +346,7 @@ impl CallQueue {
         if state.bytes == 0 {
             state.block = BytesMut::new();
             state.chunks.shrink_to(0);
+            state.written.iter_mut().for_each(|written| written.shrink());
         }
     }
 
@@ -501,6 +513,69 @@ mod tests {
             body: &[],
         };
         queue.push(|out| request.encode_head(len, out), Body::Shared(vec![1; len].into())).expect("has room");
+    }
+
+    proptest! {
+        #[test]
+        fn frames_arrive_once_and_in_order_however_links_break(
+            steps in prop::collection::vec((0..5_000_usize, 0..3_usize, 0..4_u8), 0..80),
+        ) {
+            let queue = CallQueue::new(usize::MAX);
+            queue.resume(0).expect("nothing was written");
+            let mut pushed = Vec::new();
+            let mut arrived = Vec::new();
+            let mut on_link = VecDeque::new();
+            let mut received = 0;
+
+            for (call, (len, reads, event)) in (0..).zip(steps) {
+                push(&queue, call, len, true).expect("has room");
+                pushed.push((call, len));
+
+                let mut chunks = Vec::new();
+                queue.collect(&mut chunks, 3_000);
+                on_link.extend(frames(&chunks.concat()));
+
+                for (call, len) in on_link.drain(..reads.min(on_link.len())) {
+                    let mut head = BytesMut::new();
+                    Data { call, flags: DataFlags::default(), body: &[] }.encode_head(len, &mut head);
+                    received += (head.len() + len) as u64;
+                    arrived.push((call, len));
+                }
+
+                if event == 0 {
+                    queue.pause();
+                    on_link.clear();
+                    queue.resume(received).expect("was written");
+                } else if event == 1 {
+                    queue.acknowledge(received).expect("was written");
+                }
+            }
+
+            let mut chunks = Vec::new();
+            queue.collect(&mut chunks, usize::MAX);
+            arrived.extend(on_link);
+            arrived.extend(frames(&chunks.concat()));
+            prop_assert_eq!(arrived, pushed);
+            prop_assert!(queue.acknowledge(u64::MAX).is_err());
+        }
+    }
+
+    #[test]
+    fn only_unwritten_requests_are_recalled_and_cancelled_ones_are_not_resent() {
+        let queue = CallQueue::new(usize::MAX);
+        queue.resume(0).expect("nothing was written");
+        ask(&queue, 1, 10);
+        ask(&queue, 2, 50_000);
+        queue.collect(&mut Vec::new(), usize::MAX);
+
+        queue.pause();
+        ask(&queue, 3, 50_000);
+        queue.push_always(|out| sinew_wire::call::encode_cancel(1, out));
+        assert_eq!(queue.collect(&mut Vec::new(), usize::MAX), 0);
+        assert_eq!(queue.recall(), [3]);
+
+        queue.resume(0).expect("nothing has arrived");
+        assert_eq!(queue.close(), [2]);
     }
 
     #[test]

@@ -17,6 +17,7 @@ mod end;
 mod greet;
 mod liveness;
 mod outgoing;
+mod pace;
 mod writer;
 
 pub use call_queue::{Body, CallQueue, CallQueueError};
@@ -26,4 +27,5 @@ pub use end::End;
 pub use greet::Greeting;
 pub use liveness::Liveness;
 pub use outgoing::{Next, Outgoing, Source, WriteBatch};
-pub use writer::{Wrote, not_sent, overflow, write};
+pub use pace::Pace;
+pub use writer::{Wrote, not_sent, overflow, write, write_paced};

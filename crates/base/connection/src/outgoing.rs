@@ -7,14 +7,14 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use sinew_wire::deliver::DeliverHeader;
-use sinew_wire::{Control, Goodbye, Limit, Refusal, encode_control};
+use sinew_wire::{Control, Goodbye, Limit, MeshControl, Refusal, encode_control, encode_mesh};
 use tokio::sync::Notify;
 
 /// Bytes of control frames that a peer may leave unread before its connection is closed.
 const MAX_CONTROL_BYTES: usize = 1 << 20;
 
 /// Most bytes that one source adds to a batch before the next source has its turn.
-const TURN_BYTES: usize = 64 << 10;
+pub(crate) const TURN_BYTES: usize = 64 << 10;
 
 /// A queue that writes its own frames when the connection has room for them.
 pub trait Source: Debug + Send + Sync {
@@ -157,6 +157,15 @@ impl WriteBatch {
 impl Outgoing {
     /// Queues a control frame. If the peer has left 1 MiB of them unread, closes the connection instead.
     pub fn control(&self, control: &Control) {
+        self.push_control(|out| encode_control(control, out));
+    }
+
+    /// As [`Outgoing::control`], for a frame between nodes that concerns only this link.
+    pub fn mesh_control(&self, control: &MeshControl) {
+        self.push_control(|out| encode_mesh(control, out));
+    }
+
+    fn push_control(&self, encode: impl FnOnce(&mut BytesMut)) {
         let mut state = self.state.lock();
         // A closing connection takes no more frames, except during a flush: that may take long, so requests still need
         // their answers.
@@ -167,7 +176,7 @@ impl Outgoing {
             let reason = Refusal::Limit { limit: Limit::ControlQueue, allowed: MAX_CONTROL_BYTES as u64 };
             state.closing = Some(Closing { reason, flush: false });
         } else {
-            encode_control(control, &mut state.control);
+            encode(&mut state.control);
         }
         drop(state);
         self.wake.notify_one();

@@ -12,6 +12,7 @@ use crate::call_queue::CallQueue;
 use crate::clock;
 use crate::end::End;
 use crate::outgoing::{Next, Outgoing, WriteBatch};
+use crate::pace::Pace;
 
 /// About how many bytes each queue adds to one write. Large enough to make system calls cheap, and small enough that
 /// control frames, calls and messages don't delay each other.
@@ -38,10 +39,21 @@ pub enum Wrote {
 /// Empties both queues into the link until `outgoing` is closed, then sends the goodbye and ends the stream.
 ///
 /// Blocks for as long as the transport pushes back. Drop the future to stop it.
-pub async fn write(
+pub fn write(
+    link: LinkWriter,
+    outgoing: Arc<Outgoing>,
+    calls: Arc<CallQueue>,
+    wrote: impl FnMut(Wrote) + Send,
+) -> impl Future<Output = End> + Send {
+    write_paced(link, outgoing, calls, None, wrote)
+}
+
+/// As [`write()`], but messages and calls also wait for `pace`. Control frames never do.
+pub async fn write_paced(
     mut link: LinkWriter,
     outgoing: Arc<Outgoing>,
     calls: Arc<CallQueue>,
+    pace: Option<Arc<Pace>>,
     mut wrote: impl FnMut(Wrote) + Send,
 ) -> End {
     let mut batch = WriteBatch::default();
@@ -56,7 +68,8 @@ pub async fn write(
             tokio::task::yield_now().await;
             continue;
         }
-        let next = outgoing.collect(now, &mut batch, WRITE_BYTES);
+        let room = pace.as_ref().map_or(WRITE_BYTES, |pace| pace.room(now).min(WRITE_BYTES));
+        let next = outgoing.collect(now, &mut batch, room);
         if let Next::Finish(reason) = next {
             // The goodbye must be the last frame, so queued calls go first.
             let collected = std::iter::repeat_with(|| calls.collect(&mut call_chunks, usize::MAX));
@@ -67,11 +80,14 @@ pub async fn write(
             wrote(Wrote::Sent { bytes, calls: call_bytes });
             return link.finish(call_chunks).await.map_or_else(End::Broken, |()| End::Closed(reason));
         }
-        let call_bytes = calls.collect(&mut call_chunks, WRITE_BYTES);
+        let call_bytes = calls.collect(&mut call_chunks, room);
         let bytes = batch.bytes() + call_bytes;
         held &= call_bytes == 0;
         batch.chunks.append(&mut call_chunks);
         if bytes > 0 {
+            if let Some(pace) = &pace {
+                pace.add_markers(&mut batch.chunks, bytes, now);
+            }
             if let Err(error) = link.send(&mut batch.chunks).await {
                 return End::Broken(error);
             }

@@ -394,6 +394,12 @@ impl Features {
     /// Supports subscriptions with a minimum interval between messages.
     pub const EVERY: Self = Self(1 << 6);
 
+    /// Calls between two nodes go on over their next link. See [`crate::MeshControl::ResumeCalls`].
+    pub const RESUMED_CALLS: Self = Self(1 << 45);
+
+    /// The node answers a [`crate::MeshControl::Marker`].
+    pub const MARKERS: Self = Self(1 << 46);
+
     /// Supports the search for services.
     pub const FIND: Self = Self(1 << 7);
 
@@ -507,6 +513,8 @@ impl Features {
         .with(Self::PASSED_ON)
         .with(Self::MIXED_RUNS)
         .with(Self::MISSED_BY)
+        .with(Self::RESUMED_CALLS)
+        .with(Self::MARKERS)
         .with(Self::CATALOG)
         .with(Self::CHANNELS)
         .with(Self::RETAINED)

@@ -122,6 +122,28 @@ pub enum MeshControl {
         /// The subscriptions in this version of the receiver's interest were not overlooked.
         known: u64,
     },
+    /// Follows `Accepted` and `Resume` if both nodes have [`Features::RESUMED_CALLS`]. Call frames are counted like
+    /// forward frames, but in bytes and apart from them.
+    ResumeCalls {
+        /// Identifies the sender's state of the calls with the receiver. It changes when the sender gives them up.
+        session: u64,
+        /// The receiver's `session` on the last link, if the sender still has the calls of that link.
+        peer_session: Option<u64>,
+        /// Bytes of call frames received from `peer_session`, with their headers.
+        received: u64,
+    },
+    /// Acknowledges call frames, so that the peer can drop the copies kept for resending.
+    CallAck {
+        /// The bytes so far.
+        received: u64,
+    },
+    /// Asks a node with [`Features::MARKERS`] when it has read the link up to here.
+    Marker,
+    /// Answers the oldest unanswered [`MeshControl::Marker`] of this link.
+    MarkerRead {
+        /// Microseconds since a moment of the sender's choice, which is the same for the whole link.
+        at_us: u64,
+    },
 }
 
 impl MeshControl {

@@ -351,7 +351,7 @@ declare! {
         provider_queue: usize = 1_000, COUNT in 1..;
         /// Calls queued beyond `provider_queue`. At this limit the lowest priority is dropped first, then the oldest.
         provider_overflow: usize = 10_000, COUNT;
-        /// A provider with open calls that answers no ping for this long counts as failed. Allow for normal pauses.
+        /// A provider that answers no ping for this long gets no new calls, and its idempotent calls are retried.
         provider_silence: Duration = secs(2), TIME in millis(500)..=DAY;
     }
 }

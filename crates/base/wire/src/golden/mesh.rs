@@ -17,6 +17,10 @@ const fn mesh_place(control: &MeshControl) -> usize {
         MeshControl::Every { .. } => 8,
         MeshControl::Behind { .. } => 9,
         MeshControl::Overlooked { .. } => 10,
+        MeshControl::ResumeCalls { .. } => 11,
+        MeshControl::CallAck { .. } => 12,
+        MeshControl::Marker => 13,
+        MeshControl::MarkerRead { .. } => 14,
     }
 }
 
@@ -62,6 +66,13 @@ fn mesh_frames() {
             MeshControl::Overlooked { pattern: "a".into(), group: Some("g".into()), age_us: 2, known: 3 },
             "27000000 05 0a000000 0100000000000000 61 01 0100000000000000 67 0200000000000000 0300000000000000",
         ),
+        (
+            MeshControl::ResumeCalls { session: 1, peer_session: Some(2), received: 3 },
+            "1d000000 05 0b000000 0100000000000000 01 0200000000000000 0300000000000000",
+        ),
+        (MeshControl::CallAck { received: 2 }, "0c000000 05 0c000000 0200000000000000"),
+        (MeshControl::Marker, "04000000 05 0d000000"),
+        (MeshControl::MarkerRead { at_us: 2 }, "0c000000 05 0e000000 0200000000000000"),
     ];
     for (place, (control, golden)) in golden.into_iter().enumerate() {
         assert_eq!(mesh_place(&control), place);
@@ -70,5 +81,5 @@ fn mesh_frames() {
         assert_eq!(hex(&frame), hex(&unhex(golden)), "{control:?}");
         assert_eq!(MeshControl::decode(&frame[HEADER_LEN..]), Ok(control));
     }
-    assert!(MeshControl::decode(&[11, 0, 0, 0]).is_err(), "a variant has no golden bytes");
+    assert!(MeshControl::decode(&[15, 0, 0, 0]).is_err(), "a variant has no golden bytes");
 }

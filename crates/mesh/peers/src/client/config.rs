@@ -36,7 +36,7 @@ pub struct GatewayConfig {
     pub max_open_acks: usize,
     /// Longest deadline of an acknowledged publish; longer ones are cut to it.
     pub max_deadline: Duration,
-    /// A provider with open calls is disconnected after this much silence.
+    /// A provider with open calls gets no new ones after this much silence.
     pub provider_silence: Duration,
     /// Bytes of calls that may wait to be written to one client.
     pub call_queue: usize,

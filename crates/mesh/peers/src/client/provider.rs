@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use sinew_connection::{CallQueue, Liveness, Wrote};
 use sinew_link::{LinkReader, Signs};
-use sinew_wire::Refusal;
 use sinew_wire::round_trip::patience;
 use tokio::sync::Notify;
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -34,8 +33,10 @@ pub(crate) struct ProviderCheck {
     pinged: Option<Instant>,
     /// [`TICK`] has passed since the last check.
     ticked: bool,
-    /// The silence after which the provider is disconnected.
+    /// The silence after which the provider gets no new calls.
     limit: Duration,
+    /// The unanswered ping has been reported as timed out.
+    is_silent: bool,
 }
 
 /// Lets the connection's writer start the checks. It wakes the session for the first call only: a wake-up per call
@@ -76,8 +77,8 @@ pub(crate) enum Verdict {
     Fine,
     /// Send a ping.
     Ping,
-    /// The ping has timed out.
-    Silent(Refusal),
+    /// The ping has timed out. Reported once for each ping.
+    Silent,
     /// Its port is closed, after this much silence.
     Dead(Duration),
 }
@@ -97,6 +98,7 @@ impl ProviderCheck {
             pinged: None,
             ticked: false,
             limit,
+            is_silent: false,
         }
     }
 
@@ -150,6 +152,7 @@ impl ProviderCheck {
         let has_stirred = std::mem::replace(&mut self.last_signs, signs) != signs;
         if self.pinged.is_none() {
             self.pinged = Some(now);
+            self.is_silent = false;
             self.liveness.reset();
             self.liveness.pinged(now);
             self.liveness.set_probing(true);
@@ -164,8 +167,9 @@ impl ProviderCheck {
         let waited = self.liveness.unanswered(now).unwrap_or_default();
         if closed {
             Verdict::Dead(silence)
-        } else if waited >= patience(self.limit.saturating_sub(QUIET), round_trip) {
-            Verdict::Silent(Refusal::Idle(silence.as_millis() as u64))
+        } else if !self.is_silent && waited >= patience(self.limit.saturating_sub(QUIET), round_trip) {
+            self.is_silent = true;
+            Verdict::Silent
         } else {
             Verdict::Fine
         }
@@ -201,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_provider_is_pinged_and_then_disconnected() {
+    async fn a_silent_provider_is_pinged_and_then_reported_once() {
         let mut provider = ProviderCheck::new(Arc::default(), CallQueue::new(1), LIMIT);
         let start = Instant::now();
         let mut check = |open: usize, heard, now| provider.check(|| open, after(start, heard), after(start, now));
@@ -214,7 +218,8 @@ mod tests {
         assert_eq!(check(0, 1_999, 9_000), Verdict::Fine, "nobody waits for it");
         assert_eq!(check(1, 1_999, 9_000), Verdict::Ping, "and this is another time");
         assert!((9_050..10_600).step_by(50).all(|now| check(1, 1_999, now) == Verdict::Fine));
-        assert!(matches!(check(1, 1_999, 10_600), Verdict::Silent(Refusal::Idle(_))));
+        assert_eq!(check(1, 1_999, 10_600), Verdict::Silent);
+        assert_eq!(check(1, 1_999, 10_650), Verdict::Fine);
     }
 
     #[tokio::test]

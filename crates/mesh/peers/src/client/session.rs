@@ -214,7 +214,11 @@ impl Session {
         }
         readable?;
         self.provider.received(now);
+        self.endpoint.attach(now);
         connection.dispatch(self, now)?;
+        if self.subscriptions.in_groups > 0 {
+            self.context.pubsub.heard(&self.subscriptions.state, now);
+        }
         if connection.has_backlog() {
             self.monitor.note_backlog();
         }
@@ -328,7 +332,14 @@ impl Session {
         match self.provider.check(|| self.endpoint.with_deadline(), self.heard, Instant::now()) {
             Verdict::Fine => {}
             Verdict::Ping => self.outgoing.control(&Control::Ping { nonce: 0 }),
-            Verdict::Silent(reason) => return Err(reason.into()),
+            Verdict::Silent => {
+                info!(session = self.client.session, "a provider is silent, and gets no new calls until it answers");
+                self.endpoint.detach();
+                self.endpoint.fail_over();
+
+                // An unanswered write makes the monitor find out whether the client is dead.
+                self.outgoing.control(&Control::Ping { nonce: 0 });
+            }
             Verdict::Dead(silence) => return Err(End::Silent(silence)),
         }
         Ok(())

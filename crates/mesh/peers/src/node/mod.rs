@@ -3,4 +3,5 @@
 pub(crate) mod accept;
 pub(crate) mod channel;
 pub(crate) mod greet;
+mod outage;
 pub(crate) mod session;

@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use sinew_connection::{
-    CLOSE_TIMEOUT, CallQueue, Connection, End, Greeting, Handler, Liveness, Outgoing, SHORT_CLOSE_TIMEOUT, Wrote,
-    not_sent, overflow, sleep_until, write,
+    CLOSE_TIMEOUT, Connection, End, Greeting, Handler, Liveness, Outgoing, Pace, SHORT_CLOSE_TIMEOUT, Wrote, overflow,
+    sleep_until, write_paced,
 };
 use sinew_link::Signs;
 use sinew_pubsub::Inbound;
-use sinew_services::calls::CallEndpoint;
 use sinew_wire::forward::ForwardHeader;
 use sinew_wire::round_trip::{RoundTrip, patience};
 use sinew_wire::{
@@ -23,11 +22,14 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::info;
 
 use crate::node::greet::{self, Position};
+use crate::node::outage::{self, Loss};
 use crate::pool::Closed;
 use crate::pool::handle::{Admission, Close};
+use crate::realm::call_session::CallSession;
 use crate::realm::config::LEAVE_TIME;
 use crate::realm::context::Context;
 use crate::realm::inbound::InboundGuard;
+use crate::realm::info::Path;
 use crate::realm::member::Member;
 use crate::realm::tags;
 
@@ -45,17 +47,34 @@ pub(crate) struct Opened {
     pub(crate) features: Features,
 }
 
+/// What a link continues with after its greeting.
+struct Resumed<'a> {
+    inbound: &'a mut Inbound,
+    calls: CallSession,
+    position: Position,
+    path: Path,
+}
+
 /// Finishes the greeting, serves the link, and reports its end to the pool.
-pub(crate) async fn run(context: &Context, opened: Opened) {
+pub(crate) async fn run(context: &Arc<Context>, opened: Opened) {
     let Opened { member, admission: Admission { link, close, info }, mut greeting, position, features } = opened;
     let mut guard = None;
     let resuming = async {
         let inbound = guard.insert(lock_inbound(context, &member, &close).await?).inbound();
-        let ours = Position { received: inbound.received(), window: inbound.window() };
-        match position {
-            Some(theirs) => greet::resume(&mut greeting, ours).await.map(|()| (inbound, theirs)),
-            None => Ok((inbound, greet::accept(&mut greeting, context, ours, features).await?)),
+        let resumes_calls = features.common(context.config.features).contains(Features::RESUMED_CALLS);
+        let calls = resumes_calls.then(|| member.call_slot.position());
+        let ours = Position { received: inbound.received(), window: inbound.window(), calls };
+        let theirs = match position {
+            Some(theirs) => greet::resume(&mut greeting, ours).await.map(|()| theirs)?,
+            None => greet::accept(&mut greeting, context, ours, features).await?,
+        };
+
+        let create = || CallSession::new(&context.calls, member.peer, context.config.call_queue);
+        let (calls, has_calls) = member.call_slot.resume(ours.calls.zip(theirs.calls), create)?;
+        if has_calls {
+            context.counters.calls_resumed.inc();
         }
+        Ok::<_, End>(Resumed { inbound, calls, position: theirs, path: info.path })
     };
     let resumed = tokio::select! {
         biased;
@@ -63,7 +82,7 @@ pub(crate) async fn run(context: &Context, opened: Opened) {
         resumed = resuming => resumed,
     };
     let end = match resumed {
-        Ok((inbound, position)) => serve(context, &member, inbound, greeting, position, features, &close).await,
+        Ok(resumed) => serve(context, &member, resumed, greeting, features, &close).await,
         Err(end) => {
             // The replacing link is waiting for the inbound lock, so don't delay it by sending a goodbye.
             let is_awaited = guard.is_some() && matches!(end, End::Closed(Refusal::Replaced));
@@ -124,11 +143,10 @@ fn count(context: &Context, end: &End, close: &Close) -> Closed {
 }
 
 async fn serve(
-    context: &Context,
+    context: &Arc<Context>,
     member: &Arc<Member>,
-    inbound: &mut Inbound,
+    Resumed { inbound, calls, position, path }: Resumed<'_>,
     greeting: Greeting,
-    position: Position,
     features: Features,
     close: &Close,
 ) -> End {
@@ -138,14 +156,16 @@ async fn serve(
         reader.set_frame_limits(FrameLimits::for_payload(MAX_LARGE_PAYLOAD));
     }
     let outgoing = member.remote.link_up(position.received, position.window, features);
-    let calls = CallQueue::new(context.config.call_queue);
+    let queue = Arc::clone(&calls.queue);
+    let pace = Arc::new(Pace::new(now));
     let mut session = Session {
         context,
         member,
         inbound,
         outgoing: &outgoing,
-        calls: &calls,
-        endpoint: context.calls.node(member.peer, Arc::clone(&calls)),
+        calls,
+        pace: &pace,
+        is_dead: false,
         liveness: Liveness::default(),
         heard: now,
         signs: reader.signs(),
@@ -157,13 +177,14 @@ async fn serve(
         batch_messages: 0,
         batch_bytes: 0,
     };
-    session.liveness.enable_probe(&reader, Some(&calls));
+    session.liveness.enable_probe(&reader, Some(&queue));
     member.activity.touch(now);
     member.take_waiting_calls();
 
     let calls_held = Arc::new(Notify::new());
     let (to, held, bytes_out) = (Arc::clone(member), Arc::clone(&calls_held), context.metrics.peer_bytes_out.clone());
-    let writer = write(writer, Arc::clone(&outgoing), Arc::clone(&calls), move |wrote| match wrote {
+    let paced = features.contains(Features::MARKERS).then(|| Arc::clone(&pace));
+    let writer = write_paced(writer, Arc::clone(&outgoing), queue, paced, move |wrote| match wrote {
         Wrote::Sent { bytes, calls } => {
             to.traffic.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
             bytes_out.inc_by(bytes as u64);
@@ -176,8 +197,10 @@ async fn serve(
     let mut connection = Connection::new(reader, writer);
     let Err(end) = session.run(&mut connection, &calls_held, close).await;
 
-    not_sent(calls.close(), |frame| _ = session.endpoint.frame(frame, Instant::now()));
-    drop(session);
+    let loss = if session.is_dead { Loss::Final } else { Loss::of(&end, path) };
+    drop(session.liveness);
+    outage::begin(context, member, session.calls, loss);
+
     outgoing.close(end.goodbye(), false);
     let hurry = matches!(end, End::Closed(Refusal::Replaced) | End::Broken(_) | End::Silent(_));
     connection.close(if hurry { SHORT_CLOSE_TIMEOUT } else { CLOSE_TIMEOUT }).await;
@@ -190,8 +213,10 @@ struct Session<'a> {
     member: &'a Member,
     inbound: &'a mut Inbound,
     outgoing: &'a Outgoing,
-    calls: &'a CallQueue,
-    endpoint: CallEndpoint,
+    calls: CallSession,
+    pace: &'a Pace,
+    /// A probe has found the peer's port closed.
+    is_dead: bool,
     liveness: Liveness,
     /// When the last frame arrived.
     heard: Instant,
@@ -245,20 +270,24 @@ impl Session<'_> {
             }
             readable = connection.readable() => self.read(readable, connection, deadline).await?,
             () = sleep_until(deadline) => self.inbound.advance(Instant::now()),
-                        () = calls_held.notified() => if self.calls.is_held() {
+                        () = calls_held.notified() => if self.calls.queue.is_held() {
                             self.send_ping(Instant::now());
                         },
                         () = self.liveness.port_closed() => match self.ping {
-                            Some(sent) if self.heard <= sent => return Err(End::Silent(self.heard.elapsed())),
+                            Some(sent) if self.heard <= sent => {
+                                self.is_dead = true;
+                                return Err(End::Silent(self.heard.elapsed()));
+                            }
                             _ => self.liveness.set_probing(false),
                         },
                         _ = checks.tick() => {
                             self.check(Instant::now())?;
                             connection.reader().shrink();
-                            self.calls.shrink();
+                            self.calls.acknowledge(self.outgoing);
+                            self.calls.queue.shrink();
                         }
                     }
-            if let Some(reason) = overflow(self.outgoing, self.calls) {
+            if let Some(reason) = overflow(self.outgoing, &self.calls.queue) {
                 return Err(reason.into());
             }
             connection.yield_now().await;
@@ -298,7 +327,7 @@ impl Session<'_> {
         if std::mem::replace(&mut self.forwarded, forwarded) != forwarded {
             self.member.activity.touch(now);
         }
-        let (silence, has_calls) = (now.saturating_duration_since(self.heard), self.endpoint.open() > 0);
+        let (silence, has_calls) = (now.saturating_duration_since(self.heard), self.calls.endpoint.open() > 0);
         let (ping_after, ping_timeout) = if has_calls {
             (config.call_ping_after, config.call_dead_after.saturating_sub(config.call_ping_after))
         } else if self.member.is_busy() {
@@ -314,7 +343,7 @@ impl Session<'_> {
         }
         let ping_timeout =
             patience(ping_timeout, self.signs.round_trip().max(self.round_trip.get().unwrap_or_default()));
-        self.liveness.set_probing(has_calls && silence >= ping_after);
+        self.liveness.set_probing(silence >= ping_after && self.calls.endpoint.is_busy());
         match self.liveness.unanswered(now) {
             Some(waited) if waited >= ping_timeout => return Err(End::Silent(silence)),
             // The first ping goes out at once, to measure the round trip.
@@ -329,7 +358,7 @@ impl Session<'_> {
         self.ping = Some(now);
         self.liveness.pinged(now);
         self.outgoing.control(&Control::Ping { nonce: self.pings });
-        if self.calls.is_held() {
+        if self.calls.queue.is_held() {
             // Over QUIC, `liveness` also tests periodically whether the peer's port is closed. Calls are waiting, so
             // restart that test now.
             self.liveness.set_probing(false);
@@ -350,10 +379,18 @@ impl Handler for Session<'_> {
                 self.inbound.forward(header, frame.keep(entries), now)?;
                 self.batch_messages += messages;
             }
-            FrameKind::Mesh => self.inbound.control(MeshControl::decode(frame.body)?, now)?,
+            FrameKind::Mesh => match MeshControl::decode(frame.body)? {
+                MeshControl::CallAck { received } => self.calls.queue.acknowledge(received)?,
+                MeshControl::Marker => self.outgoing.mesh_control(&self.pace.answer(now)),
+                MeshControl::MarkerRead { at_us } => {
+                    self.pace.answered(at_us, now)?;
+                    self.outgoing.wake();
+                }
+                control => self.inbound.control(control, now)?,
+            },
             FrameKind::Call => {
                 self.member.activity.touch(now);
-                self.endpoint.frame(frame.body, now)?;
+                self.calls.frame(frame.body, self.outgoing, now)?;
             }
             FrameKind::Control => match Control::decode(frame.body)? {
                 Control::Ping { nonce } => self.outgoing.control(&Control::Pong { nonce }),

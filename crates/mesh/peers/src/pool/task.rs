@@ -94,7 +94,7 @@ impl Slot {
         let up = self.link.as_ref()?;
         let may_be = match up.info.path {
             Path::Quic => false,
-            Path::Tls => dial::has_quic(&self.member) && !self.member.has_calls(),
+            Path::Tls => dial::has_quic(&self.member) && !self.member.has_fragile_calls(),
             Path::Overlay | Path::Wss | Path::Relayed => true,
         };
         let due = self.dial.is_none()
@@ -215,7 +215,7 @@ impl Task {
     /// Decides whether a dial may send its hello, which will end the current link.
     fn reached(&mut self, peer: PeerId, dial: u64, answer: oneshot::Sender<()>) {
         let Some(slot) = self.slots.get_mut(&peer) else { return };
-        let has_calls = slot.member.has_calls();
+        let has_calls = slot.member.has_fragile_calls();
         let Some(dialling) = slot.dial.as_mut().filter(|dialling| dialling.number == dial) else { return };
         if dialling.goal == Goal::BetterThan(Path::Tls) && has_calls {
             // Open calls would fail with the old link, and TLS is good enough for now.

@@ -59,6 +59,10 @@ counters! {
     violations,
     /// Links ended because the peer was silent.
     silent,
+    /// Links on which open calls went on.
+    calls_resumed,
+    /// Outages that ended the open calls with a node, because no new link came.
+    calls_abandoned,
     /// Questions that another node has answered.
     asks_answered,
     /// Attempts that failed and were followed by another.

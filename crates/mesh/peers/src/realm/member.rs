@@ -11,6 +11,7 @@ use sinew_wire::PeerId;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::realm::call_session::CallSlot;
 use crate::realm::inbound::{InboundGuard, InboundLock};
 use crate::realm::info::{Blocked, LinkInfo};
 
@@ -25,6 +26,8 @@ pub(crate) struct Member {
     /// The queue of messages to forward to it.
     pub(crate) remote: Arc<Remote>,
     pub(crate) calls: Calls,
+    /// Keeps the open calls between two links.
+    pub(crate) call_slot: Arc<CallSlot>,
     /// Calls wait for a link to it.
     calls_waiting: AtomicBool,
     new_call: Notify,
@@ -114,15 +117,27 @@ const RENEWAL: Duration = Duration::from_millis(500);
 
 impl Member {
     pub(crate) fn new(record: Arc<Record>, remote: Arc<Remote>, inbound: Inbound, calls: Calls) -> Arc<Self> {
-        Self::with(record, remote, InboundLock::new(inbound), calls)
+        Self::with(record, remote, InboundLock::new(inbound), calls, CallSlot::new())
     }
 
     /// The entry for the same incarnation after it was unreachable. Queues and frame counts carry over.
     pub(crate) fn back(&self, record: Arc<Record>) -> Arc<Self> {
-        Self::with(record, Arc::clone(&self.remote), Arc::clone(&self.inbound), self.calls.clone())
+        Self::with(
+            record,
+            Arc::clone(&self.remote),
+            Arc::clone(&self.inbound),
+            self.calls.clone(),
+            Arc::clone(&self.call_slot),
+        )
     }
 
-    fn with(record: Arc<Record>, remote: Arc<Remote>, inbound: Arc<InboundLock>, calls: Calls) -> Arc<Self> {
+    fn with(
+        record: Arc<Record>,
+        remote: Arc<Remote>,
+        inbound: Arc<InboundLock>,
+        calls: Calls,
+        call_slot: Arc<CallSlot>,
+    ) -> Arc<Self> {
         let now = Instant::now();
         Arc::new(Self {
             peer: record.info.peer,
@@ -131,6 +146,7 @@ impl Member {
             record: ArcSwap::new(record),
             remote,
             calls,
+            call_slot,
             calls_waiting: AtomicBool::new(false),
             new_call: Notify::new(),
             suspect: AtomicBool::new(false),
@@ -166,6 +182,11 @@ impl Member {
     /// Whether calls to or from the node are under way.
     pub(crate) fn has_calls(&self) -> bool {
         self.calls.busy_with(&self.peer)
+    }
+
+    /// Whether calls would fail with the current link, as those with a node before 0.1.4 do.
+    pub(crate) fn has_fragile_calls(&self) -> bool {
+        !self.call_slot.resumes() && self.has_calls()
     }
 
     pub(crate) fn dial_failed(&self, reason: String, now: Instant) {
@@ -216,6 +237,7 @@ impl Member {
 
     /// Ends this incarnation, once its last link has ended and its messages are delivered.
     pub(crate) async fn retire(&self) {
+        self.call_slot.close();
         self.inbound.close().await;
     }
 }

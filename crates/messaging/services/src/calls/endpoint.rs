@@ -9,7 +9,7 @@ use crate::calls::router::Router;
 
 /// Receives the call frames of one connection. The task that reads the connection owns it.
 ///
-/// Drop it when the connection ends. That cancels the peer's calls, and retries or fails the calls sent to the peer.
+/// Drop it when the peer is gone. That cancels the peer's calls, and retries or fails the calls sent to the peer.
 #[derive(Debug)]
 pub struct CallEndpoint {
     router: Arc<Router>,
@@ -62,6 +62,29 @@ impl CallEndpoint {
         if link.is_busy() {
             self.router.drain_endless(|entry| entry.came_from(link) || entry.stage.is_at(link), now);
         }
+    }
+
+    /// Sends the peer no new calls, because it is silent or between two links. Its open calls go on.
+    pub fn detach(&self) {
+        self.router.detach(&self.link);
+    }
+
+    /// Gives other providers those calls to a detached peer that were not sent yet or are idempotent.
+    pub fn fail_over(&self) {
+        self.router.fail_over(&self.link, Instant::now());
+    }
+
+    /// Sends a detached peer new calls again. Does nothing for any other.
+    #[inline]
+    pub fn attach(&self, now: Instant) {
+        if self.link.is_silent() {
+            self.router.attach(&self.link, now);
+        }
+    }
+
+    /// Whether calls are open in either direction.
+    pub fn is_busy(&self) -> bool {
+        self.link.is_busy()
     }
 
     /// The number of open calls that the peer has made.

@@ -95,11 +95,7 @@ impl Calls {
     pub fn node(&self, peer: PeerId, queue: Arc<CallQueue>) -> CallEndpoint {
         let router = self.router();
         let link = router.link(peer, PeerKind::Node, Permit::unrestricted(), queue);
-        let now = Instant::now();
-        router.procedures.all().iter().for_each(|procedure| procedure.reached(&peer));
-        for attempt in router.nodes.link_up(&link) {
-            router.dispatch_to_node(attempt, &link, now);
-        }
+        router.attach(&link, Instant::now());
         CallEndpoint::new(Arc::clone(router), link)
     }
 

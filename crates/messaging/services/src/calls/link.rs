@@ -12,7 +12,7 @@ use sinew_wire::PeerId;
 use crate::calls::id::CallId;
 use crate::calls::tally::Tally;
 
-/// Lives as long as the connection to a client or another node.
+/// Lives as long as the connection to a client. That of another node outlives the links to it.
 #[derive(Debug)]
 pub(crate) struct CallLink {
     /// Unique within this process.
@@ -29,6 +29,8 @@ pub(crate) struct CallLink {
     /// Open calls that were dispatched to the peer.
     in_flight: AtomicUsize,
     closed: AtomicBool,
+    /// It gets no new calls for now.
+    silent: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +64,7 @@ impl CallLink {
             endless_served: Tally::default(),
             in_flight: 0.into(),
             closed: false.into(),
+            silent: false.into(),
         }
     }
 
@@ -105,6 +108,14 @@ impl CallLink {
     /// checks this flag, so at least one of the two notices the call.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn set_silent(&self, silent: bool) {
+        self.silent.store(silent, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.silent.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_closed(&self) -> bool {

@@ -17,8 +17,8 @@
 //!  data, credit ──► stream ────────────────────────────────────────────────► to the other end
 //! ```
 //!
-//! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider`, `endless`, `instance`, `serve` and
-//! `access`, add methods to one `Router`. The other files define the state that it holds.
+//! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider`, `endless`, `instance`, `serve`,
+//! `silence` and `access`, add methods to one `Router`. The other files define the state that it holds.
 //!
 //! **Each call ends once.** A call has one entry in the call table, and the task that removes the entry ends the call.
 //! Attempts are numbered, so a late reply to an earlier attempt is ignored. A hedge, or one part of a call to all
@@ -62,6 +62,7 @@ mod route;
 mod router;
 mod serve;
 mod service_time;
+mod silence;
 mod span;
 mod stream;
 mod table;

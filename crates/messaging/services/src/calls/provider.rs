@@ -1,7 +1,7 @@
 //! A local provider and its queue of calls.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -25,6 +25,7 @@ pub(crate) struct LocalProvider {
     pub(crate) link: Arc<CallLink>,
     concurrency: AtomicUsize,
     health: AtomicU8,
+    idempotent: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -52,7 +53,7 @@ pub(crate) enum Admission {
     Queued { ticket: u64, evicted: Option<Attempt> },
     /// The queue is full, or too long for the call's deadline.
     Overloaded,
-    /// The instance takes no calls any more.
+    /// The instance takes no calls any more, or is silent.
     Closed,
 }
 
@@ -89,13 +90,14 @@ impl LocalProvider {
             link,
             concurrency: AtomicUsize::new(concurrency),
             health: AtomicU8::new(ProviderHealth::Good as u8),
+            idempotent: AtomicBool::new(false),
             state: Mutex::new(State { running: 0, queue, closed: false, service_time: ServiceTime::new(now) }),
         }
     }
 
     pub(crate) fn admit(&self, call: Attempt, priority: u8, deadline: Instant, now: Instant) -> Admission {
         let mut state = self.state.lock();
-        if state.closed {
+        if state.closed || self.link.is_silent() {
             return Admission::Closed;
         }
         let concurrency = self.concurrency();
@@ -171,9 +173,20 @@ impl LocalProvider {
 
     /// Stops accepting calls and returns the queued ones.
     pub(crate) fn close(&self) -> Vec<Attempt> {
-        let mut state = self.state.lock();
-        state.closed = true;
-        state.queue.drain().map(|waiting| waiting.call).collect()
+        self.state.lock().closed = true;
+        self.take_queued()
+    }
+
+    pub(crate) fn take_queued(&self) -> Vec<Attempt> {
+        self.state.lock().queue.drain().map(|waiting| waiting.call).collect()
+    }
+
+    pub(crate) fn is_idempotent(&self) -> bool {
+        self.idempotent.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_idempotent(&self, idempotent: bool) {
+        self.idempotent.store(idempotent, Ordering::Relaxed);
     }
 
     pub(crate) fn load(&self) -> Load {

@@ -19,6 +19,7 @@ impl Router {
         let link = self.sessions.read().get(&owner.session).map(Arc::clone);
         let link = link.ok_or_else(|| Refusal::Unavailable("the session has ended".to_owned()))?;
         let concurrency = self.concurrency(procedure.concurrency);
+        let idempotent = procedure.idempotent;
         let spec = AnnounceSpec {
             lease,
             name: name.clone(),
@@ -31,6 +32,7 @@ impl Router {
         if let Some(known) = instances.by_id.get(&grant.id).map(Arc::clone) {
             drop(instances);
             known.set_concurrency(concurrency);
+            known.set_idempotent(idempotent);
             let now = Instant::now();
             while let Some(next) = known.next(now) {
                 self.start(&known, next, now);
@@ -41,6 +43,7 @@ impl Router {
         let name = (name.into(), owner.session);
         let instance =
             LocalProvider::new((grant.id, lease), name, Arc::clone(&link), concurrency, bounds, Instant::now());
+        instance.set_idempotent(idempotent);
         instances.by_id.insert(grant.id, Arc::new(instance));
         let before = instances.by_lease.insert((owner.session, lease), grant.id);
         drop(instances);
