@@ -1,11 +1,53 @@
 //! Hints for likely typing mistakes. They are never errors, because the names are valid.
 
 use std::path::Path;
+use std::time::Duration;
 
+use clap::ArgMatches;
+use sinew_client::Client;
 use sinew_node::{ADMIN_PORT, DEFAULT_PORT, MESH_PORT};
 
+use crate::output::Output;
+
+/// How long a command may wait for the store, only to give a hint.
+pub(super) const LOOKUP: Duration = Duration::from_millis(500);
+
+/// The arguments that take patterns, and whether those outlast the command. The access list checks its own.
+const PATTERN_ARGUMENTS: [(&str, bool); 5] =
+    [("topics", true), ("send", true), ("receive", true), ("patterns", false), ("pattern", false)];
+
+/// Warns of mistyped patterns on the command line. A lasting one fails without a sign, so scripts are told too.
+pub(super) fn check_patterns(mut matches: &ArgMatches, output: Output) {
+    while let Some((_, inner)) = matches.subcommand() {
+        matches = inner;
+    }
+
+    for (id, lasts) in PATTERN_ARGUMENTS {
+        let values = matches.try_get_many::<String>(id).ok().flatten();
+        let patterns: Vec<_> = values.into_iter().flatten().cloned().collect();
+        match of_patterns(&patterns) {
+            Some(hint) if lasts => output.say(format_args!("warning: {hint}")),
+            Some(hint) => output.hint(hint),
+            None => {}
+        }
+    }
+}
+
+/// A hint for a stream's name that was typed in place of one of its topics.
+pub(super) async fn of_stream_name(client: &Client, name: &str) -> Option<String> {
+    if name.contains(['.', '*', '>']) {
+        return None;
+    }
+
+    // A listing, because asking for a stream that the login may not read would be logged as a denial.
+    let stream = client.streams().await.ok()?.into_iter().find(|stream| stream.config.name == name)?;
+    let topics = stream.config.topics;
+    let stores_it = topics.iter().any(|pattern| [name, "*", ">"].contains(&pattern.as_str()));
+    (!stores_it).then(|| format!("{name} is the name of a stream, whose topics are '{}'", topics.join("', '")))
+}
+
 /// A hint for patterns in another system's syntax, or for a `*` that the shell expanded to file names.
-pub(super) fn of_patterns(patterns: &[String]) -> Option<String> {
+fn of_patterns(patterns: &[String]) -> Option<String> {
     if patterns.len() > 1 && patterns.iter().all(|pattern| Path::new(pattern).exists()) {
         return Some("these are the names of files here: quote the pattern, or the shell replaces the *".to_owned());
     }
@@ -14,16 +56,7 @@ pub(super) fn of_patterns(patterns: &[String]) -> Option<String> {
 
 /// Suggests the Sinew spelling of a name with MQTT or AMQP separators and wildcards.
 pub(super) fn of_levels(name: &str) -> Option<String> {
-    let foreign = |level: &str| matches!(level, "#" | "+");
-    if !name.contains('/') && !name.split('.').any(foreign) {
-        return None;
-    }
-    let levels = name.split(['/', '.']).filter(|level| !level.is_empty()).map(|level| match level {
-        "#" => ">",
-        "+" => "*",
-        other => other,
-    });
-    let meant = levels.collect::<Vec<_>>().join(".");
+    let meant = sinew_topic::from_mqtt_syntax(name)?;
     Some(format!("{name}: levels are separated by dots, and the wildcards are * and >: did you mean '{meant}'?"))
 }
 
@@ -62,17 +95,6 @@ pub(super) fn of_unheard(topic: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_of_other_systems_are_translated() {
-        let meant = |name: &str| of_levels(name).and_then(|hint| Some(hint.rsplit_once("mean ")?.1.to_owned()));
-        assert_eq!(meant("sensors/#").as_deref(), Some("'sensors.>'?"));
-        assert_eq!(meant("/sensors/+/temp").as_deref(), Some("'sensors.*.temp'?"));
-        assert_eq!(meant("sensors.#").as_deref(), Some("'sensors.>'?"));
-        for ours in ["sensors.>", "sensors.*.temp", "c#.builds", "a+b"] {
-            assert_eq!(meant(ours), None, "{ours}");
-        }
-    }
 
     #[test]
     fn a_hint_names_the_right_port() {

@@ -53,6 +53,8 @@ use crate::runtime::block_on;
 pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Result<Code> {
     let Cli { mut common, mut command } = cli;
     context::apply(&mut common, &mut command, output)?;
+    hints::check_patterns(matches, output);
+
     // A node takes its log settings from its configuration.
     if !matches!(command, Command::Up(_)) {
         logging::client(&common)?;

@@ -6,9 +6,6 @@ use crate::list::List;
 use crate::rules::{Rule, Rules};
 use crate::spelling;
 
-/// How a dot, a space, `*` and `>` in an MQTT topic appear in a Sinew name.
-const MQTT_ESCAPES: [&str; 4] = ["//", "/20", "/2a", "/3e"];
-
 impl Rules {
     /// A warning for each pattern that looks mistyped. A mistyped deny would silently deny nothing.
     pub fn warnings(&self) -> Vec<String> {
@@ -26,25 +23,11 @@ fn advice(pattern: &str) -> Option<String> {
         Some("remove the extra quotes".to_owned())
     } else if pattern.split(['.', '/']).any(|token| matches!(token, "%u" | "%c")) {
         Some("write {name} for the client's name, {user} for its login, or {client} for its identifier".to_owned())
-    } else if pattern.split('.').any(is_mqtt_syntax) {
-        let tokens = pattern.split(['.', '/']).map(|token| match token {
-            "" => "/",
-            "+" => "*",
-            "#" => ">",
-            token => token,
-        });
-        Some(format!(
-            "did you mean {}? (For the key BUCKET/KEY, write $kv.BUCKET.KEY.)",
-            tokens.collect::<Vec<_>>().join(".")
-        ))
+    } else if let Some(meant) = sinew_topic::from_mqtt_syntax(pattern) {
+        Some(format!("did you mean {meant}? (For the key BUCKET/KEY, write $kv.BUCKET.KEY.)"))
     } else {
         spelling::keys(pattern).map(|keys| format!("did you mean {keys}?"))
     }
-}
-
-fn is_mqtt_syntax(token: &str) -> bool {
-    let unescaped = MQTT_ESCAPES.iter().fold(token.to_owned(), |rest, escape| rest.replace(escape, ""));
-    matches!(token, "+" | "#") || (token != "/" && unescaped.contains('/'))
 }
 
 impl List {

@@ -44,6 +44,7 @@
 mod check;
 mod error;
 mod list;
+mod mqtt_syntax;
 mod name;
 mod pattern;
 mod relation;
@@ -56,6 +57,7 @@ mod trie;
 pub use check::validate_topic;
 pub use error::NameError;
 pub use list::TopicList;
+pub use mqtt_syntax::from_mqtt_syntax;
 pub use name::{Topic, is_reserved};
 pub use pattern::Pattern;
 pub use relation::{covers, overlaps};

@@ -61,6 +61,10 @@ async fn write(put: Put, change: &KeyChange, done: &str, output: Output) -> Resu
         output.result(&json!({ "event": "conflict", "bucket": bucket, "key": key, "revision": current }), "")?;
     }
     let revision = explained(result, &change.key)?;
+    if revision == 1 {
+        output.hint(format_args!("the bucket {bucket} is new; if its name is mistyped: sinew stream rm {bucket}"));
+    }
+
     let json = json!({ "bucket": bucket, "key": key, "revision": revision });
     Ok(output.result(&json, format_args!("{bucket}/{key}: {done}, revision {revision}"))?)
 }

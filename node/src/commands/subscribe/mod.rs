@@ -15,7 +15,6 @@ use self::stored::Stored;
 use super::connect::{
     CLOSE_TIMEOUT, close_on_error, connect_watcher, ensure_responsive, report_events, settle, within,
 };
-use super::hints;
 use super::signals::Signals;
 use crate::cli::{Common, Redelivery, Subscribe};
 use crate::exit::{Code, failure};
@@ -23,9 +22,6 @@ use crate::output::Output;
 use crate::stdout::stdout_closed;
 
 pub(crate) async fn run(subscribe: Subscribe, common: Common, output: Output) -> anyhow::Result<Code> {
-    if let Some(hint) = hints::of_patterns(&subscribe.patterns) {
-        output.hint(hint);
-    }
     if common.explicit_timeout().is_some() && subscribe.count.is_none() && subscribe.duration.is_none() {
         output.hint("--timeout only limits the wait for the node; use --for to stop after a time");
     }

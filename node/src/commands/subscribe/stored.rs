@@ -10,9 +10,10 @@ use sinew_client::streams::{Confirmation, Delivery, ReadEvent, Reader, Start, St
 
 use super::print::Printer;
 use crate::cli::Subscribe;
+use crate::commands::hints;
 use crate::commands::streams::receipts::no_stream;
 use crate::commands::streams::session::{configured, report_stale};
-use crate::exit::usage;
+use crate::exit::{Code, failure, usage};
 use crate::output::Output;
 
 enum Item {
@@ -31,7 +32,10 @@ impl Stored {
         for pattern in &subscribe.patterns {
             let found = client.streams_for(pattern).await?;
             if found.is_empty() {
-                return Err(no_stream(pattern));
+                return Err(match hints::of_stream_name(client, pattern).await {
+                    Some(hint) => failure(Code::NobodyThere, format!("no stream stores {pattern}: {hint}")),
+                    None => no_stream(pattern),
+                });
             }
             for name in found.into_iter().map(|info| info.config.name) {
                 let stream = streams.remove(&name).unwrap_or_else(|| client.stream(&name));
