@@ -2,13 +2,13 @@
 
 mod issuers;
 mod paths;
-mod report;
+pub(super) mod report;
 mod samples;
 mod store;
 mod uplinks;
 mod writes;
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 use tokio::time::Instant;
@@ -29,7 +29,7 @@ const MIN_CPU_WAIT_SECONDS: f64 = 0.25;
 const EXPECTED_DROPS: [&str; 6] = ["conflated", "expired", "subscriber_gone", "draining", "denied", "node_away"];
 
 pub(crate) async fn run(check: Check, common: Common, output: Output) -> anyhow::Result<Code> {
-    let report = if check.may_stop { may_stop(&check, &common).await } else { look(&check, &common).await };
+    let report = if check.may_stop { may_stop(&check, &common).await } else { look_for(&check, &common).await };
     let report = report.unwrap_or_else(|error| Report::new(vec![unanswered(&error)]));
     output.result(&report, &report)?;
     Ok(report.state.code())
@@ -59,8 +59,11 @@ async fn may_stop(check: &Check, common: &Common) -> anyhow::Result<Report> {
     Ok(Report { name: Some(node_name(&node)), ..Report::new(vec![Finding::new("may_stop", state, detail)]) })
 }
 
-async fn look(check: &Check, common: &Common) -> anyhow::Result<Report> {
-    let (admin, limit) = (&Admin::find(check.admin.clone(), common).await?, common.timeout());
+async fn look_for(check: &Check, common: &Common) -> anyhow::Result<Report> {
+    look(check, &Admin::find(check.admin.clone(), common).await?, common.timeout()).await
+}
+
+pub(super) async fn look(check: &Check, admin: &Admin, limit: Duration) -> anyhow::Result<Report> {
     let (status, readiness) = admin::get(admin, "/readyz", limit).await?;
     let before = admin::page(admin, "/metrics", limit).await?;
     let since = Instant::now();
@@ -131,7 +134,9 @@ fn away(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), seconds: f
 fn cpu_wait(check: &Check, (before, after): (&Samples<'_>, &Samples<'_>), seconds: f64) -> Option<Finding> {
     let name = "sinew_process_cpu_wait_seconds_total";
     let waited = (after.value(name)? - before.value(name)?).max(0.0);
-    let percent = 100.0 * waited / seconds / after.value("sinew_runtime_workers")?.max(1.0);
+
+    // Other threads than the workers wait too.
+    let percent = (100.0 * waited / seconds / after.value("sinew_runtime_workers")?.max(1.0)).min(100.0);
     let figure = Figure::at_most("cpu_wait", percent, "%", check.cpu_wait_warning, None);
     let finding = Finding::measured("cpu_wait", format!("CPU wait {percent:.0} %"), vec![figure]);
     Some(if waited < MIN_CPU_WAIT_SECONDS { Finding { state: State::Ok, ..finding } } else { finding })

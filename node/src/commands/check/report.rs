@@ -9,7 +9,7 @@ use crate::exit::Code;
 /// The states of a Nagios plugin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum State {
+pub(crate) enum State {
     Ok,
     Unknown,
     Warning,
@@ -39,10 +39,10 @@ impl State {
 
 /// The result of one check.
 #[derive(Debug, Serialize)]
-pub(super) struct Finding {
-    pub(super) check: &'static str,
-    pub(super) state: State,
-    pub(super) detail: String,
+pub(crate) struct Finding {
+    pub(crate) check: &'static str,
+    pub(crate) state: State,
+    pub(crate) detail: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) figures: Vec<Figure>,
 }
@@ -106,13 +106,13 @@ impl fmt::Display for Figure {
 
 /// The results of all checks.
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
+pub(crate) struct Report {
     pub(super) state: State,
     pub(super) code: u8,
     /// The name of the node, if it answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) name: Option<String>,
-    pub(super) findings: Vec<Finding>,
+    pub(crate) findings: Vec<Finding>,
 }
 
 impl Report {

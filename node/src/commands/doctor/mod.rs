@@ -2,6 +2,7 @@
 //!
 //! Clock skew is not checked, because nodes don't report their time.
 
+mod health;
 mod host;
 mod peer;
 mod probe;
@@ -68,7 +69,13 @@ async fn examine(doctor: &Doctor, config: &Config, common: &Common) -> Vec<Line>
         Ok(config.admin.map(|address| Admin { address: from_here(address).to_string(), token: token(config) }))
     };
     let node = match admin {
-        Ok(Some(admin)) => ask(&admin, limit, &mut lines).await,
+        Ok(Some(admin)) => {
+            let node = ask(&admin, limit, &mut lines).await;
+            if node.is_some() {
+                lines.extend(health::lines(&admin, limit).await);
+            }
+            node
+        }
         Ok(None) => {
             lines.push(Line::unknown("node", "its admin server is switched off: it can't be asked"));
             None

@@ -8,6 +8,8 @@ use serde::Serialize;
 #[serde(rename_all = "lowercase")]
 pub(super) enum Verdict {
     Passed,
+    /// The exit code stays 0.
+    Warning,
     Failed,
     /// It can't be known from here.
     Unknown,
@@ -45,6 +47,7 @@ impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verdict = match self.verdict {
             Verdict::Passed => "passed",
+            Verdict::Warning => "warning",
             Verdict::Failed => "FAILED",
             Verdict::Unknown => "unknown",
         };
