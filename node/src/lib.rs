@@ -29,7 +29,8 @@ pub use crate::exit::{Code, sdk_code};
 pub fn run(arguments: &[OsString]) -> Code {
     memory::use_small_pages();
     cli::secrets::refuse_misplaced(arguments);
-    let matches = cli::definition().get_matches_from(arguments);
+    let matches = cli::definition().try_get_matches_from(arguments);
+    let matches = matches.unwrap_or_else(|error| cli::habits::advise(error, arguments).exit());
     let cli = Cli::from_matches(&matches);
     let output = Output::new(&cli.common);
     commands::run(cli, &matches, output).unwrap_or_else(|error| exit::report(&error, output))

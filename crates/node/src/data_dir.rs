@@ -26,7 +26,8 @@ pub enum StorageError {
         r#source: io::Error,
     },
     /// Another node uses the data directory.
-    #[error("data directory {}: another node is using it; give this one its own with --data-dir", path.display())]
+    #[error("data directory {}: another node is using it; stop that one with `sinew drain`. `sinew up --nodes 2` runs two; \
+         a separate one needs its own --data-dir, --listen, --mesh and --admin", path.display())]
     InUse {
         /// The directory.
         path: PathBuf,

@@ -7,16 +7,16 @@ use clap::{ArgAction, Args};
 use sinew_client::defaults::contexts::Token;
 use sinew_node::{Address, parse_duration};
 
-use super::values::trimmed;
+use super::values::{parse_server, trimmed};
 
 /// Flags of every command.
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Common options")]
 pub(crate) struct Common {
-    /// Node to connect to: quic://host:port, tls://host:port, wss://host/path or unix:///path; several, comma
+    /// Node to connect to: host:port (QUIC), tls://host:port, wss://host/path or unix:///path; several, comma
     /// separated, are tried in turn
     /// [default: the node on this host]
-    #[arg(long, global = true, value_name = "URL", value_delimiter = ',', value_parser = trimmed::<Address>)]
+    #[arg(short, long, global = true, value_name = "URL", value_delimiter = ',', value_parser = parse_server)]
     pub(crate) server: Vec<Address>,
     /// Saved connection settings to use, or "none" [default: the one set by `sinew context use`]
     #[arg(long, global = true, value_name = "NAME", value_parser = trimmed::<String>)]

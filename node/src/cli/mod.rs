@@ -6,6 +6,7 @@ mod calls;
 mod common;
 mod context;
 mod find;
+pub(crate) mod habits;
 mod import;
 mod lock;
 mod messages;

@@ -19,7 +19,7 @@ Examples:
   sinew up --nodes 5                                 a mesh of five on this host, ports 4400, 4401, ...
   sinew realm join INVITE && sinew up                join a realm with access control, and listen on all addresses
   sinew up --open --listen quic://0.0.0.0:4400 --mesh /ip4/0.0.0.0/udp/4500/quic-v1 \
-    --bootstrap /dns4/node1/udp/4500/quic-v1         join others, and admit anyone who names the realm";
+    --bootstrap node1:4500                           join others, and admit anyone who names the realm";
 
 #[derive(Debug, Args)]
 #[command(after_help = UP_HELP)]
@@ -51,7 +51,7 @@ pub(crate) struct NodeFlags {
     /// Where other nodes find this one, or "off" to stay alone [default: QUIC and TCP on 127.0.0.1:4500]; may be repeated
     #[arg(long, value_name = "MULTIADDR")]
     pub(crate) mesh: Vec<String>,
-    /// Node to join the mesh through, such as /dns4/node1/udp/4500/quic-v1 or wss://host/path; may be repeated
+    /// Node to join the mesh through, such as node1:4500, a multiaddress or wss://host/path; may be repeated
     #[arg(long, value_name = "MULTIADDR")]
     pub(crate) bootstrap: Vec<String>,
     /// Where the admin server listens, or "off" [default: 127.0.0.1:4600]

@@ -17,7 +17,11 @@ pub(super) fn joined_node() -> Option<(Realm, Address)> {
     let mut dirs = node_data_dir(&HostFlags::default()).into_iter().chain([SERVICE_DATA_DIR.into()]);
     dirs.find_map(|dir| {
         let realm = sinew_node::access::joined(&dir).ok()??;
-        Some((realm, Address::Unix(std::path::absolute(dir.join(SOCKET_NAME)).ok()?)))
+
+        // With `up --nodes`, each node has a subdirectory.
+        let sockets = [dir.join(SOCKET_NAME), dir.join("node-0").join(SOCKET_NAME)];
+        let socket = sockets.iter().find(|socket| socket.exists()).unwrap_or(&sockets[0]);
+        Some((realm, Address::Unix(std::path::absolute(socket).ok()?)))
     })
 }
 

@@ -124,7 +124,32 @@ async fn start(config: &Settings, count: u16, nodes: &mut Vec<Node>, output: Out
         // The node keeps running if stdout is closed.
         let _ = output.result(&ready, ready.line(io::stdout().is_terminal()));
     }
+
+    if let Some(first) = nodes.first().filter(|_| io::stdout().is_terminal() && !output.is_json()) {
+        next_steps(first, config, count).iter().for_each(|line| output.hint(line));
+    }
     Ok(())
+}
+
+/// What a person at a terminal needs next.
+fn next_steps(first: &Node, config: &Settings, count: u16) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(url) = first.protocol_addresses().iter().map(ToString::to_string).find(|url| url.starts_with("http")) {
+        lines.push(format!("  console  {}", url.replace("//0.0.0.0:", "//127.0.0.1:").replace("[::]", "[::1]")));
+    }
+
+    lines.push(match &config.data_dir {
+        Some(dir) if count == 1 => format!("  data     {}", dir.display()),
+        Some(dir) => format!("  data     {}, apart from that of a single node", dir.join("node-*").display()),
+        None => "  data     none is kept".to_owned(),
+    });
+
+    let named = first.client_addresses().first().filter(|_| config.listen.is_some());
+    let server = named.map(|address| format!(" -s {address}")).unwrap_or_default();
+    lines.push(format!("  try      sinew sub 'demo.>'{server}"));
+    lines.push(format!("           sinew pub demo.a hello{server}"));
+    lines.push("  stop     Ctrl-C".to_owned());
+    lines
 }
 
 /// Returns when each of the nodes knows all others.

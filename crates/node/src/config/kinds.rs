@@ -1,6 +1,6 @@
 //! The kinds of configuration values: how each is parsed, checked and formatted.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::{Bound, RangeBounds};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -176,7 +176,9 @@ pub(super) const NETWORK_ADDRESSES: Kind<Vec<Address>> = Kind {
 
 pub(super) const MULTIADDRESSES: Kind<Vec<String>> = Kind {
     check: |list| check_length(list).and_then(|()| list.iter().try_for_each(|address| check_multiaddress(address))),
-    ..kind("list of multiaddresses", List(|texts| Ok(split(texts).map(str::to_owned).collect())), |list| json!(list))
+    ..kind("list of multiaddresses", List(|texts| Ok(split(texts).flat_map(multiaddresses).collect())), |list| {
+        json!(list)
+    })
 };
 
 pub(super) const MESH_LISTENERS: Kind<Option<Vec<String>>> = Kind {
@@ -247,6 +249,21 @@ fn parse_port(text: &str) -> Result<Option<u16>, String> {
     (text != "off").then(|| text.parse()).transpose().map_err(|_| format!("{} is neither a port nor off", quoted(text)))
 }
 
+/// `host:port` stands for QUIC and TCP there.
+fn multiaddresses(text: &str) -> Vec<String> {
+    let has_port = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let Some(Address::Quic { host, port }) = format!("quic://{text}").parse().ok().filter(|_| has_port) else {
+        return vec![text.to_owned()];
+    };
+
+    let kind = match host.parse() {
+        Ok(IpAddr::V4(_)) => "ip4",
+        Ok(IpAddr::V6(_)) => "ip6",
+        Err(_) => "dns",
+    };
+    vec![format!("/{kind}/{host}/udp/{port}/quic-v1"), format!("/{kind}/{host}/tcp/{port}")]
+}
+
 fn parse_mesh_listeners(texts: &[String]) -> Result<Option<Vec<String>>, String> {
     MULTIADDRESSES.parse(if texts.iter().any(|text| text.trim() == "off") { &[] } else { texts }).map(Some)
 }
@@ -277,7 +294,10 @@ fn check_multiaddress(address: &str) -> Result<(), String> {
     }
 
     let valid = address.starts_with('/') && address.len() <= MAX_ADDRESS;
-    ensure(valid, format!("{} is not a multiaddress such as /ip4/127.0.0.1/udp/4500/quic-v1", quoted(address)))
+    ensure(
+        valid,
+        format!("{} is neither HOST:PORT nor a multiaddress such as /ip4/127.0.0.1/udp/4500/quic-v1", quoted(address)),
+    )
 }
 
 fn check_realm(realm: &str) -> Result<(), String> {

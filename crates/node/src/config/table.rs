@@ -217,7 +217,7 @@ declare! {
         /// standalone node.
         listen: Option<Vec<String>> = None, MESH_LISTENERS, alias "mesh",
             effective |c: &Settings| Some(c.with_joined_defaults().mesh.listeners());
-        /// Nodes to contact first, retried indefinitely. A `/dns4/NAME/...` is resolved at each attempt.
+        /// Nodes to contact first, retried indefinitely. `HOST:PORT` stands for QUIC and TCP. A name is resolved at each attempt.
         /// `wss://HOST/PATH` leads to the HTTP listener of a node.
         bootstrap: Vec<String> = Vec::new(), MULTIADDRESSES, alias "bootstrap";
         /// Find nodes on the local network by multicast DNS. No effect if all mesh listeners are on loopback.

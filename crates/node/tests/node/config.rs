@@ -277,7 +277,7 @@ fn the_mesh_is_configured_by_table_and_by_flag() {
     );
     for (wrong, key) in [
         ("mesh = \"/ip4/0.0.0.0/tcp/1\"", "mesh.listen"),
-        ("bootstrap = \"node1:4500\"", "mesh.bootstrap"),
+        ("bootstrap = \"node1:port\"", "mesh.bootstrap"),
         ("[mesh]\nadvertise = \"unix:///run/s.sock\"", "mesh.advertise"),
         ("[mesh]\npool_max = 0", "mesh.pool_max"),
     ] {

@@ -4,11 +4,14 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use rustix::fs::{FlockOperation, flock};
 use serde_json::json;
 use sinew_access::{InviteFile, JoinFile};
+use sinew_replica::store_directory;
+use sinew_store::{Directory, FileSystem, Label, ReadOnly};
 
 use super::invocation::Invocation;
 use crate::cli::HostFlags;
@@ -23,6 +26,7 @@ pub(super) fn join(words: &[String], host: &HostFlags, output: Output) -> Result
     let file = read_invite(words)?;
     let dir = data_dir(host, "join INVITE")?;
     let (name, is_running) = (file.invite.realm().name(), is_running(&dir));
+    let has_other_store = has_store_of_other_realm(&dir, name);
     as_owner(&dir, "join INVITE", |dir| sinew_node::access::join(dir, &file))?;
     let start = match (&host.config, &host.data_dir) {
         _ if dir == Path::new(SERVICE_DATA_DIR) => "sudo systemctl restart sinew".to_owned(),
@@ -31,6 +35,12 @@ pub(super) fn join(words: &[String], host: &HostFlags, output: Output) -> Result
         (None, None) => "sinew up".to_owned(),
     };
     let next = match is_running {
+        _ if has_other_store => format!(
+            "Its stored data is of its former realm. To take it along, stop the node if it runs, and then:\n  \
+             mv {store} {former}\n  {start}\n  sinew stream import {former}    # in another terminal",
+            store = store_directory(&dir).display(),
+            former = dir.join("former-store").display(),
+        ),
         true => {
             format!(
                 "The node is running. If it serves realm {name} to other hosts, leave it running. Otherwise \
@@ -39,7 +49,7 @@ pub(super) fn join(words: &[String], host: &HostFlags, output: Output) -> Result
         }
         false => format!("Start the node: {start}"),
     };
-    let result = json!({ "realm": name, "data_dir": dir, "running": is_running });
+    let result = json!({ "realm": name, "data_dir": dir, "running": is_running, "other_store": has_other_store });
     output.result(&result, format_args!("{} belongs to realm {name}. {next}", dir.display()))?;
     Ok(Code::Ok)
 }
@@ -48,7 +58,7 @@ pub(super) fn leave(host: &HostFlags, invocation: &Invocation) -> Result<Code> {
     let dir = data_dir(host, "leave")?;
     let shown = dir.display();
     prompt::confirm(invocation.flags.yes, &format!("Remove access control from the node in {shown}?"))?;
-    let left = as_owner(&dir, "leave", sinew_node::access::leave)?;
+    let left = as_owner(&dir, "leave", leave_with_local_mesh)?;
     let text = match left {
         true => format!(
             "{shown} has left its realm, but keeps its stored messages. The operator can remove its line \
@@ -58,6 +68,18 @@ pub(super) fn leave(host: &HostFlags, invocation: &Invocation) -> Result<Code> {
     };
     invocation.output.result(&json!({ "left": left, "data_dir": dir }), text)?;
     Ok(Code::Ok)
+}
+
+/// The nodes of `up --nodes` share the directory's invite, and each keeps a copy of the list.
+fn leave_with_local_mesh(dir: &Path) -> io::Result<bool> {
+    let mut left = false;
+    for node in (0..u16::MAX).map(|index| dir.join(format!("node-{index}"))).take_while(|node| node.exists()) {
+        // One with an invite of its own is a separate node.
+        if sinew_node::access::joined(&node)?.is_none() {
+            left |= sinew_node::access::leave(&node)?;
+        }
+    }
+    Ok(sinew_node::access::leave(dir)? || left)
 }
 
 /// An invite that was wrapped in an email arrives as several words.
@@ -85,6 +107,13 @@ fn read_invite(words: &[String]) -> Result<JoinFile> {
 fn without_decoration(text: &str) -> String {
     let from_start = text.find("sinew1").map_or("", |start| &text[start..]);
     from_start.chars().take_while(|&c| !matches!(c, '&' | '/')).filter(char::is_ascii_alphanumeric).collect()
+}
+
+/// The node does not open such a store.
+fn has_store_of_other_realm(data_dir: &Path, realm: &str) -> bool {
+    let directory = Directory::new(Arc::new(ReadOnly(FileSystem(store_directory(data_dir)))), 0);
+    let label = sinew_store::inspect(&directory).ok().flatten().map(|vote| vote.label).unwrap_or_default();
+    label != Label::default() && label != Label::new(realm, label.log)
 }
 
 /// A running node holds an exclusive lock on this file.

@@ -1,0 +1,74 @@
+"""The command meets what people type, and its advice works."""
+
+import json
+import os
+import pty
+import subprocess
+
+import pytest
+
+from nodes import SINEW, environment, sinew, wait_until
+
+
+@pytest.mark.parametrize(
+    ("typed", "advice"),
+    [("start", "sinew up"), ("--json down", "sinew drain"), ("stream add x", "sinew stream create"), ("queue pop x", "sinew queue work")],
+)
+def test_a_command_of_another_tool_leads_to_ours(tmp_path, typed, advice):
+    result = sinew(tmp_path, *typed.split(), check=False, text=True)
+    assert result.returncode == 2 and advice in result.stderr and "similar" not in result.stderr
+
+
+def test_host_and_port_are_an_address(nodes):
+    first = nodes.node(listen=("quic",))
+    port = first.ready["mesh"][0].split("/")[4]
+    nodes.node("--bootstrap", f"localhost:{port}", listen=())
+
+    wait_until(lambda: first.metric("sinew_peers") == 1, "the nodes meet")
+    sinew(nodes.home, "pub", "a", "1", "-s", f"127.0.0.1:{first.port('quic')}")
+
+
+def test_mistyped_patterns_and_stream_names_get_advice(nodes):
+    node = nodes.node(listen=())
+    assert b"'spBv1//0.>'" in node.sinew("stream", "create", "plant", "--topics", "spBv1.0/#").stderr
+    assert b"warning" not in node.sinew("stream", "set", "plant", "--topics", "spBv1//0.>").stderr
+
+    refused = node.sinew("sub", "plant", "--from", "first", check=False)
+    assert refused.returncode == 4 and b"whose topics are 'spBv1//0.>'" in refused.stderr
+
+
+def test_doctor_shows_the_findings_of_check(nodes):
+    node = nodes.node(listen=())
+    lines = map(json.loads, node.sinew("doctor", "--json", check=False).stdout.splitlines())
+    assert {"ready", "no drops"} <= {line["detail"] for line in lines if line["check"] == "health"}
+
+
+def test_up_names_the_console_and_the_data_on_a_terminal(tmp_path):
+    screen, terminal = pty.openpty()
+    command = [SINEW, "up", "--data-dir", tmp_path / "data", "--admin=off", "--mesh=off", "--listen=tls://127.0.0.1:0,http://127.0.0.1:0"]
+    with subprocess.Popen(command, env=environment(tmp_path), stdout=terminal, stderr=terminal) as node:
+        os.close(terminal)
+        shown = ""
+        while "Ctrl-C" not in shown:
+            shown += os.read(screen, 4096).decode()
+        node.kill()
+
+    os.close(screen)
+    assert "console  http://127.0.0.1:" in shown and f"data     {tmp_path / 'data'}" in shown
+
+
+def test_stored_data_comes_along_into_a_realm_as_join_says(nodes):
+    node = nodes.node("--listen", f"unix://{nodes.home}/node0/sinew.sock", listen=())
+    node.sinew("kv", "put", "config/lamp", "on")
+    node.stop()
+
+    secrets = nodes.home / "secrets"
+    sinew(nodes.home, "realm", "new", "plant", "--at", "127.0.0.1", "--dir", secrets)
+    said = sinew(nodes.home, "realm", "join", secrets / "join", "--data-dir", node.directory, text=True).stdout
+    move, _, restore = (line.split("#")[0].split() for line in said.splitlines()[1:])
+
+    subprocess.run(move, check=True)
+    node.start()
+    owner = ("--server", node.url("unix"), "--realm", "plant")
+    sinew(nodes.home, *restore[1:], *owner)
+    assert sinew(nodes.home, "kv", "get", "config/lamp", *owner).stdout.strip() == b"on"
