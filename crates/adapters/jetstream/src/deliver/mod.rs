@@ -14,6 +14,7 @@ mod pull;
 mod push;
 mod reader;
 mod source;
+mod turns;
 mod worker;
 
 pub(crate) use bindings::{Binding, Bindings};

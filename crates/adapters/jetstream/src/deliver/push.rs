@@ -15,10 +15,10 @@ use tokio_util::sync::CancellationToken;
 use super::batch::Batch;
 use super::consumers::Consumers;
 use super::lead::{Candidates, Lead};
-use super::source::{About, MAX_WAIT, Source, heartbeat};
+use super::source::{About, MAX_WAIT, Source, Taken, heartbeat};
+use super::turns::Turns;
 use crate::format::json::limit;
 use crate::format::message::{Stored, status};
-use crate::format::pull::MAX_TAKE;
 use crate::format::subject::ConsumerName;
 use crate::log::PAUSE;
 use crate::port::{Address, Outgoing, Port};
@@ -56,6 +56,16 @@ impl Route {
             }
             stop.run_until_cancelled(sleep(RETRY)).await;
         }
+    }
+
+    /// About how many subscribers share the messages. Another node counts as one.
+    fn members(&self) -> usize {
+        if self.candidates.is_some() {
+            return 1;
+        }
+
+        let found = self.consumers.copies.pubsub.matches(&self.topic);
+        found.sessions.len() + found.nodes.iter().filter(|node| node.is_exact).count()
     }
 
     async fn push(&self, stop: &CancellationToken) -> Result<(), Rejection> {
@@ -97,8 +107,15 @@ impl<'a> Pusher<'a> {
 
     async fn run(mut self, source: &mut Source, stop: &CancellationToken) -> Result<(), Rejection> {
         let Route { port, consumers, topic, to, .. } = self.route;
+        let mut turns = Turns::new(limit(self.about.config.max_ack_pending), Instant::now());
         while self.is_ready(stop).await {
-            let taken = self.meanwhile(source.take(&port.log, MAX_TAKE as u32, MAX_WAIT, stop)).await?;
+            let (pause, max) = turns.plan(self.route.members(), Instant::now());
+            if let Some(pause) = pause {
+                self.meanwhile(sleep(pause)).await;
+            }
+
+            let taken = self.meanwhile(source.take(&port.log, max as u32, MAX_WAIT, stop)).await?;
+            turns.backlog = Some(if let Taken::Leased(_, counts) = &taken { counts.messages } else { 0 });
 
             let mut batch = Batch::new(port, &consumers.copies, &self.about.origin);
             let mut bytes = 0;

@@ -85,7 +85,7 @@ pub struct ConsumerConfig {
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) max_waiting: i64,
     #[serde(skip_serializing_if = "is_default")]
-    max_ack_pending: i64,
+    pub(crate) max_ack_pending: i64,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) flow_control: bool,
     #[serde(skip_serializing_if = "is_default")]
