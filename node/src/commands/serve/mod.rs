@@ -3,6 +3,7 @@
 
 mod exec;
 pub(super) mod process;
+pub(super) mod watchdog;
 mod workers;
 
 use std::sync::Arc;

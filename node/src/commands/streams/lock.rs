@@ -8,7 +8,6 @@ use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
 use sinew_client::Client;
 use sinew_client::streams::Lock;
-use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
@@ -16,16 +15,13 @@ use tokio::time::{sleep, timeout};
 use super::session::with_client;
 use crate::cli::{self, Common};
 use crate::commands::serve::process::{Group, code, shell};
+use crate::commands::serve::watchdog::Watchdog;
 use crate::commands::signals::Signals;
 use crate::exit::{Code, failure};
 use crate::output::Output;
 
-/// The most time between SIGTERM and SIGKILL.
+/// The most time between SIGTERM and SIGKILL when the lock is lost.
 const MAX_GRACE: Duration = Duration::from_secs(5);
-
-/// Reads ids of process groups, and kills them when its input ends: so also when this process is killed.
-const WATCHDOG: &str =
-    r#"trap '' HUP INT TERM; groups=; while read id; do groups="$groups -$id"; done; kill -9 $groups"#;
 
 pub(crate) async fn run(flags: cli::Lock, common: Common, output: Output) -> Result<Code> {
     let mut exit_code = 0;
@@ -65,15 +61,15 @@ async fn supervise(lock: &Lock, flags: &cli::Lock, signals: &mut Signals) -> Res
     let _ignored = signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?;
 
     // The watchdog must know the command's group before the command runs, so an idle shell founds that group.
-    let mut watchdog = helper(WATCHDOG)?;
+    let watchdog = Watchdog::start().context("cannot run sh")?;
     let mut founder = helper("read end")?;
-    let group_id = entrust(&mut watchdog, &founder).await?;
+    let founded = watchdog.watch(&founder)?;
 
     // A command such as `timeout` leaves for a group of its own.
-    let mut child = start(lock, flags, group_id)?;
+    let mut child = start(lock, flags, founded.id.try_into()?)?;
     let groups = [Group::of(&founder), Group::of(&child)];
     let send = |signal| groups.iter().for_each(|group| group.signal(signal));
-    entrust(&mut watchdog, &child).await?;
+    let _own = watchdog.watch(&child)?;
 
     let mut is_interrupted = false;
     loop {
@@ -87,9 +83,18 @@ async fn supervise(lock: &Lock, flags: &cli::Lock, signals: &mut Signals) -> Res
         }
     }
 
-    let held = lock.check();
     founder.kill().await?;
-    if is_interrupted || held.is_err() {
+    if is_interrupted {
+        // The lock is still renewed, so the program behind a script may finish its work.
+        tokio::select! {
+            _ = timeout(flags.ttl.max(MAX_GRACE), all_ended(&mut child, &groups)) => send(Signal::KILL),
+            () = signals.next() => send(Signal::KILL),
+            _ = lock.lost() => {}
+        }
+    }
+
+    let held = lock.check();
+    if held.is_err() {
         // Half of the time that a lock has left when its renewals fail.
         let _killed_then = timeout(MAX_GRACE.min(flags.ttl / 6), all_ended(&mut child, &groups)).await;
         drop(groups);
@@ -97,7 +102,6 @@ async fn supervise(lock: &Lock, flags: &cli::Lock, signals: &mut Signals) -> Res
         groups.into_iter().for_each(Group::ended);
     }
     let status = child.wait().await?;
-    watchdog.kill().await?;
 
     if let Err(lost) = held {
         bail!("the lock {} was lost, so the command was stopped: {lost}", flags.name);
@@ -107,14 +111,6 @@ async fn supervise(lock: &Lock, flags: &cli::Lock, signals: &mut Signals) -> Res
 
 fn helper(script: &str) -> Result<Child> {
     shell(script).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("cannot run sh")
-}
-
-/// Tells the watchdog of the group that this process may lead, and returns its id.
-async fn entrust(watchdog: &mut Child, leader: &Child) -> Result<i32> {
-    let id = leader.id().context("a new process has no id")?;
-    let input = watchdog.stdin.as_mut().context("sh has no input")?;
-    input.write_all(format!("{id}\n").as_bytes()).await.context("sh has ended")?;
-    Ok(i32::try_from(id)?)
 }
 
 fn start(lock: &Lock, flags: &cli::Lock, group_id: i32) -> Result<Child> {

@@ -6,7 +6,7 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use serde_json::json;
 use sinew_client::Client;
 use sinew_client::streams::{Attempt, JobError, Runner};
@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use super::session::configured;
 use crate::cli::Work;
 use crate::commands::serve::process::{Group, code, shell};
+use crate::commands::serve::watchdog::Watchdog;
 use crate::commands::signals::Signals;
 use crate::exit::usage;
 use crate::output::Output;
@@ -39,6 +40,7 @@ pub(super) async fn run(client: &Client, flags: &Work, output: Output) -> Result
         return Err(usage("--time-limit 0 would fail every job: leave it out for no limit"));
     }
     let mut signals = Signals::listen()?;
+    let watchdog = Watchdog::start().context("cannot run the command")?;
 
     // Starting a process takes longer than fetching a job, and a kill costs each prefetched job an attempt.
     let consumer = client.queue(&flags.queue).await?.consumer().prefetch(1);
@@ -46,7 +48,7 @@ pub(super) async fn run(client: &Client, flags: &Work, output: Output) -> Result
     output.say(format_args!("working on {}", flags.queue));
 
     let (fatal, mut problems) = mpsc::channel(1);
-    let exec = Arc::new(Exec { line: flags.exec.clone(), queue: flags.queue.clone(), output, fatal });
+    let exec = Arc::new(Exec { line: flags.exec.clone(), queue: flags.queue.clone(), output, watchdog, fatal });
     let reporter = Arc::clone(&exec);
     let runner = (flags.time_limit.into_iter().fold(worker.runner(), Runner::time_limit))
         .concurrency(flags.parallel.into())
@@ -82,6 +84,8 @@ struct Exec {
     line: String,
     queue: String,
     output: Output,
+    /// A command must not run on beside the next attempt at its job.
+    watchdog: Watchdog,
     /// Takes the first problem that is the worker's, not a job's.
     fatal: mpsc::Sender<anyhow::Error>,
 }
@@ -93,6 +97,9 @@ impl Exec {
             job.set_begun(false);
             let _not_the_first = self.fatal.try_send(anyhow::anyhow!("cannot run the command: {error}"));
         })?;
+        let watched = self.watchdog.watch(&child).inspect_err(|error| {
+            tracing::warn!(%error, "the command will run on if this worker is killed");
+        });
         let group = Group::of(&child);
 
         let stderr = child.stderr.take().ok_or("the command has no stderr")?;
@@ -104,6 +111,7 @@ impl Exec {
 
         let status = child.wait().await?;
         group.ended();
+        drop(watched);
         drop(running);
         let tail = copying.await.unwrap_or_default();
         if status.success() {
