@@ -31,8 +31,15 @@ class Attempt(StoredMessage):
 
     @property
     def cancelled(self) -> bool:
-        """Its time limit is over, or its runner is gone. An `async def` handler is cancelled; a thread can only ask."""
+        """Its time is over, its job is lost, or its runner is gone. An `async def` is cancelled; a thread must ask."""
         return self._attempt is not None and self._attempt.has_ended()
+
+
+def ungrouped(error: BaseException) -> BaseException:
+    """The first failure in a `TaskGroup`, which has ended its other tasks."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return error
 
 
 def reason_of(error: BaseException) -> str:
@@ -94,14 +101,16 @@ class _Handler:
                 result = await result
             if result is not None:
                 _check_done(result)
-        except Retry as retry:
-            native.fail(reason_of(retry), retry.delay)
-        except GiveUp as error:
-            log.error("%s: job %d is given up: %s", self._name, job.seq, error)
-            native.give_up(reason_of(error))
         except Exception as error:
-            log.exception("%s: job %d failed in attempt %d", self._name, job.seq, deliveries)
-            native.fail(reason_of(error), None)
+            cause = ungrouped(error)
+            if isinstance(cause, Retry):
+                native.fail(reason_of(cause), cause.delay)
+            elif isinstance(cause, GiveUp):
+                log.error("%s: job %d is given up: %s", self._name, job.seq, cause)
+                native.give_up(reason_of(cause))
+            else:
+                log.exception("%s: job %d failed in attempt %d", self._name, job.seq, deliveries)
+                native.fail(reason_of(cause), None)
         except BaseException as error:
             native.fail(reason_of(error), None)
             # A library's `sys.exit` would otherwise end the event loop.

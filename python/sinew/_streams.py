@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Self, Unpack
 
 from . import _codec, _native, _rows
 from ._feeds import Feed
-from ._runner import Runner, reason_of, work_options
+from ._runner import Runner, reason_of, ungrouped, work_options
 from ._session import Session
 from ._waiting import opens
 from .errors import GiveUp, NotFound, Retry
@@ -52,6 +52,11 @@ class Delivery(StoredMessage):
     _session: Session = field(repr=False, compare=False)
     _renews: bool = field(repr=False, compare=False)
 
+    @property
+    def cancelled(self) -> bool:
+        """Whether `with job` has found that it was cancelled, or has gone to another worker."""
+        return self._native.is_lost()
+
     def _enter(self) -> None:
         if self._renews:
             self._native.keep()
@@ -84,8 +89,12 @@ class Job(Delivery):
         await self._session.run(self._native.release())
 
     async def progress(self) -> None:
-        """Restarts its `ack_wait`."""
+        """Restarts its `ack_wait`. Raises `JobLost` if this worker no longer holds it."""
         await self._session.run(self._native.progress())
+
+    async def renew(self) -> float:
+        """Like `progress`, and returns the seconds that are left."""
+        return await self._session.run(self._native.renew())
 
     async def __aenter__(self) -> Self:
         self._enter()
@@ -95,7 +104,11 @@ class Job(Delivery):
         if self._native.is_settled():
             return
 
-        if kind is None:
+        error = None if error is None else ungrouped(error)
+        if self.cancelled:
+            # The block may have left its work to the next holder.
+            self._native.fail("", None)
+        elif kind is None:
             await self._session.run(self._native.ack())
         elif isinstance(error, GiveUp):
             self._native.reject(reason_of(error))
@@ -320,6 +333,10 @@ class Queue(Managed):
         consumer = (await self._open()).consumer({})
         return [_rows.job_info(row) for row in await self._session.run(consumer.jobs(state, limit))]
 
+    async def cancel(self, seq: int) -> bool:
+        """Removes a job that waits or runs, and frees its id. Returns whether there was one."""
+        return await self._session.run((await self._open()).cancel(seq))
+
     async def order(self) -> str:
         """Its `order_by`. The order by key is called "topic"."""
         return await self._session.run((await self._open()).consumer({}).order())
@@ -341,8 +358,12 @@ class DeadLetters:
         return f"<sinew.DeadLetters {self.name}>"
 
     async def requeue(self, seq: int | None = None) -> int:
-        """Stores all letters again on their topics, or the one with this `seq`. Returns their number."""
+        """Gives all letters, or the one with this `seq`, back to their queue or consumer. Returns their number."""
         return await self._session.run(self._source.clear_dead(seq, True))
+
+    async def republish(self, seq: int | None = None) -> int:
+        """Like `requeue`, but stores them again on their topics, for all consumers."""
+        return await self._session.run(self._source.republish_dead(seq))
 
     async def discard(self, seq: int | None = None) -> int:
         """Removes all letters, or the one with this `seq`. Returns their number."""

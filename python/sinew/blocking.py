@@ -182,6 +182,7 @@ class Job(_streams.Delivery):
     term = _blocks(_streams.Job.term)
     release = _blocks(_streams.Job.release)
     progress = _blocks(_streams.Job.progress)
+    renew = _blocks(_streams.Job.renew)
     _exit = _blocks(_streams.Job.__aexit__)
 
     @property
@@ -246,6 +247,7 @@ class DeadLetters(_Wrapper[_streams.DeadLetters]):
     __doc__ = _streams.DeadLetters.__doc__
 
     requeue = _blocks(_streams.DeadLetters.requeue)
+    republish = _blocks(_streams.DeadLetters.republish)
     discard = _blocks(_streams.DeadLetters.discard)
     list = _blocks(_streams.DeadLetters.list)
 
@@ -308,6 +310,7 @@ class Queue(_Managed):
     runner = _opens(_streams.Queue.runner, Runner)
     run = _blocks(_streams.Queue.run)
     jobs = _blocks(_streams.Queue.jobs)
+    cancel = _blocks(_streams.Queue.cancel)
     order = _blocks(_streams.Queue.order)
     purge = _blocks(_streams.Queue.purge)
 

@@ -71,6 +71,10 @@ class Ended(Error):
     """`next` was called after the last item."""
 
 
+class JobLost(Error):
+    """The worker no longer holds the job: it was delivered again, cancelled, finished or given up."""
+
+
 class LockLost(Error):
     """The lock was not held to the end, so somebody else may have worked at the same time."""
 

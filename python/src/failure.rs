@@ -67,6 +67,7 @@ impl Failure {
         match error {
             StreamError::Message(error) => self.of_publish(error),
             StreamError::Unknown(_) => self.uncertain(),
+            StreamError::Rejected(Rejection::Lost) => self.class("JobLost"),
             StreamError::Rejected(Rejection::Conflict(_)) => self.class("Conflict"),
             StreamError::Rejected(Rejection::WrongRevision { current, .. }) => {
                 self.class("WrongRevision").with("current", value(*current))

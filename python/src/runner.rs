@@ -60,7 +60,7 @@ impl Settings {
         let (waiting, mut taken) = mpsc::channel::<Incoming>(self.concurrency);
         let stop = CancellationToken::new();
         let handler = move |attempt| hand_over(attempt, waiting.clone());
-        let running = runner.without_tasks().on_end(log_timeout).run_until(stop.clone().cancelled_owned(), handler);
+        let running = runner.without_tasks().on_end(log_stop).run_until(stop.clone().cancelled_owned(), handler);
         let (task, handle) = Task::spawn(running.inspect(log_end))?;
 
         let attempts = futures::stream::poll_fn(move |cx| taken.poll_recv(cx))
@@ -99,13 +99,13 @@ fn log_end(result: &Result<(), StreamError>) {
 }
 
 /// Python logs the other failures, with their tracebacks.
-fn log_timeout(attempt: &streams::Attempt, error: Option<&JobError>) {
-    if let Some(error) = error.filter(|error| error.is_timeout()) {
+fn log_stop(attempt: &streams::Attempt, error: Option<&JobError>) {
+    if let Some(error) = error.filter(|error| error.is_timeout() || error.is_lost()) {
         tracing::warn!("job {} failed in attempt {}: {}", attempt.seq(), attempt.deliveries(), error.reason());
     }
 }
 
-/// The SDK drops this future at the time limit.
+/// The SDK drops this future at the time limit, and when the job is lost.
 async fn hand_over(attempt: streams::Attempt, waiting: mpsc::Sender<Incoming>) -> Result<(), JobError> {
     let (answer, answered) = oneshot::channel();
     let ended = CancellationToken::new();
@@ -153,6 +153,12 @@ struct Incoming {
     ended: CancellationToken,
 }
 
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        self.attempt.set_busy(false);
+    }
+}
+
 #[pyclass(frozen, module = "sinew._native")]
 pub(crate) struct Attempt {
     job: Owned<Incoming>,
@@ -163,6 +169,7 @@ impl Attempt {
     /// Also lets the runner take its next step, so that the next job is there when Python asks for it.
     fn answer(&self, result: Result<(), JobError>) -> PyResult<()> {
         let (job, _runtime) = self.job.enter()?;
+        job.attempt.set_busy(false);
         let answer = job.answer.lock().take();
         if let Some((answer, runner)) = answer.zip(self.runner.upgrade()) {
             runner.advance_after(|| drop(answer.send(result)));
@@ -177,7 +184,14 @@ impl Attempt {
     fn begin(&self, py: Python<'_>) -> PyResult<Option<(StoredRow, u32)>> {
         let Incoming { attempt, ended, .. } = self.job.get()?;
         attempt.set_begun(true);
-        Ok((!ended.is_cancelled()).then(|| (stored_row(py, attempt), attempt.deliveries())))
+
+        // In this order, so that the runner cannot miss code that begins just as it ends the attempt.
+        attempt.set_busy(true);
+        if ended.is_cancelled() {
+            attempt.set_busy(false);
+            return Ok(None);
+        }
+        Ok(Some((stored_row(py, attempt), attempt.deliveries())))
     }
 
     fn has_ended(&self) -> PyResult<bool> {

@@ -238,6 +238,11 @@ impl Stream {
         })
     }
 
+    fn republish_dead(&self, seq: Option<u64>) -> PyResult<Operation> {
+        let letters = seq.into_iter().fold(self.client.get()?.dead_letters(&self.name), DeadLetters::only);
+        Operation::spawned(async move { Ok(value(letters.republish().await?)) })
+    }
+
     /// Removes the consumer, or else the stream.
     fn remove(&self, consumer: Option<String>) -> PyResult<Operation> {
         let stream = self.filtered(Vec::new())?;

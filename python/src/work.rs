@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyo3::prelude::*;
-use sinew_client::streams::{self, Confirmation, JobState, OrderBy, StreamError};
+use sinew_client::streams::{self, Confirmation, JobState, OrderBy, Rejection, StreamError};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -45,6 +45,11 @@ impl Queue {
             _ => unknown(),
         })?;
         Operation::new(async move { Ok(receipt(push.send().await?)) })
+    }
+
+    fn cancel(&self, seq: u64) -> PyResult<Operation> {
+        let queue = self.0.get()?.clone();
+        Operation::spawned(async move { Ok(value(queue.cancel(seq).await?)) })
     }
 
     fn consumer(&self, options: &Options<'_>) -> PyResult<Consumer> {
@@ -128,7 +133,16 @@ impl Consumer {
 struct Held {
     job: streams::Delivery,
     since: Instant,
+    is_lost: bool,
     renewal: Option<AbortOnDropHandle<Option<()>>>,
+}
+
+impl Held {
+    fn lose(&mut self) {
+        if !std::mem::replace(&mut self.is_lost, true) {
+            tracing::warn!("job {} still runs, but {}", self.job.seq(), Rejection::Lost);
+        }
+    }
 }
 
 /// Each verdict is sent at once. Its operation only waits until it is stored.
@@ -137,7 +151,7 @@ pub(crate) struct Delivery(Owned<Arc<Mutex<Option<Held>>>>);
 
 impl Delivery {
     fn new(job: streams::Delivery) -> PyResult<Self> {
-        let held = Held { job, since: Instant::now(), renewal: None };
+        let held = Held { job, since: Instant::now(), is_lost: false, renewal: None };
         Ok(Self(Owned::new(Arc::new(Mutex::new(Some(held))))?))
     }
 
@@ -151,7 +165,11 @@ impl Delivery {
 async fn renew(held: Weak<Mutex<Option<Held>>>, since: Instant, period: Duration) -> Option<()> {
     sleep(period.saturating_sub(since.elapsed())).await;
     while since.elapsed() < MAX_RENEWAL {
-        held.upgrade()?.lock().as_ref()?.job.progress();
+        let renewal = held.upgrade()?.lock().as_ref()?.job.progress();
+        // It goes on renewing, because a cancelled job holds up its key until the block ends.
+        if let Err(StreamError::Rejected(Rejection::Lost)) = renewal.await {
+            held.upgrade()?.lock().as_mut()?.lose();
+        }
         sleep(period).await;
     }
 
@@ -164,6 +182,17 @@ async fn renew(held: Weak<Mutex<Option<Held>>>, since: Instant, period: Duration
 impl Delivery {
     fn is_settled(&self) -> PyResult<bool> {
         Ok(self.0.get()?.lock().is_none())
+    }
+
+    fn is_lost(&self) -> PyResult<bool> {
+        Ok(self.0.get()?.lock().as_ref().is_some_and(|held| held.is_lost))
+    }
+
+    /// Gives the seconds that are left.
+    fn renew(&self) -> PyResult<Operation> {
+        let renewal = self.0.enter().map(|(held, _runtime)| held.lock().as_ref().map(|held| held.job.renew()))?;
+        let renewal = renewal.ok_or_else(|| Failure::new("Error", "this delivery was settled before"))?;
+        Operation::new(async { Ok(value(renewal.await?.as_secs_f64())) })
     }
 
     /// Renews the job until it is settled, also while Python is busy.

@@ -33,6 +33,7 @@ HOMES = {
 }
 
 RENAMED = {
+    "Attempt.is_lost": "Attempt.cancelled",
     "Bucket.get_stale": "Bucket.get.stale",
     "Client.copy_stream": "options.StreamOptions.copy",
     "Client.create_stream": "Stream.create",
@@ -76,6 +77,7 @@ NOT_NEEDED = {
     "Worker.end_reason": "iteration raises it",
     "Runner.on_end": "failures go to `logging`",
     "JobError.cause": "only for `on_end`",
+    "JobError.is_lost": "the same",
     "JobError.is_timeout": "the same",
     "JobError.reason": "the same",
 }

@@ -99,6 +99,15 @@ def test_a_job_is_retried_given_up_requeued_and_done(mesh, name):
     assert curl(mesh[0], f"/streams/{name}").json()["messages"] == 0
 
 
+def test_a_renewal_tells_the_time_left_until_the_job_is_cancelled(mesh, name):
+    curl(mesh[0], f"/push/{name}?id=a", "-d", "job")
+    renewal = f"/ack/{curl(mesh[1], f'/take/{name}?ack-wait=1h', *POST).json()['receipt']}?as=progress"
+    assert curl(mesh[2], renewal, *POST).headers["Sinew-Time-Left-Ms"] == "3600000"
+    assert [curl(mesh[0], f"/jobs/{name}/1", *DELETE).status for _ in range(2)] == [204, 404]
+    assert curl(mesh[2], renewal, *POST).status == 409
+    assert curl(mesh[0], f"/push/{name}?id=a", "-d", "job").json()["seq"] == 2
+
+
 def test_a_worker_that_leaves_while_it_waits_holds_no_job(mesh, name):
     curl(mesh[0], f"/streams/{name}?kind=queue", *PUT)
     with pytest.raises(subprocess.CalledProcessError):
@@ -150,7 +159,7 @@ def test_a_login_sees_and_changes_only_what_it_may(secured):
     assert [row["name"] for row in curl(secured, "/topics", *guest).json()["rows"]] == ["open"]
     assert curl(secured, "/streams", *guest).json()["streams"] == []
     reads = "peek?topic=secret.a kv/config/a kv/config watch/config/** streams/jobs streams/jobs/messages dead services/a clients denials live history"
-    writes = f"PUT kv/config/a,DELETE kv/config/a,POST push/jobs,POST take/jobs,POST ack/{receipt},POST dead/1/requeue,DELETE dead/1,PUT streams/new,DELETE streams/jobs,DELETE clients/a/1"
+    writes = f"PUT kv/config/a,DELETE kv/config/a,POST push/jobs,POST take/jobs,POST ack/{receipt},DELETE jobs/jobs/1,POST dead/1/requeue,DELETE dead/1,PUT streams/new,DELETE streams/jobs,DELETE clients/a/1"
     for method, path in [("GET", path) for path in reads.split()] + [write.split() for write in writes.split(",")]:
         assert curl(secured, f"/{path}", "-X", method, *guest).status == 403, path
     [denial] = [row for row in curl(secured, "/denials", *ops).json()["denials"] if row["subject"] == "secret.a"]

@@ -90,6 +90,22 @@ async def test_a_nak_delivers_again_after_its_delay(js: JetStream, name: str) ->
         assert time.monotonic() - start >= 0.9 * delay
 
 
+async def test_a_changed_ack_wait_applies_at_once_and_a_stale_nak_does_not(js: JetStream, name: str) -> None:
+    await fill(js, name, "a")
+    pull = await puller(js, name, ack_wait=HOUR)
+    [first] = await take(pull, 1)
+    config = (await pull.consumer_info()).config
+
+    await js.add_consumer(name, config, ack_wait=0.001)
+    await asyncio.sleep(0.01)
+    await js.add_consumer(name, config, ack_wait=HOUR)
+    [second] = await take(pull, 1)
+
+    await first.nak(HOUR)
+    await second.nak()
+    assert (await take(pull, 1))[0].metadata.num_delivered == 3
+
+
 async def test_an_unanswered_message_returns_after_each_backoff(js: JetStream, name: str) -> None:
     await fill(js, name, "a")
     pull = await puller(js, name, backoff=[0.2, 0.6], max_deliver=10)

@@ -78,7 +78,7 @@ OPERATIONS = {
     "purge": ("@S", "cli stream purge @S", "nats $JS.API.STREAM.PURGE.@S"),
     "clear": ("@T.a", 'nats $JS.API.STREAM.PURGE.@S {"filter":"@T.a"}'),
     "manage": ("@S", "header Nats-Rollup=all"),
-    "requeue": ("@T.a --topic $dead.@S.work", "cli queue requeue @S", "http POST /dead/@D/requeue"),
+    "requeue": ("@T.a --topic $dead.@S.work", "cli queue requeue @S", "cli queue requeue @S --republish", "http POST /dead/@D/requeue"),
     "source": ("@S --topic @T.>", 'nats $JS.API.STREAM.CREATE.@Sn {"name":"@Sn","mirror":{"name":"@S"}}'),
     # It never comes alone. test_jetstream_logins.py declares a source without it.
     "fill": ("@T.>",),

@@ -95,6 +95,7 @@ pub(crate) fn start_session(established: Established, shared: &Arc<Shared>) -> S
     // Incoming messages are checked against this client's limit, not the node's.
     let limits = EntryLimits { payload: config.max_received(), headers: sinew_wire::MAX_HEADERS };
     let link = shared.attach(connection, &welcome);
+    shared.announce_workers();
     let compress = config.compression && welcome.features.contains(sinew_wire::Features::LZ4);
     let activity = Arc::new(WriteActivity::default());
     let response_timer = ResponseTimer::new(reader.signs(), Arc::clone(&activity));

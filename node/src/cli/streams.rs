@@ -329,6 +329,14 @@ pub(crate) enum QueueCommand {
         #[arg(long, value_name = "N", default_value = "100", value_parser = parse_count)]
         limit: u64,
     },
+    /// Remove a job that waits or runs; exit code 4 if there is none
+    Cancel {
+        /// Name of the queue
+        queue: String,
+        /// Sequence number of the job
+        #[arg(value_name = "NUMBER")]
+        seq: u64,
+    },
     /// Show or set which jobs run one after the other
     Order {
         #[command(flatten)]
@@ -344,8 +352,14 @@ pub(crate) enum QueueCommand {
         #[arg(long, value_name = "N", default_value = "100", value_parser = parse_count)]
         limit: u64,
     },
-    /// Put dead letters back into their queue or stream
-    Requeue(Letters),
+    /// Return dead letters to their queue or consumer
+    Requeue {
+        #[command(flatten)]
+        letters: Letters,
+        /// Store them again on their topics, for all consumers
+        #[arg(long)]
+        republish: bool,
+    },
     /// Remove dead letters
     DropDead(Letters),
 }

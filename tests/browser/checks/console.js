@@ -100,6 +100,8 @@ export async function jobsAndObjects({ page, realm }) {
   await page.getByLabel('State', { exact: true }).selectOption('blocked');
   await page.getByText('disk full').waitFor({ state: 'detached' });
   await page.getByRole('row', { name: /blocked ann 0/ }).waitFor();
+  await press(page, 'Cancel');
+  await see(page, 'Nothing is blocked.');
 
   await realm.sinew(2, 'object', 'put', 'files/plan.txt', '--file', 'package.json');
   await open(page, 'Streams');

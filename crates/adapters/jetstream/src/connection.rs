@@ -284,7 +284,7 @@ impl Connection {
     }
 
     fn acknowledge(&mut self, path: &str, payload: &[u8], mut inbox: Option<Inbox>) {
-        let Some(((name, seq), (verdict, pull))) = ConsumerName::parse_ack(path).zip(parse_ack(payload)) else {
+        let Some(((name, delivery), (verdict, pull))) = ConsumerName::parse_ack(path).zip(parse_ack(payload)) else {
             return inbox.iter().for_each(|inbox| self.port.reply_status(inbox, "503"));
         };
         let pull = pull.and_then(|payload| {
@@ -295,7 +295,7 @@ impl Connection {
         if port.recall(&name) == Some(None) {
             inbox.iter().for_each(|inbox| port.reply_status(inbox, "503"));
         } else {
-            active.writes.acknowledge(port, name, seq, verdict, parse_reason(payload), inbox);
+            active.writes.acknowledge(port, name, delivery, verdict, parse_reason(payload), inbox);
         }
         pull.into_iter().for_each(|request| self.request(request));
     }

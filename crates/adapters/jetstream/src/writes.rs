@@ -35,6 +35,8 @@ pub(crate) struct Request {
 pub(crate) struct Acks {
     pub(crate) name: ConsumerName,
     verdict: Verdict,
+    /// That of all of them, unless the verdict is final.
+    attempt: u32,
     ranges: Vec<(u64, u64)>,
     /// An acknowledgement with a reason is alone.
     reason: Option<String>,
@@ -47,7 +49,7 @@ impl Acks {
         let verdict = self.verdict;
         match (self.reason.clone(), &self.ranges[..]) {
             (Some(error), &[(seq, _)]) => Operation::Fail { consumer, worker: ANY_WORKER, seq, verdict, error },
-            _ => Operation::Ack { consumer, worker: ANY_WORKER, verdict, ranges: self.ranges.clone() },
+            _ => Operation::verdict(consumer, ANY_WORKER, self.attempt, verdict, self.ranges.clone()),
         }
     }
 }
@@ -201,21 +203,28 @@ impl Writes {
         &mut self,
         port: &Port,
         name: ConsumerName,
-        seq: u64,
+        (seq, attempt): (u64, u32),
         verdict: Verdict,
         reason: Option<String>,
         inbox: Option<Inbox>,
     ) {
         if !self.acks.as_ref().is_some_and(|acks| {
             (&acks.name, acks.verdict) == (&name, verdict)
+                && (verdict.is_final() || acks.attempt == attempt)
                 && reason.is_none()
                 && acks.reason.is_none()
                 && acks.ranges.len() + acks.inboxes.len() < MAX_RANGES
         }) {
             self.queue(port);
         }
-        let acks =
-            self.acks.get_or_insert_with(|| Acks { name, verdict, ranges: Vec::new(), reason, inboxes: Vec::new() });
+        let acks = self.acks.get_or_insert_with(|| Acks {
+            name,
+            verdict,
+            attempt,
+            ranges: Vec::new(),
+            reason,
+            inboxes: Vec::new(),
+        });
         match acks.ranges.last_mut() {
             Some((_, last)) if last.checked_add(1) == Some(seq) => *last = seq,
             _ => acks.ranges.push((seq, seq)),

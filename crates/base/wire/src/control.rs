@@ -474,6 +474,9 @@ impl Features {
     /// A node that serves its copy of the catalog of streams, and says so if it has none.
     pub const CATALOG: Self = Self(1 << 33);
 
+    /// Supports [`crate::stream::Operation::Renew`] and the other requests about one delivery or one consumer's letter.
+    pub const LEASES: Self = Self(1 << 50);
+
     /// Supports [`crate::stream::Replies`].
     pub const REPLIES: Self = Self(1 << 34);
 
@@ -504,6 +507,7 @@ impl Features {
         .with(Self::REPLIES)
         .with(Self::BACKUPS)
         .with(Self::STREAM_JOBS)
+        .with(Self::LEASES)
         .with(Self::UNCOUNTED_GAPS)
         .with(Self::OVERLOOKED)
         .with(Self::LARGE_HEADERS)

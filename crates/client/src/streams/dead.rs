@@ -3,9 +3,10 @@
 use std::ops::RangeInclusive;
 
 use futures::future::try_join_all;
+use sinew_wire::Features;
 use sinew_wire::stream::{
     DEAD_LETTERS, DEAD_PREFIX, Rejection, Request, Response, Scope, Start, StreamInfo, check_name, is_cause_header,
-    requeue_id,
+    is_job_of, requeue_id,
 };
 
 use super::error::StreamError;
@@ -50,12 +51,25 @@ impl DeadLetters {
         self.client.purge_range(&scope, numbers, u64::MAX).await
     }
 
-    /// Stores each letter again on its original topic, for all consumers, and then removes it. Returns their number. This
-    /// needs the permissions to read the letters and to publish them.
+    /// Returns each letter to its queue, or to the consumer that has given it up, and returns their number. This needs
+    /// the permissions to read the letters and to publish them. Before format 7 of the log it is like
+    /// [`DeadLetters::republish`].
     ///
-    /// Within the stream's `dedup` time a letter is stored once, even if the request is repeated or made by two clients.
+    /// # Errors
+    /// The consumer or stream of a letter is gone. That letter stays, and the others are requeued.
     #[doc(alias = "redrive", alias = "retry")]
     pub async fn requeue(&self) -> Result<u64, StreamError> {
+        self.put_back(false).await
+    }
+
+    /// Like [`DeadLetters::requeue`], but stores each letter again on its original topic, for all consumers.
+    ///
+    /// Within the stream's `dedup` time a letter is stored once, even if the request is repeated or made by two clients.
+    pub async fn republish(&self) -> Result<u64, StreamError> {
+        self.put_back(true).await
+    }
+
+    async fn put_back(&self, is_for_all: bool) -> Result<u64, StreamError> {
         let Some((info, scope, numbers)) = self.find().await? else { return Ok(0) };
 
         // A client that may not drop letters has its node requeue them, one at a time.
@@ -67,30 +81,53 @@ impl DeadLetters {
 
         let fetch = first_fetch(info, scope.topics.clone(), Start::Seq(*numbers.start()));
         let mut reader = Reader::open(self.client.clone(), fetch, true, false).await?;
-        let (mut batch, mut requeued) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut requeued = 0;
+        let mut refusal = None;
         loop {
-            match reader.next().await? {
-                ReadEvent::Message(letter) if numbers.contains(&letter.seq()) => match &denial {
-                    None => batch.push((letter.seq(), self.store_again(&letter, scope.stream_id).await?)),
-                    Some(denial) => requeued += self.requeue_at_node(scope.stream_id, letter.seq(), denial).await?,
-                },
-                ReadEvent::Message(_) | ReadEvent::CaughtUp => return Ok(requeued + self.remove(&scope, batch).await?),
-                _ => {}
+            let letter = match reader.next().await? {
+                ReadEvent::Message(letter) if numbers.contains(&letter.seq()) => letter,
+                ReadEvent::Message(_) | ReadEvent::CaughtUp => break,
+                _ => continue,
+            };
+
+            // An older node can only republish. So can the client, and for a job that is all it takes.
+            let has_both = self.client.shared().state.lock().streams.features.contains(Features::LEASES);
+            let is_job = letter.source().is_some_and(|(topic, _)| is_job_of(&self.source, topic));
+            let stream_id = scope.stream_id;
+            let seq = letter.seq();
+            if denial.is_none() && (is_for_all || is_job || !has_both) {
+                batch.push((seq, self.store_again(&letter, stream_id).await?));
+                if batch.len() == BATCH {
+                    requeued += self.remove(&scope, std::mem::take(&mut batch)).await?;
+                }
+                continue;
             }
-            if batch.len() == BATCH {
-                requeued += self.remove(&scope, std::mem::take(&mut batch)).await?;
+
+            let request = if is_for_all && has_both {
+                Request::Republish { stream_id, seq }
+            } else {
+                Request::Requeue { stream_id, seq }
+            };
+            match self.ask_node(request, denial.as_ref()).await {
+                Err(StreamError::Rejected(stays @ (Rejection::NoSuchConsumer(_) | Rejection::Conflict(_)))) => {
+                    refusal.get_or_insert(stays);
+                }
+                letters => requeued += letters?,
             }
         }
+
+        requeued += self.remove(&scope, batch).await?;
+        refusal.map_or(Ok(requeued), |refusal| Err(refusal.into()))
     }
 
     /// At an older node the `denial` stands.
-    async fn requeue_at_node(&self, stream_id: u64, seq: u64, denial: &Rejection) -> Result<u64, StreamError> {
-        let request = Request::Requeue { stream_id, seq };
+    async fn ask_node(&self, request: Request, denial: Option<&Rejection>) -> Result<u64, StreamError> {
         match self.client.shared().ask(&request).await {
             Ok((Response::Purged { messages, .. }, _)) => Ok(messages),
             Ok(_) => Err(StreamError::Protocol),
             Err(StreamError::Rejected(rejection)) if rejection == Rejection::lacks("the node", request.needs()) => {
-                Err(denial.clone().into())
+                Err(denial.cloned().unwrap_or(rejection).into())
             }
             Err(error) => Err(error),
         }

@@ -6,7 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use sinew_wire::stream::Rejection;
+use tokio::sync::Notify;
+
 use super::message::StoredMessage;
+use crate::clock::wait_for;
 
 type Cause = Box<dyn Error + Send + Sync>;
 
@@ -14,12 +18,21 @@ type Cause = Box<dyn Error + Send + Sync>;
 #[derive(Clone)]
 pub struct Attempt {
     message: StoredMessage,
-    has_begun: Arc<AtomicBool>,
+    flags: Arc<Flags>,
+}
+
+#[derive(Default)]
+struct Flags {
+    is_unbegun: AtomicBool,
+    is_lost: AtomicBool,
+    lost: Notify,
+    is_busy: AtomicBool,
+    idle: Notify,
 }
 
 impl Attempt {
     pub(super) fn new(message: StoredMessage) -> Self {
-        Self { message, has_begun: Arc::new(AtomicBool::new(true)) }
+        Self { message, flags: Arc::default() }
     }
 
     /// How often the job was delivered, including this time.
@@ -30,11 +43,42 @@ impl Attempt {
     /// For a handler that passes the job on. One that fails before it has begun goes back without using an attempt.
     #[doc(hidden)]
     pub fn set_begun(&self, has_begun: bool) {
-        self.has_begun.store(has_begun, Ordering::SeqCst);
+        self.flags.is_unbegun.store(!has_begun, Ordering::SeqCst);
     }
 
     pub(super) fn has_begun(&self) -> bool {
-        self.has_begun.load(Ordering::SeqCst)
+        !self.flags.is_unbegun.load(Ordering::SeqCst)
+    }
+
+    /// Whether the job was cancelled or has gone to another worker. The runner then drops the handler's future, so only
+    /// a thread or task that the handler has started needs to ask.
+    pub fn is_lost(&self) -> bool {
+        self.flags.is_lost.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn lose(&self) {
+        self.flags.is_lost.store(true, Ordering::SeqCst);
+        self.flags.lost.notify_waiters();
+    }
+
+    pub(super) async fn lost(&self) {
+        wait_for(&self.flags.lost, || self.is_lost().then_some(())).await;
+    }
+
+    /// For a handler that passes the job on to code which goes on when the handler's future is dropped.
+    #[doc(hidden)]
+    pub fn set_busy(&self, is_busy: bool) {
+        if self.flags.is_busy.swap(is_busy, Ordering::SeqCst) {
+            self.flags.idle.notify_waiters();
+        }
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.flags.is_busy.load(Ordering::SeqCst)
+    }
+
+    pub(super) async fn idle(&self) {
+        wait_for(&self.flags.idle, || (!self.is_busy()).then_some(())).await;
     }
 }
 
@@ -83,6 +127,11 @@ impl JobError {
     /// Whether the runner has ended the attempt at its [time limit](super::Runner::time_limit).
     pub fn is_timeout(&self) -> bool {
         self.cause.is::<TimeLimit>()
+    }
+
+    /// Whether the runner has ended the attempt because its job [is lost](Attempt::is_lost).
+    pub fn is_lost(&self) -> bool {
+        matches!(self.cause.downcast_ref(), Some(Rejection::Lost))
     }
 
     /// The text that is stored with the job: the cause and its sources.

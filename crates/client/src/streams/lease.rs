@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use sinew_wire::stream::{ConsumerRef, Operation, Pull, Request};
+use sinew_wire::stream::{ConsumerRef, Operation, Page, Pull, Request};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -47,20 +47,17 @@ pub(super) struct Arrival {
     pub(super) messages: usize,
     /// See [`Unread::most_deliveries_waiting`].
     pub(super) most_deliveries_waiting: u32,
+    /// The first message is on its last attempt, and an earlier one has ended without an answer.
+    pub(super) is_suspect: bool,
 }
 
 pub(super) type Pulling = oneshot::Receiver<Result<Arrival, StreamError>>;
 
 impl Lease {
     pub(super) fn new(client: &Client, consumer: ConsumerRef) -> Arc<Self> {
-        client.shared().state.lock().streams.workers += 1;
-        Arc::new(Self {
-            client: client.clone(),
-            consumer,
-            worker: rand::random(),
-            held: Mutex::default(),
-            task: Mutex::default(),
-        })
+        let worker = rand::random();
+        client.shared().state.lock().streams.workers.insert(worker, consumer.clone());
+        Arc::new(Self { client: client.clone(), consumer, worker, held: Mutex::default(), task: Mutex::default() })
     }
 
     /// Fetches messages once the write `after` has ended. `lateness` is how long the last ones went unnoticed.
@@ -74,14 +71,15 @@ impl Lease {
             if let Some(write) = after {
                 let _only_the_order_matters = write.await;
             }
-            let (unread, ack_wait) = match fetch(&shared, &request).await {
+            let (unread, page) = match fetch(&shared, &request).await {
                 Ok(fetched) => fetched,
                 Err(error) => return drop(arrived.send(Err(error))),
             };
 
             // An application that only looks now and then must still find its message.
+            let ack_wait = Duration::from_millis(page.ack_wait_ms);
             let hold = HOLD_TIME.min(ack_wait / 4).max(2 * lateness).min(ack_wait / 2);
-            let Some(arrival) = lease.upgrade().map(|lease| lease.hold(unread, ack_wait, hold)) else { return };
+            let Some(arrival) = lease.upgrade().map(|lease| lease.hold(unread, &page, hold)) else { return };
             if arrived.send(Ok(arrival)).is_ok() {
                 tokio::time::sleep(hold).await;
             }
@@ -93,10 +91,15 @@ impl Lease {
         pulling
     }
 
-    fn hold(&self, unread: Unread, ack_wait: Duration, time: Duration) -> Arrival {
+    fn hold(&self, unread: Unread, page: &Page, time: Duration) -> Arrival {
         let at = Instant::now();
-        let arrival =
-            Arrival { at, ack_wait, messages: unread.len(), most_deliveries_waiting: unread.most_deliveries_waiting() };
+        let arrival = Arrival {
+            at,
+            ack_wait: Duration::from_millis(page.ack_wait_ms),
+            is_suspect: page.at_end,
+            messages: unread.len(),
+            most_deliveries_waiting: unread.most_deliveries_waiting(),
+        };
         *self.held.lock() = Held { unread, until: Some(at + time), lost_links: self.lost_links(), returned: None };
         arrival
     }
@@ -152,24 +155,22 @@ impl Drop for Lease {
     /// Returns the messages that the application never saw.
     fn drop(&mut self) {
         *self.task.get_mut() = None;
-        self.client.shared().state.lock().streams.workers -= 1;
+        self.client.shared().state.lock().streams.workers.remove(&self.worker);
         drop(self.write(Operation::Release { consumer: self.consumer.clone(), worker: self.worker, failed: false }));
     }
 }
 
-/// Returns the messages of a pull, and their timeout.
-async fn fetch(shared: &Shared, pull: &Request) -> Result<(Unread, Duration), StreamError> {
+async fn fetch(shared: &Shared, pull: &Request) -> Result<(Unread, Page), StreamError> {
     let asked = Instant::now();
-    let (unread, ack_wait) = ask(shared, pull).await?;
+    let (unread, page) = ask(shared, pull).await?;
 
     // After a long wait, nobody knows how long the answer was under way. Repeating a pull renews its messages.
-    if !unread.is_empty() && asked.elapsed() > ack_wait / 4 {
+    if !unread.is_empty() && asked.elapsed() > Duration::from_millis(page.ack_wait_ms) / 4 {
         return ask(shared, pull).await;
     }
-    Ok((unread, ack_wait))
+    Ok((unread, page))
 }
 
-async fn ask(shared: &Shared, pull: &Request) -> Result<(Unread, Duration), StreamError> {
-    let (unread, page) = Unread::decode(shared.repeat(pull, &mut String::new()).await?)?;
-    Ok((unread, Duration::from_millis(page.ack_wait_ms)))
+async fn ask(shared: &Shared, pull: &Request) -> Result<(Unread, Page), StreamError> {
+    Unread::decode(shared.repeat(pull, &mut String::new()).await?)
 }

@@ -37,6 +37,13 @@ impl Queue {
         Push { draft, delay_ms: 0 }
     }
 
+    /// Removes a job that waits or runs, and returns whether there was one. This needs the permission `manage`.
+    ///
+    /// From format 7 of the log on, its id is free again, and its worker learns that it is lost.
+    pub async fn cancel(&self, seq: u64) -> Result<bool, StreamError> {
+        Ok(self.client.stream(&self.name).purge().from_seq(seq).to_seq(seq).await? > 0)
+    }
+
     /// Starts a worker, like [`Consumer::messages`].
     pub async fn messages(&self) -> Result<Worker, StreamError> {
         self.consumer().messages().await

@@ -51,7 +51,8 @@ impl Future for Receipt {
     }
 }
 
-/// Reports when an acknowledgement is stored. Awaiting it is optional: a lost acknowledgement causes a redelivery.
+/// Reports when an acknowledgement is stored. Awaiting it is optional. In an outage it fails with
+/// [`StreamError::Unknown`], and the client goes on sending it.
 #[derive(Debug)]
 pub struct Confirmation(pub(super) Receipt);
 

@@ -66,6 +66,10 @@ impl Shared {
             }
             self.clock.sleep_until(deadline_in(backoff(failures))).await;
             failures = failures.saturating_add(1);
+
+            if matches!(request, Request::Pull(_)) {
+                self.let_verdicts_pass().await;
+            }
         }
     }
 

@@ -1,27 +1,23 @@
 //! Runs a handler for each job of a worker.
 
 use std::any::Any;
-use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use futures::stream::{FuturesOrdered, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
-use tokio::task::JoinError;
-use tokio::time::{sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
+use sinew_wire::stream::Rejection;
+use tokio::time::{Sleep, sleep, timeout};
 
 use super::error::StreamError;
-use super::handler::{Attempt, JobError, Retry, TimeLimit};
-use super::message::StoredMessage;
+use super::handler::{Attempt, JobError, TimeLimit};
+use super::running::{Ended, Jobs, renewal_period};
 use super::worker::{Delivery, Worker};
 use crate::clock::deadline_in;
 
-/// Renewals in each `ack_wait`, because a job can have used three quarters of it when it arrives.
-const RENEWALS: u32 = 6;
+/// How long a runner that was stopped waits for the store to take its last results.
+const LAST_REPORTS_TIME: Duration = Duration::from_secs(30);
 
 type Observer = Box<dyn FnMut(&Attempt, Option<&JobError>) + Send>;
 
@@ -30,6 +26,7 @@ type Observer = Box<dyn FnMut(&Attempt, Option<&JobError>) + Send>;
 ///
 /// `Ok` finishes the job. An error or a panic is stored with it, and it is retried until the consumer's
 /// `max_deliveries`. The runner waits through outages. Each handler is a tokio task, and must not block its thread.
+/// It is cancelled if its job [is lost](Attempt::is_lost).
 #[must_use = "does nothing until `run` is awaited"]
 pub struct Runner {
     worker: Worker,
@@ -113,27 +110,33 @@ impl Runner {
     {
         let Self { worker, concurrency, time_limit, backoff, max_jobs: mut jobs_left, mut on_end, spawns } = self;
         let handler = Arc::new(handler);
+        let consumer = worker.consumer.clone();
         let mut worker = Some(worker).filter(|_| jobs_left > 0);
-        let mut jobs = Jobs { backoff, spawns, ..Jobs::default() };
+        let mut jobs = Jobs::new(backoff, spawns);
         let mut stop = pin!(stop);
+        let mut is_stopped = false;
         let mut renewal = pin!(sleep(Duration::MAX));
         let mut result = Ok(());
 
-        while worker.is_some() || !jobs.held.is_empty() || !jobs.reports.is_empty() {
+        while worker.is_some() || jobs.are_running() || !jobs.reports.is_empty() {
             tokio::select! {
                 biased;
-                () = &mut stop, if worker.is_some() => worker = None,
+                () = &mut stop, if !is_stopped => {
+                    is_stopped = true;
+                    worker = None;
+                }
                 () = &mut renewal => renewal.as_mut().reset(deadline_in(jobs.renew())),
                 Some((attempt, error)) = jobs.reports.next() => on_end(&attempt, error.as_ref()),
                 // Panics are caught, so a task fails only when the runtime shuts down.
-                Some(ended) = jobs.handlers.next() => jobs.settle(ended.map_err(|_| StreamError::Closed)?),
-                Some(next) = next_of(&mut worker), if jobs.held.len() < concurrency => match next {
+                Some(ended) = jobs.handlers.next() => jobs.on_ended(ended.map_err(|_| StreamError::Closed)?, &consumer),
+                Some(ended) = jobs.overruns.next(), if !jobs.overruns.is_empty() => jobs.settle(ended),
+                Some((attempts, renewed)) = jobs.renewals.next(), if !jobs.renewals.is_empty() => {
+                    advance(renewal.as_mut(), jobs.on_renewed(&attempts, renewed));
+                }
+                () = give_up_reports(), if is_stopped && !jobs.are_running() => break,
+                Some(next) = next_of(&mut worker), if jobs.have_room(concurrency) => match next {
                     Ok(delivery) => {
-                        let due = deadline_in(delivery.ack_wait() / RENEWALS);
-                        if due < renewal.deadline() {
-                            renewal.as_mut().reset(due);
-                        }
-
+                        advance(renewal.as_mut(), renewal_period(delivery.ack_wait()));
                         if let Some(attempt) = jobs.hold(delivery) {
                             jobs.start(execute(Arc::clone(&handler), attempt, time_limit));
                             jobs_left -= 1;
@@ -151,65 +154,17 @@ impl Runner {
     }
 }
 
-type Ended = (Attempt, Option<JobError>);
-
-/// The jobs from their delivery until the node has their result. The node limits how many a worker holds.
-#[derive(Default)]
-struct Jobs {
-    handlers: FuturesUnordered<BoxFuture<'static, Result<Ended, JoinError>>>,
-    spawns: bool,
-    /// Those whose handlers run, by sequence number.
-    held: HashMap<u64, Delivery>,
-    reports: FuturesOrdered<BoxFuture<'static, Ended>>,
-    backoff: Vec<Duration>,
+/// Makes the timer end within this time.
+fn advance(timer: Pin<&mut Sleep>, time: Duration) {
+    let due = deadline_in(time);
+    if due < timer.deadline() {
+        timer.reset(due);
+    }
 }
 
-impl Jobs {
-    /// `None` for a job that still runs here. That happens after a reconnect, and its handler gets the new lease.
-    fn hold(&mut self, delivery: Delivery) -> Option<Attempt> {
-        let attempt = Attempt::new(StoredMessage::clone(&delivery));
-        let Some(earlier) = self.held.insert(delivery.seq(), delivery) else { return Some(attempt) };
-        earlier.forget();
-        None
-    }
-
-    fn start(&self, handler: impl Future<Output = Ended> + Send + 'static) {
-        if self.spawns {
-            self.handlers.push(AbortOnDropHandle::new(tokio::spawn(handler)).boxed());
-        } else {
-            self.handlers.push(handler.map(Ok).boxed());
-        }
-    }
-
-    /// Returns the time until the next renewal.
-    fn renew(&self) -> Duration {
-        for delivery in self.held.values() {
-            delivery.progress();
-        }
-        self.held.values().map(|delivery| delivery.ack_wait() / RENEWALS).min().unwrap_or(Duration::MAX)
-    }
-
-    fn settle(&mut self, (attempt, error): Ended) {
-        let Some(delivery) = self.held.remove(&attempt.seq()) else { return };
-        let pause = self.backoff.iter().take(delivery.deliveries() as usize).next_back().copied();
-        let confirmation = match &error {
-            None => delivery.ack_with_next(),
-            Some(_) if !attempt.has_begun() => return drop(delivery.release()),
-            Some(error) => match error.retry {
-                Retry::WithBackoff => delivery.fail(&error.reason(), pause),
-                Retry::After(delay) => delivery.fail(&error.reason(), Some(delay)),
-                Retry::Never => delivery.reject(&error.reason()),
-            },
-        };
-
-        self.reports.push_back(Box::pin(async move {
-            if let Err(problem) = confirmation.await {
-                let outcome = if error.is_none() { "is done" } else { "has failed" };
-                tracing::warn!("job {} {outcome}, but may be delivered again: {problem}", attempt.seq());
-            }
-            (attempt, error)
-        }));
-    }
+async fn give_up_reports() {
+    sleep(LAST_REPORTS_TIME).await;
+    tracing::warn!("the runner ends while the store is unavailable, so its last jobs may be delivered again");
 }
 
 async fn next_of(worker: &mut Option<Worker>) -> Option<Result<Delivery, StreamError>> {
@@ -223,13 +178,25 @@ where
     F: Future<Output = Result<(), JobError>>,
 {
     let limited = async {
-        let work = handler(attempt.clone());
+        let work = unless_lost(&attempt, handler(attempt.clone()));
         let Some(limit) = time_limit else { return work.await };
         timeout(limit, work).await.unwrap_or_else(|_| Err(TimeLimit(limit).into()))
     };
 
     let result = AssertUnwindSafe(limited).catch_unwind().await;
     (attempt, result.map_or_else(|panic| Some(panic_error(&*panic)), Result::err))
+}
+
+async fn unless_lost(attempt: &Attempt, work: impl Future<Output = Result<(), JobError>>) -> Result<(), JobError> {
+    tokio::select! {
+        biased;
+        () = attempt.lost() => {}
+        result = work => return result,
+    }
+
+    // Code that cannot be stopped keeps its place among the jobs that run at once.
+    attempt.idle().await;
+    Err(Rejection::Lost.into())
 }
 
 fn panic_error(panic: &(dyn Any + Send)) -> JobError {

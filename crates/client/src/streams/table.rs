@@ -6,7 +6,7 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
 use sinew_wire::Features;
-use sinew_wire::stream::{Rejection, Request, Response};
+use sinew_wire::stream::{ConsumerRef, Rejection, Request, Response};
 use tokio::sync::{Notify, oneshot};
 
 use super::pages::PageSender;
@@ -44,8 +44,8 @@ pub(crate) struct StreamTable {
     pub(super) reads: HashMap<u64, OpenRead>,
     pub(super) last_read: u64,
     pub(super) stale_reads: u64,
-    /// The number of workers. A node redelivers their messages when the link ends.
-    pub(super) workers: usize,
+    /// The workers, by their numbers. A node redelivers their messages when the link ends.
+    pub(super) workers: HashMap<u64, ConsumerRef>,
     /// Counts the links that have ended.
     pub(super) lost_links: u64,
     /// The log has answered before.
@@ -76,7 +76,7 @@ impl StreamTable {
 
     /// Whether requests are open, and another link could take over without causing redeliveries.
     pub(crate) fn wants_failover(&self) -> bool {
-        self.workers == 0 && !(self.writes.is_empty() && self.reads.is_empty())
+        self.workers.is_empty() && !(self.writes.is_empty() && self.reads.is_empty())
     }
 
     /// Must follow [`StreamTable::detach`].

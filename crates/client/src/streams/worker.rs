@@ -4,12 +4,14 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
+use parking_lot::Mutex;
 use sinew_wire::stream::{
     ConsumerConfig, ConsumerRef, JobInfo, JobPage, JobQuery, JobState, Operation, OrderBy, Rejection, Request,
     Response, Start, Verdict, bounded_error,
 };
 
-use super::error::StreamError;
+use super::error::{StreamError, Ticket};
 use super::lease::{Lease, Pulling};
 use super::message::StoredMessage;
 use super::publish::long_millis;
@@ -115,6 +117,7 @@ impl Consumer {
             handed_out: 0,
             lateness: Duration::ZERO,
             ack_wait: Duration::ZERO,
+            is_suspect: false,
             ended: None,
         })
     }
@@ -180,7 +183,7 @@ struct Resolved {
 
 /// Receives a share of a consumer's messages, each at least once. Dropping it returns the unread ones.
 pub struct Worker {
-    consumer: Consumer,
+    pub(super) consumer: Consumer,
     request: Option<Pulling>,
     lease: Arc<Lease>,
     pulls: u64,
@@ -196,6 +199,8 @@ pub struct Worker {
     /// How long that page went unnoticed.
     lateness: Duration,
     ack_wait: Duration,
+    /// See [`Delivery::is_suspect`]. It is about the next message.
+    is_suspect: bool,
     ended: Option<StreamError>,
 }
 
@@ -212,6 +217,8 @@ impl Worker {
                     message,
                     lease: Arc::clone(&self.lease),
                     ack_wait: self.ack_wait,
+                    is_suspect: std::mem::take(&mut self.is_suspect),
+                    renewal: Mutex::default(),
                     settled: false,
                 });
             }
@@ -243,6 +250,7 @@ impl Worker {
         self.handed_out = 0;
         self.lateness = arrival.at.elapsed();
         self.ack_wait = arrival.ack_wait;
+        self.is_suspect = arrival.is_suspect;
 
         // A crash fails all that a worker holds, so a message must not wait here on its last delivery. The log sees to
         // that, unless it has an older format or JetStream has created the consumer.
@@ -295,8 +303,12 @@ impl Drop for Worker {
 /// A message that a worker has to acknowledge. Dropping it counts as a failed delivery, so the message comes again.
 pub struct Delivery {
     message: StoredMessage,
-    lease: Arc<Lease>,
-    ack_wait: Duration,
+    pub(super) lease: Arc<Lease>,
+    pub(super) ack_wait: Duration,
+    /// This is the last attempt, and an earlier one has ended without an answer.
+    pub(super) is_suspect: bool,
+    /// The last write of [`Delivery::progress`].
+    renewal: Mutex<Option<Ticket>>,
     settled: bool,
 }
 
@@ -344,9 +356,27 @@ impl Delivery {
         Confirmation(self.lease.undo(vec![self.seq()]))
     }
 
-    /// Restarts the message's timeout.
+    /// Restarts the message's timeout. The result is [`Rejection::Lost`] if the message was delivered again, cancelled,
+    /// finished or given up.
     pub fn progress(&self) -> Confirmation {
-        self.report(Verdict::Progress)
+        // Calls in a loop share a write.
+        let mut last = self.renewal.lock();
+        last.take_if(|ticket| ticket.clone().now_or_never().is_some());
+        let write = || self.lease.write(self.lease.renewal(vec![(self.seq(), self.deliveries())])).ticket;
+        Confirmation(Receipt { ticket: last.get_or_insert_with(write).clone(), position: 0 })
+    }
+
+    /// Like [`Delivery::progress`], and returns the time that is left. Cancel safe.
+    ///
+    /// # Errors
+    /// [`Rejection::Lost`], which needs format 7 of the log. Or the store is unavailable.
+    pub fn renew(&self) -> impl Future<Output = Result<Duration, StreamError>> + use<> {
+        let ack_wait = self.ack_wait;
+        let renewal = self.lease.renew(vec![(self.seq(), self.deliveries())]);
+        async move {
+            let renewed = renewal.await?;
+            if renewed.lost.is_empty() { Ok(renewed.left.unwrap_or(ack_wait)) } else { Err(Rejection::Lost.into()) }
+        }
     }
 
     /// Like [`Delivery::ack`], but shares a write with the next ones while the worker has unread messages. A write costs
@@ -365,10 +395,11 @@ impl Delivery {
         self.settled = true;
         let consumer = self.lease.consumer.clone();
         let error = bounded_error(reason).to_owned();
-        Confirmation(self.lease.write(Operation::Fail {
+        Confirmation(self.lease.write(Operation::Report {
             consumer,
             worker: self.lease.worker,
-            seq: self.seq(),
+            attempt: self.deliveries(),
+            ranges: vec![(self.seq(), self.seq())],
             verdict,
             error,
         }))
@@ -386,9 +417,9 @@ impl Delivery {
     fn report_at(&self, pace: Pace, verdict: Verdict) -> Confirmation {
         let Lease { client, consumer, worker, .. } = &*self.lease;
         let shared = client.shared();
-        Confirmation(
-            shared.with(|state| shared.write(state, |writes| writes.ack(consumer, *worker, verdict, self.seq(), pace))),
-        )
+        Confirmation(shared.with(|state| {
+            shared.write(state, |writes| writes.ack(consumer, *worker, verdict, (self.seq(), self.deliveries()), pace))
+        }))
     }
 }
 

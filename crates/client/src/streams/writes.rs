@@ -110,6 +110,10 @@ impl Writes {
         self.open.keys().next().copied()
     }
 
+    pub(super) const fn last_number(&self) -> u64 {
+        self.last_number
+    }
+
     /// Whether the application has received a result for every write.
     pub(super) fn is_settled(&self) -> bool {
         self.open.values().next_back().is_none_or(|write| write.overdue)
@@ -186,11 +190,14 @@ impl Writes {
         consumer: &ConsumerRef,
         worker: u64,
         verdict: Verdict,
-        seq: u64,
+        (seq, attempt): (u64, u32),
         pace: Pace,
     ) -> Receipt {
         if let Some((ticket, write)) = self.growing.as_ref().zip(self.open.get_mut(&self.last_number))
-            && let Operation::Ack { worker: its_worker, verdict: its_verdict, ranges, .. } = &mut write.operation
+            && !write.overdue
+            && !matches!(write.operation, Operation::Report { attempt: other, .. } if other != attempt)
+            && let Operation::Ack { worker: its_worker, verdict: its_verdict, ranges, .. }
+            | Operation::Report { worker: its_worker, verdict: its_verdict, ranges, .. } = &mut write.operation
             && (*its_worker, *its_verdict) == (worker, verdict)
             && ranges.len() < MAX_RANGES
         {
@@ -202,7 +209,7 @@ impl Writes {
             return Receipt { ticket: ticket.clone(), position: 0 };
         }
 
-        let ack = Operation::Ack { consumer: consumer.clone(), worker, verdict, ranges: vec![(seq, seq)] };
+        let ack = Operation::verdict(consumer.clone(), worker, attempt, verdict, vec![(seq, seq)]);
         let receipt = self.push(ack, None, true, Instant::now());
         self.pace = pace;
         receipt
@@ -230,6 +237,9 @@ impl Writes {
         while let Some(sequence) = self.sendable()
             && let Some(write) = self.open.get_mut(&sequence.number)
         {
+            if !features.contains(Features::LEASES) {
+                write.operation.drop_lease();
+            }
             if !features.contains(Features::STREAM_JOBS) {
                 write.operation.drop_error();
             }
@@ -329,7 +339,8 @@ impl Writes {
         for (&number, write) in
             self.open.iter_mut().take_while(|(_, write)| now - write.created >= timeout.min(GIVE_UP))
         {
-            if !write.in_flight && (!write.uncertain || now - write.created >= GIVE_UP) {
+            let goes_on = write.uncertain || write.operation.settles();
+            if !write.in_flight && (!goes_on || now - write.created >= GIVE_UP) {
                 failed.push(number);
             } else if !std::mem::replace(&mut write.overdue, true) {
                 let (result, later) = oneshot::channel();

@@ -8,6 +8,7 @@ use sinew_wire::stream::{Breach, Operation, Rejection, Response, Sequence};
 use crate::append::Block;
 use crate::common::STEP;
 use crate::item::{Account, ClientId, FormatError, Item, take_record};
+use crate::lease_notes::Holder;
 use crate::plain::part;
 use crate::read::Selection;
 use crate::run::Location;
@@ -207,6 +208,27 @@ impl State {
             Operation::Fail { .. } | Operation::Order(..) if !self.has_jobs() => Err(Breach::Format.into()),
             Operation::Fail { consumer, worker, seq, verdict, error } => {
                 self.ack(&consumer, worker, verdict, vec![(seq, seq)], &error)
+            }
+            Operation::Renew { .. }
+            | Operation::Report { .. }
+            | Operation::Disconnect { .. }
+            | Operation::Requeue { .. }
+                if !self.has_leases() =>
+            {
+                Err(Breach::Format.into())
+            }
+            Operation::Renew { consumer, worker, deliveries } => {
+                return self.renew(&consumer, worker, &deliveries).unwrap_or_else(Response::Rejected);
+            }
+            Operation::Report { consumer, worker, attempt, verdict, ranges, error } => {
+                self.report(&consumer, Holder { worker, attempt }, verdict, ranges, &error)
+            }
+            Operation::Disconnect { consumer, worker, instance, last_write } => {
+                let has_gone_on = self.clients.last_write(&ClientId { peer, instance }) > last_write;
+                if has_gone_on { Ok(()) } else { self.release(&consumer, worker, true) }
+            }
+            Operation::Requeue { stream_id, seq } => {
+                return self.requeue(stream_id, seq).map_or_else(Response::Rejected, Response::Appended);
             }
             Operation::Order(consumer, by) => self.set_order(&consumer, by),
             Operation::Release { consumer, worker, failed } => self.release(&consumer, worker, failed),

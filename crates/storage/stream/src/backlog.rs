@@ -74,9 +74,11 @@ impl Consumer {
                 return None;
             }
 
-            let Some(run) = taken.index.get(seq, tables) else {
-                // Only an ordered consumer keeps a removed message open, until its worker is done with it.
-                self.lines.as_ref()?;
+            let Some(run) = self.message(seq, taken.index, tables) else {
+                // A removed message stays open only until its worker is done with it.
+                if self.lines.is_none() && !common.has_leases {
+                    return None;
+                }
                 if taken.is_repeat {
                     continue;
                 }
@@ -185,10 +187,12 @@ impl Taken<'_> {
     /// Returns `None` if the response is full.
     fn add(&mut self, run: &Run, seq: u64, deliveries: u32) -> Option<()> {
         let is_alone = self.alone_from.is_some_and(|last| deliveries >= last);
+        let is_continued =
+            |piece: &Piece| piece.run.last + 1 == seq && seq > run.first() && piece.run.span.block == run.span.block;
         match self.pieces.last_mut() {
             _ if self.room == 0 => return None,
             Some(_) if is_alone => return None,
-            Some(piece) if piece.run.last + 1 == seq && seq > run.first() && piece.deliveries == deliveries => {
+            Some(piece) if is_continued(piece) && piece.deliveries == deliveries => {
                 piece.run.last = seq;
                 piece.run.span.messages += 1;
             }

@@ -84,6 +84,11 @@ impl Clients {
         }))
     }
 
+    /// The number of its last executed write, or 0.
+    pub(crate) fn last_write(&self, id: &ClientId) -> u64 {
+        self.known.get(id).and_then(|client| client.responses.back()).map_or(0, |(number, _)| *number)
+    }
+
     pub(crate) fn record(&mut self, id: ClientId, sequence: Sequence, response: &Response, now: u64) {
         let client = self.keep_until(id, now.saturating_add(KEEP_MS));
         while client.responses.front().is_some_and(|(number, _)| *number < sequence.oldest) {

@@ -24,6 +24,10 @@ pub const INCARNATIONS_FORMAT: u8 = 6;
 /// attempt alone. They also remember what they have given up, and can take back what needs no acknowledgement.
 pub const JOBS_FORMAT: u8 = 6;
 
+/// The format of the log from which a lease names one delivery, a purge cancels jobs, and a dead letter can return to
+/// its consumer alone.
+pub const LEASES_FORMAT: u8 = 7;
+
 /// The format of the log from which one write of a node can hold the messages of many publishers.
 pub const PLAIN_WRITES_FORMAT: u8 = 6;
 
@@ -56,6 +60,8 @@ pub(crate) struct Common {
     pub(crate) has_copies: bool,
     /// Whether the log has switched to [`JOBS_FORMAT`].
     pub(crate) has_jobs: bool,
+    /// Whether the log has switched to [`LEASES_FORMAT`].
+    pub(crate) has_leases: bool,
     /// Whether the log has switched to [`INCARNATIONS_FORMAT`].
     pub(crate) has_incarnations: bool,
     /// Whether the log has switched to [`PLAIN_WRITES_FORMAT`].
@@ -88,6 +94,7 @@ impl Common {
             has_rules: false,
             has_copies: false,
             has_jobs: false,
+            has_leases: false,
             has_incarnations: false,
             has_plain_writes: false,
             has_replies: false,

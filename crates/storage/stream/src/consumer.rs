@@ -1,15 +1,17 @@
 //! A consumer: a position in a stream, and the unacknowledged messages before it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sinew_topic::Pattern;
-use sinew_wire::stream::{Acks, ConsumerConfig, ConsumerInfo, OrderBy};
+use sinew_wire::stream::{Acks, ConsumerConfig, ConsumerInfo, JETSTREAM_WORKERS, OrderBy};
 
 use crate::common::Common;
 use crate::given_up::GivenUp;
 use crate::index::Index;
 use crate::key::Section;
+use crate::lease_notes::{LeaseNote, TIMED_OUT};
 use crate::lines::Lines;
 use crate::open::{MAX_OPEN, Open, OpenMessages, Phase};
 use crate::pairs::Pairs;
@@ -25,11 +27,6 @@ const BACKOFF_MS: [u64; 5] = [0, 1_000, 5_000, 30_000, 120_000];
 
 /// A pull jumps over this many delayed jobs in a row, and walks through fewer.
 const MIN_GAP: u64 = 64;
-
-/// How long a node may give back a message that needs no acknowledgement. After that it counts as delivered.
-const HAND_OVER_MS: u64 = 30_000;
-
-const TIMED_OUT: &str = "the worker did not answer within ack-wait";
 
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
@@ -79,6 +76,10 @@ pub(crate) struct Consumer {
     pub(crate) tally: Option<Box<Tally>>,
     /// Only a consumer with an order per key has them.
     pub(crate) lines: Option<Lines>,
+    /// By the number of a leased message.
+    pub(crate) notes: BTreeMap<u64, LeaseNote>,
+    /// The open messages that have come back from the dead letters, while there are any.
+    pub(crate) requeued: Option<Box<Index>>,
     /// Not a part of the snapshot, so no rule may depend on it.
     pub(crate) activity: Activity,
 }
@@ -95,6 +96,8 @@ impl Consumer {
             tally: None,
             login: None,
             lines: None,
+            notes: BTreeMap::new(),
+            requeued: None,
             activity: Activity::default(),
         }
     }
@@ -155,7 +158,8 @@ impl Consumer {
         self.progress.backlog += if is_wanted { run.messages_from(self.progress.next) } else { 0 };
     }
 
-    pub(crate) fn on_removed(&mut self, run: &Run, tables: &mut dyn Tables) {
+    pub(crate) fn on_removed(&mut self, run: &Run, common: &mut Common) {
+        let tables = &mut *common.tables;
         if !self.wants(run) {
             return;
         }
@@ -165,8 +169,18 @@ impl Consumer {
         }
         let mut open =
             if unseen < run.messages() { self.open.between(run.first(), run.last, tables) } else { Vec::new() };
-        // Its worker is still busy with it, so it goes on holding up its key.
-        open.retain(|(_, open)| self.lines.is_none() || !open.is_leased());
+        open.retain(|(seq, _)| self.requeued_run(*seq, tables).is_none());
+
+        // Its worker is still busy with it, and it may hold up its key. JetStream no longer counts it as pending.
+        let is_kept = |open: &Open| match open.phase {
+            Phase::Leased { worker, .. } => self.lines.is_some() || (common.has_leases && worker < JETSTREAM_WORKERS),
+            _ => false,
+        };
+        for (seq, _) in open.iter().filter(|(_, open)| common.has_leases && is_kept(open)) {
+            self.notes.entry(*seq).or_default().is_removed = true;
+        }
+        open.retain(|(_, open)| !is_kept(open));
+
         self.progress.missed += unseen + open.len() as u64;
         open.into_iter().for_each(|(seq, open)| self.close(seq, open, tables));
     }
@@ -177,6 +191,11 @@ impl Consumer {
         let open = if open.phase == Phase::Blocked { self.open.get(seq, tables).unwrap_or(open) } else { open };
         self.open.remove(seq, open, tables);
         self.open.forget_error(seq, open, tables);
+        self.notes.remove(&seq);
+        self.forget_requeued(seq, tables);
+        if open.has_failed() {
+            self.lapses().remove(seq, tables);
+        }
         if let Some(tally) = &mut self.tally {
             tally.unacknowledged.remove(&seq);
         }
@@ -218,9 +237,10 @@ impl Consumer {
     /// The first `limit` open messages that a pull considers.
     pub(crate) fn ready(&self, limit: usize, tables: &dyn Tables) -> Vec<u64> {
         let is_ready = |seq: &u64| self.open.get(*seq, tables).is_some_and(|open| open.phase == Phase::Ready);
+        let is_mixed = self.lines.is_some() || self.requeued.is_some();
         match &self.tally {
-            // Only a redelivery can make room, and with an order it may be behind messages that were never delivered.
-            Some(tally) if self.lines.is_some() && tally.room() == 0 && self.open.ready.len > 0 => {
+            // Only a redelivery can make room, and it may be behind messages that were never delivered.
+            Some(tally) if is_mixed && tally.room() == 0 && self.open.ready.len > 0 => {
                 tally.unacknowledged.keys().copied().filter(is_ready).take(limit).collect()
             }
             _ => self.open.ready.take(u64::MAX, limit, tables).into_iter().map(|(seq, _)| seq).collect(),
@@ -318,17 +338,6 @@ impl Consumer {
             .min()
     }
 
-    pub(crate) fn lease(&self, deliveries: u32, worker: u64, pull: u64, now: u64) -> Open {
-        let backoff = self.tally.as_ref().map_or(&[][..], |tally| &tally.rules.backoff_ms);
-        let wait = backoff
-            .iter()
-            .take(deliveries as usize)
-            .next_back()
-            .map_or_else(|| millis(self.config.ack_wait), |wait| *wait);
-        let wait = if self.needs_acks() { wait } else { HAND_OVER_MS };
-        Open { deliveries, phase: Phase::Leased { until: now.saturating_add(wait), worker, pull } }
-    }
-
     /// Schedules the redelivery of an open message, or adds it to `dead` if that was its last delivery.
     pub(crate) fn fail(
         &mut self,
@@ -339,6 +348,9 @@ impl Consumer {
         common: &mut Common,
         dead: &mut Vec<Failure>,
     ) {
+        if self.close_if_removed(seq, open, &mut *common.tables) {
+            return;
+        }
         if open.deliveries >= self.config.max_deliveries {
             return dead.push(self.give_up(seq, open, false, error, &mut *common.tables));
         }
@@ -364,9 +376,10 @@ impl Consumer {
     ) -> Failure {
         let delivery =
             self.tally.as_ref().and_then(|tally| tally.unacknowledged.get(&seq)).map_or(0, |(_, last)| *last);
+        let requeued = self.requeued_run(seq, tables);
         self.close(seq, open, tables);
         self.progress.dead += 1;
-        Failure { seq, delivery, deliveries: open.deliveries, was_refused, error: error.to_owned() }
+        Failure { seq, delivery, deliveries: open.deliveries, was_refused, error: error.to_owned(), requeued }
     }
 
     /// Ends the leases and delays that are over. Returns the new dead letters, and adds finished messages to `done`.
@@ -384,8 +397,8 @@ impl Consumer {
             if common.has_jobs && !self.needs_acks() {
                 self.close(seq, open, &mut *common.tables);
                 done.push(seq);
-            } else {
-                self.fail(seq, open, None, TIMED_OUT, common, &mut dead);
+            } else if !self.extend_after_outage(seq, open, common) {
+                self.lapse(seq, TIMED_OUT, common, &mut dead);
             }
         }
 

@@ -7,8 +7,21 @@ use sinew_wire::stream::{ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Label, Retentio
 
 use crate::cause::Cause;
 use crate::common::STEP;
+use crate::lease_notes::{DISCONNECTED, TIMED_OUT};
+use crate::run::Run;
 use crate::state::State;
 use crate::tally::{Exhausted, Failure};
+
+/// A late acknowledgement looks at this many of its consumer's newest letters.
+const MAX_LATE_LETTERS: u64 = 128;
+
+pub(crate) fn letter_topic(stream: &str, consumer: &str) -> String {
+    let mut topic = format!("{DEAD_PREFIX}{stream}.{consumer}");
+    while topic.len() > MAX_NAME_BYTES {
+        topic.pop();
+    }
+    topic
+}
 
 impl State {
     /// A dead letter refers to the bytes of the original, so nothing is copied.
@@ -20,11 +33,14 @@ impl State {
                 let stream = stream.rules().map_or(&stream.config.name, |rules| &rules.alias).clone();
                 self.exhausted.push(Exhausted { stream, consumer: consumer.to_owned(), failure: failure.clone() });
             }
+            let original = stream.index.get(seq, &*self.common.tables);
+            let is_stored = original.is_some();
             // A dead letter that fails again stays where it is. Moving it would deliver it forever.
-            let Some(run) = stream.index.get(seq, &*self.common.tables).filter(|run| run.label.source.is_none()) else {
+            let Some(run) = failure.requeued.clone().or(original).filter(|run| run.label.source.is_none()) else {
                 continue;
             };
             if self.common.has_jobs
+                && is_stored
                 && stream.ruled.is_some()
                 && !failure.was_refused
                 && let Some(given_up) = stream.consumers.get(consumer).and_then(|consumer| consumer.given_up())
@@ -33,10 +49,7 @@ impl State {
             }
 
             let span = run.part(seq, seq).span;
-            let mut topic = format!("{DEAD_PREFIX}{}.{consumer}", stream.config.name);
-            while topic.len() > MAX_NAME_BYTES {
-                topic.pop();
-            }
+            let topic = letter_topic(&stream.config.name, consumer);
             let source = Some(Box::new((run.label.topic.clone(), seq)));
             let label = Arc::new(Label { topic, source, ttl_ms: 0, delay_ms: 0, ..*run.label });
             let dead_letters = self.dead_letters();
@@ -50,6 +63,38 @@ impl State {
         let seqs: Vec<_> =
             failures.iter().filter(|failure| is_queue || failure.was_refused).map(|failure| failure.seq).collect();
         self.delete_jobs(stream_id, &seqs);
+    }
+
+    /// Removes the letters of last attempts that have ended without an answer, and are now acknowledged after all.
+    /// `done` has those messages in the ranges that were still open, ascending.
+    pub(crate) fn withdraw_letters(&mut self, named: &ConsumerRef, ranges: &[(u64, u64)], done: &[u64]) {
+        let lengths = ranges.iter().map(|(first, last)| last.saturating_sub(*first).saturating_add(1));
+        if !self.has_leases() || lengths.fold(0, u64::saturating_add) == done.len() as u64 {
+            return;
+        }
+
+        let Ok(letters) = self.named(DEAD_LETTERS) else { return };
+        let stream = &self.streams[&named.stream_id];
+        let topic = letter_topic(&named.stream, &named.name);
+        let last_through = |seq| letters.index.last_on(&topic, seq, self.tables());
+        let is_late = |seq: &u64| {
+            done.binary_search(seq).is_err() && ranges.iter().any(|(first, last)| (first..=last).contains(&seq))
+        };
+
+        let finished: Vec<_> = std::iter::successors(last_through(letters.last_seq), |later| last_through(later - 1))
+            .take(stream.consumers[&named.name].progress.dead.min(MAX_LATE_LETTERS) as usize)
+            .filter_map(|number| letters.index.get(number, self.tables()))
+            .filter(|letter| letter.cause.as_ref().is_some_and(|it| [TIMED_OUT, DISCONNECTED].contains(&&*it.error)))
+            .filter(|letter| !stream.is_newer_than(letter))
+            .filter(|letter| letter.label.source.as_deref().is_some_and(|(_, seq)| is_late(seq)))
+            .collect();
+        finished.iter().for_each(|letter| self.remove_letter(letter));
+    }
+
+    pub(crate) fn remove_letter(&mut self, letter: &Run) {
+        let id = self.dead_letters();
+        let (letters, common) = self.edit(id);
+        letters.remove(letter, 1, common);
     }
 
     pub(crate) fn delete_jobs(&mut self, stream_id: u64, seqs: &[u64]) {

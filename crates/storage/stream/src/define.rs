@@ -81,6 +81,7 @@ impl State {
         }
         let (stream, common) = self.edit(named.stream_id);
         let consumer = stream.consumers.get_mut(&named.name).expect("was added or changed above");
+        let timeouts = consumer.timeouts();
         (consumer.config.ack_wait, consumer.config.max_deliveries) = (ack_wait, max_deliveries);
         let before_start = if is_new && start == Start::Last { 0 } else { consumer.progress.next - 1 };
         let delivered = Mark { delivery: 0, seq: before_start };
@@ -94,6 +95,7 @@ impl State {
             tally.picking = Some((0, stream.last_seq));
             consumer.pick_last_messages(&stream.index, STEP, &mut *common.tables);
         }
+        consumer.retime(&timeouts, common);
         self.topics_changed |= has_moved;
         Ok(())
     }
@@ -138,10 +140,10 @@ impl Consumer {
         }
 
         for (seq, open) in all {
-            if seq >= next && open.deliveries > 0 {
+            if seq >= next && (open.deliveries > 0 || self.requeued_run(seq, &*common.tables).is_some()) {
                 next = seq + 1;
             }
-            if seq >= next || !index.get(seq, &*common.tables).is_some_and(|run| self.wants(&run)) {
+            if seq >= next || !self.message(seq, index, &*common.tables).is_some_and(|run| self.wants(&run)) {
                 self.close(seq, open, &mut *common.tables);
             }
         }

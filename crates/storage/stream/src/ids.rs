@@ -43,6 +43,16 @@ impl Ids {
         self.len += 1;
     }
 
+    /// Removes the id at this position, if there is one.
+    pub(crate) fn free(&mut self, position: [u64; 3], tables: &mut dyn Tables) {
+        if self.len > 0
+            && position >= self.floor
+            && let Some(id) = tables.get(&expiry_key(position))
+        {
+            self.remove(position, &id, tables);
+        }
+    }
+
     fn remove(&mut self, position: [u64; 3], id: &[u8], tables: &mut dyn Tables) {
         tables.remove(&id_key(position[1], id));
         tables.remove(&expiry_key(position));

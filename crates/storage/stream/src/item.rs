@@ -126,6 +126,13 @@ impl Item {
         }
     }
 
+    /// See [`Operation::drop_lease`].
+    pub fn drop_lease(&mut self) {
+        if let Self::Write { operation, .. } | Self::Unnumbered(_, operation) = self {
+            operation.drop_lease();
+        }
+    }
+
     /// See [`Operation::drop_error`].
     pub fn drop_error(&mut self) {
         if let Self::Write { operation, .. } | Self::Unnumbered(_, operation) = self {

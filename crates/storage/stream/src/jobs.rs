@@ -77,7 +77,7 @@ impl State {
 
     fn describe(&self, consumer: &Consumer, index: &Index, seq: u64, open: Open) -> Option<JobInfo> {
         let tables = self.tables();
-        let topic = index.get(seq, tables)?.label.topic.clone();
+        let topic = consumer.message(seq, index, tables)?.label.topic.clone();
         let is_behind = || {
             consumer.lines.as_ref().is_some_and(|lines| {
                 !lines.place_of(seq, tables).unwrap_or_else(|| lines.end_for(&topic, tables)).is_first()

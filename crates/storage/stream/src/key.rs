@@ -45,6 +45,8 @@ pub(crate) enum Section {
     LineEnds = 0x87,
     /// The number of a message that a consumer has given up, and that is still in its stream.
     GivenUp = 0x88,
+    /// The number of an open message, with the worker and the attempt that last ended without an answer as the value.
+    Lapses = 0x89,
     /// No other fields for a copy from the hub, or the owner 0 with a leaf and its stream. The value has the receipts.
     Receipts = 0x90,
 }

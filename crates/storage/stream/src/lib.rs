@@ -16,6 +16,7 @@ mod append;
 mod apply;
 mod backlog;
 mod calendar;
+mod cancel;
 mod cause;
 mod clients;
 mod common;
@@ -40,6 +41,8 @@ mod item;
 mod jobs;
 mod key;
 mod leaf_time;
+mod lease_notes;
+mod leases;
 mod lines;
 mod manage;
 mod objects;
@@ -55,6 +58,7 @@ mod receipts;
 pub mod references;
 mod refill;
 mod replies;
+mod requeue;
 mod retention;
 mod ruled;
 mod rules;
@@ -75,8 +79,8 @@ mod work;
 pub use apply::{Effects, Outcome};
 pub use calendar::{Calendar, ClockReading, FIRST_DATE, PLAUSIBLE_PAUSE_MS, SHORT_PAUSE_MS, Witness};
 pub use common::{
-    CALENDAR_FORMAT, COPIES_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, REPLIES_FORMAT,
-    RULES_FORMAT, UNBOUNDED_FORMAT,
+    CALENDAR_FORMAT, COPIES_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT, PLAIN_WRITES_FORMAT,
+    REPLIES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT,
 };
 pub use consumer::Activity;
 pub use copy_step::{CopyPage, CopyStep, CopyTarget, SourcePage, starts_empty};
@@ -85,6 +89,7 @@ pub use fed::{Route, Routes, parse_all};
 pub use incarnation::incarnation;
 pub use item::{Account, ClientId, FormatError, Item, PlainRun};
 pub use leaf_time::{LEAF_TIME_HEADER, has_leaf_time};
+pub use leases::ANY_WORKER;
 pub use objects::ObjectStore;
 pub use read::Selection;
 pub use refill::Refill;
@@ -93,4 +98,4 @@ pub use state::State;
 pub use stream::parse_patterns;
 pub use tables::{MemoryTables, Tables};
 pub use tally::{Exhausted, Failure};
-pub use work::{ANY_WORKER, Supply};
+pub use work::Supply;

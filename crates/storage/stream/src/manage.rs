@@ -78,7 +78,9 @@ impl State {
         }
         let keeps_fewer = config.keep_last.is_some_and(|new| stream.config.keep_last.is_none_or(|old| new < old));
         let counted = stream.counted_keys();
+        let dedup = stream.config.dedup;
         let mut stream = Stream { config, patterns, ..self.detach(stream.id) };
+        stream.note_former_dedup(dedup, &self.common);
         if keeps_fewer {
             (stream.keys, stream.sweep) = (stream.keys.or(Some(0)), Some(String::new()));
         }
@@ -102,9 +104,18 @@ impl State {
         self.common.keys -= stream.counted_keys();
         self.common.runs -= stream.index.runs;
         self.trash.add(stream.index.owner, &[Section::Runs, Section::Topics, Section::Expiries, Section::Keys]);
-        let sections = open::sections(self.has_jobs());
-        stream.consumers.values().for_each(|consumer| self.trash.add(consumer.open.owner, sections));
+        stream.consumers.values().for_each(|consumer| self.discard_tables(consumer));
         Ok(())
+    }
+
+    pub(crate) fn discard_tables(&mut self, removed: &Consumer) {
+        self.trash.add(removed.open.owner, open::sections(self.common.has_jobs));
+        if self.has_leases() && removed.open.len() > 0 {
+            self.trash.add(removed.open.owner, &[Section::Lapses]);
+        }
+        if let Some(requeued) = &removed.requeued {
+            self.trash.add(requeued.owner, &[Section::Runs, Section::Topics]);
+        }
     }
 
     /// The id of the stream of dead letters. It is created if necessary, even at the limit of streams.

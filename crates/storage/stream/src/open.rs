@@ -34,7 +34,7 @@ impl Open {
         matches!(self.phase, Phase::Leased { .. })
     }
 
-    fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.deliveries > u32::from(self.is_leased())
     }
 }

@@ -44,6 +44,7 @@ impl State {
             runs.extend(filter.matches(&run.label.topic).then_some(run));
         }
         let (owner, mut single) = (stream.index.owner, None);
+        let mut purged = Vec::new();
         for mut run in runs {
             if messages >= limit {
                 break;
@@ -59,12 +60,22 @@ impl State {
             messages += removed.messages();
             // A reader that has not got this far is told that it has missed messages.
             stream.trimmed = if is_oldest { removed.last } else { stream.trimmed };
+            purged.push(removed.clone());
             single = (from == through && removed.span.block.len > 0).then_some(removed);
         }
-        if let Some(removed) = single {
+
+        let reached = match next {
+            _ if messages >= limit => purged.last().map_or(0, |run| run.last),
+            Some(next) => next - 1,
+            None => through,
+        };
+        let requeued = stream.cancel_requeued(from..=reached, &filter, &mut *common.tables);
+
+        if let Some(removed) = single.or_else(|| requeued.filter(|run| from == through && run.span.block.len > 0)) {
             Erasure::add(&removed, owner, batch, &mut *common.tables);
             self.forget_original(&removed);
         }
+        self.cancel_jobs(scope.stream_id, &purged);
         Ok(Response::Purged { messages, next: next.filter(|_| messages < limit) })
     }
 

@@ -244,6 +244,8 @@ impl Stream {
             consumer.progress.next = self.last_seq + 1;
             consumer.progress.backlog = 0;
             consumer.uncounted = None;
+            consumer.notes.clear();
+            consumer.requeued = None;
             consumer.lines.iter_mut().for_each(|lines| lines.len = 0);
             if consumer.aside.is_some() {
                 consumer.set_delayed_aside(self.last_seq + 1);

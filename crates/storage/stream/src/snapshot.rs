@@ -13,6 +13,7 @@ use crate::epochs::Epochs;
 use crate::fed::{Fed, Routes, parse_all};
 use crate::index::Index;
 use crate::item::{ClientId, FormatError, put_record, take_record};
+use crate::lease_notes::LeaseNote;
 use crate::open::{Open, OpenMessages, Phase};
 use crate::pairs::Pairs;
 use crate::state::State;
@@ -48,7 +49,10 @@ const CALENDAR: u8 = 30;
 const REVIEW: u8 = 31;
 const FED: u8 = 40;
 const PAUSE: u8 = 41;
-/// This occurs from format 7 on.
+/// These occur from format 7 on.
+const LEASE_NOTES: u8 = 45;
+const REQUEUED: u8 = 46;
+const FORMER_DEDUPS: u8 = 47;
 const REPLIES: u8 = 50;
 
 #[derive(Serialize, Deserialize)]
@@ -98,6 +102,9 @@ impl State {
             if let Some(lineage) = &stream.lineage {
                 put(out, LINEAGE, &(lineage, stream.copy));
             }
+            if !stream.former_dedups.is_empty() {
+                put(out, FORMER_DEDUPS, &stream.former_dedups);
+            }
             if stream.epochs != Epochs::default() {
                 put(out, EPOCHS, &stream.epochs);
             }
@@ -105,11 +112,13 @@ impl State {
                 put(out, STREAM_RULES, ruled);
                 ruled.chores.iter().for_each(|chore| put(out, CHORE, chore));
             }
-            for Consumer { config, progress, open, uncounted, aside, tally, login, lines, .. } in
+            for Consumer { config, progress, open, uncounted, aside, tally, login, lines, notes, requeued, .. } in
                 stream.consumers.values()
             {
                 put(out, CONSUMER, &(config, progress, open, uncounted, aside));
                 open.leased.iter().collect::<Vec<_>>().chunks(CHUNK).for_each(|leases| put(out, LEASES, &leases));
+                notes.iter().collect::<Vec<_>>().chunks(CHUNK).for_each(|notes| put(out, LEASE_NOTES, &notes));
+                requeued.iter().for_each(|index| put(out, REQUEUED, index));
                 if let Some(lines) = lines {
                     put(out, LINES, &(lines, open.blocked));
                 }
@@ -206,6 +215,8 @@ impl State {
                         tally: None,
                         login: None,
                         lines: None,
+                        notes: Default::default(),
+                        requeued: None,
                         activity: Default::default(),
                     },
                 );
@@ -217,6 +228,9 @@ impl State {
                         .then(|| consumer.open.insert(seq, open, &mut *self.common.tables))?;
                 }
             }
+            LEASE_NOTES => last_added(stream?)?.notes.extend(decode::<Vec<(u64, LeaseNote)>>(record)?),
+            REQUEUED => last_added(stream?)?.requeued.insert(decode(record)?).fill_front(&*self.common.tables),
+            FORMER_DEDUPS => stream?.former_dedups = decode(record)?,
             LINES => {
                 let consumer = last_added(stream?)?;
                 let (lines, blocked) = decode(record)?;

@@ -7,7 +7,8 @@ use sinew_wire::stream::{DEAD_LETTERS, Lineage, Rejection, Response, Sequence, S
 
 use crate::clients::Clients;
 use crate::common::{
-    COPIES_FORMAT, Common, INCARNATIONS_FORMAT, JOBS_FORMAT, PLAIN_WRITES_FORMAT, REPLIES_FORMAT, RULES_FORMAT,
+    COPIES_FORMAT, Common, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT, PLAIN_WRITES_FORMAT, REPLIES_FORMAT,
+    RULES_FORMAT,
 };
 use crate::ids::Ids;
 use crate::incarnation::{Removed, incarnation};
@@ -80,6 +81,7 @@ impl State {
     pub fn switch_format(&mut self, format: u8) {
         (self.common.has_rules, self.common.has_copies) = (format >= RULES_FORMAT, format >= COPIES_FORMAT);
         self.common.has_jobs = format >= JOBS_FORMAT;
+        self.common.has_leases = format >= LEASES_FORMAT;
         self.common.has_incarnations = format >= INCARNATIONS_FORMAT;
         self.common.has_plain_writes = format >= PLAIN_WRITES_FORMAT;
         self.common.has_replies = format >= REPLIES_FORMAT;
@@ -101,6 +103,11 @@ impl State {
     /// Whether the log's format has order per key and errors. If not, the leader must propose nothing that needs them.
     pub const fn has_jobs(&self) -> bool {
         self.common.has_jobs
+    }
+
+    /// Whether the log's format has the operations on leases. If not, the leader must not propose them.
+    pub const fn has_leases(&self) -> bool {
+        self.common.has_leases
     }
 
     /// Whether the log's format has copies. If not, the leader must propose nothing that needs them.

@@ -61,6 +61,8 @@ pub(crate) struct Stream {
     pub(crate) last_seq: u64,
     /// The last message that was removed for the stream's age, count or size.
     pub(crate) trimmed: u64,
+    /// The earlier values of a queue's `dedup` in milliseconds, by which the ids of its jobs can be found.
+    pub(crate) former_dedups: Vec<u64>,
     pub(crate) index: Index,
     /// The number of its keys in the tables. It has them from when it first has `keep_last`.
     pub(crate) keys: Option<u64>,
@@ -91,6 +93,7 @@ impl Stream {
             login: None,
             last_seq: 0,
             trimmed: 0,
+            former_dedups: Vec::new(),
             index: Index::new(id),
             keys: config.keep_last.map(|_| 0),
             sweep: None,
@@ -278,7 +281,7 @@ impl Stream {
     /// Removes and returns up to `messages` from the front of a stored run.
     pub(crate) fn remove(&mut self, run: &Run, messages: u64, common: &mut Common) -> Run {
         let removed = self.cut(run, messages, common);
-        self.consumers.values_mut().for_each(|consumer| consumer.on_removed(&removed, &mut *common.tables));
+        self.consumers.values_mut().for_each(|consumer| consumer.on_removed(&removed, common));
         self.forget_given_up(removed.first(), removed.last, common);
         removed
     }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use sinew_wire::stream::{ConsumerRules, Mark};
 
 use crate::open::MAX_OPEN;
+use crate::run::Run;
 
 /// A message that a consumer has given up.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub struct Failure {
     pub was_refused: bool,
     /// Why its last delivery failed.
     pub error: String,
+    /// The message, if it had come back from the dead letters. Its stream may no longer have it.
+    pub(crate) requeued: Option<Run>,
 }
 
 /// A [`Failure`] of a consumer with rules.

@@ -10,16 +10,13 @@ use sinew_wire::stream::{
 
 use crate::common::{Common, STEP};
 use crate::consumer::{Consumer, Progress, millis};
-use crate::open::{self, Open, Phase};
+use crate::lease_notes::{DISCONNECTED, Holder};
+use crate::open::{Open, Phase};
 use crate::read::Selection;
 use crate::state::State;
 use crate::stream::parse_patterns;
 
-/// From format 4 of the log on, a verdict of this worker counts as that of the message's holder.
-pub const ANY_WORKER: u64 = u64::MAX;
-
 const NO_REASON: &str = "the worker gave no reason";
-const DISCONNECTED: &str = "the worker crashed or lost its connection";
 
 /// What a pull would get now. The leader adds a pull to the log only if it would get something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,9 +113,13 @@ impl State {
         ack_wait: Option<Duration>,
         max_deliveries: Option<u32>,
     ) -> Result<(), Rejection> {
-        let config = &mut self.consumer_mut(named)?.0.config;
+        let (consumer, common) = self.consumer_mut(named)?;
+        let timeouts = consumer.timeouts();
+
+        let config = &mut consumer.config;
         config.ack_wait = ack_wait.unwrap_or(config.ack_wait);
         config.max_deliveries = max_deliveries.unwrap_or(config.max_deliveries);
+        consumer.retime(&timeouts, common);
         Ok(())
     }
 
@@ -137,15 +138,16 @@ impl State {
         let (stream, common) = self.edit(stream_id);
         let Some(consumer) = stream.consumers.remove(name) else { return };
         stream.drop_unneeded(common);
-        self.topics_changed |= consumer.tally.is_some_and(|tally| tally.rules.push.is_some());
-        self.trash.add(consumer.open.owner, open::sections(self.common.has_jobs));
+        self.topics_changed |= consumer.tally.as_ref().is_some_and(|tally| tally.rules.push.is_some());
+        self.discard_tables(&consumer);
     }
 
     pub(crate) fn pull(&mut self, pull: &Pull) -> Result<Selection, Rejection> {
-        let page = Page { ack_wait_ms: millis(self.consumer(&pull.consumer)?.config.ack_wait), ..Page::default() };
+        let mut page = Page { ack_wait_ms: millis(self.consumer(&pull.consumer)?.config.ack_wait), ..Page::default() };
         let (stream, common) = self.edit(pull.consumer.stream_id);
         let consumer = stream.consumers.get_mut(&pull.consumer.name).expect("was looked up above");
         let pieces = consumer.pull(pull, &stream.index, common);
+        page.at_end = pieces.first().is_some_and(|piece| consumer.is_suspect(piece, &*common.tables));
         if !pieces.is_empty() {
             consumer.activity.delivered_ms = common.date();
         }
@@ -163,22 +165,35 @@ impl State {
         Ok(Selection { pieces, page, counts })
     }
 
+    /// Like [`Self::report`], for the worker's latest attempts.
     pub(crate) fn ack(
         &mut self,
         named: &ConsumerRef,
-        from: u64,
+        worker: u64,
+        verdict: Verdict,
+        ranges: Vec<(u64, u64)>,
+        error: &str,
+    ) -> Result<(), Rejection> {
+        self.report(named, Holder { worker, attempt: 0 }, verdict, ranges, error)
+    }
+
+    pub(crate) fn report(
+        &mut self,
+        named: &ConsumerRef,
+        from: Holder,
         verdict: Verdict,
         mut ranges: Vec<(u64, u64)>,
         error: &str,
     ) -> Result<(), Rejection> {
         self.consumer(named)?;
-        if matches!(verdict, Verdict::Done | Verdict::Dead) {
+        if verdict.is_final() {
             self.finish_exhausted(named, &ranges);
         }
 
         let error = Some(bounded_error(error)).filter(|error| !error.is_empty()).unwrap_or(NO_REASON);
         let (consumer, common) = self.consumer_mut(named)?;
-        let (mut done, mut dead, is_any) = (Vec::new(), Vec::new(), from == ANY_WORKER && common.has_rules);
+        let mut done = Vec::new();
+        let mut dead = Vec::new();
         if let Some(tally) = &mut consumer.tally {
             tally.active = common.now;
             if (tally.rules.acks, verdict) == (Acks::All, Verdict::Done) {
@@ -192,29 +207,31 @@ impl State {
         // Overlaps are skipped, so that one request cannot visit the same messages thousands of times.
         ranges.sort_unstable();
         let mut unvisited = 0;
-        for (first, last) in ranges {
+        for &(first, last) in &ranges {
             let first = first.max(unvisited);
             unvisited = unvisited.max(last.saturating_add(1));
             for (seq, open) in consumer.open.between(first, last, &*common.tables) {
                 // `Done` and `Dead` are final, and count even after the lease has ended. `Retry` and `Progress` count
-                // only from the holder of the lease, so that they cannot disturb the next worker.
-                match (verdict, open.phase) {
+                // only for the latest delivery, so that they cannot disturb the next worker.
+                match verdict {
                     _ if open.deliveries == 0 => {}
-                    (Verdict::Done, _) => {
+                    Verdict::Done => {
                         consumer.close(seq, open, &mut *common.tables);
                         done.push(seq);
                     }
-                    (Verdict::Dead, _) => dead.push(consumer.give_up(seq, open, true, error, &mut *common.tables)),
-                    (Verdict::Retry(delay), Phase::Leased { worker, .. }) if worker == from || is_any => {
-                        consumer.fail(seq, open, delay, error, common, &mut dead);
+                    Verdict::Dead => dead.push(consumer.give_up(seq, open, true, error, &mut *common.tables)),
+                    Verdict::Retry(delay) => {
+                        if consumer.accept_retry(seq, open, from, common) {
+                            consumer.fail(seq, open, delay, error, common, &mut dead);
+                        }
                     }
-                    (Verdict::Progress, Phase::Leased { worker, pull, .. }) if worker == from || is_any => {
-                        let renewed = consumer.lease(open.deliveries, worker, pull, common.now);
-                        consumer.open.change(seq, open, renewed, &mut *common.tables);
-                    }
-                    _ => {}
+                    Verdict::Progress => _ = consumer.renew(seq, open, from, common),
                 }
             }
+        }
+
+        if verdict == Verdict::Done && consumer.progress.dead > 0 {
+            self.withdraw_letters(named, &ranges, &done);
         }
         self.delete_jobs(named.stream_id, &done);
         self.move_to_dead_letters(named.stream_id, &named.name, &dead);
@@ -227,8 +244,7 @@ impl State {
         if !failed {
             return self.take_back(named, worker, &held);
         }
-        held.into_iter()
-            .for_each(|seq| consumer.fail(seq, consumer.open.leased[&seq], None, DISCONNECTED, common, &mut dead));
+        held.into_iter().for_each(|seq| consumer.lapse(seq, DISCONNECTED, common, &mut dead));
         self.move_to_dead_letters(named.stream_id, &named.name, &dead);
         Ok(())
     }
@@ -240,6 +256,7 @@ impl State {
         for &seq in seqs.iter().rev() {
             if let Some(&open @ Open { phase: Phase::Leased { worker, .. }, .. }) = consumer.open.leased.get(&seq)
                 && worker == from
+                && !consumer.close_if_removed(seq, open, &mut *common.tables)
             {
                 let unseen = Open { deliveries: open.deliveries.saturating_sub(1), phase: Phase::Ready };
                 consumer.open.change(seq, open, unseen, &mut *common.tables);

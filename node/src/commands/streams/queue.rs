@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt, future, stream};
 use serde_json::json;
 use sinew_client::Client;
-use sinew_client::streams::{DeadLetters, StreamConfig, StreamKind};
+use sinew_client::streams::{DeadLetters, Rejection, StreamConfig, StreamError, StreamKind};
 
 use super::session::with_client;
 use super::{jobs, manage, receipts, work};
@@ -18,7 +18,8 @@ pub(crate) async fn run(command: QueueCommand, common: Common, output: Output) -
     with_client(&common, "sinew queue", async |client| match command {
         QueueCommand::Push(flags) => push(client, &flags, output).await,
         QueueCommand::Work(flags) => work::run(client, &flags, output).await,
-        QueueCommand::Requeue(flags) => report(&flags, "requeued", letters(client, &flags).requeue().await?, output),
+        QueueCommand::Requeue { letters, republish } => requeue(client, &letters, republish, output).await,
+        QueueCommand::Cancel { queue, seq } => cancel(client, &queue, seq, output).await,
         QueueCommand::DropDead(flags) => report(&flags, "dropped", letters(client, &flags).discard().await?, output),
         QueueCommand::Ls => list(client, output).await,
         QueueCommand::Jobs { of, state, limit } => jobs::list(client, &of, state, limit as usize, output).await,
@@ -52,6 +53,31 @@ async fn push(client: &Client, flags: &Push, output: Output) -> Result<()> {
         Ok(push.send().await?)
     });
     receipts::report(sent, ("queue", &flags.queue), output).await
+}
+
+async fn cancel(client: &Client, queue: &str, seq: u64, output: Output) -> Result<()> {
+    // Opening a queue with a mistyped name would create it.
+    client.stream(queue).info().await?;
+    if !client.queue(queue).await?.cancel(seq).await? {
+        return Err(failure(Code::NobodyThere, format!("{queue} has no open job {seq}")));
+    }
+
+    let json = json!({ "event": "cancelled", "queue": queue, "seq": seq });
+    Ok(output.result(&json, format_args!("{queue}: cancelled job {seq}"))?)
+}
+
+async fn requeue(client: &Client, flags: &Letters, republish: bool, output: Output) -> Result<()> {
+    let letters = letters(client, flags);
+    let count = if republish { letters.republish().await? } else { letters.requeue().await? };
+
+    // A mistyped name must not look like a queue without failures.
+    if count == 0
+        && let Err(error @ StreamError::Rejected(Rejection::NoSuchStream(_) | Rejection::NoLog)) =
+            client.stream(&flags.queue).info().await
+    {
+        return Err(error.into());
+    }
+    report(flags, "requeued", count, output)
 }
 
 fn letters(client: &Client, flags: &Letters) -> DeadLetters {

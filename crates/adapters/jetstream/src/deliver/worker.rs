@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sinew_wire::stream::{ConsumerRef, Counts, Operation, Pull, Rejection, Verdict};
+use sinew_wire::stream::{ConsumerRef, Counts, JETSTREAM_WORKERS, Operation, Pull, Rejection, Verdict};
 use tokio_util::sync::CancellationToken;
 
 use crate::format::message::Stored;
@@ -22,7 +22,7 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub(crate) fn new(consumer: ConsumerRef, earlier: u64) -> Self {
-        Self { consumer, id: rand::random(), pulls: 0, earlier }
+        Self { consumer, id: rand::random_range(JETSTREAM_WORKERS..u64::MAX), pulls: 0, earlier }
     }
 
     /// Leases messages. To stop waiting, cancel `stop` and go on polling: messages of a dropped pull would time out.

@@ -107,13 +107,15 @@ impl ConsumerName {
         format!("$JS.ACK.{}.{}", self.stream, self.consumer)
     }
 
-    /// `path` follows `$JS.ACK.`. Also returns the message's number.
-    pub(crate) fn parse_ack(path: &str) -> Option<(Self, u64)> {
+    /// `path` follows `$JS.ACK.`. Also returns the message's number and its attempt.
+    pub(crate) fn parse_ack(path: &str) -> Option<(Self, (u64, u32))> {
         // For short tokens, a closure is faster than a `char`.
         #[expect(clippy::manual_pattern_char_comparison)]
         let mut tokens = path.split(|character| character == '.');
-        let (name, seq) = (Self::new(tokens.next()?, tokens.next()?), tokens.nth(1)?.parse().ok()?);
-        (tokens.count() == 3).then_some((name, seq))
+        let name = Self::new(tokens.next()?, tokens.next()?);
+        let attempt = tokens.next()?.parse().unwrap_or(0);
+        let seq = tokens.next()?.parse().ok()?;
+        (tokens.count() == 3).then_some((name, (seq, attempt)))
     }
 }
 
@@ -156,7 +158,7 @@ fn an_acknowledgement_names_its_message_and_its_verdict() {
     let name = ConsumerName::new("S", "c-1");
     let subject = ack_subject(&name.ack_prefix(), [2, 77, 5, 1_700_000_000_000_000_000, 9]);
     assert_eq!(subject, "$JS.ACK.S.c-1.2.77.5.1700000000000000000.9");
-    assert_eq!(ConsumerName::parse_ack(&subject["$JS.ACK.".len()..]), Some((name, 77)));
+    assert_eq!(ConsumerName::parse_ack(&subject["$JS.ACK.".len()..]), Some((name, (77, 2))));
     for nak in [&b"-NAK {\"delay\": 1500000000}"[..], b"-NAK 1s500ms"] {
         assert_eq!(parse_ack(nak), Some((Verdict::Retry(Some(1_500)), None)));
     }

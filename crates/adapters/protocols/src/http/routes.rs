@@ -59,6 +59,7 @@ pub(super) enum StoreAction {
     Take,
     Acknowledge,
     ListJobs,
+    CancelJob,
     ListDeadLetters,
     Requeue,
     DropDeadLetter,
@@ -130,8 +131,9 @@ pub(super) static ROUTES: &[Route] = {
             "Wait for a job, or for a message of a consumer";
         POST "/ack/{receipt}", Store(Acknowledge), "as delay error", Done, "Report the outcome of a job";
         GET "/jobs/{queue}", Store(ListJobs), "consumer state after limit", Jobs, "List the unfinished jobs";
+        DELETE "/jobs/{queue}/{job}", Store(CancelJob), "", Done, "Cancel a job of a queue";
         GET "/dead", Store(ListDeadLetters), "stream before limit preview", Page, "List the dead letters";
-        POST "/dead/{seq}/requeue", Store(Requeue), "", Stored, "Store a dead letter again on its original topic";
+        POST "/dead/{seq}/requeue", Store(Requeue), "republish", Stored, "Return a dead letter to its queue or consumer";
         DELETE "/dead/{seq}", Store(DropDeadLetter), "", Done, "Drop a dead letter";
 
         GET "/clients", ListClients, "q limit", Clients, "List the clients of all nodes";

@@ -57,6 +57,9 @@ pub enum Rejection {
     /// The store cannot execute the request, for example because a file is damaged.
     #[error("{0}")]
     Store(String),
+    /// The worker no longer holds this delivery.
+    #[error("the job is lost: it was delivered again, cancelled, finished or given up")]
+    Lost,
 }
 
 impl Rejection {

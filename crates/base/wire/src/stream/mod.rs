@@ -19,6 +19,7 @@ mod history;
 mod import;
 mod instances;
 mod jobs;
+mod lease;
 mod replies;
 mod request;
 mod response;
@@ -42,6 +43,7 @@ pub use jobs::{
     ATTEMPTS_HEADER, ERROR_HEADER, JobInfo, JobPage, JobState, MAX_ERROR_BYTES, OrderBy, bounded_error,
     is_cause_header, job_key, job_topic, without_cause,
 };
+pub use lease::{JETSTREAM_WORKERS, is_job_of};
 pub use replies::Replies;
 pub use request::{
     Append, ConsumerRef, Fetch, JobQuery, List, Operation, Pull, Purge, Request, Scan, Scope, Sequence, Series,

@@ -79,7 +79,7 @@ pub enum Request {
     FetchPages(Fetch, u8),
     /// Lists the unfinished messages of a consumer, one page at a time.
     Jobs(JobQuery),
-    /// Stores a dead letter again on its topic, and removes it. The client's node does both.
+    /// Returns a dead letter to its consumer. Before format 7 of the log it is like [`Request::Republish`].
     Requeue {
         /// The id of the stream of dead letters.
         stream_id: u64,
@@ -99,6 +99,13 @@ pub enum Request {
         /// Counts from 0, which starts a backup. It belongs to the connection.
         part: u64,
     },
+    /// Stores a dead letter again on its topic, for all consumers, and removes it. The client's node does both.
+    Republish {
+        /// The id of the stream of dead letters.
+        stream_id: u64,
+        /// The letter's number there.
+        seq: u64,
+    },
 }
 
 impl Request {
@@ -114,6 +121,7 @@ impl Request {
             Self::Write(_, operation) => operation.needs(),
             Self::Series(_) => Features::STREAM_SERIES,
             Self::Requeue { .. } => Features::RIGHTS,
+            Self::Republish { .. } => Features::LEASES,
             Self::Select(..) | Self::Topics(..) => Features::STREAM_TOPICS,
             Self::StreamDetails { .. } | Self::ConsumerDetails { .. } | Self::Scan(_) => Features::STREAM_RULES,
             Self::Copies(_) => Features::STREAM_COPIES,
@@ -347,6 +355,50 @@ pub enum Operation {
         /// The new value.
         replies: Replies,
     },
+    /// Restarts the timeouts of deliveries, and tells which are lost. It needs format 7 of the log.
+    Renew {
+        /// Their consumer.
+        consumer: ConsumerRef,
+        /// The worker that received them.
+        worker: u64,
+        /// Their sequence numbers, each with its attempt, or with 0 for the worker's latest one.
+        deliveries: Vec<(u64, u32)>,
+    },
+    /// Like [`Operation::Ack`] and [`Operation::Fail`], but a retry or progress does not touch a later delivery to the
+    /// same worker. It needs format 7 of the log.
+    Report {
+        /// The consumer of the messages.
+        consumer: ConsumerRef,
+        /// The worker that received them.
+        worker: u64,
+        /// Their count of deliveries at that time.
+        attempt: u32,
+        /// The outcome.
+        verdict: Verdict,
+        /// Inclusive ranges of sequence numbers.
+        ranges: Vec<(u64, u64)>,
+        /// The cause of a failure, or empty.
+        error: String,
+    },
+    /// Fails the deliveries of a worker whose connection has ended, unless its client has gone on with another one. It
+    /// needs format 7 of the log.
+    Disconnect {
+        /// Its consumer.
+        consumer: ConsumerRef,
+        /// The worker.
+        worker: u64,
+        /// The instance of its client.
+        instance: u64,
+        /// The highest number of a write on that connection. A higher one shows that the client has gone on.
+        last_write: u64,
+    },
+    /// Returns a stream's dead letter to its consumer. Only nodes propose it. It needs format 7 of the log.
+    Requeue {
+        /// The id of the stream of dead letters.
+        stream_id: u64,
+        /// The letter's number there.
+        seq: u64,
+    },
 }
 
 impl Operation {
@@ -372,6 +424,9 @@ impl Operation {
             Self::SetCopy { .. } => Features::STREAM_COPIES,
             Self::Import(_) | Self::Declare(..) | Self::Pause(..) => Features::PLAIN_WRITES,
             Self::Fail { .. } | Self::Order(..) => Features::STREAM_JOBS,
+            Self::Renew { .. } | Self::Report { .. } | Self::Disconnect { .. } | Self::Requeue { .. } => {
+                Features::LEASES
+            }
             _ if self.needs_rules() => Features::STREAM_RULES,
             Self::Purge(_) => Features::STREAM_TOPICS,
             _ => Features::default(),
@@ -393,6 +448,10 @@ impl Operation {
             | Self::DefineConsumer(..)
             | Self::Dismiss(_)
             | Self::Return { .. }
+            | Self::Renew { .. }
+            | Self::Report { .. }
+            | Self::Disconnect { .. }
+            | Self::Requeue { .. }
             | Self::Fail { .. }
             | Self::Order(..)
             | Self::SetCopy { .. }

@@ -71,6 +71,13 @@ pub enum Response {
     Series(Vec<Written>),
     /// A stream, and which requests it answers.
     Replies(Box<StreamConfig>, Replies),
+    /// Some leases were renewed. If none was, the response is [`Rejection::Lost`].
+    Renewed {
+        /// The least time that one of them has left, in milliseconds.
+        left_ms: u64,
+        /// The sequence numbers of the others.
+        lost: Vec<u64>,
+    },
 }
 
 /// The response to one write of a series.
@@ -211,7 +218,7 @@ pub struct Page {
     pub missed: u64,
     /// The sequence number to continue from.
     pub next: u64,
-    /// The replica has no later message.
+    /// The replica has no later message. For workers: it has the last attempt at a message that may have crashed a worker.
     pub at_end: bool,
     /// For workers: the consumer's acknowledgement timeout, in milliseconds.
     pub ack_wait_ms: u64,

@@ -55,7 +55,7 @@ impl<'a> Gate<'a> {
             Request::Prepare { .. } | Request::Store => Ok(self.check(Row::Store, Target::REALM)?),
             Request::Backup { .. } => Ok(self.check(Row::Backup, Target::REALM)?),
             // It is checked once the letter's topics are known.
-            Request::Requeue { .. } => Ok(()),
+            Request::Requeue { .. } | Request::Republish { .. } => Ok(()),
         }
     }
 
@@ -96,8 +96,14 @@ impl<'a> Gate<'a> {
                 check_name(stream)?;
                 Ok(self.check(Row::RemoveConsumer, Target { consumer: name, ..Target::stream(stream) })?)
             }
+            // It does not name the letter's topics, which the node checks for `Request::Requeue`.
+            Operation::Requeue { .. } if self.permit.is_unrestricted() => Ok(()),
+            Operation::Requeue { .. } => Err(Rejection::Denied("only nodes move dead letters".to_owned())),
             Operation::Ack { consumer, .. }
             | Operation::Fail { consumer, .. }
+            | Operation::Renew { consumer, .. }
+            | Operation::Report { consumer, .. }
+            | Operation::Disconnect { consumer, .. }
             | Operation::Release { consumer, .. }
             | Operation::Return { consumer, .. } => self.on_consumer(Row::Ack, consumer),
         }

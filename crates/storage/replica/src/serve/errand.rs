@@ -61,6 +61,9 @@ impl Errand {
                 | Operation::Order(consumer, _)
                 | Operation::Pause(consumer, ..)
                 | Operation::Fail { consumer, .. }
+                | Operation::Renew { consumer, .. }
+                | Operation::Report { consumer, .. }
+                | Operation::Disconnect { consumer, .. }
                 | Operation::Dismiss(consumer)
                 | Operation::Ack { consumer, .. }
                 | Operation::Release { consumer, .. }

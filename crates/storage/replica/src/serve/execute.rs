@@ -113,6 +113,9 @@ impl Executor {
             Errand::Propose(item) => (item, None),
             Errand::ProposeIf(item, seen) => (item, Some(seen)),
         };
+        if item.needs() == Features::LEASES && !self.is_in_format(&item) {
+            item.drop_lease();
+        }
         if matches!(item.operation(), Some(Operation::Fail { .. })) && !self.is_in_format(&item) {
             item.drop_error();
         }
@@ -145,7 +148,9 @@ impl Executor {
             ) => {
                 return self.change_topics(&item, seen.as_deref(), reply);
             }
-            Some(Operation::Release { consumer, worker, .. }) => self.pulls.cancel(consumer, *worker),
+            Some(Operation::Release { consumer, worker, .. } | Operation::Disconnect { consumer, worker, .. }) => {
+                self.pulls.cancel(consumer, *worker)
+            }
             Some(Operation::Purge(_)) if self.local.is_leading() => {
                 if let Err(too_old) = self.local.state.read().check_purge() {
                     return reply.send(Response::NotExecuted(too_old));
@@ -163,6 +168,7 @@ impl Executor {
             Features::STREAM_COPIES => state.read().has_copies(),
             Features::REPLIES => state.read().has_replies(),
             Features::STREAM_JOBS => state.read().has_jobs(),
+            Features::LEASES => state.read().has_leases(),
             _ => !item.operation().is_some_and(Operation::needs_rules) || state.read().has_rules(),
         }
     }

@@ -36,7 +36,9 @@ impl Source<'_> {
 /// The turn of any item that is not a captured publish.
 pub(super) fn turn_of(item: &Item) -> Turn {
     let released = match item.operation() {
-        Some(Operation::Release { worker, .. }) => Some(Source::Worker(*worker).lane()),
+        Some(Operation::Release { worker, .. } | Operation::Disconnect { worker, .. }) => {
+            Some(Source::Worker(*worker).lane())
+        }
         _ => None,
     };
     let lane = match item {
@@ -69,10 +71,11 @@ pub(super) fn entries_of(item: &Item) -> usize {
             appends.map(|append| index_entries(&append.topic, append.any_id, append.messages)).sum()
         }
         (_, Some(Operation::Append(append))) => index_entries(&append.topic, append.any_id, append.messages),
-        (_, Some(Operation::Ack { ranges, .. })) => {
+        (_, Some(Operation::Ack { ranges, .. } | Operation::Report { ranges, .. })) => {
             ranges.iter().map(|(first, last)| length(*first, *last)).fold(0, u64::saturating_add)
         }
         (_, Some(Operation::Return { seqs, .. })) => seqs.len() as u64,
+        (_, Some(Operation::Renew { deliveries, .. })) => deliveries.len() as u64,
         (_, Some(Operation::Purge(purge) | Operation::Clear(purge))) => {
             purge.limit.min(length(purge.from, purge.through))
         }

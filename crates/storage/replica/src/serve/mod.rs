@@ -48,6 +48,7 @@ mod stream_change;
 mod streams;
 mod visible;
 mod vitals;
+mod workers;
 mod writer;
 
 pub use archive::Archive;

@@ -187,6 +187,12 @@ impl Forwarder {
                 let (mut errand, entries, reply) =
                     if first.is_some() { first.take() } else { self.errands.recv().await }?;
                 if let Errand::Propose(item) = &mut errand
+                    && item.needs() == Features::LEASES
+                    && self.local.log.lacks(peer, Features::LEASES)
+                {
+                    item.drop_lease();
+                }
+                if let Errand::Propose(item) = &mut errand
                     && item.needs() == Features::STREAM_JOBS
                     && self.local.log.lacks(peer, Features::STREAM_JOBS)
                 {
@@ -219,7 +225,7 @@ impl Forwarder {
                 if needed != Features::default() && self.local.log.lacks(peer, needed) {
                     reply.send(match needed {
                         // Its log cannot have the format either, and the writer has another way for that case.
-                        Features::PLAIN_WRITES | Features::STREAM_SERIES => Breach::Format.into(),
+                        Features::PLAIN_WRITES | Features::STREAM_SERIES | Features::LEASES => Breach::Format.into(),
                         _ => Rejection::lacks(&format!("the replica on node {}", peer.short()), needed),
                     });
                     continue;

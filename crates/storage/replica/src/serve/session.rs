@@ -27,15 +27,13 @@ use super::probe::probe;
 use super::quotas;
 use super::republish::Republisher;
 use super::visible::filter_answer;
+use super::workers::Workers;
 use crate::host::{self, HashMap};
 
 /// The memory of one client's open requests. Further requests are declined, and the client repeats them.
 const WINDOW_BYTES: usize = 16 << 20;
 
 const MAX_OPEN: usize = WINDOW_BYTES / REQUEST_OVERHEAD;
-
-/// Workers whose messages are released when the connection ends. Those of further workers time out instead.
-const MAX_WORKERS: usize = 4_096;
 
 /// Bytes of memory charged for each write of a series in addition to its size.
 const WRITE_OVERHEAD: usize = 512;
@@ -111,7 +109,7 @@ impl StreamSession {
             open: HashMap::default(),
             paced: VecDeque::new(),
             last_errand: 0,
-            workers: HashMap::default(),
+            workers: Workers::default(),
             has_written: false,
             backup: OpenBackup::default(),
             max_payload: room.max(MAX_PAYLOAD),
@@ -228,7 +226,7 @@ struct Task {
     /// The writes that wait for the quota `rate`, and until when. Bounded by the client's window.
     paced: VecDeque<(Instant, Box<Open>)>,
     last_errand: u64,
-    workers: HashMap<u64, ConsumerRef>,
+    workers: Workers,
     has_written: bool,
     backup: OpenBackup,
     /// The largest message that the client takes, and for which this node can have memory.
@@ -280,6 +278,7 @@ impl Task {
         if let Err(rejection) = Gate::new(&self.permit).request(&open.request) {
             return self.outbox.send(open.id, &Response::NotExecuted(rejection), Bytes::new());
         }
+        self.workers.note(&open.request);
         self.last_errand += 1;
         let (request, entries, reply) =
             (open.request.clone(), open.entries.clone(), Reply::new(self.last_errand, &self.answers));
@@ -310,19 +309,15 @@ impl Task {
             Request::Fetch(fetch) if pages > 1 && !self.context.local.has_replica() && !self.outbox.has_backlog() => {
                 Errand::Read(Request::FetchPages(fetch, pages))
             }
-            Request::Pull(pull) => {
-                if self.workers.len() < MAX_WORKERS {
-                    self.workers.entry(pull.worker).or_insert_with(|| pull.consumer.clone());
-                }
-                Errand::Propose(Item::Pull(pull))
-            }
+            Request::Pull(pull) => Errand::Propose(Item::Pull(pull)),
             Request::Prepare { replicas, without, .. } => {
                 let context = Arc::clone(&self.context);
                 let permit = self.permit.clone();
                 return reply.spawn(async move { lookups::prepare(&context, &permit, replicas, &without).await });
             }
-            Request::Requeue { stream_id, seq } => {
-                return reply.spawn(requeue(StoreClient::new(self.caller(), REQUEUE_TIME), stream_id, seq));
+            Request::Requeue { stream_id, seq } | Request::Republish { stream_id, seq } => {
+                let is_for_all = matches!(request, Request::Republish { .. });
+                return reply.spawn(requeue(StoreClient::new(self.caller(), REQUEUE_TIME), stream_id, seq, is_for_all));
             }
             Request::CopyHealth(stream) => return reply.spawn(self.caller().copy_health(stream)),
             Request::Backup { part } => return reply.spawn(self.backup.clone().part(self.caller(), part)),
@@ -459,14 +454,14 @@ impl Task {
             };
             self.outbox.send(open.id, &Response::NotExecuted(rejection), Bytes::new());
             if let Request::Pull(pull) = open.request {
-                let release = self.release(pull.worker, pull.consumer, false);
+                let release = self.release(pull.worker, pull.consumer);
                 self.context.router.send(Errand::Propose(release), Bytes::new(), Reply::new(0, &self.answers));
             }
         }
     }
 
-    const fn release(&self, worker: u64, consumer: ConsumerRef, failed: bool) -> Item {
-        Item::Unnumbered(self.client.peer, Operation::Release { consumer, worker, failed })
+    const fn release(&self, worker: u64, consumer: ConsumerRef) -> Item {
+        Item::Unnumbered(self.client.peer, Operation::Release { consumer, worker, failed: false })
     }
 
     /// Waits for the open writes, so that their messages reach ordinary subscribers. Then releases the client's workers.
@@ -484,8 +479,8 @@ impl Task {
         if !closed && self.context.local.log.is_draining() {
             self.workers.clear();
         }
-        let workers = std::mem::take(&mut self.workers).into_iter();
-        let items = workers.map(|(worker, consumer)| self.release(worker, consumer, !closed));
+        let endings = std::mem::take(&mut self.workers).endings(self.client.instance, closed);
+        let items = endings.map(|ending| Item::Unnumbered(self.client.peer, ending));
         let items: Vec<_> = items.chain((closed && self.has_written).then_some(Item::Closed(self.client))).collect();
         let router = &self.context.router;
         futures::future::join_all(items.into_iter().map(|item| router.propose_until_applied(item))).await;
@@ -496,12 +491,12 @@ impl Task {
 }
 
 /// Answers with the number of letters that it has removed.
-async fn requeue(store: StoreClient, stream_id: u64, seq: u64) -> Result<Answer, Rejection> {
+async fn requeue(store: StoreClient, stream_id: u64, seq: u64, is_for_all: bool) -> Result<Answer, Rejection> {
     let letter = store.dead_letter(seq).await?.filter(|letter| letter.stream_id() == stream_id);
     let Some(letter) = letter else { return Ok(Response::Purged { messages: 0, next: None }.into()) };
 
-    match letter.requeue().await {
-        Ok(_) => Ok(Response::Purged { messages: 1, next: None }.into()),
+    match letter.requeue(is_for_all).await {
+        Ok((_, place)) => Ok(Response::Purged { messages: place.messages.into(), next: None }.into()),
         Err(AppendError::Refused(rejection)) => Err(rejection),
         Err(AppendError::Replaced | AppendError::Unknown) => Ok(Response::Interrupted.into()),
     }

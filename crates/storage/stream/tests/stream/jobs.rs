@@ -154,9 +154,9 @@ fn each_job_is_listed_with_its_state() {
 }
 
 /// The batches, the snapshot, and the entries of the tables.
-type Files = (Vec<Vec<u8>>, Vec<u8>, Vec<(Vec<u8>, Vec<u8>)>);
+pub(crate) type Files = (Vec<Vec<u8>>, Vec<u8>, Vec<(Vec<u8>, Vec<u8>)>);
 
-fn files_of(log: &TestLog) -> Files {
+pub(crate) fn files_of(log: &TestLog) -> Files {
     let mut entries = Vec::new();
     log.state.tables().scan(&[], &[0xFF], &mut |key, value| {
         entries.push((key.to_vec(), value.to_vec()));

@@ -6,6 +6,7 @@ mod decoders;
 mod formats;
 mod jobs;
 mod large;
+mod leases;
 mod model;
 mod order;
 mod plain;

@@ -42,7 +42,8 @@ pub(super) async fn list(store: &StoreClient, Asked { parameters, .. }: Asked) -
 }
 
 pub(super) async fn requeue(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
-    let (topic, appended) = open(store, number(&asked.name)?).await?.requeue().await?;
+    let is_for_all = asked.parameters.switch("republish")?;
+    let (topic, appended) = open(store, number(&asked.name)?).await?.requeue(is_for_all).await?;
     Ok(ok(&receipt("topic", &topic, appended)))
 }
 

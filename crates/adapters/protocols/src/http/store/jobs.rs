@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Value, json};
-use sinew_replica::serve::{StoreClient, StoredMessage};
+use sinew_replica::serve::{StoreClient, StoredMessage, of_kind};
 use sinew_wire::stream::{
-    Append, ConsumerInfo, ConsumerRef, JobQuery, JobState, Operation, OrderBy, Pull, QUEUE_CONSUMER, Rejection, Start,
-    StreamConfig, StreamInfo, StreamKind, Verdict, bounded_error, check_name, job_key, job_topic,
+    self as wire, Append, ConsumerInfo, ConsumerRef, JobQuery, JobState, Operation, OrderBy, Pull, Purge,
+    QUEUE_CONSUMER, Rejection, Scope, Start, StreamConfig, StreamInfo, StreamKind, Verdict, bounded_error, check_name,
+    job_key, job_topic,
 };
 use tokio::time::Instant;
 use tracing::info;
@@ -16,7 +18,7 @@ use super::append::{receipt, store_body};
 use super::pages::SEARCH_TIME;
 use super::stored;
 use crate::context::Context;
-use crate::http::asked::Asked;
+use crate::http::asked::{Asked, number};
 use crate::http::error::{HttpError, done, ok};
 
 /// How long a take waits. The usual proxy waits 30 s or more. Even a job that is ready needs a write to the log.
@@ -160,10 +162,27 @@ pub(super) async fn acknowledge(
     let consumer = ConsumerRef { stream_id, ..reference(info, name, known) };
     let operation = match error {
         Some(error) => Operation::Fail { consumer, worker, seq, verdict, error },
+        None if verdict == Verdict::Progress => Operation::Renew { consumer, worker, deliveries: vec![(seq, 0)] },
         None => Operation::Ack { consumer, worker, verdict, ranges: vec![(seq, seq)] },
     };
-    store.execute(operation).await?;
-    Ok(done())
+
+    let answer = store.respond_to(operation).await?;
+    let mut response = done();
+    if let wire::Response::Renewed { left_ms, .. } = answer {
+        response.headers_mut().insert("sinew-time-left-ms", left_ms.into());
+    }
+    Ok(response)
+}
+
+pub(super) async fn cancel(store: &StoreClient, Asked { name, second, .. }: Asked) -> Result<Response, HttpError> {
+    let seq = number(&second)?;
+    let info = of_kind(store.find(&name).await?, StreamKind::Queue)?;
+    let scope = Scope { stream: info.config.name, stream_id: info.id, topics: info.config.topics, filtered: false };
+
+    match store.purge(Operation::Purge(Purge { scope, from: seq, through: seq, limit: 1 })).await? {
+        (0, _) => Err(HttpError(StatusCode::NOT_FOUND, format!("{name} has no open job {seq}"))),
+        _ => Ok(done()),
+    }
 }
 
 pub(super) async fn list(

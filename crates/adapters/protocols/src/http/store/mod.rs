@@ -49,6 +49,7 @@ pub(super) async fn respond(
         },
         StoreAction::Acknowledge => jobs::acknowledge(store, asked).await,
         StoreAction::ListJobs => jobs::list(store, asked).await,
+        StoreAction::CancelJob => jobs::cancel(store, asked).await,
         StoreAction::ListDeadLetters => dead::list(store, asked).await,
         StoreAction::Requeue => dead::requeue(store, asked).await,
         StoreAction::DropDeadLetter => dead::discard(store, asked).await,

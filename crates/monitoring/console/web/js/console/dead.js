@@ -35,9 +35,9 @@ export function dead(host, signal) {
   const open = (pane, [name, seq], ending) => {
     const [payload, problem] = [viewer(), status()];
     const box = detail(`Dead letter ${seq}`, address('dead'), problem);
-    const close = (method, url, text) =>
+    const close = (method, url, text, query = {}) =>
       report(problem, async () => {
-        await send(method, url);
+        await send(method, url, { query });
         await report(done, async () => text);
         location.hash = address('dead');
         await refresh();
@@ -50,12 +50,13 @@ export function dead(host, signal) {
       payload.show(bytesOf(letter), Object.fromEntries(own));
       const isJob = letter.source_topic.startsWith('$queue.');
       const requeue = button('Requeue', () => close('POST', path('dead', seq, 'requeue'), `Dead letter ${seq} is back in ${name}.`), 'primary');
+      const republish = button('Republish', () => close('POST', path('dead', seq, 'requeue'), `Dead letter ${seq} is stored again.`, { republish: true }));
       const drop = () => confirm(`Drop dead letter ${seq}?`) && close('DELETE', path('dead', seq), `Dead letter ${seq} is dropped.`);
       const from = link(name, address(isJob ? 'queues' : 'streams', name));
       const figures = { From: from, Topic: !isJob && letter.source_topic, 'Number there': String(letter.source_seq), 'Given up': when(letter.time) };
       const cause = facts({ Attempts: String(letter.attempts ?? ''), 'Last error': letter.error });
-      problem.before(facts(figures), cause, payload.element, bar(requeue, button('Drop', drop, 'danger')));
-      if (!isJob) problem.before(note('Requeuing stores it again on its topic, so every consumer and subscriber gets it once more.'));
+      problem.before(facts(figures), cause, payload.element, bar(requeue, ...(isJob ? [] : [republish]), button('Drop', drop, 'danger')));
+      if (!isJob) problem.before(note('Requeue returns it to its consumer alone, from format 7 of the store on. Republish stores it again, for every consumer.'));
     });
   };
   const navigate = split(host, signal, card(bar(stream), done, list.element, pages.element, outcome), open, 'even');

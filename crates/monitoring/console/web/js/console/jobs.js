@@ -1,7 +1,7 @@
 // Which messages of a consumer wait, run or retry, and why they have failed.
 
-import { get, path } from './api.js';
-import { badge, bar, card, h, pager, poll, status, table, when } from './ui.js';
+import { get, path, send } from './api.js';
+import { badge, bar, button, card, h, pager, poll, report, status, table, when } from './ui.js';
 
 const PAGE = 20;
 
@@ -16,6 +16,15 @@ export function jobs(stream, consumer, isQueue, signal) {
   const state = h('select', { 'aria-label': 'State' }, h('option', { value: '' }, 'any state'), ...options);
   state.addEventListener('change', () => pages.reset());
 
+  const cancelled = status();
+  const cancel = (seq) =>
+    confirm(`Cancel job ${seq}?`) &&
+    report(cancelled, async () => {
+      await send('DELETE', path('jobs', stream, seq));
+      await refresh();
+      return `Job ${seq} is cancelled.`;
+    });
+
   const list = table(
     'Progress',
     [
@@ -25,6 +34,7 @@ export function jobs(stream, consumer, isQueue, signal) {
       ['Attempts', (row) => String(row.attempts), 'num'],
       ['Until', (row) => row.due && when(row.due), 'wide'],
       ['Last error', (row) => row.error && h('span', { title: row.error }, row.error), 'fill'],
+      ['', (row) => isQueue && button('Cancel', () => cancel(row.seq), 'danger')],
     ],
     (row) => row.seq,
   );
@@ -38,5 +48,5 @@ export function jobs(stream, consumer, isQueue, signal) {
     return page.order_by !== 'none' && `One at a time per token ${page.order_by} of the topic.`;
   });
 
-  return card(bar(h('h2', {}, isQueue ? 'Progress' : `Progress of ${consumer}`), state), list.element, pages.element, outcome);
+  return card(bar(h('h2', {}, isQueue ? 'Progress' : `Progress of ${consumer}`), state), cancelled, list.element, pages.element, outcome);
 }

@@ -4,11 +4,12 @@ use sinew_access::{Operation as Row, Target};
 use sinew_stream::parse_patterns;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    Append, Appended, DEAD_LETTERS, Operation, Purge, Rejection, Scope, Which, requeue_id, without_cause,
+    Append, Appended, Breach, DEAD_LETTERS, Operation, Purge, Rejection, Response, Scope, Which, is_job_of, requeue_id,
+    without_cause,
 };
 
 use super::message::StoredMessage;
-use super::requests::StoreClient;
+use super::requests::{StoreClient, unexpected};
 use super::writes::AppendError;
 
 /// A dead letter that its client may read or drop.
@@ -56,14 +57,28 @@ impl DeadLetter {
         self.scope.stream_id
     }
 
-    /// Stores it again on its topic, and then removes it. Returns that topic and its new place.
-    pub async fn requeue(self) -> Result<(String, Appended), AppendError> {
+    /// Returns it to its consumer. If it `is_for_all`, or before format 7 of the log, stores it again on its topic
+    /// instead. Returns that topic and the message's place.
+    pub async fn requeue(self, is_for_all: bool) -> Result<(String, Appended), AppendError> {
         let topics = [self.message.run.label.topic.clone(), self.source.clone()];
         let target = Target { name: &self.source, ..Target::stream(DEAD_LETTERS) };
         self.store.caller.gate().on_topics(Row::Requeue, target, &topics)?;
 
-        // A log that cannot remove the letter must not store it again.
+        // A queue has only one consumer, and its job goes behind the others.
         let node = self.store.as_node();
+        let origin = self.message.run.label.topic.split('.').nth(1).unwrap_or_default();
+        if !is_for_all && !is_job_of(origin, &self.source) {
+            let requeue = Operation::Requeue { stream_id: self.scope.stream_id, seq: self.message.seq };
+            let first_seq = self.message.run.label.source.as_deref().map_or(0, |(_, seq)| *seq);
+            match node.respond_to(requeue).await {
+                Ok(Response::Appended(place)) => return Ok((self.source, Appended { first_seq, ..place })),
+                Ok(_) => return Err(unexpected().into()),
+                Err(old) if old == Breach::Format.into() => {}
+                Err(rejection) => return Err(rejection.into()),
+            }
+        }
+
+        // A log that cannot remove the letter must not store it again.
         node.execute(self.removal(0)).await?;
 
         let id = requeue_id(self.scope.stream_id, self.message.seq);

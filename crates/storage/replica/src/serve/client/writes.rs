@@ -35,7 +35,12 @@ pub enum AppendError {
 impl StoreClient {
     /// Only for operations that may be executed twice.
     pub async fn execute(&self, operation: Operation) -> Result<(), Rejection> {
-        self.write(|| self.caller.execute(operation.clone())).await.map(drop)
+        self.respond_to(operation).await.map(drop)
+    }
+
+    /// Like [`Self::execute`], with the log's response.
+    pub async fn respond_to(&self, operation: Operation) -> Result<Response, Rejection> {
+        self.write(|| self.caller.execute(operation.clone())).await
     }
 
     /// One step of [`Operation::Purge`] or [`Operation::Clear`]. Returns how many messages it has removed, and where the
