@@ -15,11 +15,13 @@ from ._objects import Objects
 from ._runner import Attempt, Runner
 from ._services import Announcement, Serving
 from ._streams import Bucket, DeadLetters, Job, Queue, Receipt, Stream
+from ._transaction import Transaction
 from .errors import (
     AppError,
     Conflict,
     ConnectError,
     Denied,
+    Duplicate,
     Ended,
     Error,
     Forked,
@@ -66,11 +68,12 @@ from .records import (
 __version__ = _native.VERSION
 __all__ = [
     "Announcement", "Answer", "AppError", "Attempt", "Attention", "Bucket", "Cache", "CaughtUp", "Client", "Conflict",
-    "ConnectError", "Connection", "ConnectionEvent", "ConsumerInfo", "DeadLetters", "Demand", "Denied", "Ended",
+    "ConnectError", "Connection", "ConnectionEvent", "ConsumerInfo", "DeadLetters", "Demand", "Denied", "Duplicate",
+    "Ended",
     "Entry", "Error", "Event", "Feed", "Forked", "Found", "GiveUp", "Instance", "InvalidArgument", "Job", "JobInfo",
     "JobLost",
     "Json", "Lagged", "Lock", "LockLost", "Match", "Message", "NoProvider", "Node", "NotFound", "ObjectInfo", "Objects",
     "Overloaded", "Queue", "Receipt", "Reply", "Report", "Request", "Resumed", "Resync", "Retry", "Runner", "Service",
     "ServiceChange", "Serving", "Settled", "Stale", "Stored", "StoredMessage", "Stream", "StreamInfo", "Subscription",
-    "TimedOut", "TopicInfo", "UnknownOutcome", "WrongRevision", "blocking", "connect", "embedded",
+    "TimedOut", "TopicInfo", "Transaction", "UnknownOutcome", "WrongRevision", "blocking", "connect", "embedded",
 ]  # fmt: skip

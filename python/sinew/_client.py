@@ -22,17 +22,18 @@ from ._services import Announcement, Serving
 from ._session import Session, log
 from ._streams import Bucket, DeadLetters, Queue, Receipt, Stream, as_list
 from ._termination import Termination
+from ._transaction import Transaction
 from ._waiting import ASYNCIO, Closing, Opening, Style, opens
 from .errors import ConnectError, Error, InvalidArgument, TimedOut, UnknownOutcome
 from .options import (
     CallOptions,
     ConnectOptions,
+    DurableOptions,
     LockOptions,
     NodeOptions,
     PublishOptions,
     ServeOptions,
     ServiceOptions,
-    StoreOptions,
     SubscribeOptions,
     Time,
 )
@@ -166,14 +167,18 @@ class Client(Closing):
         publish = _native.publish(self._native, topic, _codec.encode(payload), options, True, timeout)
         return Report(*await self._run(publish))
 
-    async def publish_durable(self, topic: str, payload: object = b"", **options: Unpack[StoreOptions]) -> Stored:
+    async def publish_durable(self, topic: str, payload: object = b"", **options: Unpack[DurableOptions]) -> Stored:
         """Stores a message in the stream of its topic, and waits until it is on disk."""
         return await (await self.send_durable(topic, payload, **options)).wait()
 
-    async def send_durable(self, topic: str, payload: object = b"", **options: Unpack[StoreOptions]) -> Receipt:
+    async def send_durable(self, topic: str, payload: object = b"", **options: Unpack[DurableOptions]) -> Receipt:
         """Like `publish_durable`, but returns once the message is queued. Keep many receipts open for a high rate."""
         store = _native.store(self._native, topic, _codec.encode(payload), options)
         return Receipt(self._session, await self._run(store))
+
+    def transaction(self) -> Transaction:
+        """Stores messages, keys and jobs, and finishes jobs: all or nothing."""
+        return Transaction(self._session)
 
     async def outcome(self, error: UnknownOutcome) -> Stored:
         """Goes on waiting for an unanswered write. Unlike writing again, this cannot store it twice."""

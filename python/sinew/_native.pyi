@@ -7,6 +7,7 @@ from .options import Headers, Path, Time
 __all__ = [
     "VERSION", "Attempt", "Bucket", "Call", "Client", "Consumer", "Delivery", "Demand", "Lease", "Lock", "Message",
     "Node", "Objects", "Operation", "Port", "Queue", "Receipt", "Runner", "Sender", "Source", "Stream", "Subscription",
+    "Transaction",
     "after_fork", "announce", "call", "command", "connect", "find", "follow_demand", "gather", "list_streams",
     "log_lines", "lookup", "open_bucket", "open_call", "open_objects", "open_queue", "publish", "serve", "services",
     "settle", "start_node", "start_runner", "store", "subscribe", "take_lock", "watch_services",
@@ -111,6 +112,15 @@ class Lease:
 @final
 class Receipt:
     def wait(self) -> Operation[tuple[int, int, int, bool]]: ...
+
+@final
+class Transaction:
+    def __new__(cls, client: Client) -> Self: ...
+    def publish(self, client: Client, topic: str, payload: bytes, options: _Options) -> None: ...
+    def put(self, bucket: Bucket, key: str, value: bytes | None, options: _Options) -> None: ...
+    def push(self, queue: Queue, payload: bytes, options: _Options) -> None: ...
+    def finish(self, job: Attempt | Delivery) -> None: ...
+    def commit(self) -> Operation[list[tuple[int, int, int, bool]]]: ...
 
 @final
 class Stream:

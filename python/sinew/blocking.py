@@ -9,17 +9,17 @@ import functools
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, overload
 
-from . import _client, _feeds, _lock, _objects, _runner, _services, _streams
+from . import _client, _feeds, _lock, _objects, _runner, _services, _streams, _transaction
 from ._codec import BYTES, Kind, Result
 from ._native import Message
 from ._node import Node
 from ._waiting import BLOCKING, Closing, finish
 from .options import CallOptions, ConnectOptions, NodeOptions, PublishOptions, ServeOptions, Time
-from .records import Connection, Event
+from .records import Connection, Event, Stored
 
 __all__ = [
     "Announcement", "Bucket", "Client", "DeadLetters", "Demand", "Feed", "Job", "Lock", "Objects", "Queue", "Receipt",
-    "Runner", "Serving", "Stream", "Subscription", "connect", "embedded",
+    "Runner", "Serving", "Stream", "Subscription", "Transaction", "connect", "embedded",
 ]  # fmt: skip
 
 T = TypeVar("T")
@@ -170,6 +170,27 @@ class Receipt(_Wrapper[_streams.Receipt]):
     __doc__ = _streams.Receipt.__doc__
 
     wait = _blocks(_streams.Receipt.wait)
+
+
+class Transaction(_Wrapper[_transaction.Transaction]):
+    __doc__ = _transaction.Transaction.__doc__
+
+    publish = _same(_transaction.Transaction.publish)
+    put = _same(_transaction.Transaction.put)
+    delete = _same(_transaction.Transaction.delete)
+    push = _same(_transaction.Transaction.push)
+    finish = _same(_transaction.Transaction.finish)
+    commit = _blocks(_transaction.Transaction.commit)
+
+    @property
+    def stored(self) -> list[Stored]:
+        return self._inner.stored
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        _wait(self._inner.__aexit__(kind))
 
 
 class Job(_streams.Delivery):
@@ -346,6 +367,7 @@ class Client(_Closing[_client.Client]):
     publish_acked = _blocks(_client.Client.publish_acked)
     publish_durable = _blocks(_client.Client.publish_durable)
     send_durable = _opens(_client.Client.send_durable, Receipt)
+    transaction = _wraps(_client.Client.transaction, Transaction)
     outcome = _blocks(_client.Client.outcome)
     flush = _blocks(_client.Client.flush)
     subscribe = _opens(_client.Client.subscribe, Subscription)

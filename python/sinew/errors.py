@@ -61,10 +61,14 @@ class Conflict(Error):
 
 
 class WrongRevision(Conflict):
-    """The key does not have the revision that `if_revision` named."""
+    """The key does not have the revision that `if_revision` named, or the topic not the number in `if_last`."""
 
     current: int
     """The key's revision, or 0 if it has no value."""
+
+
+class Duplicate(Conflict):
+    """A message of a transaction has the id of an earlier one, so nothing is stored."""
 
 
 class Ended(Error):

@@ -117,6 +117,13 @@ class StoreOptions(TypedDict, total=False):
     """Drops the message if it is queued or stored for longer."""
 
 
+class DurableOptions(StoreOptions, total=False):
+    if_last: int | None
+    """Raises `WrongRevision` unless the last message on the topic has this number. With 0, there must be none."""
+    if_stream_last: int | None
+    """The same for the last number of the whole stream."""
+
+
 class PublishOptions(StoreOptions, total=False):
     retain: bool
     """Keeps the message as the topic's value. An empty one clears it."""

@@ -58,7 +58,7 @@ impl Failure {
     fn of_publish(self, error: &PublishError) -> Self {
         match error {
             PublishError::Disconnected | PublishError::Unanswered(_) => self.uncertain(),
-            PublishError::TooLarge { .. } => self.class("InvalidArgument"),
+            PublishError::TooLarge { .. } | PublishError::NeedsStream => self.class("InvalidArgument"),
             _ => self,
         }
     }
@@ -66,6 +66,7 @@ impl Failure {
     fn of_stream(self, error: &StreamError) -> Self {
         match error {
             StreamError::Message(error) => self.of_publish(error),
+            StreamError::Rejected(Rejection::Duplicate(_)) => self.class("Duplicate"),
             StreamError::Unknown(_) => self.uncertain(),
             StreamError::Rejected(Rejection::Lost) => self.class("JobLost"),
             StreamError::Rejected(Rejection::Conflict(_)) => self.class("Conflict"),

@@ -23,6 +23,7 @@ mod services;
 mod source;
 mod streams;
 mod task;
+mod transaction;
 mod value;
 mod work;
 
@@ -63,6 +64,7 @@ mod _native {
         services::{announce, find, lookup, services, settle, watch_services},
         source::Source,
         streams::{Bucket, Stream, list_streams, open_bucket},
+        transaction::Transaction,
         work::{Consumer, Delivery, Queue, open_queue},
     };
 

@@ -166,6 +166,10 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
+    pub(crate) fn job_ref(&self) -> PyResult<streams::JobRef> {
+        Ok(streams::JobRef::from(&self.job.get()?.attempt))
+    }
+
     /// Also lets the runner take its next step, so that the next job is there when Python asks for it.
     fn answer(&self, result: Result<(), JobError>) -> PyResult<()> {
         let (job, _runtime) = self.job.enter()?;

@@ -296,6 +296,18 @@ fn entry_rows(entries: Vec<Entry>) -> Value {
     value(entries.into_iter().map(entry_row).collect::<Vec<_>>())
 }
 
+impl Bucket {
+    pub(crate) fn change(&self, key: &str, value: Option<&[u8]>, options: &Options<'_>) -> PyResult<streams::Put> {
+        let bucket = self.0.get()?;
+        let put = value.map_or_else(|| bucket.delete(key), |value| bucket.put(key, value));
+        configure(put, options, |put, name, given| match name {
+            "if_revision" => Ok(put.if_revision(given.extract()?)),
+            "ttl" => Ok(put.ttl(time(given)?)),
+            _ => unknown(),
+        })
+    }
+}
+
 #[pymethods]
 impl Bucket {
     fn get(&self, key: String, stale: bool) -> PyResult<Operation> {
@@ -308,13 +320,7 @@ impl Bucket {
 
     /// Without a value it deletes the key. Gives the new revision.
     fn put(&self, key: &str, value: Option<&[u8]>, options: &Options<'_>) -> PyResult<Operation> {
-        let bucket = self.0.get()?;
-        let put = value.map_or_else(|| bucket.delete(key), |value| bucket.put(key, value));
-        let put = configure(put, options, |put, name, given| match name {
-            "if_revision" => Ok(put.if_revision(given.extract()?)),
-            "ttl" => Ok(put.ttl(time(given)?)),
-            _ => unknown(),
-        })?;
+        let put = self.change(key, value, options)?;
         Operation::new(async { Ok(self::value(put.await.map_err(write_failure)?)) })
     }
 

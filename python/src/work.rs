@@ -33,17 +33,23 @@ pub(crate) fn open_queue(client: &Client, name: String) -> PyResult<Operation> {
     })
 }
 
-#[pymethods]
 impl Queue {
-    /// Queues a job, and gives its receipt.
-    fn push(&self, payload: &[u8], options: &Options<'_>) -> PyResult<Operation> {
-        let push = configure(self.0.get()?.push(payload), options, |push, name, given| match name {
+    pub(crate) fn job(&self, payload: &[u8], options: &Options<'_>) -> PyResult<streams::Push> {
+        configure(self.0.get()?.push(payload), options, |push, name, given| match name {
             "delay" => Ok(push.delay(time(given)?)),
             "key" => Ok(push.key(given.extract::<&str>()?)),
             "id" => Ok(push.id(data(given)?)),
             "headers" => headers(push, given, |push, key, value| push.header(key, value)),
             _ => unknown(),
-        })?;
+        })
+    }
+}
+
+#[pymethods]
+impl Queue {
+    /// Queues a job, and gives its receipt.
+    fn push(&self, payload: &[u8], options: &Options<'_>) -> PyResult<Operation> {
+        let push = self.job(payload, options)?;
         Operation::new(async move { Ok(receipt(push.send().await?)) })
     }
 
@@ -153,6 +159,11 @@ impl Delivery {
     fn new(job: streams::Delivery) -> PyResult<Self> {
         let held = Held { job, since: Instant::now(), is_lost: false, renewal: None };
         Ok(Self(Owned::new(Arc::new(Mutex::new(Some(held))))?))
+    }
+
+    pub(crate) fn job_ref(&self) -> PyResult<streams::JobRef> {
+        let job = self.0.get()?.lock().as_ref().map(|held| streams::JobRef::from(&held.job));
+        Ok(job.ok_or_else(|| Failure::new("Error", "this delivery was settled before"))?)
     }
 
     fn report(&self, verdict: impl FnOnce(&mut Option<Held>) -> Option<Confirmation>) -> PyResult<Operation> {

@@ -18,7 +18,7 @@ HOMES = {
     "Consumer": ["options.WorkOptions", "Stream", "Stream.consume"],
     "ConsumerConfig": ["ConsumerInfo"],
     "Delivery": ["Job"],
-    "Draft": ["Client"],
+    "Draft": ["Client", "options.DurableOptions"],
     "Locking": ["options.LockOptions"],
     "Publisher": ["Client"],
     "Purge": ["options.PurgeOptions"],

@@ -25,6 +25,7 @@ def interrupt(process):
     [
         "README.md",
         "python/README.md",
+        "docs/guides/transactions.md",
         "docs/guides/python.md",
         "docs/guides/python-worker.md",
         "docs/start/python-tutorial.md",
@@ -73,6 +74,26 @@ def test_the_job_queue_retries_and_gives_up(hub, start):
     wait_until(lambda: "3 attempts: OSError: cannot read notes.txt" in output(start(EXAMPLES / "jobs.py", "failed")))
     worker.send_signal(signal.SIGINT)
     assert worker.wait() == 0
+
+
+def test_the_bank_books_each_transfer_once_while_workers_are_paused_and_killed(hub, start):
+    bank = EXAMPLES / "bank.py"
+    output(start(bank, "order", "50"))
+    paused = start(bank, "work")
+    assert paused.stdout.readline()
+    paused.send_signal(signal.SIGSTOP)
+
+    output(start(bank, "order", "50"))
+    killed = start(bank, "work")
+    assert killed.stdout.readline()
+    killed.kill()
+
+    start(bank, "work")
+    wait_until(lambda: hub.queue("transfers").info().messages == 0)
+    paused.send_signal(signal.SIGCONT)
+    paused.send_signal(signal.SIGINT)
+    paused.communicate()
+    assert output(start(bank, "audit")) == "100 booked, 0 open, sum 0\n"
 
 
 def test_the_sensor_follows_its_subscriber(hub, start):

@@ -113,13 +113,13 @@ async def test_a_probe_is_reported_and_goes_nowhere(mesh: Mesh, js: JetStream, c
     assert await stored(client.jetstream(timeout=PATIENCE), name) == 1
 
 
-async def test_the_stream_of_nats_bench_is_created_but_takes_no_batch(mesh: Mesh, connect: Connect, name: str) -> None:
+async def test_the_stream_of_nats_bench_is_created_but_takes_no_fast_batch(mesh: Mesh, connect: Connect, name: str) -> None:
     client = await connect(mesh[0])
     config = {"name": name, "discard": "new", "max_bytes": 2**30, "allow_atomic": True, "allow_batched": True}
     reply = await client.request(f"$JS.API.STREAM.CREATE.{name}", json.dumps(config).encode(), PATIENCE, headers={"Nats-Required-Api-Level": "3"})
-    assert "allow_atomic" not in json.loads(reply.data)["config"]
+    assert "allow_batched" not in json.loads(reply.data)["config"]
 
-    with refused(10003, "Nats-Batch-Id"):
+    with refused(10175, "sequence is missing"):
         await client.jetstream(timeout=PATIENCE).publish(name, headers={"Nats-Batch-Id": "1"})
     answers = await client.subscribe(client.new_inbox() + ".10.ok.1.0.$FI")
     await client.publish(name, reply=answers.subject)

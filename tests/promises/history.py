@@ -145,6 +145,17 @@ class Jobs:
     outages: list[float] = field(default_factory=list)
 
 
+@dataclass
+class Bank:
+    # By number: when each acknowledged job was sent.
+    ordered: dict[int, float] = field(default_factory=dict)
+    # The rest is read at the end. A booking is a job's number, and its change of each account.
+    is_audited: bool = False
+    open: list[int] = field(default_factory=list)
+    bookings: list[tuple[int, dict[str, int]]] = field(default_factory=list)
+    balances: dict[str, int] = field(default_factory=dict)
+
+
 class Call(NamedTuple):
     """A call to all: the names of the nodes whose providers have `answered`, and the ids of those with a `failed` answer."""
 
@@ -224,6 +235,7 @@ class History:
     subscriptions: dict[str, Subscription] = field(default_factory=dict)
     readings: dict[str, Reading] = field(default_factory=dict)
     key_operations: list[KeyOperation] = field(default_factory=list)
+    bank: Bank = field(default_factory=Bank)
     grants: list[Grant] = field(default_factory=list)
     jobs: Jobs = field(default_factory=Jobs)
     calls: list[Call] = field(default_factory=list)

@@ -3,7 +3,7 @@
 import unittest
 
 from .checks import judge, ordinary
-from .history import Call, Comparison, Error, Event, Execution, Grant, Health, History, Job, KeyOperation, Life, Notice, Reading, Stored, Subscription, Write
+from .history import Bank, Call, Comparison, Error, Event, Execution, Grant, Health, History, Job, KeyOperation, Life, Notice, Reading, Stored, Subscription, Write
 from .setups import Setup
 
 
@@ -29,6 +29,15 @@ class Checks(unittest.TestCase):
         self.expect(History(comparisons=[sound._replace(missed=0)]), "neither there nor counted as missed")
         self.expect(History(comparisons=[sound._replace(found=["a", "b", "a"])]), "copied twice")
         self.expect(History(comparisons=[sound._replace(is_exact=True)]), "not in the source")
+
+    def test_a_transfer_is_booked_once_and_in_full(self) -> None:
+        def history(booked: list[int], still_open: list[int], a: int, b: int) -> History:
+            return History(bank=Bank({1: 0, 2: 0}, True, still_open, [(seq, {"a": -5, "b": 5}) for seq in booked], {"a": a, "b": b}))
+
+        self.expect(history([1], [2], -5, 5))
+        self.expect(history([1], [], -5, 5), "finished without a booking")
+        self.expect(history([1, 1], [2], -10, 10), "booked twice, or booked and still open")
+        self.expect(history([1, 2], [], -10, 5), "the sum has changed", "the balances differ from the bookings")
 
     def test_a_job_runs_once_unless_something_fails(self) -> None:
         history = history_with(0, 1, 2)

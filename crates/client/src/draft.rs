@@ -6,6 +6,7 @@ use serde::Serialize;
 use sinew_wire::encode_header;
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::Flags;
+use sinew_wire::stream::Conditions;
 
 use crate::client::Client;
 use crate::clock::millis;
@@ -38,6 +39,7 @@ pub struct Draft<P = [u8; 0]> {
     pub(crate) topic: Arc<str>,
     checked: bool,
     pub(crate) options: RunOptions,
+    pub(crate) conditions: Conditions,
     id: Vec<u8>,
     headers: BytesMut,
     /// The first invalid option, reported when the message is published.
@@ -61,15 +63,25 @@ impl Publisher {
 
 impl Draft {
     fn new(client: Client, topic: Arc<str>, checked: bool, options: RunOptions) -> Self {
-        Self { client, topic, checked, options, id: Vec::new(), headers: BytesMut::new(), invalid: None, payload: [] }
+        Self {
+            client,
+            topic,
+            checked,
+            options,
+            conditions: Conditions::default(),
+            id: Vec::new(),
+            headers: BytesMut::new(),
+            invalid: None,
+            payload: [],
+        }
     }
 }
 
 impl<P> Draft<P> {
     /// Sets the payload, owned or borrowed. It is copied once, when the message is published.
     pub fn payload<Q: AsRef<[u8]>>(self, payload: Q) -> Draft<Q> {
-        let Self { client, topic, checked, options, id, headers, invalid, payload: _ } = self;
-        Draft { client, topic, checked, options, id, headers, invalid, payload }
+        let Self { client, topic, checked, options, conditions, id, headers, invalid, payload: _ } = self;
+        Draft { client, topic, checked, options, conditions, id, headers, invalid, payload }
     }
 
     /// Sets a JSON payload. If serialization fails, publishing returns [`PublishError::Encode`].
@@ -194,6 +206,14 @@ impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
     }
 
     pub(crate) fn entry(&self) -> Result<Entry<'_>, PublishError> {
+        if self.conditions != Conditions::default() {
+            return Err(PublishError::NeedsStream);
+        }
+        self.stored_entry()
+    }
+
+    /// The caller sees to the conditions.
+    pub(crate) fn stored_entry(&self) -> Result<Entry<'_>, PublishError> {
         match &self.invalid {
             Some(invalid) => Err(invalid.clone()),
             None => Ok(Entry { id: &self.id, headers: &self.headers, payload: self.payload.as_ref() }),

@@ -70,6 +70,12 @@ pub(crate) struct Publish {
     /// appended
     #[arg(long)]
     pub(crate) id: Option<String>,
+    /// Store it only if the last message on its topic has this number; 0 for none. Needs --level durable
+    #[arg(long, value_name = "SEQ", conflicts_with_all = ["count", "lines", "on_demand"])]
+    pub(crate) if_last: Option<u64>,
+    /// Store it only if the last number of its stream is this. Needs --level durable
+    #[arg(long, value_name = "SEQ", conflicts_with_all = ["count", "lines", "on_demand"])]
+    pub(crate) if_stream_last: Option<u64>,
     /// Keep it as the topic's last value, for subscribers that ask for it
     #[arg(long)]
     pub(crate) retain: bool,

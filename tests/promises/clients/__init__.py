@@ -34,6 +34,8 @@ class Client(abc.ABC):
     interrupted: Operation | None = None
     # Whether it is left out of a run with nodes of an earlier release.
     needs_new_nodes = False
+    # The same for any run with --old, whose log may have an earlier format.
+    needs_this_release = False
     # The most clients of this kind.
     most: int | None = None
     # The errors after which `work` is called again. Any other fails the run.

@@ -20,6 +20,7 @@ from .logins import Login, Realm
 from .network import make_bridge
 
 STREAM = "load"
+TELLER_ACK_WAIT_SECS = 3
 BUCKET = "keys"
 LOCKS = "locks"
 # The default of ten minutes would leave no time for other events.
@@ -63,6 +64,8 @@ class Cluster:
         self.deployments: list[threading.Event] = []
         # The processes that run jobs.
         self.workers: dict[int, Process] = {}
+        # Those of `python-bank`.
+        self.tellers: dict[int, Process] = {}
         make_bridge()
 
         old = options.old_nodes if options.old else 0

@@ -14,11 +14,12 @@ use sinew_wire::{Headers, MAX_STORED_PAYLOAD, Refusal};
 use tokio::task::JoinSet;
 
 use crate::api;
+use crate::batches::{Batches, incomplete};
 use crate::catalog;
 use crate::deliver::{Binding, Pulls, move_reader};
 use crate::fence::Fence;
 use crate::format::error::ApiError;
-use crate::format::publish::{Options, check_api_level, has_options, is_for_a_stream, refused};
+use crate::format::publish::{Options, batch_id, check_api_level, has_options, is_for_a_stream, refused};
 use crate::format::subject::{ConsumerName, Endpoint, parse_ack, parse_reason};
 use crate::port::{Inbox, Outgoing, Port};
 use crate::shared::Shared;
@@ -69,6 +70,7 @@ pub struct Connection {
 #[derive(Debug)]
 struct Active {
     writes: Writes,
+    batches: Batches,
     pulls: Pulls,
     requests: JoinSet<()>,
 }
@@ -117,6 +119,10 @@ impl Connection {
                 (generation, catalog.storing(name).filter(|_| sinew_topic::validate_topic(name).is_ok()).cloned());
         }
         let Some(stream) = stream else { return self.claim_unlisted(message) };
+        // Not even live subscribers get it before its commit.
+        if batch_id(message.headers).is_some() {
+            return Claim::Yes;
+        }
         if message.reply.is_some() {
             return claim_request(stream.replies, message);
         }
@@ -176,7 +182,11 @@ impl Connection {
     /// A node that has reached no replica yet may lack the stream of a stored topic. As an ordinary message, a publish
     /// would be stored later, without its id and its conditions, and although its client was told of a failure.
     fn claim_unlisted(&self, message: &Publish<'_>) -> Claim {
-        let claim = if message.reply.is_some() { claim_request(Replies::IfUnanswered, message) } else { Claim::No };
+        let claim = match message.reply {
+            _ if batch_id(message.headers).is_some() => Claim::Yes,
+            Some(_) => claim_request(Replies::IfUnanswered, message),
+            None => Claim::No,
+        };
         let is_ours = (claim == Claim::Yes || self.is_in_doubt())
             && std::str::from_utf8(message.topic).is_ok_and(|topic| self.shared.pubsub.intake().acknowledges(topic));
         if is_ours { claim } else { Claim::No }
@@ -234,8 +244,14 @@ impl Connection {
     }
 
     fn active(&mut self) -> (&mut Active, &Arc<Port>, &Arc<Shared>) {
-        let new =
-            || Box::new(Active { writes: Writes::new(&self.port), pulls: Pulls::default(), requests: JoinSet::new() });
+        let new = || {
+            Box::new(Active {
+                writes: Writes::new(&self.port),
+                batches: Batches::new([&self.shared.staged, &self.port.budget].map(Arc::clone)),
+                pulls: Pulls::default(),
+                requests: JoinSet::new(),
+            })
+        };
         let active = self.active.get_or_insert_with(new);
         active.writes.set_paused(!self.fence.is_open());
         (active, &self.port, &self.shared)
@@ -250,6 +266,11 @@ impl Connection {
             inbox.iter().for_each(|inbox| self.port.reply_status(inbox, "503"));
             return Ok(());
         };
+        if let Some(id) = batch_id(message.headers) {
+            self.stage(stream, id, topic, message, inbox);
+            return Ok(());
+        }
+
         let options = match (message.reply, &stream.row.alias) {
             // As in the intake.
             (None, None) => Ok(Options::default()),
@@ -281,6 +302,31 @@ impl Connection {
             (Err(error), None) => return Err(Refusal::Unavailable(error.description)),
         }
         Ok(())
+    }
+
+    fn stage(
+        &mut self,
+        stream: Arc<catalog::Entry>,
+        id: &[u8],
+        topic: &str,
+        message: &Publish<'_>,
+        inbox: Option<Inbox>,
+    ) {
+        let inbox = inbox.filter(|_| stream.replies != Replies::Never);
+        let entry = Entry { id: &[], headers: message.headers, payload: message.payload };
+        let (active, port, shared) = self.active();
+
+        match active.batches.add(&stream, id, topic, entry) {
+            Ok(None) => inbox.iter().for_each(|inbox| port.reply(inbox, Bytes::new(), Bytes::new())),
+            Ok(Some(batch)) => active.writes.commit(port, stream, batch, inbox),
+            Err(error) => {
+                shared.errors.inc();
+                match inbox {
+                    Some(inbox) => refuse(port, &inbox, &stream, &error),
+                    None => port.log.refused(&format!("publish to {}", stream.alias), &error),
+                }
+            }
+        }
     }
 
     fn acknowledge(&mut self, path: &str, payload: &[u8], mut inbox: Option<Inbox>) {
@@ -343,6 +389,10 @@ impl Connection {
             () = self.port.filled.notified() => {}
             () = self.fence.opened() => active.writes.set_paused(false),
             Some(_) = active.requests.join_next() => {}
+            batch = active.batches.expired(self.closing_since) => {
+                self.shared.errors.inc();
+                self.port.log.refused(&format!("batch {:?} without a commit", batch.id), &incomplete());
+            }
             () = active.writes.changed(), if active.requests.len() < MAX_REQUESTS => {}
         }
         while active.requests.try_join_next().is_some() {}
@@ -385,9 +435,11 @@ impl Connection {
         self.active.as_ref().is_some_and(|active| !active.writes.is_empty() || !active.requests.is_empty())
     }
 
-    /// Whether all writes and requests are answered.
+    /// Whether all writes and requests are answered, and no batch waits for its commit.
     pub fn is_idle(&self) -> bool {
-        self.port.is_idle() && !self.awaits_store()
+        self.port.is_idle()
+            && !self.awaits_store()
+            && self.active.as_ref().is_none_or(|active| active.batches.is_empty())
     }
 
     /// From now on it takes no messages from consumers. It still serves the requests of the client.
@@ -420,6 +472,7 @@ impl Connection {
     /// Waits until the client's writes are in the log.
     pub async fn finish(mut self) {
         self.start_closing();
+        self.active.iter_mut().for_each(|active| active.batches.clear());
         self.flush();
         while !self.is_idle() {
             while self.pop().is_some() {}

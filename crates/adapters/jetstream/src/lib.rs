@@ -16,6 +16,8 @@
 #[cfg(feature = "server")]
 mod api;
 #[cfg(feature = "server")]
+mod batches;
+#[cfg(feature = "server")]
 mod catalog;
 #[cfg(feature = "server")]
 mod connection;

@@ -101,7 +101,7 @@ pub(crate) struct Port {
     queue: Option<Weak<SessionQueue>>,
     /// The key of that queue.
     pub(crate) key: Option<u64>,
-    budget: Arc<Budget>,
+    pub(crate) budget: Arc<Budget>,
     outbox: Mutex<Outbox>,
     pub(crate) filled: Notify,
     emptied: Notify,

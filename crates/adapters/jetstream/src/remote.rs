@@ -12,6 +12,7 @@ use sinew_wire::{Headers, encode_header};
 
 use crate::connection::{Claim, Connection};
 use crate::format::error::ApiError;
+use crate::format::publish::batch_id;
 use crate::port::{Inbox, Port};
 
 /// JetStream for all clients behind one link. It takes only publishes: the API stays in their own realm.
@@ -37,6 +38,10 @@ impl RemoteClients {
     /// Stores the request that was just claimed. Call [`Self::flush`] after the last one.
     pub fn store(&mut self, topic: &str, reply: &str, entry: &Entry<'_>) {
         let port = Arc::clone(&self.connection.port);
+        // Its messages without a reply address do not come this way, and would be stored one by one.
+        if batch_id(entry.headers).is_some() {
+            return refuse(&port, reply, Rejection::Invalid("an atomic batch cannot cross an uplink".to_owned()));
+        }
         // A link carries much else, so it cannot wait as a client's connection does.
         if self.connection.is_full() {
             return refuse(&port, reply, Rejection::Unavailable("too many publishes wait".to_owned()));

@@ -49,6 +49,7 @@ impl JetStream {
             requests: Counter::default(),
             errors: Counter::default(),
             withheld: Counter::default(),
+            staged: Arc::new(Budget::new(budget.limit() / 2)),
             draining,
         };
         let catalog = Arc::new(Catalog::new(&streams));
@@ -119,6 +120,10 @@ impl JetStream {
             "Requests that a stream has left to a subscriber or service",
             move || withheld.get(),
         );
+        let staged = Arc::clone(&self.shared.staged);
+        readings.gauge("jetstream_batch_bytes", "Memory of atomic batches that wait for their commit", move || {
+            staged.used() as u64
+        });
         let (readers, pulls) = (Arc::clone(&self.shared.consumers), Arc::clone(&self.shared.consumers));
         readings.gauge("jetstream_readers", "Ordered consumers and watches that this node holds", move || {
             readers.readers()

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use sinew_core::Budget;
 use sinew_observe::Counter;
 use sinew_pubsub::PubSub;
 use tokio_util::sync::CancellationToken;
@@ -16,6 +17,8 @@ pub(crate) struct Shared {
     pub(crate) requests: Counter,
     pub(crate) errors: Counter,
     pub(crate) withheld: Counter,
+    /// The part of the node's queue memory that uncommitted batches may take.
+    pub(crate) staged: Arc<Budget>,
     /// Cancelled when the drain of the node starts.
     pub(crate) draining: CancellationToken,
 }

@@ -10,6 +10,7 @@ use sinew_wire::entry::Entry;
 use sinew_wire::stream::{Append, ConsumerRef, Operation, Put, Rejection, Response, Verdict};
 use smallvec::SmallVec;
 
+use crate::batches::Batch;
 use crate::catalog;
 use crate::format::error::ApiError;
 use crate::format::publish::Options;
@@ -76,6 +77,8 @@ pub(crate) struct Rollup {
 #[derive(Debug)]
 enum Tag {
     Publishes(Publishes),
+    /// The commit of the batch with this id.
+    Batch(Publishes, String),
     Acks(Acks),
     Request(Request),
 }
@@ -194,6 +197,13 @@ impl Writes {
         }
     }
 
+    pub(crate) fn commit(&mut self, port: &Port, stream: Arc<catalog::Entry>, batch: Batch, inbox: Option<Inbox>) {
+        self.queue(port);
+        let commit = Publishes { stream, inboxes: inbox.into_iter().collect(), replaces: None };
+        let tag = self.queued(Tag::Batch(commit, batch.id));
+        self.writer.push(Operation::Commit(batch.transaction), batch.entries.freeze(), tag);
+    }
+
     fn queued(&mut self, tag: Tag) -> Tag {
         self.barriers += usize::from(tag.is_barrier());
         tag
@@ -279,7 +289,13 @@ impl Writes {
                     let (seq, is_duplicate, inbox) = (stored.first_seq, stored.duplicate, inboxes.pop());
                     return Some(Next::Rollup(Rollup { stream, seq, is_duplicate, pattern, inbox }));
                 }
-                (Tag::Publishes(run), response) => {
+                (Tag::Batch(commit, id), Some(Response::Committed(committed))) => {
+                    let seqs = committed.seqs;
+                    let ack =
+                        json!({ "stream": commit.stream.alias, "seq": seqs.last(), "batch": id, "count": seqs.len() });
+                    commit.inboxes.iter().for_each(|inbox| port.reply(inbox, Bytes::new(), ack.to_string()));
+                }
+                (Tag::Publishes(run) | Tag::Batch(run, _), response) => {
                     _ = errors.inc_by(run.answer(port, response.unwrap_or(Response::Done)))
                 }
                 (Tag::Acks(acks), Some(Response::Done)) => {

@@ -477,6 +477,9 @@ impl Features {
     /// Supports [`crate::stream::Operation::Renew`] and the other requests about one delivery or one consumer's letter.
     pub const LEASES: Self = Self(1 << 50);
 
+    /// Supports [`crate::stream::Transaction`].
+    pub const TRANSACTIONS: Self = Self(1 << 52);
+
     /// Supports [`crate::stream::Replies`].
     pub const REPLIES: Self = Self(1 << 34);
 
@@ -503,6 +506,7 @@ impl Features {
         .with(Self::STREAM_COPIES)
         .with(Self::STREAM_PAGES)
         .with(Self::STREAM_SERIES)
+        .with(Self::TRANSACTIONS)
         .with(Self::COPY_HEALTH)
         .with(Self::REPLIES)
         .with(Self::BACKUPS)

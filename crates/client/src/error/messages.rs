@@ -174,6 +174,9 @@ pub enum PublishError {
     /// [`Draft::require_subscribers`](crate::Draft::require_subscribers).
     #[error("require_subscribers needs the node's answer: use publish instead of try_publish")]
     NeedsAnswer,
+    /// A message with a condition, such as [`Draft::if_last`](crate::Draft::if_last), was not published as durable.
+    #[error("only a stream can check a condition: publish the message as durable")]
+    NeedsStream,
 }
 
 const fn refused(run: RefusedRun) -> &'static str {

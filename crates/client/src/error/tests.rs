@@ -82,6 +82,7 @@ fn errors_of_connections_and_messages_say_their_cause_once() {
         Unanswered => PublishError::Unanswered(TIME),
         Closed => PublishError::Closed,
         NeedsAnswer => PublishError::NeedsAnswer,
+        NeedsStream => PublishError::NeedsStream,
     });
     every!(SubscribeError {
         Pattern => SubscribeError::Pattern(name()),

@@ -163,6 +163,14 @@ impl Put {
         self
     }
 
+    /// Its topic, value and options, for a transaction.
+    pub(super) fn as_part(&self) -> Result<(String, &[u8], StoreOptions), Rejection> {
+        if self.purges {
+            return Err(Rejection::Invalid("a transaction can delete a key, but not purge it".to_owned()));
+        }
+        Ok((self.bucket.topic(&self.key)?, &self.value, self.options))
+    }
+
     /// Deletes the key after this time, unless it is written again.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl_ms = long_millis(ttl).max(1);

@@ -11,6 +11,7 @@ use sinew_wire::stream::{
 
 use super::error::StreamError;
 use super::message::StoredMessage;
+use super::publish::StoreOptions;
 use super::reader::{ReadEvent, Reader, first_fetch};
 use super::receipt::Receipt;
 use super::scope::scope_of;
@@ -149,7 +150,10 @@ impl DeadLetters {
         let (topic, _) = letter.source().ok_or(StreamError::Protocol)?;
         let draft = self.client.message(topic).payload(letter.payload()).id(requeue_id(stream_id, letter.seq()));
         let headers = letter.headers().iter().filter(|(key, _)| !is_cause_header(key));
-        headers.fold(draft, |draft, (key, value)| draft.header(key, value)).send_durable().await
+        let draft = headers.fold(draft, |draft, (key, value)| draft.header(key, value));
+
+        // A condition among its headers has held when the original was stored.
+        draft.client.shared().store(&draft.topic, &draft.entry()?, StoreOptions::default()).await
     }
 
     /// Removes exactly the letters that were stored again. Between them may be some that the client cannot see.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use sinew_wire::stream::Rejection;
+use sinew_wire::stream::{ConsumerRef, Rejection};
 use tokio::sync::Notify;
 
 use super::message::StoredMessage;
@@ -18,12 +18,14 @@ type Cause = Box<dyn Error + Send + Sync>;
 #[derive(Clone)]
 pub struct Attempt {
     message: StoredMessage,
+    pub(super) consumer: Arc<ConsumerRef>,
     flags: Arc<Flags>,
 }
 
 #[derive(Default)]
 struct Flags {
     is_unbegun: AtomicBool,
+    is_finishing: AtomicBool,
     is_lost: AtomicBool,
     lost: Notify,
     is_busy: AtomicBool,
@@ -31,8 +33,8 @@ struct Flags {
 }
 
 impl Attempt {
-    pub(super) fn new(message: StoredMessage) -> Self {
-        Self { message, flags: Arc::default() }
+    pub(super) fn new(message: StoredMessage, consumer: Arc<ConsumerRef>) -> Self {
+        Self { message, consumer, flags: Arc::default() }
     }
 
     /// How often the job was delivered, including this time.
@@ -56,7 +58,15 @@ impl Attempt {
         self.flags.is_lost.load(Ordering::SeqCst)
     }
 
+    /// Its handler finishes the job in a transaction, after which renewals fail.
+    pub(super) fn set_finishing(&self, is_finishing: bool) {
+        self.flags.is_finishing.store(is_finishing, Ordering::SeqCst);
+    }
+
     pub(super) fn lose(&self) {
+        if self.flags.is_finishing.load(Ordering::SeqCst) {
+            return;
+        }
         self.flags.is_lost.store(true, Ordering::SeqCst);
         self.flags.lost.notify_waiters();
     }

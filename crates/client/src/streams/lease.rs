@@ -24,6 +24,8 @@ const HOLD_TIME: Duration = Duration::from_millis(250);
 pub(super) struct Lease {
     pub(super) client: Client,
     pub(super) consumer: ConsumerRef,
+    /// The same for attempts, which must not keep the lease alive.
+    pub(super) shared_consumer: Arc<ConsumerRef>,
     pub(super) worker: u64,
     held: Mutex<Held>,
     /// Serves the last pull. It outlives the worker, because the node may still answer.
@@ -57,7 +59,14 @@ impl Lease {
     pub(super) fn new(client: &Client, consumer: ConsumerRef) -> Arc<Self> {
         let worker = rand::random();
         client.shared().state.lock().streams.workers.insert(worker, consumer.clone());
-        Arc::new(Self { client: client.clone(), consumer, worker, held: Mutex::default(), task: Mutex::default() })
+        Arc::new(Self {
+            client: client.clone(),
+            shared_consumer: Arc::new(consumer.clone()),
+            consumer,
+            worker,
+            held: Mutex::default(),
+            task: Mutex::default(),
+        })
     }
 
     /// Fetches messages once the write `after` has ended. `lateness` is how long the last ones went unnoticed.

@@ -10,6 +10,7 @@
 //! | requeue or drop dead letters | [`Client::dead_letters`](crate::Client::dead_letters) |
 //! | read and write keys | [`Client::bucket`](crate::Client::bucket) |
 //! | run a handler for each job | [`Worker::runner`] |
+//! | store a job's results and finish it, all or nothing | [`Client::transaction`](crate::Client::transaction) |
 //! | let one process at a time do something | [`Client::lock`](crate::Client::lock) |
 //! | store files | [`Client::objects`](crate::Client::objects) |
 //!
@@ -43,6 +44,7 @@ mod scope;
 mod staleness;
 mod stream;
 pub(crate) mod table;
+mod transaction;
 mod worker;
 mod writes;
 
@@ -64,4 +66,5 @@ pub use sinew_wire::stream::{
     StreamConfig, StreamInfo, StreamKind, StreamLimit, TopicInfo, WhenFull,
 };
 pub use stream::Stream;
+pub use transaction::{JobRef, Transaction};
 pub use worker::{Consumer, Delivery, Worker};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use sinew_topic::validate_topic;
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::Flags;
-use sinew_wire::stream::{Append, Operation, Rejection};
+use sinew_wire::stream::{Append, Operation, Part, Rejection};
 
 use super::error::StreamError;
 use super::receipt::{Receipt, Stored};
@@ -26,7 +26,20 @@ pub(super) struct StoreOptions {
 }
 
 impl StoreOptions {
-    fn of(options: RunOptions) -> Result<Self, Rejection> {
+    pub(super) fn append(self, topic: &str, entry: &Entry<'_>) -> Append {
+        let Self { if_revision, ttl_ms, delay_ms, delete } = self;
+        Append {
+            topic: topic.to_owned(),
+            messages: 1,
+            any_id: !entry.id.is_empty(),
+            if_revision,
+            ttl_ms,
+            delay_ms,
+            delete,
+        }
+    }
+
+    pub(super) fn of(options: RunOptions) -> Result<Self, Rejection> {
         if options.flags != Flags::default() {
             return Err(Rejection::Invalid("a durable message cannot be retained or require subscribers".to_owned()));
         }
@@ -36,6 +49,21 @@ impl StoreOptions {
 
 pub(super) fn long_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl<P> Draft<P> {
+    /// Stores the message only if the last one on its topic has this number, or with 0 if there is none. Otherwise
+    /// [`Draft::durable`] fails with [`Rejection::WrongRevision`]. Publishing at another level always fails.
+    pub const fn if_last(mut self, seq: u64) -> Self {
+        self.conditions.if_last = Some(seq);
+        self
+    }
+
+    /// Like [`Draft::if_last`], for the last number of the whole stream.
+    pub const fn if_stream_last(mut self, seq: u64) -> Self {
+        self.conditions.if_stream_last = Some(seq);
+        self
+    }
 }
 
 impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
@@ -52,7 +80,20 @@ impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
 
     /// Queues the message like [`Publisher::send_durable`], with the same errors.
     pub async fn send_durable(&self) -> Result<Receipt, StreamError> {
-        self.client.shared().store(&self.topic, &self.entry()?, StoreOptions::of(self.options)?).await
+        self.store(StoreOptions::of(self.options)?).await
+    }
+
+    pub(super) async fn store(&self, options: StoreOptions) -> Result<Receipt, StreamError> {
+        let shared = self.client.shared();
+        let entry = self.stored_entry()?;
+        let put = self.conditions.put(&self.topic, entry.headers)?;
+        if put.is_none() {
+            return shared.store(&self.topic, &entry, options).await;
+        }
+
+        shared.check_message(&self.topic, &entry)?;
+        let operation = Part { append: options.append(&self.topic, &entry), put }.alone();
+        shared.write_when_room(|writes| writes.push(operation, Some(&entry), false, Instant::now())).await
     }
 }
 
@@ -71,14 +112,18 @@ impl Publisher {
 }
 
 impl Shared {
+    pub(super) fn check_message(&self, topic: &str, entry: &Entry<'_>) -> Result<(), PublishError> {
+        validate_topic(topic)?;
+        check_entry(entry, &self.state.lock().limits.for_streams())
+    }
+
     pub(super) async fn store(
         self: &Arc<Self>,
         topic: &str,
         entry: &Entry<'_>,
         options: StoreOptions,
     ) -> Result<Receipt, StreamError> {
-        let (any_id, StoreOptions { if_revision, ttl_ms, delay_ms, delete }) = (!entry.id.is_empty(), options);
-        let is_plain = !any_id && options == StoreOptions::default();
+        let is_plain = entry.id.is_empty() && options == StoreOptions::default();
         {
             let mut state = self.state.lock();
             check_entry(entry, &state.limits.for_streams())?;
@@ -93,9 +138,7 @@ impl Shared {
         validate_topic(topic).map_err(PublishError::from)?;
         self.write_when_room(|writes| {
             is_plain.then(|| writes.extend_run(topic, entry)).flatten().unwrap_or_else(|| {
-                let append =
-                    Append { topic: topic.to_owned(), messages: 1, any_id, if_revision, ttl_ms, delay_ms, delete };
-                writes.push(Operation::Append(append), Some(entry), is_plain, Instant::now())
+                writes.push(Operation::Append(options.append(topic, entry)), Some(entry), is_plain, Instant::now())
             })
         })
         .await

@@ -59,7 +59,7 @@ impl Queue {
 #[must_use = "does nothing until awaited"]
 #[derive(Debug)]
 pub struct Push {
-    draft: Draft<Vec<u8>>,
+    pub(super) draft: Draft<Vec<u8>>,
     delay_ms: u64,
 }
 
@@ -90,8 +90,11 @@ impl Push {
 
     /// Queues the job without waiting until it is stored, like [`Draft::send_durable`].
     pub async fn send(&self) -> Result<Receipt, StreamError> {
-        let options = StoreOptions { delay_ms: self.delay_ms, ..StoreOptions::default() };
-        self.draft.client.shared().store(&self.draft.topic, &self.draft.entry()?, options).await
+        self.draft.store(self.options()).await
+    }
+
+    pub(super) fn options(&self) -> StoreOptions {
+        StoreOptions { delay_ms: self.delay_ms, ..StoreOptions::default() }
     }
 }
 

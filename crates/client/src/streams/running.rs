@@ -1,6 +1,7 @@
 //! The jobs of a runner, from their delivery until the store has their result.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -83,7 +84,7 @@ impl Jobs {
             return None;
         }
 
-        let attempt = Attempt::new(StoredMessage::clone(&delivery));
+        let attempt = Attempt::new(StoredMessage::clone(&delivery), Arc::clone(&delivery.lease.shared_consumer));
         self.held.insert(delivery.seq(), Held { delivery, attempt: attempt.clone() });
         Some(attempt)
     }

@@ -171,6 +171,12 @@ impl Writes {
         receipt
     }
 
+    /// Gives the write that was just added its encoded entries.
+    pub(super) fn attach(&mut self, entries: BytesMut) {
+        self.bytes += entries.len();
+        self.open.entry(self.last_number).and_modify(|write| write.entries = entries);
+    }
+
     /// Adds a message without options to the last write, if that is an unsent run on the same topic.
     pub(super) fn extend_run(&mut self, topic: &str, entry: &Entry<'_>) -> Option<Receipt> {
         let (ticket, write) = self.growing.as_ref().zip(self.open.get_mut(&self.last_number))?;
@@ -319,8 +325,9 @@ impl Writes {
             Response::Rejected(rejection) => self.finish(number, Err(rejection.into())),
             Response::Appended(appended) => self.finish(number, Ok(appended)),
             other => {
+                let first = if let Response::Committed(committed) = &other { committed.each().next() } else { None };
                 let _cancelled = write.response.take().map(|asking| asking.send(other));
-                self.finish(number, Ok(Appended { messages: 1, ..Appended::default() }));
+                self.finish(number, Ok(Appended { messages: 1, ..first.unwrap_or_default() }));
             }
         }
         (self.failures, self.problem) = (0, None);

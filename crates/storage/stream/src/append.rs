@@ -11,6 +11,7 @@ use crate::fed::Fed;
 use crate::run::{Location, Span};
 use crate::state::State;
 use crate::stream::Stream;
+use crate::tables::Tables;
 
 /// The entries of an item, validated by the node that proposed it.
 #[derive(Debug, Clone, Copy)]
@@ -20,7 +21,7 @@ pub(crate) struct Block<'a> {
 }
 
 /// A message and its condition, after the stream's transform.
-fn renamed(fed: &Fed, label: &Label, put: Option<&Put>) -> Result<(Arc<Label>, Option<Put>), Rejection> {
+pub(crate) fn renamed(fed: &Fed, label: &Label, put: Option<&Put>) -> Result<(Arc<Label>, Option<Put>), Rejection> {
     let topic = fed.routes.rename(&label.topic)?;
     let mut put = put.cloned();
     if let Some(Put { if_last_on: Some((pattern, _)), .. }) = &mut put
@@ -39,7 +40,20 @@ impl State {
         publisher: PeerId,
         block: Block<'_>,
     ) -> Result<Appended, Rejection> {
-        let Append { topic, messages, any_id, if_revision, ttl_ms, delay_ms, delete } = append;
+        let Append { messages, any_id, if_revision, .. } = append;
+        let (stream_id, label) = self.admit_append(append, put, publisher, block.entries)?;
+        self.append_run(stream_id, &label, (messages, Some(any_id)), if_revision, put, block)
+    }
+
+    /// Finds the stream of an append, and checks that its settings allow it.
+    pub(crate) fn admit_append(
+        &self,
+        append: Append,
+        put: Option<&Put>,
+        publisher: PeerId,
+        entries: &[u8],
+    ) -> Result<(u64, Arc<Label>), Rejection> {
+        let Append { topic, messages, if_revision, ttl_ms, delay_ms, delete, .. } = append;
         let stream = self.storing(&topic)?;
         if !(1..=MAX_RUN_MESSAGES).contains(&(messages as usize)) {
             return Err(Rejection::Invalid(format!("a run cannot have {messages} messages")));
@@ -50,10 +64,10 @@ impl State {
             return Err(Rejection::Invalid(format!("{} is not a bucket", stream.config.name)));
         }
         stream.check_writable()?;
-        stream.check_rules(put, ttl_ms, block.entries)?;
+        stream.check_rules(put, ttl_ms, entries)?;
         let ttl_ms = if delete { stream.marker_ttl(ttl_ms) } else { ttl_ms };
         let label = Arc::new(Label { topic, publisher, ttl_ms, delay_ms, deleted: delete, source: None });
-        self.append_run(stream.id, &label, (messages, Some(any_id)), if_revision, put, block)
+        Ok((stream.id, label))
     }
 
     /// `any_id` says whether a message has an id. With `None`, ids are not looked at.
@@ -111,12 +125,7 @@ impl State {
             self.admit(StreamLimit::Ids)?;
         }
         let (stream, tables) = (&self.streams[&stream_id], &*self.common.tables);
-        if let Some(expected) = if_revision {
-            let current = stream.current(&label.topic, tables).map_or(0, |run| run.last);
-            if current != expected {
-                return Err(Rejection::WrongRevision { expected, current });
-            }
-        }
+        stream.check_revision(&label.topic, if_revision, tables)?;
         put.map_or(Ok(()), |put| stream.check_conditions(put, tables))?;
         // Deleting a value must work at the limits, because that is how to get below them.
         if !(label.deleted && stream.current(&label.topic, tables).is_some()) {
@@ -129,6 +138,20 @@ impl State {
                 room => room?,
             }
         }
+        let first_seq = self.store_span(stream_id, span, label, put, id);
+        Ok(Appended { first_seq, messages: span.messages, ..Appended::default() })
+    }
+
+    /// Stores messages that have passed all checks. Returns the number of the first.
+    pub(crate) fn store_span(
+        &mut self,
+        stream_id: u64,
+        span: Span,
+        label: &Arc<Label>,
+        put: Option<&Put>,
+        id: &[u8],
+    ) -> u64 {
+        let original = put.and_then(|put| put.original);
         let (stream, common) = self.edit(stream_id);
         let time = original.map_or(common.now, |(seq, time)| stream.skip_to(seq, time, common));
         let first_seq = stream.store_at(time, span, label, common);
@@ -141,7 +164,7 @@ impl State {
             self.ids.insert(position, id, &mut *self.common.tables);
             self.finish_requeued(stream_id, &label.topic, id);
         }
-        Ok(Appended { first_seq, messages: span.messages, ..Appended::default() })
+        first_seq
     }
 
     pub(crate) fn check_room(&self, stream: &Stream, topic: &str, span: Span) -> Result<(), Rejection> {
@@ -154,11 +177,9 @@ impl State {
         if config.full == WhenFull::Refuse && config.keep_count.or(config.keep_bytes).is_some() {
             messages += stream.index.messages - stream.index.markers + u64::from(span.messages);
             bytes += stream.index.bytes;
-            let at_limit = stream.key(topic, tables).filter(|key| Some(key.messages) == config.keep_last);
-            if let Some(replaced) = at_limit.and_then(|key| stream.index.get(key.oldest, tables)) {
-                messages -= u64::from(!replaced.label.deleted);
-                bytes -= Span { messages: 1, ..replaced.span }.bytes();
-            }
+            let (replaced, replaced_bytes) = stream.replaced_on(topic, tables).unwrap_or_default();
+            messages -= replaced;
+            bytes -= replaced_bytes;
         }
         let fits =
             config.keep_count.is_none_or(|max| messages <= max) && config.keep_bytes.is_none_or(|max| bytes <= max);
@@ -167,5 +188,25 @@ impl State {
         } else {
             Err(Rejection::Full(config.name.clone()))
         }
+    }
+}
+
+impl Stream {
+    pub(crate) fn check_revision(
+        &self,
+        topic: &str,
+        expected: Option<u64>,
+        tables: &dyn Tables,
+    ) -> Result<(), Rejection> {
+        let Some(expected) = expected else { return Ok(()) };
+        let current = self.current(topic, tables).map_or(0, |run| run.last);
+        if current == expected { Ok(()) } else { Err(Rejection::WrongRevision { expected, current }) }
+    }
+
+    /// The messages and bytes that a new message on this topic takes the place of.
+    pub(crate) fn replaced_on(&self, topic: &str, tables: &dyn Tables) -> Option<(u64, u64)> {
+        let key = self.key(topic, tables).filter(|key| Some(key.messages) == self.config.keep_last)?;
+        let replaced = self.index.get(key.oldest, tables)?;
+        Some((u64::from(!replaced.label.deleted), Span { messages: 1, ..replaced.span }.bytes()))
     }
 }

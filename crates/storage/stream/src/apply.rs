@@ -141,8 +141,10 @@ impl State {
         }
 
         let mut response = self.execute(operation, client.peer, block);
-        if let Response::Appended(appended) = &mut response {
-            appended.session = session;
+        match &mut response {
+            Response::Appended(appended) => appended.session = session,
+            Response::Committed(committed) => committed.session = session,
+            _ => {}
         }
         self.clients.record(client, sequence, &response, self.common.now);
         response
@@ -172,6 +174,9 @@ impl State {
                 return self
                     .append(append, Some(&put), peer, block)
                     .map_or_else(Response::Rejected, Response::Appended);
+            }
+            Operation::Commit(transaction) => {
+                return self.commit(&transaction, peer, block).map_or_else(Response::Rejected, Response::Committed);
             }
             Operation::Import(_) | Operation::Declare(..) | Operation::Pause(..) if !self.has_plain_writes() => {
                 Err(Breach::Format.into())

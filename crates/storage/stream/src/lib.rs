@@ -72,6 +72,7 @@ mod state;
 mod stream;
 mod tables;
 mod tally;
+mod transaction;
 mod trash;
 mod whole_snapshot;
 mod work;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use sinew_wire::PeerId;
 use sinew_wire::stream::{
-    Append, CopiedRun, CopyDirection, Label, Operation, Purge, Put, Response, Rollup, Sequence, Series, StreamKind,
-    WhenFull,
+    Append, CopiedRun, CopyDirection, Label, Operation, Part, Purge, Put, Response, Rollup, Sequence, Series,
+    StreamKind, Transaction, WhenFull,
 };
 
 use crate::append::Block;
@@ -141,6 +141,7 @@ impl Refill {
         match operation {
             Operation::Append(append) => self.store(append, &Put::default(), peer, block),
             Operation::Put(append, put) => self.store(append, &put, peer, block),
+            Operation::Commit(transaction) => self.store_parts(&transaction, peer, block),
             Operation::Import(import) => {
                 let Some(message) = import.message else { return };
                 let Label { topic, publisher, ttl_ms, delay_ms, deleted, .. } = message.label;
@@ -168,6 +169,15 @@ impl Refill {
                 stream.roll_up(&Rollup::Stream(name), "", stream.last_seq + 1, common);
             }
             _ => {}
+        }
+    }
+
+    fn store_parts(&mut self, transaction: &Transaction, publisher: PeerId, block: Block<'_>) {
+        // What could refuse one part is a condition of all.
+        let has_condition = transaction.is_idempotent() || transaction.parts.iter().any(Part::has_condition);
+        for (Part { append, put }, offset, entry) in transaction.with_entries(block.entries) {
+            let append = Append { if_revision: has_condition.then_some(0), ..append.clone() };
+            self.store(append, &put.clone().unwrap_or_default(), publisher, part(block, offset, entry.encoded_len()));
         }
     }
 

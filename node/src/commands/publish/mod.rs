@@ -136,6 +136,9 @@ fn check(publish: &Publish, common: &Common) -> anyhow::Result<()> {
                      last value with --clear";
         return Err(failure(Code::Usage, words));
     }
+    if publish.if_last.or(publish.if_stream_last).is_some() && publish.level != Level::Durable {
+        return Err(failure(Code::Usage, "only a stream can check a condition: add --level durable"));
+    }
     check_deadline(publish.level, common)
 }
 
@@ -355,6 +358,12 @@ impl Job {
         }
         if let Some(ttl) = publish.ttl {
             draft = draft.ttl(ttl);
+        }
+        if let Some(seq) = publish.if_last {
+            draft = draft.if_last(seq);
+        }
+        if let Some(seq) = publish.if_stream_last {
+            draft = draft.if_stream_last(seq);
         }
         if publish.retain {
             draft = draft.retain();

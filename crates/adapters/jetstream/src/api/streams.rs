@@ -80,7 +80,9 @@ pub(super) async fn create(call: &Call<'_>, alias: &str) -> Answer {
     let names = config.names();
     for name in names.iter().cycle().take(ATTEMPTS) {
         let (name, old) = match find(call, alias).await? {
-            Some(stream) if StreamConfig::of(&stream) == config => return describe_fully(call, &stream).await,
+            Some(stream) if StreamConfig::of(&stream).without_atomic() == config.without_atomic() => {
+                return describe_fully(call, &stream).await;
+            }
             // Sinew's own tools have made it with the same limits, and now it gets its rules.
             Some(stream)
                 if stream.rules.is_none() && config.definition(&stream.config.name, true).config == stream.config =>
@@ -125,6 +127,9 @@ async fn define(
     };
     // Clients send 1 by default, so it is no choice against more.
     call.log.store.prepare(name, if replicas == 1 { 0 } else { replicas }).await?;
+
+    let is_too_new = config.allow_atomic && !call.log.store.has_transactions().await?;
+    let config = &if is_too_new { config.without_atomic() } else { config.clone() };
 
     let feed = sources::feed(call, config).await?;
     let operation = match feed != Feed::default() || old.is_some_and(StreamConfig::is_declared) {

@@ -94,6 +94,7 @@ impl From<Breach> for ApiError {
         match breach {
             Breach::Sealed => Self::invalid(10_109, "invalid operation on sealed stream"),
             Breach::MessageBytes => Self::invalid(10_054, "message size exceeds maximum allowed"),
+            Breach::LateCondition => Self::invalid(10_164, "wrong last sequence"),
             Breach::Delete => Self::new(500, 10_057, "message delete not permitted"),
             Breach::Purge => Self::new(500, 10_110, "stream purge not permitted"),
             Breach::Rollup => Self::new(500, 10_111, "rollup not permitted"),
@@ -133,6 +134,7 @@ impl From<Rejection> for ApiError {
                 Self::invalid(10_027, "maximum number of streams reached")
             }
             Rejection::Limit { limit: StreamLimit::Consumers, .. } => Self::too_many_consumers(),
+            Rejection::Duplicate(_) => Self::invalid(10_201, "atomic publish batch contains duplicate message id"),
             Rejection::Denied(_) => Self::new(403, 10_003, rejection),
             Rejection::Invalid(_) | Rejection::Conflict(_) => Self::invalid(10_003, rejection),
             Rejection::Unavailable(_) => Self::new(503, 10_008, "JetStream system temporarily unavailable"),

@@ -72,6 +72,15 @@ pub(crate) fn is_for_a_stream(headers: Headers<'_>) -> bool {
     headers.iter().any(|(key, _)| key == MESSAGE_ID || key.starts_with("Nats-Expected-"))
 }
 
+/// The id of the atomic batch that a message with these encoded headers belongs to.
+#[inline]
+pub(crate) fn batch_id(headers: &[u8]) -> Option<&[u8]> {
+    if headers.is_empty() {
+        return None;
+    }
+    Headers::decode(headers).ok()?.get("Nats-Batch-Id").filter(|id| !id.is_empty())
+}
+
 /// Whether any header may ask something of the stream.
 pub(crate) fn has_options(headers: Headers<'_>) -> bool {
     headers.iter().any(|(key, _)| key.starts_with("Nats-") || key == KV_OPERATION)
@@ -125,7 +134,7 @@ impl<'a> Options<'a> {
                 (TTL, ttl) if ttl != "never" && parse_ttl(ttl).is_none() => {
                     return Err(ApiError::invalid(10_165, "invalid per-message TTL"));
                 }
-                ("Nats-Expected-Last-Msg-Id" | "Nats-Incr" | "Nats-Batch-Id" | "Nats-Schedule", _) => {
+                ("Nats-Expected-Last-Msg-Id" | "Nats-Incr" | "Nats-Schedule", _) => {
                     return Err(refused(key));
                 }
                 _ => {}

@@ -116,6 +116,9 @@ pub struct StreamConfig {
     subject_delete_marker_ttl: i64,
     #[serde(skip_serializing_if = "is_default")]
     persist_mode: PersistMode,
+    /// Only shown: every stream takes atomic batches.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) allow_atomic: bool,
     #[serde(skip_serializing_if = "is_default")]
     metadata: BTreeMap<String, String>,
 }
@@ -126,8 +129,8 @@ impl StreamConfig {
         if let Some(field) = json::take_unsupported(&mut request, &UNSUPPORTED) {
             return Err(ApiError::stream_config(unsupported(field)));
         }
-        // The `nats` command asks for batches whether it uses them or not. The answer lacks them, and a batch is refused.
-        request.retain(|field, _| !matches!(field.as_str(), "pedantic" | "allow_atomic" | "allow_batched"));
+        // The `nats` command asks for fast batches whether it uses them or not. The answer lacks them, and one is refused.
+        request.retain(|field, _| !matches!(field.as_str(), "pedantic" | "allow_batched"));
         source::tidy(&mut request)?;
 
         let mut config: Self = json::fields(request)?;
@@ -263,6 +266,11 @@ impl StreamConfig {
             }
         }
         Ok(patterns)
+    }
+
+    /// Release 0.1.3 drops `allow_atomic`, and cannot read the notes of a stream that has it.
+    pub(crate) fn without_atomic(&self) -> Self {
+        Self { allow_atomic: false, ..self.clone() }
     }
 
     /// Checks that a stream with these settings may get new ones.

@@ -28,7 +28,7 @@ impl From<Rejection> for HttpError {
             | Rejection::NoStreamFor(_)
             | Rejection::NoSuchStream(_)
             | Rejection::NoSuchConsumer(_) => StatusCode::NOT_FOUND,
-            Rejection::Conflict(_) | Rejection::Lost => StatusCode::CONFLICT,
+            Rejection::Conflict(_) | Rejection::Lost | Rejection::Duplicate(_) => StatusCode::CONFLICT,
             Rejection::Invalid(_) => StatusCode::BAD_REQUEST,
             Rejection::WrongRevision { .. } => StatusCode::PRECONDITION_FAILED,
             Rejection::Full(_) | Rejection::DiskFull => StatusCode::INSUFFICIENT_STORAGE,

@@ -22,8 +22,12 @@ pub(super) async fn publish(session: &mut ClientSession, asked: Asked) -> Result
     let levels = [("fire", Some(Wants::Queued)), ("acked", Some(Wants::Confirmed)), ("durable", None)];
     let level = asked.parameters.choice("level", &levels)?;
     let is_retained = asked.parameters.switch("retain")? || asked.parameters.switch("clear")?;
+    let has_condition = store::has_condition(&asked, session.context());
+    if has_condition && (level.flatten().is_some() || is_retained) {
+        return Err(HttpError::bad_request("only a stream can check a condition: use level=durable, without retain"));
+    }
     // A report of no subscribers would pass for success.
-    if level == Some(None) || store::is_store_topic(&asked.name) && !is_retained {
+    if level == Some(None) || has_condition || store::is_store_topic(&asked.name) && !is_retained {
         return Box::pin(store::publish(session, asked)).await;
     }
     let (Asked { name: topic, parameters, request, .. }, level) = (asked, level.flatten());

@@ -48,6 +48,7 @@ fn operation(route: &Route) -> Value {
     }
     match route.action {
         Publish | Request | Store(PutKey | Push) => operation["requestBody"] = refer("requestBodies", "Payload"),
+        Store(StoreAction::Commit) => operation["requestBody"] = refer("requestBodies", "Transaction"),
         CreateTicket => operation["requestBody"] = refer("requestBodies", "Url"),
         _ => {}
     }

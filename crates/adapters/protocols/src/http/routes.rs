@@ -35,7 +35,10 @@ impl Action {
     pub(super) const fn takes_content(self) -> bool {
         matches!(
             self,
-            Self::Publish | Self::Request | Self::CreateTicket | Self::Store(StoreAction::PutKey | StoreAction::Push)
+            Self::Publish
+                | Self::Request
+                | Self::CreateTicket
+                | Self::Store(StoreAction::PutKey | StoreAction::Push | StoreAction::Commit)
         )
     }
 }
@@ -55,6 +58,7 @@ pub(super) enum StoreAction {
     GetKey,
     PutKey,
     DeleteKey,
+    Commit,
     Push,
     Take,
     Acknowledge,
@@ -99,7 +103,7 @@ pub(super) static ROUTES: &[Route] = {
     use Action::*;
     use StoreAction::*;
     routes! {
-        POST "/pub/{topic}", Publish, "retain clear ttl id level require-subscribers header timeout", Published,
+        POST "/pub/{topic}", Publish, "retain clear ttl id if-last if-stream-last level require-subscribers header timeout", Published,
             "Publish a message";
         GET "/sub/{pattern}", Subscribe, "queue last count every heartbeat from follow", Messages,
             "Subscribe, or replay a stream";
@@ -125,6 +129,8 @@ pub(super) static ROUTES: &[Route] = {
         PUT "/kv/{bucket}/{key}", Store(PutKey), "ttl header timeout", Revision, "Set a key";
         DELETE "/kv/{bucket}/{key}", Store(DeleteKey), "timeout", Revision, "Delete a key";
         GET "/watch/{bucket}/{pattern}", Watch, "from count heartbeat", Messages, "Watch keys";
+
+        POST "/transaction", Store(Commit), "timeout", Committed, "Store messages, keys and jobs, and finish jobs: all or nothing";
 
         POST "/push/{queue}", Store(Push), "key delay id header timeout", Stored, "Add a job";
         POST "/take/{queue}", Store(Take), "wait consumer from ack-wait max-deliveries order-by", Job,

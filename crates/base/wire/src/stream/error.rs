@@ -60,6 +60,9 @@ pub enum Rejection {
     /// The worker no longer holds this delivery.
     #[error("the job is lost: it was delivered again, cancelled, finished or given up")]
     Lost,
+    /// A transaction has a message with the id of a stored one, or two with the same id.
+    #[error("the message on {0} has the id of an earlier one, so the transaction has no effect")]
+    Duplicate(String),
 }
 
 impl Rejection {
@@ -79,6 +82,7 @@ impl Rejection {
             crate::Features::RIGHTS => "for quotas, or to requeue without the permission manage",
             crate::Features::STREAM_TOPICS => "to get single messages, list topics or purge",
             crate::Features::STREAM_COPIES => "to copy streams across an uplink",
+            crate::Features::TRANSACTIONS => "for transactions",
             crate::Features::COPY_HEALTH => "to tell how a copy is doing",
             crate::Features::REPLIES => "for the setting replies",
             crate::Features::BACKUPS => "for a backup over the network",

@@ -9,6 +9,7 @@
 //!
 //! Most of these types are also stored in the log. Never change their fields, and add variants only at the end.
 
+mod conditions;
 mod config;
 mod copy;
 mod details;
@@ -25,8 +26,10 @@ mod request;
 mod response;
 mod rules;
 mod series;
+mod transaction;
 
 use bytes::{BufMut, Bytes, BytesMut};
+pub use conditions::Conditions;
 pub use config::{
     ConsumerConfig, DEAD_LETTERS, DEAD_PREFIX, MAX_PATTERNS, QUEUE_CONSUMER, Start, StreamConfig, StreamKind, WhenFull,
     check_name, requeue_id,
@@ -46,12 +49,12 @@ pub use jobs::{
 pub use lease::{JETSTREAM_WORKERS, is_job_of};
 pub use replies::Replies;
 pub use request::{
-    Append, ConsumerRef, Fetch, JobQuery, List, Operation, Pull, Purge, Request, Scan, Scope, Sequence, Series,
-    TopicQuery, Verdict, Which,
+    Append, ConsumerRef, Fetch, JobQuery, List, Operation, Part, Pull, Purge, Request, Scan, Scope, Sequence, Series,
+    TopicQuery, Transaction, Verdict, Which,
 };
 pub use response::{
-    Appended, ConsumerInfo, CopyHealth, CopyInfo, Label, Page, Response, SkipReason, Skipped, StoredRun, StreamInfo,
-    TopicInfo, Written,
+    Appended, Committed, ConsumerInfo, CopyHealth, CopyInfo, Label, Page, Response, SkipReason, Skipped, StoredRun,
+    StreamInfo, TopicInfo, Written,
 };
 pub use rules::{
     Acks, Breach, ConsumerDefinition, ConsumerRules, Push, Put, Retention, Rollup, StreamDefinition, StreamRules,

@@ -246,6 +246,24 @@ pub struct Series {
     pub writes: Vec<(Operation, u32)>,
 }
 
+/// Changes of which all take effect or none. Their conditions are about the state before the first.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Transaction {
+    /// Each stores one entry of the frame, in this order.
+    pub parts: Vec<Part>,
+    /// Delivered messages that are done, each with its consumer. They must still be open.
+    pub finishes: Vec<(ConsumerRef, u64)>,
+}
+
+/// One message, as in [`Operation::Append`] or [`Operation::Put`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part {
+    /// The message.
+    pub append: Append,
+    /// Its further conditions and effects.
+    pub put: Option<Put>,
+}
+
 /// A change of the state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
@@ -399,6 +417,8 @@ pub enum Operation {
         /// The letter's number there.
         seq: u64,
     },
+    /// Stores messages and finishes jobs, all or nothing. It needs format 7 of the log.
+    Commit(Transaction),
 }
 
 impl Operation {
@@ -422,6 +442,7 @@ impl Operation {
         match self {
             Self::SetReplies { .. } => Features::REPLIES,
             Self::SetCopy { .. } => Features::STREAM_COPIES,
+            Self::Commit(_) => Features::TRANSACTIONS,
             Self::Import(_) | Self::Declare(..) | Self::Pause(..) => Features::PLAIN_WRITES,
             Self::Fail { .. } | Self::Order(..) => Features::STREAM_JOBS,
             Self::Renew { .. } | Self::Report { .. } | Self::Disconnect { .. } | Self::Requeue { .. } => {
@@ -444,6 +465,7 @@ impl Operation {
             Self::Purge(purge) => is_wide("", &purge.scope.topics),
             Self::Define(_)
             | Self::Put(..)
+            | Self::Commit(_)
             | Self::Clear(_)
             | Self::DefineConsumer(..)
             | Self::Dismiss(_)

@@ -78,6 +78,8 @@ pub enum Response {
         /// The sequence numbers of the others.
         lost: Vec<u64>,
     },
+    /// A transaction has taken effect.
+    Committed(Committed),
 }
 
 /// The response to one write of a series.
@@ -175,6 +177,25 @@ pub struct Appended {
     pub session: u64,
     /// The number of voting replicas.
     pub voters: u8,
+}
+
+/// The result of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Committed {
+    /// The sequence number of each of its messages.
+    pub seqs: Vec<u64>,
+    /// See [`Appended::session`].
+    pub session: u64,
+    /// The number of voting replicas.
+    pub voters: u8,
+}
+
+impl Committed {
+    /// The result of each of its messages.
+    pub fn each(&self) -> impl Iterator<Item = Appended> {
+        let one = Appended { messages: 1, session: self.session, voters: self.voters, ..Appended::default() };
+        self.seqs.iter().map(move |&first_seq| Appended { first_seq, ..one })
+    }
 }
 
 /// What the messages of a stored run have in common.

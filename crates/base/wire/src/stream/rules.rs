@@ -162,6 +162,9 @@ pub enum Breach {
     /// See [`StreamRules::max_message_bytes`].
     #[error("the message is larger than the stream allows")]
     MessageBytes,
+    /// Such a condition would hold for a state that its message does not follow.
+    #[error("a condition is about a key, topic or stream that the transaction has written before")]
+    LateCondition,
     /// See [`StreamRules::deny_delete`].
     #[error("the stream does not allow deleting messages")]
     Delete,
@@ -189,7 +192,7 @@ impl Breach {
     /// The breach that a rejection reports.
     pub fn of(rejection: &Rejection) -> Option<Self> {
         use Breach::*;
-        [Sealed, Importing, MessageBytes, Delete, Purge, Rollup, Ttl, Consumers, SharedTopics, Format]
+        [Sealed, Importing, MessageBytes, LateCondition, Delete, Purge, Rollup, Ttl, Consumers, SharedTopics, Format]
             .into_iter()
             .find(|breach| Rejection::from(*breach) == *rejection)
     }

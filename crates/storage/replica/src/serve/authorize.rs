@@ -62,11 +62,13 @@ impl<'a> Gate<'a> {
     /// A change of a stream or consumer must pass [`super::lookups`] as well.
     pub(super) fn operation(self, operation: &Operation) -> Result<(), Rejection> {
         match operation {
-            Operation::Append(append) | Operation::Put(append, _) if append.topic.starts_with(DEAD_PREFIX) => {
-                Err(Rejection::Denied("only consumers add dead letters".to_owned()))
+            Operation::Append(append) => self.store(&append.topic, None),
+            Operation::Put(append, put) => self.store(&append.topic, Some(&**put)),
+            Operation::Commit(transaction) => {
+                transaction.check()?;
+                transaction.parts.iter().try_for_each(|part| self.store(&part.append.topic, part.put.as_ref()))?;
+                transaction.finishes.iter().try_for_each(|(consumer, _)| self.on_consumer(Row::Ack, consumer))
             }
-            Operation::Append(append) => self.publish(&append.topic),
-            Operation::Put(append, put) => self.put(&append.topic, put),
             Operation::Create(config) => self.on_config(Row::Create, config),
             Operation::Update(config) => self.on_config(Row::Update, config),
             Operation::Define(definition) => self.define(definition),
@@ -157,6 +159,13 @@ impl<'a> Gate<'a> {
 
     fn check(self, row: Row, target: Target<'_>) -> Result<(), Denied> {
         self.permit.authorize(row, Target { is_jetstream: self.is_jetstream, ..target })
+    }
+
+    fn store(self, topic: &str, put: Option<&Put>) -> Result<(), Rejection> {
+        if topic.starts_with(DEAD_PREFIX) {
+            return Err(Rejection::Denied("only consumers add dead letters".to_owned()));
+        }
+        put.map_or_else(|| self.publish(topic), |put| self.put(topic, put))
     }
 
     fn put(self, topic: &str, put: &Put) -> Result<(), Rejection> {

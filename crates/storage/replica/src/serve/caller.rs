@@ -6,13 +6,12 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use sinew_access::Permit;
 use sinew_connection::clock;
 use sinew_stream::Item;
 use sinew_wire::PeerId;
-use sinew_wire::entry::{Entry, Summary};
-use sinew_wire::stream::{Append, ConsumerRef, Operation, Pull, Rejection, Request, Response};
+use sinew_wire::stream::{ConsumerRef, Operation, Pull, Rejection, Request, Response};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -93,26 +92,23 @@ impl Caller {
         self.write(operation, Bytes::new()).await
     }
 
-    /// Stores one message, whose size the caller has checked, and passes it to live subscribers. That goes on if the
-    /// future is dropped.
-    pub async fn append(&self, append: Append, entry: Entry<'_>) -> Result<Response, Rejection> {
-        let summary = Summary { messages: 1, any_id: !entry.id.is_empty(), any_headers: !entry.headers.is_empty() };
-        let (append, mut entries) = (Append { messages: 1, any_id: summary.any_id, ..append }, BytesMut::new());
-        entry.encode(&mut entries);
+    /// Stores entries whose sizes the caller has checked, and passes them to live subscribers. That goes on if the future
+    /// is dropped.
+    pub async fn store(&self, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
         let Some(memory) = self.context.budget.try_reserve(entries.len() + REQUEST_OVERHEAD) else {
             self.context.local.metrics.deferred.inc();
             return Err(Rejection::Unavailable("the node's queues are full".to_owned()));
         };
-        let (this, entries, (respond, response)) = (self.clone(), entries.freeze(), oneshot::channel());
+        let this = self.clone();
+        let (respond, response) = oneshot::channel();
         tokio::spawn(self.context.stopped.clone().run_until_cancelled_owned(async move {
             let (_memory, received) = (memory, clock::now());
-            let result = this.write(Operation::Append(append.clone()), entries.clone()).await;
+            let result = this.write(operation.clone(), entries.clone()).await;
             let mut republisher = Republisher::new(&this.context.pubsub, this.peer);
-            if let Ok(Response::Appended(stored)) = &result {
-                this.context.local.metrics.durable.observe(clock::since(received), 1);
-                if !stored.duplicate {
-                    republisher.publish(&append, *stored, entries, summary, clock::now());
-                }
+            if let Ok(response) = &result
+                && let stored @ 1.. = republisher.publish_write(&operation, response, entries, clock::now())
+            {
+                this.context.local.metrics.durable.observe(clock::since(received), stored);
             }
             let _cancelled = respond.send(result);
             while republisher.is_blocked() {

@@ -35,6 +35,7 @@ fn deletes(operation: &Operation, entries: &[u8]) -> bool {
             let is_removed = || serde_json::from_slice::<Description>(entry.payload).is_ok_and(|it| it.deleted);
             entry.payload.is_empty() || (append.topic.starts_with(OBJECT_PREFIX) && is_removed())
         }),
+        Operation::Commit(transaction) => transaction.parts.iter().all(|part| part.append.delete),
         _ => false,
     }
 }

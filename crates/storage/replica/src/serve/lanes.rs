@@ -71,6 +71,9 @@ pub(super) fn entries_of(item: &Item) -> usize {
             appends.map(|append| index_entries(&append.topic, append.any_id, append.messages)).sum()
         }
         (_, Some(Operation::Append(append))) => index_entries(&append.topic, append.any_id, append.messages),
+        (_, Some(Operation::Commit(transaction))) => {
+            (transaction.parts.len() + transaction.finishes.len()).max(1) as u64
+        }
         (_, Some(Operation::Ack { ranges, .. } | Operation::Report { ranges, .. })) => {
             ranges.iter().map(|(first, last)| length(*first, *last)).fold(0, u64::saturating_add)
         }

@@ -73,6 +73,7 @@ pub(super) struct Local {
 fn set_voters(response: &mut Response, voters: u8) {
     match response {
         Response::Appended(appended) => appended.voters = voters,
+        Response::Committed(committed) => committed.voters = voters,
         Response::Series(each) => {
             for written in each {
                 if let Written::Appended(appended) = written {

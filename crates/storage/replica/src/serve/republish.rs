@@ -8,7 +8,7 @@ use sinew_access::Permit;
 use sinew_connection::{clock, sleep_until};
 use sinew_pubsub::{ClientState, Origin, PubSub, Publisher, Submission};
 use sinew_wire::entry::{self, Summary};
-use sinew_wire::stream::{Append, Appended, DURABLE_INSTANCE};
+use sinew_wire::stream::{Append, Appended, DURABLE_INSTANCE, Operation, Response};
 use sinew_wire::{Features, PeerId};
 
 #[derive(Debug)]
@@ -43,6 +43,33 @@ impl Republisher {
         );
     }
 
+    /// Publishes what a write has stored. Returns the number of its messages that were confirmed.
+    pub(super) fn publish_write(
+        &mut self,
+        operation: &Operation,
+        response: &Response,
+        entries: Bytes,
+        now: Instant,
+    ) -> u64 {
+        match (operation, response) {
+            (Operation::Commit(transaction), Response::Committed(committed)) => {
+                for ((part, offset, entry), stored) in transaction.with_entries(&entries).zip(committed.each()) {
+                    // A subscriber's queue counts only its message, so that must not keep the others in memory.
+                    let own = Bytes::copy_from_slice(&entries[offset..offset + entry.encoded_len()]);
+                    self.publish(&part.append, stored, own, summary_of(&part.append), now);
+                }
+                committed.seqs.len() as u64
+            }
+            (_, Response::Appended(stored)) => {
+                if let Some(append) = operation.append().filter(|_| !stored.duplicate) {
+                    self.publish(append, *stored, entries, summary_of(append), now);
+                }
+                stored.messages.into()
+            }
+            _ => 0,
+        }
+    }
+
     /// Whether a subscriber with policy `block` is full. Later runs then queue up, within the node's queue memory.
     pub(super) fn is_blocked(&self) -> bool {
         self.0.is_blocked()
@@ -58,4 +85,8 @@ impl Republisher {
         self.0.advance(clock::now());
         tokio::task::yield_now().await;
     }
+}
+
+const fn summary_of(append: &Append) -> Summary {
+    Summary { messages: append.messages as usize, any_id: append.any_id, any_headers: true }
 }

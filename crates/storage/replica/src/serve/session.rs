@@ -138,7 +138,9 @@ impl StreamSession {
             }
             summaries => summaries?,
         };
-        if body.len() - entries.len() > MAX_REQUEST_HEAD {
+        // A transaction has a limit of its own, and is refused beyond it.
+        if body.len() - entries.len() > MAX_REQUEST_HEAD && !matches!(request, Request::Write(_, Operation::Commit(_)))
+        {
             return Err(Refusal::Protocol("the head of a stream request is too large".to_owned()));
         }
         let (request, further_pages) = match request {
@@ -181,6 +183,11 @@ fn entry_summaries(request: &Request, entries: &[u8], limits: &EntryLimits) -> R
     match request {
         Request::Write(_, operation @ (Operation::Append(_) | Operation::Put(..))) => {
             Ok(vec![run_summary(operation, entries, limits)?])
+        }
+        Request::Write(_, Operation::Commit(transaction)) if !entries.is_empty() => {
+            let summary = entry::validate(entries, limits)?;
+            let mismatch = DecodeError::Invalid { field: "transaction", problem: "does not match its entries" };
+            transaction.describes(entries).then(|| vec![summary]).ok_or(mismatch)
         }
         Request::Series(series) if series.is_valid(entries.len()) => {
             series.parts().map(|(operation, at)| run_summary(operation, &entries[at], limits)).collect()
@@ -404,6 +411,11 @@ impl Task {
         self.has_written |= !matches!(response, Response::NotExecuted(_));
 
         match (operation, response, run) {
+            (Operation::Commit(_), Response::Committed(committed), Some((entries, _)))
+                if committed.session == self.session =>
+            {
+                self.republisher.publish_write(operation, &Response::Committed(committed), entries, now)
+            }
             (
                 Operation::Append(append) | Operation::Put(append, _),
                 Response::Appended(stored),

@@ -7,7 +7,6 @@ use sinew_connection::clock;
 use sinew_core::Reservation;
 use sinew_pubsub::{IntakeShare, Loss};
 use sinew_stream::{ClientId, Item};
-use sinew_wire::entry::Summary;
 use sinew_wire::stream::{Append, Operation, Rejection, Response};
 use tokio::time::timeout;
 
@@ -149,11 +148,11 @@ impl<T> Writer<T> {
         if write.tag.share.is_some() {
             self.plain_bytes -= weight_of(&write.entries);
             count_lost(&self.caller, &write.body, &response);
-        } else if let (Some(append), Response::Appended(stored)) = (operation.append(), &response) {
+        } else if !write.entries.is_empty() {
             let now = clock::now();
-            self.caller.context.local.metrics.durable.observe(now - write.created, stored.messages.into());
-            if !stored.duplicate {
-                self.stored.publish(append, *stored, write.entries, summary_of(append), now);
+            let stored = self.stored.publish_write(operation, &response, write.entries, now);
+            if stored > 0 {
+                self.caller.context.local.metrics.durable.observe(now - write.created, stored);
             }
         }
         Some((write.tag.tag, Some(response)))
@@ -194,8 +193,4 @@ fn count_lost(caller: &Caller, plain: &Body, response: &Response) {
 
 const fn weight_of(entries: &Bytes) -> usize {
     entries.len() + OVERHEAD
-}
-
-const fn summary_of(append: &Append) -> Summary {
-    Summary { messages: append.messages as usize, any_id: append.any_id, any_headers: true }
 }

@@ -17,3 +17,4 @@ mod rules;
 mod series;
 mod sources;
 mod support;
+mod transactions;

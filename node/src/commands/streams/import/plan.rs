@@ -16,8 +16,8 @@ use super::connection::Connection;
 const READER_IDLE: Duration = Duration::from_secs(300);
 
 /// A new stream may have these. But an imported one would copy or transform its messages twice, or has publishers whose
-/// batches would fail here.
-const NOT_IMPORTED: [&str; 5] = ["mirror", "sources", "subject_transform", "allow_atomic", "allow_batched"];
+/// fast batches would fail here.
+const NOT_IMPORTED: [&str; 4] = ["mirror", "sources", "subject_transform", "allow_batched"];
 
 pub(super) struct Plan {
     pub(super) name: String,

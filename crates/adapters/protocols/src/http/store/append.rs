@@ -5,8 +5,9 @@ use axum::response::Response;
 use serde_json::{Value, json};
 use sinew_replica::serve::{AppendError, StoreClient};
 use sinew_wire::entry::Entry;
-use sinew_wire::stream::{Append, Appended, DEAD_PREFIX, Rejection, StreamConfig};
+use sinew_wire::stream::{Append, Appended, DEAD_PREFIX, Part, Rejection, StreamConfig};
 
+use super::conditions;
 use super::open::open;
 use crate::context::Context;
 use crate::http::asked::Asked;
@@ -52,6 +53,7 @@ pub(super) async fn store_body(
     if_missing: Option<StreamConfig>,
     asked: Asked,
 ) -> Result<Appended, HttpError> {
+    let conditions = conditions::of_message(&asked)?;
     let Asked { parameters, request, .. } = asked;
     let id = parameters.id()?;
     let timed = store.within(parameters.timeout(context)?);
@@ -59,11 +61,13 @@ pub(super) async fn store_body(
     let (headers, payload) = message::read(request, &parameters, context).await?;
     context.check_headers(&headers)?;
     let entry = Entry { id, headers: &headers, payload: &payload };
+    let put = conditions.put(&append.topic, &headers)?;
+    let part = Part::new(append, put, &entry);
 
-    match (timed.append(&append, entry, None).await, if_missing) {
+    match (timed.put(part.clone(), entry, None).await, if_missing) {
         (Err(error), Some(config)) if lacks_stream(&error) => {
             store.ensure(&config).await?;
-            Ok(timed.append(&append, entry, None).await?)
+            Ok(timed.put(part, entry, None).await?)
         }
         (appended, _) => Ok(appended?),
     }

@@ -1,7 +1,12 @@
-//! The headers `If-Match` and `If-None-Match`.
+//! The headers `If-Match` and `If-None-Match`, and the conditions of a new message.
 
 use axum::http::{HeaderMap, HeaderName, header};
 use sinew_replica::serve::{Cursor, Incarnation};
+use sinew_wire::stream as wire;
+
+use crate::context::Context;
+use crate::http::asked::Asked;
+use crate::http::error::HttpError;
 
 #[derive(Debug)]
 enum Tags {
@@ -55,6 +60,10 @@ impl Conditions {
         Self { wanted: Tags::of(headers, &header::IF_MATCH), unwanted: Tags::of(headers, &header::IF_NONE_MATCH) }
     }
 
+    pub(super) const fn is_empty(&self) -> bool {
+        self.wanted.is_none() && self.unwanted.is_none()
+    }
+
     /// Whether the client says that it has this revision.
     pub(super) fn is_known(&self, bucket: Incarnation, revision: u64) -> bool {
         self.unwanted.as_ref().is_some_and(|tags| tags.contain(bucket, revision))
@@ -74,4 +83,30 @@ impl Conditions {
             _ => Needs::Current,
         }
     }
+}
+
+/// Whether a publish states a condition. Headers do so only on a stored topic, as for a NATS client.
+pub(in crate::http) fn has_condition(Asked { name, parameters, request, .. }: &Asked, context: &Context) -> bool {
+    let names = request.headers().keys().filter_map(|name| name.as_str().strip_prefix("msg-"));
+    let is_in_header = names.chain(parameters.all("header")).any(wire::Conditions::is_header)
+        || !Conditions::of(request.headers()).is_empty();
+
+    parameters.all("if-last").chain(parameters.all("if-stream-last")).next().is_some()
+        || (is_in_header && context.pubsub.intake().acknowledges(name))
+}
+
+/// The conditions of a new message, except those among its own headers.
+pub(super) fn of_message(Asked { parameters, request, .. }: &Asked) -> Result<wire::Conditions, HttpError> {
+    // An empty value is an error here, because a variable that is not set must not remove the condition.
+    let number = |name: &'static str| {
+        let invalid = |_| HttpError::bad_request(format!("parameter {name}: write a sequence number, or 0 for none"));
+        parameters.all(name).last().map(str::parse::<u64>).transpose().map_err(invalid)
+    };
+
+    let if_last = match (number("if-last")?, Conditions::of(request.headers()).needs(Incarnation::default())) {
+        (given, Needs::Nothing) => given,
+        (None, Needs::Revision(seq)) => Some(seq),
+        _ => return Err(HttpError::bad_request("name the topic's last sequence number once, in if-last or If-Match")),
+    };
+    Ok(wire::Conditions { if_last, if_stream_last: number("if-stream-last")? })
 }

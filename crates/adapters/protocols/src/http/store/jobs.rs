@@ -127,15 +127,38 @@ impl Drop for Worker<'_> {
     }
 }
 
+#[derive(Clone, Copy)]
+pub(super) struct JobReceipt<'a> {
+    stream: &'a str,
+    name: &'a str,
+    stream_id: u64,
+    pub(super) seq: u64,
+    worker: u64,
+}
+
+impl<'a> JobReceipt<'a> {
+    pub(super) fn parse(receipt: &'a str) -> Result<Self, HttpError> {
+        let parts: Vec<_> = receipt.split('.').collect();
+        let numbers: Option<Vec<u64>> = parts.iter().skip(2).map(|part| part.parse().ok()).collect();
+        let (&[stream, name, ..], Some(&[stream_id, seq, worker])) = (&parts[..], numbers.as_deref()) else {
+            return Err(HttpError::bad_request("this is not the receipt of a job"));
+        };
+        Ok(Self { stream, name, stream_id, seq, worker })
+    }
+
+    pub(super) async fn consumer(self, store: &StoreClient) -> Result<ConsumerRef, Rejection> {
+        let (info, consumers) = store.consumers(self.stream).await?;
+        let known = consumers.iter().find(|consumer| consumer.config.name == self.name);
+        Ok(ConsumerRef { stream_id: self.stream_id, ..reference(info, self.name, known) })
+    }
+}
+
 pub(super) async fn acknowledge(
     store: &StoreClient,
     Asked { name: receipt, parameters, .. }: Asked,
 ) -> Result<Response, HttpError> {
-    let parts: Vec<_> = receipt.split('.').collect();
-    let numbers: Option<Vec<u64>> = parts.iter().skip(2).map(|part| part.parse().ok()).collect();
-    let ([stream, name, ..], Some(&[stream_id, seq, worker])) = (&parts[..], numbers.as_deref()) else {
-        return Err(HttpError::bad_request("this is not the receipt of a job"));
-    };
+    let receipt = JobReceipt::parse(&receipt)?;
+    let JobReceipt { stream, name, seq, worker, .. } = receipt;
 
     // The outcome is in a spelling that is not understood, and the default would delete the job.
     let seems_to_name_one = parameters.has_other_body || parameters.all("as").next().is_some();
@@ -157,9 +180,7 @@ pub(super) async fn acknowledge(
         parameters.refuse(&["error"], "it needs as=retry or as=dead")?;
     }
 
-    let (info, consumers) = store.consumers(stream).await?;
-    let known = consumers.iter().find(|consumer| consumer.config.name == *name);
-    let consumer = ConsumerRef { stream_id, ..reference(info, name, known) };
+    let consumer = receipt.consumer(store).await?;
     let operation = match error {
         Some(error) => Operation::Fail { consumer, worker, seq, verdict, error },
         None if verdict == Verdict::Progress => Operation::Renew { consumer, worker, deliveries: vec![(seq, 0)] },

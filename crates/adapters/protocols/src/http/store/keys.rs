@@ -22,7 +22,7 @@ use crate::http::asked::{Asked, pattern};
 use crate::http::error::{HttpError, ok};
 use crate::http::message;
 
-fn topic(Asked { name: bucket, second: key, .. }: &Asked) -> Result<String, HttpError> {
+pub(super) fn topic(bucket: &str, key: &str) -> Result<String, HttpError> {
     check_name(bucket)?;
     validate_topic(key).map_err(|error| HttpError::bad_request(format!("invalid key: {error}")))?;
     Ok(format!("$kv.{bucket}.{key}"))
@@ -49,7 +49,7 @@ async fn page(store: &StoreClient, asked: Asked, keys: String, current_only: boo
 }
 
 pub(super) async fn get(store: &StoreClient, context: &Context, asked: Asked) -> Result<Response, HttpError> {
-    let topic = topic(&asked)?;
+    let topic = topic(&asked.name, &asked.second)?;
     if asked.parameters.switch("history")? {
         return page(store, asked, topic, false).await;
     }
@@ -73,7 +73,12 @@ pub(super) async fn write(
     asked: Asked,
     delete: bool,
 ) -> Result<Response, HttpError> {
-    let append = Append { topic: topic(&asked)?, ttl_ms: asked.parameters.millis("ttl")?, delete, ..Append::default() };
+    let append = Append {
+        topic: topic(&asked.name, &asked.second)?,
+        ttl_ms: asked.parameters.millis("ttl")?,
+        delete,
+        ..Append::default()
+    };
     let Asked { name: bucket, second: key, parameters, request } = asked;
     let conditions = Conditions::of(request.headers());
     let timeout = parameters.timeout(context)?;
@@ -82,6 +87,10 @@ pub(super) async fn write(
     let (headers, payload) =
         if delete { Default::default() } else { message::read(request, &parameters, context).await? };
     context.check_headers(&headers)?;
+    if sinew_wire::stream::Conditions::default().put(&append.topic, &headers)?.is_some() {
+        return Err(HttpError::bad_request("the condition of a key goes into the header If-Match"));
+    }
+
     let write = Write { append, entry: Entry { id: &[], headers: &headers, payload: &payload }, conditions, timeout };
 
     let outcome = match write.run(store).await {

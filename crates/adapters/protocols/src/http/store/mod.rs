@@ -11,10 +11,12 @@ mod replay;
 mod stale;
 mod stored;
 mod streams;
+mod transaction;
 
 use axum::response::Response;
 
 pub(super) use self::append::{is_store_topic, publish};
+pub(super) use self::conditions::has_condition;
 use self::open::open;
 pub(super) use self::replay::{replay, watch};
 use super::asked::Asked;
@@ -42,6 +44,7 @@ pub(super) async fn respond(
         StoreAction::GetKey => keys::get(store, context, asked).await,
         StoreAction::PutKey => keys::write(store, context, asked, false).await,
         StoreAction::DeleteKey => keys::write(store, context, asked, true).await,
+        StoreAction::Commit => transaction::commit(store, context, asked).await,
         StoreAction::Push => jobs::push(store, context, asked).await,
         StoreAction::Take => tokio::select! {
             taken = jobs::take(store, context, asked) => taken,

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use sinew_stream::{CopyPage, CopyStep, CopyTarget};
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    Append, Appended, Breach, Copied, Held, Operation, Place, Rejection, Request, Response, StreamConfig, StreamInfo,
+    Append, Appended, Breach, Committed, Copied, Held, Operation, Part, Place, Rejection, Request, Response,
+    StreamConfig, StreamInfo, Transaction,
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -88,21 +89,64 @@ impl StoreClient {
         entry: Entry<'_>,
         checked: Option<Incarnation>,
     ) -> Result<Appended, AppendError> {
+        self.put(Part::new(append.clone(), None, &entry), entry, checked).await
+    }
+
+    /// Like [`Self::append`], for a message that may have further conditions.
+    pub async fn put(
+        &self,
+        part: Part,
+        entry: Entry<'_>,
+        checked: Option<Incarnation>,
+    ) -> Result<Appended, AppendError> {
+        let mut entries = BytesMut::new();
+        entry.encode(&mut entries);
+
+        // The stream recognises a second copy by its id.
+        match self.store(&part.alone(), entries.freeze(), !entry.id.is_empty(), checked).await? {
+            Response::Appended(appended) => Ok(appended),
+            _ => Err(AppendError::Unknown),
+        }
+    }
+
+    /// Commits a transaction. The caller has checked the sizes of its entries.
+    pub async fn commit(&self, transaction: Transaction, entries: Bytes) -> Result<Committed, AppendError> {
+        let is_idempotent = transaction.is_idempotent();
+        match self.store(&Operation::Commit(transaction), entries, is_idempotent, None).await? {
+            Response::Committed(committed) => Ok(committed),
+            _ => Err(AppendError::Unknown),
+        }
+    }
+
+    /// Whether the leader and the log's format have transactions. It tries an empty one.
+    pub async fn has_transactions(&self) -> Result<bool, Rejection> {
+        match self.execute(Operation::Commit(Transaction::default())).await {
+            Err(Rejection::Invalid(_) | Rejection::Store(_)) => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+
+    async fn store(
+        &self,
+        operation: &Operation,
+        entries: Bytes,
+        is_idempotent: bool,
+        checked: Option<Incarnation>,
+    ) -> Result<Response, AppendError> {
         let deadline = Instant::now() + self.deadline;
         let mut may_be_stored = false;
 
         let error = loop {
-            match timeout_at(deadline, self.caller.append(append.clone(), entry)).await {
-                Ok(Ok(Response::Appended(appended))) => return Ok(appended),
-                // The stream recognises a second copy by its id.
-                Ok(Ok(_)) if !entry.id.is_empty() => may_be_stored = true,
+            match timeout_at(deadline, self.caller.store(operation.clone(), entries.clone())).await {
+                Ok(Ok(stored @ (Response::Appended(_) | Response::Committed(_)))) => return Ok(stored),
+                Ok(Ok(_)) if is_idempotent => may_be_stored = true,
                 Ok(Err(Rejection::Unavailable(_))) if Instant::now() + LAST_TRY < deadline => {}
                 Ok(Err(rejection)) => break rejection.into(),
                 Ok(Ok(_)) | Err(_) => break AppendError::Unknown,
             }
             sleep(PAUSE).await;
 
-            let Some(checked) = checked else { continue };
+            let Some((checked, append)) = checked.zip(operation.append()) else { continue };
             match self.within(deadline - Instant::now()).incarnation_at(&append.topic).await {
                 Ok(current) if current == checked => {}
                 Ok(_) => break AppendError::Replaced,

@@ -8,16 +8,16 @@ use tokio::time::sleep;
 use super::client::{Client, DEDUP};
 use crate::serve::StoreClient;
 
-const QUEUE: &str = "jobs";
-const ACK_WAIT: Duration = Duration::from_secs(8);
+pub(super) const QUEUE: &str = "jobs";
+pub(super) const ACK_WAIT: Duration = Duration::from_secs(8);
 
-pub(super) async fn create(store: &StoreClient) -> Result<(), Rejection> {
-    let mut config = StreamConfig::queue(QUEUE);
+pub(super) async fn create(store: &StoreClient, queue: &str) -> Result<(), Rejection> {
+    let mut config = StreamConfig::queue(queue);
     config.dedup = DEDUP;
     store.execute(Operation::Create(config)).await?;
 
     let consume = Operation::Consume {
-        consumer: consumer(store).await?,
+        consumer: consumer(store, queue).await?,
         filtered: false,
         start: Start::First,
         ack_wait: Some(ACK_WAIT),
@@ -26,8 +26,8 @@ pub(super) async fn create(store: &StoreClient) -> Result<(), Rejection> {
     store.execute(consume).await
 }
 
-async fn consumer(store: &StoreClient) -> Result<ConsumerRef, Rejection> {
-    let info = store.find(QUEUE).await?;
+pub(super) async fn consumer(store: &StoreClient, queue: &str) -> Result<ConsumerRef, Rejection> {
+    let info = store.find(queue).await?;
     let name = QUEUE_CONSUMER.to_owned();
     Ok(ConsumerRef { stream: info.config.name, stream_id: info.id, name, topics: info.config.topics })
 }
@@ -40,7 +40,7 @@ pub(super) async fn produce(client: &Client) -> Result<(), Rejection> {
 pub(super) async fn work(client: &Client) -> Result<(), Rejection> {
     let store = client.node.store();
     let worker = client.dice.any();
-    let mut pull = Pull { consumer: consumer(&store).await?, worker, number: 0, max: client.dice.pick(&[1, 8]) };
+    let mut pull = Pull { consumer: consumer(&store, QUEUE).await?, worker, number: 0, max: client.dice.pick(&[1, 8]) };
 
     loop {
         pull.number += 1;

@@ -1,5 +1,6 @@
 //! The clients. Every node has one of each kind, which uses the store as the node's adapter for its protocol does.
 
+mod bank;
 mod client;
 mod jobs;
 mod keys;
@@ -20,7 +21,7 @@ use super::node::Node;
 /// One connection of a client. Another follows when it ends.
 type Session = fn(&Client) -> BoxFuture<'_, Result<(), Rejection>>;
 
-pub(super) const KINDS: [(&str, Session); 9] = [
+pub(super) const KINDS: [(&str, Session); 11] = [
     ("mqtt", |client| Box::pin(publishers::mqtt(client))),
     ("nats", |client| Box::pin(publishers::nats(client))),
     ("jetstream", |client| Box::pin(publishers::jetstream(client))),
@@ -28,6 +29,8 @@ pub(super) const KINDS: [(&str, Session); 9] = [
     ("sdk", |client| Box::pin(roaming::visit(client))),
     ("reader", |client| Box::pin(readers::follow(client))),
     ("keys", |client| Box::pin(keys::update(client))),
+    ("payer", |client| Box::pin(bank::order(client))),
+    ("teller", |client| Box::pin(bank::work(client))),
     ("producer", |client| Box::pin(jobs::produce(client))),
     ("worker", |client| Box::pin(jobs::work(client))),
 ];
@@ -54,12 +57,13 @@ pub(super) fn start(node: &Arc<Node>, shared: &Arc<Shared>) {
     }
 }
 
-/// Creates the log, the bucket and the queue.
+/// Creates the log, the buckets and the queues.
 pub(super) async fn create_store(node: Arc<Node>, replicas: u8) -> Result<(), Rejection> {
     let store = node.store().within(Duration::from_secs(20));
     store.prepare(keys::BUCKET, replicas).await?;
     store.execute(Operation::Create(StreamConfig::bucket(keys::BUCKET))).await?;
-    jobs::create(&store).await
+    bank::create(&store).await?;
+    jobs::create(&store, jobs::QUEUE).await
 }
 
 /// Creates one more stream, on which all clients publish from then on.
