@@ -1,11 +1,15 @@
 //! A transaction has all of its effects, or none.
 
 use bytes::BytesMut;
-use sinew_stream::{Item, PLAIN_WRITES_FORMAT, REPLIES_FORMAT};
+use sinew_stream::{Item, MemoryTables, PLAIN_WRITES_FORMAT, REPLIES_FORMAT, State, Tables};
+use sinew_wire::codec;
 use sinew_wire::stream::{
-    Append, Breach, Operation, Part, Purge, Rejection, Response, Scope, Sequence, StreamConfig, Transaction, WhenFull,
+    Append, Breach, Operation, Part, Purge, Put, Rejection, Response, Scope, Sequence, StreamConfig, Transaction,
+    WhenFull,
 };
 
+use crate::formats::stored;
+use crate::jobs::{Files, files_of};
 use crate::support::{CLIENT, TestLog, entries, on, scope};
 
 const JOB: &str = "$queue.q.5";
@@ -30,12 +34,12 @@ fn shop() -> TestLog {
     log
 }
 
-pub(crate) fn key(name: &str, revision: u64) -> (Append, &'static str) {
+fn key(name: &str, revision: u64) -> (Append, &'static str) {
     (Append { if_revision: Some(revision), ..on(&format!("$kv.b.{name}")) }, "")
 }
 
 /// Each message comes with its id, and has its topic as its payload.
-pub(crate) fn transaction(log: &TestLog, messages: &[(Append, &str)], jobs: &[u64]) -> (Operation, BytesMut) {
+fn transaction(log: &TestLog, messages: &[(Append, &str)], jobs: &[u64]) -> (Operation, BytesMut) {
     let finishes = jobs.iter().map(|seq| (log.consumer.clone(), *seq)).collect();
     let mut parts = Vec::new();
     let mut all = BytesMut::new();
@@ -106,17 +110,39 @@ fn a_full_bucket_takes_new_values_for_its_keys() {
     assert_eq!(commit(&mut log, &[key("x", 1), key("y", 2)], &[]), Ok(vec![3, 4]));
 }
 
-#[test]
-fn a_repeated_write_gets_the_first_answer() {
-    let mut log = shop();
-    let (operation, entries) = transaction(&log, &[key("x", 0)], &[1]);
-    let write =
-        Item::Write { client: CLIENT, session: 5, sequence: Sequence { number: 1, previous: 0, oldest: 1 }, operation };
+/// Three writes of one client: one is committed, one has a known id, and one a finished job.
+fn write_samples(log: &mut TestLog) -> [Response; 3] {
+    [(1, "new", vec![1]), (2, "known", Vec::new()), (3, "", vec![1])].map(|(number, id, jobs)| {
+        let (mut operation, entries) = transaction(log, &[(on(JOB), id), key("x", 0)], &jobs);
+        if let Operation::Commit(all) = &mut operation {
+            all.parts[0].put = Some(Put { if_last: Some(2), ..Put::default() });
+        }
 
-    let first = log.respond(&write, &entries);
-    assert!(matches!(&first, Response::Committed(committed) if committed.session == 5));
-    log.restart();
-    assert_eq!(log.respond(&write, &entries), first);
+        let sequence = Sequence { number, previous: number - 1, oldest: 1 };
+        log.respond(&Item::Write { client: CLIENT, session: 5, sequence, operation }, &entries)
+    })
+}
+
+/// The file was written by the first version that had transactions, and must never change.
+#[test]
+fn the_transactions_of_format_7_are_still_read_and_written() {
+    let mut log = shop();
+    let answers = write_samples(&mut log);
+    assert!(matches!(&answers[0], Response::Committed(first) if first.seqs == [3, 1] && first.session == 5));
+    assert_eq!(answers[1..], [Rejection::Duplicate(JOB.to_owned()), Rejection::Lost].map(Response::Rejected));
+
+    let file = stored("transactions-7");
+    assert_eq!(codec::encode(&files_of(&log))[..], file[..]);
+
+    let (_, snapshot, rows): Files = codec::decode(&file).unwrap();
+    let mut tables = MemoryTables::default();
+    rows.iter().for_each(|(key, value)| tables.insert(key, value));
+    log.state = State::restore(&snapshot, Box::new(tables), &mut || {}).unwrap();
+    log.state.switch_format(REPLIES_FORMAT);
+
+    // A repeated write gets its first answer, and has no effect.
+    assert_eq!(write_samples(&mut log), answers);
+    assert_eq!(log.read_all(1), [(2, "second".to_owned()), (3, JOB.to_owned())]);
 }
 
 #[test]
