@@ -6,7 +6,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any, TypeVar
 
-from .records import Entry, JobInfo, ObjectInfo, StoredMessage, StreamInfo
+from .records import Entry, JobInfo, ObjectInfo, ScheduleInfo, StoredMessage, StreamInfo
 
 M = TypeVar("M", bound=StoredMessage)
 
@@ -34,6 +34,11 @@ def stream_info(row: Any) -> StreamInfo:
 def job_info(row: Any) -> JobInfo:
     seq, topic, key, state, attempts, due_ms, error = row
     return JobInfo(seq, topic, key, state, attempts, None if due_ms is None else _time(due_ms), error)
+
+
+def schedule_info(row: Any) -> ScheduleInfo:
+    name, topic, every_ms, cron, time_zone, next_ms, payload = row
+    return ScheduleInfo(name, topic, every_ms and every_ms / 1000, cron, time_zone, _time(next_ms), payload)
 
 
 def object_info(row: Any) -> ObjectInfo:

@@ -14,8 +14,18 @@ from ._runner import Runner, reason_of, ungrouped, work_options
 from ._session import Session
 from ._waiting import opens
 from .errors import GiveUp, NotFound, Retry
-from .options import PurgeOptions, PushOptions, PutOptions, RunOptions, Start, StreamOptions, Time, WorkOptions
-from .records import ConsumerInfo, Entry, JobInfo, JobState, Stored, StoredMessage, StreamInfo, TopicInfo
+from .options import (
+    PurgeOptions,
+    PushOptions,
+    PutOptions,
+    RunOptions,
+    ScheduleOptions,
+    Start,
+    StreamOptions,
+    Time,
+    WorkOptions,
+)
+from .records import ConsumerInfo, Entry, JobInfo, JobState, ScheduleInfo, Stored, StoredMessage, StreamInfo, TopicInfo
 
 
 def as_list(texts: str | Sequence[str] | None) -> list[str]:
@@ -155,6 +165,14 @@ class Managed:
     async def consumers(self) -> list[ConsumerInfo]:
         """Its consumers and their progress."""
         return [ConsumerInfo(*row) for row in await self._session.run(self._stream.consumers())]
+
+    async def schedules(self) -> list[ScheduleInfo]:
+        """Its schedules, sorted by name."""
+        return [_rows.schedule_info(row) for row in await self._session.run(_native.list_schedules(self._stream))]
+
+    async def unschedule(self, name: str) -> bool:
+        """Removes a schedule, and returns whether it existed. What it has added stays."""
+        return await self._session.run(_native.unschedule(self._stream, name))
 
     async def remove(self) -> None:
         """Removes it with all its messages and consumers."""
@@ -307,6 +325,14 @@ class Queue(Managed):
         """Like `push`, but returns once the job is queued. Keep many receipts open for a high rate."""
         push = (await self._open()).push(_codec.encode_argument(payload), _codec.marked(payload, options))
         return Receipt(self._session, await self._session.run(push))
+
+    async def schedule(self, name: str, payload: object = b"", **options: Unpack[ScheduleOptions]) -> None:
+        """Makes the store add this job by `every` or by `cron`.
+
+        It replaces the schedule of this name. With the same timing its next tick stays, so call it at each start.
+        """
+        job = _codec.encode_argument(payload)
+        await self._session.run(_native.schedule(await self._open(), name, job, _codec.marked(payload, options)))
 
     @opens
     async def work(self, **options: Unpack[WorkOptions]) -> Feed[Job]:

@@ -283,6 +283,8 @@ class _Managed(_Wrapper[_streams.Managed]):
     info = _blocks(_streams.Managed.info)
     replies = _blocks(_streams.Managed.replies)
     consumers = _blocks(_streams.Managed.consumers)
+    schedules = _blocks(_streams.Managed.schedules)
+    unschedule = _blocks(_streams.Managed.unschedule)
     remove = _blocks(_streams.Managed.remove)
 
     @property
@@ -327,6 +329,7 @@ class Queue(_Managed):
 
     push = _blocks(_streams.Queue.push)
     send = _opens(_streams.Queue.send, Receipt)
+    schedule = _blocks(_streams.Queue.schedule)
     work = _opens(_streams.Queue.work, _jobs)
     runner = _opens(_streams.Queue.runner, Runner)
     run = _blocks(_streams.Queue.run)

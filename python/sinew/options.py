@@ -6,7 +6,7 @@ import enum
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, tzinfo
 from os import PathLike
 from typing import Literal, TypeAlias, TypedDict
 
@@ -240,6 +240,17 @@ class PushOptions(TypedDict, total=False):
     delay: Time | None
     id: str | bytes | None
     """A second job with this id is not stored, within the queue's `dedup` time."""
+    headers: Headers | None
+
+
+class ScheduleOptions(TypedDict, total=False):
+    every: Time | None
+    """The interval, at least 1 s."""
+    cron: str | None
+    """Minute, hour, day, month and weekday, as in "30 2 * * mon-fri". Seconds may come first."""
+    time_zone: str | tzinfo | None
+    """That of `cron`: a name such as "Europe/Berlin", or a `ZoneInfo`. Default UTC."""
+    key: str | None
     headers: Headers | None
 
 

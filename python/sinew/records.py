@@ -289,6 +289,20 @@ class JobInfo:
 
 
 @dataclass(frozen=True)
+class ScheduleInfo:
+    name: str
+    topic: str
+    """That of what it adds."""
+    every: float | None
+    """In seconds."""
+    cron: str | None
+    time_zone: str | None
+    next: datetime
+    payload: bytes | None
+    """None in a stream, and for a client that may not read the queue."""
+
+
+@dataclass(frozen=True)
 class ObjectInfo:
     name: str
     size: int

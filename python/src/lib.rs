@@ -18,6 +18,7 @@ mod operation;
 mod process;
 mod receipt;
 mod runner;
+mod schedules;
 mod serve;
 mod services;
 mod source;
@@ -60,6 +61,7 @@ mod _native {
         process::after_fork,
         receipt::{Receipt, store},
         runner::{Attempt, Runner, start_runner},
+        schedules::{list_schedules, schedule, unschedule},
         serve::{Call, serve},
         services::{announce, find, lookup, services, settle, watch_services},
         source::Source,

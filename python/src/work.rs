@@ -23,7 +23,7 @@ use crate::value::{made, none, value};
 const MAX_RENEWAL: Duration = Duration::from_secs(60 * 60);
 
 #[pyclass(frozen, module = "sinew._native")]
-pub(crate) struct Queue(Owned<streams::Queue>);
+pub(crate) struct Queue(pub(crate) Owned<streams::Queue>);
 
 #[pyfunction]
 pub(crate) fn open_queue(client: &Client, name: String) -> PyResult<Operation> {

@@ -191,7 +191,6 @@ async def test_a_refused_stream_setting_is_named(mesh: Mesh, connect: Connect, n
         (10052, "placement", {"tags": ["ssd"]}),
         (10052, "discard_new_per_subject", True),
         (10052, "allow_msg_counter", True),
-        (10052, "allow_msg_schedules", True),
         (10052, "subjects", ["$SYS.a"]),
         (10074, "num_replicas", 5),
         (10003, "subjects", ["long." * 400 + "a"]),

@@ -116,6 +116,8 @@ mod manual {
     struct Forwarding;
     #[doc = include_str!("../../../docs/guides/embedding.md")]
     struct Embedding;
+    #[doc = include_str!("../../../docs/guides/schedules.md")]
+    struct Schedules;
     #[doc = include_str!("../../../docs/guides/queues.md")]
     struct Queues;
     #[doc = include_str!("../../../docs/guides/transactions.md")]

@@ -13,6 +13,7 @@ mod messages;
 mod node;
 mod objects;
 mod operate;
+mod schedule;
 pub(crate) mod secrets;
 mod store;
 mod streams;
@@ -40,6 +41,7 @@ pub(crate) use self::messages::{Field, Format, Level, Publish, Subscribe};
 pub(crate) use self::node::{Config, ConfigFlags, Key, NodeFlags, Up};
 pub(crate) use self::objects::{ObjectCommand, ObjectPath};
 pub(crate) use self::operate::{Check, Clients, Doctor, Drain, Man, Top, Topics};
+pub(crate) use self::schedule::Schedule;
 pub(crate) use self::store::{Store, StoreCommand};
 pub(crate) use self::streams::{
     ConsumerName, Full, KeyChange, KeyPath, KvCommand, Letters, Matching, Push, QueueCommand, Redelivery,
@@ -270,6 +272,8 @@ mod tests {
                     ("pub", "lines") => "pub-lines",
                     ("push", "lines") => "push-lines",
                     ("push", "key") => "push-key",
+                    ("schedule", "key") => "schedule-key",
+                    ("schedule", "every") => "schedule-every",
                     ("rm", "consumer") => "rm-consumer",
                     ("import", "format") => "import-format",
                     ("import", "user") => "broker-user",

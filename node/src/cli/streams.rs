@@ -8,6 +8,7 @@ use sinew_client::streams::{JobState, OrderBy, Replies, Start};
 use sinew_node::{parse_duration, parse_size};
 use sinew_protocols::parse_start;
 
+use super::schedule::Schedule;
 use super::values::{parse_count, parse_pattern, parse_topic};
 
 const STREAM_HELP: &str = "\
@@ -300,6 +301,7 @@ const QUEUE_HELP: &str = "\
 Examples:
   sinew queue push jobs a.png --delay 5m
   ls *.png | sinew queue push jobs --lines
+  sinew queue schedule jobs sweep old.png --every 1h
   sinew queue work jobs --exec 'gzip \"$(cat)\"' --parallel 4
   sinew queue jobs jobs                              which wait, run or retry
   sinew queue dead jobs                              which failed too often, and why
@@ -313,6 +315,21 @@ pub(crate) enum QueueCommand {
     Push(Push),
     /// Run a command for each job; creates the queue if necessary
     Work(Work),
+    /// Let the store add a job again and again; creates the queue if necessary
+    Schedule(Schedule),
+    /// List the schedules, with their next ticks
+    Schedules {
+        /// Name of a queue or stream [default: all queues]
+        queue: Option<String>,
+    },
+    /// Remove a schedule; exit code 4 if there is none
+    Unschedule {
+        /// Name of the queue or stream
+        queue: String,
+        /// Name of the schedule
+        #[arg(value_name = "NAME")]
+        schedule: String,
+    },
     /// List the queues
     #[command(alias = "list")]
     Ls,

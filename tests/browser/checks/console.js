@@ -103,6 +103,11 @@ export async function jobsAndObjects({ page, realm }) {
   await press(page, 'Cancel');
   await see(page, 'Nothing is blocked.');
 
+  await realm.sinew(2, 'queue', 'schedule', 'thumbnails', 'sweep', 'all', '--cron', '0 3 29 2 *', '--time-zone', 'Asia/Tokyo');
+  await page.getByRole('row', { name: /sweep 0 3 29 2 .*Tokyo/ }).waitFor();
+  await press(page, 'Unschedule');
+  await see(page, 'No schedules.');
+
   await realm.sinew(2, 'object', 'put', 'files/plan.txt', '--file', 'package.json');
   await open(page, 'Streams');
   await click(page, 'OBJ_files');

@@ -159,7 +159,10 @@ impl Batch {
             return Err(ApiError::invalid(10_177, format!("atomic publish unsupported header used: {LAST_ID}")));
         }
 
-        let Options { marks, put, replaces } = Options::parse(topic, headers, &stream.row, &stream.alias)?;
+        let Options { marks, put, replaces, schedule } = Options::parse(topic, headers, &stream.row, &stream.alias)?;
+        if schedule.is_some() {
+            return Err(refused("a schedule in a batch"));
+        }
         if replaces.is_some() {
             return Err(refused("a rollup with wildcards in a batch"));
         }

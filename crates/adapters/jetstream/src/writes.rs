@@ -14,6 +14,7 @@ use crate::batches::Batch;
 use crate::catalog;
 use crate::format::error::ApiError;
 use crate::format::publish::Options;
+use crate::format::schedule::stored_headers;
 use crate::format::subject::ConsumerName;
 use crate::port::{Inbox, Port};
 
@@ -156,7 +157,17 @@ impl Writes {
         entry: Entry<'_>,
         inbox: Option<Inbox>,
     ) {
-        let Options { marks, put, replaces } = options;
+        let Options { marks, put, replaces, schedule } = options;
+        if let Some(change) = schedule {
+            self.queue(port);
+            let headers = stored_headers(&change, entry.headers);
+            Entry { id: &marks.id, headers: headers.as_deref().unwrap_or(entry.headers), ..entry }
+                .encode(&mut self.entries);
+
+            let run = Publishes { stream: Arc::clone(stream), inboxes: inbox.into_iter().collect(), replaces };
+            return self.push_run(Operation::PutSchedule(marks.append(topic), change), run);
+        }
+
         let (entry, needs_put) = (Entry { id: &marks.id, ..entry }, marks.need_put() || put != Put::default());
         let is_plain = !needs_put && entry.id.is_empty();
         let continues = self
@@ -187,6 +198,10 @@ impl Writes {
             Some(put) => Operation::Put(append, Box::new(put)),
             None => Operation::Append(append),
         };
+        self.push_run(operation, run);
+    }
+
+    fn push_run(&mut self, operation: Operation, run: Publishes) {
         let (entries, is_live) = (Bytes::copy_from_slice(&self.entries), run.inboxes.is_empty());
         self.entries.clear();
         let tag = self.queued(Tag::Publishes(run));

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Serialize;
 use serde_json::{Value, json};
-use sinew_wire::stream::JobInfo;
+use sinew_wire::stream::{JobInfo, ScheduleInfo};
 
 /// One message.
 #[derive(Debug, Serialize)]
@@ -90,8 +90,26 @@ pub fn job(job: &JobInfo) -> Value {
     })
 }
 
+/// A schedule of a queue or a stream.
+pub fn schedule(schedule: &ScheduleInfo) -> Value {
+    let mut shown = json!({
+        "name": schedule.name,
+        "topic": schedule.topic,
+        "every_ms": schedule.every_ms,
+        "cron": schedule.cron,
+        "time_zone": schedule.time_zone,
+        "next": time(schedule.next_ms),
+    });
+    match schedule.payload.as_deref().map(Payload::of) {
+        Some(Payload::Text(text)) => shown["payload"] = text.into(),
+        Some(Payload::Bytes(encoded)) => shown["payload_b64"] = encoded.into(),
+        None => {}
+    }
+    shown
+}
+
 /// RFC 3339.
-pub(crate) fn time(unix_ms: u64) -> String {
+pub fn time(unix_ms: u64) -> String {
     const END_OF_9999_MS: u64 = 253_402_300_799_999;
     let time = SystemTime::UNIX_EPOCH + Duration::from_millis(unix_ms.min(END_OF_9999_MS));
     humantime::format_rfc3339_millis(time).to_string()

@@ -486,6 +486,9 @@ impl Features {
     /// Supports [`crate::stream::Request::Backup`].
     pub const BACKUPS: Self = Self(1 << 35);
 
+    /// Supports [`crate::stream::Schedule`].
+    pub const SCHEDULES: Self = Self(1 << 53);
+
     /// The client answers no request that its subscriptions get. Not among [`Features::OURS`].
     pub const WATCHER: Self = Self(1 << 36);
 
@@ -508,6 +511,7 @@ impl Features {
         .with(Self::STREAM_SERIES)
         .with(Self::TRANSACTIONS)
         .with(Self::COPY_HEALTH)
+        .with(Self::SCHEDULES)
         .with(Self::REPLIES)
         .with(Self::BACKUPS)
         .with(Self::STREAM_JOBS)

@@ -11,6 +11,7 @@
 //! | read and write keys | [`Client::bucket`](crate::Client::bucket) |
 //! | run a handler for each job | [`Worker::runner`] |
 //! | store a job's results and finish it, all or nothing | [`Client::transaction`](crate::Client::transaction) |
+//! | add a job every few minutes, or by a cron pattern | [`Queue::schedule`] |
 //! | let one process at a time do something | [`Client::lock`](crate::Client::lock) |
 //! | store files | [`Client::objects`](crate::Client::objects) |
 //!
@@ -40,6 +41,7 @@ mod renewal;
 mod requests;
 mod runner;
 mod running;
+mod schedule;
 mod scope;
 mod staleness;
 mod stream;
@@ -61,9 +63,10 @@ pub use queue::{Push, Queue};
 pub use reader::{ReadEvent, Reader};
 pub use receipt::{Confirmation, Receipt, Stored};
 pub use runner::Runner;
+pub use schedule::Scheduling;
 pub use sinew_wire::stream::{
-    ConsumerConfig, ConsumerInfo, CopyDirection, DEAD_LETTERS, JobInfo, JobState, OrderBy, Rejection, Replies, Start,
-    StreamConfig, StreamInfo, StreamKind, StreamLimit, TopicInfo, WhenFull,
+    ConsumerConfig, ConsumerInfo, CopyDirection, DEAD_LETTERS, JobInfo, JobState, OrderBy, Rejection, Replies,
+    ScheduleInfo, Start, StreamConfig, StreamInfo, StreamKind, StreamLimit, TopicInfo, WhenFull,
 };
 pub use stream::Stream;
 pub use transaction::{JobRef, Transaction};

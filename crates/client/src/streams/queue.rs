@@ -15,8 +15,8 @@ use crate::draft::Draft;
 /// A stream of jobs with one consumer. A job is deleted when a worker acknowledges it.
 #[derive(Clone)]
 pub struct Queue {
-    client: Client,
-    name: String,
+    pub(super) client: Client,
+    pub(super) name: String,
 }
 
 impl Client {

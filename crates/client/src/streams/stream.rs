@@ -15,8 +15,8 @@ use crate::client::Client;
 /// All its requests fail if the stream does not exist, the client lacks the permission, or no replica answers in time.
 #[derive(Clone)]
 pub struct Stream {
-    client: Client,
-    name: String,
+    pub(super) client: Client,
+    pub(super) name: String,
     filter: Vec<String>,
 }
 

@@ -70,6 +70,7 @@ pub static FILES: &[File] = &files![
     SCRIPT "js/console/messages.js",
     SCRIPT "js/console/objects.js",
     SCRIPT "js/console/payload.js",
+    SCRIPT "js/console/schedules.js",
     SCRIPT "js/console/services.js",
     SCRIPT "js/console/streams.js",
     SCRIPT "js/console/topic.js",

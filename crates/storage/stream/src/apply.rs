@@ -117,6 +117,7 @@ impl State {
                 Ok(selection) => return Outcome::Leased(selection),
                 Err(rejection) => Response::Rejected(rejection),
             },
+            Item::Tick(tick) => self.tick(&tick, block).map_or_else(Response::Rejected, |()| Response::Done),
             Item::Clock(reading) => {
                 self.note_clock(reading);
                 Response::Done
@@ -192,6 +193,18 @@ impl State {
             Operation::Declare(definition, feed) => self.declare(*definition, *feed, block.at),
             Operation::DefineConsumer(consumer, definition) => self.define_consumer(&consumer, *definition, 0),
             Operation::Pause(consumer, definition, until) => self.define_consumer(&consumer, *definition, until),
+            Operation::Schedule { .. } | Operation::PutSchedule(..) if !self.has_schedules() => {
+                Err(Breach::Format.into())
+            }
+            Operation::Schedule { stream, name, schedule: Some(new) } => self.set_schedule(&stream, name, *new, peer),
+            Operation::Schedule { stream, name, schedule: None } => {
+                return self.unschedule(&stream, &name).unwrap_or_else(Response::Rejected);
+            }
+            Operation::PutSchedule(append, change) => {
+                return self
+                    .put_schedule(append, *change, peer, block)
+                    .map_or_else(Response::Rejected, Response::Appended);
+            }
             Operation::Dismiss(consumer) => self.dismiss(&consumer),
             Operation::Return { consumer, worker, seqs } => self.take_back(&consumer, worker, &seqs),
             Operation::Purge(purge) => return self.purge(purge, block.at.batch).unwrap_or_else(Response::Rejected),

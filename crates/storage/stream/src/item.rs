@@ -77,6 +77,31 @@ pub enum Item {
         /// The writes.
         series: Series,
     },
+    /// The leader moves a schedule on, and stores the item's entry if it has one. It needs format 7 of the log.
+    Tick(Box<Tick>),
+}
+
+/// It applies only while its schedule has this number and this date, and so at most once. This is a stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tick {
+    /// The stream's name.
+    pub stream: String,
+    /// The stream's id.
+    pub stream_id: u64,
+    /// The schedule's name.
+    pub name: String,
+    /// Changes when the schedule is replaced.
+    pub number: u64,
+    /// The date of this tick.
+    pub due: u64,
+    /// The date of the next one. `None` removes the schedule.
+    pub next: Option<u64>,
+    /// Who has set the schedule.
+    pub publisher: PeerId,
+    /// Describes the message.
+    pub append: Append,
+    /// The message replaces the earlier ones on its topic.
+    pub rolls_up: bool,
 }
 
 /// A login with its quotas. The log knows no access list, so each write brings them along.
@@ -122,7 +147,7 @@ impl Item {
                 Some(operation)
             }
             Self::Pull(_) | Self::Closed(_) | Self::Copy(..) | Self::Plain { .. } | Self::Clock(_) => None,
-            Self::Series { .. } => None,
+            Self::Series { .. } | Self::Tick(_) => None,
         }
     }
 
@@ -144,6 +169,7 @@ impl Item {
     pub fn needs(&self) -> Features {
         match self {
             Self::Series { .. } => Features::STREAM_SERIES,
+            Self::Tick(_) => Features::SCHEDULES,
             Self::Charged { .. } => Features::RIGHTS,
             Self::Copy(_, step) if step.needs_histories() => Features::PLAIN_WRITES,
             Self::Copy(..) => Features::STREAM_COPIES,

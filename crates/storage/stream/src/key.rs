@@ -26,6 +26,12 @@ pub(crate) enum Section {
     Gaps = 7,
     /// Without an owner: a deleted message's block, the entries before it, its stream, its number, and 1 for a dead letter.
     Erasures = 8,
+    /// The number of a schedule, with its name, its publisher and its settings as the value.
+    Schedules = 0x10,
+    /// The date at which a schedule is due, and its number.
+    Ticks = 0x11,
+    /// The inverted date before which a schedule is planned anew, and its number.
+    Rewinds = 0x12,
     /// A topic, with its messages, runs, oldest run and newest run as the value.
     Keys = 0x80,
     /// An id, with its message's number and its expiry as the value.
@@ -49,6 +55,8 @@ pub(crate) enum Section {
     Lapses = 0x89,
     /// No other fields for a copy from the hub, or the owner 0 with a leaf and its stream. The value has the receipts.
     Receipts = 0x90,
+    /// The name of a schedule, with its number and its two dates as the value.
+    ScheduleNames = 0xA0,
 }
 
 /// Fields that sort as their values do.

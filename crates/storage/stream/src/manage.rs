@@ -15,6 +15,7 @@ use crate::key::{Fields, Section};
 use crate::open;
 use crate::state::State;
 use crate::stream::{Stream, parse_patterns};
+use crate::timetable::Timetable;
 
 impl State {
     pub(crate) fn create(&mut self, config: StreamConfig) -> Result<(), Rejection> {
@@ -99,6 +100,10 @@ impl State {
         let receipts = Fields::of(Section::Receipts, stream.index.owner);
         if self.common.tables.get(&receipts).is_some() {
             self.common.tables.remove(&receipts);
+        }
+
+        if stream.timetable.is_some() {
+            self.trash.add(stream.index.owner, &Timetable::SECTIONS);
         }
 
         self.common.keys -= stream.counted_keys();

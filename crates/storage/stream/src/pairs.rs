@@ -66,6 +66,11 @@ impl Pairs {
         Self { floor, ..self.clone() }.take(u64::MAX, limit, tables)
     }
 
+    /// Like [`Pairs::take`], but only pairs from `start` on.
+    pub(crate) fn take_from(&self, start: Pair, through: u64, limit: usize, tables: &dyn Tables) -> Vec<Pair> {
+        Self { floor: self.floor.max(start), ..self.clone() }.take(through, limit, tables)
+    }
+
     pub(crate) fn first(&mut self, tables: &dyn Tables) -> Option<Pair> {
         if !self.is_exact {
             self.floor = *self.take(u64::MAX, 1, tables).first()?;

@@ -117,6 +117,12 @@ impl Refill {
                 };
                 self.store_all(runs.into_iter().map(append), block);
             }
+            Item::Tick(tick) => {
+                if !block.entries.is_empty() {
+                    self.store(tick.append.clone(), &tick.put(), tick.publisher, block);
+                }
+                self.state.pass_tick(&tick);
+            }
             Item::Clock(reading) if block.at.batch > self.saved => self.state.note_clock(reading),
             Item::Closed(client) => self.clients.close(client, self.state.common.now),
             _ => {}
@@ -160,6 +166,12 @@ impl Refill {
             }
             Operation::Purge(purge) | Operation::Clear(purge) if !is_of_all(&purge) => {}
             Operation::Purge(_) | Operation::Clear(_) => drop(self.state.execute(operation, peer, block)),
+            Operation::Schedule { .. } => drop(self.state.execute(operation, peer, block)),
+            Operation::PutSchedule(append, mut change) => {
+                // Its conditions are about the old numbers.
+                change.put = Put { rollup: change.put.rollup.take(), ..Put::default() };
+                let _was_refused_then_too = self.state.put_schedule(append, *change, peer, block);
+            }
             // The snapshot lacks these changes of streams and consumers.
             _ if block.at.batch > self.saved => drop(self.state.execute(operation, peer, block)),
             // The messages so far were those of an earlier stream of this name.
@@ -167,6 +179,7 @@ impl Refill {
                 let Some(&id) = self.state.names.get(&name) else { return };
                 let (stream, common) = self.state.edit(id);
                 stream.roll_up(&Rollup::Stream(name), "", stream.last_seq + 1, common);
+                stream.timetable.iter_mut().for_each(|timetable| timetable.clear(&mut *common.tables));
             }
             _ => {}
         }
@@ -238,6 +251,7 @@ impl Stream {
         self.expiries = Pairs::new(Section::Expiries, self.index.owner);
         self.keys = self.keys.map(|_| 0);
         self.sweep = None;
+        self.timetable = None;
         self.ruled.iter_mut().for_each(|ruled| ruled.chores.clear());
 
         // A mirror gets everything from its hub again.

@@ -42,6 +42,11 @@ impl Stream {
         label: &Arc<Label>,
         common: &mut Common,
     ) -> u64 {
+        // Only the last message on a topic can be a schedule.
+        if let Some(timetable) = self.timetable.as_mut().filter(|_| self.config.kind != StreamKind::Queue) {
+            timetable.remove(&label.topic, &mut *common.tables);
+        }
+
         let first = self.last_seq + 1;
         self.last_seq += u64::from(span.messages);
         self.note_numbers(first, false, common);

@@ -54,6 +54,7 @@ const LEASE_NOTES: u8 = 45;
 const REQUEUED: u8 = 46;
 const FORMER_DEDUPS: u8 = 47;
 const REPLIES: u8 = 50;
+const TIMETABLE: u8 = 70;
 
 #[derive(Serialize, Deserialize)]
 struct StreamNumbers {
@@ -99,6 +100,7 @@ impl State {
             stream.login.iter().for_each(|login| put(out, STREAM_LOGIN, login));
             stream.replies.iter().for_each(|replies| put(out, REPLIES, replies));
             stream.fed.iter().for_each(|fed| put(out, FED, fed));
+            stream.timetable.iter().for_each(|timetable| put(out, TIMETABLE, timetable));
             if let Some(lineage) = &stream.lineage {
                 put(out, LINEAGE, &(lineage, stream.copy));
             }
@@ -251,6 +253,7 @@ impl State {
             PAUSE => last_added(stream?)?.tally.as_mut()?.paused_until = Some(decode(record)?),
             REPLIES => stream?.replies = Some(decode(record)?),
             EPOCHS => stream?.epochs = decode(record)?,
+            TIMETABLE => stream?.timetable = Some(decode(record)?),
             TERM => self.common.term = decode(record)?,
             STREAM_LOGIN => stream?.login = Some(decode(record)?),
             CONSUMER_LOGIN => last_added(stream?)?.login = Some(decode(record)?),

@@ -18,6 +18,7 @@ use crate::pairs::Pairs;
 use crate::ruled::Ruled;
 use crate::run::Run;
 use crate::tables::Tables;
+use crate::timetable::Timetable;
 
 /// The least that a skip adds, in case the clock is wrong or the numbers are ahead of it.
 const MIN_SKIP: u64 = 1_000_000_000;
@@ -81,6 +82,8 @@ pub(crate) struct Stream {
     pub(crate) epochs: Epochs,
     pub(crate) copy: Option<CopyState>,
     pub(crate) fed: Option<Box<Fed>>,
+    /// It has one from its first schedule on.
+    pub(crate) timetable: Option<Box<Timetable>>,
     /// The deadline under which this stream is listed in `State::timers`, if any.
     pub(crate) due: Option<u64>,
 }
@@ -106,6 +109,7 @@ impl Stream {
             epochs: Epochs::default(),
             copy: None,
             fed: None,
+            timetable: None,
             due: None,
             config,
         }
@@ -254,6 +258,11 @@ impl Stream {
         let removed = self.index.remove(run, messages, tables);
         // Everything identifies a run by its last sequence number, so its entries stay until the whole run is removed.
         let is_gone = removed.last == run.last;
+        if let Some(timetable) = self.timetable.as_mut().filter(|_| self.config.kind != StreamKind::Queue)
+            && timetable.slot(topic, tables).is_some_and(|slot| slot.number == removed.last)
+        {
+            timetable.remove(topic, tables);
+        }
         common.runs -= u64::from(is_gone);
         if let Some(expires) = run.expires().filter(|_| is_gone) {
             self.expiries.remove((expires, run.last), tables);

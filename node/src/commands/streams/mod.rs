@@ -9,5 +9,6 @@ mod messages;
 pub(super) mod object;
 pub(super) mod queue;
 pub(super) mod receipts;
+mod schedules;
 pub(super) mod session;
 mod work;

@@ -7,7 +7,7 @@ use sinew_client::Client;
 use sinew_client::streams::{DeadLetters, Rejection, StreamConfig, StreamError, StreamKind};
 
 use super::session::with_client;
-use super::{jobs, manage, receipts, work};
+use super::{jobs, manage, receipts, schedules, work};
 use crate::cli::{Common, Letters, Push, QueueCommand};
 use crate::commands::table::Listing;
 use crate::commands::{lines, payload};
@@ -22,6 +22,9 @@ pub(crate) async fn run(command: QueueCommand, common: Common, output: Output) -
         QueueCommand::Cancel { queue, seq } => cancel(client, &queue, seq, output).await,
         QueueCommand::DropDead(flags) => report(&flags, "dropped", letters(client, &flags).discard().await?, output),
         QueueCommand::Ls => list(client, output).await,
+        QueueCommand::Schedule(flags) => schedules::set(client, &flags, output).await,
+        QueueCommand::Schedules { queue } => schedules::list(client, queue, output).await,
+        QueueCommand::Unschedule { queue, schedule } => schedules::remove(client, &queue, &schedule, output).await,
         QueueCommand::Jobs { of, state, limit } => jobs::list(client, &of, state, limit as usize, output).await,
         QueueCommand::Order { of, by } => jobs::order(client, &of, by, output).await,
         QueueCommand::Dead { queue, limit } => jobs::dead(client, &queue, limit as usize, output).await,

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
-use sinew_wire::stream::{Breach, Rejection, StreamLimit};
+use sinew_wire::stream::{BadSchedule, Breach, Rejection, StreamLimit};
 use sinew_wire::{OverQuota, Quota};
 
 /// Why a request has failed.
@@ -106,6 +106,19 @@ impl From<Breach> for ApiError {
     }
 }
 
+impl From<BadSchedule> for ApiError {
+    fn from(problem: BadSchedule) -> Self {
+        match problem {
+            BadSchedule::Disabled => Self::invalid(10_188, "message schedules is disabled"),
+            BadSchedule::Timing => Self::invalid(10_189, "message schedules pattern is invalid"),
+            BadSchedule::Zone => Self::invalid(10_223, "message schedules time zone is invalid"),
+            BadSchedule::Target => Self::invalid(10_190, "message schedules target is invalid"),
+            BadSchedule::Source => Self::invalid(10_203, "message schedules source is invalid"),
+            BadSchedule::Ended => Self::invalid(10_212, "message schedules invalid scheduler"),
+        }
+    }
+}
+
 impl From<OverQuota> for ApiError {
     fn from(over: OverQuota) -> Self {
         match over.quota {
@@ -120,6 +133,9 @@ impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
         if let Some(breach) = Breach::of(&rejection) {
             return breach.into();
+        }
+        if let Some(problem) = BadSchedule::of(&rejection) {
+            return problem.into();
         }
         if let Some(over) = rejection.quota() {
             return over.into();

@@ -10,6 +10,7 @@ pub mod names;
 pub(crate) mod parcel;
 pub mod publish;
 pub(crate) mod pull;
+pub(crate) mod schedule;
 mod source;
 pub mod stream;
 pub(crate) mod subject;

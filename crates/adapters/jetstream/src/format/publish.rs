@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 
-use sinew_wire::stream::{Append, CatalogStream, Put, Rollup, StreamKind};
+use sinew_wire::stream::{Append, CatalogStream, Put, Rollup, SchedulePut, StreamKind};
 use sinew_wire::{Headers, MAX_ID};
 
 use super::error::{ApiError, unsupported};
-use super::names;
+use super::time::parse_ttl;
+use super::{names, schedule};
 
 pub(crate) const MESSAGE_ID: &str = "Nats-Msg-Id";
 pub(crate) const KV_OPERATION: &str = "KV-Operation";
@@ -20,6 +21,8 @@ pub(crate) struct Options<'a> {
     pub(crate) put: Put,
     /// The pattern of a rollup whose subject has wildcards, as in nats-py's `kv.purge("a.*")`.
     pub(crate) replaces: Option<String>,
+    /// It includes `put`.
+    pub(crate) schedule: Option<Box<SchedulePut>>,
 }
 
 /// What a stream keeps of a message's headers, besides the headers themselves.
@@ -58,13 +61,6 @@ impl<'a> Marks<'a> {
     pub(crate) const fn need_put(&self) -> bool {
         self.ttl_ms > 0 || self.delete
     }
-}
-
-/// Milliseconds; 0 for no limit.
-fn parse_ttl(text: &str) -> Option<u64> {
-    let seconds = text.parse::<u64>().ok().map(std::time::Duration::from_secs);
-    let ttl = seconds.or_else(|| humantime::parse_duration(text).ok())?;
-    (ttl.is_zero() || ttl.as_secs() > 0).then(|| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Whether a request has a header that only a client of JetStream sets.
@@ -134,7 +130,7 @@ impl<'a> Options<'a> {
                 (TTL, ttl) if ttl != "never" && parse_ttl(ttl).is_none() => {
                     return Err(ApiError::invalid(10_165, "invalid per-message TTL"));
                 }
-                ("Nats-Expected-Last-Msg-Id" | "Nats-Incr" | "Nats-Schedule", _) => {
+                ("Nats-Expected-Last-Msg-Id" | "Nats-Incr", _) => {
                     return Err(refused(key));
                 }
                 _ => {}
@@ -150,7 +146,8 @@ impl<'a> Options<'a> {
         let pattern = (put.rollup == Some(Rollup::Topic)).then(|| names::pattern(&names::subject(topic)).ok());
         let replaces = pattern.flatten().map(|pattern| pattern.to_string());
         let replaces = replaces.filter(|pattern| sinew_topic::validate_topic(pattern).is_err());
-        Ok(Self { marks: Marks::of(headers, stream.kind), put, replaces })
+        let schedule = schedule::parse(topic, headers, stream, &put)?;
+        Ok(Self { marks: Marks::of(headers, stream.kind), put, replaces, schedule })
     }
 }
 

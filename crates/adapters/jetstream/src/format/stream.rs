@@ -15,8 +15,8 @@ use super::names::{self, BUCKET_PREFIX};
 use super::source::{self, StreamSource, SubjectTransform};
 use super::time::{self, SECOND};
 
-const UNSUPPORTED: [&str; 6] =
-    ["republish", "placement", "discard_new_per_subject", "template_owner", "allow_msg_counter", "allow_msg_schedules"];
+const UNSUPPORTED: [&str; 5] =
+    ["republish", "placement", "discard_new_per_subject", "template_owner", "allow_msg_counter"];
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -114,6 +114,9 @@ pub struct StreamConfig {
     allow_msg_ttl: bool,
     #[serde(skip_serializing_if = "is_default")]
     subject_delete_marker_ttl: i64,
+    /// The leader finds it in the notes of the rules.
+    #[serde(skip_serializing_if = "is_default")]
+    allow_msg_schedules: bool,
     #[serde(skip_serializing_if = "is_default")]
     persist_mode: PersistMode,
     /// Only shown: every stream takes atomic batches.
@@ -153,6 +156,10 @@ impl StreamConfig {
         if self.subject_delete_marker_ttl > 0 {
             (self.allow_msg_ttl, self.allow_rollup_hdrs, self.deny_purge) = (true, true, false);
         }
+        if self.allow_msg_schedules {
+            self.allow_rollup_hdrs = true;
+            self.deny_purge = false;
+        }
         if self.sealed {
             (self.max_age, self.discard, self.allow_rollup_hdrs) = (0, Discard::New, false);
             (self.deny_delete, self.deny_purge) = (true, true);
@@ -175,6 +182,10 @@ impl StreamConfig {
         let rules = [
             (self.mirror_direct && self.mirror.is_none(), "stream has no mirror but does have mirror direct"),
             (self.mirror.is_some() && *subject_delete_marker_ttl > 0, "subject delete markers forbidden on mirrors"),
+            (
+                self.allow_msg_schedules && self.discard == Discard::New && !self.sealed,
+                "message scheduling cannot use discard new",
+            ),
             (self.num_replicas > 5, "maximum replicas is 5"),
             (is_short(max_age), "max age needs to be >= 100ms"),
             (is_short(duplicate_window), "duplicates window needs to be >= 100ms"),
@@ -202,6 +213,8 @@ impl StreamConfig {
             (is_mirror && !self.subjects.is_empty(), 10_034, "stream mirrors can not contain subjects"),
             (is_mirror && !self.sources.is_empty(), 10_031, "stream mirrors can not also contain other sources"),
             (repeats, 10_140, "duplicate source configuration detected"),
+            (self.allow_msg_schedules && is_mirror, 10_186, "stream mirrors can not also schedule messages"),
+            (self.allow_msg_schedules && !sources.is_empty(), 10_187, "stream source can not also schedule messages"),
         ];
         check(&rules, 400)?;
 
@@ -291,7 +304,14 @@ impl StreamConfig {
         match changes.iter().find(|(is_changed, _)| *is_changed) {
             Some((_, change)) => Err(ApiError::stream_config(format!("stream configuration update can not {change}"))),
             None => check(
-                &[(self.allow_msg_ttl && !new.allow_msg_ttl, 10_052, "message TTL status can not be disabled")],
+                &[
+                    (self.allow_msg_ttl && !new.allow_msg_ttl, 10_052, "message TTL status can not be disabled"),
+                    (
+                        self.allow_msg_schedules && !new.allow_msg_schedules,
+                        10_052,
+                        "message schedules can not be disabled",
+                    ),
+                ],
                 500,
             ),
         }

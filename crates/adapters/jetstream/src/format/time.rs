@@ -40,6 +40,13 @@ pub fn parse(text: &str) -> Option<u64> {
     Some((time.as_millis() as u64).saturating_add_signed(-offset_minutes * 60_000))
 }
 
+/// A time to live in milliseconds; 0 for no limit.
+pub(crate) fn parse_ttl(text: &str) -> Option<u64> {
+    let seconds = text.parse::<u64>().ok().map(Duration::from_secs);
+    let ttl = seconds.or_else(|| humantime::parse_duration(text).ok())?;
+    (ttl.is_zero() || ttl.as_secs() > 0).then(|| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
+}
+
 /// A negative duration is zero.
 pub(crate) fn duration(nanos: i64) -> Duration {
     Duration::from_nanos(nanos.max(0) as u64)

@@ -54,6 +54,8 @@ pub(super) enum StoreAction {
     ListMessages,
     ListConsumers,
     RemoveConsumer,
+    ListSchedules,
+    RemoveSchedule,
     ListKeys,
     GetKey,
     PutKey,
@@ -123,6 +125,8 @@ pub(super) static ROUTES: &[Route] = {
             "Read a page of messages";
         GET "/streams/{stream}/consumers", Store(ListConsumers), "", Consumers, "List the consumers";
         DELETE "/streams/{stream}/consumers/{consumer}", Store(RemoveConsumer), "", Done, "Remove a consumer";
+        GET "/streams/{stream}/schedules", Store(ListSchedules), "after limit", Schedules, "List the schedules";
+        DELETE "/streams/{stream}/schedules/{schedule}", Store(RemoveSchedule), "", Done, "Remove a schedule";
 
         GET "/kv/{bucket}", Store(ListKeys), "match from limit preview", Keys, "List keys with their values";
         GET "/kv/{bucket}/{key}", Store(GetKey), "history from limit preview", Payload, "Read a key, or its history";

@@ -84,6 +84,7 @@ impl Rejection {
             crate::Features::STREAM_COPIES => "to copy streams across an uplink",
             crate::Features::TRANSACTIONS => "for transactions",
             crate::Features::COPY_HEALTH => "to tell how a copy is doing",
+            crate::Features::SCHEDULES => "for schedules",
             crate::Features::REPLIES => "for the setting replies",
             crate::Features::BACKUPS => "for a backup over the network",
             crate::Features::STREAM_JOBS => "to order or list jobs",

@@ -25,6 +25,7 @@ mod replies;
 mod request;
 mod response;
 mod rules;
+mod schedule;
 mod series;
 mod transaction;
 
@@ -58,6 +59,10 @@ pub use response::{
 };
 pub use rules::{
     Acks, Breach, ConsumerDefinition, ConsumerRules, Push, Put, Retention, Rollup, StreamDefinition, StreamRules,
+};
+pub use schedule::{
+    BadSchedule, MAX_SCHEDULE_BYTES, SCHEDULE_HEADER, Schedule, ScheduleInfo, SchedulePage, SchedulePut, TICK_HEADER,
+    Timing,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -11,6 +11,7 @@ use super::import::Import;
 use super::jobs::{JobState, OrderBy};
 use super::replies::Replies;
 use super::rules::{ConsumerDefinition, Put, StreamDefinition};
+use super::schedule::{Schedule, SchedulePut};
 use crate::Features;
 
 /// The head of a frame from a client to its node.
@@ -106,6 +107,15 @@ pub enum Request {
         /// The letter's number there.
         seq: u64,
     },
+    /// Lists the schedules of a stream, one page at a time.
+    Schedules {
+        /// The stream's name.
+        stream: String,
+        /// Where the previous page has ended, or 0.
+        after: u64,
+        /// The most schedules to return.
+        max: u32,
+    },
 }
 
 impl Request {
@@ -128,6 +138,7 @@ impl Request {
             Self::History(_) => Features::PLAIN_WRITES,
             Self::FetchPages(..) => Features::STREAM_PAGES,
             Self::CopyHealth(_) => Features::COPY_HEALTH,
+            Self::Schedules { .. } => Features::SCHEDULES,
             Self::Replies(_) => Features::REPLIES,
             Self::Backup { .. } => Features::BACKUPS,
             Self::Jobs(_) => Features::STREAM_JOBS,
@@ -419,6 +430,17 @@ pub enum Operation {
     },
     /// Stores messages and finishes jobs, all or nothing. It needs format 7 of the log.
     Commit(Transaction),
+    /// Sets a schedule of a queue, or removes one of any stream. It needs format 7 of the log.
+    Schedule {
+        /// The stream's name.
+        stream: String,
+        /// The schedule's name.
+        name: String,
+        /// `None` removes it, and is answered like a purge.
+        schedule: Option<Box<Schedule>>,
+    },
+    /// Like [`Operation::Put`], for a message that starts or ends a schedule. It needs format 7 of the log.
+    PutSchedule(Append, Box<SchedulePut>),
 }
 
 impl Operation {
@@ -432,7 +454,7 @@ impl Operation {
     /// The messages that it stores.
     pub const fn append(&self) -> Option<&Append> {
         match self {
-            Self::Append(append) | Self::Put(append, _) => Some(append),
+            Self::Append(append) | Self::Put(append, _) | Self::PutSchedule(append, _) => Some(append),
             _ => None,
         }
     }
@@ -448,6 +470,7 @@ impl Operation {
             Self::Renew { .. } | Self::Report { .. } | Self::Disconnect { .. } | Self::Requeue { .. } => {
                 Features::LEASES
             }
+            Self::Schedule { .. } | Self::PutSchedule(..) => Features::SCHEDULES,
             _ if self.needs_rules() => Features::STREAM_RULES,
             Self::Purge(_) => Features::STREAM_TOPICS,
             _ => Features::default(),
@@ -466,6 +489,8 @@ impl Operation {
             Self::Define(_)
             | Self::Put(..)
             | Self::Commit(_)
+            | Self::Schedule { .. }
+            | Self::PutSchedule(..)
             | Self::Clear(_)
             | Self::DefineConsumer(..)
             | Self::Dismiss(_)

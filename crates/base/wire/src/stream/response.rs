@@ -10,6 +10,7 @@ use super::history::{Held, History};
 use super::jobs::JobPage;
 use super::replies::Replies;
 use super::rules::Breach;
+use super::schedule::SchedulePage;
 use crate::{PeerId, codec};
 
 /// With this much for each of its writes, the response to a series can still be decoded.
@@ -80,6 +81,8 @@ pub enum Response {
     },
     /// A transaction has taken effect.
     Committed(Committed),
+    /// Schedules of a stream.
+    Schedules(Box<SchedulePage>),
 }
 
 /// The response to one write of a series.

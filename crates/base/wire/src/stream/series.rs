@@ -85,6 +85,10 @@ const fn next_range(end: &mut usize, bytes: u32) -> Range<usize> {
 /// The most that a write adds to the head, if it may be in a series. A delete may not, because a full disk takes it.
 fn head_len(operation: &Operation) -> Option<usize> {
     let append = operation.append().filter(|append| !append.delete)?;
-    let put = if let Operation::Put(_, put) = operation { codec::encoded_len(put) } else { 0 };
+    let put = match operation {
+        Operation::Append(_) => 0,
+        Operation::Put(_, put) => codec::encoded_len(put),
+        _ => return None,
+    };
     Some(48 + append.topic.len() + put)
 }

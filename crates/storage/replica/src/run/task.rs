@@ -221,6 +221,7 @@ impl Task {
         if self.core.lacks_time() && self.core.has_calendar() && self.backlog.is_empty() {
             let first_loss = self.application.first_uncopied_expiry();
             let time = self.timekeeper.start(&self.core, &self.application.calendar(), first_loss, &self.shared);
+            self.shared.time.lock().now = time;
             self.core.lead_from(time);
             self.keep_time();
             self.shared.wake.notify_one();

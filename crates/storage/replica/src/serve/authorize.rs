@@ -4,8 +4,8 @@ use sinew_access::{Denied, Operation as Row, Permit, Target};
 use sinew_stream::{Routes, parse_all, parse_patterns};
 use sinew_topic::{Pattern, validate_topic};
 use sinew_wire::stream::{
-    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Feed, Import, Operation, Purge, Put, Rejection, Request, Rollup, Scope,
-    Start, StreamConfig, StreamDefinition, Which, check_name,
+    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Feed, Import, Operation, Purge, Put, Rejection, Request, Rollup, Schedule,
+    Scope, Start, StreamConfig, StreamDefinition, Which, check_name,
 };
 
 /// Checks the requests of one client, and records its refusals. It also validates their names.
@@ -45,6 +45,7 @@ impl<'a> Gate<'a> {
             | Request::History(list) => list.name.as_deref().map_or(Ok(()), check_name),
             Request::Consumers { stream, .. } | Request::ConsumerDetails { stream, .. } => check_name(stream),
             Request::CopyHealth(stream) | Request::Replies(stream) => check_name(stream),
+            Request::Schedules { stream, .. } => check_name(stream),
             // `lookups::prepare` checks the number.
             Request::Prepare { stream, replicas, without }
                 if without.is_empty() && (*replicas <= 1 || !self.allows(Row::Store, Target::REALM)) =>
@@ -77,6 +78,19 @@ impl<'a> Gate<'a> {
             Operation::SetCopy { stream, .. } => self.on_stream(Row::Copy, stream),
             Operation::SetReplies { stream, .. } => self.on_stream(Row::Update, stream),
             Operation::Import(import) => self.import(import),
+            Operation::Schedule { stream, name, schedule: None } => {
+                check_name(name).or_else(|_| check_topic(name))?;
+                self.on_stream(Row::Purge, stream)
+            }
+            Operation::Schedule { stream, schedule: Some(schedule), .. } => {
+                self.on_stream(Row::Update, stream)?;
+                self.schedule(schedule)
+            }
+            Operation::PutSchedule(append, change) => {
+                self.put(&append.topic, &change.put)?;
+                change.ends.iter().try_for_each(|topic| self.publish(topic))?;
+                change.starts.iter().try_for_each(|schedule| self.schedule(schedule))
+            }
             Operation::Clear(purge) if self.may_clear(purge) => Ok(()),
             Operation::Purge(purge) | Operation::Clear(purge) => self.purge(&purge.scope),
             Operation::Consume { start: Start::Last, .. } => Err(Rejection::consumer_from_last()),
@@ -177,6 +191,17 @@ impl<'a> Gate<'a> {
             Some(Rollup::Stream(stream)) => self.on_stream(Row::Manage, stream),
             _ => Ok(()),
         }
+    }
+
+    /// The log then stores messages for the client, so it must be allowed to do the same itself.
+    fn schedule(self, schedule: &Schedule) -> Result<(), Rejection> {
+        schedule.check()?;
+        self.publish(&schedule.target)?;
+
+        let Some(source) = &schedule.source else { return Ok(()) };
+        // The request's own subject does not name the source, so the denies under `$JS.` are still to be checked.
+        Self::new(self.permit).read(source)?;
+        self.on_topics(Row::Compare, Target::REALM, std::slice::from_ref(source))
     }
 
     /// An import names the publishers and times of its messages, so it is for those who could also restore a backup.

@@ -14,6 +14,11 @@ struct Description {
 }
 
 pub(super) fn kind_of(item: &Item, entries: &[u8]) -> Proposal {
+    // Its payload is in its head.
+    if matches!(item.operation(), Some(Operation::Schedule { schedule: Some(_), .. })) {
+        return Proposal::Data;
+    }
+
     let is_delete = match item {
         Item::Copy(_, step) => !step.runs().is_empty() && step.runs().iter().all(|run| run.deleted),
         _ => item.operation().is_some_and(|operation| deletes(operation, entries)),

@@ -18,6 +18,7 @@ use super::large;
 use super::local::Local;
 use super::open_changes::Seen;
 use super::pull::Pulls;
+use super::schedules;
 use crate::channel::Channel;
 
 /// Open errands of one node to another. Further ones are declined, and their clients repeat them.
@@ -123,6 +124,11 @@ impl Executor {
         // A follower declines the item anyway, and may not know the format yet.
         let has_format = || !self.local.is_leading() || self.local.state.read().has_plain_writes();
         if let Err(rejection) = large::admit(&item, entries, has_format) {
+            return reply.send(rejection);
+        }
+
+        if let Err(rejection) = schedules::admit(&self.local, &mut item) {
+            tracing::debug!(%rejection, "refused a schedule");
             return reply.send(rejection);
         }
 

@@ -23,6 +23,8 @@ pub(super) enum Source<'a> {
     Worker(u64),
     /// The plain publishes on the topics of this stream.
     Captured(&'a str),
+    /// The ticks of the stream with this id.
+    Schedules(u64),
 }
 
 impl Source<'_> {
@@ -52,6 +54,7 @@ pub(super) fn turn_of(item: &Item) -> Turn {
         Item::Copy(peer, _) => Source::Caller(*peer).lane(),
         Item::Plain { writer, .. } => Source::Client(writer.peer, writer.instance).lane(),
         Item::Pull(pull) => Source::Worker(pull.worker).lane(),
+        Item::Tick(tick) => Source::Schedules(tick.stream_id).lane(),
         // The leader adds it to a batch directly.
         Item::Clock(_) => Lane(0),
     };

@@ -107,6 +107,12 @@ impl Local {
         self.view.borrow().leading
     }
 
+    /// The date on which the replicas agree, if this node leads.
+    pub(super) fn date(&self) -> u64 {
+        let time = self.log.time();
+        self.state.read().date_at(time)
+    }
+
     pub(super) fn has_replica(&self) -> bool {
         matches!(*self.view.borrow(), View { replica: true, paused: false, .. })
     }

@@ -26,6 +26,7 @@ pub(super) struct StreamMetrics {
     pub(super) durable: Histogram,
     pub(super) stored: Counter,
     pub(super) deferred: Counter,
+    pub(super) ticks_refused: Counter,
     pub(super) losses: Arc<Losses>,
     pub(super) failures: Arc<Failures>,
     /// The patterns of all streams, as far as this node knows them.
@@ -51,11 +52,13 @@ impl StreamMetrics {
     }
 
     pub(super) fn export(&self, readings: &Readings) {
-        let Self { durable, stored, deferred, losses, failures, .. } = self.clone();
+        let Self { durable, stored, deferred, ticks_refused, losses, failures, .. } = self.clone();
         readings.histogram("durable", "Time from a durable publish to its acknowledgement", durable);
         readings.counter("stored", "Messages that this replica has applied to streams", move || stored.get());
         let help = "Stream requests that clients had to repeat because a queue was full";
         readings.counter("stream_requests_deferred", help, move || deferred.get());
+        let help = "Attempts to store the message of a due schedule that were refused";
+        readings.counter("schedule_ticks_refused", help, move || ticks_refused.get());
 
         let help = "For how long writes of this node's clients have been failing or waiting; 0 if none do";
         readings.gauge("store_failing_seconds", help, move || failures.duration(clock::now()).as_secs());
@@ -102,9 +105,10 @@ pub(super) fn refuses(state: &State, stream: &StreamInfo) -> bool {
 type StreamGauge = fn(&State, &StreamInfo) -> u64;
 
 /// The name, the help and the value of each metric with the label `stream`.
-pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 6] = [
+pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 7] = [
     ("stream_bytes", "Size of a stream's messages", |_, stream| stream.bytes),
     ("stream_messages", "Messages in a stream", |_, stream| stream.messages),
+    ("stream_schedules", "Schedules of a stream", |state, stream| state.schedule_count(stream.id)),
     ("stream_full", "1 if a stream refuses messages, because it is at its limit", |state, stream| {
         refuses(state, stream).into()
     }),

@@ -42,6 +42,7 @@ mod read;
 mod read_ahead;
 mod republish;
 mod route;
+mod schedules;
 mod session;
 mod sources;
 mod stream_change;

@@ -58,6 +58,10 @@ impl Local {
             Request::Jobs(query) => self.checked(|state| state.jobs(&query)).map(|page| Response::Jobs(page).into()),
             Request::History(list) => self.state.read().history(&list.name.unwrap_or_default()).map(Answer::from),
             Request::Replies(stream) => self.state.read().replies(&stream).map(Answer::from),
+            Request::Schedules { stream, after, max } => {
+                let page = self.checked(|state| state.schedules(&stream, after, max))?;
+                Ok(Response::Schedules(Box::new(page)).into())
+            }
             Request::Scan(scan) => self.scan(scan).await,
             _ => Err(Rejection::Invalid("the request is not a read".to_owned())),
         }

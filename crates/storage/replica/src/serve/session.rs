@@ -181,7 +181,7 @@ impl StreamSession {
 /// Validates the entries of a request. The state trusts an append's description of them.
 fn entry_summaries(request: &Request, entries: &[u8], limits: &EntryLimits) -> Result<Vec<Summary>, DecodeError> {
     match request {
-        Request::Write(_, operation @ (Operation::Append(_) | Operation::Put(..))) => {
+        Request::Write(_, operation @ (Operation::Append(_) | Operation::Put(..) | Operation::PutSchedule(..))) => {
             Ok(vec![run_summary(operation, entries, limits)?])
         }
         Request::Write(_, Operation::Commit(transaction)) if !entries.is_empty() => {

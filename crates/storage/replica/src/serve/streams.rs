@@ -29,7 +29,7 @@ use super::metrics::{STREAM_GAUGES, by_stream, consumer_lag, refuses, table_limi
 use super::probe::probe;
 use super::route::Router;
 use super::session::StreamSession;
-use super::{orphans, plain, sources};
+use super::{orphans, plain, schedules, sources};
 use crate::channel::Channel;
 use crate::error::LogError;
 use crate::log::Log;
@@ -57,6 +57,7 @@ impl Streams {
         let local = Arc::clone(&executor.local);
         tokio::spawn(stopped.clone().run_until_cancelled_owned(orphans::run(Arc::clone(&local))));
         tokio::spawn(stopped.clone().run_until_cancelled_owned(sources::run(Arc::clone(&local))));
+        tokio::spawn(stopped.clone().run_until_cancelled_owned(schedules::run(Arc::clone(&local))));
 
         let router = Router::start(executor, &stopped);
         let context =

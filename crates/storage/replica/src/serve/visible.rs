@@ -1,10 +1,12 @@
 //! Removes from responses what a client may not see.
 
 use bytes::BytesMut;
-use sinew_access::{Permit, Verb};
+use sinew_access::{Operation as Row, Permit, Target, Verb};
 use sinew_stream::parse_patterns;
 use sinew_topic::overlaps;
-use sinew_wire::stream::{List, Rejection, Request, Response, StreamConfig, TopicQuery, Which};
+use sinew_wire::stream::{
+    List, Rejection, Request, Response, SchedulePage, StreamConfig, StreamKind, TopicQuery, Which,
+};
 
 use super::errand::Answer;
 
@@ -61,6 +63,7 @@ pub(super) fn filter_answer(
         (Response::History(info, _), _) if !may_see(permit, &info.stream.config) => {
             explain_hidden(permit, &info.stream.config)?
         }
+        (Response::Schedules(page), _) => filter_schedules(permit, page)?,
         (Response::Replies(config, _), _) if !may_see(permit, config) => explain_hidden(permit, config)?,
         (Response::Consumers(stream, ..), _) if !may_see(permit, &stream.config) => {
             explain_hidden(permit, &stream.config)?
@@ -71,6 +74,28 @@ pub(super) fn filter_answer(
         _ => {}
     }
     Ok(None)
+}
+
+/// A client sees the schedules whose messages it may read. One that manages the stream also sees that the others exist.
+fn filter_schedules(permit: &Permit, page: &mut SchedulePage) -> Result<(), Rejection> {
+    let SchedulePage { config, schedules, .. } = page;
+    let topics = parse_patterns(&config.topics)?;
+    let target = Target { topics: &topics, ..Target::stream(&config.name) };
+    let may_manage = permit.may(Verb::Manage, &config.name);
+    if !may_manage {
+        permit.authorize(Row::Read, target)?;
+    }
+
+    let permissions = permit.permissions();
+    let may_read_stream = !permit.is_enforced() || permissions.grants(Row::Read, target);
+    schedules.retain_mut(|schedule| {
+        let may_read = may_read_stream
+            && permissions.may_read(&schedule.topic)
+            && (config.kind == StreamKind::Queue || permissions.may_read(&schedule.name));
+        schedule.payload.take_if(|_| !may_read);
+        may_read || may_manage
+    });
+    Ok(())
 }
 
 /// A client that has asked for certain streams, and may see none of them, is told why.

@@ -14,6 +14,7 @@ mod quotas;
 mod replies;
 mod ruled;
 mod rules;
+mod schedules;
 mod series;
 mod sources;
 mod support;

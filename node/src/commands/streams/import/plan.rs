@@ -57,6 +57,9 @@ impl Plan {
         let is_set = |field: &&str| !matches!(info["config"][*field], Value::Null | Value::Bool(false));
         refused.extend(NOT_IMPORTED.into_iter().filter(is_set).map(|field| format!("{field} cannot be imported")));
 
+        // Its schedules would arrive as plain messages, and never fire.
+        refused.extend(is_set(&"allow_msg_schedules").then(|| "allow_msg_schedules cannot be imported".to_owned()));
+
         let config = StreamConfig::parse(settings(&mut info)).map_err(|error| refused.push(error.to_string())).ok();
         for mut info in source.list(&format!("CONSUMER.LIST.{name}"), "consumers").await? {
             let Some(stream) = &config else { break };

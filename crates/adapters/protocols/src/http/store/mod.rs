@@ -8,6 +8,7 @@ mod keys;
 mod open;
 mod pages;
 mod replay;
+mod schedules;
 mod stale;
 mod stored;
 mod streams;
@@ -40,6 +41,8 @@ pub(super) async fn respond(
         StoreAction::ListMessages => pages::messages(store, asked).await,
         StoreAction::ListConsumers => streams::consumers(store, asked).await,
         StoreAction::RemoveConsumer => streams::remove_consumer(store, asked).await,
+        StoreAction::ListSchedules => schedules::list(store, asked).await,
+        StoreAction::RemoveSchedule => schedules::remove(store, asked).await,
         StoreAction::ListKeys => keys::list(store, asked).await,
         StoreAction::GetKey => keys::get(store, context, asked).await,
         StoreAction::PutKey => keys::write(store, context, asked, false).await,

@@ -7,6 +7,7 @@ import { jobs } from './jobs.js';
 import { messages } from './messages.js';
 import { OBJECT_STORE, objects } from './objects.js';
 import { editor } from './payload.js';
+import { schedules } from './schedules.js';
 import { bar, button, card, detail, facts, field, fill, folded, form, h, link, poll, report, search, split, status, table } from './ui.js';
 
 const MAX_ROWS = 500;
@@ -88,6 +89,7 @@ const stream = (page) => (pane, [name, consumer = page === 'queues' ? 'workers' 
   pane.append(summary(page, name, signal, consumers.element, outcome));
   if (consumer) pane.append(jobs(name, consumer, page === 'queues', signal));
   if (page === 'streams' && name.startsWith(OBJECT_STORE)) pane.append(objects(name, signal));
+  pane.append(schedules(name, signal));
   pane.append(stored.element);
   if (page !== 'queues' || !may('publish', `$queue.${name}.5`)) return;
   const job = editor('Job');

@@ -10,6 +10,7 @@ mod listings;
 mod message;
 mod reads;
 mod requests;
+mod schedules;
 mod sources;
 mod writes;
 

@@ -43,6 +43,11 @@ pub(super) fn is_meant(source: &str) -> bool {
 pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -> Result<Code> {
     let archive = open(Path::new(&flags.source), output)?;
     let sources = select(&archive, &flags.names)?;
+    for source in &sources {
+        if let count @ 1.. = archive.state(|state| state.schedule_count(source.stream.id))? {
+            output.say_always(format_args!("note: {} has {count} schedules, which are not imported", source.name()));
+        }
+    }
     if flags.dry_run {
         sources.iter().try_for_each(|source| show(source, output))?;
         return Ok(Code::Ok);

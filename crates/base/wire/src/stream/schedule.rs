@@ -1,0 +1,183 @@
+//! Schedules, by which the store adds messages itself. Format 7 of the log has added them.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::config::StreamConfig;
+use super::error::Rejection;
+use super::rules::Put;
+use crate::{Headers, codec};
+
+/// The header of a job that names its schedule.
+pub const SCHEDULE_HEADER: &str = "Sinew-Schedule";
+
+/// The header of a job that says when its schedule was due, as in RFC 3339.
+pub const TICK_HEADER: &str = "Sinew-Tick";
+
+/// The most bytes of payload and headers in a [`Schedule`], which is kept in the index.
+pub const MAX_SCHEDULE_BYTES: usize = 48 << 10;
+
+/// The most bytes of its other fields together.
+const MAX_SETTINGS_BYTES: usize = 4 << 10;
+
+/// When a schedule is due.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Timing {
+    /// Each time that this many milliseconds have passed.
+    Every(u64),
+    /// Once, at this date in milliseconds since 1970.
+    At(u64),
+    /// Whenever the local time matches.
+    Cron {
+        /// Five fields, six with seconds first, or a word such as `@daily`.
+        pattern: String,
+        /// A name of the IANA database.
+        zone: String,
+    },
+}
+
+/// What is stored at each tick, and when.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    /// When it is due.
+    pub timing: Timing,
+    /// The date of its first tick. The leader fills it in, so that no replica needs time zones to apply the log.
+    pub first_ms: u64,
+    /// The topic of its messages.
+    pub target: String,
+    /// Encoded headers that each message gets.
+    pub headers: Vec<u8>,
+    /// The payload of a queue's jobs. In a stream, a stored message gives it.
+    pub payload: Vec<u8>,
+    /// That is the last message on this topic if there is one, and otherwise the schedule's own.
+    pub source: Option<String>,
+    /// The time to live of each message; 0 for none.
+    pub ttl_ms: u64,
+    /// Each message replaces the earlier ones on its topic.
+    pub rolls_up: bool,
+}
+
+impl Schedule {
+    /// A schedule of empty messages.
+    pub const fn new(timing: Timing, target: String) -> Self {
+        Self {
+            timing,
+            first_ms: 0,
+            target,
+            headers: Vec::new(),
+            payload: Vec::new(),
+            source: None,
+            ttl_ms: 0,
+            rolls_up: false,
+        }
+    }
+
+    /// Fails if it is too large, or its headers are malformed.
+    pub fn check(&self) -> Result<(), Rejection> {
+        let content = self.headers.len() + self.payload.len();
+        if content > MAX_SCHEDULE_BYTES {
+            return Err(Rejection::Invalid(format!(
+                "a schedule can have {MAX_SCHEDULE_BYTES} bytes of payload and headers, not {content}"
+            )));
+        }
+        if codec::encoded_len(self) - content > MAX_SETTINGS_BYTES {
+            return Err(BadSchedule::Timing.because("it is too long"));
+        }
+
+        Headers::decode(&self.headers).map(drop).map_err(|error| Rejection::Invalid(error.to_string()))
+    }
+}
+
+/// What a message does to the schedules of its stream, which are named by their topics.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchedulePut {
+    /// Its conditions and other effects.
+    pub put: Put,
+    /// It lasts while the message is the last on its topic.
+    pub starts: Option<Schedule>,
+    /// The schedule that is removed, with its message.
+    pub ends: Option<String>,
+}
+
+/// A schedule of a queue or a stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ScheduleInfo {
+    /// Its name. In a stream, that is the topic of its message.
+    pub name: String,
+    /// The topic of what it stores.
+    pub topic: String,
+    /// Its interval in milliseconds, if it has one.
+    pub every_ms: Option<u64>,
+    /// Its pattern, if it has one. With neither, it is due once.
+    pub cron: Option<String>,
+    /// The time zone of the pattern.
+    pub time_zone: Option<String>,
+    /// When it is due next, in milliseconds since 1970.
+    pub next_ms: u64,
+    /// The payload of its jobs. `None` in a stream, and for a client that may not read the queue.
+    pub payload: Option<Vec<u8>>,
+}
+
+impl ScheduleInfo {
+    /// Describes a schedule.
+    pub fn new(name: String, schedule: Schedule, next_ms: u64, is_of_queue: bool) -> Self {
+        let (every_ms, cron, time_zone) = match schedule.timing {
+            Timing::Every(ms) => (Some(ms), None, None),
+            Timing::At(_) => (None, None, None),
+            Timing::Cron { pattern, zone } => (None, Some(pattern), Some(zone)),
+        };
+        let payload = is_of_queue.then_some(schedule.payload);
+        Self { name, topic: schedule.target, every_ms, cron, time_zone, next_ms, payload }
+    }
+}
+
+/// Some schedules of one stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchedulePage {
+    /// The stream.
+    pub config: StreamConfig,
+    /// In the order of their last change. There may be none although more follow.
+    pub schedules: Vec<ScheduleInfo>,
+    /// The number to continue after, if there are more.
+    pub next: Option<u64>,
+}
+
+/// Why a schedule is refused. It travels as the start of a [`Rejection::Invalid`], so never change a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum BadSchedule {
+    /// The stream takes none.
+    #[error("schedules are not allowed")]
+    Disabled,
+    /// See [`Schedule::timing`].
+    #[error("invalid timing of a schedule")]
+    Timing,
+    /// See [`Timing::Cron`].
+    #[error("unknown time zone")]
+    Zone,
+    /// See [`Schedule::target`].
+    #[error("invalid target of a schedule")]
+    Target,
+    /// See [`Schedule::source`].
+    #[error("invalid source of a schedule")]
+    Source,
+    /// See [`SchedulePut::ends`].
+    #[error("cannot end the schedule")]
+    Ended,
+}
+
+impl BadSchedule {
+    /// The rejection, with its cause.
+    pub fn because(self, cause: impl fmt::Display) -> Rejection {
+        Rejection::Invalid(format!("{self}: {cause}"))
+    }
+
+    /// What a rejection reports.
+    pub fn of(rejection: &Rejection) -> Option<Self> {
+        let Rejection::Invalid(text) = rejection else { return None };
+        [Self::Disabled, Self::Timing, Self::Zone, Self::Target, Self::Source, Self::Ended]
+            .into_iter()
+            .find(|kind| text.starts_with(&format!("{kind}: ")))
+    }
+}

@@ -1,0 +1,51 @@
+//! Checks a new schedule, and gives it the date of its first tick.
+
+use serde::Deserialize;
+use sinew_stream::Item;
+use sinew_wire::stream::{BadSchedule, Breach, Operation, Rejection, StreamRules};
+
+use super::timing;
+use crate::error::LogError;
+use crate::serve::local::Local;
+
+/// JetStream's setting. It is never turned off again, so the leader's check holds when the write is applied.
+#[derive(Deserialize)]
+struct Notes {
+    allow_msg_schedules: bool,
+}
+
+fn allows_schedules(rules: &StreamRules) -> bool {
+    serde_json::from_str::<Notes>(&rules.notes).is_ok_and(|notes| notes.allow_msg_schedules)
+}
+
+/// Call it for each item before it is proposed.
+pub(in crate::serve) fn admit(local: &Local, item: &mut Item) -> Result<(), Rejection> {
+    let (Item::Write { operation, .. } | Item::Unnumbered(_, operation) | Item::Charged { operation, .. }) = item
+    else {
+        return Ok(());
+    };
+    let (schedule, topic) = match operation {
+        Operation::Schedule { schedule, .. } => (schedule.as_deref_mut(), None),
+        Operation::PutSchedule(append, change) => (change.starts.as_mut(), Some(&append.topic)),
+        Operation::Define(new) | Operation::Declare(new, _) if allows_schedules(&new.rules) => (None, None),
+        _ => return Ok(()),
+    };
+
+    if !local.is_leading() {
+        return Err(LogError::NotLeader.into());
+    }
+    if !local.state.read().has_schedules() {
+        return Err(Breach::Format.into());
+    }
+    if let Some(topic) = topic
+        && !local.state.read().rules_for(topic)?.is_some_and(allows_schedules)
+    {
+        return Err(BadSchedule::Disabled.because("the stream lacks allow_msg_schedules"));
+    }
+
+    if let Some(schedule) = schedule {
+        schedule.check()?;
+        schedule.first_ms = timing::first(&schedule.timing, local.date())?;
+    }
+    Ok(())
+}

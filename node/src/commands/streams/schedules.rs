@@ -1,0 +1,83 @@
+//! `sinew queue schedule`, `schedules` and `unschedule`.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use serde_json::{Value, json};
+use sinew_client::Client;
+use sinew_client::streams::{ScheduleInfo, Scheduling, StreamKind};
+
+use crate::cli::Schedule;
+use crate::commands::payload;
+use crate::commands::table::Listing;
+use crate::exit::{Code, failure};
+use crate::output::Output;
+
+/// The characters of a payload that the table shows.
+const PREVIEW: usize = 32;
+
+pub(super) async fn set(client: &Client, flags: &Schedule, output: Output) -> Result<()> {
+    let Schedule { queue, schedule: name, .. } = flags;
+    let job = payload::read(flags.payload.as_deref(), None).await?;
+
+    let scheduling = client.queue(queue).await?.schedule(name, job);
+    let scheduling = flags.every.into_iter().fold(scheduling, Scheduling::every);
+    let scheduling = flags.cron.iter().fold(scheduling, Scheduling::cron);
+    let scheduling = flags.time_zone.iter().fold(scheduling, Scheduling::time_zone);
+    flags.key.iter().fold(scheduling, Scheduling::key).await?;
+
+    // The next tick shows a mistaken pattern or zone at once. The schedule is stored even if this read fails.
+    let stored = client.stream(queue).schedules().await.into_iter().flatten().find(|stored| stored.name == *name);
+    let next = stored.as_ref().map(next_tick);
+    let json = json!({ "event": "scheduled", "queue": queue, "name": name, "next": next });
+    let text = next.map(|next| format!(", next at {next}")).unwrap_or_default();
+    Ok(output.result(&json, format_args!("{queue}: scheduled {name}{text}"))?)
+}
+
+pub(super) async fn remove(client: &Client, queue: &str, name: &str, output: Output) -> Result<()> {
+    if !client.stream(queue).unschedule(name).await? {
+        return Err(failure(Code::NobodyThere, format!("{queue} has no schedule named {name}")));
+    }
+
+    let json = json!({ "event": "unscheduled", "queue": queue, "name": name });
+    Ok(output.result(&json, format_args!("{queue}: unscheduled {name}"))?)
+}
+
+pub(super) async fn list(client: &Client, queue: Option<String>, output: Output) -> Result<()> {
+    let mut queues = Vec::from_iter(queue);
+    if queues.is_empty() {
+        let all = client.streams().await?.into_iter().map(|info| info.config);
+        queues.extend(all.filter(|config| config.kind == StreamKind::Queue).map(|config| config.name));
+    }
+
+    let mut rows = Vec::new();
+    for queue in &queues {
+        rows.extend(client.stream(queue).schedules().await?.into_iter().map(|schedule| (queue, schedule)));
+    }
+
+    let listing = Listing { head: ["QUEUE", "NAME", "WHEN", "NEXT", "ADDS"], nothing: "no schedules" };
+    Ok(listing.print(output, rows, |(queue, row)| json_of(queue, row), |(queue, row)| cells_of(queue, row))?)
+}
+
+fn json_of(queue: &str, schedule: &ScheduleInfo) -> Value {
+    let mut json = sinew_protocols::json::schedule(schedule);
+    json["queue"] = queue.into();
+    json
+}
+
+fn cells_of(queue: &str, schedule: &ScheduleInfo) -> [String; 5] {
+    let when = match (schedule.every_ms, &schedule.cron, &schedule.time_zone) {
+        (Some(ms), ..) => format!("every {}", humantime::format_duration(Duration::from_millis(ms))),
+        (_, Some(pattern), Some(zone)) => format!("{pattern} ({zone})"),
+        _ => "once".to_owned(),
+    };
+    let adds = match &schedule.payload {
+        Some(payload) => String::from_utf8_lossy(payload).chars().take(PREVIEW).collect(),
+        None => schedule.topic.clone(),
+    };
+    [queue.to_owned(), schedule.name.clone(), when, next_tick(schedule), adds]
+}
+
+fn next_tick(schedule: &ScheduleInfo) -> String {
+    sinew_protocols::json::time(schedule.next_ms)
+}
