@@ -114,6 +114,15 @@ class Grant:
 
 
 @dataclass
+class Tick:
+    """A job of the one schedule."""
+
+    seq: int
+    due: str
+    seen: float
+
+
+@dataclass
 class Job:
     """One whose push was acknowledged. `buried` is when it was first seen as a dead letter."""
 
@@ -239,6 +248,7 @@ class History:
     grants: list[Grant] = field(default_factory=list)
     jobs: Jobs = field(default_factory=Jobs)
     calls: list[Call] = field(default_factory=list)
+    ticks: list[Tick] = field(default_factory=list)
     # The last ones of a run with --fleet.
     comparisons: list[Comparison] = field(default_factory=list)
     health: list[Health] = field(default_factory=list)

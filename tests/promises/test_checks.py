@@ -3,7 +3,7 @@
 import unittest
 
 from .checks import judge, ordinary
-from .history import Bank, Call, Comparison, Error, Event, Execution, Grant, Health, History, Job, KeyOperation, Life, Notice, Reading, Stored, Subscription, Write
+from .history import Bank, Call, Comparison, Error, Event, Execution, Grant, Health, History, Job, KeyOperation, Life, Notice, Reading, Stored, Subscription, Tick, Write
 from .setups import Setup
 
 
@@ -22,6 +22,10 @@ class Checks(unittest.TestCase):
 
     def test_a_sound_history(self) -> None:
         self.expect(history_with(0, 1, 2))
+
+    def test_a_tick_has_one_job(self) -> None:
+        self.expect(History(ticks=[Tick(1, "a", 1), Tick(2, "b", 2)]))
+        self.expect(History(ticks=[Tick(1, "a", 1), Tick(2, "a", 2)]), "a tick has fired twice")
 
     def test_a_copy_has_each_message_once_or_counts_it(self) -> None:
         sound = Comparison("log", 1, ["a", "b"], ["b", "c"], missed=1)

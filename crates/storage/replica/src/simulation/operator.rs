@@ -115,6 +115,9 @@ impl World {
 
     /// Reads all streams from their start, through each node.
     pub(super) fn audit(&self) {
+        let ticks = |node| clients::audit_ticks(Client::new("audit", node, Arc::clone(&self.shared)));
+        self.call(self.all()[0], ticks).expect("progress: the ticks can be read");
+
         for machine in self.all() {
             let read = |node| clients::read_everything(Client::new("audit", node, Arc::clone(&self.shared)));
             self.call(machine, read).expect("progress: a healthy store can be read");

@@ -7,6 +7,7 @@ mod keys;
 mod publishers;
 mod readers;
 mod roaming;
+mod ticks;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use sinew_wire::stream::{Operation, Rejection, StreamConfig};
 
 pub(super) use self::client::{Client, Shared};
 pub(super) use self::readers::read_everything;
+pub(super) use self::ticks::audit_ticks;
 use super::node::Node;
 
 /// One connection of a client. Another follows when it ends.
@@ -61,6 +63,7 @@ pub(super) fn start(node: &Arc<Node>, shared: &Arc<Shared>) {
 pub(super) async fn create_store(node: Arc<Node>, replicas: u8) -> Result<(), Rejection> {
     let store = node.store().within(Duration::from_secs(20));
     store.prepare(keys::BUCKET, replicas).await?;
+    ticks::create(&store).await?;
     store.execute(Operation::Create(StreamConfig::bucket(keys::BUCKET))).await?;
     bank::create(&store).await?;
     jobs::create(&store, jobs::QUEUE).await
