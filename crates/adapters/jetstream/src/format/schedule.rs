@@ -29,9 +29,9 @@ pub(super) fn parse(
     put: &Put,
 ) -> Result<Option<Box<SchedulePut>>, ApiError> {
     let ends = match (text(headers, "Nats-Schedule-Next"), text(headers, SCHEDULER)) {
-        (None, None) => None,
         (Some("purge"), subject) => Some(topic_besides(subject, &[topic]).ok_or(BadSchedule::Ended)?),
-        _ => return Err(BadSchedule::Ended.into()),
+        // A program may pass a tick on with its headers.
+        _ => None,
     };
     let starts = text(headers, "Nats-Schedule").map(|when| schedule(topic, when, headers, stream)).transpose()?;
     if starts.is_none() && ends.is_none() {
