@@ -15,6 +15,7 @@ mod pulse;
 mod reason;
 mod run_queue;
 mod spans;
+mod ticks;
 mod usage;
 mod viewers;
 
@@ -33,5 +34,6 @@ pub use pulse::Jam;
 pub use pulse::{Beats, Pulse};
 pub use reason::{CloseReason, DropReason};
 pub use spans::{Span, SpanId, SpanKind, Spans, new_span_id, publish_span_id};
+pub use ticks::{next_tick, ticks};
 pub use usage::{Allowance, UsageMeter, count_lost_log_line};
 pub use viewers::{ViewerStats, Viewers};

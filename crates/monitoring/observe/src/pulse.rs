@@ -3,7 +3,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use tokio::time::{Interval, MissedTickBehavior};
+use tokio::time::Interval;
+
+use crate::ticks::ticks;
 
 /// Heartbeat interval, and so how often a pulse wakes an idle task.
 const BEAT: Duration = Duration::from_secs(1);
@@ -112,12 +114,11 @@ impl Beats {
     /// Waits until a heartbeat is due. Use it as a `select!` branch that then calls [`Beats::beat`]. Cancel safe. Needs
     /// tokio's time driver.
     pub async fn due(&mut self) {
-        let interval = self.interval.get_or_insert_with(|| {
-            let mut interval = tokio::time::interval(BEAT);
-            interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            interval
-        });
-        interval.tick().await;
+        match &mut self.interval {
+            Some(interval) => _ = interval.tick().await,
+            // The first one is due at once.
+            None => self.interval = Some(ticks(BEAT)),
+        }
     }
 
     /// Records a heartbeat, see [`Pulse::beat`].

@@ -16,9 +16,14 @@ use sinew_wire::live::Usage;
 use tokio::runtime::{Handle, RuntimeMetrics};
 
 use crate::run_queue::RunQueue;
+use crate::ticks::next_tick;
 
 /// Interval between scheduling delay probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The same while the process uses less than [`IDLE`] of processor time between two samples.
+const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE: Duration = Duration::from_millis(50);
 
 /// Delay that the timer itself can add: both it and the system call under it round to milliseconds.
 const TIMER_SLACK: Duration = Duration::from_millis(2);
@@ -103,11 +108,7 @@ impl UsageMeter {
 /// Sleeps repeatedly and records how late it wakes. It waits for a worker just like a task woken by a socket.
 async fn probe(meter: Weak<Inner>) {
     loop {
-        let due = Instant::now() + PROBE_INTERVAL;
-        match meter.upgrade() {
-            Some(inner) => inner.history.lock().due = due,
-            None => return,
-        }
+        let Some(due) = meter.upgrade().map(|inner| inner.history.lock().schedule(Instant::now())) else { return };
         tokio::time::sleep_until(due.into()).await;
         let Some(inner) = meter.upgrade() else { return };
         inner.history.lock().record(Instant::now(), || Totals::read(&inner.runtime));
@@ -174,6 +175,15 @@ struct Averages {
 impl History {
     fn new(now: Instant, totals: Totals) -> Self {
         Self { seconds: [Second { begin: now, totals, wait: Duration::ZERO }].into(), due: now + PROBE_INTERVAL }
+    }
+
+    /// Sets the time of the next probe.
+    fn schedule(&mut self, now: Instant) -> Instant {
+        let mut used = self.seconds.iter().rev().map(|second| second.totals.cpu.unwrap_or(second.totals.busy));
+        let is_idle = used.next().zip(used.next()).is_some_and(|(last, before)| last.saturating_sub(before) < IDLE);
+
+        self.due = next_tick(if is_idle { IDLE_PROBE_INTERVAL } else { PROBE_INTERVAL }, now);
+        self.due
     }
 
     /// Records a probe. The totals are read only once a second, since that opens a file per thread.

@@ -24,7 +24,6 @@ use std::time::{Duration, Instant, SystemTime};
 use sinew_observe::{Check, Health, Heartbeat, Readings, Scope, StatusChange};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
 use self::alone::PeerCheck;
@@ -93,8 +92,7 @@ struct PeriodicChecks {
 
 impl PeriodicChecks {
     async fn run(mut self) {
-        let mut ticks = tokio::time::interval(BEAT);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = sinew_observe::ticks(BEAT);
         loop {
             ticks.tick().await;
             self.evaluate();

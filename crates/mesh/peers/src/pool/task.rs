@@ -133,8 +133,7 @@ struct Task {
 /// Runs the pool until the mesh stops.
 pub(crate) async fn run(context: Arc<Context>, PoolRequests(mut requests): PoolRequests) {
     let mut task = Task::new(Arc::clone(&context));
-    let mut tick = tokio::time::interval(TICK);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut tick = sinew_observe::ticks(TICK);
     let beats = context.pool_pulse.beats();
     loop {
         tokio::select! {
