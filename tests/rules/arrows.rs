@@ -38,7 +38,6 @@ const HOMES: &[(&str, &[&str])] = &[
     ("libp2p-stream", &["sinew-overlay"]),
     ("jsonwebtoken", &["sinew-peers"]),
     ("x509-parser", &["sinew-protocols"]),
-    ("foca", &["sinew-membership"]),
     ("bincode", &["sinew-wire"]),
     ("postcard", &["sinew-uplink"]),
     ("prometheus-client", &["sinew-observe"]),

@@ -489,6 +489,9 @@ impl Features {
     /// Supports [`crate::stream::Schedule`].
     pub const SCHEDULES: Self = Self(1 << 53);
 
+    /// In a large realm, the node stays in contact only with its neighbours, and passes on what others need.
+    pub const NEIGHBOURS: Self = Self(1 << 43);
+
     /// The client answers no request that its subscriptions get. Not among [`Features::OURS`].
     pub const WATCHER: Self = Self(1 << 36);
 
@@ -527,6 +530,7 @@ impl Features {
         .with(Self::MISSED_BY)
         .with(Self::RESUMED_CALLS)
         .with(Self::MARKERS)
+        .with(Self::NEIGHBOURS)
         .with(Self::CATALOG)
         .with(Self::CHANNELS)
         .with(Self::RETAINED)

@@ -166,7 +166,12 @@ fn main() {
         world.now - started,
         wrong.map_or(String::new(), |w| format!(": NOT: {w}"))
     );
-    world.run(Duration::from_secs(5));
+    world.run(Duration::from_secs(5) + world::connections::IDLE);
+    println!(
+        "{} handshakes so far; a node keeps at most {} connections",
+        world.connections.handshakes,
+        world.connections.most(world.now)
+    );
     measure(&mut world, "idle", options.secs, signature, |_| {});
 
     let per_step = options.churn * options.nodes as f64 / 20.0;

@@ -17,6 +17,8 @@ pub struct MembershipConfig {
     pub realm: String,
     /// Maximum members, including this node. The same number of down members is remembered: 2,048.
     pub max_members: usize,
+    /// The most nodes that all stay in contact with each other. With more, each has four neighbours: 16.
+    pub small_realm: usize,
     /// Maximum patterns and maximum services that one node publishes: 100,000 each.
     pub max_keys: usize,
     /// Memory limit for the state that one node publishes: 64 MiB.
@@ -49,7 +51,7 @@ pub struct MembershipConfig {
     pub retry_down: Duration,
     /// How long a failed member's record and published state are kept. After that it is retried less often: 15 min.
     pub forget_down: Duration,
-    /// Lifetime of this node's record, which is renewed after a third of it: 10 min.
+    /// Lifetime of this node's record, for members up to 0.1.3. It is renewed after a third of it: 10 min.
     pub record_lifetime: Duration,
     /// Timeout of a request: 5 s.
     pub request_timeout: Duration,
@@ -65,6 +67,7 @@ impl MembershipConfig {
         Self {
             realm: realm.into(),
             max_members: 2_048,
+            small_realm: 16,
             max_keys: 100_000,
             max_node_bytes: 64 << 20,
             max_bytes: 512 << 20,

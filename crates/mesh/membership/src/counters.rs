@@ -23,6 +23,10 @@ pub struct Counters {
     pub outputs: usize,
     /// Requests under way.
     pub requests: usize,
+    /// Members that this node stays in contact with.
+    pub neighbours: usize,
+    /// See [`crate::Membership::slowness`].
+    pub slowness: u32,
     /// Messages sent.
     pub messages_out: u64,
     /// Their bytes.
@@ -53,8 +57,6 @@ pub struct Counters {
     pub renewals: u64,
     /// How often this node was starved of CPU and postponed its probe deadlines.
     pub stalls: u64,
-    /// Errors of the failure detector.
-    pub detector_errors: u64,
     /// Refusals per reason, indexed by [`Refused::index`] and named by [`Refused::NAMES`].
     pub refused: [u64; Refused::REASONS],
 }

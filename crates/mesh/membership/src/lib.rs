@@ -9,6 +9,8 @@
 //!   suspecting it. A suspect is declared down unless it answers within a timeout ([`MembershipConfig::suspicion`]).
 //! - *Records* are signed by their nodes and spread by gossip. A node forwards each new record to ceil(log2 N) + 1
 //!   members. A record carries small state changes inline.
+//! - In a *large realm* ([`MembershipConfig::small_realm`]) a node exchanges all this only with a few
+//!   [neighbours](Membership::neighbours), which also pass on confirmations and copies of the members' state.
 //! - *Published state* has a version that increases with each change. A node that sees a newer version pulls the
 //!   missing changes from their origin, in pages.
 //! - *Anti-entropy* repairs lost messages. Each message carries a hash of the sender's member table, and a receiver
@@ -21,10 +23,10 @@
 #![warn(missing_docs)]
 
 mod config;
-mod contacts;
 mod counters;
 mod detector;
 mod error;
+mod hash;
 mod membership;
 #[cfg(test)]
 mod model;
@@ -33,6 +35,7 @@ mod packet;
 mod published;
 mod record;
 mod replica;
+mod sample;
 mod state;
 mod wire;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::state::{Change, weight};
+use crate::state::{self, Change, weight};
 use crate::wire::{PAGE_ROOM, Page};
 use crate::{Key, MembershipConfig, TooMany, Value};
 
@@ -79,6 +79,12 @@ impl Published {
         self.version = version;
         self.forget(config.max_tombstones);
         Ok(version)
+    }
+
+    /// The digest of the state, if that is small enough to be copied.
+    pub(crate) fn digest(&self) -> Option<String> {
+        let entries = self.entries.iter().filter_map(|(key, (_, value))| Some((key, value.as_ref()?)));
+        (self.bytes <= state::MAX_COPIED).then(|| state::digest(&state::encode(entries)))
     }
 
     /// Drops the oldest tombstones beyond the limit.

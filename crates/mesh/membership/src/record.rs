@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sinew_wire::{PeerId, check_realm, codec};
+use sinew_wire::{Features, PeerId, check_realm, codec};
 
 use crate::state::Change;
 use crate::wire::{Blob, RECORDS_ROOM};
@@ -36,6 +36,9 @@ pub(crate) const MAX_COUNT: u64 = 1 << 60;
 /// Domain separation: keeps a record's signature from being valid for any other purpose.
 const DOMAIN: &[u8] = b"sinew membership record 1\0";
 
+/// The digest travels as the last client address, because earlier releases refuse a record with a new field.
+const DIGEST_TAG: &str = "state=";
+
 const PREFIX: usize = PeerId::LEN + 16;
 const SIGNATURE: usize = 64;
 
@@ -52,7 +55,7 @@ pub struct NodeInfo {
     pub mesh: Vec<String>,
     /// A free-form label for its location. At most [`MAX_REGION`] bytes.
     pub region: String,
-    /// Feature bits. This crate does not interpret them.
+    /// Feature bits. This crate reads only [`Features::NEIGHBOURS`].
     pub features: u64,
 }
 
@@ -85,6 +88,8 @@ pub struct Record {
     /// The version to which `changes` apply. They lead to `version`.
     pub(crate) base: u64,
     pub(crate) changes: Vec<Change>,
+    /// The digest of its whole state at `version`, if members may copy that from each other.
+    pub(crate) digest: Option<String>,
     /// The encoded record with its signature.
     pub(crate) signed: Bytes,
 }
@@ -93,6 +98,11 @@ impl Record {
     /// The node that the record describes.
     pub const fn peer(&self) -> PeerId {
         self.info.peer
+    }
+
+    /// Whether the node keeps to its neighbours in a large realm.
+    pub(crate) fn knows_rings(&self) -> bool {
+        Features(self.info.features).contains(Features::NEIGHBOURS)
     }
 
     /// Orders the records of one node: higher is newer.
@@ -139,18 +149,20 @@ pub(crate) struct Draft<'a> {
     pub(crate) expires_after: Duration,
     pub(crate) base: u64,
     pub(crate) changes: Vec<Change>,
+    pub(crate) digest: Option<String>,
 }
 
 impl Draft<'_> {
     pub(crate) fn sign(self, signer: &dyn Signer) -> Arc<Record> {
         let info = self.info.clone();
+        let digest = self.digest.filter(|_| info.data.len() < MAX_ADDRESSES);
         let body = Body {
             realm: self.realm.to_owned(),
             life: self.life,
             left: self.left,
             version: self.version,
             expires_after_ms: u64::try_from(self.expires_after.as_millis()).unwrap_or(u64::MAX),
-            data: info.data.clone(),
+            data: info.data.iter().cloned().chain(digest.iter().map(|hex| format!("{DIGEST_TAG}{hex}"))).collect(),
             mesh: info.mesh.clone(),
             region: info.region.clone(),
             features: info.features,
@@ -173,6 +185,7 @@ impl Draft<'_> {
             left: self.left,
             base: self.base,
             changes: body.changes,
+            digest,
             signed: Bytes::from(message).slice(DOMAIN.len()..),
         })
     }
@@ -210,12 +223,14 @@ impl<'a> UnverifiedRecord<'a> {
     /// Checks everything else, the signature last, because it costs most.
     pub(crate) fn check(self, realm: &str, verifier: &dyn Verifier) -> Result<Record, Refused> {
         let (content, signature) = self.bytes.split_last_chunk::<SIGNATURE>().ok_or_else(truncated)?;
-        let body: Body = codec::decode(content.get(PREFIX..).unwrap_or_default())?;
+        let mut body: Body = codec::decode(content.get(PREFIX..).unwrap_or_default())?;
         body.check(realm)?;
         let message = [DOMAIN, content].concat();
         if !verifier.verify(&self.peer, &message, signature) {
             return Err(Refused::Signature);
         }
+
+        let tag = body.data.pop_if(|last| last.starts_with(DIGEST_TAG));
         Ok(Record {
             info: NodeInfo {
                 peer: self.peer,
@@ -232,6 +247,7 @@ impl<'a> UnverifiedRecord<'a> {
             left: body.left,
             base: body.base,
             changes: body.changes,
+            digest: tag.map(|mut tag| tag.split_off(DIGEST_TAG.len())),
             signed: Bytes::copy_from_slice(self.bytes),
         })
     }

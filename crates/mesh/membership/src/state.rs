@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use sinew_topic::{Pattern, validate_topic};
-use sinew_wire::check_group;
+use sinew_wire::{check_group, codec};
 
 /// Maximum queue groups in one [`Interest`].
 pub const MAX_GROUPS: usize = 1_024;
+
+/// The greatest [`weight`] of a state that members copy from each other: about 800 keys. Each change hashes all of it.
+pub(crate) const MAX_COPIED: usize = 128 << 10;
 
 /// A key of the published state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -111,4 +114,16 @@ pub(crate) fn weight(key: &Key, value: Option<&Value>) -> usize {
         _ => 0,
     };
     TABLES + key.name().len() + groups
+}
+
+/// Encodes a whole state, whose entries are sorted by key.
+pub(crate) fn encode<'a>(entries: impl Iterator<Item = (&'a Key, &'a Value)>) -> Vec<u8> {
+    codec::encode(&entries.collect::<Vec<_>>())
+}
+
+/// The SHA-256 of an encoded state, in hexadecimal.
+pub(crate) fn digest(encoded: &[u8]) -> String {
+    let hash = ring::digest::digest(&ring::digest::SHA256, encoded);
+    let digits = hash.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }

@@ -29,6 +29,9 @@ pub(crate) const MAX_ASKED: usize = 1_024;
 /// The first byte of every message, request and response.
 const VERSION: u8 = 1;
 
+/// The first byte of a message that is followed by notes. Only members that know the rings get one.
+const WITH_NOTES: u8 = 2;
+
 /// Opaque bytes that serde handles as one block instead of byte by byte.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Blob(pub(crate) Bytes);
@@ -83,11 +86,40 @@ pub(crate) struct Message {
 }
 
 /// The identity under which a node is known, and the version of its replica.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Holds {
     pub(crate) epoch: u64,
     pub(crate) life: u32,
     pub(crate) version: u64,
+}
+
+/// A step of a settle in a large realm.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Note {
+    /// `origin` asks all members to confirm that they hold this state of it.
+    Request { origin: PeerId, round: u64, state: Holds },
+    /// These members do. `round` is the latest that the sender has heard of.
+    Receipts { origin: PeerId, round: u64, state: Holds, members: Vec<u64> },
+}
+
+impl Note {
+    pub(crate) const MAX_RECEIPTS: usize = 1_024;
+
+    /// An upper bound of its encoded size.
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Request { .. } => 96,
+            Self::Receipts { members, .. } => 96 + 9 * members.len(),
+        }
+    }
+}
+
+/// A member's whole state, with the record that has its digest.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StateCopy {
+    pub(crate) peer: PeerId,
+    pub(crate) record: Blob,
+    pub(crate) entries: Blob,
 }
 
 /// The version of a member's latest record.
@@ -118,6 +150,8 @@ pub(crate) enum Request {
     Pull { epoch: u64, after: u64, since: u64 },
     /// Carries the sender's record and asks which version of its state the receiver has.
     Confirm { record: Blob },
+    /// Requests the receiver's replicas of these nodes.
+    Copies { peers: Vec<PeerId> },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -137,6 +171,7 @@ pub(crate) enum Response {
         epoch: u64,
         version: u64,
     },
+    Copies(Vec<StateCopy>),
 }
 
 /// The changes after the requested version, up to and including `upto`.
@@ -170,4 +205,19 @@ pub(crate) fn decode<T: de::DeserializeOwned>(bytes: &[u8], what: &'static str, 
         return Err(Refused::Malformed("unsupported protocol version".to_owned()));
     }
     Ok(codec::decode::<Versioned<T>>(bytes)?.content)
+}
+
+pub(crate) fn encode_message(message: &Message, notes: &[Note]) -> Vec<u8> {
+    if notes.is_empty() {
+        encode(message)
+    } else {
+        codec::encode(&Versioned { version: WITH_NOTES, content: (message, notes) })
+    }
+}
+
+pub(crate) fn decode_message(bytes: &[u8]) -> Result<(Message, Vec<Note>), Refused> {
+    if bytes.first() == Some(&WITH_NOTES) && bytes.len() <= MAX_MESSAGE {
+        return Ok(codec::decode::<Versioned<_>>(bytes)?.content);
+    }
+    Ok((decode(bytes, "a message", MAX_MESSAGE)?, Vec::new()))
 }

@@ -25,13 +25,6 @@ use crate::status::AtomicCounters;
 use crate::store::{Quotas, Store};
 use crate::{OverlayConfig, OverlayError, Purpose, address, agent, gate, streams};
 
-/// Ping interval of each connection. Pings measure the round trip and are only a fallback for detecting dead peers,
-/// which the membership finds sooner.
-///
-/// It must stay well below 8 s, after which a node of release 0.1.0 closes a connection whose ping is unanswered.
-/// On an idle connection libp2p-ping may answer only when its own timer wakes it.
-pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(5);
-
 /// Concurrent requests per connection and purpose, in both directions together. libp2p silently drops any excess, so
 /// this must cover [`REQUESTS_PER_PEER`] plus the peer's own requests.
 const REQUESTS_PER_CONNECTION: usize = 128;
@@ -87,7 +80,14 @@ impl ProtocolNames {
         Ok(Self {
             version: format!("/sinew/{realm}/1"),
             kad: name("kad"),
-            streams: ["message", "link", "detour", "cloned", "punch"].map(name),
+            streams: [
+                name("message"),
+                name("link"),
+                name("detour"),
+                name("cloned"),
+                name("punch"),
+                ping::PROTOCOL_NAME,
+            ],
             membership: name("membership"),
             discovery: name("discovery"),
         })
@@ -101,7 +101,6 @@ pub(crate) struct Behaviour {
     pub(crate) gate: gate::Behaviour,
     pub(crate) limits: connection_limits::Behaviour,
     pub(crate) identify: identify::Behaviour,
-    pub(crate) ping: ping::Behaviour,
     pub(crate) streams: streams::Behaviour,
     pub(crate) membership: request_response::Behaviour<Codec>,
     pub(crate) discovery: request_response::Behaviour<Codec>,
@@ -137,7 +136,6 @@ impl Behaviour {
                     .with_push_listen_addr_updates(true)
                     .with_cache_size(usize::try_from(config.max_connections).unwrap_or(usize::MAX).clamp(1, 4096)),
             ),
-            ping: ping::Behaviour::new(ping::Config::new().with_interval(PING_INTERVAL)),
             streams: streams::Behaviour::new(names.streams.clone()),
             membership: requests(names, Purpose::Membership, counters),
             discovery: requests(names, Purpose::Discovery, counters),
@@ -199,6 +197,7 @@ fn kademlia(peer: PeerId, names: &ProtocolNames, config: &OverlayConfig) -> kad:
         // The task republishes provider records itself, so that it can pace them and react to joining nodes.
         .set_provider_publication_interval(None)
         .set_provider_record_ttl(Some(config.provider_ttl))
+        .set_periodic_bootstrap_interval(None)
         .set_query_timeout(QUERY_TIMEOUT)
         .set_substreams_timeout(Duration::from_secs(5))
         .set_parallelism(const { NonZeroUsize::new(5).unwrap() });

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
 
+use hashbrown::HashSet;
 use libp2p::Multiaddr;
 use lru::LruCache;
 use sinew_wire::PeerId;
@@ -30,16 +31,22 @@ struct Entry {
     failures: Vec<(Multiaddr, String)>,
     /// It has been declared failed since its addresses were set.
     gone: bool,
+    /// The membership lists it as up.
+    live: bool,
+    /// The members that it stays connected to, because it can't be dialled.
+    anchors: Vec<PeerId>,
 }
 
 /// The address book.
 pub(crate) struct AddressBook {
     entries: LruCache<PeerId, Entry>,
+    /// Members that have come, moved or gone since the routing table was told. At most [`PEERS`].
+    changed: HashSet<PeerId>,
 }
 
 impl AddressBook {
     pub(crate) fn new() -> Self {
-        Self { entries: LruCache::new(const { NonZeroUsize::new(PEERS).unwrap() }) }
+        Self { entries: LruCache::new(const { NonZeroUsize::new(PEERS).unwrap() }), changed: HashSet::new() }
     }
 
     fn entry(&mut self, peer: PeerId) -> &mut Entry {
@@ -123,6 +130,29 @@ impl AddressBook {
         let mut lines: Vec<_> = failures.map(|(at, problem)| format!("{at}: {problem}")).collect();
         lines.sort();
         lines
+    }
+
+    /// `anchors` is `None` for a member that is down.
+    pub(crate) fn set_member(&mut self, peer: PeerId, anchors: Option<Vec<PeerId>>) {
+        let entry = self.entry(peer);
+        entry.live = anchors.is_some();
+        entry.anchors = anchors.unwrap_or_default();
+
+        if self.changed.len() < PEERS {
+            self.changed.insert(peer);
+        }
+    }
+
+    pub(crate) fn take_changed(&mut self, most: usize) -> Vec<PeerId> {
+        self.changed.extract_if(|_| true).take(most).collect()
+    }
+
+    pub(crate) fn is_live(&self, peer: &PeerId) -> bool {
+        self.entries.peek(peer).is_some_and(|entry| entry.live)
+    }
+
+    pub(crate) fn anchors(&self, peer: &PeerId) -> Vec<PeerId> {
+        self.entries.peek(peer).map(|entry| entry.anchors.clone()).unwrap_or_default()
     }
 
     pub(crate) fn set_gone(&mut self, peer: PeerId) {

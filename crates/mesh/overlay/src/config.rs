@@ -51,7 +51,7 @@ pub struct OverlayConfig {
     /// Maximum connections, incoming and outgoing together. Further ones are refused. Default 1024.
     pub max_connections: u32,
     /// A connection is closed after this time without messages, requests or links. Pings and other maintenance traffic
-    /// do not count. Default 120 s.
+    /// do not count. Default 120 s. In a large realm, only neighbours get more than 20 s.
     pub idle_timeout: Duration,
     /// Time to live of a stored provider record. Default 20 min.
     pub provider_ttl: Duration,

@@ -82,6 +82,10 @@ impl Behaviour {
         self.querying = querying;
     }
 
+    pub(crate) const fn is_querying(&self) -> bool {
+        self.querying
+    }
+
     pub(crate) fn remember(&mut self, peer: PeerId, until: Instant, why: DenyReason) {
         self.foreign.put(peer, (until, why));
     }

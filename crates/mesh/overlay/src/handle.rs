@@ -166,6 +166,34 @@ impl Overlay {
         }
     }
 
+    /// Reports that a member is up. If it can't be dialled, its `anchors` are asked first for a detour.
+    pub fn member_up(&self, peer: PeerId, anchors: Vec<PeerId>) {
+        self.shared.book.lock().set_member(peer, Some(anchors));
+    }
+
+    /// Reports that a member is down, for whatever reason.
+    pub fn member_down(&self, peer: PeerId) {
+        self.shared.book.lock().set_member(peer, None);
+    }
+
+    /// Names the members that this node stays in contact with, or `None` if the realm is so small that these are all.
+    /// Connections to other live members close soon after their use, even those to bootstrap nodes.
+    pub fn set_neighbours(&self, neighbours: Option<Vec<PeerId>>) {
+        if self.shared.neighbours.load().as_deref() != neighbours.as_ref() {
+            self.shared.neighbours.store(neighbours.map(Arc::new));
+        }
+    }
+
+    /// What [`Overlay::set_neighbours`] has set.
+    pub fn neighbours(&self) -> Option<Arc<Vec<PeerId>>> {
+        self.shared.neighbours.load_full()
+    }
+
+    /// Reports that this node is short of CPU. It then waits `factor` times as long for answers, and dials less.
+    pub fn set_slowness(&self, factor: u32) {
+        self.shared.slowness.store(factor.max(1), Ordering::Relaxed);
+    }
+
     /// Reports that a peer has answered outside the overlay: at `IP:PORT`, or at an address that the overlay can dial as
     /// it is. Call it after [`Overlay::add_addresses`], whose ports are tried at that IP address from then on.
     pub fn add_answered(&self, peer: PeerId, at: &str) {

@@ -28,6 +28,7 @@ mod error;
 mod event;
 mod gate;
 mod handle;
+mod lazy;
 mod mailbox;
 mod names;
 mod peer_id;

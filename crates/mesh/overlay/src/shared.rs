@@ -1,10 +1,10 @@
 //! State and commands shared by the handles and the task.
 
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU32, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use hashbrown::HashMap;
@@ -43,7 +43,7 @@ pub(crate) enum Command {
     Shutdown { reply: oneshot::Sender<()> },
 }
 
-/// A heartbeat callback, which shows that the overlay task is not stuck. The task calls and awaits it several times a
+/// A heartbeat callback, which shows that the overlay task is not stuck. The task calls and awaits it every
 /// second, so the future must be ready at once.
 pub type Beat = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
@@ -61,6 +61,9 @@ pub(crate) struct Shared {
     /// Excludes the fields that a handle reads directly.
     pub(crate) status: ArcSwap<Status>,
     pub(crate) addresses: ArcSwap<Vec<String>>,
+    /// `None` in a small realm.
+    pub(crate) neighbours: ArcSwapOption<Vec<PeerId>>,
+    pub(crate) slowness: AtomicU32,
     pub(crate) beat: OnceLock<Beat>,
     pub(crate) websockets: OnceLock<mpsc::Sender<Arrival>>,
 }
@@ -78,6 +81,8 @@ impl Shared {
             peers: ArcSwap::default(),
             status: ArcSwap::default(),
             addresses: ArcSwap::default(),
+            neighbours: ArcSwapOption::empty(),
+            slowness: AtomicU32::new(1),
             beat: OnceLock::new(),
             websockets: OnceLock::new(),
         })

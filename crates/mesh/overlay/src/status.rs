@@ -88,6 +88,8 @@ pub struct Status {
     pub peers: usize,
     /// Open connections, including those to unidentified peers.
     pub connections: usize,
+    /// Peers whose dial waits for its turn.
+    pub dials_waiting: usize,
     /// Nodes in the routing table of the DHT.
     pub table: usize,
     /// Keys that this node provides.

@@ -164,6 +164,18 @@ impl Mesh {
         records.filter(|record| Features(record.info.features).contains(features)).map(|record| record.peer()).collect()
     }
 
+    /// Whether the realm is so large that this node stays in contact only with a few neighbours.
+    pub fn is_large(&self) -> bool {
+        self.context.overlay.neighbours().is_some()
+    }
+
+    /// This node's neighbours in a large realm, if they all have this tag.
+    pub(crate) fn neighbours_with(&self, key: &str) -> Option<Vec<PeerId>> {
+        let neighbours = self.context.overlay.neighbours()?;
+        let mut members = neighbours.iter().filter_map(|peer| self.context.members.get(peer));
+        members.all(|member| tags::get(&member.record.load().info, key).is_some()).then(|| neighbours.to_vec())
+    }
+
     /// Signals whenever a member comes up, goes down, or changes its addresses or tags.
     pub fn members_changed(&self) -> watch::Receiver<()> {
         self.context.members.watchers.subscribe()
@@ -300,6 +312,7 @@ impl Mesh {
             vec![
                 ("peers", status.peers as u64),
                 ("connections", status.connections as u64),
+                ("dials_waiting", status.dials_waiting as u64),
                 ("table", status.table as u64),
                 ("provided", status.provided as u64),
                 ("records", status.records as u64),

@@ -3,19 +3,22 @@ use std::time::{Duration, Instant};
 
 use sinew_live::history::Recorder;
 use sinew_live::{Batcher, Routed};
-use sinew_observe::{Beats, Recorded};
+use sinew_observe::{Beats, Recorded, next_tick};
 use sinew_pubsub::Announcer;
 use sinew_topic::Topic;
 use sinew_wire::PeerId;
 use sinew_wire::live::{Batch, EVENTS_TOPIC, History, Inventory, STATE_TOPIC, State};
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::sleep_until;
 use tracing::debug;
 
 use crate::handles::Handles;
 
 /// Interval of checking for viewers and sending events.
 const TICK: Duration = Duration::from_millis(100);
+
+/// The same in a large realm without viewers, where many nodes would wake for nothing.
+const IDLE_TICK: Duration = Duration::from_millis(500);
 
 /// Ticks between two state reports.
 const TICKS_PER_STATE: u32 = 5;
@@ -81,11 +84,13 @@ impl ReportTask {
     }
 
     pub(super) async fn run(mut self, mut left: watch::Receiver<bool>, mut beats: Beats) {
-        let mut ticks = tokio::time::interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut due = Instant::now();
         loop {
             tokio::select! {
-                _ = ticks.tick() => self.tick().await,
+                () = sleep_until(due.into()) => {
+                    self.tick().await;
+                    due = next_tick(self.pause(), Instant::now());
+                }
                 leaves = drain_started(&mut left), if !self.leaving => {
                     if !leaves {
                         return;
@@ -98,6 +103,11 @@ impl ReportTask {
                 () = beats.due() => beats.beat().await,
             }
         }
+    }
+
+    fn pause(&self) -> Duration {
+        let is_large = self.handles.realm.others.as_ref().is_some_and(|others| others.mesh.is_large());
+        if is_large && !self.handles.metrics.events.wanted() { IDLE_TICK } else { TICK }
     }
 
     /// Records the history, and publishes the reports that are due and have a subscriber.

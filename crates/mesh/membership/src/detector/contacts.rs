@@ -3,18 +3,17 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use foca::ProbeNumber;
 use sinew_wire::PeerId;
 use sinew_wire::round_trip::RoundTrip;
 
 /// Unanswered probes that are remembered. The answer of a far member arrives after later probes have begun.
-const MAX_PROBES: usize = 32;
+const MAX_PROBES: usize = 128;
 
 /// One probe of one member.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Probe {
     pub(crate) peer: PeerId,
-    pub(crate) number: ProbeNumber,
+    pub(crate) number: u8,
     pub(crate) sent: Instant,
 }
 
@@ -42,7 +41,7 @@ impl Contacts {
     }
 
     /// Measures the round trip, however late the answer is.
-    pub(crate) fn answered(&mut self, peer: PeerId, number: ProbeNumber, now: Instant) {
+    pub(crate) fn answered(&mut self, peer: PeerId, number: u8, now: Instant) {
         let found = self.probes.iter().rposition(|probe| (probe.peer, probe.number) == (peer, number));
         let Some(probe) = found.and_then(|at| self.probes.remove(at)) else { return };
         let took = now.saturating_duration_since(probe.sent);
@@ -57,6 +56,10 @@ impl Contacts {
 
     pub(crate) fn last_heard(&self, peer: &PeerId) -> Option<Instant> {
         self.members.get(peer)?.heard
+    }
+
+    pub(crate) fn is_measured(&self, peer: &PeerId) -> bool {
+        self.members.get(peer).is_some_and(|contact| contact.round_trip.get().is_some())
     }
 
     pub(crate) fn round_trip(&self, peer: &PeerId) -> Duration {

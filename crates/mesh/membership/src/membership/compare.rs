@@ -5,17 +5,18 @@
 //! it lacks and sends those that the peer lacks.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_wire::PeerId;
 
 use super::Membership;
 use super::pending::Purpose;
-use super::table::{bucket, sample};
+use super::table::bucket;
 use crate::Refused;
 use crate::packet::SwimId;
 use crate::record::{Record, fill_response};
+use crate::sample::sample;
 use crate::wire::{BUCKETS, Blob, Gone, Request, Response, Stamp};
 
 /// Maximum comparisons per round. While gossip is spreading, almost every hash differs. But almost every member has any
@@ -25,11 +26,25 @@ const MAX_COMPARED: usize = 3;
 /// Maximum records sent after one comparison.
 const MAX_PUSHED: usize = 256;
 
+/// For this long after the member table changes, a node of a small realm sends extra messages to spread its hash.
+const RECENT: Duration = Duration::from_secs(10);
+
+/// Rounds between two comparisons in a large realm whose table keeps changing.
+const ROUNDS_IN_FLUX: u32 = 4;
+
 fn stamp(record: &Record) -> Stamp {
     Stamp { peer: record.peer(), epoch: record.info.epoch, seq: record.seq, left: record.left }
 }
 
 impl Membership {
+    /// Whether a different hash is worth a comparison. In a large realm it mostly means that gossip is under way.
+    pub(super) fn is_difference_telling(&mut self, now: Instant) -> bool {
+        let unchanged = self.schedule.unchanged_for(self.table.summary(), now);
+        !self.detector.is_large()
+            || self.schedule.trust_gossip_until <= now
+            || unchanged >= self.config.anti_entropy / 4 * self.slowness()
+    }
+
     /// Compares with a few members whose hash differed, and advertises our hash after recent changes.
     pub(super) fn start_comparisons(&mut self, now: Instant) {
         let differing: Vec<PeerId> =
@@ -37,11 +52,13 @@ impl Membership {
         for member in self.table.iter_mut() {
             member.differs = false;
         }
-        for peer in sample(&differing, MAX_COMPARED, &mut self.rng) {
+        let is_large = self.detector.is_large();
+        for peer in sample(&differing, if is_large { 1 } else { MAX_COMPARED }, &mut self.rng) {
+            self.schedule.trust_gossip_until = now + self.config.anti_entropy * ROUNDS_IN_FLUX * self.slowness();
             self.start_comparison(peer, now);
         }
         // In a quiet realm, the detector's messages carry the hash often enough.
-        if self.schedule.changed_recently(self.table.summary(), now) {
+        if !is_large && self.schedule.unchanged_for(self.table.summary(), now) < RECENT {
             for peer in self.table.choose(self.fan_out(), &mut self.rng) {
                 self.send(peer, Bytes::new(), Vec::new());
             }
@@ -134,13 +151,17 @@ impl Membership {
         }
         for gone in gone.iter().take(most) {
             mentioned.insert(gone.peer);
-            self.doubt(SwimId { peer: gone.peer, epoch: gone.epoch, life: gone.life }, now);
+            self.detector.declared(SwimId { peer: gone.peer, epoch: gone.epoch, life: gone.life }, now);
         }
         // The peer lacks every member of a differing bucket that it did not mention.
         if buckets > 0 {
             let differing: BTreeSet<usize> = differing.iter().map(|index| usize::from(*index)).collect();
             let silent = self.table.iter_up().map(|member| member.record.peer());
             behind.extend(silent.filter(|p| !mentioned.contains(p) && differing.contains(&bucket(p, buckets))));
+        }
+        if self.slowness() == 1 && !wanted.is_empty() {
+            // The gossip has missed this node, and may have done so more than once.
+            self.schedule.trust_gossip_until = now;
         }
         self.ask_records(from, wanted, now);
         let news: Vec<Blob> = behind

@@ -3,15 +3,12 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use foca::{Message, State};
 use sinew_wire::PeerId;
 
 use super::Membership;
 use super::lost::LostMember;
-use super::member::Doubt;
 use crate::detector::{DetectorEvent, MAX_PACKET};
-use crate::packet::{BadPacket, Packet, SwimId};
-use crate::wire::MAX_ASKED;
+use crate::packet::{BadPacket, Message, Packet, State, SwimId};
 use crate::{DownReason, Event, Refused};
 
 impl From<BadPacket> for Refused {
@@ -21,16 +18,16 @@ impl From<BadPacket> for Refused {
 }
 
 impl Membership {
-    /// Passes a packet to the detector, without the updates about nodes whose record is unknown.
+    /// Passes a packet to the detector, and asks for the records of the unknown nodes that it names.
     pub(super) fn on_packet(&mut self, from: PeerId, bytes: &Bytes, now: Instant) -> Result<(), Refused> {
         Refused::check_size("a detector packet", bytes.len(), MAX_PACKET)?;
-        let mut packet = Packet::read(bytes)?;
+        let packet = Packet::read(bytes)?;
         let (src, dst) = (packet.header.src, packet.header.dst);
         let me = self.own.identity();
         if src.peer != from {
             return Err(Refused::Impostor);
         }
-        if dst.peer != me.peer || matches!(packet.header.message, Message::Broadcast) {
+        if dst.peer != me.peer {
             return Err(Refused::Malformed("a detector packet for another node".to_owned()));
         }
         let Some(member) = self.table.get_mut(&from) else { return Err(Refused::Stranger) };
@@ -56,38 +53,19 @@ impl Membership {
         if packet.third().is_some_and(|third| !self.is_held(&third)) {
             return Ok(());
         }
-        self.detector.header(&packet.header, now);
-        let came = packet.updates.len();
-        let unknown = self.filter(&mut packet, me, may_renew);
-        if packet.updates.len() == came {
-            self.detector.packet(bytes, now);
-        } else {
-            self.detector.packet(&packet.write()?, now);
-        }
-        if !unknown.is_empty() {
-            self.ask_records(from, unknown, now);
-        }
+        self.detector.packet(&packet, may_renew, now);
+        self.ask_records(from, self.unknown_in(&packet), now);
         self.apply_detector(now);
         Ok(())
     }
 
-    /// Drops the updates that match no known record. Returns the live nodes whose records we should request.
-    fn filter(&mut self, packet: &mut Packet, me: SwimId, may_renew: bool) -> Vec<PeerId> {
-        let mut unknown = Vec::new();
-        let table = &self.table;
-        packet.updates.retain(|update| {
-            let id = *update.id();
-            if id.peer == me.peer {
-                return id == me && (may_renew || update.state() != State::Down);
-            }
-            let held = table.get(&id.peer).map(|member| member.identity());
-            let newer = held.is_none_or(|held| id.order() > held.order());
-            if newer && update.state() != State::Down && unknown.len() < MAX_ASKED {
-                unknown.push(id.peer);
-            }
-            held == Some(id)
-        });
-        unknown
+    /// The live nodes in a packet whose latest record this node lacks.
+    fn unknown_in(&self, packet: &Packet) -> Vec<PeerId> {
+        let live = packet.updates.iter().filter(|update| update.state != State::Down).map(|update| update.id);
+        live.filter(|id| id.peer != self.own.info.peer)
+            .filter(|id| self.table.get(&id.peer).is_none_or(|held| id.order() > held.identity().order()))
+            .map(|id| id.peer)
+            .collect()
     }
 
     /// Whether a member has exactly this identity.
@@ -115,7 +93,7 @@ impl Membership {
             }
         }
         for (to, packet) in self.detector.take_sends() {
-            self.send(to.peer, packet, Vec::new());
+            self.send(to, packet, Vec::new());
         }
     }
 
@@ -126,7 +104,6 @@ impl Membership {
         let Some(member) = self.table.get_up(&peer) else { return };
         let record = member.record.clone();
         self.event(if was_away { Event::Back(record.clone()) } else { Event::Up(record.clone()) });
-        self.resize();
         self.apply_inline(&record, now);
     }
 
@@ -139,7 +116,6 @@ impl Membership {
             self.drop_replica(&peer);
         }
         self.event(Event::Down { peer, reason });
-        self.resize();
     }
 
     /// Drops a member's replica and releases its memory.
@@ -166,23 +142,18 @@ impl Membership {
         }
     }
 
-    fn resize(&mut self) {
-        let members = self.table.up_len() + 1;
-        self.detector.set_size(members, self.fan_out());
-    }
-
     /// Forgets a member that is down.
     pub(super) fn forget(&mut self, id: SwimId, now: Instant) {
-        self.detector.down(id, false, now);
+        self.detector.down(id);
         self.apply_detector(now);
-        self.detector.forget(id, now);
+        self.detector.forget(&id.peer);
         self.forget_replica(id.peer);
         self.table.remove(&id.peer);
     }
 
     /// Drops all that is known of a member that is down, except the identity of one that may still be running.
     pub(super) fn give_up(&mut self, id: SwimId, now: Instant) {
-        if let Some(member) = self.table.get(&id.peer).filter(|member| member.has_failed() && !member.record.left) {
+        if let Some(member) = self.table.get(&id.peer).filter(|member| member.has_failed()) {
             self.lost.insert(LostMember { peer: id.peer, met: member.met, failed: member.since }, now);
         }
 
@@ -195,36 +166,6 @@ impl Membership {
             let oldest = self.table.iter().filter(|member| !member.is_up()).min_by_key(|member| member.since);
             let Some(id) = oldest.map(|member| member.identity()) else { return };
             self.give_up(id, now);
-        }
-    }
-
-    /// Handles a peer's claim that a member has failed. That peer may be the one that was cut off, so this node checks
-    /// with the member directly.
-    pub(super) fn doubt(&mut self, id: SwimId, now: Instant) {
-        let Some(member) = self.table.get_up(&id.peer) else { return };
-        if member.identity() == id && member.doubt == Doubt::None {
-            member.doubt = Doubt::Asking(0);
-            member.direct = false;
-            self.check_doubted(id, now);
-        }
-    }
-
-    /// Handles the result of the check that [`Self::doubt`] started.
-    pub(super) fn on_doubt_checked(&mut self, id: SwimId, answered: bool, now: Instant) {
-        /// Consecutive unanswered requests that confirm the failure.
-        const ENOUGH: u32 = 3;
-        let Some(member) = self.table.get_up(&id.peer) else { return };
-        let Doubt::Asking(failed) = member.doubt else { return };
-        member.doubt = Doubt::None;
-        if answered || member.identity() != id || member.direct {
-            return;
-        }
-        if failed + 1 < ENOUGH {
-            member.doubt = Doubt::Asking(failed + 1);
-            self.check_doubted(id, now);
-        } else {
-            self.detector.down(id, true, now);
-            self.apply_detector(now);
         }
     }
 }

@@ -7,10 +7,10 @@ use ring::signature::{Ed25519KeyPair, KeyPair};
 use sinew_wire::PeerId;
 
 use super::Membership;
-use crate::packet::{Packet, SwimId};
+use crate::packet::{self, Header, Packet, State, SwimId, Update};
 use crate::record::{Draft, MAX_COUNT};
-use crate::state::Change;
-use crate::wire::{self, Blob, Holds, Message, Page, Request, Response};
+use crate::state::{self, Change};
+use crate::wire::{self, Blob, Holds, Message, Page, Request, Response, StateCopy};
 use crate::{
     Event, Interest, Key, MAX_MESSAGE, MAX_RECORD, MembershipConfig, NodeInfo, Output, Refused, Signer, Value,
 };
@@ -96,6 +96,7 @@ impl<'a> Forged<'a> {
             expires_after: self.lifetime,
             base: 0,
             changes: self.changes,
+            digest: None,
         };
         Blob(draft.sign(self.key).signed.clone())
     }
@@ -254,9 +255,9 @@ fn identity(key: &Key25519) -> SwimId {
 }
 
 /// A failure detector packet with updates, from one node to another.
-fn packet(src: SwimId, dst: SwimId, updates: Vec<foca::Member<SwimId>>) -> Bytes {
-    let header = foca::Header { src, src_incarnation: 0, dst, message: foca::Message::Gossip };
-    Packet { header, updates }.write().expect("few updates")
+fn packet(src: SwimId, dst: SwimId, updates: Vec<Update>) -> Bytes {
+    let header = Header { src, src_incarnation: 0, dst, message: packet::Message::Gossip };
+    Packet { header, updates }.write()
 }
 
 #[test]
@@ -268,14 +269,13 @@ fn the_detector_ignores_nodes_without_a_record() {
     for round in 0..100 {
         let strangers = (0..100).map(|number| {
             let peer = PeerId::from_public_key([number as u8 ^ round; 32]);
-            foca::Member::new(SwimId { peer, epoch: u64::MAX, life: u32::MAX }, u16::MAX, foca::State::Alive)
+            Update { id: SwimId { peer, epoch: u64::MAX, life: u32::MAX }, incarnation: u16::MAX, state: State::Alive }
         });
         let bytes = message(vec![], packet(identity(&peer), me, strangers.collect()));
         node.handle_message(peer.peer(), &bytes, now).expect("not an offence: a record may have been lost");
     }
     assert_eq!((node.counters().members, node.counters().remembered), (1, 0));
     assert_eq!(node.counters().requests, 1, "it asks once who they are");
-    assert_eq!(node.counters().detector_errors, 0);
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn the_record_of_an_unknown_departed_node_is_requested_once() {
     let mut node = node(1, now);
     let me = identity(&Key25519::new(1));
     node.handle_message(peer.peer(), &with_record(Forged::new(&peer).blob()), now).expect("a member");
-    let said = foca::Member::new(identity(&gone), 0, foca::State::Alive);
+    let said = Update { id: identity(&gone), incarnation: 0, state: State::Alive };
     let bytes = message(vec![], packet(identity(&peer), me, vec![said]));
     node.handle_message(peer.peer(), &bytes, now).expect("it is news");
     let id = request_to(&mut node, &peer).expect("it asks who that is");
@@ -317,7 +317,7 @@ fn saying_that_a_node_is_down_does_not_keep_it_busy() {
     node.handle_message(peer.peer(), &with_record(Forged::new(&peer).blob()), now).expect("a member");
     for _ in 0..1_000 {
         let me = SwimId { life: node.record().life, ..identity(&Key25519::new(1)) };
-        let down = foca::Member::new(me, 0, foca::State::Down);
+        let down = Update { id: me, incarnation: 0, state: State::Down };
         let bytes = message(vec![], packet(identity(&peer), me, vec![down]));
         let _ = node.handle_message(peer.peer(), &bytes, now);
     }
@@ -338,6 +338,7 @@ fn pulling(node: &mut Membership, peer: &Key25519, version: usize, now: Instant)
         expires_after: Duration::from_secs(60),
         base: version as u64,
         changes: vec![],
+        digest: None,
     };
     let record = Blob(draft.sign(peer).signed.clone());
     node.handle_message(peer.peer(), &with_record(record), now).expect("a member");
@@ -451,4 +452,36 @@ fn down_and_up_again_are_events() {
         })
         .collect();
     assert_eq!(told, ["up 100", "Restarted", "up 101"]);
+}
+
+#[test]
+fn a_copy_counts_only_if_its_origin_has_signed_its_digest() {
+    let now = now();
+    let origin = Key25519::new(2);
+    let neighbour = Key25519::new(3).peer();
+    let entries = |number| {
+        let Change { key, value, .. } = pattern(number);
+        state::encode(value.iter().map(|value| (&key, value)))
+    };
+
+    let draft = Draft {
+        realm: "here",
+        info: &info(origin.peer(), 100),
+        seq: 5,
+        life: 0,
+        left: false,
+        version: 1,
+        expires_after: Duration::from_secs(60),
+        base: 1,
+        changes: vec![],
+        digest: Some(state::digest(&entries(0))),
+    };
+    let record = Blob(draft.sign(&origin).signed.clone());
+
+    let mut node = node(1, now);
+    for (number, outcome, held) in [(1, Err(Refused::Signature), 0), (0, Ok(()), 1)] {
+        let copy = StateCopy { peer: origin.peer(), record: record.clone(), entries: Blob(entries(number).into()) };
+        assert_eq!(node.on_copies(neighbour, &[origin.peer()], &[copy], now), outcome);
+        assert_eq!(node.counters().entries, held);
+    }
 }

@@ -8,25 +8,26 @@ use sinew_wire::PeerId;
 use super::Membership;
 use super::member::{Status, identity};
 use crate::record::UnverifiedRecord;
-use crate::wire::{self, Blob, Message};
-use crate::{DownReason, Event, MAX_MESSAGE, Record, Refused};
+use crate::wire::{self, Blob};
+use crate::{DownReason, Event, Record, Refused};
 
 impl Membership {
     pub(super) fn on_message(&mut self, from: PeerId, bytes: &[u8], now: Instant) -> Result<(), Refused> {
-        let message: Message = wire::decode(bytes, "a message", MAX_MESSAGE)?;
+        let (message, notes) = wire::decode_message(bytes)?;
         let outcome = self.on_records(from, &message.records, now);
         if outcome.as_ref().is_err_and(Refused::is_hostile) {
             return outcome;
         }
         let me = self.own.identity();
         let (known, summary) = (self.own.published.version(), self.table.summary());
+        let is_telling = self.is_difference_telling(now);
         let Some(member) = self.table.get_mut(&from) else {
             // The sender is connected, so we can ask it for its record.
             self.join(from, now);
             return outcome.and(Err(Refused::Stranger));
         };
         member.direct = true;
-        member.differs = message.summary != summary;
+        member.differs = message.summary != summary && is_telling;
         let holds = message.holds;
         if holds.epoch == me.epoch {
             member.confirmed = Some(holds.version.min(known));
@@ -34,6 +35,9 @@ impl Membership {
         }
         if !message.swim.0.is_empty() {
             self.on_packet(from, &message.swim.0, now)?;
+        }
+        for note in notes {
+            self.on_note(from, note, now);
         }
         outcome
     }
@@ -112,11 +116,12 @@ impl Membership {
     /// Stores a verified record that is newer than any known one.
     fn accept(&mut self, from: PeerId, record: Arc<Record>, now: Instant) {
         let id = identity(&record);
+        let knows_rings = record.knows_rings();
         let Some(held) = self.table.get(&id.peer) else {
             self.lost.remove(id.peer);
             if !record.left {
-                self.remember(record, now);
-                self.detector.alive(id, now);
+                self.remember(record, from, now);
+                self.detector.alive(id, knows_rings);
                 self.apply_detector(now);
                 self.rumours.add(id.peer, Some(from));
                 self.schedule_flush(now);
@@ -128,16 +133,16 @@ impl Membership {
         if status == Status::Up && restarted {
             self.set_down(id.peer, DownReason::Restarted, now);
         }
-        self.table.replace(record.clone(), now);
+        self.table.replace(record.clone(), from, now);
         if restarted || record.left {
             self.forget_replica(id.peer);
         }
         if record.left {
-            self.detector.alive(id, now);
-            self.detector.down(id, true, now);
+            self.detector.alive(id, knows_rings);
+            self.detector.down(id);
             self.apply_detector(now);
         } else if has_new_identity {
-            self.detector.alive(id, now);
+            self.detector.alive(id, knows_rings);
             self.apply_detector(now);
             if status == Status::Up && restarted {
                 // The detector never saw it go down, so it will not report it as up.
@@ -146,7 +151,7 @@ impl Membership {
         }
         // Records of down members are not forwarded, except for a goodbye.
         let up = self.table.get_up(&id.peer).is_some();
-        if up || (status == Status::Up && record.left) {
+        if up || record.left {
             self.rumours.add(id.peer, Some(from));
             self.schedule_flush(now);
         }
@@ -159,8 +164,8 @@ impl Membership {
     }
 
     /// Adds a member as down. At the limit, evicts the member that has been down longest.
-    fn remember(&mut self, record: Arc<Record>, now: Instant) {
+    fn remember(&mut self, record: Arc<Record>, source: PeerId, now: Instant) {
         self.evict_down_members(self.config.max_members.saturating_sub(1), now);
-        self.table.insert(record, now);
+        self.table.insert(record, source, now);
     }
 }

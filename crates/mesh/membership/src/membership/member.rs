@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use sinew_wire::PeerId;
+
 use crate::packet::SwimId;
 use crate::replica::Replica;
+use crate::wire::Holds;
 use crate::{DownReason, Key, Record, Value};
 
 /// A member, as [`crate::Membership::members`] shows it.
@@ -36,7 +39,11 @@ pub struct Member {
     pub(super) pull_failures: u32,
     /// Pulls that timed out since the replica was last complete.
     pub(super) late_pulls: u32,
-    pub(super) doubt: Doubt,
+    /// The peer that brought its latest record.
+    pub(super) source: PeerId,
+    /// Requests for a copy of its state that were in vain.
+    pub(super) copy_tries: u32,
+    pub(super) inquiry: Option<Box<Inquiry>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,18 +65,21 @@ pub(super) enum Pull {
     Later(Instant),
 }
 
-/// The check that runs after a peer has claimed that this member failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Doubt {
-    #[default]
-    None,
-    /// The check is running, and this many requests went unanswered.
-    Asking(u32),
+/// A member's latest request for receipts.
+#[derive(Debug)]
+pub(super) struct Inquiry {
+    pub(super) round: u64,
+    pub(super) state: Holds,
+    /// The neighbour that brought it, and takes the receipts.
+    pub(super) parent: PeerId,
+    pub(super) at: Instant,
+    pub(super) is_answered: bool,
 }
 
 impl Member {
     pub(super) fn new(record: Arc<Record>, now: Instant) -> Self {
         Self {
+            source: record.peer(),
             record,
             status: Status::Down(DownReason::Failed),
             away: false,
@@ -85,7 +95,8 @@ impl Member {
             pull: Pull::Idle,
             pull_failures: 0,
             late_pulls: 0,
-            doubt: Doubt::None,
+            copy_tries: 0,
+            inquiry: None,
         }
     }
 
@@ -123,8 +134,9 @@ impl Member {
         self.status == Status::Up
     }
 
+    /// A signed goodbye outweighs a verdict, whichever came first.
     pub(super) fn has_failed(&self) -> bool {
-        self.status == Status::Down(DownReason::Failed)
+        self.status == Status::Down(DownReason::Failed) && !self.record.left
     }
 
     pub(super) fn identity(&self) -> SwimId {

@@ -1,6 +1,7 @@
 //! One node's view of its realm. `own`, `member`, `table`, `lost` and `pending` hold state. The rest add operations.
 
 mod compare;
+mod copies;
 mod detect;
 #[cfg(test)]
 mod hostile;
@@ -10,6 +11,7 @@ mod member;
 mod own;
 mod pending;
 mod pull;
+mod receipts;
 mod requests;
 mod rumours;
 mod settle;
@@ -32,7 +34,7 @@ use self::own::LocalNode;
 use self::pending::{Join, PendingRequest, Rumours, Schedule, Settle};
 use self::table::MemberTable;
 use crate::detector::Detector;
-use crate::wire::{self, Blob, Holds, Message};
+use crate::wire::{self, Blob, Holds, Message, Note};
 use crate::{
     Counters, DownReason, Event, Key, MAX_MESSAGE, MembershipConfig, NodeInfo, Output, RecordFilter, Refused, Signer,
     TooMany, Value,
@@ -80,7 +82,7 @@ impl Membership {
     ) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let own = LocalNode::new(&config, info, signer.as_ref(), now);
-        let detector = Detector::new(own.identity(), &config, ChaCha8Rng::from_rng(&mut rng));
+        let detector = Detector::new(own.identity(), &config, ChaCha8Rng::from_rng(&mut rng), now);
         let mut table = MemberTable::new();
         table.toggle(own.record());
         Self {
@@ -234,7 +236,7 @@ impl Membership {
         if self.own.left {
             return None;
         }
-        let work = [self.detector.next_deadline(), self.rumours.flush_at, Some(self.next_tick())];
+        let work = [Some(self.detector.next_deadline()), self.rumours.flush_at, self.next_tick()];
         work.into_iter().flatten().min()
     }
 
@@ -263,6 +265,24 @@ impl Membership {
         self.table.iter_up()
     }
 
+    /// The members that this node stays in contact with. `None` in a small realm, where these are all.
+    pub fn neighbours(&self) -> Option<Vec<PeerId>> {
+        let older = self.detector.older().iter().copied();
+        self.detector.is_large().then(|| self.detector.neighbours().into_iter().chain(older).collect())
+    }
+
+    /// The factor, from 1 to 8, by which this node stretches its timeouts because its own timers fire late.
+    pub fn slowness(&self) -> u32 {
+        self.detector.slowness()
+    }
+
+    /// Sends a member an empty message, which keeps the connection to it in use.
+    pub fn greet(&mut self, peer: PeerId) {
+        if !self.own.left {
+            self.send(peer, Bytes::new(), Vec::new());
+        }
+    }
+
     /// Looks up a member that is up, or one that is down but not yet forgotten.
     pub fn member(&self, peer: &PeerId) -> Option<&Member> {
         self.table.get(peer)
@@ -277,7 +297,7 @@ impl Membership {
     /// Failed members whose state is still kept ([`MembershipConfig::forget_down`]). [`Member::since`] is the time
     /// of the failure.
     pub fn failed(&self) -> impl Iterator<Item = &Member> {
-        self.table.iter().filter(|member| member.has_failed())
+        self.table.iter().filter(|member| member.has_failed()).take(self.table.down_len())
     }
 
     /// Plain numbers for metrics.
@@ -293,7 +313,8 @@ impl Membership {
             outputs: self.outputs.len(),
             requests: self.requests.len(),
             stalls: self.detector.stalls(),
-            detector_errors: self.detector.errors(),
+            neighbours: self.neighbours().map_or_else(|| self.table.up_len(), |neighbours| neighbours.len()),
+            slowness: self.slowness(),
             ..self.counters
         }
     }
@@ -329,6 +350,14 @@ impl Membership {
         self.apply_detector(now);
         self.start_pulls(now);
         self.check_settles(now);
+
+        if self.own.set_digests(self.detector.is_large()) {
+            self.sign(now);
+            self.schedule_flush(now);
+        }
+        if self.detector.has_news() || !self.rumours.requests.is_empty() || !self.rumours.receipts.is_empty() {
+            self.schedule_flush(now);
+        }
     }
 
     /// ceil(log2 N) + 1, where N is the number of members including this node.
@@ -341,8 +370,12 @@ impl Membership {
         self.outputs.push_back(Output::Event(event));
     }
 
+    fn send(&mut self, to: PeerId, swim: Bytes, records: Vec<Blob>) {
+        self.send_with_notes(to, swim, records, &[]);
+    }
+
     /// Sends one message. Attaches our record unless the receiver is known to have that record.
-    fn send(&mut self, to: PeerId, swim: Bytes, mut records: Vec<Blob>) {
+    fn send_with_notes(&mut self, to: PeerId, swim: Bytes, mut records: Vec<Blob>, notes: &[Note]) {
         if self.outputs.len() >= self.config.max_outputs {
             self.counters.messages_dropped += 1;
             return;
@@ -359,7 +392,8 @@ impl Membership {
             // are not using our copy of its state.
             version: if member.away { 0 } else { member.replica.version() },
         });
-        let message = wire::encode(&Message { summary: self.table.summary(), holds, swim: Blob(swim), records });
+        let message =
+            wire::encode_message(&Message { summary: self.table.summary(), holds, swim: Blob(swim), records }, notes);
         debug_assert!(message.len() <= MAX_MESSAGE, "a message of {} bytes", message.len());
         self.counters.messages_out += 1;
         self.counters.bytes_out += message.len() as u64;

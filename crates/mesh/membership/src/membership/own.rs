@@ -26,6 +26,8 @@ pub(super) struct LocalNode {
     started: Instant,
     signed_at: Instant,
     addresses_changed: bool,
+    /// Records have the digest of a state that they can't carry whole.
+    has_digests: bool,
     pub(super) renewed_at: Option<Instant>,
     pub(super) superseded_at: Option<Instant>,
 }
@@ -51,6 +53,7 @@ impl LocalNode {
             started: now,
             signed_at: now,
             addresses_changed: false,
+            has_digests: false,
             renewed_at: None,
             superseded_at: None,
         }
@@ -67,6 +70,11 @@ impl LocalNode {
     /// Whether something has changed since the record was signed.
     pub(super) fn is_dirty(&self) -> bool {
         self.addresses_changed || self.record.version != self.published.version()
+    }
+
+    /// Returns whether the current record lacks a digest that it should have now.
+    pub(super) fn set_digests(&mut self, wanted: bool) -> bool {
+        !std::mem::replace(&mut self.has_digests, wanted) && wanted && self.record.base > 0
     }
 
     /// Whether the record is due for renewal.
@@ -102,7 +110,13 @@ impl LocalNode {
         self.seq += 1;
         self.addresses_changed = false;
         self.signed_at = now;
-        let record = draft(config, &self.info, &self.published, self.seq, self.life, self.left).sign(signer);
+
+        let mut draft = draft(config, &self.info, &self.published, self.seq, self.life, self.left);
+        if self.has_digests && draft.base > 0 {
+            draft.digest = self.published.digest();
+        }
+
+        let record = draft.sign(signer);
         std::mem::replace(&mut self.record, record)
     }
 }
@@ -126,6 +140,7 @@ fn draft<'a>(
         expires_after: config.record_lifetime.clamp(Duration::from_secs(1), MAX_LIFETIME),
         base,
         changes,
+        digest: None,
     }
 }
 

@@ -8,9 +8,7 @@ use sinew_wire::PeerId;
 use crate::MembershipConfig;
 use crate::packet::SwimId;
 use crate::replica::PageCursor;
-
-/// For this long after the member table changes, this node sends extra messages to spread the table's hash.
-const RECENT: Duration = Duration::from_secs(10);
+use crate::wire::{Holds, Note};
 
 /// A request in flight.
 #[derive(Debug)]
@@ -37,14 +35,21 @@ pub(super) enum Purpose {
         asked: PageCursor,
     },
     Confirm,
-    Doubt(SwimId),
+    Copies {
+        asked: Vec<PeerId>,
+    },
 }
 
-/// Records that wait to be gossiped.
+/// Records and notes that wait to be gossiped.
 #[derive(Debug, Default)]
 pub(super) struct Rumours {
     /// Key: the node that a record describes. Value: the peer that sent us the record, if any.
     pub(super) news: BTreeMap<PeerId, Option<PeerId>>,
+    /// Requests for receipts by their origin, each with the peer that brought it.
+    pub(super) requests: BTreeMap<PeerId, (PeerId, Note)>,
+    pub(super) receipts: BTreeMap<(PeerId, Holds), Vec<u64>>,
+    /// The version for which this node last requested receipts, and when.
+    pub(super) requested: Option<(u64, Instant)>,
     pub(super) flush_at: Option<Instant>,
     pub(super) flushed_at: Option<Instant>,
 }
@@ -76,7 +81,8 @@ pub(super) struct Schedule {
     pub(super) busy_at: Instant,
     pub(super) compare_at: Instant,
     pub(super) retry_at: Instant,
-    pub(super) ping_suspects_at: Instant,
+    /// Until then, a node of a large realm leaves it to the gossip to end a difference.
+    pub(super) trust_gossip_until: Instant,
     /// The last hash of the member table, and when it changed.
     known: (u64, Instant),
 }
@@ -87,16 +93,16 @@ impl Schedule {
             busy_at: now,
             compare_at: now + config.anti_entropy,
             retry_at: now + config.retry_down,
-            ping_suspects_at: now,
+            trust_gossip_until: now,
             known: (0, now),
         }
     }
 
-    /// Whether the member table has changed recently.
-    pub(super) fn changed_recently(&mut self, summary: u64, now: Instant) -> bool {
+    /// For how long the member table has had this hash.
+    pub(super) fn unchanged_for(&mut self, summary: u64, now: Instant) -> Duration {
         if self.known.0 != summary {
             self.known = (summary, now);
         }
-        now.saturating_duration_since(self.known.1) < RECENT
+        now.saturating_duration_since(self.known.1)
     }
 }

@@ -1,5 +1,6 @@
 //! Pulls the published state of members.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -68,10 +69,16 @@ impl Membership {
 
     /// Starts queued pulls, up to the request limit.
     pub(super) fn start_pulls(&mut self, now: Instant) {
+        let mut copies: BTreeMap<PeerId, Vec<PeerId>> = BTreeMap::new();
         while self.requests.len() < self.config.max_requests && self.outputs.len() < self.config.max_outputs {
             let Some(peer) = self.pulls.pop_front() else { break };
             let Some(member) = self.table.get_up(&peer).filter(|member| member.pull == Pull::Queued) else { continue };
             let (id, asked) = (member.identity(), member.replica.next());
+            if let Some(source) = self.copy_source(&peer) {
+                copies.entry(source).or_default().push(peer);
+                continue;
+            }
+
             let request = Request::Pull { epoch: id.epoch, after: asked.after, since: asked.since };
             let number = self.ask(peer, &request, Purpose::Pull { id, asked }, now);
             self.pulls_paused |= number.is_none();
@@ -79,24 +86,42 @@ impl Membership {
                 member.pull = number.map_or(Pull::Later(now + PAUSE), Pull::Asked);
             }
         }
+
+        for (source, peers) in copies {
+            self.ask_copies(source, &peers, now);
+        }
     }
 
     pub(super) fn on_page(&mut self, id: SwimId, asked: PageCursor, page: Page, now: Instant) -> Result<(), Refused> {
-        let spare = self.config.max_bytes.saturating_sub(self.held_bytes);
-        let Some(member) = self.table.get_up(&id.peer) else { return Ok(()) };
-        if member.record.info.epoch != id.epoch {
+        if self.table.get_up(&id.peer).is_none_or(|member| member.record.info.epoch != id.epoch) {
             return Ok(());
         }
-        member.pull = Pull::Idle;
+
         let start = if page.reset { 0 } else { asked.after };
         let valid = if page.epoch != id.epoch || page.upto < start || page.version < page.upto {
             Err(Refused::Malformed("a page that does not match the request".to_owned()))
         } else {
             check_changes(&page.changes, start, page.upto)
         };
+        valid.inspect_err(|_| self.pull_failed(id, now))?;
+
+        self.apply_page(id, asked, page, now)
+    }
+
+    /// Applies a validated page.
+    pub(super) fn apply_page(
+        &mut self,
+        id: SwimId,
+        asked: PageCursor,
+        page: Page,
+        now: Instant,
+    ) -> Result<(), Refused> {
+        let spare = self.config.max_bytes.saturating_sub(self.held_bytes);
+        let Some(member) = self.table.get_up(&id.peer) else { return Ok(()) };
+        member.pull = Pull::Idle;
         let before = (member.replica.len(), member.replica.bytes());
         let mut updates = Vec::new();
-        let taken = valid.and_then(|()| member.replica.apply_page(asked, page, &self.config, spare, &mut updates));
+        let taken = member.replica.apply_page(asked, page, &self.config, spare, &mut updates);
         let after = (member.replica.len(), member.replica.bytes());
         self.account(before, after);
         self.emit_changes(id.peer, updates);
@@ -106,6 +131,7 @@ impl Membership {
                 member.pull_failures = 0;
                 if !more {
                     member.late_pulls = 0;
+                    member.copy_tries = 0;
                 }
                 if more && member.pull == Pull::Idle {
                     member.pull = Pull::Queued;

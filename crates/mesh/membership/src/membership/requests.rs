@@ -9,7 +9,6 @@ use sinew_wire::PeerId;
 
 use super::Membership;
 use super::pending::{PendingRequest, Purpose};
-use crate::packet::SwimId;
 use crate::record::{UnverifiedRecord, fill_response};
 use crate::wire::{self, Blob, MAX_ASKED, Request, Response};
 use crate::{MAX_REQUEST, Output, Refused};
@@ -57,15 +56,6 @@ impl Membership {
         }
     }
 
-    pub(super) fn check_doubted(&mut self, id: SwimId, now: Instant) {
-        let request = Request::Confirm { record: Blob(self.own.record().signed.clone()) };
-        if self.ask(id.peer, &request, Purpose::Doubt(id), now).is_none()
-            && let Some(member) = self.table.get_up(&id.peer)
-        {
-            member.doubt = super::member::Doubt::None;
-        }
-    }
-
     /// The answer to a request of another node.
     pub(super) fn answer(&mut self, from: PeerId, bytes: &[u8], now: Instant) -> Result<Vec<u8>, Refused> {
         let request: Request = wire::decode(bytes, "a request", MAX_REQUEST)?;
@@ -88,6 +78,11 @@ impl Membership {
                     return Err(Refused::Replayed);
                 }
                 Response::Page(self.own.published.page(epoch, after, since))
+            }
+            Request::Copies { peers } => {
+                Refused::check_size("a list of members", peers.len(), MAX_ASKED)?;
+                self.known(from, now)?;
+                Response::Copies(self.copies_of(&peers))
             }
             Request::Confirm { record } => {
                 self.on_sender_record(from, &record, now)?;
@@ -165,7 +160,12 @@ impl Membership {
         match (ask.purpose, response) {
             (Purpose::Compare { buckets }, Response::Differ { differing, stamps, gone, records }) => {
                 self.joins.remove(&from);
+                let was_alone = self.table.up_len() <= 1;
                 let taken = self.on_records(from, &records, now);
+                if was_alone && self.detector.is_large() {
+                    // What a joiner is told is no news to its neighbours.
+                    self.rumours.news.retain(|_, source| *source != Some(from));
+                }
                 self.on_differences(from, buckets, &differing, &stamps, &gone, now);
                 taken
             }
@@ -187,10 +187,7 @@ impl Membership {
                 self.on_confirmed(from, epoch, version);
                 Ok(())
             }
-            (Purpose::Doubt(id), Response::Held { .. }) => {
-                self.on_doubt_checked(id, true, now);
-                Ok(())
-            }
+            (Purpose::Copies { asked }, Response::Copies(copies)) => self.on_copies(from, &asked, &copies, now),
             (purpose, _) => {
                 self.unanswered(PendingRequest { to: from, purpose, deadline: ask.deadline }, now);
                 Err(Refused::Unsolicited)
@@ -209,7 +206,7 @@ impl Membership {
                 }
                 self.pull_failed(id, now);
             }
-            Purpose::Doubt(id) => self.on_doubt_checked(id, false, now),
+            Purpose::Copies { asked } => _ = self.on_copies(ask.to, &asked, &[], now),
             Purpose::Records { .. } | Purpose::Confirm => {}
         }
     }

@@ -1,14 +1,20 @@
 //! Signs this node's records, and spreads new records by gossip.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_wire::PeerId;
 
 use super::Membership;
-use crate::packet::SwimId;
+use crate::detector::MAX_UPDATES;
+use crate::packet::{SwimId, Update};
 use crate::record::MAX_COUNT;
-use crate::wire::{Blob, MESSAGE_ROOM};
+use crate::sample::sample;
+use crate::wire::{Blob, MESSAGE_ROOM, Note};
+
+/// How much longer a node of a large realm batches its gossip for each step of its slowness.
+const SLOW_WINDOW: Duration = Duration::from_millis(150);
 
 impl Membership {
     /// Signs a new record and queues it for gossip.
@@ -40,7 +46,7 @@ impl Membership {
         own.info.epoch = epoch + 1;
         own.life = 0;
         self.publish_identity(now);
-        self.detector.rename(self.own.identity(), now);
+        self.detector.rename(self.own.identity());
     }
 
     fn publish_identity(&mut self, now: Instant) {
@@ -49,6 +55,7 @@ impl Membership {
         for member in self.table.iter_mut() {
             (member.confirmed, member.knows) = (None, false);
         }
+        self.rumours.requested = None;
         self.sign(now);
         self.rumours.flush_at = Some(now);
     }
@@ -56,9 +63,10 @@ impl Membership {
     pub(super) fn say_goodbye(&mut self, now: Instant) {
         self.own.left = true;
         self.sign(now);
-        // Send it once to each member. Gossip covers any losses.
+        // Send it once to each neighbour. Gossip does the rest.
         let record = Blob(self.own.record().signed.clone());
-        let mut members: Vec<_> = self.table.iter_up().map(|member| member.record.peer()).collect();
+        let mut members =
+            self.neighbours().unwrap_or_else(|| self.members().map(|member| member.record.peer()).collect());
         // Introduced nodes may already know this node.
         members.extend(self.joins.keys().copied());
         for peer in members {
@@ -73,7 +81,8 @@ impl Membership {
     /// How long records are batched. The delay grows with the realm, to limit the message rate per member.
     pub(super) fn window(&self) -> Duration {
         let members = u32::try_from(self.table.up_len()).unwrap_or(u32::MAX);
-        self.config.coalesce + self.config.spread.saturating_mul(members)
+        let steps = if self.detector.is_large() { self.slowness() - 1 } else { 0 };
+        self.config.coalesce + self.config.spread.saturating_mul(members) + SLOW_WINDOW * steps
     }
 
     pub(super) fn schedule_flush(&mut self, now: Instant) {
@@ -91,7 +100,7 @@ impl Membership {
         }
     }
 
-    /// Sends the queued records to enough random members for the gossip to reach everyone.
+    /// Sends the queued records, updates and notes to enough members for the gossip to reach everyone.
     pub(super) fn flush(&mut self, now: Instant) {
         self.rumours.flush_at = None;
         self.rumours.flushed_at = Some(now);
@@ -99,9 +108,12 @@ impl Membership {
             self.sign(now);
         }
         let news = std::mem::take(&mut self.rumours.news);
-        if news.is_empty() {
-            return;
+        let updates = self.detector.take_news();
+        let mut notes: BTreeMap<PeerId, Vec<Note>> = BTreeMap::new();
+        for (to, note) in self.take_notes() {
+            notes.entry(to).or_default().push(note);
         }
+
         let me = self.own.record().peer();
         let records: Vec<_> = news
             .into_iter()
@@ -110,26 +122,49 @@ impl Membership {
                 Some((subject, source, Blob(record.signed.clone())))
             })
             .collect();
-        for to in self.table.choose(self.fan_out(), &mut self.rng) {
+        for to in self.gossip_targets() {
             let relevant = records.iter().filter(|(subject, source, _)| *subject != to && *source != Some(to));
-            self.send_records(to, relevant.map(|(_, _, record)| record.clone()).collect());
+            let relevant = relevant.map(|(_, _, record)| record.clone()).collect();
+            self.send_batch(to, relevant, &updates, &notes.remove(&to).unwrap_or_default());
+        }
+        for (to, notes) in notes {
+            self.send_batch(to, Vec::new(), &[], &notes);
         }
     }
 
-    /// Sends these records, in as many messages as it takes.
-    pub(super) fn send_records(&mut self, to: PeerId, records: Vec<Blob>) {
-        let (mut batch, mut room) = (Vec::new(), MESSAGE_ROOM);
-        for record in records {
-            let size = record.0.len() + 8;
-            if size > room {
-                self.send(to, Bytes::new(), std::mem::take(&mut batch));
-                room = MESSAGE_ROOM;
-            }
-            room = room.saturating_sub(size);
-            batch.push(record);
+    fn gossip_targets(&mut self) -> Vec<PeerId> {
+        if !self.detector.is_large() {
+            return self.table.choose(self.fan_out(), &mut self.rng);
         }
-        if !batch.is_empty() {
-            self.send(to, Bytes::new(), batch);
+
+        let older: Vec<PeerId> = self.detector.older().iter().copied().collect();
+        let share = (self.fan_out() * older.len()).div_ceil(self.table.up_len().max(1));
+        let mut targets = self.detector.neighbours();
+        targets.extend(sample(&older, share, &mut self.rng));
+        targets
+    }
+
+    pub(super) fn send_records(&mut self, to: PeerId, records: Vec<Blob>) {
+        self.send_batch(to, records, &[], &[]);
+    }
+
+    /// Sends all this, in as many messages as it takes. Notes come after the records that they refer to.
+    fn send_batch(&mut self, to: PeerId, records: Vec<Blob>, updates: &[Update], mut notes: &[Note]) {
+        let mut records = records.into_iter().peekable();
+        let mut updates = updates.chunks(MAX_UPDATES).peekable();
+
+        while records.peek().is_some() || updates.peek().is_some() || !notes.is_empty() {
+            let swim = updates.next().map(|some| self.detector.gossip(&to, some)).unwrap_or_default();
+            let mut size = swim.len();
+            let mut fits = |more: usize| {
+                size += more;
+                size <= MESSAGE_ROOM
+            };
+
+            let batch = std::iter::from_fn(|| records.next_if(|record| fits(record.0.len() + 8))).collect();
+            let (some, rest) = notes.split_at(notes.iter().take_while(|note| fits(note.size())).count());
+            notes = rest;
+            self.send_with_notes(to, swim, batch, some);
         }
     }
 }

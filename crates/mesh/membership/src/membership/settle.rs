@@ -45,6 +45,11 @@ impl Membership {
             .map(|member| member.record.peer())
             .collect();
         for peer in silent {
+            if self.detector.is_large() && !self.detector.older().contains(&peer) {
+                self.request_receipts(version, now);
+                continue;
+            }
+
             let request = Request::Confirm { record: Blob(self.own.record().signed.clone()) };
             self.ask(peer, &request, Purpose::Confirm, now);
         }
@@ -67,6 +72,8 @@ impl Membership {
     /// Sends the confirmation that `peer` asked for, once our replica of its state has caught up. The message needs no
     /// payload, because every message says which version of the receiver's state we hold.
     pub(super) fn confirm_if_complete(&mut self, peer: PeerId) {
+        self.give_receipt(peer);
+
         let Some(member) = self.table.get_up(&peer) else { return };
         if member.asked && member.replica.version() >= member.record.version {
             member.asked = false;

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use chacha20::ChaCha8Rng;
-use rand_core::Rng;
 use sinew_wire::PeerId;
 
 use super::member::{Member, Status};
+use crate::hash::{mix, of_peer};
+use crate::sample::sample;
 use crate::wire::BUCKETS;
 use crate::{DownReason, Record};
 
@@ -20,11 +21,14 @@ pub(super) struct MemberTable {
     up: Vec<PeerId>,
     /// Hashes of the record versions of this node and all live members.
     buckets: [u64; BUCKETS],
+    /// The hash of the buckets.
+    summary: u64,
 }
 
 impl MemberTable {
     pub(super) fn new() -> Self {
-        Self { members: BTreeMap::new(), up: Vec::new(), buckets: [0; BUCKETS] }
+        let summary = (0..BUCKETS as u64).fold(0, |all, index| all ^ mix(index));
+        Self { members: BTreeMap::new(), up: Vec::new(), buckets: [0; BUCKETS], summary }
     }
 
     pub(super) fn get(&self, peer: &PeerId) -> Option<&Member> {
@@ -62,16 +66,17 @@ impl MemberTable {
     }
 
     /// Adds a member that is not up yet.
-    pub(super) fn insert(&mut self, record: Arc<Record>, now: Instant) {
-        self.members.insert(record.peer(), Member::new(record, now));
+    pub(super) fn insert(&mut self, record: Arc<Record>, source: PeerId, now: Instant) {
+        self.members.insert(record.peer(), Member { source, ..Member::new(record, now) });
     }
 
     /// Replaces a member's record with a newer one.
-    pub(super) fn replace(&mut self, record: Arc<Record>, now: Instant) {
+    pub(super) fn replace(&mut self, record: Arc<Record>, source: PeerId, now: Instant) {
         let Some(member) = self.members.get_mut(&record.peer()) else { return };
         let up = member.is_up();
         let old = std::mem::replace(&mut member.record, record.clone());
         member.heard = now;
+        member.source = source;
         if up {
             self.toggle(&old);
             self.toggle(&record);
@@ -106,12 +111,15 @@ impl MemberTable {
 
     /// Puts a record into the hash, or takes it out.
     pub(super) fn toggle(&mut self, record: &Record) {
-        self.buckets[bucket(&record.peer(), BUCKETS)] ^= hash(record);
+        let index = bucket(&record.peer(), BUCKETS);
+        let before = self.buckets[index];
+        self.buckets[index] ^= hash(record);
+        self.summary ^= mix(before ^ index as u64) ^ mix(self.buckets[index] ^ index as u64);
     }
 
     /// The hash of the whole table.
     pub(super) fn summary(&self) -> u64 {
-        self.buckets.iter().enumerate().fold(0, |all, (index, bucket)| all ^ mix(bucket ^ index as u64))
+        self.summary
     }
 
     /// The hashes folded into `count` buckets, a power of two up to [`BUCKETS`].
@@ -139,6 +147,7 @@ fn renew(member: &mut Member, now: Instant) {
     *member = Member {
         met: member.met,
         direct: member.direct,
+        source: member.source,
         replica: std::mem::take(&mut member.replica),
         #[cfg(feature = "planted-bug-2")]
         confirmed: member.confirmed,
@@ -146,33 +155,12 @@ fn renew(member: &mut Member, now: Instant) {
     };
 }
 
-/// A random sample without replacement.
-pub(super) fn sample(from: &[PeerId], wanted: usize, rng: &mut ChaCha8Rng) -> Vec<PeerId> {
-    // Floyd's algorithm, which needs only `wanted` draws.
-    let wanted = wanted.min(from.len());
-    let mut chosen: Vec<usize> = Vec::with_capacity(wanted);
-    for top in from.len() - wanted..from.len() {
-        let drawn = usize::try_from(rng.next_u64() % (top as u64 + 1)).unwrap_or(top);
-        chosen.push(if chosen.contains(&drawn) { top } else { drawn });
-    }
-    chosen.into_iter().filter_map(|index| from.get(index).copied()).collect()
-}
-
 /// The index of a member's bucket, out of `count`.
 pub(super) fn bucket(peer: &PeerId, count: usize) -> usize {
     peer.public_key()[0] as usize % count
 }
 
+/// A node that forges a collision only misses updates.
 fn hash(record: &Record) -> u64 {
-    let (words, _) = record.info.peer.public_key().as_chunks::<8>();
-    let all = words.iter().fold(0, |all, word| mix(all ^ u64::from_le_bytes(*word)));
-    mix(mix(all ^ record.info.epoch) ^ record.seq)
-}
-
-/// The finalizer of splitmix64. It is not collision-resistant, but a node that forges a collision only misses updates.
-const fn mix(word: u64) -> u64 {
-    let word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    word ^ (word >> 31)
+    mix(mix(of_peer(&record.peer(), 0) ^ record.info.epoch) ^ record.seq)
 }

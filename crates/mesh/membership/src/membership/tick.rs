@@ -7,8 +7,8 @@ use sinew_wire::PeerId;
 
 use super::Membership;
 use super::pending::{Join, Purpose};
-use super::table::sample;
 use crate::packet::SwimId;
+use crate::sample::sample;
 
 /// Interval for checking timeouts and retries while any work is pending.
 const BUSY: Duration = Duration::from_millis(50);
@@ -40,7 +40,7 @@ impl Membership {
         self.start_comparison(peer, now);
         // If we have marked it as down, it must learn that in order to refute it.
         if let Some(id) = down {
-            self.detector.announce(id, now);
+            self.detector.announce(id);
             self.apply_detector(now);
         }
     }
@@ -59,39 +59,36 @@ impl Membership {
         self.joins.values().any(|join| join.tries <= 2)
     }
 
-    pub(super) fn next_tick(&self) -> Instant {
-        let often = self.schedule.compare_at.min(self.schedule.retry_at);
-        let often = if self.detector.has_own_suspects() { often.min(self.schedule.ping_suspects_at) } else { often };
+    pub(super) fn next_tick(&self) -> Option<Instant> {
+        // In a large realm the periodic jobs share the detector's timer.
+        let often = (!self.detector.is_large()).then(|| self.schedule.compare_at.min(self.schedule.retry_at));
         let idle =
             self.requests.is_empty() && self.joins.is_empty() && self.settles.is_empty() && self.pulls.is_empty();
         let busy = !idle || self.pulls_paused;
-        if busy { often.min(self.schedule.busy_at) } else { often }
+        often.into_iter().chain(busy.then_some(self.schedule.busy_at)).min()
     }
 
     pub(super) fn tick(&mut self, now: Instant) {
         if self.schedule.busy_at <= now {
-            self.schedule.busy_at = now + BUSY;
+            self.schedule.busy_at = now + BUSY * self.slowness().pow(2).min(20);
             self.time_out(now);
             self.retry_joins(now);
             self.retry_pulls(now);
             self.ask_unconfirmed(now);
         }
         if self.schedule.compare_at <= now {
-            self.schedule.compare_at = now + self.config.anti_entropy;
+            self.schedule.compare_at = now + self.config.anti_entropy * self.slowness();
             self.start_comparisons(now);
             self.expire(now);
-            if self.own.is_stale(&self.config, now) {
+            // Only older releases let records expire. Renewals would cost each node more the larger its realm is.
+            let may_expire = !self.detector.older().is_empty() || !self.own.record().knows_rings();
+            if may_expire && self.own.is_stale(&self.config, now) {
                 self.sign(now);
                 self.schedule_flush(now);
             }
         }
-        if self.schedule.ping_suspects_at <= now {
-            self.schedule.ping_suspects_at = now + self.config.probe_period / 2;
-            self.detector.ping_suspects();
-            self.apply_detector(now);
-        }
         if self.schedule.retry_at <= now {
-            self.schedule.retry_at = now + self.config.retry_down;
+            self.schedule.retry_at = now + self.config.retry_down * self.slowness();
             self.retry_lost(now);
             self.retry_down(now);
         }
@@ -122,18 +119,24 @@ impl Membership {
         }
     }
 
-    /// Marks members with expired records as down, and forgets members that have been down for too long.
+    /// Marks older members with expired records as down, and forgets members that have been down for too long.
     fn expire(&mut self, now: Instant) {
         let age = |since: Instant| now.saturating_duration_since(since);
         let expired: Vec<SwimId> = self
-            .table
-            .iter_up()
+            .detector
+            .older()
+            .iter()
+            .filter_map(|peer| self.table.get(peer))
             .filter(|member| age(member.heard) >= member.record.expires_after)
             .map(|member| member.identity())
             .collect();
         for id in expired {
-            self.detector.down(id, false, now);
+            self.detector.down(id);
             self.apply_detector(now);
+        }
+
+        if self.table.down_len() == 0 {
+            return;
         }
         let forgotten: Vec<SwimId> = self
             .table
@@ -159,11 +162,11 @@ impl Membership {
 
     /// Tries some of the members that failed: a partition may have healed.
     fn retry_down(&mut self, now: Instant) {
-        let failed: Vec<PeerId> =
-            self.table.iter().filter(|member| member.has_failed()).map(|member| member.record.peer()).collect();
+        let failed = self.failed().map(|member| member.record.peer());
+        let failed: Vec<PeerId> = failed.filter(|peer| self.detector.looks_for(*peer)).collect();
         for peer in sample(&failed, self.fan_out().max(2), &mut self.rng) {
             if let Some(id) = self.table.get(&peer).map(|member| member.identity()) {
-                self.detector.announce(id, now);
+                self.detector.announce(id);
             }
         }
         self.apply_detector(now);

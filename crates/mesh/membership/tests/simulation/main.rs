@@ -8,9 +8,12 @@ mod apart;
 mod back;
 mod far;
 mod invariants;
+mod large;
 mod providers;
 mod scenario;
 mod world;
+
+use std::time::Duration;
 
 use scenario::Scenario;
 
@@ -65,5 +68,13 @@ fn a_hundred_nodes() {
 
 #[test]
 fn a_thousand_nodes() {
-    run("a_thousand_nodes", 0..1, Scenario::huge);
+    let mut world = Scenario::huge(0).run().expect("no rule is broken");
+    world.net.loss = 0.0;
+    world.run(world::connections::IDLE + Duration::from_secs(5));
+
+    // All have started at the same moment, and met many on the way to their places on the rings.
+    let handshakes = world.connections.handshakes;
+    println!("{handshakes} handshakes");
+    assert!(handshakes < 40 * 1_000);
+    assert_eq!(world.connections.most(world.now), 4);
 }

@@ -31,10 +31,11 @@ pub(crate) enum Kind {
     Cloned,
     /// Exchanges observed addresses, at which both ends then dial each other.
     Punch,
+    Ping,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 5] = [Self::Message, Self::Link, Self::Detour, Self::Cloned, Self::Punch];
+    pub(crate) const ALL: [Self; 6] = [Self::Message, Self::Link, Self::Detour, Self::Cloned, Self::Punch, Self::Ping];
 }
 
 /// The protocol names, indexed by [`Kind`].

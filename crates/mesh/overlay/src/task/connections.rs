@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use libp2p::core::ConnectedPoint;
 use libp2p::swarm::{ConnectionId, ListenError, SwarmEvent};
-use libp2p::{Multiaddr, PeerId as Libp2pId, autonat, connection_limits, identify, kad, mdns, ping, relay};
+use libp2p::{Multiaddr, PeerId as Libp2pId, autonat, connection_limits, identify, kad, mdns, relay};
 use sinew_wire::PeerId;
 
+use super::dials::CANDIDATES;
 use super::messages::State;
 use super::peer::{Connection, Peer, Rival};
 use super::{Task, count};
@@ -28,6 +29,7 @@ const NEARBY: usize = 256;
 impl Task {
     pub(super) fn on_swarm(&mut self, event: SwarmEvent<BehaviourEvent>) {
         let now = Instant::now();
+        self.stirred = now;
         match event {
             SwarmEvent::Behaviour(event) => self.on_behaviour(event, now),
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
@@ -104,14 +106,6 @@ impl Task {
             BehaviourEvent::Identify(identify::Event::Received { peer_id, connection_id, info }) => {
                 self.on_identified(peer_id, connection_id, info, now);
             }
-            BehaviourEvent::Ping(ping::Event { peer, connection, result: Ok(rtt) }) => {
-                if let Some(peer) = peer_id::from_libp2p(&peer).and_then(|id| self.peers.get_mut(&id)) {
-                    peer.rtt = Some(rtt);
-                    peer.last_received = now;
-                    let peer = peer.id;
-                    self.on_answer(peer, connection, now);
-                }
-            }
             BehaviourEvent::Streams(event) => self.on_stream(event, now),
             BehaviourEvent::Membership(event) => self.on_requests(Purpose::Membership, event, now),
             BehaviourEvent::Discovery(event) => self.on_requests(Purpose::Discovery, event, now),
@@ -141,7 +135,11 @@ impl Task {
                             known.insert(at);
                         }
                     }
-                    self.dial_nearby(peer, now);
+                    if self.handshakes() < CANDIDATES
+                        && !peer_id::from_libp2p(&peer).is_some_and(|id| self.is_on_demand(&id))
+                    {
+                        self.dial_nearby(peer, now);
+                    }
                 }
             }
             BehaviourEvent::Mdns(mdns::Event::Expired(expired)) => {
@@ -216,8 +214,15 @@ impl Task {
         entry.early.clear();
         entry.rtt = None;
         let unwanted = entry.has_nothing_queued();
-        self.bootstrap.hung_up(peer, now);
-        if broke {
+        entry.since = now;
+
+        let is_on_demand = self.is_on_demand(&peer);
+        if !is_on_demand {
+            self.bootstrap.hung_up(peer, now);
+        } else if self.bootstrap.wants(peer) && !self.resting.contains(&peer) {
+            self.resting.push(peer);
+        }
+        if broke && !is_on_demand {
             // Only a broken connection suggests that the peer is dead. A clean or idle close does not.
             self.forget_route(&libp2p_id);
         }
@@ -291,6 +296,7 @@ impl Task {
         if new {
             self.now_connected(peer, now);
         }
+        self.start_pings(now);
     }
 
     /// Denies a peer of another realm. It is disconnected a little later, so that it can learn and report our realm.
@@ -322,7 +328,7 @@ impl Task {
     }
 
     /// Replaces a peer's addresses in the routing table, which would otherwise keep all its old ones.
-    fn set_routes(&mut self, libp2p_id: &Libp2pId, routes: Vec<Multiaddr>) {
+    pub(super) fn set_routes(&mut self, libp2p_id: &Libp2pId, routes: Vec<Multiaddr>) {
         let kad = &mut self.swarm.behaviour_mut().kad;
         let key = kad::KBucketKey::from(*libp2p_id);
         let mut old: Vec<Multiaddr> = Vec::new();

@@ -45,11 +45,27 @@ impl Task {
             && self.detours.backoff.may_dial(&to, start)
         {
             self.detours.searches.insert(to, Search { start, candidates: None, paused_until: None });
+            self.connect_anchors(to, Instant::now());
+        }
+    }
+
+    fn connect_anchors(&mut self, of: PeerId, now: Instant) {
+        let anchors = self.shared.book.lock().anchors(&of);
+        for anchor in anchors {
+            if self.is_on_demand(&anchor) {
+                self.peer_mut(anchor, now).used = now;
+                self.connect(anchor, now);
+            }
         }
     }
 
     /// Lets each search ask its next candidate.
     pub(super) fn advance_searches(&mut self, now: Instant) {
+        if self.detours.searches.is_empty() {
+            return;
+        }
+
+        self.stirred = now;
         let mut searches = std::mem::take(&mut self.detours.searches);
         searches.retain(|to, search| {
             if self.peers.get(to).is_some_and(Peer::answers) {
@@ -59,7 +75,10 @@ impl Task {
             if now < search.start || search.paused_until.is_some_and(|until| now < until) {
                 return true;
             }
-            let Some(carrier) = search.candidates.get_or_insert_with(|| self.carriers()).pop() else {
+            if self.slowness() > 1 && !self.has_spare_handshakes() {
+                return true;
+            }
+            let Some(carrier) = search.candidates.get_or_insert_with(|| self.carriers(to)).pop() else {
                 self.detours.backoff.failed(*to, now);
                 return false;
             };
@@ -69,14 +88,16 @@ impl Task {
         self.detours.searches = searches;
     }
 
-    /// Some directly connected members, the best last: relays, which are meant for this, and then any. The oldest
+    /// Some connected members, the best last: the anchors of `to`, then relays, and then any direct one. The oldest
     /// peer is ahead of its equals, because this node probably joined through it, and others may reach nobody else.
-    fn carriers(&self) -> Vec<PeerId> {
-        let is_near = |peer: &&Peer| peer.is_member() && peer.answers() && peer.is_direct();
+    fn carriers(&self, to: &PeerId) -> Vec<PeerId> {
+        let anchors = self.shared.book.lock().anchors(to);
+        let is_near =
+            |peer: &&Peer| peer.is_member() && peer.answers() && (peer.is_direct() || anchors.contains(&peer.id));
         let mut near: Vec<&Peer> = self.peers.values().filter(is_near).collect();
         near.shuffle(&mut rand::rng());
         let oldest = near.iter().map(|peer| peer.since).min();
-        near.sort_by_key(|peer| (!peer.relays, Some(peer.since) != oldest));
+        near.sort_by_key(|peer| (!anchors.contains(&peer.id), !peer.relays, Some(peer.since) != oldest));
         near.iter().take(CANDIDATES).rev().map(|peer| peer.id).collect()
     }
 
@@ -99,7 +120,7 @@ impl Task {
         match step {
             Step::Granted { carrier, to, stream } => self.take_detour(carrier, to, stream, now),
             Step::Announced { by, header: Header::To(to), stream, slot } => {
-                self.consider(Request { from: by, to, stream, slot });
+                self.consider(Request { from: by, to, stream, slot }, now);
             }
             Step::Announced { by, header: Header::From(from), stream, .. } => {
                 if !self.detours.entrance.arrive(peer_id::to_libp2p(&by), peer_id::to_libp2p(&from), stream) {
@@ -132,18 +153,28 @@ impl Task {
         self.detours.entrance.set_departure(None);
     }
 
-    /// Carries a detour if this node has a working connection to its destination. It dials nobody for it.
-    fn consider(&mut self, request: Request) {
+    /// Carries a detour if this node has a working connection to its destination. In a large realm it may dial that.
+    fn consider(&mut self, request: Request, now: Instant) {
         let destination = self.peers.get(&request.to).filter(|peer| peer.is_member() && peer.id != request.from);
         let path = destination.and_then(|peer| peer.best(self.own)).filter(|path| !path.stalled);
         match path.map(|path| path.relay) {
             Some(None) => self.open_stream(request.to, Kind::Detour, Opening::Carry(request)),
-            Some(Some(relay)) if relay != peer_id::to_libp2p(&request.from) => self.spawn_step(async move {
-                tokio::time::sleep(SHORTER_FIRST).await;
-                Step::Waited(request)
-            }),
+            Some(Some(relay)) if relay != peer_id::to_libp2p(&request.from) => self.carry_later(request),
+            None if self.is_on_demand(&request.to) && self.slowness() == 1 && self.budget.has_spare(now) => {
+                if self.dial_nearby(peer_id::to_libp2p(&request.to), now) {
+                    self.budget.take(now);
+                }
+                self.carry_later(request);
+            }
             _ => {}
         }
+    }
+
+    fn carry_later(&mut self, request: Request) {
+        self.spawn_step(async move {
+            tokio::time::sleep(SHORTER_FIRST).await;
+            Step::Waited(request)
+        });
     }
 
     pub(super) fn carry(&mut self, request: Request, destination: Stream) {

@@ -197,9 +197,13 @@ impl Task {
         let withdrawn = self.shared.provided.lock().take_withdrawn();
         for key in withdrawn {
             self.swarm.behaviour_mut().kad.stop_providing(&RecordKey::new(&key));
+            self.dirty = true;
         }
-        self.end_lookups(now);
-        self.swarm.behaviour_mut().gate.set_querying(!self.dht.queries.is_empty());
+        if self.swarm.behaviour().gate.is_querying() {
+            self.stirred = now;
+            self.end_lookups(now);
+            self.swarm.behaviour_mut().gate.set_querying(!self.dht.queries.is_empty());
+        }
         if self.dht.renew.take_if(|renew| *renew <= now).is_some() {
             self.dht.renewed = Some(now);
             self.renew_all(now);
@@ -210,6 +214,7 @@ impl Task {
         if self.dht.expire.is_none_or(|at| at <= now) {
             self.dht.expire = Some(now + EXPIRY);
             self.swarm.behaviour_mut().kad.store_mut().expire(now);
+            self.dirty = true;
         }
     }
 

@@ -31,6 +31,9 @@ const MAX_UPGRADE_DELAY: Duration = Duration::from_secs(300);
 /// How long after its start a node that has peers still dials remembered members. Its peers may have restarted too.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
+/// Nodes from multicast DNS or an earlier run that are dialled at a time. One that answers names all the others.
+pub(super) const CANDIDATES: u32 = 8;
+
 impl Task {
     /// Dials a bootstrap address.
     pub(super) fn dial_address(&mut self, index: usize, at: Multiaddr, expected: Option<Libp2pId>, now: Instant) {
@@ -83,15 +86,18 @@ impl Task {
 
     /// Dials a peer that has queued work, unless it is connected or being dialled.
     pub(super) fn connect(&mut self, peer: PeerId, now: Instant) {
-        let Some(entry) = self.peers.get_mut(&peer) else { return };
-        if !entry.connections.is_empty() || entry.dialling {
-            return;
-        }
+        let Some(entry) = self.peers.get(&peer).filter(|entry| entry.awaits_dial()) else { return };
         let libp2p_id = entry.libp2p_id;
         let is_gone = self.shared.book.lock().is_gone(&peer);
-        let may_dial = self.backoff.may_dial(&peer, now) && (!is_gone || self.budget.take(now));
+        self.stirred = now;
+        if !is_gone && self.must_wait(entry, now) {
+            return;
+        }
+
+        let may_dial =
+            self.backoff.may_dial(&peer, now) && (!is_gone || (self.has_spare_handshakes() && self.budget.take(now)));
         if may_dial || !is_gone {
-            self.seek_detour(peer, now + DIRECT_FIRST);
+            self.seek_detour(peer, now + DIRECT_FIRST * self.slowness());
         }
         if !may_dial {
             count!(self, dials_held_back);
@@ -124,13 +130,13 @@ impl Task {
             entry.suspected = Some(now);
         }
         self.probe(peer, now);
-        let silent =
-            |entry: &&Peer| now.saturating_duration_since(entry.last_received) > if gone { SILENT } else { DOUBTFUL };
+        let limit = if gone { SILENT } else { DOUBTFUL * self.slowness().saturating_pow(2) };
+        let silent = |entry: &&Peer| now.saturating_duration_since(entry.last_received) > limit;
         let Some(entry) = self.peers.get(&peer).filter(|entry| !entry.connections.is_empty()).filter(silent) else {
             return;
         };
         let libp2p_id = entry.libp2p_id;
-        if !gone && now.saturating_duration_since(self.doubted) < DOUBTFUL {
+        if !gone && (now.saturating_duration_since(self.doubted) < limit || !self.has_spare_handshakes()) {
             return;
         }
         self.doubted = now;
@@ -170,9 +176,15 @@ impl Task {
 
         let remembered = self.config.remembered.iter().map(|(peer, _)| *peer);
         let mut candidates: Vec<_> = self.nearby.keys().filter_map(peer_id::from_libp2p).chain(remembered).collect();
+        candidates.retain(|peer| !self.is_on_demand(peer));
         candidates.shuffle(&mut rand::rng());
 
+        let limit = self.handshakes() + CANDIDATES;
         for peer in candidates {
+            if self.handshakes() >= limit || !self.has_spare_handshakes() {
+                break;
+            }
+
             let libp2p_id = peer_id::to_libp2p(&peer);
             if !self.backoff.has_failed(&peer) {
                 self.dial_nearby(libp2p_id, now);
@@ -208,7 +220,9 @@ impl Task {
         tracing::debug!(%peer, %error, "dial failed");
         if !refused {
             self.backoff.failed(peer, now);
-            self.forget_route(&libp2p_id);
+            if !self.is_on_demand(&peer) {
+                self.forget_route(&libp2p_id);
+            }
         }
         self.bootstrap.lost(peer, Some("cannot be dialled"), now);
         self.give_up(peer);

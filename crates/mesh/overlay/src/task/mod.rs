@@ -4,6 +4,7 @@
 mod bootstrap;
 mod close;
 mod connections;
+mod demand;
 mod detour_state;
 mod detours;
 mod dht;
@@ -13,6 +14,7 @@ mod messages;
 mod observed;
 mod own_addresses;
 mod peer;
+mod pings;
 mod punches;
 mod queries;
 mod relays;
@@ -26,13 +28,13 @@ mod tests;
 mod traffic;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use libp2p::core::transport::ListenerId;
 use libp2p::request_response::OutboundRequestId;
-use libp2p::swarm::ConnectionId;
+use libp2p::swarm::{ConnectionId, Stream};
 use libp2p::{Multiaddr, PeerId as Libp2pId, Swarm};
 use sinew_link::{Identity, Link};
 use sinew_wire::PeerId;
@@ -51,6 +53,7 @@ use crate::backoff::{Backoff, DialBudget};
 use crate::behaviour::{Behaviour, ProtocolNames};
 use crate::detour::DetourTransport;
 use crate::event::Reply;
+use crate::lazy::Lazy;
 use crate::reach::Reachability;
 use crate::shared::{Command, Shared};
 use crate::web::WebTransport;
@@ -82,6 +85,8 @@ enum TaskResult {
     Holes(PeerId, std::io::Result<Vec<Multiaddr>>),
     /// A refused connection can be closed.
     Refused(ConnectionId),
+    /// The stream and the round trip of a ping, unless it has failed.
+    Pinged(PeerId, ConnectionId, Option<(Box<Stream>, Duration)>),
     /// A reader ended.
     Read,
 }
@@ -97,6 +102,7 @@ enum Opening {
     MessageStream(PeerId),
     Link(PeerId, ConnectionId, oneshot::Sender<Result<Link, OverlayError>>),
     Probe(PeerId, ConnectionId),
+    Ping(PeerId, ConnectionId),
     Punch(PeerId),
     /// To ask `carrier` for a detour.
     Detour {
@@ -110,7 +116,7 @@ enum Opening {
 }
 
 pub(crate) struct Task {
-    swarm: Swarm<Behaviour>,
+    swarm: Lazy<Swarm<Behaviour>>,
     names: ProtocolNames,
     config: OverlayConfig,
     shared: Arc<Shared>,
@@ -129,6 +135,8 @@ pub(crate) struct Task {
     backoff: Backoff,
     budget: DialBudget,
     bootstrap: Bootstrap,
+    /// Bootstrap nodes that are not dialled again while they are live members.
+    resting: Vec<PeerId>,
     relays: Relays,
     detours: Detours,
     dht: Dht,
@@ -164,7 +172,8 @@ pub(crate) struct Task {
     dirty: bool,
     addresses_dirty: bool,
     started: Instant,
-    last_tick: Instant,
+    /// When something last happened that may need the following ticks.
+    stirred: Instant,
     next_sweep: Instant,
 }
 
@@ -192,7 +201,7 @@ impl Task {
             bootstrap.add(text, parse(text)?, now);
         }
         Ok(Self {
-            swarm,
+            swarm: Lazy::new(swarm),
             names,
             shared,
             own,
@@ -208,6 +217,7 @@ impl Task {
             backoff: Backoff::new(),
             budget: DialBudget::new(now),
             bootstrap,
+            resting: Vec::new(),
             relays: Relays::default(),
             detours: Detours::new(entrance),
             dht: Dht::default(),
@@ -230,7 +240,7 @@ impl Task {
             dirty: true,
             addresses_dirty: true,
             started: now,
-            last_tick: now,
+            stirred: now,
             next_sweep: now,
             config,
         })

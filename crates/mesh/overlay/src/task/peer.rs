@@ -79,6 +79,14 @@ pub(super) struct Rival {
     pub(super) info: identify::Info,
 }
 
+/// The stream for a connection's outgoing pings.
+pub(super) enum Ping {
+    Closed,
+    /// It is being opened, or awaits an answer.
+    Busy,
+    Idle(Box<Stream>),
+}
+
 /// One connection to a peer.
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
@@ -98,6 +106,10 @@ pub(super) struct Connection {
     pub(super) opened: Instant,
     /// When the last ping or probe was answered.
     pub(super) heard: Instant,
+    pub(super) ping: Ping,
+    pub(super) pinged: Option<Instant>,
+    /// Number of incoming streams of pings.
+    pub(super) echoes: Arc<AtomicUsize>,
     /// When the first probe since then was sent.
     pub(super) asked: Option<Instant>,
     /// A probe is under way.
@@ -142,6 +154,9 @@ impl Connection {
             from_listener: !matches!(point, ConnectedPoint::Dialer { port_use: PortUse::New, .. }),
             opened: now,
             heard: now,
+            ping: Ping::Closed,
+            pinged: None,
+            echoes: Arc::default(),
             asked: None,
             probing: false,
             stalled: false,
@@ -249,6 +264,10 @@ impl Peer {
 
     pub(super) fn is_member(&self) -> bool {
         self.member.is_some() && !self.connections.is_empty()
+    }
+
+    pub(super) fn awaits_dial(&self) -> bool {
+        self.connections.is_empty() && !self.dialling
     }
 
     /// Whether some connection to it works, as far as is known.

@@ -1,6 +1,7 @@
 //! Startup and event loop of the overlay task. It awaits only the swarm, its queues and its timer.
 
 use std::io;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
@@ -9,15 +10,19 @@ use libp2p::core::transport::ListenerId;
 use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, TransportError};
 use tokio::sync::mpsc;
-use tokio::time::{self, MissedTickBehavior, timeout};
+use tokio::time::{self, timeout};
 
 use super::bootstrap::Action;
+use super::sweep::SWEEP;
 use super::{Task, TaskResult, parse};
 use crate::shared::Command;
 use crate::{Event, OverlayError, address, names, peer_id};
 
 /// Interval of the task's periodic work.
 const TICK: Duration = Duration::from_millis(200);
+
+/// After this time with nothing but messages and pings, the task ticks only for its sweeps.
+const QUIET: Duration = Duration::from_secs(2);
 
 /// How long listeners may take to bind.
 const BIND: Duration = Duration::from_secs(5);
@@ -85,11 +90,11 @@ impl Task {
     }
 
     pub(crate) async fn run(mut self) {
-        let mut tick = time::interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = pin!(time::sleep(Duration::ZERO));
+        let mut is_dozing = false;
         let ended = loop {
             tokio::select! {
-                event = self.swarm.select_next_some() => self.on_swarm(event),
+                Some(event) = self.swarm.next_item() => self.on_swarm(event),
                 command = self.commands.recv() => match command {
                     Some(Command::Shutdown { reply }) => break Some(reply),
                     Some(command) => self.on_command(command),
@@ -102,13 +107,23 @@ impl Task {
                     Ok(result) => self.on_task_result(result),
                     Err(error) => tracing::error!(%error, "an overlay task failed"),
                 },
-                _ = tick.tick() => {
-                    self.on_tick();
+                () = &mut tick => {
+                    let now = Instant::now();
+                    self.on_tick(now.saturating_duration_since(tick.deadline().into_std()), now);
+
+                    is_dozing = self.is_quiet(now);
+                    tick.as_mut().reset((now + if is_dozing { SWEEP } else { TICK * self.slowness().min(5) }).into());
                     if let Some(beat) = self.shared.beat.get() {
                         beat().await;
                     }
                 }
             }
+            if is_dozing && !self.is_quiet(Instant::now()) {
+                is_dozing = false;
+                let soon = tick.deadline().min(time::Instant::now() + TICK);
+                tick.as_mut().reset(soon);
+            }
+
             // The snapshots must be at least as new as the events.
             if self.dirty && self.event_queue.has_peer_changes() {
                 self.dirty = false;
@@ -122,8 +137,16 @@ impl Task {
         }
     }
 
+    pub(super) fn is_quiet(&self, now: Instant) -> bool {
+        self.stirred + QUIET < now
+    }
+
     fn on_command(&mut self, command: Command) {
         let now = Instant::now();
+        if !matches!(command, Command::Send { .. }) {
+            self.stirred = now;
+        }
+
         match command {
             Command::Send { to, message } => self.send(to, message, now),
             Command::Request { to, purpose, body, reply } => self.request(to, purpose, body, reply, now),
@@ -141,6 +164,7 @@ impl Task {
         match result {
             TaskResult::Written(written) => self.on_written(written, now),
             TaskResult::Resolved(index, result) => {
+                self.stirred = now;
                 for action in self.bootstrap.resolved(index, result, now) {
                     self.begin(action, now);
                 }
@@ -148,16 +172,17 @@ impl Task {
             TaskResult::Detour(step) => self.on_detour_step(step, now),
             TaskResult::Holes(peer, holes) => self.punch(peer, holes),
             TaskResult::Refused(connection) => _ = self.swarm.close_connection(connection),
+            TaskResult::Pinged(peer, connection, answer) => self.on_pinged(peer, connection, answer, now),
             TaskResult::Read => {}
         }
     }
 
-    fn on_tick(&mut self) {
-        let now = Instant::now();
+    /// `pause` is how late the tick is.
+    fn on_tick(&mut self, pause: Duration, now: Instant) {
         for action in self.bootstrap.due(now) {
             self.begin(action, now);
         }
-        let pause = now.saturating_duration_since(std::mem::replace(&mut self.last_tick, now) + TICK);
+        self.dial_waiting(now);
         self.watch_connections(pause, now);
         self.advance_searches(now);
         self.maintain_relays(now);
@@ -175,6 +200,7 @@ impl Task {
 
     /// Runs an action of the bootstrap.
     fn begin(&mut self, action: Action, now: Instant) {
+        self.stirred = now;
         match action {
             Action::Resolve(index, address) => {
                 self.tasks.spawn(async move {

@@ -13,7 +13,7 @@ use sinew_wire::PeerId;
 use super::detours::DIRECT_FIRST;
 use super::peer::{Connection, Operation, Peer};
 use super::{Opening, Task, count};
-use crate::behaviour::{PER_PEER, PING_INTERVAL};
+use crate::behaviour::PER_PEER;
 use crate::streams::Kind;
 
 /// A connection that answered this recently is not probed.
@@ -74,13 +74,15 @@ impl Task {
 
     /// Marks, replaces and closes stalled connections. `pause` is how long this task itself did not run.
     pub(super) fn watch_connections(&mut self, pause: Duration, now: Instant) {
-        let is_late = |one: &Connection| now.saturating_duration_since(one.heard) > PING_INTERVAL + PATIENCE;
+        let overdue = self.ping_interval() + PATIENCE * self.slowness();
+        let is_late = |one: &Connection| now.saturating_duration_since(one.heard) > overdue;
         let needs_care = |peer: &&Peer| {
             peer.is_member()
                 && (peer.connections.len() > 1
                     || peer.connections.iter().any(|one| one.asked.is_some() || one.rival.is_some() || is_late(one)))
         };
         for id in self.peers.values().filter(needs_care).map(|peer| peer.id).collect::<Vec<_>>() {
+            self.stirred = now;
             self.mark_stalled(id, pause, now);
             self.probe_if(id, now, |one| one.asked.is_some() || is_late(one));
             self.judge_rivals(id, now);
@@ -89,8 +91,9 @@ impl Task {
     }
 
     fn mark_stalled(&mut self, id: PeerId, pause: Duration, now: Instant) {
+        let slowness = self.slowness();
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let (patience, mut stalled) = (patience(peer), 0);
+        let (patience, mut stalled) = (patience(peer) * slowness, 0);
         for connection in peer.connections.iter_mut().filter(|one| !one.stalled) {
             let Some(asked) = &mut connection.asked else { continue };
             *asked = now.min(*asked + pause);
@@ -107,6 +110,8 @@ impl Task {
     }
 
     fn replace_stalled(&mut self, id: PeerId, now: Instant) {
+        let slowness = self.slowness();
+        let may_dial = self.has_spare_handshakes();
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if !peer.answers() {
             for connection in surplus(peer, self.own) {
@@ -114,11 +119,11 @@ impl Task {
                 self.swarm.close_connection(connection);
             }
 
-            if peer.redial <= now {
-                peer.redial = now + REDIAL;
+            if peer.redial <= now && may_dial {
+                peer.redial = now + REDIAL * slowness;
                 let options = DialOpts::peer_id(peer.libp2p_id).condition(PeerCondition::Always).build();
                 let _tried_again = self.dial(options);
-                self.seek_detour(id, now + DIRECT_FIRST / 2);
+                self.seek_detour(id, now + DIRECT_FIRST / 2 * slowness);
             }
             return;
         }

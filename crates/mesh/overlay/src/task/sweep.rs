@@ -16,7 +16,7 @@ use super::{Task, count};
 use crate::{Nat, OverlayPeer, Reserve, Status, Unreached, address, peer_id};
 
 /// Interval between sweeps.
-const SWEEP: Duration = Duration::from_secs(1);
+pub(super) const SWEEP: Duration = Duration::from_secs(1);
 
 /// A connection is dead after this long without a ping reply. (QUIC's own timeout is a little shorter.)
 const DEAD: Duration = Duration::from_secs(40);
@@ -55,11 +55,23 @@ impl Task {
         self.close_duplicates(now);
         self.sweep_requests();
         self.disconnect_idle(now);
-        self.upgrade_paths(now);
-        self.punch_again(now);
+        self.start_pings(now);
+        self.review_resting(now);
+        if self.is_large() {
+            self.update_routes();
+        }
+        if self.has_spare_handshakes() {
+            self.upgrade_paths(now);
+            self.punch_again(now);
+        }
         self.dial_candidates(now);
-        self.update_nat_status();
-        self.dirty = true;
+
+        if !self.is_quiet(now) {
+            self.update_nat_status();
+            self.dirty = true;
+        }
+        // These parts of the snapshot expire.
+        self.dirty |= self.refused.is_some() || !self.shared.status.load().unreached.is_empty();
     }
 
     /// Does not count a stall of this task as silence of the peers.
@@ -74,8 +86,9 @@ impl Task {
     }
 
     fn sweep_peers(&mut self, now: Instant) {
+        let slowness = self.slowness();
         let due: Vec<(PeerId, Due)> =
-            self.peers.values_mut().filter_map(|peer| Some((peer.id, due_action(peer, now)?))).collect();
+            self.peers.values_mut().filter_map(|peer| Some((peer.id, due_action(peer, slowness, now)?))).collect();
         for (id, due) in due {
             match due {
                 Due::Stuck => self.give_up(id),
@@ -88,7 +101,7 @@ impl Task {
                 }
                 Due::Maintain => {
                     let Some(peer) = self.peers.get_mut(&id) else { continue };
-                    for connection in dead(peer, now) {
+                    for connection in dead(peer, DEAD * slowness, now) {
                         count!(self, pings_lost);
                         self.swarm.close_connection(connection);
                     }
@@ -100,6 +113,10 @@ impl Task {
     }
 
     fn close_duplicates(&mut self, now: Instant) {
+        if self.peers.values().all(|peer| peer.connections.len() <= 1) {
+            return;
+        }
+
         let own = self.own;
         // Keep all connections to a relay or relay client: we cannot tell which one carries a circuit or reservation.
         let relay_partners: HashSet<PeerId> =
@@ -124,11 +141,11 @@ impl Task {
     /// Whether the peer has been unused for the idle timeout, and nothing depends on it.
     fn is_idle(&self, peer: &Peer, now: Instant) -> bool {
         peer.is_member()
-            && now.saturating_duration_since(peer.used) > self.config.idle_timeout
-            && now.saturating_duration_since(peer.since) > self.config.idle_timeout
+            && now.saturating_duration_since(peer.used.max(peer.since)) > self.idle_timeout(&peer.id)
+            && peer.asked == 0
             && peer.links() == 0
             && peer.has_nothing_queued()
-            && !self.bootstrap.wants(peer.id)
+            && (!self.bootstrap.wants(peer.id) || self.is_on_demand(&peer.id))
             // It may be the only way to reach the side that has dialled.
             && !peer.connections.iter().any(Connection::is_web)
             && !self.is_relay_partner(peer)
@@ -229,6 +246,7 @@ impl Task {
             bootstrap: self.bootstrap.status(),
             peers: peers.len(),
             connections: self.peers.values().map(|peer| peer.connections.len()).sum(),
+            dials_waiting: self.peers.values().filter(|peer| peer.awaits_dial()).count(),
             table: self.dht.table,
             records,
             relays: self.relays.all_granted(),
@@ -242,7 +260,7 @@ impl Task {
 }
 
 /// Returns the action that a peer needs. Also removes its cancelled operations.
-fn due_action(peer: &mut Peer, now: Instant) -> Option<Due> {
+fn due_action(peer: &mut Peer, slowness: u32, now: Instant) -> Option<Due> {
     peer.waiting.retain(|operation| !operation.is_cancelled());
     peer.suspected.take_if(|at| now.saturating_duration_since(*at) > DEAD);
     let after = |limit: Duration| now.saturating_duration_since(peer.since) > limit;
@@ -250,16 +268,16 @@ fn due_action(peer: &mut Peer, now: Instant) -> Option<Due> {
         (true, _) => after(STUCK).then_some(Due::Stuck),
         (false, None) => match peer.foreign {
             Some(at) => (now.saturating_duration_since(at) > FOREIGN_GRACE).then_some(Due::Foreign),
-            None => after(UNIDENTIFIED).then_some(Due::Unidentified),
+            None => after(UNIDENTIFIED * slowness).then_some(Due::Unidentified),
         },
         (false, Some(_)) => Some(Due::Maintain),
     }
 }
 
 /// Marks and returns the connections whose pings have timed out.
-fn dead(peer: &mut Peer, now: Instant) -> impl Iterator<Item = ConnectionId> {
+fn dead(peer: &mut Peer, limit: Duration, now: Instant) -> impl Iterator<Item = ConnectionId> {
     peer.connections.iter_mut().filter_map(move |connection| {
-        let silent = !connection.closing && now.saturating_duration_since(connection.heard) > DEAD;
+        let silent = !connection.closing && now.saturating_duration_since(connection.heard) > limit;
         connection.closing |= silent;
         silent.then_some(connection.id)
     })

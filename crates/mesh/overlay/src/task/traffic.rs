@@ -30,7 +30,7 @@ const OPENING: usize = 1024;
 /// Maximum links per connection.
 const LINKS_PER_CONNECTION: usize = 64;
 
-/// Maximum incoming message streams per connection. Normally there is one, and briefly two.
+/// Maximum incoming message streams per connection, and maximum streams of pings. Normally there is one, and briefly two.
 const READERS_PER_CONNECTION: usize = 4;
 
 /// Delay before reopening a broken message stream.
@@ -40,7 +40,7 @@ const REOPEN: Duration = Duration::from_millis(200);
 const REFUSED: Duration = Duration::from_secs(1);
 
 impl Task {
-    fn peer_mut(&mut self, peer: PeerId, now: Instant) -> &mut Peer {
+    pub(super) fn peer_mut(&mut self, peer: PeerId, now: Instant) -> &mut Peer {
         self.peers.entry(peer).or_insert_with(|| Peer::new(peer, now))
     }
 
@@ -215,6 +215,7 @@ impl Task {
                     let _gone = reply.send(result);
                 }
                 Some(Opening::Probe(peer, _)) => self.on_probed(peer, connection, true, now),
+                Some(Opening::Ping(peer, _)) => self.ping(peer, connection, stream),
                 Some(Opening::Detour { carrier, to }) => self.ask_for_detour(carrier, to, stream),
                 Some(Opening::Punch(peer)) => self.exchange_holes(peer, stream),
                 Some(Opening::Carry(request)) => self.carry(request, stream),
@@ -241,6 +242,7 @@ impl Task {
                 Some(Opening::Probe(peer, connection)) => {
                     self.on_probed(peer, connection, matches!(problem, Problem::Unsupported), now);
                 }
+                Some(Opening::Ping(peer, connection)) => self.on_pinged(peer, connection, None, now),
                 Some(Opening::Refusal(connection)) => _ = self.swarm.close_connection(connection),
                 Some(Opening::Detour { .. } | Opening::Carry(_) | Opening::Punch(_)) | None => {}
             },
@@ -297,6 +299,12 @@ impl Task {
                     messages::read(id, stream, inbox, permit, counters).await;
                     TaskResult::Read
                 });
+            }
+            Kind::Ping => {
+                match peer.connection(connection).and_then(|on| Slot::take(&on.echoes, READERS_PER_CONNECTION)) {
+                    Some(slot) => self.answer_pings(stream, slot),
+                    None => count!(self, refused_streams),
+                }
             }
             Kind::Detour => self.on_detour_stream(id, stream),
             Kind::Punch => self.on_punch_stream(id, stream, Instant::now()),

@@ -17,6 +17,7 @@ use tracing::{debug, warn};
 
 use super::denials::now;
 use super::message::OVERLAY_PREFIX;
+use super::nodes::REALM_TAG;
 use super::state::{State, blocking};
 
 /// Sent in place of an update that is too large for the overlay.
@@ -34,7 +35,7 @@ pub(super) async fn run(state: Arc<State>, mut messages: mpsc::Receiver<(PeerId,
     let (start, mut fetches, mut fetching) = (Instant::now(), JoinSet::new(), Vec::new());
     loop {
         let next_poll = state.spread.lock().await.as_mut().map(|spread| {
-            let due = spread.poll(&state.members(), start.elapsed());
+            let due = spread.poll(&partners(&state), start.elapsed());
             due.iter().filter(|(to, _)| !fetching.contains(to)).for_each(|(to, message)| send(&state, *to, message));
             start + spread.next_poll()
         });
@@ -52,6 +53,11 @@ pub(super) async fn run(state: Arc<State>, mut messages: mpsc::Receiver<(PeerId,
             }
         }
     }
+}
+
+/// The members with which this node compares its list. Each passes a change on, so the neighbours are enough.
+fn partners(state: &State) -> Vec<PeerId> {
+    state.mesh.as_ref().and_then(|mesh| mesh.neighbours_with(REALM_TAG)).unwrap_or_else(|| state.members())
 }
 
 async fn receive(state: &Arc<State>, from: PeerId, message: String) {
@@ -87,7 +93,7 @@ pub(super) async fn greet_members(state: Arc<State>) {
     let mut before = hashbrown::HashSet::new();
     while changes.changed().await.is_ok() {
         let Ok(request) = state.request().await else { continue };
-        let members: hashbrown::HashSet<_> = state.members().into_iter().collect();
+        let members: hashbrown::HashSet<_> = partners(&state).into_iter().collect();
         members.difference(&before).take(1).for_each(|member| send(&state, *member, &request));
         before = members;
         tokio::time::sleep(GREETING_PAUSE).await;
@@ -97,8 +103,9 @@ pub(super) async fn greet_members(state: Arc<State>) {
 /// Admits everybody again when a certificate or the open period ends. Disconnects the clients whose tokens have ended.
 pub(super) async fn expire(state: Arc<State>) {
     let mut was_open = true;
+    let mut ticks = sinew_observe::ticks(EXPIRY_INTERVAL);
     loop {
-        tokio::time::sleep(EXPIRY_INTERVAL).await;
+        ticks.tick().await;
         state.closed_total.inc_by(state.parts.gateway.end_tokens() as u64);
 
         let is_open = state.access().is_open(now());

@@ -95,7 +95,8 @@ pub(crate) fn counted(counters: &Counters) -> Vec<Reading> {
         ("duplicates", counters.duplicates),
         ("renewals", counters.renewals),
         ("stalls", counters.stalls),
-        ("detector_errors", counters.detector_errors),
+        // The detector can no longer fail, but a metric keeps its name.
+        ("detector_errors", 0),
     ]
 }
 
@@ -111,6 +112,8 @@ pub(crate) fn held(counters: &Counters) -> Vec<Reading> {
         ("tombstones", counters.tombstones),
         ("outputs", counters.outputs),
         ("requests", counters.requests),
+        ("neighbours", counters.neighbours),
+        ("slowness", counters.slowness as usize),
     ];
     held.map(|(name, number)| (name, number as u64)).to_vec()
 }

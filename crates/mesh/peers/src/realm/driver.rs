@@ -27,7 +27,7 @@ use crate::realm::context::Context;
 use crate::realm::freshness::Freshness;
 use crate::realm::info::Settled;
 use crate::realm::member::Member;
-use crate::realm::tags;
+use crate::realm::{anchors, tags};
 
 /// Local changes published in one go, so that a flood of them does not delay other members' messages.
 const CHANGES: usize = 4_096;
@@ -78,6 +78,8 @@ pub(crate) struct Driver {
     settles: HashMap<u64, oneshot::Sender<Settled>>,
     next_settle: u64,
     last_snapshot: Instant,
+    /// The suspects at that time.
+    suspects: HashSet<PeerId>,
 }
 
 impl Driver {
@@ -103,6 +105,7 @@ impl Driver {
             settles: HashMap::new(),
             next_settle: 0,
             last_snapshot: Instant::now(),
+            suspects: HashSet::new(),
         }
     }
 
@@ -118,6 +121,8 @@ impl Driver {
         self.set_addresses();
         let mut overlay_ended = false;
         let mut beats = self.context.driver_pulse.beats();
+        let mut anchor_reviews = sinew_observe::ticks(anchors::INTERVAL);
+        let mut turn = 0;
         loop {
             self.perform();
             self.snapshot();
@@ -149,6 +154,12 @@ impl Driver {
                     }
                 }
                 () = sleep_until(self.membership.next_deadline()) => self.membership.handle_timeout(Instant::now()),
+                _ = anchor_reviews.tick() => {
+                    turn += 1;
+                    for peer in anchors::review(&self.context, turn) {
+                        self.membership.greet(peer);
+                    }
+                }
                 () = beats.due() => beats.beat().await,
             }
             tokio::task::consume_budget().await;
@@ -285,6 +296,9 @@ impl Driver {
     fn perform(&mut self) {
         // Update the epoch first: members that get a record with a new epoch refuse hellos with the old one.
         self.context.set_epoch(self.membership.record().info.epoch);
+        self.context.overlay.set_neighbours(self.membership.neighbours());
+        self.context.overlay.set_slowness(self.membership.slowness());
+
         while let Some(output) = self.membership.poll_output() {
             match output {
                 Output::Send { to, message } => {
@@ -343,6 +357,7 @@ impl Driver {
     }
 
     fn insert(&mut self, member: Arc<Member>) {
+        self.context.overlay.member_up(member.peer, anchors::of(&member.record.load().info));
         self.freshness.met(member.peer, member.record.load().version);
         self.discovery.set_unseen(member.peer, Some(Unseen::Arriving));
         self.context.members.insert(member);
@@ -397,6 +412,7 @@ impl Driver {
         if before.info.mesh != record.info.mesh {
             self.context.overlay.add_addresses(peer, &record.info.mesh);
         }
+        self.context.overlay.member_up(peer, anchors::of(&record.info));
         if before.info.data != record.info.data {
             self.context.members.mark_changed(peer);
         }
@@ -418,6 +434,7 @@ impl Driver {
         }
         self.context.members.remove(&peer);
         member.gone.cancel();
+        self.context.overlay.member_down(peer);
         let is_known = self.freshness.gone(&peer);
         if reason == Some(DownReason::Failed) {
             let services = self.services_of(&peer).map(|(name, _)| name.to_owned()).collect();
@@ -473,7 +490,7 @@ impl Driver {
             let counters: Counters = self.membership.counters();
             self.context.membership.store(Arc::new(counters));
             let suspects: HashSet<PeerId> = self.membership.suspects().collect();
-            for member in self.context.members.list() {
+            for member in suspects.union(&self.suspects).filter_map(|peer| self.context.members.get(peer)) {
                 if let Some(at) = member.activity.take_heard() {
                     self.membership.heard(member.peer, at);
                 }
@@ -486,6 +503,7 @@ impl Driver {
                 }
                 member.suspect.store(suspect, Ordering::Relaxed);
             }
+            self.suspects = suspects;
             self.snapshot_failed();
         }
     }

@@ -1,5 +1,6 @@
 //! The members of the realm, and the task that keeps track of them. Start with `driver`.
 
+mod anchors;
 pub(crate) mod call_session;
 pub(crate) mod config;
 pub(crate) mod context;

@@ -26,7 +26,6 @@ impl Invariant for Bounded {
                 ("entries", counters.entries, 40 * (counters.members + counters.remembered)),
                 ("entries counted", counters.entries, held),
                 ("published", counters.published, 40),
-                ("detector errors", usize::try_from(counters.detector_errors).unwrap_or(usize::MAX), 0),
             ];
             for (what, actual, most) in bounds {
                 if actual > most {

@@ -3,6 +3,7 @@
 #![allow(dead_code, reason = "the example and the test take what they need")]
 
 pub(crate) mod chance;
+pub(crate) mod connections;
 pub(crate) mod keys;
 pub(crate) mod net;
 pub(crate) mod node;
@@ -13,9 +14,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_membership::{DownReason, Event, Key, Membership, MembershipConfig, NodeInfo, Output, Value};
-use sinew_wire::PeerId;
+use sinew_wire::{Features, PeerId};
 
 use self::chance::Chance;
+use self::connections::Connections;
 use self::net::{GIVE_UP, Net};
 use self::node::{Node, Waiting, said};
 
@@ -93,6 +95,9 @@ pub(crate) struct World {
     pub(crate) chance: Chance,
     pub(crate) net: Net,
     pub(crate) nodes: Vec<Node>,
+    pub(crate) connections: Connections,
+    /// The nodes that start without [`Features::NEIGHBOURS`].
+    pub(crate) older: BTreeSet<usize>,
     pub(crate) config: MembershipConfig,
     /// When a fault of any kind began or ended last.
     pub(crate) disturbed: Instant,
@@ -152,6 +157,8 @@ impl World {
             chance: Chance::new(seed),
             net,
             by_peer: nodes.iter().enumerate().map(|(index, node)| (node.peer, index)).collect(),
+            connections: Connections::default(),
+            older: BTreeSet::new(),
             nodes,
             config,
             disturbed: start,
@@ -206,7 +213,7 @@ impl World {
             ],
             mesh: vec![format!("/ip4/10.0.{}.{}/udp/4500/quic-v1", index / 256, index % 256)],
             region: "here".to_owned(),
-            features: 1,
+            features: if self.older.contains(&index) { 0 } else { Features::NEIGHBOURS.0 },
         };
         node.run += 1;
         node.epoch = info.epoch;
@@ -219,8 +226,10 @@ impl World {
         node.lost.clear();
         node.truth.clear();
         node.waiting.clear();
+        let small_realm = if self.older.contains(&index) { usize::MAX } else { self.config.small_realm };
+        let config = MembershipConfig { small_realm, ..self.config.clone() };
         let signer = Box::new(keys::Cheap(node.peer));
-        node.membership = Some(Membership::new(self.config.clone(), info, signer, seed, now));
+        node.membership = Some(Membership::new(config, info, signer, seed, now));
         self.disturbed = now;
         for other in seeds {
             self.connect(index, *other);
@@ -430,6 +439,11 @@ impl World {
         }
         self.happened += 1;
         let now = self.now;
+        if let Happening::Message { from, to, .. } | Happening::Request { from, to, .. } = next.what
+            && self.nodes[to].is_alive()
+        {
+            self.connections.used(from, to, now);
+        }
         match next.what {
             Happening::Wake { node, wake } => {
                 let sleeper = &mut self.nodes[node];

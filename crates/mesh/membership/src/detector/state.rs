@@ -1,0 +1,60 @@
+//! What the detector keeps about a member, a probe and a suspicion.
+
+use std::time::Instant;
+
+use crate::packet::{State, SwimId, Update};
+
+/// Unanswered probes in a row that make a neighbour on a ring suspect. The first may have to wait for a handshake.
+pub(super) const MISSES: u32 = 3;
+
+#[derive(Debug)]
+pub(super) struct Watched {
+    pub(super) id: SwimId,
+    /// Rises each time it refutes a suspicion.
+    pub(super) incarnation: u16,
+    pub(super) is_up: bool,
+    /// When its last packet arrived.
+    pub(super) spoke: Option<Instant>,
+    /// Probes that it has missed since.
+    pub(super) misses: u32,
+    /// The misses that make it suspect. They rise while only this node fails to reach it.
+    pub(super) tolerated: u32,
+}
+
+impl Watched {
+    pub(super) const fn new(id: SwimId) -> Self {
+        Self { id, incarnation: 0, is_up: true, spoke: None, misses: 0, tolerated: MISSES }
+    }
+
+    pub(super) const fn update(&self, state: State) -> Update {
+        Update { id: self.id, incarnation: self.incarnation, state }
+    }
+}
+
+/// A probe that awaits its answer.
+#[derive(Debug)]
+pub(super) struct OpenProbe {
+    pub(super) number: u8,
+    /// When to ask other members to try.
+    pub(super) indirect_at: Option<Instant>,
+    pub(super) deadline: Instant,
+    pub(super) is_postponed: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Suspicion {
+    pub(super) since: Instant,
+    /// The member has missed this node's own probes.
+    pub(super) is_own: bool,
+    /// Another node has declared it down.
+    pub(super) is_declared: bool,
+    /// No verdict falls before this time.
+    pub(super) postponed: Option<Instant>,
+}
+
+#[derive(Debug)]
+pub(super) struct Rumour {
+    pub(super) update: Update,
+    /// Until then it rides on probes and their answers.
+    pub(super) until: Instant,
+}

@@ -1,0 +1,135 @@
+//! Spreads suspicions and their refutations, and declares members down.
+
+use std::time::Instant;
+
+use sinew_wire::PeerId;
+
+use super::state::{Rumour, Suspicion};
+use super::{Detector, DetectorEvent};
+use crate::packet::{Message, State, SwimId, Update};
+
+/// For how many probe periods an update rides on other packets, in case its gossip is lost.
+const RUMOUR_PERIODS: u32 = 4;
+
+impl Detector {
+    fn spread(&mut self, update: Update, now: Instant) {
+        if self.rumours.get(&update.id.peer).is_none_or(|rumour| rumour.update != update) {
+            let until = now + self.config.probe_period * RUMOUR_PERIODS * self.slowness();
+            self.rumours.insert(update.id.peer, Rumour { update, until });
+            self.news.insert(update.id.peer, update);
+        }
+    }
+
+    /// Suspects a member that has missed this node's probes.
+    pub(super) fn accuse(&mut self, peer: PeerId, now: Instant) {
+        let Some(member) = self.members.get(&peer) else { return };
+        self.apply(member.update(State::Suspect), now);
+
+        if let Some(suspicion) = self.suspicions.get_mut(&peer) {
+            suspicion.is_own = true;
+        }
+    }
+
+    /// Handles a peer's claim that a member has failed.
+    pub(crate) fn declared(&mut self, id: SwimId, now: Instant) {
+        if let Some(member) = self.members.get(&id.peer).filter(|member| member.id == id) {
+            self.apply(member.update(State::Down), now);
+        }
+    }
+
+    /// Applies an update about another node, and spreads it if it is news.
+    ///
+    /// The author of a verdict may be the one that was cut off. So a verdict counts only once the member has had time
+    /// to refute the suspicion here.
+    pub(super) fn apply(&mut self, update: Update, now: Instant) {
+        let peer = update.id.peer;
+        let Some(member) = self.members.get_mut(&peer).filter(|held| held.id == update.id && held.is_up) else {
+            return;
+        };
+
+        if update.incarnation < member.incarnation {
+            let refutation = member.update(State::Alive);
+            if update.state != State::Alive && !self.suspicions.contains_key(&peer) {
+                self.spread(refutation, now);
+            }
+            return;
+        }
+
+        let mut is_news = update.incarnation > member.incarnation;
+        if is_news {
+            member.incarnation = update.incarnation;
+            self.suspicions.remove(&peer);
+            // It would end in a new suspicion, without the help of others.
+            self.probes.remove(&peer);
+        }
+
+        if update.state != State::Alive {
+            is_news |= !self.suspicions.contains_key(&peer);
+            let new = Suspicion { since: now, is_own: false, is_declared: false, postponed: None };
+            let suspicion = self.suspicions.entry(peer).or_insert(new);
+
+            if update.state == State::Down && !std::mem::replace(&mut suspicion.is_declared, true) {
+                is_news = true;
+                self.verdict_at = Some(now);
+            }
+        }
+
+        if is_news {
+            self.spread(update, now);
+        }
+    }
+
+    /// Answers an update about this node.
+    pub(super) fn refute(&mut self, update: Update, may_renew: bool, now: Instant) {
+        match (update.state, update.incarnation.checked_add(1)) {
+            (State::Alive, _) => {}
+            (State::Suspect, Some(next)) => {
+                self.incarnation = self.incarnation.max(next);
+                self.spread(Update { id: self.me, incarnation: self.incarnation, state: State::Alive }, now);
+            }
+            _ if may_renew => self.renew(),
+            _ => {}
+        }
+    }
+
+    pub(super) fn renew(&mut self) {
+        if let Some(life) = self.me.life.checked_add(1) {
+            self.rename(SwimId { life, ..self.me });
+            self.events.push(DetectorEvent::Renewed(self.me));
+        }
+    }
+
+    /// Ends the suspicions that have lasted long enough.
+    pub(super) fn judge(&mut self, now: Instant) {
+        let ends: Vec<_> = self.suspicions.iter().map(|(peer, one)| (*peer, self.end_of(peer, one))).collect();
+        self.verdict_at = ends.iter().map(|(_, at)| *at).filter(|at| now < *at).min();
+
+        for (peer, _) in ends.into_iter().filter(|(_, at)| *at <= now) {
+            let Some(suspicion) = self.suspicions.remove(&peer) else { continue };
+            let Some(verdict) = self.members.get(&peer).map(|member| member.update(State::Down)) else { continue };
+
+            if suspicion.is_own || suspicion.is_declared {
+                self.down(verdict.id);
+            }
+            if suspicion.is_own {
+                self.spread(verdict, now);
+                self.send(verdict.id, Message::TurnUndead);
+            }
+        }
+    }
+
+    fn end_of(&self, peer: &PeerId, suspicion: &Suspicion) -> Instant {
+        let time = self.patience(self.config.suspicion, peer);
+        let silent_since = self.contacts.last_heard(peer).map_or(suspicion.since, |at| at.max(suspicion.since));
+
+        let end = if suspicion.is_declared {
+            silent_since + time * 3 / 4
+        } else if suspicion.is_own {
+            silent_since + time
+        } else {
+            // Its refutation was lost, so it lapses.
+            suspicion.since + time * 3
+        };
+        suspicion.postponed.map_or(end, |at| at.max(end))
+    }
+}

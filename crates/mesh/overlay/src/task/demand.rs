@@ -1,0 +1,112 @@
+//! Connections on demand: the budget of handshakes, and what stands in for the connections that a large realm lacks.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use sinew_wire::PeerId;
+
+use super::Task;
+use super::peer::Peer;
+use crate::peer_id;
+
+/// Dials under way at once. The square of the node's slowness divides it, down to the least.
+const HANDSHAKES: u32 = 128;
+const LEAST_HANDSHAKES: u32 = 4;
+
+/// New neighbours learn of each other at the same time. The one with the greater id gives the other this long to dial.
+const HEAD_START: Duration = Duration::from_millis(300);
+
+/// In a large realm, an unused connection to another than a neighbour is closed after this time.
+const IDLE: Duration = Duration::from_secs(20);
+
+/// Members that one sweep enters into the DHT's routing table, or removes.
+const ROUTES_PER_SWEEP: usize = 32;
+
+impl Task {
+    pub(super) fn is_large(&self) -> bool {
+        self.shared.neighbours.load().is_some()
+    }
+
+    pub(super) fn slowness(&self) -> u32 {
+        self.shared.slowness.load(Ordering::Relaxed)
+    }
+
+    fn is_neighbour(&self, peer: &PeerId) -> bool {
+        self.shared.neighbours.load().as_ref().is_none_or(|neighbours| neighbours.contains(peer))
+    }
+
+    /// Whether the membership watches this peer without needing a connection from here.
+    pub(super) fn is_on_demand(&self, peer: &PeerId) -> bool {
+        self.is_large() && self.shared.book.lock().is_live(peer)
+    }
+
+    pub(super) fn idle_timeout(&self, peer: &PeerId) -> Duration {
+        let longest = self.config.idle_timeout;
+        if self.is_neighbour(peer) { longest } else { longest.min(IDLE) }
+    }
+
+    pub(super) fn handshakes(&self) -> u32 {
+        self.swarm.network_info().connection_counters().num_pending_outgoing()
+    }
+
+    fn max_handshakes(&self) -> u32 {
+        (HANDSHAKES / self.slowness().saturating_pow(2)).max(LEAST_HANDSHAKES)
+    }
+
+    /// Whether there is room for a retry, a detour or a better path. Half of the budget is kept for first dials.
+    pub(super) fn has_spare_handshakes(&self) -> bool {
+        self.handshakes() < self.max_handshakes() / 2
+    }
+
+    /// Whether the dial of a peer has to wait for a later tick.
+    pub(super) fn must_wait(&self, peer: &Peer, now: Instant) -> bool {
+        let yields = self.is_large() && self.own > peer.id && peer.waiting.is_empty() && self.is_neighbour(&peer.id);
+        (yields && now < peer.since + HEAD_START * self.slowness()) || self.handshakes() >= self.max_handshakes()
+    }
+
+    /// Starts the dials that have waited, those of neighbours first.
+    pub(super) fn dial_waiting(&mut self, now: Instant) {
+        let waiting = self.peers.values().filter(|peer| peer.awaits_dial());
+        let mut waiting: Vec<_> = waiting.map(|peer| (!self.is_neighbour(&peer.id), peer.since, peer.id)).collect();
+        waiting.sort_unstable();
+
+        for (_, _, peer) in waiting {
+            self.connect(peer, now);
+        }
+    }
+
+    /// Dials a bootstrap address again once its node is gone, because another may have taken its place.
+    pub(super) fn review_resting(&mut self, now: Instant) {
+        let is_alone = !self.peers.values().any(Peer::is_member);
+        for peer in std::mem::take(&mut self.resting) {
+            if self.peers.get(&peer).is_some_and(Peer::is_member) {
+                continue;
+            }
+
+            if is_alone || !self.is_on_demand(&peer) {
+                self.bootstrap.lost(peer, None, now);
+            } else {
+                self.resting.push(peer);
+            }
+        }
+    }
+
+    /// Keeps the live members in the DHT's routing table, which connections alone fill only in a small realm.
+    pub(super) fn update_routes(&mut self) {
+        let changed = self.shared.book.lock().take_changed(ROUTES_PER_SWEEP / self.slowness() as usize);
+        for peer in changed {
+            let libp2p_id = peer_id::to_libp2p(&peer);
+            if self.swarm.is_connected(&libp2p_id) {
+                continue;
+            }
+
+            if self.is_on_demand(&peer) {
+                // One is enough, because each dial also gets those of the address book.
+                let first = self.shared.book.lock().get(&peer).into_iter().take(1).collect();
+                self.set_routes(&libp2p_id, first);
+            } else {
+                self.forget_route(&libp2p_id);
+            }
+        }
+    }
+}
