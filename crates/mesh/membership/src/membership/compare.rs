@@ -47,11 +47,9 @@ impl Membership {
 
     /// Compares with a few members whose hash differed, and advertises our hash after recent changes.
     pub(super) fn start_comparisons(&mut self, now: Instant) {
-        let differing: Vec<PeerId> =
-            self.table.iter_up().filter(|member| member.differs).map(|member| member.record.peer()).collect();
-        for member in self.table.iter_mut() {
-            member.differs = false;
-        }
+        let mut differing = Vec::from_iter(std::mem::take(&mut self.differing));
+        differing.retain(|peer| self.table.get_up(peer).is_some());
+
         let is_large = self.detector.is_large();
         for peer in sample(&differing, if is_large { 1 } else { MAX_COMPARED }, &mut self.rng) {
             self.schedule.trust_gossip_until = now + self.config.anti_entropy * ROUNDS_IN_FLUX * self.slowness();
@@ -69,9 +67,7 @@ impl Membership {
         let members = self.table.up_len();
         let count = if members == 0 { 0 } else { members.next_power_of_two().min(BUCKETS) };
         let buckets = if count == 0 { Vec::new() } else { self.table.buckets(count) };
-        if let Some(member) = self.table.get_mut(&peer) {
-            member.differs = false;
-        }
+        self.differing.remove(&peer);
         let request = Request::Compare { record: Blob(self.own.record().signed.clone()), buckets };
         self.ask(peer, &request, Purpose::Compare { buckets: count }, now);
     }

@@ -163,7 +163,7 @@ impl Membership {
     /// Forgets the members that have been down longest, until fewer than `most` remain.
     pub(super) fn evict_down_members(&mut self, most: usize, now: Instant) {
         while self.table.down_len() >= most.max(1) {
-            let oldest = self.table.iter().filter(|member| !member.is_up()).min_by_key(|member| member.since);
+            let oldest = self.table.iter_down().min_by_key(|member| member.since);
             let Some(id) = oldest.map(|member| member.identity()) else { return };
             self.give_up(id, now);
         }

@@ -27,7 +27,11 @@ impl Membership {
             return outcome.and(Err(Refused::Stranger));
         };
         member.direct = true;
-        member.differs = message.summary != summary && is_telling;
+        if message.summary != summary && is_telling {
+            self.differing.insert(from);
+        } else {
+            self.differing.remove(&from);
+        }
         let holds = message.holds;
         if holds.epoch == me.epoch {
             member.confirmed = Some(holds.version.min(known));

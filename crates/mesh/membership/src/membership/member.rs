@@ -31,8 +31,6 @@ pub struct Member {
     pub(super) confirmed: Option<u64>,
     /// It awaits a confirmation, which we send once our replica is complete.
     pub(super) asked: bool,
-    /// The hash of its member table differed from ours.
-    pub(super) differs: bool,
     pub(super) replica: Replica,
     pub(super) pull: Pull,
     /// Consecutive failed pulls.
@@ -90,7 +88,6 @@ impl Member {
             knows: false,
             confirmed: None,
             asked: false,
-            differs: false,
             replica: Replica::default(),
             pull: Pull::Idle,
             pull_failures: 0,

@@ -18,7 +18,7 @@ mod settle;
 mod table;
 mod tick;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -59,6 +59,8 @@ pub struct Membership {
     requests: BTreeMap<u64, PendingRequest>,
     next_request: u64,
     joins: BTreeMap<PeerId, Join>,
+    /// Members whose latest message had another hash of the table than ours.
+    differing: BTreeSet<PeerId>,
     /// Members whose changes are pulled when a request slot is free.
     pulls: VecDeque<PeerId>,
     /// At least one failed pull is waiting for its retry.
@@ -100,6 +102,7 @@ impl Membership {
             requests: BTreeMap::new(),
             next_request: 0,
             joins: BTreeMap::new(),
+            differing: BTreeSet::new(),
             pulls: VecDeque::new(),
             pulls_paused: false,
             settles: Vec::new(),
@@ -297,7 +300,7 @@ impl Membership {
     /// Failed members whose state is still kept ([`MembershipConfig::forget_down`]). [`Member::since`] is the time
     /// of the failure.
     pub fn failed(&self) -> impl Iterator<Item = &Member> {
-        self.table.iter().filter(|member| member.has_failed()).take(self.table.down_len())
+        self.table.iter_down().filter(|member| member.has_failed())
     }
 
     /// Plain numbers for metrics.

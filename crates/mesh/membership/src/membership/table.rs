@@ -1,6 +1,6 @@
 //! The member table and its hash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -19,6 +19,7 @@ pub(super) struct MemberTable {
     members: BTreeMap<PeerId, Member>,
     /// The live members in arbitrary order, for random sampling.
     up: Vec<PeerId>,
+    down: BTreeSet<PeerId>,
     /// Hashes of the record versions of this node and all live members.
     buckets: [u64; BUCKETS],
     /// The hash of the buckets.
@@ -28,7 +29,7 @@ pub(super) struct MemberTable {
 impl MemberTable {
     pub(super) fn new() -> Self {
         let summary = (0..BUCKETS as u64).fold(0, |all, index| all ^ mix(index));
-        Self { members: BTreeMap::new(), up: Vec::new(), buckets: [0; BUCKETS], summary }
+        Self { members: BTreeMap::new(), up: Vec::new(), down: BTreeSet::new(), buckets: [0; BUCKETS], summary }
     }
 
     pub(super) fn get(&self, peer: &PeerId) -> Option<&Member> {
@@ -57,16 +58,21 @@ impl MemberTable {
         self.members.values().filter(|member| member.is_up())
     }
 
+    pub(super) fn iter_down(&self) -> impl Iterator<Item = &Member> {
+        self.down.iter().filter_map(|peer| self.members.get(peer))
+    }
+
     pub(super) fn up_len(&self) -> usize {
         self.up.len()
     }
 
     pub(super) fn down_len(&self) -> usize {
-        self.members.len() - self.up.len()
+        self.down.len()
     }
 
     /// Adds a member that is not up yet.
     pub(super) fn insert(&mut self, record: Arc<Record>, source: PeerId, now: Instant) {
+        self.down.insert(record.peer());
         self.members.insert(record.peer(), Member { source, ..Member::new(record, now) });
     }
 
@@ -90,6 +96,7 @@ impl MemberTable {
         let record = member.record.clone();
         self.toggle(&record);
         self.up.push(*peer);
+        self.down.remove(peer);
     }
 
     pub(super) fn down(&mut self, peer: &PeerId, reason: DownReason, now: Instant) {
@@ -100,11 +107,12 @@ impl MemberTable {
         let record = member.record.clone();
         self.toggle(&record);
         self.up.retain(|other| other != peer);
+        self.down.insert(*peer);
     }
 
     /// Forgets a member that is down.
     pub(super) fn remove(&mut self, peer: &PeerId) {
-        if self.members.get(peer).is_some_and(|member| !member.is_up()) {
+        if self.down.remove(peer) {
             self.members.remove(peer);
         }
     }

@@ -135,13 +135,10 @@ impl Membership {
             self.apply_detector(now);
         }
 
-        if self.table.down_len() == 0 {
-            return;
-        }
         let forgotten: Vec<SwimId> = self
             .table
-            .iter()
-            .filter(|member| !member.is_up() && age(member.since) >= self.config.forget_down)
+            .iter_down()
+            .filter(|member| age(member.since) >= self.config.forget_down)
             .map(|member| member.identity())
             .collect();
         for id in forgotten {

@@ -75,6 +75,6 @@ fn a_thousand_nodes() {
     // All have started at the same moment, and met many on the way to their places on the rings.
     let handshakes = world.connections.handshakes;
     println!("{handshakes} handshakes");
-    assert!(handshakes < 40 * 1_000);
+    assert!(handshakes < 15 * 1_000);
     assert_eq!(world.connections.most(world.now), 4);
 }
