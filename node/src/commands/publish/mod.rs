@@ -301,8 +301,7 @@ impl Job {
                 draft.publish().await?;
             } else if within(self.timeout, "publish", draft.report()).await?.matched == 0 {
                 output.hint(hints::of_unheard(&self.publish.topic));
-                if let Ok(Some(hint)) =
-                    tokio::time::timeout(hints::LOOKUP, hints::of_stream_name(client, &self.publish.topic)).await
+                if let Ok(Some(hint)) = timeout(hints::LOOKUP, hints::of_stream_name(client, &self.publish.topic)).await
                 {
                     output.hint(format_args!("not stored: {hint}"));
                 }
