@@ -29,7 +29,7 @@ def test_the_command_sets_lists_and_removes(nodes):
     node = nodes.node(listen=())
     [first] = run(node, "queue", "schedule", "q", "a", "old", "--every=5m")
     run(node, "queue", "schedule", "q", "a", "new", "--every=5m")
-    node.sinew("stream", "purge", "q", "--keep-newest=0")
+    node.sinew("stream", "purge", "q")
 
     for flags, cause in [
         (["--every=10ms"], "at least 1 s"),
