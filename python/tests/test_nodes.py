@@ -62,6 +62,24 @@ def test_a_short_script_is_heard_also_after_the_first_node_has_left(meeting_poin
         assert [messages.next(timeout=30).text for _ in range(2)] == ["as a guest", "with the meeting port"]
 
 
+def test_a_watcher_on_another_node_learns_of_a_replaced_instance(meeting_point: str) -> None:
+    with contextlib.ExitStack() as stack:
+        far = stack.enter_context(sinew.blocking.embedded(mesh=meeting_point))
+        near = stack.enter_context(sinew.blocking.embedded(mesh=meeting_point, wait_for_peers=1))
+        watch = near.watch_services("web")
+        old = far.announce("web", metadata={"port": "8000"})
+        watch.next(timeout=30)
+
+        for port in map(str, range(8001, 8010)):
+            new = far.announce("web", metadata={"port": port})
+            old.close()
+            old = new
+
+            watch.next(timeout=30)
+            while [one.metadata["port"] for one in near.lookup("web")] != [port]:
+                watch.next(timeout=30)
+
+
 def test_bootstrap_takes_host_and_port(meeting_point):
     with sinew.blocking.embedded(mesh=meeting_point, realm="plant", node_name="first") as first:
         seed = meeting_point.replace("127.0.0.1", "localhost")

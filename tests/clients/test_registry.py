@@ -1,0 +1,46 @@
+"""Services on nodes whose directories are too small, and providers that fail."""
+
+import contextlib
+
+import nats
+import pytest
+
+from nats_support import serve as serve  # A fixture.
+from nodes import PATIENCE, wait_until
+
+
+def discovery(node, count):
+    return node.metric(f'sinew_discovery_total{{count="{count}"}}')
+
+
+async def test_a_full_directory_hides_no_service(nodes, connect):
+    first, *others = nodes.mesh(3, "--set=mesh.directory_entries=1", listen=("nats",))
+
+    with contextlib.ExitStack() as stack:
+        for number, node in enumerate(others):
+            for name in (f"own.{number}", "shared"):
+                stack.enter_context(node.running("serve", name, "--exec", f"echo {number}"))
+        wait_until(lambda: discovery(first, "directory_refused") >= 3, "the directory is full")
+
+        client = await connect(first)
+        for number in range(2):
+            assert int(first.sinew("call", f"own.{number}").stdout) == number
+            assert int((await client.request(f"own.{number}", timeout=PATIENCE)).data) == number
+        with pytest.raises(nats.errors.NoRespondersError):
+            await client.request("nobody", timeout=PATIENCE)
+
+        wait_until(lambda: len(first.sinew("svc", "get", "shared", "--json").stdout.splitlines()) == 2, "both are listed")
+        wait_until(lambda: sorted(first.sinew("call", "shared", "--strategy=all", check=False).stdout.split()) == [b"0", b"1"], "both answer")
+        wait_until(lambda: first.sinew("svc", "get", "own.0") and discovery(first, "dht_found"), "the DHT names a node")
+
+
+def test_a_broken_local_provider_loses_its_share(nodes, serve):
+    near, far = nodes.mesh(2, listen=())
+    serve(near, "orders", "exit 1", near)
+    serve(far, "orders", "sleep 0.05", far)
+    wait_until(lambda: len(near.sinew("svc", "get", "orders", "--json").stdout.splitlines()) == 2, "both are known")
+
+    def succeeds():
+        return near.sinew("call", "orders", check=False).returncode == 0
+
+    wait_until(lambda: all(succeeds() for _ in range(8)), "eight calls in a row succeed")
