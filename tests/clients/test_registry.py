@@ -36,11 +36,17 @@ async def test_a_full_directory_hides_no_service(nodes, connect):
 
 def test_a_broken_local_provider_loses_its_share(nodes, serve):
     near, far = nodes.mesh(2, listen=())
-    serve(near, "orders", "exit 1", near)
-    serve(far, "orders", "sleep 0.05", far)
-    wait_until(lambda: len(near.sinew("svc", "get", "orders", "--json").stdout.splitlines()) == 2, "both are known")
 
     def succeeds():
         return near.sinew("call", "orders", check=False).returncode == 0
 
+    serve(near, "orders", "exit 1", near)
+    assert not any(succeeds() for _ in range(4))
+
+    serve(far, "orders", "sleep 0.05", far)
     wait_until(lambda: all(succeeds() for _ in range(8)), "eight calls in a row succeed")
+
+    # A change empties the cache of remote providers, as a pause between calls does.
+    serve(far, "orders", "sleep 0.05", far)
+    wait_until(lambda: near.api("services")["services"][0]["instances"] == 3, "the change is known")
+    assert succeeds()

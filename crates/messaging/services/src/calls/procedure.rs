@@ -95,6 +95,8 @@ pub(crate) enum Chosen {
     Cacheable(Properties),
     /// The providers must be looked up first.
     Unknown,
+    /// Only local providers are known, and they fail. The others must be looked up first.
+    Failing,
     /// No provider is available now.
     Unavailable(Unavailable),
 }
@@ -145,6 +147,8 @@ impl Procedure {
             state.apply(all, node, now);
         } else if !state.refresh(&self.name, node, directory, now) || !state.suffices_for(how.strategy) {
             return Chosen::Unknown;
+        } else if state.lacks_others() && state.balancer.has_only_failing_locals() {
+            return Chosen::Failing;
         }
         if may_use_cache && state.properties.cache.is_some() {
             return Chosen::Cacheable(state.properties.clone());
@@ -343,10 +347,14 @@ impl State {
     fn suffices_for(&self, strategy: Strategy) -> bool {
         self.set.as_ref().is_some_and(|set| match strategy {
             Strategy::All => set.unlisted.is_empty(),
-            // A silent node must not delay every call.
-            Strategy::Sticky => set.unlisted.is_empty() || self.widest == Some(set.revision),
+            Strategy::Sticky => !self.lacks_others(),
             _ => true,
         })
+    }
+
+    /// Whether nodes are missing from the set that have not been asked. A silent node must not delay every call.
+    fn lacks_others(&self) -> bool {
+        self.set.as_ref().is_some_and(|set| !set.unlisted.is_empty() && self.widest != Some(set.revision))
     }
 
     fn unavailable(&self, now: Instant) -> Unavailable {

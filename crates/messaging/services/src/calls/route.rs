@@ -52,6 +52,7 @@ impl Router {
             Chosen::Cacheable(properties) => self.answer_from_cache(attempt, &properties, now),
             Chosen::Unknown if strategy == Strategy::Sticky => self.resolve(attempt, &procedure, Scope::All),
             Chosen::Unknown => self.resolve(attempt, &procedure, Scope::Sample),
+            Chosen::Failing => self.resolve(attempt, &procedure, Scope::All),
             Chosen::Unavailable(unavailable) => self.none_available(attempt, &procedure, unavailable, now),
         }
     }

@@ -164,6 +164,11 @@ impl Balancer {
         self.pool.instances().any(|(_, instance)| instance.breaker.unreachable)
     }
 
+    /// Whether all instances are local, and would leave their calls to a sound one.
+    pub fn has_only_failing_locals(&self) -> bool {
+        self.pool.instances().all(|(_, one)| one.candidate.local && one.failures.far_exceed(Failures::NONE))
+    }
+
     /// The smoothed 95th percentile of the latency, for hedging. `None` until there are 20 answers.
     pub fn p95(&self) -> Option<Duration> {
         self.typical.p95()

@@ -56,7 +56,7 @@ pub(crate) struct InstanceStats {
     /// When its slow start began, if it has one.
     since: Option<Instant>,
     pub(crate) breaker: Breaker,
-    failures: Failures,
+    pub(crate) failures: Failures,
     pub(crate) latency: Latency,
     pub(crate) in_flight: u32,
     /// Other nodes' calls to it at its last answer, and the time of that answer.
