@@ -80,3 +80,10 @@ def test_the_command_and_its_children_end_with_the_lock(
     # The pipes close only when `sleep` has ended too.
     holder.communicate(timeout=PATIENCE)
     assert holder.returncode == code
+
+
+def test_a_program_behind_a_script_may_finish_after_sigterm(sinew_client: Client, start: Start) -> None:
+    holder = start(*LOCK, "--", "sh", "-c", "(trap '' TERM; echo running; sleep 6; echo finished); true")
+    assert holder.stdout.readline() == "running\n"
+    holder.terminate()
+    assert holder.communicate(timeout=PATIENCE)[0] == "finished\n"

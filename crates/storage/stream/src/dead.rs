@@ -12,8 +12,10 @@ use crate::run::Run;
 use crate::state::State;
 use crate::tally::{Exhausted, Failure};
 
-/// A late acknowledgement looks at this many of its consumer's newest letters.
+/// A late acknowledgement looks at this many of its consumer's newest letters, up to this age. Every repeated
+/// acknowledgement pays for that search too.
 const MAX_LATE_LETTERS: u64 = 128;
+const MAX_LATENESS_MS: u64 = 3_600_000;
 
 pub(crate) fn letter_topic(stream: &str, consumer: &str) -> String {
     let mut topic = format!("{DEAD_PREFIX}{stream}.{consumer}");
@@ -84,6 +86,7 @@ impl State {
         let finished: Vec<_> = std::iter::successors(last_through(letters.last_seq), |later| last_through(later - 1))
             .take(stream.consumers[&named.name].progress.dead.min(MAX_LATE_LETTERS) as usize)
             .filter_map(|number| letters.index.get(number, self.tables()))
+            .take_while(|letter| self.common.now.saturating_sub(letter.time) <= MAX_LATENESS_MS)
             .filter(|letter| letter.cause.as_ref().is_some_and(|it| [TIMED_OUT, DISCONNECTED].contains(&&*it.error)))
             .filter(|letter| !stream.is_newer_than(letter))
             .filter(|letter| letter.label.source.as_deref().is_some_and(|(_, seq)| is_late(seq)))
