@@ -1,11 +1,14 @@
 //! When a schedule is due. All dates are in milliseconds since 1970.
 
-use croner::parser::{CronParser, FixedTimeRule, Year};
+use croner::parser::{CronParser, FixedTimeRule};
 use jiff::Timestamp;
 use jiff::tz::TimeZoneDatabase;
 use sinew_wire::stream::{BadSchedule, Rejection, Timing};
 
 const MIN_INTERVAL_MS: u64 = 1_000;
+
+/// Each day of the year falls on each weekday within this. Without a limit, February 30 would hold the leader up.
+const SEARCH_YEARS: i16 = 40;
 
 /// The first tick of a schedule that is set at `date`.
 pub(super) fn first(timing: &Timing, date: u64) -> Result<u64, Rejection> {
@@ -32,16 +35,27 @@ fn next_match(pattern: &str, zone: &str, date: u64) -> Result<Option<u64>, Rejec
         .get(zone)
         .map_err(|_| BadSchedule::Zone.because(format_args!("{zone:?}; write a name such as Europe/Berlin or UTC")))?;
 
-    // A job for certain times of the day runs once when summer time repeats or skips them.
-    let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).year(Year::Disallowed);
-    let cron = parser.sloppy_ranges(true).build().parse(pattern).map_err(|error| {
-        BadSchedule::Timing.because(format_args!(
-            "{pattern:?} is not minute, hour, day, month and weekday, as in \"30 2 * * mon-fri\": {error}"
-        ))
-    })?;
-
     let start = Timestamp::from_second((date / 1_000) as i64).map_err(|error| BadSchedule::Timing.because(error))?;
-    let found = cron.find_next_occurrence(&start.to_zoned_datetime(zone), false).ok();
+    let start = start.to_zoned_datetime(zone);
+
+    let invalid = |problem: String| {
+        BadSchedule::Timing.because(format_args!(
+            "{pattern:?} is not minute, hour, day, month and weekday, as in \"30 2 * * mon-fri\": {problem}"
+        ))
+    };
+    let years = format!("{}-{}", start.year(), start.year() + SEARCH_YEARS);
+    let bounded = match pattern.split_whitespace().count() {
+        1 if pattern.contains('@') => pattern.to_owned(),
+        5 => format!("0 {pattern} {years}"),
+        6 => format!("{pattern} {years}"),
+        fields => return Err(invalid(format!("the number of fields is {fields}"))),
+    };
+
+    // A job for certain times of the day runs once when summer time repeats or skips them.
+    let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).sloppy_ranges(true).build();
+    let cron = parser.parse(&bounded).map_err(|error| invalid(error.to_string()))?;
+
+    let found = cron.find_next_occurrence(&start, false).ok();
     Ok(found.map(|time| time.timestamp().as_millisecond() as u64))
 }
 
