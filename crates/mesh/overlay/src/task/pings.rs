@@ -15,12 +15,10 @@ use super::peer::Ping;
 use super::{Opening, Task, TaskResult};
 use crate::streams::Kind;
 
-/// The longest time between two pings. In a large realm the membership probes each lasting connection anyway.
+/// The least time between two pings. Releases up to 0.1.3 answer late if they get two between their own, which come
+/// every 5 s. In a large realm the membership probes each lasting connection anyway.
 const INTERVAL: Duration = Duration::from_secs(5);
 const INTERVAL_IF_LARGE: Duration = Duration::from_secs(25);
-
-/// A ping may start this much earlier, because pings start only in the sweep.
-const EARLY: Duration = Duration::from_millis(1200);
 
 /// After this time a ping's stream is replaced.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -34,7 +32,7 @@ impl Task {
 
     /// Pings the connections that are new, or whose last ping is old.
     pub(super) fn start_pings(&mut self, now: Instant) {
-        let pause = self.ping_interval() - EARLY;
+        let pause = self.ping_interval();
         let mut due = Vec::new();
         for peer in self.peers.values_mut() {
             for connection in peer.connections.iter_mut().filter(|one| one.admitted && !one.closing) {

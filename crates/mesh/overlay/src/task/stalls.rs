@@ -12,6 +12,7 @@ use sinew_wire::PeerId;
 
 use super::detours::DIRECT_FIRST;
 use super::peer::{Connection, Operation, Peer};
+use super::sweep::SWEEP;
 use super::{Opening, Task, count};
 use crate::behaviour::PER_PEER;
 use crate::streams::Kind;
@@ -74,7 +75,7 @@ impl Task {
 
     /// Marks, replaces and closes stalled connections. `pause` is how long this task itself did not run.
     pub(super) fn watch_connections(&mut self, pause: Duration, now: Instant) {
-        let overdue = self.ping_interval() + PATIENCE * self.slowness();
+        let overdue = self.ping_interval() + SWEEP + PATIENCE * self.slowness();
         let is_late = |one: &Connection| now.saturating_duration_since(one.heard) > overdue;
         let needs_care = |peer: &&Peer| {
             peer.is_member()
