@@ -70,12 +70,10 @@ __version__ = _native.VERSION
 __all__ = [
     "Announcement", "Answer", "AppError", "Attempt", "Attention", "Bucket", "Cache", "CaughtUp", "Client", "Conflict",
     "ConnectError", "Connection", "ConnectionEvent", "ConsumerInfo", "DeadLetters", "Demand", "Denied", "Duplicate",
-    "Ended",
-    "Entry", "Error", "Event", "Feed", "Forked", "Found", "GiveUp", "Instance", "InvalidArgument", "Job", "JobInfo",
-    "JobLost",
-    "Json", "Lagged", "Lock", "LockLost", "Match", "Message", "NoProvider", "Node", "NotFound", "ObjectInfo", "Objects",
-    "Overloaded", "Queue", "Receipt", "Reply", "Report", "Request", "Resumed", "Resync", "Retry", "Runner",
-    "ScheduleInfo", "Service", "ServiceChange", "Serving", "Settled", "Stale", "Stored", "StoredMessage", "Stream",
-    "StreamInfo", "Subscription", "TimedOut", "TopicInfo", "Transaction", "UnknownOutcome", "WrongRevision", "blocking",
-    "connect", "embedded",
+    "Ended", "Entry", "Error", "Event", "Feed", "Forked", "Found", "GiveUp", "Instance", "InvalidArgument", "Job",
+    "JobInfo", "JobLost", "Json", "Lagged", "Lock", "LockLost", "Match", "Message", "NoProvider", "Node", "NotFound",
+    "ObjectInfo", "Objects", "Overloaded", "Queue", "Receipt", "Reply", "Report", "Request", "Resumed", "Resync",
+    "Retry", "Runner", "ScheduleInfo", "Service", "ServiceChange", "Serving", "Settled", "Stale", "Stored",
+    "StoredMessage", "Stream", "StreamInfo", "Subscription", "TimedOut", "TopicInfo", "Transaction", "UnknownOutcome",
+    "WrongRevision", "blocking", "connect", "embedded",
 ]  # fmt: skip
