@@ -29,7 +29,8 @@ const MAX_PARALLEL: usize = 3;
 /// Delay of the first TCP dial. Most nodes also answer over QUIC on the same port, and one connection is enough.
 const AFTER_QUIC: Duration = Duration::from_millis(300);
 
-/// After this many failures, an entry gets no more parallel dials.
+/// After this many failures, an entry gets no more parallel dials. One that has never answered gets none after its
+/// first failure, because its node may be swamped by others that join.
 const PARALLEL_UNTIL_FAILURES: u32 = 5;
 
 /// Delay before resolving a name again that led only to this node.
@@ -144,7 +145,7 @@ impl Bootstrap {
                 && entry.peers.is_empty()
                 && !entry.resolving
                 && (1..MAX_PARALLEL).contains(&entry.dials)
-                && entry.failures < PARALLEL_UNTIL_FAILURES;
+                && entry.failures < if entry.reached.is_empty() { 1 } else { PARALLEL_UNTIL_FAILURES };
             if entry.next.take_if(|next| *next <= now).is_none() && !parallel && !entry.is_due_for_recheck(now) {
                 continue;
             }
