@@ -34,6 +34,6 @@ pub use pulse::Jam;
 pub use pulse::{Beats, Pulse};
 pub use reason::{CloseReason, DropReason};
 pub use spans::{Span, SpanId, SpanKind, Spans, new_span_id, publish_span_id};
-pub use ticks::{next_tick, ticks};
+pub use ticks::{next_tick, ticks, unalign_ticks};
 pub use usage::{Allowance, UsageMeter, count_lost_log_line};
 pub use viewers::{ViewerStats, Viewers};

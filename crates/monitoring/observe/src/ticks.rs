@@ -1,5 +1,6 @@
 //! Periodic timers that fire together. Waking up costs an idle process more than the work that follows.
 
+use std::cell::Cell;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -7,9 +8,20 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at};
 
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
+thread_local! {
+    static IS_ALIGNED: Cell<bool> = const { Cell::new(true) };
+}
+
+/// Lets each timer of this thread count from its own start. In a simulation, a moment of real time would change the run.
+#[doc(hidden)]
+pub fn unalign_ticks() {
+    IS_ALIGNED.set(false);
+}
+
 /// The first multiple of `period` after `now`, counted from a moment that the whole process shares.
 pub fn next_tick(period: Duration, now: Instant) -> Instant {
-    let passed = now.saturating_duration_since(*ORIGIN).as_nanos() % period.as_nanos().max(1);
+    let origin = if IS_ALIGNED.get() { *ORIGIN } else { now };
+    let passed = now.saturating_duration_since(origin).as_nanos() % period.as_nanos().max(1);
     now + period - Duration::from_nanos(passed as u64)
 }
 

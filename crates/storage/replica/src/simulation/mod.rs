@@ -44,6 +44,7 @@ fn simulate(seed: u64, choice: &[Event], rounds: u64, bug: Option<Bug>) -> Resul
     let thread = thread::Builder::new().name(format!("seed {seed}")).spawn(move || {
         let _printing = env::var("SINEW_TRACE").ok().map(|filter| trace::print(&filter));
         PLANTED.set(bug);
+        sinew_observe::unalign_ticks();
 
         let result = catch_unwind(|| run(Dice::new(rest), &events));
         let head = format!("seed {seed} ({names}) at {}", trace::place());
