@@ -69,6 +69,16 @@ def test_batches_have_the_same_effect_as_in_nats_server(original: int, mesh: Mes
         assert effect_of(mesh[1].port("nats"), name) == effect_of(original, name), name
 
 
+def test_a_client_may_require_the_api_level_of_batches_and_schedules(mesh: Mesh, name: str) -> None:
+    config = json.dumps({"name": name, "allow_atomic": True, "allow_msg_schedules": True}).encode()
+    with Client(mesh[0].port("nats")) as client:
+        client.api(f"STREAM.CREATE.{name}", name=name)
+        answers = [json.loads(client.request(f"$JS.API.STREAM.UPDATE.{name}", config, {"Nats-Required-Api-Level": level}).data) for level in ("2", "99")]
+
+    assert answers[0]["config"]["allow_atomic"] and answers[0]["config"]["allow_msg_schedules"]
+    assert answers[1]["error"]["err_code"] == 10185
+
+
 def test_subscribers_get_a_batch_only_after_its_commit(mesh: Mesh, name: str) -> None:
     mesh[0].sinew("stream", "create", name)
     with Client(mesh[2].port("nats")) as client:

@@ -10,12 +10,12 @@ use crate::error::Violation;
 use crate::headers::HeaderSupport;
 use crate::parse::{self, Operation};
 
-/// The server version that clients see. They need strict semver with the major version 2, and some use a time to
-/// live per message only from 2.11 on.
-pub const VERSION: &str = concat!("2.11.0-sinew.", env!("CARGO_PKG_VERSION"));
+/// The server version that clients see. They need strict semver with the major version 2, and some send atomic
+/// batches only from 2.12 on.
+pub const VERSION: &str = concat!("2.12.0-sinew.", env!("CARGO_PKG_VERSION"));
 
-/// The level of JetStream's API. nats.go needs 1 for a time to live per key.
-pub const API_LEVEL: u8 = 1;
+/// The level of JetStream's API. Clients ask for 2 to allow atomic batches or schedules in a stream.
+pub const API_LEVEL: u8 = 2;
 
 /// What a node tells a client about itself, at the start and after changes.
 #[derive(Debug, Clone, Serialize)]
