@@ -5,10 +5,11 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use sinew_link::{Identity, IdentityError};
+use sinew_replica::store_directory;
 use sinew_store::atomic_file;
 use tracing::{info, warn};
 
-use crate::{ADMIN_TOKEN_NAME, Config, Secret};
+use crate::{ADMIN_TOKEN_NAME, Config, IDENTITY_NAME, Invalid, Secret};
 
 /// A running node locks this file in its data directory.
 const LOCK_NAME: &str = "lock";
@@ -89,6 +90,25 @@ impl Storage {
         };
         Ok(Self { identity, admin_token: admin_token(config)?, _lock: lock })
     }
+}
+
+/// Refuses a client's file in place of the key that the replica belongs to. Clients read `SINEW_IDENTITY` too, so a
+/// node easily inherits it, and would then mark its replica as damaged. Blocks on the disk.
+pub(crate) fn check_identity(config: &Config, identity: &Identity) -> Result<(), Invalid> {
+    let Some(dir) = &config.data_dir else { return Ok(()) };
+    if identity.profile().is_none() || !store_directory(dir).exists() {
+        return Ok(());
+    }
+
+    let path = dir.join(IDENTITY_NAME);
+    if Identity::load(&path).is_ok_and(|own| own.peer_id() != identity.peer_id()) {
+        let problem = format!(
+            "is a client's file, but this node has its own key in {}: start it without SINEW_IDENTITY and --identity",
+            path.display()
+        );
+        return Err(Invalid { key: "identity", problem });
+    }
+    Ok(())
 }
 
 /// The configured token. Without one, an admin server that other hosts can reach gets a generated, stored token.

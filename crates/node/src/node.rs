@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use crate::access::AccessSetup;
 use crate::components::{Components, Monitoring};
-use crate::data_dir::Storage;
+use crate::data_dir::{Storage, check_identity};
 use crate::drain::{DrainBudget, Step};
 use crate::handles::Handles;
 use crate::health::{HealthMonitor, Tasks};
@@ -317,6 +317,7 @@ fn log_memory(config: &Config) {
 async fn open_storage(config: Settings) -> Result<(Storage, (AccessSetup, Settings)), StartError> {
     let open = move || {
         let storage = Storage::open(&config)?;
+        check_identity(&config, &storage.identity)?;
         AccessSetup::read(&config, &storage.identity).map(|access| (storage, access))
     };
     match tokio::task::spawn_blocking(open).await {
