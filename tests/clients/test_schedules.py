@@ -119,3 +119,8 @@ def test_a_schedule_does_only_what_its_login_may(nodes):
     admin.ok("DELETE /streams/s/schedules/s.own.a")
     assert [row["name"] for row in admin.ok("GET /streams/s/schedules")["schedules"]] == ["s.other"]
     assert admin.ok("GET /streams/s")["messages"] == 1
+
+    # Without a name, the command lists what its login may see, in queues and streams.
+    assert admin.cli("queue schedule q a secret --every 1h").returncode == 0
+    assert {json.loads(line)["name"] for line in admin.cli("queue schedules --json").stdout.splitlines()} == {"a", "s.other"}
+    assert [app.cli(command).returncode == 0 for command in ("queue schedules", "queue schedules q")] == [True, False]

@@ -319,7 +319,7 @@ pub(crate) enum QueueCommand {
     Schedule(Schedule),
     /// List the schedules, with their next ticks
     Schedules {
-        /// Name of a queue or stream [default: all queues]
+        /// Name of a queue or stream [default: all]
         queue: Option<String>,
     },
     /// Remove a schedule; exit code 4 if there is none

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::{Value, json};
 use sinew_client::Client;
-use sinew_client::streams::{ScheduleInfo, Scheduling, StreamKind};
+use sinew_client::streams::{Rejection, ScheduleInfo, Scheduling, StreamError, StreamKind};
 
 use crate::cli::Schedule;
 use crate::commands::payload;
@@ -44,15 +44,21 @@ pub(super) async fn remove(client: &Client, queue: &str, name: &str, output: Out
 }
 
 pub(super) async fn list(client: &Client, queue: Option<String>, output: Output) -> Result<()> {
+    let lists_all = queue.is_none();
     let mut queues = Vec::from_iter(queue);
-    if queues.is_empty() {
+    if lists_all {
         let all = client.streams().await?.into_iter().map(|info| info.config);
-        queues.extend(all.filter(|config| config.kind == StreamKind::Queue).map(|config| config.name));
+        queues.extend(all.filter(|config| config.kind != StreamKind::Bucket).map(|config| config.name));
     }
 
     let mut rows = Vec::new();
     for queue in &queues {
-        rows.extend(client.stream(queue).schedules().await?.into_iter().map(|schedule| (queue, schedule)));
+        let schedules = match client.stream(queue).schedules().await {
+            // A login also sees the queues that it may only push to.
+            Err(StreamError::Rejected(Rejection::Denied(_))) if lists_all => continue,
+            schedules => schedules?,
+        };
+        rows.extend(schedules.into_iter().map(|schedule| (queue, schedule)));
     }
 
     let listing = Listing { head: ["QUEUE", "NAME", "WHEN", "NEXT", "ADDS"], nothing: "no schedules" };
