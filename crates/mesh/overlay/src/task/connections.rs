@@ -270,6 +270,11 @@ impl Task {
             (connection.admitted, connection.rival) = (true, None);
             routes.extend((connection.dialled && !connection.is_detour()).then(|| connection.remote.clone()));
         }
+
+        // Until the first ping is answered, this exchange stands in for it. It takes about two round trips.
+        let estimate = entry.connection(connection).map(|one| now.saturating_duration_since(one.opened) / 2);
+        entry.rtt = entry.rtt.or(estimate);
+
         let new = entry.member.is_none();
         let early: Vec<_> = entry.early.extract_if(.., |early| early.connection() == connection).collect();
         if new {

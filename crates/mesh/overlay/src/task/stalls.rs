@@ -145,7 +145,6 @@ impl Task {
 }
 
 fn patience(peer: &Peer) -> Duration {
-    // The first ping measures the round trip at once, so only a slow path has none yet.
     PATIENCE + 4 * peer.rtt.unwrap_or(PATIENCE)
 }
 
