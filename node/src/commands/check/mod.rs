@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn a_node_without_a_line_warns_until_its_invite_expires() {
-        let now = UNIX_EPOCH + std::time::Duration::from_secs(100);
+        let now = UNIX_EPOCH + Duration::from_secs(100);
         let state = |until| {
             invite(&Samples::parse(&format!("sinew_access_unconfirmed_until {until}")), now).map(|found| found.state)
         };
