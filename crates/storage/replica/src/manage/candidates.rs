@@ -38,6 +38,8 @@ pub(super) struct Candidates {
     /// The nodes that have a replica.
     used: Vec<Info>,
     pub(super) free: Vec<Candidate>,
+    /// Whether a member is up, but has not answered.
+    has_silent: bool,
 }
 
 impl Candidates {
@@ -45,7 +47,7 @@ impl Candidates {
     pub(super) async fn find(shared: &Shared) -> Self {
         let members = shared.members();
         let own = Info::of(shared);
-        let mut found = Self { used: vec![own.clone()], free: Vec::new() };
+        let mut found = Self { used: vec![own.clone()], free: Vec::new(), has_silent: false };
         let mut peers = shared.peers();
         peers.retain(|peer| peer.up);
         if peers.iter().all(|peer| members.includes(peer.node)) {
@@ -54,6 +56,8 @@ impl Candidates {
 
         let probes = futures::stream::iter(peers).map(|peer| probe(shared, peer));
         let answers: Vec<_> = probes.buffer_unordered(PARALLEL).collect().await;
+        found.has_silent = answers.iter().any(Option::is_none);
+
         let paths = shared.paths();
         let votes = |peer: &Peer| members.newest_on(peer.node).is_some_and(|id| members.votes(id));
         let slowest_voter = answers.iter().flatten().filter(|(peer, ..)| votes(peer)).map(|(.., time)| *time).max();
@@ -81,10 +85,15 @@ impl Candidates {
         found
     }
 
+    /// Whether a newcomer may only be slow. On a busy machine it looks far away, or does not answer in time.
+    pub(super) fn may_have_newcomer(&self) -> bool {
+        self.has_silent || self.free.iter().any(|it| it.is_willing && it.is_newcomer())
+    }
+
     /// Prefers volunteers, then the regions and hosts with the fewest replicas, then nodes that have stayed, then free
     /// space. Among equals the first name wins, so that numbered nodes can be scaled down from the end.
     pub(super) fn choose(self, count: usize) -> Vec<Peer> {
-        let Self { mut used, mut free } = self;
+        let Self { mut used, mut free, .. } = self;
         let next = || {
             free.sort_by_cached_key(|Candidate { peer, info, has_stayed, .. }| {
                 let other_regions = used.iter().filter(|other| other.region != info.region).count();
@@ -138,6 +147,17 @@ fn only_a_newcomer_may_be_as_far_away_as_the_voters() {
 }
 
 #[test]
+fn a_slow_or_silent_newcomer_is_not_given_up() {
+    let may_have = |is_willing, has_silent| {
+        let peer = Peer { node: sinew_wire::PeerId::from_public_key([0; 32]), name: "new".into(), up: true };
+        let info = Info { newcomer: Some(true), ..Info::default() };
+        let slow = Candidate { peer, info, is_willing, is_suitable: false, has_stayed: false };
+        Candidates { used: Vec::new(), free: vec![slow], has_silent }.may_have_newcomer()
+    };
+    assert_eq!([may_have(true, false), may_have(false, true), may_have(false, false)], [true, true, false]);
+}
+
+#[test]
 fn replicas_spread_over_regions_then_hosts_then_by_free_space() {
     let node = |(name, region, host, free): (&str, &str, &str, u64)| Candidate {
         peer: Peer { node: sinew_wire::PeerId::from_public_key([0; 32]), name: name.into(), up: true },
@@ -148,6 +168,8 @@ fn replicas_spread_over_regions_then_hosts_then_by_free_space() {
     };
     let others = [("same host", "a", "1", 9), ("small", "a", "2", 2), ("far", "b", "3", 1), ("large", "a", "4", 3)];
 
-    let chosen = Candidates { used: vec![node(("leader", "a", "1", 5)).info], free: others.map(node).into() }.choose(3);
+    let chosen =
+        Candidates { used: vec![node(("leader", "a", "1", 5)).info], free: others.map(node).into(), has_silent: false }
+            .choose(3);
     assert_eq!(chosen.iter().map(|peer| &peer.name).collect::<Vec<_>>(), ["far", "large", "small"]);
 }

@@ -26,9 +26,9 @@ pub const ROLLOUT_CHECK: &str = "rollout";
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a new node waits for a first member, and then for a leader. Without one, nobody can make a copy.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
-/// How long it waits for the answer of a member that says that it leads.
+/// How long it waits for a member that says that it leads, or for replicas that may be electing one.
 const BUSY_LEADER_WAIT: Duration = Duration::from_secs(60);
-/// How long the leader may take to find a new node suitable. Its first path may be relayed or busy.
+/// How long it waits if the leader sees no node that could take the replica.
 const SUITABLE_WAIT: Duration = Duration::from_secs(30);
 /// How many members are asked whether there is a store.
 const INFORMANTS: usize = 3;
@@ -42,7 +42,7 @@ pub(super) enum Replacement {
     UnderWay,
     /// No node can take the place of this one.
     Blocked(String),
-    /// A leader before 0.1.4 replaces this one only after `heal_after`.
+    /// This one may be replaced within `heal_after`: the newcomers are slow, or the leader is from before 0.1.4.
     Later(String),
 }
 
@@ -135,7 +135,8 @@ async fn wait_for_replacement(shared: &Shared) {
             Err(error) => {
                 debug!(%error, "no leader says whether a replica is missing");
                 let has_leader = shared.tags().notices.iter().any(|(_, notice)| notice.counts.is_some());
-                let limit = if has_leader { BUSY_LEADER_WAIT } else { LEADER_WAIT };
+                let may_elect = locate::replicas(shared).len() > 1;
+                let limit = if has_leader || may_elect { BUSY_LEADER_WAIT } else { LEADER_WAIT };
                 if clock::since(answered) >= limit {
                     shared.arrival.lock().release();
                 }
@@ -200,10 +201,19 @@ pub(super) async fn replacement(shared: &Shared) -> Result<Replacement> {
         return Ok(if members.is_moving_votes() { Replacement::UnderWay } else { Replacement::NotNeeded });
     };
 
-    let has_newcomer = Candidates::find(shared).await.free.iter().any(|it| it.is_suitable && it.is_newcomer());
+    let candidates = Candidates::find(shared).await;
+    let has_newcomer = candidates.free.iter().any(|it| it.is_suitable && it.is_newcomer());
     // The newcomer is no longer free if it has been chosen meanwhile.
     let can_copy = (has_newcomer && members.placements.len() < MAX_REPLICAS) || shared.members() != members;
-    Ok(if can_copy { Replacement::UnderWay } else { Replacement::Blocked(gone.name.clone()) })
+    let is_chosen = placed.iter().any(|it| it.replaces.is_some() && shared.is_member_up(it.node));
+
+    Ok(if can_copy {
+        Replacement::UnderWay
+    } else if is_chosen || candidates.may_have_newcomer() {
+        Replacement::Later(gone.name.clone())
+    } else {
+        Replacement::Blocked(gone.name.clone())
+    })
 }
 
 /// Whether the node's replica has yet to take its place. A new machine may have the key of the old one.
