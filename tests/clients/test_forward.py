@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import signal
 import socket
 import struct
 import subprocess
@@ -95,6 +96,26 @@ def test_a_broken_connection_is_reset(mesh, route, command):
     ends = way.pair()
     getattr(way, command).kill()
     assert_reset(*ends)
+
+
+def test_the_answer_to_a_refused_upload_arrives_before_the_reset(mesh, route):
+    way = route(*mesh[:2])
+    client, server = way.pair()
+    client.settimeout(0.5)
+    with pytest.raises(TimeoutError):
+        for _ in range(64):
+            client.sendall(bytes(1 << 20))
+
+    # The provider finds the answer and the reset together.
+    way.provider.send_signal(signal.SIGSTOP)
+    server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    server.sendall(b"too large")
+    server.close()
+    way.provider.send_signal(signal.SIGCONT)
+
+    client.settimeout(PATIENCE)
+    assert client.recv(100) == b"too large"
+    assert_reset(client)
 
 
 def test_standard_input_and_output(mesh, route, name):

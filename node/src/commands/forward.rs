@@ -3,13 +3,14 @@
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::net::Shutdown;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
 use serde_json::json;
 use sinew_client::{AppError, CallBuilder, Client, ConnectionEvent, Reconnect, Request, Tunnel};
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional_with_sizes};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -27,6 +28,9 @@ const BUFFER: usize = 32 << 10;
 
 /// How long the target may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a reset may wait for the data that came before it. That often says why, as when an upload is refused.
+const RESET_GRACE: Duration = Duration::from_secs(1);
 
 /// Connections that may wait to be accepted.
 const BACKLOG: i32 = 4_096;
@@ -137,15 +141,53 @@ impl Socket {
         Ok(Self(socket))
     }
 
-    async fn join(mut self, mut tunnel: Tunnel) -> io::Result<()> {
+    async fn join(mut self, tunnel: Tunnel) -> io::Result<()> {
         let broken = tunnel.broken();
+        let (mut from_tunnel, mut to_tunnel) = tokio::io::split(tunnel);
+        let (mut from_socket, mut to_socket) = self.0.split();
+        let is_reset = AtomicBool::new(false);
+
+        let receiving = relay(&mut from_tunnel, &mut to_socket, &is_reset);
+        let sending = relay(&mut from_socket, &mut to_tunnel, &is_reset);
+        let both = async move { tokio::try_join!(receiving, sending) };
+        let overdue = async move {
+            let error = broken.await;
+            sleep(RESET_GRACE).await;
+            error
+        };
+
         tokio::select! {
-            // What has arrived before a reset often says why.
             biased;
-            copied = copy_bidirectional_with_sizes(&mut tunnel, &mut self.0, BUFFER, BUFFER) => copied?,
-            error = broken => return Err(error),
+            relayed = both => relayed?,
+            error = overdue => return Err(error),
         };
         SockRef::from(&self.0).set_linger(None)
+    }
+}
+
+/// Carries one direction of a connection. After a failed write, the other direction gets time to read up to the reset.
+async fn relay(
+    from: &mut (impl AsyncRead + Unpin),
+    to: &mut (impl AsyncWrite + Unpin),
+    is_reset: &AtomicBool,
+) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER];
+    loop {
+        let len = from.read(&mut buffer).await?;
+        // A socket reports its reset only once. If a write got it, a read sees what looks like a clean end.
+        if len == 0 && is_reset.load(Ordering::Relaxed) {
+            return Err(io::ErrorKind::ConnectionReset.into());
+        }
+
+        let written = if len == 0 { to.shutdown().await } else { to.write_all(&buffer[..len]).await };
+        if written.is_err() {
+            is_reset.store(true, Ordering::Relaxed);
+            sleep(RESET_GRACE).await;
+            return written;
+        }
+        if len == 0 {
+            return Ok(());
+        }
     }
 }
 
