@@ -63,3 +63,11 @@ def test_a_lost_node_is_a_failed_answer_until_it_is_back(nodes: Nodes) -> None:
 
         mesh[1].stop()
         wait_until(lambda: reaches_all(mesh[0], 1), "a node that has drained is not missed")
+
+
+def test_a_call_to_all_that_times_out_may_have_been_executed(nodes: Nodes) -> None:
+    node = nodes.node(listen=())
+    with node.running("serve", "slow", "--exec", "sleep 5"):
+        wait_until(lambda: counted(node) == 1, "the provider is counted")
+        done = node.sinew("call", "slow", "--strategy=all", "--deadline=1s", check=False)
+        assert b"timed out, perhaps executed" in done.stderr and b"not executed" not in done.stderr, done

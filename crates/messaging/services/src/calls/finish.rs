@@ -195,6 +195,8 @@ impl Router {
             self.cancel_call(hedge, now);
         }
         if let Some(gather) = entry.gather.take() {
+            // The parent is never dispatched, but its children may have run.
+            entry.maybe_executed = true;
             gather.open_children().for_each(|child| self.cancel_call(child, now));
         }
         let provider = entry.route.as_ref().and_then(|route| route.provider());
