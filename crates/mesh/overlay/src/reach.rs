@@ -37,6 +37,12 @@ impl Reachability {
         }
     }
 
+    /// Whether all tests so far have failed. An incoming connection does not refute that: a firewall lets a peer in
+    /// while this node is dialling it.
+    pub(crate) fn is_firewalled(&self) -> bool {
+        self.reached.is_empty() && !self.missed.is_empty()
+    }
+
     /// The verdict for a node that owns the addresses `own` and is observed at `seen`. `dialled` means that it has a
     /// direct incoming connection.
     pub(crate) fn verdict(&self, own: &HashSet<IpAddr>, seen: &HashSet<IpAddr>, dialled: bool) -> Nat {

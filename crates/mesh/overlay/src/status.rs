@@ -82,6 +82,8 @@ pub struct Status {
     pub nat: Nat,
     /// Peers see this node at different ports of one address: its NAT is symmetric, so holes cannot be punched.
     pub symmetric: bool,
+    /// Every peer that was asked to dial this node has failed.
+    pub firewalled: bool,
     /// One per configured address, in their order.
     pub bootstrap: Vec<BootstrapStatus>,
     /// Connected peers of the realm.

@@ -171,6 +171,7 @@ impl Task {
         }
         let unaided = point.is_listener() && entry.connections.is_empty() && !entry.dialling;
         entry.dialling = false;
+        entry.detour_until = None;
         entry.last_received = now;
         let connection = Connection { unaided, ..Connection::new(id, point, now) };
         if let Some(relay) = connection.relay {

@@ -41,6 +41,8 @@ pub(super) enum Step {
     Announced { by: PeerId, header: Header, stream: Stream, slot: Slot },
     /// A request has waited for a shorter detour to come first.
     Waited(Request),
+    /// A request waits, at most until then, while this node dials its destination.
+    Dialling(Request, Instant),
     /// A detour that we carried has ended.
     Ended([PeerId; 2]),
     /// The other end refused or went away.

@@ -31,6 +31,12 @@ const CARRIED: usize = 1024;
 /// How long a carrier hesitates whose own path to the destination is relayed, so that a shorter detour comes first.
 const SHORTER_FIRST: Duration = Duration::from_secs(2);
 
+/// In a large realm a detour is made only when work needs it. This is how long the work and the carrier wait for it.
+const ON_DEMAND: Duration = Duration::from_secs(3);
+
+/// How often a carrier looks whether its own dial has succeeded.
+const DIAL_POLL: Duration = Duration::from_millis(50);
+
 impl Task {
     fn takes_detours(&self) -> bool {
         self.config.reserve != Reserve::Never
@@ -47,6 +53,20 @@ impl Task {
             self.detours.searches.insert(to, Search { start, candidates: None, paused_until: None });
             self.connect_anchors(to, Instant::now());
         }
+    }
+
+    /// After a failed dial, keeps the work for a member while a detour is sought. Returns whether it does.
+    pub(super) fn await_detour(&mut self, to: PeerId, now: Instant) -> bool {
+        if !self.is_on_demand(&to) || !self.detours.searches.contains_key(&to) {
+            return false;
+        }
+
+        self.seek_detour(to, now);
+        let until = now + ON_DEMAND * self.slowness();
+        if let Some(peer) = self.peers.get_mut(&to) {
+            peer.detour_until.get_or_insert(until);
+        }
+        true
     }
 
     fn connect_anchors(&mut self, of: PeerId, now: Instant) {
@@ -78,6 +98,12 @@ impl Task {
             if self.slowness() > 1 && !self.has_spare_handshakes() {
                 return true;
             }
+            let anchors = self.shared.book.lock().anchors(to);
+            let is_connecting = |anchor: &PeerId| self.peers.get(anchor).is_some_and(|peer| !peer.is_member());
+            if !anchors.is_empty() && anchors.iter().all(is_connecting) && now < search.start + DIRECT_FIRST {
+                return true;
+            }
+
             let Some(carrier) = search.candidates.get_or_insert_with(|| self.carriers(to)).pop() else {
                 self.detours.backoff.failed(*to, now);
                 return false;
@@ -128,6 +154,7 @@ impl Task {
                 }
             }
             Step::Waited(request) => self.open_stream(request.to, Kind::Detour, Opening::Carry(request)),
+            Step::Dialling(request, until) => self.carry_once_connected(request, until, now),
             Step::Ended(ends) => self.circuit_closed(ends.map(|end| peer_id::to_libp2p(&end))),
             Step::Failed => {}
         }
@@ -160,13 +187,28 @@ impl Task {
         match path.map(|path| path.relay) {
             Some(None) => self.open_stream(request.to, Kind::Detour, Opening::Carry(request)),
             Some(Some(relay)) if relay != peer_id::to_libp2p(&request.from) => self.carry_later(request),
-            None if self.is_on_demand(&request.to) && self.slowness() == 1 && self.budget.has_spare(now) => {
+            None if !self.peers.contains_key(&request.to)
+                && self.is_on_demand(&request.to)
+                && self.has_spare_handshakes()
+                && self.budget.has_spare(now) =>
+            {
                 if self.dial_nearby(peer_id::to_libp2p(&request.to), now) {
                     self.budget.take(now);
                 }
-                self.carry_later(request);
+                self.carry_once_connected(request, now + ON_DEMAND, now);
             }
             _ => {}
+        }
+    }
+
+    fn carry_once_connected(&mut self, request: Request, until: Instant, now: Instant) {
+        if self.peers.get(&request.to).is_some_and(|peer| peer.is_member() && peer.is_direct()) {
+            self.open_stream(request.to, Kind::Detour, Opening::Carry(request));
+        } else if now < until {
+            self.spawn_step(async move {
+                tokio::time::sleep(DIAL_POLL).await;
+                Step::Dialling(request, until)
+            });
         }
     }
 

@@ -97,7 +97,9 @@ impl Task {
         let may_dial =
             self.backoff.may_dial(&peer, now) && (!is_gone || (self.has_spare_handshakes() && self.budget.take(now)));
         if may_dial || !is_gone {
-            self.seek_detour(peer, now + DIRECT_FIRST * self.slowness());
+            // A peer with anchors has said that a dial will probably fail.
+            let has_anchors = !self.shared.book.lock().anchors(&peer).is_empty();
+            self.seek_detour(peer, if has_anchors { now } else { now + DIRECT_FIRST * self.slowness() });
         }
         if !may_dial {
             count!(self, dials_held_back);
@@ -225,7 +227,9 @@ impl Task {
             }
         }
         self.bootstrap.lost(peer, Some("cannot be dialled"), now);
-        self.give_up(peer);
+        if !self.await_detour(peer, now) {
+            self.give_up(peer);
+        }
     }
 
     /// Keeps what each direct address has answered, for the operator.

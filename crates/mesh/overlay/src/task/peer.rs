@@ -226,6 +226,8 @@ pub(super) struct Peer {
     pub(super) asked: usize,
     /// A dial is pending, started by the task or by a protocol.
     pub(super) dialling: bool,
+    /// Its dial has failed, and its work waits for a detour until then.
+    pub(super) detour_until: Option<Instant>,
     /// When it may be dialled again while all its connections are stalled.
     pub(super) redial: Instant,
     /// When a second process with its key was last logged.
@@ -257,6 +259,7 @@ impl Peer {
             punch_answered: now,
             asked: 0,
             dialling: false,
+            detour_until: None,
             redial: now,
             cloned: None,
         }

@@ -243,6 +243,7 @@ impl Task {
         self.shared.status.store(Arc::new(Status {
             nat: self.nat,
             symmetric: self.nat != Nat::Public && self.is_behind_symmetric_nat(),
+            firewalled: !self.is_public && self.reach.is_firewalled(),
             bootstrap: self.bootstrap.status(),
             peers: peers.len(),
             connections: self.peers.values().map(|peer| peer.connections.len()).sum(),
@@ -265,7 +266,7 @@ fn due_action(peer: &mut Peer, slowness: u32, now: Instant) -> Option<Due> {
     peer.suspected.take_if(|at| now.saturating_duration_since(*at) > DEAD);
     let after = |limit: Duration| now.saturating_duration_since(peer.since) > limit;
     match (peer.connections.is_empty(), peer.member) {
-        (true, _) => after(STUCK).then_some(Due::Stuck),
+        (true, _) => (after(STUCK) || peer.detour_until.is_some_and(|until| until <= now)).then_some(Due::Stuck),
         (false, None) => match peer.foreign {
             Some(at) => (now.saturating_duration_since(at) > FOREIGN_GRACE).then_some(Due::Foreign),
             None => after(UNIDENTIFIED * slowness).then_some(Due::Unidentified),

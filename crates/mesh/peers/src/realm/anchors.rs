@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use sinew_membership::NodeInfo;
-use sinew_overlay::{Nat, OverlayPeer, is_websocket};
+use sinew_overlay::{Nat, OverlayPeer, Status, is_websocket};
 use sinew_wire::PeerId;
 
 use crate::realm::context::Context;
@@ -28,7 +28,7 @@ pub(super) fn of(info: &NodeInfo) -> Vec<PeerId> {
 /// Chooses and publishes this node's anchors. Returns the members to contact: these, and a candidate if one is missing.
 pub(super) fn review(context: &Context, turn: usize) -> Vec<PeerId> {
     let peers = context.overlay.peers();
-    let is_hidden = context.overlay.neighbours().is_some() && is_hidden(context.overlay.status().nat, &peers);
+    let is_hidden = context.overlay.neighbours().is_some() && is_hidden(&context.overlay.status(), &peers);
     let is_open = |peer: &PeerId| {
         context.members.get(peer).is_some_and(|member| tags::get(&member.record.load().info, TAG).is_none())
     };
@@ -52,8 +52,9 @@ pub(super) fn review(context: &Context, turn: usize) -> Vec<PeerId> {
     anchors
 }
 
-fn is_hidden(nat: Nat, peers: &[OverlayPeer]) -> bool {
-    nat == Nat::Private || (nat == Nat::Unknown && peers.iter().any(|peer| !peer.direct || is_on_websocket(peer)))
+fn is_hidden(status: &Status, peers: &[OverlayPeer]) -> bool {
+    let needs_help = peers.iter().any(|peer| !peer.direct || is_on_websocket(peer));
+    status.firewalled || status.nat == Nat::Private || (status.nat == Nat::Unknown && needs_help)
 }
 
 fn is_on_websocket(peer: &OverlayPeer) -> bool {
