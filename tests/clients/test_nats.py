@@ -73,7 +73,7 @@ async def test_requests_without_responders_fail_at_once(mesh, connect, name):
     for subject in (name, f"{name}.nobody", "$SYS.REQ.SERVER.PING", "$JS.domain.API.INFO"):
         with pytest.raises(nats.errors.NoRespondersError):
             await client.request(subject, timeout=PATIENCE)
-    assert (await client.jetstream(timeout=PATIENCE).account_info()).api.level == 1
+    assert (await client.jetstream(timeout=PATIENCE).account_info()).api.level == 2
     assert client.errors.empty()
 
 
