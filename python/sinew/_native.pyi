@@ -8,8 +8,9 @@ __all__ = [
     "VERSION", "Attempt", "Bucket", "Call", "Client", "Consumer", "Delivery", "Demand", "Lease", "Lock", "Message",
     "Node", "Objects", "Operation", "Port", "Queue", "Receipt", "Runner", "Sender", "Source", "Stream", "Subscription",
     "Transaction", "after_fork", "announce", "call", "command", "connect", "find", "follow_demand", "gather",
-    "list_streams", "log_lines", "lookup", "open_bucket", "open_call", "open_objects", "open_queue", "publish", "serve",
-    "services", "settle", "start_node", "start_runner", "store", "subscribe", "take_lock", "watch_services",
+    "list_schedules", "list_streams", "log_lines", "lookup", "open_bucket", "open_call", "open_objects", "open_queue",
+    "publish", "schedule", "serve", "services", "settle", "start_node", "start_runner", "store", "subscribe",
+    "take_lock", "unschedule", "watch_services",
 ]  # fmt: skip
 
 _R_co = TypeVar("_R_co", covariant=True)
