@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import signal
@@ -9,6 +10,8 @@ import threading
 from collections.abc import Callable, Iterator
 from types import FrameType
 from typing import Any
+
+from ._waiting import SIGNAL_SECONDS
 
 _stops: list[Callable[[], None]] = []
 _waits: list[Callable[[bool], None]] = []
@@ -26,7 +29,8 @@ def stopping(stop: Callable[[], None]) -> Iterator[None]:
         for number in (signal.SIGTERM, signal.SIGINT):
             if signal.getsignal(number) not in (_on_signal, signal.SIG_IGN, None):
                 _previous[number] = signal.signal(number, _on_signal)
-        yield
+        with _waking_loop():
+            yield
     finally:
         with contextlib.suppress(ValueError):  # In a forked child.
             _stops.remove(stop)
@@ -45,12 +49,31 @@ def terminating(finish: Callable[[bool], None]) -> Iterator[None]:
     try:
         if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
             _previous[signal.SIGTERM] = signal.signal(signal.SIGTERM, _on_signal)
-        yield
+        with _waking_loop():
+            yield
     finally:
         with contextlib.suppress(ValueError):  # In a forked child.
             _waits.remove(finish)
         if not _stops and not _waits:
             _restore()
+
+
+@contextlib.contextmanager
+def _waking_loop() -> Iterator[None]:
+    """Keeps the event loop, if there is one, from sleeping through a signal."""
+    timer: asyncio.TimerHandle | None = None
+
+    def wake() -> None:
+        nonlocal timer
+        timer = asyncio.get_running_loop().call_later(SIGNAL_SECONDS, wake)
+
+    with contextlib.suppress(RuntimeError):
+        wake()
+    try:
+        yield
+    finally:
+        if timer is not None:
+            timer.cancel()
 
 
 def _on_signal(number: int, frame: FrameType | None) -> None:

@@ -22,6 +22,10 @@ from ._native import Operation, Port
 T = TypeVar("T")
 P = ParamSpec("P")
 
+# Python handles signals only on its main thread, which sleeps on if the kernel gives one to another thread.
+# That happens when a stopped process continues. So the main thread wakes this often.
+SIGNAL_SECONDS = 0.5
+
 _tokens = itertools.count()
 _loops: dict[asyncio.AbstractEventLoop, _LoopPort] = {}
 # Not one for each thread: a signal handler may wait while the code that it interrupted does.
@@ -76,7 +80,9 @@ def block(operation: Operation[T]) -> T:
     pid = _pid
     try:
         while (result := operation.poll(port, 0)) is operation:
-            poller.poll()
+            while not poller.poll(1000 * SIGNAL_SECONDS):
+                if threading.current_thread() is not threading.main_thread():
+                    poller.poll()
             port.take()
         return result  # type: ignore[return-value]
     except BaseException:

@@ -225,3 +225,27 @@ def test_loops_that_have_ended_leave_no_descriptors(sinew_node):
 async def test_the_blocking_client_works_inside_a_running_loop(sinew_client):
     sinew_client.serve("letters", lambda word: (yield from word.decode()))
     assert list(sinew_client.call_stream("letters", "ab", result=str)) == ["a", "b"]
+
+
+SIGNALS_ANOTHER_THREAD = """
+    import signal, threading
+
+    def handle(job):
+        threading.Timer(0.3, signal.raise_signal, [signal.SIGTERM]).start()
+
+    async def main():
+        async with sinew.connect() as client:
+            await client.queue("jobs").run(handle)
+
+    if sys.argv[1] == "asyncio":
+        asyncio.run(main())
+    else:
+        sinew.blocking.connect().queue("jobs").run(handle)
+    print("stopped")
+"""
+
+
+@pytest.mark.parametrize("style", ["asyncio", "blocking"])
+def test_a_signal_that_another_thread_gets_stops_a_runner(hub, start, style):
+    hub.queue("jobs").push("one")
+    assert output(start(*program(SIGNALS_ANOTHER_THREAD), style)) == "stopped\n"
