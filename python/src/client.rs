@@ -151,11 +151,6 @@ impl Client {
 
     fn close(&self) -> PyResult<Operation> {
         let client = self.sdk()?.clone();
-        Operation::detached(async move {
-            match client.close().await {
-                Err(FlushError::Disconnected { unconfirmed: 0 }) => Ok(none()),
-                closed => flushed(&client, closed),
-            }
-        })
+        Operation::detached(async move { flushed(&client, client.close().await) })
     }
 }

@@ -68,9 +68,12 @@ impl Shared {
         let ping = self.with(State::begin_close);
         // Blocked senders must see that the client is closed.
         self.wake_senders();
-        match ping? {
-            Some(ping) => self.wait_for_pong(ping).await,
-            None => Ok(()),
+
+        let Some(ping) = ping? else { return Ok(()) };
+        match self.wait_for_pong(ping).await {
+            // The node has closed first, as in a drain, and nothing was left to confirm.
+            Err(FlushError::Disconnected { unconfirmed: 0 }) => self.with(State::take_denial),
+            flushed => flushed,
         }
     }
 
@@ -167,6 +170,10 @@ impl State {
             return None;
         }
         self.confirmations.confirm(ping.messages);
-        Some(if std::mem::take(&mut self.denied_since_flush) { Err(FlushError::Denied) } else { Ok(()) })
+        Some(self.take_denial())
+    }
+
+    fn take_denial(&mut self) -> Result<(), FlushError> {
+        if std::mem::take(&mut self.denied_since_flush) { Err(FlushError::Denied) } else { Ok(()) }
     }
 }

@@ -30,6 +30,20 @@ pub(crate) async fn disconnected(events: &mut Events) -> (DisconnectReason, u64)
 }
 
 #[tokio::test]
+async fn a_close_that_the_node_cuts_short_fails_only_with_unconfirmed_messages() {
+    for (messages, expected) in [(0, Ok(())), (1, Err(FlushError::Disconnected { unconfirmed: 1 }))] {
+        let mut node = Node::on_unix().await;
+        let (client, peer) = node.connected().await;
+        for _ in 0..messages {
+            client.publish("a", "x").await.expect("is published");
+        }
+
+        let (closed, ()) = tokio::join!(biased; client.close(), async { drop(peer) });
+        assert_eq!(closed, expected);
+    }
+}
+
+#[tokio::test]
 async fn streams_outlive_the_link() {
     let mut node = Node::on_unix().await;
     let (client, mut peer) = node.connected().await;
