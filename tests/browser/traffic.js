@@ -10,8 +10,9 @@ export async function traffic(mesh, hostile) {
   await mesh.client(4, 'sub-all', ['sub', 'sensors.kitchen.*', 'orders.created', '--settle'], ready);
   await mesh.client(5, 'sub-thinned', ['sub', 'meters.>', '--every', '1s', '--settle'], ready);
   const stalled = await mesh.client(2, 'sub-stalled', ['sub', 'load.stalled', '--buffer', '200', '--settle'], ready);
+  // The sleep paces the caller below. Without it the calls take all the CPU time that the browser needs.
   for (const node of [2, 5]) {
-    const flags = ['--exec', 'read n; echo $((n * n))', '--about', 'Multiplies a number by itself'];
+    const flags = ['--exec', 'read n; sleep 0.2; echo $((n * n))', '--about', 'Multiplies a number by itself'];
     await mesh.client(node, `serve-${node}`, ['serve', 'math.square', ...flags], ready);
   }
   await mesh.client(3, 'serve-hostile', ['serve', hostile.procedure, '--about', `Greets ${hostile.region}`], ready);

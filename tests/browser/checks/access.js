@@ -117,7 +117,7 @@ async function onEachPage(page, look) {
 }
 
 export async function judge(page, how, runOnly = WCAG) {
-  await page.evaluate(axe);
+  if (!(await page.evaluate(() => 'axe' in globalThis))) await page.evaluate(axe);
   const found = await page.evaluate((rules) => {
     // Some rows of the events stand for all.
     const all = { include: [['html']], exclude: [['#event-table tbody tr:nth-child(n + 6)']] };
