@@ -37,10 +37,14 @@ export async function traffic(mesh, hostile) {
   await publish(2, 'meters.power', 20);
   await publish(2, 'nobody.listens', 10);
   await publish(1, hostile.topic, 15);
-  await mesh.client(1, 'pub-load', ['pub', 'load.stalled', 'x'.repeat(8192), '--count', FOREVER, '--rate', '400']);
   await mesh.client(4, 'call', ['call', 'math.square', '7', '--count', FOREVER, '--parallel', '2']);
   await failing(mesh);
   return { stalled };
+}
+
+/** Starts the publisher that overwhelms the suspended subscriber. Its traffic takes half a core. */
+export function flood(mesh) {
+  return mesh.client(1, 'pub-load', ['pub', 'load.stalled', 'x'.repeat(8192), '--count', FOREVER, '--rate', '400']);
 }
 
 /** Calls a procedure without a provider, restarting the command each time it exits. */

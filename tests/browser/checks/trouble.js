@@ -3,9 +3,11 @@
 import assert from 'node:assert/strict';
 
 import { until } from '../browser.js';
+import { flood } from '../traffic.js';
 
 /** A subscriber that is stopped is listed, with its pattern and its node. */
-export async function slowSubscriber({ page, stalled }) {
+export async function slowSubscriber({ page, mesh, stalled }) {
+  await flood(mesh);
   stalled.kill('SIGSTOP');
   const took = await until(
     page,
