@@ -28,6 +28,7 @@ mod error;
 mod event;
 mod gate;
 mod handle;
+mod handshakes;
 mod lazy;
 mod mailbox;
 mod names;

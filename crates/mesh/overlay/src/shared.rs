@@ -1,6 +1,6 @@
 //! State and commands shared by the handles and the task.
 
-use std::sync::atomic::{AtomicU32, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -64,6 +64,8 @@ pub(crate) struct Shared {
     /// `None` in a small realm.
     pub(crate) neighbours: ArcSwapOption<Vec<PeerId>>,
     pub(crate) slowness: AtomicU32,
+    /// Whether a late handshake is more likely queued than lost.
+    pub(crate) is_patient: AtomicBool,
     pub(crate) beat: OnceLock<Beat>,
     pub(crate) websockets: OnceLock<mpsc::Sender<Arrival>>,
 }
@@ -83,6 +85,7 @@ impl Shared {
             addresses: ArcSwap::default(),
             neighbours: ArcSwapOption::empty(),
             slowness: AtomicU32::new(1),
+            is_patient: AtomicBool::new(false),
             beat: OnceLock::new(),
             websockets: OnceLock::new(),
         })

@@ -215,6 +215,8 @@ counters! {
     dials_failed,
     /// Dials skipped because of backoff, or because the budget for peers that are gone was spent.
     dials_held_back,
+    /// Times that incoming handshakes used up their budget, so that further ones had to wait.
+    accepts_paused,
     /// Connections that were opened, both directions.
     connections_opened,
     /// Connections that were closed.

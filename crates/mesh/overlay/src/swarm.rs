@@ -12,19 +12,15 @@ use libp2p::core::transport::{Boxed, Transport};
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::{PeerId, Swarm, noise, quic, relay, swarm, tcp, yamux};
-use parking_lot::Mutex;
 
 use crate::behaviour::{Behaviour, ProtocolNames};
-use crate::book::AddressBook;
 use crate::detour::DetourTransport;
+use crate::handshakes::{self, Handshakes};
 use crate::names::DnsTransport;
 use crate::quic_first::QuicFirst;
-use crate::status::AtomicCounters;
+use crate::shared::Shared;
 use crate::web::WebTransport;
 use crate::{OverlayConfig, OverlayError, address};
-
-/// Timeout of QUIC's handshake and of TCP's, which take one round trip. It can be short, because failed dials are retried.
-const HANDSHAKE: Duration = Duration::from_secs(4);
 
 /// Timeout of a whole connection. Over TCP it takes four round trips, and through a relay twice as many.
 const CONNECT: Duration = Duration::from_secs(20);
@@ -47,15 +43,14 @@ pub(crate) fn build(
     keypair: &Keypair,
     names: &ProtocolNames,
     config: &OverlayConfig,
-    book: Arc<Mutex<AddressBook>>,
-    counters: &Arc<AtomicCounters>,
+    shared: &Arc<Shared>,
     detours: DetourTransport,
     web: WebTransport,
 ) -> Result<Swarm<Behaviour>, OverlayError> {
     let peer = keypair.public().to_peer_id();
     let (relay_transport, relay_client) = relay::client::new(peer);
-    let transport = transport(keypair, relay_transport, detours, web)?;
-    let behaviour = Behaviour::new(keypair, names, config, relay_client, book, counters)?;
+    let transport = transport(keypair, shared, relay_transport, detours, web)?;
+    let behaviour = Behaviour::new(keypair, names, config, relay_client, Arc::clone(&shared.book), &shared.counters)?;
     let settings = swarm::Config::with_tokio_executor()
         .with_smart_dial()
         .with_max_negotiating_inbound_streams(64)
@@ -65,6 +60,7 @@ pub(crate) fn build(
 
 fn transport(
     keypair: &Keypair,
+    shared: &Arc<Shared>,
     relay: relay::client::Transport,
     detours: DetourTransport,
     web: WebTransport,
@@ -75,7 +71,7 @@ fn transport(
     muxer.set_max_num_streams(STREAMS as usize);
 
     let mut settings = quic::Config::new(keypair);
-    settings.handshake_timeout = HANDSHAKE;
+    settings.handshake_timeout = handshakes::PATIENT_TIMEOUT;
     settings.max_idle_timeout = u32::try_from(QUIC_IDLE.as_millis()).expect("seconds fit in 32 bits of milliseconds");
     settings.keep_alive_interval = QUIC_KEEP_ALIVE;
     settings.max_concurrent_stream_limit = STREAMS;
@@ -83,7 +79,7 @@ fn transport(
     settings.max_connection_data = CONNECTION_WINDOW;
     let quic = quic::tokio::Transport::new(settings).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
 
-    let tcp = TransportTimeout::new(tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)), HANDSHAKE)
+    let tcp = TransportTimeout::new(tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)), handshakes::TIMEOUT)
         .upgrade(Version::V1Lazy)
         .authenticate(noise.clone())
         .multiplex(muxer.clone())
@@ -92,7 +88,7 @@ fn transport(
 
     let direct = quic.or_transport(tcp).map(|either, _| either.into_inner());
     let direct = direct.and_then(|(peer, muxer), point| ready(check_peer(peer, point).map(|()| (peer, muxer)))).boxed();
-    let direct = DnsTransport::new(QuicFirst::new(direct));
+    let direct = DnsTransport::new(QuicFirst::new(Handshakes::new(direct, Arc::clone(shared))));
     // They share one upgrade, because each adds its own copy of noise and yamux to the program.
     let carried = detours
         .or_transport(relay)

@@ -107,11 +107,13 @@ pub(super) struct Bootstrap {
     dials: HashMap<ConnectionId, (usize, Multiaddr)>,
     /// Addresses that led to this node. They are not dialled again.
     ours: HashSet<Multiaddr>,
+    /// This node has met a member, in whichever way.
+    has_joined: bool,
 }
 
 impl Bootstrap {
     pub(super) fn new(own: Libp2pId) -> Self {
-        Self { own, entries: Vec::new(), dials: HashMap::new(), ours: HashSet::new() }
+        Self { own, entries: Vec::new(), dials: HashMap::new(), ours: HashSet::new(), has_joined: false }
     }
 
     /// Adds a validated address.
@@ -257,6 +259,7 @@ impl Bootstrap {
 
     /// Records that the peer belongs to the realm.
     pub(super) fn member(&mut self, peer: PeerId) {
+        self.has_joined = true;
         self.entries.iter_mut().filter(|entry| entry.peers.contains(&peer)).for_each(|entry| entry.set_member(peer));
     }
 
@@ -285,6 +288,12 @@ impl Bootstrap {
                 entry.schedule_retry(now);
             }
         }
+    }
+
+    /// Whether each entry has failed, and this node has yet to meet a member.
+    pub(super) fn has_only_failed(&self) -> bool {
+        let failures = self.entries.iter().filter(|entry| !entry.ourselves).map(|entry| entry.failures);
+        !self.has_joined && failures.min().is_some_and(|fewest| fewest > 0)
     }
 
     /// Whether an entry led to this peer.

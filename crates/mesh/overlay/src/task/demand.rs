@@ -7,11 +7,7 @@ use sinew_wire::PeerId;
 
 use super::Task;
 use super::peer::Peer;
-use crate::peer_id;
-
-/// Dials under way at once. The square of the node's slowness divides it, down to the least.
-const HANDSHAKES: u32 = 128;
-const LEAST_HANDSHAKES: u32 = 4;
+use crate::{handshakes, peer_id};
 
 /// New neighbours learn of each other at the same time. The one with the greater id gives the other this long to dial.
 const HEAD_START: Duration = Duration::from_millis(300);
@@ -50,7 +46,14 @@ impl Task {
     }
 
     fn max_handshakes(&self) -> u32 {
-        (HANDSHAKES / self.slowness().saturating_pow(2)).max(LEAST_HANDSHAKES)
+        handshakes::budget(self.slowness())
+    }
+
+    /// Gives handshakes more time if this node is slow, or depends on bootstrap nodes that may be swamped.
+    pub(super) fn update_patience(&self) {
+        let is_slow = self.is_large() && self.slowness() > 2;
+        let is_stuck = self.config.remembered.is_empty() && self.bootstrap.has_only_failed();
+        self.shared.is_patient.store(is_slow || is_stuck, Ordering::Relaxed);
     }
 
     /// Whether there is room for a retry, a detour or a better path. Half of the budget is kept for first dials.

@@ -187,14 +187,13 @@ impl Task {
         asks: mpsc::Sender<Ask>,
     ) -> Result<Self, OverlayError> {
         let names = ProtocolNames::new(&config.realm)?;
-        let book = Arc::clone(&shared.book);
         for (peer, addresses) in &config.remembered {
-            book.lock().set(*peer, addresses);
+            shared.book.lock().set(*peer, addresses);
         }
         let (detours, entrance) = DetourTransport::new();
         let (web, arrivals) = WebTransport::new();
         shared.websockets.get_or_init(|| arrivals);
-        let swarm = swarm::build(identity.keypair(), &names, &config, book, &shared.counters, detours, web)?;
+        let swarm = swarm::build(identity.keypair(), &names, &config, &shared, detours, web)?;
         let (libp2p_id, own, now) = (*swarm.local_peer_id(), shared.peer, Instant::now());
         let mut bootstrap = Bootstrap::new(libp2p_id);
         for text in &config.bootstrap {

@@ -179,6 +179,7 @@ impl Task {
 
     /// `pause` is how late the tick is.
     fn on_tick(&mut self, pause: Duration, now: Instant) {
+        self.update_patience();
         for action in self.bootstrap.due(now) {
             self.begin(action, now);
         }
