@@ -23,6 +23,7 @@ pub(crate) fn join(Services { mesh, streams, .. }: Services, expected: usize) ->
             mesh.settle(JOIN_TIMEOUT).await;
         };
         let _alone = timeout(JOIN_TIMEOUT, meet).await;
+        mesh.catch_up().await;
 
         if let Some(streams) = streams {
             streams.opened().await;

@@ -98,15 +98,26 @@ impl Mesh {
     }
 
     /// Waits until this node has the subscriptions and services of the nodes that it expects: those of its seeds, its
-    /// invite and its last run. Returns at the latest once it has searched for [`JOIN_TIMEOUT`], or for `limit` unless
-    /// it is just meeting its first node. Cancel safe.
+    /// invite and its last run. It searches for `limit`, or for [`JOIN_TIMEOUT`] if it is just meeting its first node,
+    /// and then only [catches up](Self::catch_up). Cancel safe.
     pub async fn joined(&self, limit: Duration) {
         self.join.clone().wait(limit).await;
 
         // On a slow path the greeting takes seconds. Meanwhile messages for streams would be acknowledged and not stored.
-        if self.peer_count() == 0 && self.context.overlay.status().connections > 0 {
+        if self.peer_count() == 0 && self.is_answered() {
             self.join.clone().wait(JOIN_TIMEOUT).await;
         }
+
+        self.catch_up().await;
+    }
+
+    fn is_answered(&self) -> bool {
+        self.context.overlay.status().connections > 0 || self.context.config.access.joining().answering.is_some()
+    }
+
+    /// Waits while this node is joining, and the state of the nodes that it has found keeps arriving. Cancel safe.
+    pub async fn catch_up(&self) {
+        self.join.clone().catch_up(&self.context).await;
     }
 
     /// The heartbeat of the membership task.

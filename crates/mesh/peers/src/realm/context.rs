@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use hashbrown::HashMap;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use sinew_connection::{Channel, Greeting};
 use sinew_link::Dialer;
 use sinew_membership::{NodeInfo, Record};
@@ -67,6 +67,8 @@ pub(crate) struct Context {
     pub(crate) membership: ArcSwap<sinew_membership::Counters>,
     /// A recent copy of the failed members, with the time of each failure.
     pub(crate) failed: ArcSwap<Vec<(Arc<Record>, Instant)>>,
+    /// Set while members or their state are arriving: the time at which that counts as stuck.
+    pub(crate) state_expected_until: Mutex<Option<Instant>>,
     /// One permit per dial that has not reached its peer yet.
     pub(crate) dials: Semaphore,
     /// One permit per link that waits for the record of its node.
@@ -107,6 +109,7 @@ impl Context {
             counters: MeshCounters::default(),
             membership: ArcSwap::default(),
             failed: ArcSwap::default(),
+            state_expected_until: Mutex::default(),
             dials: Semaphore::new(config.max_dials),
             strangers: Semaphore::new(config.max_strangers),
             tasks: TaskTracker::new(),

@@ -177,6 +177,7 @@ impl Driver {
         match event {
             overlay::Event::Connected { peer, direct } => {
                 self.membership.introduce(peer, now);
+                self.freshness.connected(now);
                 self.context.members.mark_path(peer);
                 debug!(peer = %peer.short(), direct, "the overlay has connected");
             }
@@ -329,6 +330,9 @@ impl Driver {
             self.untold.remove(&peer);
             self.discovery.set_unseen(peer, None);
         }
+
+        let until = self.freshness.expected_until(!self.requests.is_empty(), self.membership.slowness());
+        *self.context.state_expected_until.lock() = until;
     }
 
     fn apply(&mut self, event: Event) {
@@ -358,7 +362,7 @@ impl Driver {
 
     fn insert(&mut self, member: Arc<Member>) {
         self.context.overlay.member_up(member.peer, anchors::of(&member.record.load().info));
-        self.freshness.met(member.peer, member.record.load().version);
+        self.freshness.met(member.peer, member.record.load().version, Instant::now());
         self.discovery.set_unseen(member.peer, Some(Unseen::Arriving));
         self.context.members.insert(member);
         self.context.metrics.peers.set(self.context.members.len() as i64);
@@ -456,6 +460,8 @@ impl Driver {
 
     fn changed(&mut self, peer: PeerId, key: Key, value: Option<Value>, version: u64) {
         let Some(member) = self.context.members.get(&peer) else { return };
+        self.freshness.changed(&peer, Instant::now());
+
         match (key, value) {
             (Key::Interest(text), value) => {
                 // The membership has checked it.

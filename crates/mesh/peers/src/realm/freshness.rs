@@ -11,6 +11,9 @@ const USUAL_DELAY: Duration = Duration::from_secs(1);
 /// How long after a suspicion the changes of that time may still arrive.
 const DOUBT: Duration = Duration::from_secs(5);
 
+/// An exchange that has brought nothing for this long is stuck, perhaps on a node that has crashed.
+const STUCK: Duration = Duration::from_secs(2);
+
 /// Each table has at most one entry per member.
 #[derive(Debug, Default)]
 pub(crate) struct Freshness {
@@ -18,11 +21,30 @@ pub(crate) struct Freshness {
     arriving: HashMap<PeerId, u64>,
     /// When each member was last suspected.
     doubted: HashMap<PeerId, Instant>,
+    /// When this node last met another, or got a part of the state that it lacks.
+    progressed: Option<Instant>,
 }
 
 impl Freshness {
-    pub(crate) fn met(&mut self, peer: PeerId, version: u64) {
+    pub(crate) const fn connected(&mut self, now: Instant) {
+        self.progressed = Some(now);
+    }
+
+    pub(crate) fn met(&mut self, peer: PeerId, version: u64, now: Instant) {
         self.arriving.insert(peer, version);
+        self.progressed = Some(now);
+    }
+
+    pub(crate) fn changed(&mut self, peer: &PeerId, now: Instant) {
+        if self.arriving.contains_key(peer) {
+            self.progressed = Some(now);
+        }
+    }
+
+    /// Until when more members or more of their state can be expected. `is_asking`: a request awaits its response.
+    pub(crate) fn expected_until(&self, is_asking: bool, slowness: u32) -> Option<Instant> {
+        let progressed = self.progressed.filter(|_| is_asking || !self.arriving.is_empty())?;
+        Some(progressed + STUCK * slowness)
     }
 
     pub(crate) fn suspected(&mut self, peer: PeerId, now: Instant) {
@@ -47,5 +69,30 @@ impl Freshness {
         }
 
         self.doubted.get(peer).is_some_and(|at| now < *at + DOUBT).then_some(USUAL_DELAY)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn state_is_expected_only_while_the_missing_part_keeps_arriving() {
+        let slow = PeerId::from_public_key([1; 32]);
+        let known = PeerId::from_public_key([2; 32]);
+        let start = Instant::now();
+        let later = start + STUCK / 2;
+
+        let mut freshness = Freshness::default();
+        freshness.met(slow, 7, start);
+        freshness.changed(&known, later);
+        assert_eq!(freshness.expected_until(false, 1), Some(start + STUCK));
+
+        freshness.changed(&slow, later);
+        assert_eq!(freshness.expected_until(false, 3), Some(later + 3 * STUCK));
+
+        freshness.applied(|_| 7);
+        assert_eq!(freshness.expected_until(false, 1), None);
+        assert_eq!(freshness.expected_until(true, 1), Some(later + STUCK));
     }
 }

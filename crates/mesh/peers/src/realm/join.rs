@@ -16,6 +16,9 @@ use crate::realm::driver::Command;
 /// After this time a node serves all clients, with the nodes that it has found.
 pub const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// How much longer clients wait while the state of those nodes keeps arriving.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The SDK gives up on a node after 5 s, of which the wait for the access list may take 2 s.
 pub(crate) const SDK_JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -52,6 +55,22 @@ impl Join {
         let Some(begun) = self.0.wait_for(Option::is_some).await.ok().and_then(|begun| *begun) else { return };
         let _still_joining = timeout(limit.saturating_sub(begun.elapsed()), self.0.changed()).await;
     }
+
+    /// Waits until the node has joined, or gets nothing more from the nodes that it has found.
+    pub(crate) async fn catch_up(mut self, context: &Context) {
+        tokio::select! {
+            _joined = self.0.wait_for(|_| false) => {}
+            () = catch_up(context) => {}
+        }
+    }
+}
+
+/// A message that is published before this returns would miss subscribers that can be reached.
+async fn catch_up(context: &Context) {
+    let is_expected = || context.state_expected_until.lock().is_some_and(|until| Instant::now() < until);
+    while is_expected() {
+        sleep(SHORT_PAUSE).await;
+    }
 }
 
 async fn run(
@@ -73,6 +92,8 @@ async fn run(
         while context.members.len() < context.config.remembered.len() || discovery.is_catching_up() {
             sleep(SHORT_PAUSE).await;
         }
+
+        catch_up(&context).await;
 
         // The others must know this node before its clients subscribe, or they would report a gap.
         let (answer, settled) = oneshot::channel();
@@ -100,6 +121,8 @@ async fn give_up(context: &Context) {
     if expects_others || context.members.len() > 0 || config.access.joining().answering.is_some() {
         sleep(JOIN_TIMEOUT.saturating_sub(SILENT_INVITE_TIMEOUT)).await;
     }
+
+    let _endless = timeout(CATCH_UP_TIMEOUT, catch_up(context)).await;
 }
 
 /// Whether the node has no member, although its seeds or its invite name another node.
