@@ -41,7 +41,7 @@ pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
     // The node may have been given addresses by flags, which the configuration here lacks.
     let named = config.mesh.bootstrap.len().max(bootstrap.len());
     let methods = match (named, mdns) {
-        (0, false) => "nothing: neither bootstrap addresses nor multicast DNS".to_owned(),
+        (0, false) => "neither bootstrap addresses nor multicast DNS".to_owned(),
         (0, true) => "multicast DNS".to_owned(),
         (_, false) => format!("{named} bootstrap addresses"),
         (_, true) => format!("{named} bootstrap addresses, and multicast DNS"),
@@ -63,7 +63,6 @@ pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
             "one address that leads to a node that is up is enough: mesh.bootstrap, the same realm, \
              port 4500 open there",
         ),
-        (_, 0) if !mdns => Line::passed("discovery", format!("{peers} other nodes are connected")),
         _ => Line::passed("discovery", format!("{peers} other nodes are connected; configured: {methods}")),
     };
     std::iter::once(found).chain(bootstrap.iter().map(|row| bootstrap_line(row, peers))).collect()
