@@ -90,4 +90,4 @@ def test_a_full_replica_gets_back_once_the_data_is_deleted(nodes: Nodes, tmp_pat
     first.sinew("pub", "kept.a", "--file", line, "--count=12", "--level=durable", "--timeout=20s")
     wait_until(lambda: not has_full_disk(first), "the small disk has room")
     wait_for_voters(first, second, small)
-    assert small.metric('sinew_stream_messages{stream="kept"}') == 12
+    wait_until(lambda: small.metric('sinew_stream_messages{stream="kept"}') == 12, "it has applied all messages")
