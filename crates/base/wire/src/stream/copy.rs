@@ -2,6 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::PeerId;
+
+/// The publisher of the messages that a leaf stores as history, such as those that it had before a reset. Nobody has this
+/// key. It is a stored format.
+pub const HISTORY_PUBLISHER: PeerId = PeerId::from_public_key(*b"sinew: history copied from a hub");
+
 /// Which way a leaf's stream is copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -35,7 +35,7 @@ pub use config::{
     ConsumerConfig, DEAD_LETTERS, DEAD_PREFIX, MAX_PATTERNS, QUEUE_CONSUMER, Start, StreamConfig, StreamKind, WhenFull,
     check_name, requeue_id,
 };
-pub use copy::{Copied, CopiedRun, CopyDirection, CopyState, Lineage, Position};
+pub use copy::{Copied, CopiedRun, CopyDirection, CopyState, HISTORY_PUBLISHER, Lineage, Position};
 pub use details::{CatalogPage, CatalogRow, CatalogStream, ConsumerDetails, Counts, Mark, StreamDetails};
 pub use error::{Rejection, StreamLimit};
 pub use feed::{Feed, MAX_SOURCES, Mapping, Source, SourceState};

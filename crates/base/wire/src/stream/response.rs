@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::config::{ConsumerConfig, StreamConfig};
-use super::copy::{Copied, CopyState, Lineage, Position};
+use super::copy::{Copied, CopyState, HISTORY_PUBLISHER, Lineage, Position};
 use super::details::{CatalogPage, ConsumerDetails, Counts, StreamDetails};
 use super::error::Rejection;
 use super::history::{Held, History};
@@ -216,6 +216,13 @@ pub struct Label {
     pub deleted: bool,
     /// The original topic and sequence number of a dead letter.
     pub source: Option<Box<(String, u64)>>,
+}
+
+impl Label {
+    /// Whether the messages are only for readers and consumers, and must reach no live subscriber or session.
+    pub fn is_history(&self) -> bool {
+        self.publisher == HISTORY_PUBLISHER
+    }
 }
 
 /// Describes consecutive messages in a [`Page`].
