@@ -62,8 +62,8 @@ pub use name::{Topic, is_reserved};
 pub use pattern::Pattern;
 pub use relation::{covers, overlaps};
 pub use special::{
-    ADVISORY_PREFIX, DEMAND_PREFIX, EVENTS_PREFIX, OBJECT_PREFIX, fit_object_name, inbox, is_inbox, is_internal,
-    is_read_only, is_system_token,
+    ADVISORY_PREFIX, DEMAND_PREFIX, EVENTS_PREFIX, LEAVES_PREFIX, OBJECT_PREFIX, fit_object_name, inbox, is_inbox,
+    is_internal, is_read_only, is_system_token,
 };
 pub use transform::Transform;
 pub use trie::PatternTrie;

@@ -11,6 +11,9 @@ pub const EVENTS_PREFIX: &str = "$SYS.ACCOUNT.";
 /// The nodes report under this prefix what JetStream calls advisories.
 pub const ADVISORY_PREFIX: &str = "$JS.EVENT.";
 
+/// Each node of a hub retains under this prefix whether a leaf is up.
+pub const LEAVES_PREFIX: &str = "$node.leaves.";
+
 /// Object stores keep their chunks and descriptions under this prefix.
 pub const OBJECT_PREFIX: &str = "$O.";
 
@@ -46,7 +49,7 @@ fn is_open(name: &str) -> bool {
 }
 
 fn is_event(name: &str) -> bool {
-    name.starts_with(EVENTS_PREFIX) || name.starts_with(ADVISORY_PREFIX) || name == "$SYS.>"
+    [EVENTS_PREFIX, ADVISORY_PREFIX, LEAVES_PREFIX].iter().any(|prefix| name.starts_with(prefix)) || name == "$SYS.>"
 }
 
 /// Whether only nodes may publish on a name.
@@ -92,6 +95,8 @@ mod tests {
             ("$JS.EVENT.ADVISORY.>", false, true),
             ("$JS.API.INFO", true, true),
             ("$SYS.REQ.SERVER.PING", true, true),
+            ("$node.leaves.*", false, true),
+            ("$node.>", true, true),
             ("$kv", true, true),
             ("$kvx.a", true, true),
             ("$live.>", true, true),
