@@ -135,6 +135,8 @@ pub struct Messages<'a> {
     pub entries: &'a [u8],
     /// The number of entries.
     pub count: usize,
+    /// Names the first entry on every node, and the others count up from it. It is 0 if they have no such name.
+    pub origin: u64,
     /// They are retained values, sent because the subscription is new.
     pub retained: bool,
     /// When their time to live ends.

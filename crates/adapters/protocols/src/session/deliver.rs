@@ -111,11 +111,16 @@ impl ClientSession {
         self.payloads.offer(&slice);
         let retained = slice.run().retained;
         let expires = slice.run().expires;
+        // An instance is random, so the sums of two publishers are far apart.
+        let mut next = slice.run().origin.instance.wrapping_add(slice.first_seq());
 
         // Only messages without a queue group and without a confirmation are mixed.
         let mut declined = 0;
         for (topic, count, entries) in slice.stretches() {
-            let messages = Messages { topic, subscriptions, entries, count, retained, expires, confirm };
+            let origin = if retained { 0 } else { next };
+            next = next.wrapping_add(count as u64);
+
+            let messages = Messages { topic, subscriptions, entries, count, origin, retained, expires, confirm };
             codec.write(Item::Messages(messages), self, output, now);
             declined += std::mem::take(&mut self.declined);
         }
