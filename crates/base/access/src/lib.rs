@@ -101,6 +101,7 @@ pub use passwd::{ImportedUser, PasswordFile, names_for};
 pub use password::PasswordHash;
 pub use permissions::{Decision, Extent, Permissions, Reason};
 pub use permit::{DenialSink, Denied, Permit, SharedAccess};
+pub use placeholder::name_token;
 pub use realm::{Realm, RealmKey, RecoveryCode};
 pub use refusal::Refusal;
 pub use rules::{Replies, Rules, Verb};

@@ -53,6 +53,11 @@ pub(crate) fn login_token(login: &str, is_first: bool) -> Option<String> {
     }
 }
 
+/// What `{name}` stands for after the first token of a pattern. `None` if no token can hold the login.
+pub fn name_token(login: &str) -> Option<String> {
+    login_token(login, false)
+}
+
 /// A login in the characters that NATS libraries take in a key. It has the escapes of [`token`] and more of that kind,
 /// so it is no other login's token.
 pub(crate) fn key_token(login: &str) -> Option<String> {
