@@ -34,6 +34,9 @@ const YIELD_BYTES: usize = 16 << 10;
 /// Empty buffers are freed at most this long after they were first used.
 const SHRINK_AFTER: Duration = Duration::from_secs(1);
 
+/// The longest wait for input that may have arrived while the node stood still.
+const MAX_CATCH_UP: Duration = Duration::from_millis(250);
+
 /// The longest sleep, when nothing has a deadline.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
@@ -96,11 +99,12 @@ impl<C: Codec> Driver<'_, C> {
                 () = ready(()), if is_paused => Event::Read(Ok(())),
                 () = &mut timer => Event::Timer,
             };
+            let due = deadline.max(now);
             now = Instant::now();
             self.handle(event, now).await?;
             if now >= deadline {
                 if self.codec.deadline().is_some_and(|at| at <= now) {
-                    now = self.catch_up().await?;
+                    now = self.catch_up(now.saturating_duration_since(due)).await?;
                 }
                 self.tick(now)?;
             }
@@ -136,13 +140,17 @@ impl<C: Codec> Driver<'_, C> {
 
     /// Runs before the codec's timeouts, because a client is not silent if its ping lies unread: the node may be
     /// overloaded, or may hold a publisher back. Returns the time afterwards.
-    async fn catch_up(&mut self) -> Result<Instant, End> {
-        // Lets the runtime notice which sockets have input.
-        yield_now().await;
-        let (room, now) = (self.input_room(), Instant::now());
+    async fn catch_up(&mut self, late_by: Duration) -> Result<Instant, End> {
+        let room = self.input_room();
+        let mut now = Instant::now();
         if room > 0 {
-            if let Poll::Ready(read) = poll_fn(|cx| Poll::Ready(self.connection.poll_fill(room, cx))).await {
+            // The runtime polls its sockets before it fires a new timer. A yield does not wait for that.
+            let patience = late_by.clamp(Duration::from_millis(1), MAX_CATCH_UP);
+            let input = poll_fn(|cx| self.connection.poll_fill(room, cx));
+            // Boxed, so that an idle session keeps no room for the timer.
+            if let Ok(read) = Box::pin(timeout(patience, input)).await {
                 read.map_err(lost)?;
+                now = Instant::now();
                 self.read(now)?;
             }
         } else if self.connection.output.is_empty() {
