@@ -96,6 +96,8 @@ struct Tally {
     store: Option<Box<StoreWait>>,
     /// See [`Ack::expect_all`].
     expects_all: bool,
+    /// See [`Ack::expect_unseen`].
+    expects_unseen: bool,
 }
 
 impl Ack {
@@ -128,6 +130,7 @@ impl Ack {
                 report: None,
                 store: None,
                 expects_all: false,
+                expects_unseen: false,
             }),
         })
     }
@@ -157,6 +160,11 @@ impl Ack {
     /// Counts a subscriber that another node no longer has as unknown, because it may be the stream.
     pub(crate) fn expect_all(&self) {
         self.tally.lock().expects_all = true;
+    }
+
+    /// Counts a subscriber that this node may not have learned of as unknown.
+    pub(crate) fn expect_unseen(&self) {
+        self.tally.lock().expects_unseen = true;
     }
 
     /// Adds a refusal to the result of a run that is delivered all the same.
@@ -240,6 +248,12 @@ impl Ack {
         }
         if let Some(store) = tally.store.take() {
             store.add_to(&mut tally.result);
+        }
+        if tally.expects_unseen && tally.result.refusal.is_none() {
+            let result = &mut tally.result;
+            let new = u64::from(result.messages.saturating_sub(result.duplicates));
+            result.matched = result.matched.saturating_add(new);
+            result.unknown = result.unknown.saturating_add(new);
         }
         tally.open = None;
         tally.slot = None;

@@ -46,6 +46,8 @@ pub(crate) struct Hub {
     pub(crate) shared: Arc<Shared>,
     pub(crate) shards: Vec<Shard>,
     pub(crate) started: Instant,
+    /// See [`PubSub::set_lacks_interest`].
+    pub(crate) lacks_interest: AtomicBool,
     pub(crate) retained: Arc<RetainedTotals>,
     pub(crate) persistence: Arc<Persistence>,
     /// Locked after a shard's state, and only for runs with ids.
@@ -147,6 +149,7 @@ impl PubSub {
             }),
             shards,
             started: clock::now(),
+            lacks_interest: AtomicBool::new(false),
             retained,
             persistence,
             dedup,

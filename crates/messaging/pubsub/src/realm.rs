@@ -35,6 +35,12 @@ impl PubSub {
         remote
     }
 
+    /// Says whether other nodes may have had subscribers for long that this one has yet to learn of. Meanwhile each
+    /// report to an SDK publisher counts one more subscriber, as unknown.
+    pub fn set_lacks_interest(&self, lacks: bool) {
+        self.0.lacks_interest.store(lacks, Ordering::Relaxed);
+    }
+
     /// Sets another node's interest in a pattern, or removes it with `None`. Applies to all later messages.
     ///
     /// Returns `false` if the node has too many patterns or was removed.

@@ -1,6 +1,6 @@
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
@@ -69,6 +69,8 @@ pub(crate) struct Context {
     pub(crate) failed: ArcSwap<Vec<(Arc<Record>, Instant)>>,
     /// Set while members or their state are arriving: the time at which that counts as stuck.
     pub(crate) state_expected_until: Mutex<Option<Instant>>,
+    /// Whether some clients still wait for the join.
+    pub(crate) is_joining: AtomicBool,
     /// One permit per dial that has not reached its peer yet.
     pub(crate) dials: Semaphore,
     /// One permit per link that waits for the record of its node.
@@ -110,6 +112,7 @@ impl Context {
             membership: ArcSwap::default(),
             failed: ArcSwap::default(),
             state_expected_until: Mutex::default(),
+            is_joining: AtomicBool::new(true),
             dials: Semaphore::new(config.max_dials),
             strangers: Semaphore::new(config.max_strangers),
             tasks: TaskTracker::new(),

@@ -326,7 +326,10 @@ impl Driver {
         std::mem::take(&mut self.overlooked).report(&self.pubsub);
 
         let held = |peer: &PeerId| self.membership.member(peer).map_or(0, sinew_membership::Member::version);
-        for peer in self.freshness.applied(held) {
+        let arrived = self.freshness.applied(held);
+        let is_joining = self.context.is_joining.load(Ordering::Relaxed);
+        self.pubsub.set_lacks_interest(self.freshness.lacks_first_state(is_joining));
+        for peer in arrived {
             self.untold.remove(&peer);
             self.discovery.set_unseen(peer, None);
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use sinew_services::find::{Discovery, Unseen};
@@ -104,6 +105,7 @@ async fn run(
         () = meet => {}
         () = give_up(&context) => info!(found = context.members.len(), "clients no longer wait for the other nodes"),
     }
+    context.is_joining.store(false, Ordering::Relaxed);
     drop(progress);
 
     let mut members = context.members.watchers.subscribe();

@@ -1,12 +1,13 @@
 //! The results and live events of a publisher's runs.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use sinew_wire::{Limit, RefusedRun, live};
 
 use super::{Publisher, Sender};
-use crate::confirm::{Ack, ResultSlot, Wants};
+use crate::confirm::{Ack, Reply, ResultSlot, Wants};
 use crate::report::{PendingEvent, PublishEvent};
 use crate::route::Route;
 use crate::run::Run;
@@ -46,7 +47,12 @@ impl Publisher {
         let is_full = slot.is_none();
         // The publishers of a far side share one queue of results, so their sequence numbers may repeat.
         let number = if self.part.is_some() { token } else { run.first_seq };
+        let is_sdk = matches!(reply, Reply::Client(_));
         let ack = Ack::new(wants, reply, slot, deadline, number, run.messages);
+        if is_sdk && self.hub.lacks_interest.load(Ordering::Relaxed) {
+            ack.expect_unseen();
+        }
+
         let is_client = matches!(self.sender, Sender::Client(_));
         let (limit, refusal) = if is_client && wants == Wants::Confirmed && run.memory.is_none() {
             (Limit::QueueMemory, RefusedRun::QueueMemory)
