@@ -39,8 +39,9 @@ impl State {
         let oldest = self.streams.values().map(|stream| stream.index.oldest().map_or(now, |run| run.time)).min();
 
         // A pause ends at a date, whose time may now be another.
-        self.changed
-            .extend(self.streams.values().filter(|stream| stream.first_pause_end().is_some()).map(|stream| stream.id));
+        self.changed.extend(
+            self.streams.values().filter(|stream| stream.consumers.first_pause_end().is_some()).map(|stream| stream.id),
+        );
 
         if Arc::make_mut(&mut self.common.calendar).note(reading, now, oldest) {
             for stream in self.streams.values_mut() {

@@ -1,5 +1,6 @@
 //! Applies a batch of the log.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_wire::PeerId;
@@ -22,6 +23,8 @@ pub struct Effects {
     pub outcomes: Vec<(u64, Outcome)>,
     /// The ids of the streams whose messages, consumers or settings may have changed.
     pub changed: Vec<u64>,
+    /// The stream's id and the name of each consumer that may have changed, unless its stream is gone.
+    pub consumers: Vec<(u64, Arc<str>)>,
     /// Whether [`State::patterns`] or [`State::catalog`] may have changed.
     pub topics_changed: bool,
     /// The number of messages stored.
@@ -75,8 +78,16 @@ impl State {
 
     pub(crate) fn finish_batch(&mut self) -> Effects {
         self.reschedule();
+
+        let mut consumers = Vec::new();
+        for &id in &self.changed {
+            let Some(stream) = self.streams.get_mut(&id) else { continue };
+            consumers.extend(stream.consumers.take_changed().into_iter().map(|name| (id, name)));
+        }
+
         Effects {
             outcomes: Vec::new(),
+            consumers,
             changed: std::mem::take(&mut self.changed).into_iter().collect(),
             topics_changed: std::mem::take(&mut self.topics_changed),
             stored: std::mem::take(&mut self.common.stored).0,

@@ -1,4 +1,4 @@
-//! Chooses the messages for a pull.
+//! Counts the backlog of a consumer, and chooses the messages for a pull.
 
 use std::collections::VecDeque;
 
@@ -9,10 +9,14 @@ use crate::consumer::Consumer;
 use crate::index::Index;
 use crate::open::{Open, Phase};
 use crate::run::{Piece, Run};
+use crate::seek::seek;
 use crate::tables::Tables;
 
 /// Setting a message aside takes as long as reading this many runs.
 const ASIDE_STEPS: usize = 8;
+
+/// The most messages that a pull looks for before it takes them. Its response may be full sooner.
+const MAX_AHEAD: usize = 512;
 
 /// The messages of one pull.
 struct Taken<'a> {
@@ -31,6 +35,63 @@ struct Taken<'a> {
 }
 
 impl Consumer {
+    fn skips(&self, common: &Common) -> bool {
+        common.has_fast_filters && !self.filter.is_empty()
+    }
+
+    /// The runs from `seq` on that it has to look at.
+    fn candidates<'a>(&'a self, index: &'a Index, seq: u64, common: &'a Common) -> impl Iterator<Item = Run> {
+        let patterns = if self.skips(common) { self.filter.as_slice() } else { &[] };
+        seek(patterns, index, seq, &*common.tables)
+    }
+
+    /// Goes on counting the stored messages that a new consumer has to deliver.
+    pub(crate) fn count_backlog(&mut self, index: &Index, steps: usize, common: &Common) {
+        let Some((from, through)) = self.uncounted else { return };
+        let mut next = self.progress.next;
+        let mut backlog = self.progress.backlog;
+        let skipped_before = |seq: u64| {
+            let last = self.skips(common).then(|| index.before(seq, &*common.tables)).flatten();
+            last.map_or(0, |last| last + 1)
+        };
+
+        let mut runs = self.candidates(index, from.max(next), common).take_while(|run| run.last <= through).fuse();
+        // Reading a run takes an eighth of the time that removing it does.
+        for run in runs.by_ref().take(steps.saturating_mul(8)) {
+            let is_wanted = self.wants(&run);
+            if backlog == 0 {
+                next = next.max(if is_wanted { skipped_before(run.first()) } else { run.last + 1 });
+            }
+            backlog += if is_wanted { run.messages_from(next) } else { 0 };
+        }
+        let rest = runs.next();
+        drop(runs);
+
+        if rest.is_none() && backlog == 0 {
+            next = next.max(skipped_before(through + 1));
+        }
+        self.progress.next = next;
+        self.progress.backlog = backlog;
+        self.uncounted = rest.map(|run| (run.first(), through));
+    }
+
+    /// Goes on setting aside the last message of each topic, for a new consumer that starts with these.
+    pub(crate) fn pick_last_messages(&mut self, index: &Index, steps: usize, common: &mut Common) {
+        let Some((from, through)) = self.picking() else { return };
+        let runs: Vec<_> =
+            self.candidates(index, from, common).take_while(|run| run.last <= through).take(steps).collect();
+
+        let tables = &mut *common.tables;
+        for run in &runs {
+            let is_last = || index.next_on(&run.label.topic, run.last + 1, tables).is_none_or(|later| later > through);
+            if self.wants(run) && is_last() {
+                self.open.insert(run.last, Open { deliveries: 0, phase: Phase::Ready }, tables);
+            }
+        }
+        let rest = runs.last().filter(|_| runs.len() == steps).map(|run| (run.last + 1, through));
+        self.tally.iter_mut().for_each(|tally| tally.picking = rest);
+    }
+
     /// Leases messages to a worker, oldest first. A repeated pull gets the messages of the original.
     pub(crate) fn pull(&mut self, pull: &Pull, index: &Index, common: &mut Common) -> Vec<Piece> {
         let earlier = self.open.held_by(pull.worker).filter(|held| held.1 == pull.number);
@@ -112,7 +173,7 @@ impl Consumer {
     fn take_backlog(&mut self, taken: &mut Taken<'_>, common: &mut Common) -> Option<()> {
         let mut limit = taken.room + 1;
         while taken.steps > 0 && self.picking().is_none() && !(common.is_unbounded && self.has_no_backlog()) {
-            let runs = taken.index.chunk(self.progress.next, limit, &*common.tables);
+            let runs = self.next_runs(limit, taken, common);
             if runs.is_empty() {
                 break;
             }
@@ -135,6 +196,28 @@ impl Consumer {
             }
         }
         Some(())
+    }
+
+    /// The start of the backlog, with up to `limit` runs that it wants.
+    fn next_runs(&self, limit: usize, taken: &Taken<'_>, common: &Common) -> Vec<Run> {
+        if !self.skips(common) {
+            return taken.index.chunk(self.progress.next, limit, &*common.tables);
+        }
+
+        // A search for more than the backlog would go through the rest of the stream.
+        let backlog = if self.uncounted.is_none() { self.progress.backlog } else { u64::MAX };
+        let mut lacking = backlog.min(limit.min(MAX_AHEAD) as u64);
+        let mut runs = Vec::new();
+        for run in self.candidates(taken.index, self.progress.next, common).take(taken.steps) {
+            if self.wants(&run) {
+                lacking = lacking.saturating_sub(run.messages_from(self.progress.next));
+            }
+            runs.push(run);
+            if lacking == 0 {
+                break;
+            }
+        }
+        runs
     }
 
     fn take_run(&mut self, run: &Run, taken: &mut Taken<'_>, common: &mut Common) -> Option<()> {

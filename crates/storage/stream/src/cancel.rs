@@ -27,11 +27,11 @@ impl State {
 
         let tables = &mut *self.common.tables;
         for run in removed {
-            for consumer in stream.consumers.values_mut() {
+            stream.consumers.edit_matching(&run.label.topic, |consumer| {
                 let running = consumer.notes.range(run.first()..=run.last).filter(|(_, note)| note.is_removed);
                 let running: Vec<_> = running.map(|(seq, _)| *seq).collect();
                 running.into_iter().for_each(|seq| consumer.cancel(seq, tables));
-            }
+            });
 
             // Other streams remember the ids of purged messages, as JetStream does.
             if stream.config.kind == StreamKind::Queue {
@@ -51,8 +51,12 @@ impl Stream {
         filter: &Filter,
         tables: &mut dyn Tables,
     ) -> Option<Run> {
+        let with_requeued = self.consumers.values().filter(|consumer| consumer.requeued.is_some());
+        let names: Vec<_> = with_requeued.map(|consumer| consumer.config.name.clone()).collect();
+
         let mut last = None;
-        for consumer in self.consumers.values_mut() {
+        for name in names {
+            let consumer = self.consumers.get_mut(&name).expect("was listed above");
             let Some(index) = consumer.requeued.as_deref() else { continue };
             let within = index.from(*numbers.start(), tables).take_while(|run| numbers.contains(&run.last));
             let covered: Vec<_> = within.filter(|run| filter.matches(&run.label.topic)).collect();

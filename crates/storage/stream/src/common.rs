@@ -17,6 +17,9 @@ pub const RULES_FORMAT: u8 = 4;
 /// The format of the log from which streams can be copied across an uplink.
 pub const COPIES_FORMAT: u8 = 5;
 
+/// The format of the log from which a stream can have a consumer for each device, and consumers skip other topics.
+pub const FILTERS_FORMAT: u8 = 7;
+
 /// The format of the log from which it knows that a stream was created again.
 pub const INCARNATIONS_FORMAT: u8 = 6;
 
@@ -58,6 +61,8 @@ pub(crate) struct Common {
     pub(crate) has_rules: bool,
     /// Whether the log has switched to [`COPIES_FORMAT`].
     pub(crate) has_copies: bool,
+    /// Whether the log has switched to [`FILTERS_FORMAT`].
+    pub(crate) has_fast_filters: bool,
     /// Whether the log has switched to [`JOBS_FORMAT`].
     pub(crate) has_jobs: bool,
     /// Whether the log has switched to [`LEASES_FORMAT`].
@@ -93,6 +98,7 @@ impl Common {
             is_unbounded: false,
             has_rules: false,
             has_copies: false,
+            has_fast_filters: false,
             has_jobs: false,
             has_leases: false,
             has_incarnations: false,

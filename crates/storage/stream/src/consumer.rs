@@ -68,6 +68,8 @@ pub(crate) struct Consumer {
     /// The login against whose quotas it counts.
     pub(crate) login: Option<String>,
     pub(crate) progress: Progress,
+    /// How many of the stored runs `progress` accounts for. See [`crate::consumers::Consumers`].
+    pub(crate) seen_runs: u64,
     pub(crate) open: OpenMessages,
     /// The numbers whose runs a new consumer has yet to add to its backlog.
     pub(crate) uncounted: Option<(u64, u64)>,
@@ -90,6 +92,7 @@ impl Consumer {
             config,
             filter,
             progress,
+            seen_runs: 0,
             open: OpenMessages::new(owner),
             uncounted: None,
             aside: None,
@@ -139,6 +142,7 @@ impl Consumer {
         self.progress.backlog == 0 && self.uncounted.is_none()
     }
 
+    /// Call it with the runs that it wants.
     pub(crate) fn on_stored(&mut self, run: &Run, tables: &mut dyn Tables) {
         let is_aside = self.is_aside(run);
         if let Some(aside) = &mut self.aside {
@@ -151,18 +155,15 @@ impl Consumer {
             let phase = Phase::Delayed { until: run.time.saturating_add(run.label.delay_ms) };
             self.open.insert(run.last, Open { deliveries: 0, phase }, tables);
         }
-        let is_wanted = !is_aside && self.wants(run);
-        if self.has_no_backlog() && (!is_wanted || self.aside.is_some()) {
-            self.progress.next = self.progress.next.max(if is_wanted { run.first() } else { run.last + 1 });
+        if self.has_no_backlog() && self.aside.is_some() {
+            self.progress.next = self.progress.next.max(if is_aside { run.last + 1 } else { run.first() });
         }
-        self.progress.backlog += if is_wanted { run.messages_from(self.progress.next) } else { 0 };
+        self.progress.backlog += if is_aside { 0 } else { run.messages_from(self.progress.next) };
     }
 
+    /// Call it with the runs that it wants.
     pub(crate) fn on_removed(&mut self, run: &Run, common: &mut Common) {
         let tables = &mut *common.tables;
-        if !self.wants(run) {
-            return;
-        }
         let unseen = if self.is_aside(run) { 0 } else { run.messages_from(self.progress.next) };
         if self.is_counted(run) {
             self.progress.backlog = self.progress.backlog.saturating_sub(unseen);
@@ -255,20 +256,6 @@ impl Consumer {
         self.tally.as_ref()?.picking
     }
 
-    /// Goes on setting aside the last message of each topic, for a new consumer that starts with these.
-    pub(crate) fn pick_last_messages(&mut self, index: &Index, steps: usize, tables: &mut dyn Tables) {
-        let Some((from, through)) = self.picking() else { return };
-        let runs: Vec<_> = index.from(from, tables).take_while(|run| run.last <= through).take(steps).collect();
-        for run in &runs {
-            let is_last = || index.next_on(&run.label.topic, run.last + 1, tables).is_none_or(|later| later > through);
-            if self.wants(run) && is_last() {
-                self.open.insert(run.last, Open { deliveries: 0, phase: Phase::Ready }, tables);
-            }
-        }
-        let rest = runs.last().filter(|_| runs.len() == steps).map(|run| (run.last + 1, through));
-        self.tally.iter_mut().for_each(|tally| tally.picking = rest);
-    }
-
     fn idle_at(&self) -> Option<u64> {
         self.tally.as_ref()?.idle_at(self.open.deadlines.last().map(|(until, _)| *until))
     }
@@ -283,21 +270,6 @@ impl Consumer {
             tally.active = now;
         }
         tally.active != now
-    }
-
-    /// Goes on counting the stored messages that a new consumer has to deliver.
-    pub(crate) fn count_backlog(&mut self, index: &Index, steps: usize, tables: &dyn Tables) {
-        let Some((from, through)) = self.uncounted.take() else { return };
-        let mut runs = index.from(from.max(self.progress.next), tables).take_while(|run| run.last <= through);
-        // Reading a run takes an eighth of the time that removing it does.
-        for run in runs.by_ref().take(steps.saturating_mul(8)) {
-            if self.wants(&run) {
-                self.progress.backlog += run.messages_from(self.progress.next);
-            } else if self.progress.backlog == 0 {
-                self.progress.next = self.progress.next.max(run.last + 1);
-            }
-        }
-        self.uncounted = runs.next().map(|run| (run.first(), through));
     }
 
     pub(crate) fn room_of(&self, worker: u64) -> usize {

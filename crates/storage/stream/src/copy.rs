@@ -419,14 +419,14 @@ impl State {
         if stream.config.kind != StreamKind::Queue {
             return Ok(Response::Purged { messages: 0, next: None });
         }
-        let before: Vec<u64> = stream.consumers.values().map(|consumer| consumer.progress.missed).collect();
+        let before = stream.consumers.values().next().map_or(0, |workers| workers.progress.missed);
         let (mut messages, mut steps) = (0, 0..STEP);
         while let Some(oldest) = stream.index.oldest().filter(|run| run.last <= position.seq).cloned()
             && steps.next().is_some()
         {
             messages += stream.remove(&oldest, u64::MAX, common).messages();
         }
-        stream.consumers.values_mut().zip(before).for_each(|(consumer, missed)| consumer.progress.missed = missed);
+        stream.consumers.edit_all(|workers| workers.progress.missed = before);
         let next = stream.index.oldest().map(|run| run.last).filter(|last| *last <= position.seq);
         Ok(Response::Purged { messages, next })
     }

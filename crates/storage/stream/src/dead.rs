@@ -117,7 +117,8 @@ impl State {
         let Some(given_up) = consumer.given_up().filter(|_| self.has_jobs() && stream.ruled.is_some()) else { return };
 
         let start = consumer.tally.as_ref().map_or(0, |tally| tally.before_start) + 1;
-        let passed = |&(first, last): &(u64, u64)| first.max(start)..last.saturating_add(1).min(consumer.progress.next);
+        let next = stream.consumers.progress(consumer).next;
+        let passed = |&(first, last): &(u64, u64)| first.max(start)..last.saturating_add(1).min(next);
         let late: Vec<_> = (ranges.iter().flat_map(passed).take(8 * STEP))
             .filter(|seq| !consumer.open.leased.contains_key(seq))
             .filter(|seq| stream.index.get(*seq, self.tables()).is_some_and(|run| consumer.wants(&run)))

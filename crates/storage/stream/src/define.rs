@@ -93,7 +93,7 @@ impl State {
         (tally.rules, tally.active) = (rules, common.now);
         if is_new && start == Start::Last {
             tally.picking = Some((0, stream.last_seq));
-            consumer.pick_last_messages(&stream.index, STEP, &mut *common.tables);
+            consumer.pick_last_messages(&stream.index, STEP, common);
         }
         consumer.retime(&timeouts, common);
         self.topics_changed |= has_moved;
@@ -111,9 +111,10 @@ impl State {
         }
         stream.check_consumer(&named.name, &patterns)?;
         let (stream, common) = self.edit(named.stream_id);
-        let consumer = stream.consumers.get_mut(&named.name).expect("was looked up above");
+        let mut consumer = stream.consumers.remove(&named.name).expect("was looked up above");
         (consumer.config.filter, consumer.filter) = (config.filter, if filtered { patterns } else { Vec::new() });
         consumer.apply_filter(&stream.index, stream.last_seq, common);
+        stream.consumers.insert(consumer);
         stream.drop_unneeded(common);
         Ok(())
     }
@@ -149,6 +150,6 @@ impl Consumer {
         }
         self.tally.iter_mut().for_each(|tally| tally.picking = None);
         (self.progress.next, self.progress.backlog, self.uncounted) = (next, 0, Some((next, last_seq)));
-        self.count_backlog(index, STEP, &*common.tables);
+        self.count_backlog(index, STEP, common);
     }
 }

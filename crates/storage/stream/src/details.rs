@@ -48,7 +48,10 @@ impl State {
     pub fn consumer_details(&self, stream: &str, name: Option<&str>, last: &str) -> Result<Response, Rejection> {
         let stream = self.named(stream)?;
         let names = name.map_or_else(|| after(last), |name| (Bound::Included(name), Bound::Included(name)));
-        let consumers = stream.consumers.range::<str, _>(names).map(|(_, consumer)| consumer.details(self.tables()));
+        let consumers = stream
+            .consumers
+            .range(names)
+            .map(|consumer| consumer.details(stream.consumers.progress(consumer).next, self.tables()));
         let (consumers, more) = page_of(consumers, |details| {
             (&details.config.name, codec::encode(&details.rules).len() + size_of_texts(&details.config.filter))
         });
@@ -164,10 +167,10 @@ impl Stream {
 }
 
 impl Consumer {
-    fn details(&self, tables: &dyn Tables) -> ConsumerDetails {
+    fn details(&self, next: u64, tables: &dyn Tables) -> ConsumerDetails {
         // Without rules, a delivery has the number of its message.
         let mark = |next: u64| Mark { delivery: next - 1, seq: next - 1 };
-        let oldest = self.open.leased.keys().next().map_or(self.progress.next, |seq| *seq);
+        let oldest = self.open.leased.keys().next().map_or(next, |seq| *seq);
         let tally = self.tally.as_deref();
 
         // With an order, or after it was given back, a message may still wait for its first delivery when later ones are finished.
@@ -185,7 +188,7 @@ impl Consumer {
             config: self.config.clone(),
             rules: tally.map(|tally| tally.rules.clone()),
             created_ms: tally.map_or(0, |tally| tally.created),
-            delivered: tally.map_or_else(|| mark(self.progress.next), |tally| tally.delivered),
+            delivered: tally.map_or_else(|| mark(next), |tally| tally.delivered),
             acknowledged,
             unacknowledged: if self.needs_acks() { self.unacknowledged() } else { 0 },
             redelivered: tally

@@ -18,19 +18,21 @@ impl State {
             let (stream, common) = self.edit(id);
             stream.trim(steps, common);
             stream.expire(steps, common);
-            let busy = stream.consumers.values_mut().filter_map(|consumer| consumer.next_due(&*common.tables));
-            let share = (steps / busy.filter(|due| *due <= now).count().max(1)).max(MIN_STEPS);
+
+            stream.consumers.reschedule(&*common.tables);
+            let share = (steps / stream.consumers.busy(now).max(1)).max(MIN_STEPS);
             let mut dead = Vec::new();
             let mut done = Vec::new();
-            for (name, consumer) in &mut stream.consumers {
-                consumer.pick_last_messages(&stream.index, share, &mut *common.tables);
-                consumer.count_backlog(&stream.index, share, &*common.tables);
+            let mut idle = Vec::new();
+            for name in stream.consumers.due(now, common.date()) {
+                let consumer = stream.consumers.get_mut(&name).expect("was listed above");
+                consumer.pick_last_messages(&stream.index, share, common);
+                consumer.count_backlog(&stream.index, share, common);
                 let seqs = consumer.expire(share, common, &mut done);
-                dead.extend((!seqs.is_empty()).then(|| (name.clone(), seqs)));
+                dead.extend((!seqs.is_empty()).then(|| (name.to_string(), seqs)));
+                idle.extend(consumer.is_idle(now).then_some(name));
             }
-            let idle =
-                stream.consumers.iter_mut().filter_map(|(name, consumer)| consumer.is_idle(now).then(|| name.clone()));
-            let idle: Vec<_> = idle.collect();
+
             for (consumer, seqs) in dead {
                 self.move_to_dead_letters(id, &consumer, &seqs);
             }

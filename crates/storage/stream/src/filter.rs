@@ -10,6 +10,7 @@ use crate::common::{MAX_SCAN, STEP};
 use crate::index::Index;
 use crate::key::Reader;
 use crate::run::Run;
+use crate::seek::seek;
 use crate::stream::parse_patterns;
 use crate::tables::Tables;
 
@@ -64,13 +65,13 @@ impl Filter {
         seq: u64,
         tables: &'a dyn Tables,
     ) -> impl Iterator<Item = Run> {
-        let (mut adjacent, mut misses) = (self.candidates(index, seq, tables), 0_usize);
+        let (mut adjacent, mut misses) = (seek(&self.0, index, seq, tables), 0_usize);
         let (mut may_list, mut listed) = (self.literal_topics().is_none(), None::<Enumerate<IntoIter<u64>>>);
         std::iter::from_fn(move || {
             if let Some(rest) = &mut listed {
                 match rest.next()? {
                     (..MAX_LOOKUPS, last) => return index.get(last, tables),
-                    (_, last) => (adjacent, listed) = (self.candidates(index, last, tables), None),
+                    (_, last) => (adjacent, listed) = (seek(&self.0, index, last, tables), None),
                 }
             }
             let run = adjacent.next()?;

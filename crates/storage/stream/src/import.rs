@@ -84,8 +84,9 @@ impl State {
 
     /// The number before which a consumer has finished all messages.
     pub fn first_unfinished(&self, stream: &str, consumer: &str) -> Option<u64> {
-        let consumer = self.named(stream).ok()?.consumers.get(consumer)?;
-        let unseen = consumer.picking().map_or(consumer.progress.next, |(from, _)| from);
+        let consumers = &self.named(stream).ok()?.consumers;
+        let consumer = consumers.get(consumer)?;
+        let unseen = consumer.picking().map_or_else(|| consumers.progress(consumer).next, |(from, _)| from);
         Some(consumer.open.between(0, unseen, self.tables()).first().map_or(unseen, |(seq, _)| *seq))
     }
 }

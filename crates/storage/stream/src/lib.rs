@@ -21,6 +21,7 @@ mod cause;
 mod clients;
 mod common;
 mod consumer;
+mod consumers;
 mod copy;
 mod copy_step;
 mod dead;
@@ -65,6 +66,7 @@ mod rules;
 mod run;
 mod scan;
 mod schedule;
+mod seek;
 mod select;
 mod snapshot;
 mod source;
@@ -83,8 +85,8 @@ mod work;
 pub use apply::{Effects, Outcome};
 pub use calendar::{Calendar, ClockReading, FIRST_DATE, PLAUSIBLE_PAUSE_MS, SHORT_PAUSE_MS, Witness};
 pub use common::{
-    CALENDAR_FORMAT, COPIES_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT, PLAIN_WRITES_FORMAT,
-    REPLIES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT,
+    CALENDAR_FORMAT, COPIES_FORMAT, FILTERS_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT,
+    PLAIN_WRITES_FORMAT, REPLIES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT,
 };
 pub use consumer::Activity;
 pub use copy_step::{CopyPage, CopyStep, CopyTarget, SourcePage, starts_empty};

@@ -42,7 +42,7 @@ impl State {
             if self.common.is_unbounded {
                 consumer.set_delayed_aside(1);
             }
-            self.edit(id).0.consumers.insert(QUEUE_CONSUMER.to_owned(), consumer);
+            self.edit(id).0.consumers.insert(consumer);
             self.dead_letters();
         }
         Ok(())

@@ -61,7 +61,7 @@ impl State {
     /// One page of a stream's consumers.
     pub fn list_consumers(&self, stream: &str, last: &str) -> Result<Response, Rejection> {
         let stream = self.named(stream)?;
-        let consumers = stream.consumers.range::<str, _>(after(last)).map(|(_, consumer)| consumer.info());
+        let consumers = stream.consumers.range(after(last)).map(Consumer::info);
         let (consumers, more) = page_of(consumers, |info| (&info.config.name, size_of_texts(&info.config.filter)));
         Ok(Response::Consumers(Box::new(stream.info()), consumers, more))
     }

@@ -263,21 +263,22 @@ impl Stream {
         self.trimmed = self.last_seq;
         self.skip_ahead(clock_ms, common);
 
-        for consumer in self.consumers.values_mut() {
+        let next = self.last_seq + 1;
+        self.consumers.edit_all(|consumer| {
             consumer.open = OpenMessages::new(consumer.open.owner);
-            consumer.progress.next = self.last_seq + 1;
+            consumer.progress.next = next;
             consumer.progress.backlog = 0;
             consumer.uncounted = None;
             consumer.notes.clear();
             consumer.requeued = None;
             consumer.lines.iter_mut().for_each(|lines| lines.len = 0);
             if consumer.aside.is_some() {
-                consumer.set_delayed_aside(self.last_seq + 1);
+                consumer.set_delayed_aside(next);
             }
             if let Some(tally) = &mut consumer.tally {
                 tally.unacknowledged.clear();
                 tally.picking = None;
             }
-        }
+        });
     }
 }

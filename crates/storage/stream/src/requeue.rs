@@ -3,6 +3,7 @@
 //! The message opens again under its old number. The consumer keeps it in an index of its own, so no other consumer or
 //! reader sees it, and the stream's retention does not reach it.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use sinew_wire::stream::{Appended, DEAD_LETTERS, Label, Rejection, StreamKind};
@@ -32,7 +33,8 @@ impl State {
         let (stream, consumer) = self.origin_of(&letter)?;
         let name = consumer.config.name.clone();
         let original = consumer.message(seq, &stream.index, self.tables());
-        let is_pending = seq >= consumer.progress.next || consumer.open.get(seq, self.tables()).is_some();
+        let is_pending =
+            seq >= stream.consumers.progress(consumer).next || consumer.open.get(seq, self.tables()).is_some();
         let is_same = original.as_ref().is_some_and(|original| original.span.block == letter.span.block);
 
         // A consumer that was created again may have the message ahead of it.
@@ -60,9 +62,9 @@ impl State {
 
         // The topic may lack the end of a long name.
         let name = names.next().unwrap_or_default().to_owned();
-        let found = stream.consumers.range(name.clone()..).next();
-        match found.filter(|(whole, _)| letter_topic(&stream.config.name, whole) == letter.label.topic) {
-            Some((_, consumer)) => Ok((stream, consumer)),
+        let found = stream.consumers.range((Bound::Included(name.as_str()), Bound::Unbounded)).next();
+        match found.filter(|found| letter_topic(&stream.config.name, &found.config.name) == letter.label.topic) {
+            Some(consumer) => Ok((stream, consumer)),
             None => Err(Rejection::NoSuchConsumer(name)),
         }
     }

@@ -52,7 +52,7 @@ impl Stream {
         self.note_numbers(first, false, common);
         common.stored = (common.stored.0 + u64::from(span.messages), common.stored.1 + 1);
         let run = Run { last: self.last_seq, time, span, label: Arc::clone(label), cause };
-        self.consumers.values_mut().for_each(|consumer| consumer.on_stored(&run, &mut *common.tables));
+        self.consumers.on_stored(&run, &mut *common.tables);
         if self.retention() == Retention::Interest && !self.is_needed(&run, first, &*common.tables) {
             common.remember(self.id, run, self.last_seq);
             return first;
@@ -130,15 +130,13 @@ impl Stream {
             .into_iter()
             .chain(expiry)
             .map(|due| due.div_ceil(STEP_MS).saturating_mul(STEP_MS));
-        let resumes =
-            self.first_pause_end().map(|until| common.now.saturating_add(until.saturating_sub(common.date())));
-        let consumers = self.consumers.values_mut().filter_map(|consumer| consumer.next_due(&*common.tables));
-        messages.chain(unfinished).chain(resumes).chain(consumers).min()
-    }
 
-    /// The date at which the first of its paused consumers goes on.
-    pub(crate) fn first_pause_end(&self) -> Option<u64> {
-        self.consumers.values().filter_map(|consumer| consumer.paused_until()).min()
+        self.consumers.reschedule(&*common.tables);
+        let resumes = self
+            .consumers
+            .first_pause_end()
+            .map(|until| common.now.saturating_add(until.saturating_sub(common.date())));
+        messages.chain(unfinished).chain(resumes).chain(self.consumers.next_due()).min()
     }
 
     /// When the oldest run becomes too old.

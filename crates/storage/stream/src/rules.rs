@@ -100,7 +100,8 @@ impl Stream {
         let mut others = self.consumers.values().filter(|other| other.config.name != name);
         let shares =
             |filter: &[Pattern]| filter.is_empty() || filter.iter().any(|a| patterns.iter().any(|b| overlaps(a, b)));
-        unless(rules.max_consumers.is_some_and(|max| others.clone().count() >= max as usize), Breach::Consumers)?;
+        let count = self.consumers.len() - usize::from(self.consumers.contains_key(name));
+        unless(rules.max_consumers.is_some_and(|max| count >= max as usize), Breach::Consumers)?;
         unless(
             rules.retention == Retention::WorkQueue && others.any(|other| shares(&other.filter)),
             Breach::SharedTopics,
@@ -120,11 +121,11 @@ impl Stream {
 
     /// Whether a message on this topic would only get a number, and so needs no room.
     pub(crate) fn lacks_interest(&self, topic: &str) -> bool {
-        self.retention() == Retention::Interest && !self.consumers.values().any(|consumer| consumer.wants_topic(topic))
+        self.retention() == Retention::Interest && self.consumers.matching(topic).next().is_none()
     }
 
     pub(crate) fn is_needed(&self, run: &Run, seq: u64, tables: &dyn Tables) -> bool {
-        self.consumers.values().any(|consumer| consumer.needs(run, seq, tables))
+        self.consumers.matching(&run.label.topic).any(|consumer| consumer.needs(run, seq, tables))
     }
 
     pub(crate) fn remove_if_unneeded(&mut self, seq: u64, common: &mut Common) {
@@ -192,7 +193,7 @@ impl Stream {
                     self.index.chunk(*from, 1, tables).pop().filter(|_| self.retention() == Retention::Interest)?;
                 let seq = run.first().max(*from);
                 *from = seq + 1;
-                if !keeps_unwanted || self.consumers.values().any(|consumer| consumer.wants(&run)) {
+                if !keeps_unwanted || self.consumers.matching(&run.label.topic).next().is_some() {
                     self.remove_if_unneeded(seq, common);
                 }
             }

@@ -85,7 +85,7 @@ fn decode<T: DeserializeOwned>(record: &[u8]) -> Option<T> {
 
 /// Consumers are written in the order of their names.
 fn last_added(stream: &mut Stream) -> Option<&mut Consumer> {
-    stream.consumers.values_mut().next_back()
+    stream.consumers.last_mut()
 }
 
 impl State {
@@ -114,9 +114,9 @@ impl State {
                 put(out, STREAM_RULES, ruled);
                 ruled.chores.iter().for_each(|chore| put(out, CHORE, chore));
             }
-            for Consumer { config, progress, open, uncounted, aside, tally, login, lines, notes, requeued, .. } in
-                stream.consumers.values()
-            {
+            for consumer in stream.consumers.values() {
+                let Consumer { config, open, uncounted, aside, tally, login, lines, notes, requeued, .. } = consumer;
+                let progress = stream.consumers.progress(consumer);
                 put(out, CONSUMER, &(config, progress, open, uncounted, aside));
                 open.leased.iter().collect::<Vec<_>>().chunks(CHUNK).for_each(|leases| put(out, LEASES, &leases));
                 notes.iter().collect::<Vec<_>>().chunks(CHUNK).for_each(|notes| put(out, LEASE_NOTES, &notes));
@@ -205,23 +205,8 @@ impl State {
                     Option<SetAside>,
                 ) = decode(record)?;
                 let filter = if config.filter.is_empty() { Vec::new() } else { parse_patterns(&config.filter).ok()? };
-                stream?.consumers.insert(
-                    config.name.clone(),
-                    Consumer {
-                        config,
-                        filter,
-                        progress,
-                        open,
-                        uncounted,
-                        aside,
-                        tally: None,
-                        login: None,
-                        lines: None,
-                        notes: Default::default(),
-                        requeued: None,
-                        activity: Default::default(),
-                    },
-                );
+                let empty = Consumer::new(config, filter, progress, open.owner);
+                stream?.consumers.insert(Consumer { open, uncounted, aside, ..empty });
             }
             LEASES => {
                 let consumer = last_added(stream?)?;

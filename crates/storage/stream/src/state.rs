@@ -7,8 +7,8 @@ use sinew_wire::stream::{DEAD_LETTERS, Lineage, Rejection, Response, Sequence, S
 
 use crate::clients::Clients;
 use crate::common::{
-    COPIES_FORMAT, Common, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT, PLAIN_WRITES_FORMAT, REPLIES_FORMAT,
-    RULES_FORMAT,
+    COPIES_FORMAT, Common, FILTERS_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT, PLAIN_WRITES_FORMAT,
+    REPLIES_FORMAT, RULES_FORMAT,
 };
 use crate::ids::Ids;
 use crate::incarnation::{Removed, incarnation};
@@ -80,6 +80,7 @@ impl State {
     /// Applies all later batches in this format, from `UNBOUNDED_FORMAT` on. Every replica must do so after the same batch.
     pub fn switch_format(&mut self, format: u8) {
         (self.common.has_rules, self.common.has_copies) = (format >= RULES_FORMAT, format >= COPIES_FORMAT);
+        self.common.has_fast_filters = format >= FILTERS_FORMAT;
         self.common.has_jobs = format >= JOBS_FORMAT;
         self.common.has_leases = format >= LEASES_FORMAT;
         self.common.has_incarnations = format >= INCARNATIONS_FORMAT;
@@ -90,7 +91,7 @@ impl State {
         }
         if !std::mem::replace(&mut self.common.is_unbounded, true) {
             for stream in self.streams.values_mut().filter(|stream| stream.config.kind == StreamKind::Queue) {
-                stream.consumers.values_mut().for_each(|consumer| consumer.set_delayed_aside(stream.last_seq + 1));
+                stream.consumers.edit_all(|consumer| consumer.set_delayed_aside(stream.last_seq + 1));
             }
         }
     }
@@ -234,7 +235,7 @@ impl State {
     pub fn has_totals_of(&self, other: &Self) -> bool {
         let totals = |stream: &Stream| {
             let Stream { id, last_seq, keys, index, config, lineage, consumers, .. } = stream;
-            let consumers: Vec<_> = consumers.values().map(|it| (it.info(), it.progress.next)).collect();
+            let consumers: Vec<_> = consumers.values().map(|it| (it.info(), consumers.progress(it).next)).collect();
             (
                 [*id, *last_seq, index.runs, index.messages, index.bytes],
                 *keys,

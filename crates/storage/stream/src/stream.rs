@@ -1,7 +1,5 @@
 //! One stream: its index, keys and consumers, kept consistent as messages are added and removed.
 
-use std::collections::BTreeMap;
-
 use sinew_topic::Pattern;
 use sinew_wire::stream::{
     CopyDirection, CopyState, Lineage, MAX_PATTERNS, Rejection, Replies, Source, Start, StreamConfig, StreamInfo,
@@ -10,6 +8,7 @@ use sinew_wire::stream::{
 
 use crate::common::Common;
 use crate::consumer::Consumer;
+use crate::consumers::Consumers;
 use crate::epochs::{Epochs, Numbers};
 use crate::fed::Fed;
 use crate::index::Index;
@@ -73,7 +72,7 @@ pub(crate) struct Stream {
     pub(crate) expiries: Pairs,
     /// After a pause of the log was confirmed: the next of `expiries` that may have passed during it.
     pub(crate) review: Option<(u64, u64)>,
-    pub(crate) consumers: BTreeMap<String, Consumer>,
+    pub(crate) consumers: Consumers,
     pub(crate) ruled: Option<Box<Ruled>>,
     /// `None` for the default.
     pub(crate) replies: Option<Replies>,
@@ -102,7 +101,7 @@ impl Stream {
             sweep: None,
             expiries: Pairs::new(Section::Expiries, id),
             review: None,
-            consumers: BTreeMap::new(),
+            consumers: Consumers::default(),
             ruled: None,
             replies: None,
             lineage: None,
@@ -290,8 +289,12 @@ impl Stream {
     /// Removes and returns up to `messages` from the front of a stored run.
     pub(crate) fn remove(&mut self, run: &Run, messages: u64, common: &mut Common) -> Run {
         let removed = self.cut(run, messages, common);
-        self.consumers.values_mut().for_each(|consumer| consumer.on_removed(&removed, common));
-        self.forget_given_up(removed.first(), removed.last, common);
+        self.consumers.edit_matching(&removed.label.topic, |consumer| {
+            consumer.on_removed(&removed, common);
+            if let Some(given_up) = consumer.given_up().filter(|_| self.ruled.is_some()) {
+                given_up.remove(removed.first(), removed.last, &mut *common.tables);
+            }
+        });
         removed
     }
 

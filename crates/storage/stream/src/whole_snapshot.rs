@@ -115,12 +115,10 @@ impl State {
             Record::Consumer(config, progress) => {
                 let filter = if config.filter.is_empty() { Vec::new() } else { parse_patterns(&config.filter).ok()? };
                 self.last_consumer += 1;
-                stream?
-                    .consumers
-                    .insert(config.name.clone(), Consumer::new(config, filter, progress, self.last_consumer));
+                stream?.consumers.insert(Consumer::new(config, filter, progress, self.last_consumer));
             }
             Record::Open(open) => {
-                let consumer = stream?.consumers.values_mut().next_back()?;
+                let consumer = stream?.consumers.last_mut()?;
                 let tables = &mut *self.common.tables;
                 for (seq, open) in open {
                     consumer.open.get(seq, tables).is_none().then(|| consumer.open.insert(seq, open, tables))?;
@@ -160,7 +158,7 @@ fn write_stream(stream: &Stream, tables: &dyn Tables, put: &mut impl FnMut(Recor
         put(Record::Runs(chunk));
     }
     for consumer in stream.consumers.values() {
-        put(Record::Consumer(consumer.config.clone(), consumer.progress));
+        put(Record::Consumer(consumer.config.clone(), stream.consumers.progress(consumer)));
         consumer.open.between(0, u64::MAX, tables).chunks(CHUNK).for_each(|chunk| put(Record::Open(chunk.to_vec())));
     }
 }

@@ -72,7 +72,13 @@ impl State {
         if stream.config.kind == StreamKind::Queue {
             return Err(Rejection::Invalid(format!("{} is a queue, which has only one consumer", named.stream)));
         }
-        StreamLimit::Consumers.admit(stream.consumers.len())?;
+
+        let limit = StreamLimit::Consumers;
+        let allowed = if self.common.has_fast_filters { limit.allowed() } else { StreamLimit::FORMER_CONSUMERS };
+        if stream.consumers.len() >= allowed {
+            return Err(Rejection::Limit { limit, allowed: allowed as u64 });
+        }
+
         let patterns = parse_patterns(&named.topics)?;
         stream.check_consumer(&named.name, &patterns).map(|()| patterns)
     }
@@ -99,10 +105,10 @@ impl State {
             consumer.progress.backlog = index.messages;
         } else {
             consumer.uncounted = Some((next, stream.last_seq));
-            consumer.count_backlog(index, self.common.steps(STEP), &*self.common.tables);
+            consumer.count_backlog(index, self.common.steps(STEP), &self.common);
         }
         self.last_consumer += 1;
-        self.edit(named.stream_id).0.consumers.insert(named.name.clone(), consumer);
+        self.edit(named.stream_id).0.consumers.insert(consumer);
         self.dead_letters();
         Ok(())
     }

@@ -46,7 +46,15 @@ async fn define(log: &Log, reader: &Reader, next: u64) -> Result<(), Rejection> 
     if stream.id != reader.stream_id {
         return Err(Rejection::NoSuchStream(reader.stream.clone()));
     }
-    StreamLimit::Consumers.admit(stream.consumers as usize + SPARE_CONSUMERS)?;
+
+    // Only a stream beyond the limit of older logs is known to have the higher one.
+    let limit = StreamLimit::Consumers;
+    let consumers = stream.consumers as usize;
+    let allowed =
+        if consumers > StreamLimit::FORMER_CONSUMERS { limit.allowed() } else { StreamLimit::FORMER_CONSUMERS };
+    if consumers + SPARE_CONSUMERS >= allowed {
+        return Err(Rejection::Limit { limit, allowed: (allowed - SPARE_CONSUMERS) as u64 });
+    }
 
     let config = reader.config().awaiting_client(RECONNECT_TIME, reader.position().delivered.delivery);
     let definition = Box::new(config.definition(Start::Seq(next)));

@@ -38,7 +38,7 @@ pub enum Rejection {
     #[error("{0} has no room for this message: it is limited by keep-count or keep-bytes")]
     Full(String),
     /// A fixed limit was reached.
-    #[error("the limit of {allowed} {limit} is reached{}", .limit.remedy())]
+    #[error("the limit of {allowed} {limit} is reached{}", .limit.remedy(*.allowed))]
     Limit {
         /// Which limit.
         limit: StreamLimit,
@@ -122,11 +122,15 @@ pub enum StreamLimit {
 }
 
 impl StreamLimit {
+    /// The consumers of one stream in a log before format 7.
+    #[doc(hidden)]
+    pub const FORMER_CONSUMERS: usize = 1_000;
+
     /// The limit's value. It is fixed, because all replicas must refuse the same requests.
     pub const fn allowed(self) -> usize {
         match self {
             Self::Streams => 10_000,
-            Self::Consumers => 1_000,
+            Self::Consumers => 100_000,
             Self::Keys | Self::Ids => 1_000_000,
             Self::Clients => 100_000,
             Self::OpenWrites => 1_024,
@@ -135,9 +139,10 @@ impl StreamLimit {
     }
 
     /// Only logs of an earlier format have the limits on keys, ids and runs.
-    const fn remedy(self) -> &'static str {
+    const fn remedy(self, allowed: u64) -> &'static str {
         match self {
             Self::Keys | Self::Ids | Self::Runs => ": `sinew store upgrade` lifts it",
+            Self::Consumers if allowed == Self::FORMER_CONSUMERS as u64 => ": `sinew store upgrade` raises it",
             _ => "",
         }
     }

@@ -18,6 +18,7 @@ use super::lanes::turn_of;
 use super::metrics::StreamMetrics;
 use super::open_changes::{CHANGED, OpenChange, Seen, changed_by};
 use super::read_ahead::ReadAhead;
+use super::signals::Signals;
 use crate::error::LogError;
 use crate::host::{self, HashMap};
 use crate::log::Log;
@@ -67,7 +68,9 @@ pub(super) struct Local {
     advisories: Advisories,
     proposed: Mutex<Proposed>,
     /// By the id of the stream.
-    changes: Mutex<HashMap<u64, watch::Sender<()>>>,
+    changes: Signals<u64>,
+    /// By the id of the stream and the name of the consumer.
+    pub(super) consumer_changes: Signals<(u64, Arc<str>)>,
 }
 
 fn set_voters(response: &mut Response, voters: u8) {
@@ -99,7 +102,8 @@ impl Local {
             topics_changed: watch::Sender::new(host::random()),
             topics_learned: watch::Sender::default(),
             proposed: Mutex::new(Proposed { last_ticket: host::random(), ..Proposed::default() }),
-            changes: Mutex::default(),
+            changes: Signals::new(),
+            consumer_changes: Signals::new(),
         }
     }
 
@@ -242,34 +246,29 @@ impl Local {
         }
         drop(proposed);
         effects.changed.into_iter().for_each(|stream| self.wake(stream));
+        effects.consumers.iter().for_each(|consumer| self.consumer_changes.wake(consumer));
         Ok(())
     }
 
     /// Makes all waiting requests check the state and this node's role again.
     pub(super) fn wake_all(&self) {
         self.check_term(&mut self.proposed.lock());
-        self.changes.lock().retain(|_, change| change.send(()).is_ok());
+        self.changes.wake_all();
         self.note_new_topics();
     }
 
     fn note_new_topics(&self) {
         self.topics_changed.send_modify(|version| *version = version.wrapping_add(1));
+        // The stream of a waiting pull may be gone.
+        self.consumer_changes.wake_all();
     }
 
     pub(super) fn wake(&self, stream: u64) {
-        if let Some(change) = self.changes.lock().get(&stream) {
-            let _nobody_waits = change.send(());
-        }
+        self.changes.wake(&stream);
     }
 
     /// Signals the changes of a stream after this call.
     pub(super) fn changes(&self, stream: u64) -> watch::Receiver<()> {
-        let mut changes = self.changes.lock();
-        if changes.len() == changes.capacity() {
-            changes.retain(|_, change| !change.is_closed());
-            let in_use = changes.len();
-            changes.reserve(in_use);
-        }
-        changes.entry(stream).or_default().subscribe()
+        self.changes.subscribe(stream)
     }
 }

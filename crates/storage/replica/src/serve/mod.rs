@@ -44,6 +44,7 @@ mod republish;
 mod route;
 mod schedules;
 mod session;
+mod signals;
 mod sources;
 mod stream_change;
 mod streams;

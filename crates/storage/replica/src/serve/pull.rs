@@ -15,9 +15,12 @@ use super::local::{Local, POLL_TIME};
 use crate::error::LogError;
 use crate::host::HashMap;
 
-/// The open pulls, by stream id and consumer.
+/// A stream's id and a consumer's name.
+type Key = (u64, Arc<str>);
+
+/// The open pulls.
 #[derive(Debug, Default)]
-pub(super) struct Pulls(Mutex<HashMap<(u64, String), Arc<Group>>>);
+pub(super) struct Pulls(Mutex<HashMap<Key, Arc<Group>>>);
 
 /// The open pulls of one consumer.
 #[derive(Debug, Default)]
@@ -30,8 +33,8 @@ struct Group {
     waiting: Mutex<HashMap<u64, CancellationToken>>,
 }
 
-fn key(consumer: &ConsumerRef) -> (u64, String) {
-    (consumer.stream_id, consumer.name.clone())
+fn key(consumer: &ConsumerRef) -> Key {
+    (consumer.stream_id, consumer.name.as_str().into())
 }
 
 impl Pulls {
@@ -102,7 +105,8 @@ impl OpenPull {
     /// Waits for messages, and reserves an equal share of them.
     async fn reserve(&mut self) -> Result<(), Rejection> {
         let Some(group) = &self.group else { return Ok(()) };
-        let (mut changes, mut turn) = (self.local.changes(self.pull.consumer.stream_id), None);
+        let mut changes = self.local.consumer_changes.subscribe(key(&self.pull.consumer));
+        let mut turn = None;
         loop {
             if !self.local.is_leading() {
                 return Err(LogError::NotLeader.into());
@@ -150,7 +154,7 @@ impl Drop for OpenPull {
         if Arc::strong_count(&group) == 2 {
             groups.remove(&key(&self.pull.consumer));
         } else if self.reserved > 0 {
-            self.local.wake(self.pull.consumer.stream_id);
+            self.local.consumer_changes.wake(&key(&self.pull.consumer));
         }
     }
 }

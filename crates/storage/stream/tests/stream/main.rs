@@ -3,6 +3,7 @@
 mod calendar;
 mod copies;
 mod decoders;
+mod filters;
 mod formats;
 mod jobs;
 mod large;

@@ -49,7 +49,11 @@ fn consumers_are_limited_and_listed_in_pages() {
         log.consumer.name = number.to_string();
         assert_eq!(
             log.consume(1),
-            if number < 1_000 { Response::Done } else { Response::Rejected(limit(StreamLimit::Consumers)) }
+            if number < 1_000 {
+                Response::Done
+            } else {
+                Response::Rejected(Rejection::Limit { limit: StreamLimit::Consumers, allowed: 1_000 })
+            }
         );
     }
     let Ok(Response::Consumers(_, first, Some(last))) = log.state.list_consumers("s", "") else { panic!("one page") };

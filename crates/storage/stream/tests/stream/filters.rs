@@ -1,0 +1,108 @@
+//! Many consumers with narrow filters.
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use sinew_stream::{FILTERS_FORMAT, Item, RULES_FORMAT};
+use sinew_topic::Pattern;
+use sinew_wire::stream::{Fetch, Operation, Response, StreamConfig, Verdict};
+
+use crate::support::{CLIENT, TestLog, entries, fetch, on};
+
+fn stream(format: u8) -> TestLog {
+    let mut log = TestLog::with(StreamConfig::new("s", ["s.>"]));
+    log.state.switch_format(format);
+    log
+}
+
+fn join(log: &mut TestLog, name: &str, filter: &[&str]) {
+    name.clone_into(&mut log.consumer.name);
+    log.consumer.topics = filter.iter().map(ToString::to_string).collect();
+    assert_eq!(log.consume(3), Response::Done);
+}
+
+fn numbers(messages: &[(u64, String)]) -> Vec<u64> {
+    messages.iter().map(|(seq, _)| *seq).collect()
+}
+
+#[test]
+fn a_write_changes_only_the_consumers_that_match_it_and_the_others_move_past_it() {
+    let mut log = stream(FILTERS_FORMAT);
+    for device in 0..2_000 {
+        join(&mut log, &device.to_string(), &[&format!("s.{device}.>"), &format!("s.{device}.a")]);
+    }
+
+    let mut batch = bytes::BytesMut::new();
+    Item::Unnumbered(CLIENT.peer, Operation::Append(on("s.7.a"))).encode(1, &entries("", &["x"]), &mut batch);
+    let effects = log.state.apply(log.batches.len() as u64, log.now, &batch).unwrap();
+    assert_eq!(effects.consumers, [(1, "7".into())]);
+
+    for _ in 0..2 {
+        assert_eq!(log.state.consumers("s").map(|consumer| consumer.pending).sum::<u64>(), 1);
+        assert_eq!(log.state.first_unfinished("s", "7"), Some(1));
+        assert_eq!(log.state.first_unfinished("s", "8"), Some(2));
+        log.restart();
+    }
+}
+
+#[test]
+fn a_new_consumer_finds_a_device_in_one_step_but_not_in_a_log_that_older_replicas_apply() {
+    for (format, found) in [(FILTERS_FORMAT, 3), (RULES_FORMAT, 1)] {
+        let mut log = stream(format);
+        for topic in ["s.7.b", "s.7.a", "s.7.b"] {
+            log.append(on(topic), "", &[""]);
+            (0..17_000).for_each(|_| _ = log.append(on("s.70.a"), "", &[""]));
+        }
+
+        join(&mut log, "device", &["s.7.>"]);
+        assert_eq!(log.settle() == 0, format == FILTERS_FORMAT);
+        assert_eq!(log.pull(1, 1, 9).len(), found);
+    }
+}
+
+#[test]
+fn consumers_and_readers_get_what_a_scan_finds() {
+    const FILTERS: [&[&str]; 6] =
+        [&["s.0.>"], &["s.1.>"], &["s.1.0", "s.12.>", "s.12.1"], &["s.*.2"], &["s.3.1"], &["s.none.>"]];
+
+    for seed in 0..12 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut log = stream(FILTERS_FORMAT);
+        let mut stored = Vec::new();
+        let mut delivered = vec![Vec::new(); FILTERS.len()];
+
+        for round in 1..=20 {
+            let others = [0.01, 0.1, 0.9][random.random_range(0..3)];
+            for _ in 0..random.random_range(0..400) {
+                let device = if random.random_bool(others) { random.random_range(1..14) } else { 20 * (seed % 2) };
+                let topic = format!("s.{device}.{}", random.random_range(0..if device % 20 == 0 { 2 } else { 3 }));
+                let messages = random.random_range(1..3);
+                log.append(on(&topic), "", &vec![""; messages]);
+                stored.extend(std::iter::repeat_n(topic, messages));
+            }
+            if random.random_bool(0.1) {
+                log.restart();
+                log.state.switch_format(FILTERS_FORMAT);
+            }
+
+            let which = random.random_range(0..FILTERS.len());
+            let patterns: Vec<_> = FILTERS[which].iter().map(|text| Pattern::parse(text).unwrap()).collect();
+            let matching = (1..).zip(&stored).filter(|(_, topic)| patterns.iter().any(|it| it.matches(topic)));
+            let expected: Vec<u64> = matching.map(|(seq, _)| seq).collect();
+
+            join(&mut log, &which.to_string(), FILTERS[which]);
+            let reader = Fetch { topics: log.consumer.topics.clone(), filtered: true, ..fetch(1) };
+            assert_eq!(numbers(&log.read(&reader)), expected, "seed {seed}");
+
+            let max = random.random_range(1..40);
+            let total = expected.len().min(delivered[which].len() + max as usize);
+            for seq in numbers(&log.pull(1, round, max)) {
+                log.ack(1, Verdict::Done, seq);
+                delivered[which].push(seq);
+            }
+            assert_eq!(delivered[which], expected[..total], "seed {seed}");
+
+            let info = log.state.consumers("s").find(|info| info.config.name == log.consumer.name).unwrap();
+            assert_eq!(info.pending, (expected.len() - total) as u64, "seed {seed}");
+        }
+    }
+}
