@@ -12,6 +12,7 @@ use sinew_wire::stream::{
 use super::error::StreamError;
 use super::receipt::Receipt;
 use super::requests::check_size;
+use super::staleness::check_copy;
 use super::writes::NO_ANSWER;
 use crate::client::Client;
 use crate::clock::deadline_in;
@@ -224,6 +225,12 @@ impl Client {
         }
     }
 
+    /// Counts a [stale read](Self::stale_reads) if a stream is a copy that is out of date.
+    #[doc(hidden)]
+    pub async fn warn_of_stale_copy(&self, name: &str) {
+        check_copy(self.shared(), name).await;
+    }
+
     /// How the copy of a stream is doing, if it is copied.
     #[doc(hidden)]
     pub async fn copy_health(&self, name: &str) -> Result<Option<CopyHealth>, StreamError> {
@@ -246,8 +253,8 @@ impl Client {
         self.shared().write_when_room(|writes| writes.push(operation, entry.as_ref(), false, Instant::now())).await
     }
 
-    /// How many listings and reads have started from a replica that no leader had confirmed, and so may have been out of
-    /// date. Each is also logged as a warning.
+    /// How many listings and reads have started from a replica that no leader had confirmed, or from a copy that lags,
+    /// and so may have been out of date. Each is also logged as a warning.
     pub fn stale_reads(&self) -> u64 {
         self.shared().state.lock().streams.stale_reads
     }

@@ -278,7 +278,10 @@ impl Objects {
         name: &str,
         mut output: impl AsyncWrite + Unpin + Send,
     ) -> Result<Option<ObjectInfo>, ObjectError> {
-        let Some(mut info) = self.info(name).await? else { return Ok(None) };
+        let Some(mut info) = self.info(name).await? else {
+            self.client.warn_of_stale_copy(&self.stream_name()).await;
+            return Ok(None);
+        };
         let mut store = self.clone();
         if let [Some(bucket), Some(name)] = ["bucket", "name"].map(|field| info.options["link"][field].as_str()) {
             store = Self::existing(&self.client, bucket);

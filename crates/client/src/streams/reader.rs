@@ -11,7 +11,7 @@ use super::error::StreamError;
 use super::message::{StoredMessage, Unread};
 use super::pages::{PAGES, Pages};
 use super::requests::Answer;
-use super::staleness::next_change;
+use super::staleness::{check_copy, next_change};
 use crate::client::Client;
 use crate::clock::deadline_in;
 
@@ -33,9 +33,9 @@ pub enum ReadEvent {
     /// The reader has reached the end of the stream for the first time.
     CaughtUp,
     /// No leader has been reachable for 2 s, so the stream may have messages that the reader does not get yet. This is
-    /// checked at the start, and then every 5 s. The later checks also find a copy that does not follow its hub.
+    /// checked at the start, and then every 5 s. A copy that is stalled or far behind is stale too.
     Stale,
-    /// The leader or the hub is reachable again, after [`ReadEvent::Stale`]. No message is skipped.
+    /// The stream is up to date again, after [`ReadEvent::Stale`]. No message is skipped.
     Resumed,
 }
 
@@ -133,7 +133,9 @@ impl Reader {
         finite: bool,
         is_stale: bool,
     ) -> Result<Self, StreamError> {
-        let first = client.shared().ask(&next_request(&selected, &fetch)).await;
+        let request = next_request(&selected, &fetch);
+        let check = async { is_stale || check_copy(client.shared(), &fetch.stream).await };
+        let (is_stale, first) = futures::future::join(check, client.shared().ask(&request)).await;
         let mut reader = Self {
             is_stale,
             reported_stale: false,

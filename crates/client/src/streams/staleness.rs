@@ -1,4 +1,4 @@
-//! Finds out whether a reader's replica still follows the leader, and its stream the hub.
+//! Finds out whether a reader's replica still follows the leader, and a copy its origin.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +40,19 @@ pub(super) fn next_change(shared: &Arc<Shared>, stream: &str, is_stale: bool) ->
             }
         }
     })
+}
+
+/// Asks once whether a stream is a copy that is out of date, and warns if so. The read itself reports any failure.
+pub(super) async fn check_copy(client: &Shared, stream: &str) -> bool {
+    let request @ Request::CopyHealth(_) = question(client, stream) else { return false };
+    let Ok((Response::CopyHealth(Some(health)), _)) = client.ask_within(&request, LEADER_WAIT).await else {
+        return false;
+    };
+    let CopyHealth { is_to_hub: false, problem: Some(problem), .. } = health else { return false };
+
+    client.state.lock().streams.stale_reads += 1;
+    tracing::warn!(target: "sinew_client::stale", stream, problem, "a copy lags, so a result may be out of date");
+    true
 }
 
 fn question(client: &Shared, stream: &str) -> Request {

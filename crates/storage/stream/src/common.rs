@@ -90,6 +90,12 @@ pub(crate) struct Common {
 }
 
 impl Common {
+    /// Whether mirrors and sources remember ids, and a bucket's mirror can become a bucket.
+    pub(crate) const fn has_takeovers(&self) -> bool {
+        // Both came with format 7.
+        self.has_replies
+    }
+
     pub(crate) fn new(tables: Box<dyn Tables>) -> Self {
         let (recent, recent_order) = Default::default();
         Self {

@@ -125,7 +125,8 @@ impl State {
             CopyStep::Settle { stream, expected, position, missed } => {
                 self.settle_copy(&stream, expected, position, missed)
             }
-            CopyStep::Source(page) => self.store_source_page(page, block),
+            CopyStep::Source(page) => self.store_source_page(page, false, block),
+            CopyStep::SourceWithIds(page) => self.store_source_page(page, true, block),
             CopyStep::EndEpoch(stream) => {
                 self.edit(self.named(&stream)?.id).0.epochs.end();
                 Ok(Response::Purged { messages: 0, next: None })

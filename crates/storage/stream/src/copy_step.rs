@@ -63,12 +63,15 @@ pub enum CopyStep {
     EndEpoch(String),
     /// Like [`Self::Store`], from a stream of the same log. The leader makes it.
     Source(SourcePage),
+    /// Like [`Self::Source`], but the stream remembers the ids of the messages. Unless it is a mirror, it leaves out those
+    /// whose ids it knows. It needs format 7 of the log.
+    SourceWithIds(SourcePage),
 }
 
 impl CopyStep {
     /// The number of runs that it stores.
     pub fn run_count(&self) -> usize {
-        if let Self::Source(page) = self { page.runs.len() } else { self.runs().len() }
+        if let Self::Source(page) | Self::SourceWithIds(page) = self { page.runs.len() } else { self.runs().len() }
     }
 
     /// The runs that it brings from another realm.

@@ -69,6 +69,14 @@ impl State {
         bucket.and_then(with_name).or_else(|| with_name(alias)).or_else(|| with_name(&format!("JS_{alias}")))
     }
 
+    /// A copy that has become the bucket `name`. It keeps the name `KV_name`, which its open readers use.
+    pub(crate) fn former_copy(&self, name: &str) -> Option<&Stream> {
+        if self.names.contains_key(name) {
+            return None;
+        }
+        self.aliased(&format!("KV_{name}")).filter(|it| it.fed.is_some() && it.config.kind == StreamKind::Bucket)
+    }
+
     /// Fails for a stream that cannot be copied.
     pub(crate) fn origin(&self, alias: &str) -> Result<&Stream, Rejection> {
         let origin = self.aliased(alias).ok_or_else(|| Rejection::NoSuchStream(alias.to_owned()))?;

@@ -71,6 +71,7 @@ mod select;
 mod snapshot;
 mod source;
 mod source_page;
+mod source_state;
 mod state;
 mod stream;
 mod tables;

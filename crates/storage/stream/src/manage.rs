@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sinew_topic::{ADVISORY_PREFIX, OBJECT_PREFIX, Pattern, is_reserved, overlaps};
+use sinew_topic::{ADVISORY_PREFIX, OBJECT_PREFIX, Pattern, covers, is_reserved, overlaps};
 use sinew_wire::stream::{
     Breach, ConsumerConfig, DEAD_LETTERS, Lineage, QUEUE_CONSUMER, Rejection, StreamConfig, StreamKind, StreamLimit,
     check_name,
@@ -57,7 +57,9 @@ impl State {
         if stream.rules().is_some_and(|rules| rules.sealed) && stream.config != config {
             return Err(Breach::Sealed.into());
         }
-        if stream.config.kind != config.kind {
+        if let Some(keys) = subjects.filter(|_| stream.subjects().is_empty() && config.kind == StreamKind::Bucket) {
+            self.check_takeover(stream, keys)?;
+        } else if stream.config.kind != config.kind {
             return Err(Rejection::Conflict(format!(
                 "{} is a {}, not a {}",
                 config.name, stream.config.kind, config.kind
@@ -89,6 +91,23 @@ impl State {
         stream.trim(self.common.steps(STEP), &mut self.common);
         self.attach(stream);
         Ok(())
+    }
+
+    /// Checks that a stream which has only copied may become the bucket with these keys.
+    fn check_takeover(&self, copy: &Stream, keys: &[String]) -> Result<(), Rejection> {
+        if !self.common.has_takeovers() {
+            return Err(Breach::Format.into());
+        }
+
+        let keys = parse_patterns(keys)?;
+        let held = if copy.index.messages > 0 { parse_patterns(&copy.config.topics)? } else { Vec::new() };
+        match held.iter().find(|held| !keys.iter().any(|keys| covers(keys, held))) {
+            Some(other) => Err(Rejection::Invalid(format!(
+                "{} holds {other}, and a bucket only its own keys: copy it with subject_transforms that lead there",
+                copy.config.name
+            ))),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn remove(&mut self, name: &str) -> Result<(), Rejection> {

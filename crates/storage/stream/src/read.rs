@@ -43,6 +43,10 @@ impl State {
 
     /// One page of the streams.
     pub fn list(&self, list: &List) -> Result<Response, Rejection> {
+        if let Some(bucket) = list.name.as_deref().and_then(|name| self.former_copy(name)) {
+            return Ok(Response::Streams(vec![bucket.info()], None));
+        }
+
         let streams = self.listed(list)?.map(Stream::info);
         let (streams, more) = page_of(streams, |info| (&info.config.name, size_of_texts(&info.config.topics)));
         Ok(Response::Streams(streams, more))

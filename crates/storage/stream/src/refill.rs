@@ -105,10 +105,11 @@ impl Refill {
             }
             Item::Copy(peer, step) => {
                 // The origin may no longer have these. Those that it has get new numbers, and are copied again.
-                if let CopyStep::Source(page) = &*step
+                if let CopyStep::Source(page) | CopyStep::SourceWithIds(page) = &*step
                     && self.state.streams.contains_key(&page.stream_id)
                 {
-                    let _was_refused_then_too = self.state.store_source_runs(page, block);
+                    let with_ids = matches!(*step, CopyStep::SourceWithIds(_));
+                    let _was_refused_then_too = self.state.store_source_runs(page, with_ids, block);
                 }
 
                 let (CopyStep::Store { runs, .. } | CopyStep::Receive(CopyPage { runs, .. })) = *step else { return };

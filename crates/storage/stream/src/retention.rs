@@ -178,7 +178,8 @@ impl Stream {
     }
 
     fn expire_run(&mut self, run: &Run, common: &mut Common) {
-        let is_bucket = self.config.kind == StreamKind::Bucket;
+        let mirrors_key = common.has_takeovers() && self.is_mirror() && run.label.topic.starts_with("$kv.");
+        let is_bucket = self.config.kind == StreamKind::Bucket || mirrors_key;
         let was_current = is_bucket && self.is_current(run, &*common.tables);
         self.remove(run, u64::MAX, common);
         if is_bucket {

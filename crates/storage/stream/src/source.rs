@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use sinew_wire::entry::prefix_len;
-use sinew_wire::stream::{Label, Put, Rejection, Response, Rollup, SourceState};
+use sinew_wire::entry::{Entries, prefix_len};
+use sinew_wire::stream::{Label, Put, Rejection, Response, Rollup, StreamRules};
 
 use crate::append::Block;
-use crate::copy_step::{SourcePage, SourceRun};
+use crate::copy_step::{CopyStep, SourcePage, SourceRun};
 use crate::fed::{Fed, parse_all};
 use crate::plain::part;
 use crate::state::State;
@@ -27,21 +27,14 @@ impl State {
         sources.iter().map(|source| self.origin(&source.origin).ok().map(|origin| origin.id)).collect()
     }
 
-    /// How far each source of a stream is copied. `None` if it never had sources or a transform.
-    pub fn source_states(&self, stream_id: u64) -> Option<Vec<SourceState>> {
-        let fed = self.streams.get(&stream_id)?.fed.as_ref()?;
-        let states = fed.feed.sources.iter().zip(&fed.bookmarks).map(|(source, bookmark)| {
-            let missed = bookmark.missed;
-            let origin = match self.origin(&source.origin) {
-                Ok(origin) => origin,
-                Err(problem) => return SourceState { lag: 0, missed, problem: Some(problem.to_string()) },
-            };
-
-            let passed = if bookmark.origin == origin.index.owner { bookmark.seq } else { 0 };
-            let lag = origin.last_seq.saturating_sub(passed).min(origin.index.messages);
-            SourceState { lag, missed, problem: bookmark.problem.clone() }
-        });
-        Some(states.collect())
+    /// The step that stores a page. `drops_duplicates` tells from a stream's rules whether its sources do.
+    pub fn source_step(&self, page: SourcePage, drops_duplicates: fn(&StreamRules) -> bool) -> CopyStep {
+        // A mirror needs the ids when it takes over, and publishers repeat their last messages.
+        let needs_ids = |stream: &Stream| stream.is_mirror() || stream.rules().is_some_and(drops_duplicates);
+        match self.common.has_takeovers() && self.streams.get(&page.stream_id).is_some_and(needs_ids) {
+            true => CopyStep::SourceWithIds(page),
+            false => CopyStep::Source(page),
+        }
     }
 
     /// The stream of a page. Fails unless its source is as it was when the page was begun.
@@ -56,7 +49,12 @@ impl State {
     }
 
     /// Stores as much as fits. Fails only if that is nothing.
-    pub(crate) fn store_source_page(&mut self, page: SourcePage, block: Block<'_>) -> Result<Response, Rejection> {
+    pub(crate) fn store_source_page(
+        &mut self,
+        page: SourcePage,
+        with_ids: bool,
+        block: Block<'_>,
+    ) -> Result<Response, Rejection> {
         let (stream, fed) = self.target_of(&page)?;
         if !page.runs.is_empty() {
             stream.check_rules(None, 0, &[])?;
@@ -66,7 +64,7 @@ impl State {
         }
 
         let mut next = page.next.clone();
-        if let Err((seq, rejection)) = self.store_source_runs(&page, block) {
+        if let Err((seq, rejection)) = self.store_source_runs(&page, with_ids, block) {
             if page.runs.first().is_some_and(|run| run.first_seq == seq) {
                 return Err(rejection);
             }
@@ -97,11 +95,18 @@ impl State {
     }
 
     /// Fails with the origin's number of the first message that is not stored.
-    pub(crate) fn store_source_runs(&mut self, page: &SourcePage, block: Block<'_>) -> Result<(), (u64, Rejection)> {
+    pub(crate) fn store_source_runs(
+        &mut self,
+        page: &SourcePage,
+        with_ids: bool,
+        block: Block<'_>,
+    ) -> Result<(), (u64, Rejection)> {
         let mut offset = 0;
         for run in &page.runs {
             let label: Arc<Label> = run.label.clone().into();
             let end = block.entries.len().min(offset + run.bytes as usize);
+            let entries = part(block, offset, end - offset).entries;
+            let any_id = with_ids.then(|| Entries::new(entries).any(|(_, entry)| !entry.id.is_empty()));
 
             // A stream that indexes each message takes only one with a given number.
             let mut stored = 0;
@@ -113,7 +118,7 @@ impl State {
 
                 let rest = part(block, offset, end - offset);
                 let appended =
-                    self.append_run(page.stream_id, &label, (run.messages - stored, None), None, Some(&put), rest);
+                    self.append_run(page.stream_id, &label, (run.messages - stored, any_id), None, Some(&put), rest);
                 let messages = appended.map_err(|rejection| (seq, rejection))?.messages;
                 offset += prefix_len(rest.entries, messages as usize);
                 stored += messages;

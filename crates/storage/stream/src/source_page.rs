@@ -10,6 +10,7 @@ use crate::declare::check_holdable;
 use crate::fed::{Bookmark, Fed, invalid_result};
 use crate::read::Selection;
 use crate::run::{Location, Span};
+use crate::source_state::being_imported;
 use crate::state::State;
 use crate::stream::Stream;
 
@@ -22,10 +23,14 @@ const RUN_OVERHEAD: usize = 112;
 impl State {
     /// Begins the next page of a stream's source, and selects the messages for it. `None` if there is nothing to do.
     pub fn begin_source_page(&self, stream_id: u64, source: usize) -> Option<(SourcePage, Selection)> {
-        let fed = self.streams.get(&stream_id)?.fed.as_ref()?;
+        let target = self.streams.get(&stream_id)?;
+        let fed = target.fed.as_ref()?;
         let declared = fed.feed.sources.get(source)?;
         let expected = fed.bookmarks.get(source)?.clone();
         let origin = self.origin(&declared.origin).ok()?;
+        if being_imported(target, origin).is_some() {
+            return None;
+        }
 
         let seq = match declared.start {
             _ if expected.origin == origin.index.owner => expected.seq,
@@ -153,9 +158,13 @@ impl Draft<'_> {
         };
         // In a stream with rules, a marker with a time to live stands for an expiry, and not for a deletion.
         let is_deletion = deleted && self.origin.rules().is_none();
-        let expires = ttl_ms > 0 && !is_deletion && self.target.rules().is_some_and(|rules| rules.allow_ttl);
+        let expires = ttl_ms > 0 && !is_deletion && self.keeps_ttl();
         let ttl_ms = if expires { ttl_ms.saturating_sub(age).max(1) } else { 0 };
         Ok(Label { topic, publisher, ttl_ms, delay_ms: delay_ms.saturating_sub(age), deleted, source: None })
+    }
+
+    fn keeps_ttl(&self) -> bool {
+        self.target.rules().is_some_and(|rules| rules.allow_ttl)
     }
 
     fn headers(&self, run: &StoredRun, seq: u64, mapping: usize, original: &[u8]) -> BytesMut {
@@ -164,6 +173,18 @@ impl Draft<'_> {
         for (key, value) in Headers::decode(original).unwrap_or_default().iter() {
             if !key.starts_with("Nats-Expected-") && (is_mirror || key != SOURCE_HEADER) {
                 let _has_fitted_before = encode_header(key, value, &mut headers);
+            }
+        }
+
+        // Only its time to live tells an expiry from a deletion. Where that changes, the headers must say it.
+        let is_expiry = run.label.deleted && run.label.ttl_ms > 0 && self.origin.rules().is_some();
+        let keeps_label = is_mirror && self.keeps_ttl();
+        if is_expiry && original.is_empty() && !keeps_label {
+            let ttl = format!("{}s", run.label.ttl_ms / 1_000);
+            for (key, value) in
+                [("Nats-Marker-Reason", "MaxAge"), ("Nats-TTL", ttl.as_str()), ("KV-Operation", "PURGE")]
+            {
+                let _fits = encode_header(key, value.as_bytes(), &mut headers);
             }
         }
 

@@ -72,6 +72,10 @@ async fn write(put: Put, change: &KeyChange, done: &str, output: Output) -> Resu
 async fn get(client: &Client, path: &KeyPath, stale: bool, raw: bool, output: Output) -> Result<()> {
     let bucket = Bucket::existing(client, &path.bucket);
     let entry = explained(if stale { bucket.get_stale(&path.key).await } else { bucket.get(&path.key).await }, path)?;
+    if !stale {
+        client.warn_of_stale_copy(&path.bucket).await;
+    }
+
     let entry =
         entry.ok_or_else(|| failure(Code::NobodyThere, format!("{}/{} has no value", path.bucket, path.key)))?;
     let mut out = Stdout::new();

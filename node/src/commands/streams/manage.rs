@@ -194,7 +194,7 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
     let rules = details.ok().and_then(|details| details.rules).as_ref().map(rule_words);
     let replies = replies.ok();
     let copy = copy.ok().flatten().and_then(|info| info.copy);
-    let health = if copy.is_some() { client.copy_health(name).await.ok().flatten() } else { None };
+    let health = if copy.is_some() || rules.is_some() { client.copy_health(name).await.ok().flatten() } else { None };
     let copied = copy.map(|copy| {
         let way = if copy.direction == CopyDirection::ToHub { "to" } else { "from" };
         format!("copied    {way} the hub, up to {}; missed {}\n", copy.position.map_or(0, |at| at.seq), copy.missed)
@@ -227,8 +227,9 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
             json!({ "direction": copy.direction, "seq": copy.position.map(|at| at.seq), "missed": copy.missed });
     }
     if let Some(health) = health {
-        listed["copy"]["backlog"] = health.backlog.into();
-        listed["copy"]["problem"] = health.problem.into();
+        let field = if copy.is_some() { "copy" } else { "sources" };
+        listed[field]["backlog"] = health.backlog.into();
+        listed[field]["problem"] = health.problem.into();
     }
     output.result(&merged(stream_json(&info, refuses(client, &info).await), listed), lines.join("\n"))?;
     if output.is_json() {

@@ -42,9 +42,9 @@ pub(crate) fn configured(consumer: Consumer, flags: &Redelivery) -> Consumer {
 pub(crate) fn report_stale(is_stale: bool, output: Output) {
     HAS_WARNED.store(true, Ordering::Relaxed);
     output.say_always(if is_stale {
-        "stale: no leader is reachable, or a copy does not follow its hub, so the output may be out of date; check \
-         `sinew store` and `sinew uplinks`, or use another --server"
+        "stale: no leader is reachable, or a copy does not follow its hub or origin, so the output may be out of \
+         date; check `sinew store`, `sinew stream info` and `sinew uplinks`, or use another --server"
     } else {
-        "resumed: the leader is reachable again, and so is the hub of a copy"
+        "resumed: the leader is reachable again, and so is the hub or origin of a copy"
     });
 }

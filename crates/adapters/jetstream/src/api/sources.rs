@@ -1,12 +1,16 @@
 //! Declares and describes the sources of a stream.
 
+use std::time::Duration;
+
 use serde_json::Value;
 use sinew_topic::OBJECT_PREFIX;
-use sinew_wire::stream::{Feed, Rejection};
+use sinew_wire::stream::{Feed, Rejection, SourceState, StreamDetails};
 
 use super::call::Call;
-use crate::format::names::BUCKET_PREFIX;
+use crate::format::names::{self, BUCKET_PREFIX};
+use crate::format::source::StreamSource;
 use crate::format::stream::StreamConfig;
+use crate::format::time;
 
 /// The feed of a stream, with the patterns that the client's permissions are checked for.
 pub(super) async fn feed(call: &Call<'_>, config: &StreamConfig) -> Result<Feed, Rejection> {
@@ -43,12 +47,36 @@ pub(super) async fn add_progress(call: &Call<'_>, info: &mut Value) -> Result<()
     let states = call.log.store.source_states(&stream).await?;
 
     let config = StreamConfig::of(&stream);
+
+    // The last message says nothing about one source if it may have come another way.
+    let has_one_way_in = states.len() == 1 && config.subjects.is_empty();
+    let quiet = since(stream.created_ms.max(if has_one_way_in { stream.last.1 } else { 0 }));
+
     match config.mirror.as_ref().zip(states.first()) {
-        Some((mirror, state)) => info["mirror"] = mirror.describe(state, true),
+        Some((mirror, state)) => info["mirror"] = mirror.describe(state, quiet, true),
         None => {
             info["sources"] =
-                config.sources.iter().zip(&states).map(|(source, state)| source.describe(state, false)).collect()
+                config.sources.iter().zip(&states).map(|(source, state)| source.describe(state, quiet, false)).collect()
         }
     }
     Ok(())
+}
+
+/// Describes the hub's stream as the source of a leaf's copy, so that the tools of NATS can watch it.
+pub(super) async fn add_hub(call: &Call<'_>, stream: &StreamDetails, info: &mut Value) -> Result<(), Rejection> {
+    if StreamConfig::is_declared(stream) {
+        return Ok(());
+    }
+
+    let health = call.log.store.copy_health(&stream.config.name).await?;
+    if let Some(health) = health.filter(|health| !health.is_to_hub) {
+        let state = SourceState { lag: health.backlog, missed: 0, problem: health.problem };
+        let quiet = since(stream.created_ms.max(stream.last.1));
+        info["sources"] = vec![StreamSource::named(names::alias(stream)).describe(&state, quiet, false)].into();
+    }
+    Ok(())
+}
+
+fn since(date_ms: u64) -> Duration {
+    Duration::from_millis(time::now_ms().saturating_sub(date_ms))
 }

@@ -80,7 +80,7 @@ pub(super) async fn create(call: &Call<'_>, alias: &str) -> Answer {
     let names = config.names();
     for name in names.iter().cycle().take(ATTEMPTS) {
         let (name, old) = match find(call, alias).await? {
-            Some(stream) if StreamConfig::of(&stream).without_atomic() == config.without_atomic() => {
+            Some(stream) if StreamConfig::of(&stream).is_like(&config) => {
                 return describe_fully(call, &stream).await;
             }
             // Sinew's own tools have made it with the same limits, and now it gets its rules.
@@ -104,7 +104,9 @@ pub(super) async fn create(call: &Call<'_>, alias: &str) -> Answer {
 
 pub(super) async fn update(call: &Call<'_>, alias: &str) -> Answer {
     let (config, stream) = (parse(call, alias)?, call.log.stream(alias).await?);
-    StreamConfig::of(&stream).check_update(&config)?;
+    let old = StreamConfig::of(&stream);
+    let config = config.replacing(&old);
+    old.check_update(&config)?;
     if stream.rules.as_ref().is_some_and(|rules| rules.importing) {
         return Err(Breach::Importing.into());
     }
@@ -170,6 +172,7 @@ pub(super) async fn info(call: &Call<'_>, alias: &str) -> Answer {
     let InfoRequest { deleted_details, subjects_filter, offset } = json::parse(call.payload)?;
     let stream = call.log.stream_in_full(alias, deleted_details).await?;
     let mut info = describe_fully(call, &stream).await?;
+    sources::add_hub(call, &stream, &mut info).await?;
     let (subjects, total) = count_subjects(call, &stream, &subjects_filter, offset).await?;
     (info["total"], info["offset"]) = (total.into(), offset.min(total).into());
     info["limit"] = if subjects_filter.is_empty() { 0 } else { MAX_SUBJECTS }.into();

@@ -11,7 +11,7 @@ pub(crate) mod parcel;
 pub mod publish;
 pub(crate) mod pull;
 pub(crate) mod schedule;
-mod source;
+pub(crate) mod source;
 pub mod stream;
 pub(crate) mod subject;
 pub mod time;

@@ -1,5 +1,7 @@
 //! The sources, the mirror and the subject transforms of a stream.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sinew_topic::{Pattern, Transform};
@@ -82,6 +84,10 @@ impl SubjectTransform {
 }
 
 impl StreamSource {
+    pub(crate) fn named(name: String) -> Self {
+        Self { name, ..Self::default() }
+    }
+
     fn transforms(&self) -> Vec<SubjectTransform> {
         match self.subject_transforms.is_empty() {
             true => vec![SubjectTransform { src: self.filter_subject.clone(), dest: String::new() }],
@@ -125,12 +131,12 @@ impl StreamSource {
         Source { origin: self.name.clone(), mappings, start, allowed: Vec::new() }
     }
 
-    /// Its part of the stream's description.
-    pub(crate) fn describe(&self, state: &SourceState, is_mirror: bool) -> Value {
+    /// Its part of the stream's description. If it is stalled, it has been so for at most `quiet`.
+    pub(crate) fn describe(&self, state: &SourceState, quiet: Duration, is_mirror: bool) -> Value {
         let mut info = json!(Self { opt_start_seq: 0, opt_start_time: None, ..self.clone() });
         info["lag"] = state.lag.into();
-        // The nanoseconds since the origin was heard from, which is in the same log; -1 for never.
-        info["active"] = if state.problem.is_some() { -1 } else { 1 }.into();
+        // The nanoseconds since the origin was heard from. `nats server check` looks at these, and not at the error.
+        info["active"] = if state.problem.is_some() { time::nanos(quiet).max(1) } else { 1 }.into();
         if let Some(problem) = &state.problem {
             info["error"] = json!(ApiError::new(500, if is_mirror { 10_029 } else { 10_045 }, problem));
         }

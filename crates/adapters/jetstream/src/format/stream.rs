@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use sinew_replica::serve::WINDOW_FOR_SOURCES;
 use sinew_topic::{ADVISORY_PREFIX, OBJECT_PREFIX, Pattern, is_reserved, overlaps};
 use sinew_wire::stream::{
     self, Feed, MAX_PATTERNS, StreamDefinition, StreamDetails, StreamKind, StreamRules, WhenFull, check_name,
@@ -101,6 +102,9 @@ pub struct StreamConfig {
     #[serde(skip_serializing_if = "is_default")]
     no_ack: bool,
     duplicate_window: i64,
+    /// The window was asked for, and so applies to the sources. Unrelated origins may well use the same ids.
+    #[serde(skip)]
+    dedups_sources: bool,
     compression: Compression,
     #[serde(skip_serializing_if = "is_default")]
     first_seq: u64,
@@ -147,8 +151,9 @@ impl StreamConfig {
             *value = or_unlimited(limit(*value));
         }
         self.num_replicas += i64::from(self.num_replicas == 0);
+        self.dedups_sources = self.duplicate_window != 0 && !self.sources.is_empty();
         if self.duplicate_window == 0 {
-            self.duplicate_window = if self.max_age > 0 { self.max_age.min(120 * SECOND) } else { 120 * SECOND };
+            self.duplicate_window = self.default_window();
         }
         if self.subjects.is_empty() && self.mirror.is_none() && self.sources.is_empty() {
             self.subjects.push(self.name.clone());
@@ -166,6 +171,17 @@ impl StreamConfig {
         }
         // nats-server writes these itself, and ignores those of its clients.
         self.metadata.retain(|key, _| !key.starts_with("_nats."));
+    }
+
+    fn default_window(&self) -> i64 {
+        if self.max_age > 0 { self.max_age.min(120 * SECOND) } else { 120 * SECOND }
+    }
+
+    /// These settings as an update. Clients send back the window that they were shown, which does not ask for it.
+    pub(crate) fn replacing(self, old: &Self) -> Self {
+        let was_chosen = old.dedups_sources || (old.sources.is_empty() && old.duplicate_window != old.default_window());
+        let is_chosen = was_chosen || self.duplicate_window != old.duplicate_window;
+        Self { dedups_sources: self.dedups_sources && is_chosen, ..self }
     }
 
     fn check(&self) -> Result<(), ApiError> {
@@ -234,7 +250,8 @@ impl StreamConfig {
     /// Like [`Self::definition`], for a stream that has or had a feed. Its topics do not tell its subjects, so the notes do.
     pub(crate) fn declaration(&self, name: &str, exists: bool) -> StreamDefinition {
         let mut definition = self.definition(name, exists);
-        definition.rules.notes = serde_json::to_string(self).unwrap_or_default();
+        let duplicate_window = if self.dedups_sources { WINDOW_FOR_SOURCES } else { self.duplicate_window };
+        definition.rules.notes = serde_json::to_string(&Self { duplicate_window, ..self.clone() }).unwrap_or_default();
         definition
     }
 
@@ -286,12 +303,18 @@ impl StreamConfig {
         Self { allow_atomic: false, ..self.clone() }
     }
 
+    /// Whether both describe the same stream, whichever release has created it.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        *self == Self { allow_atomic: self.allow_atomic, dedups_sources: self.dedups_sources, ..other.clone() }
+    }
+
     /// Checks that a stream with these settings may get new ones.
     pub(crate) fn check_update(&self, new: &Self) -> Result<(), ApiError> {
         let has_other_mirror = new.mirror.is_some() && new.mirror != self.mirror;
         check(&[(has_other_mirror, 10_055, "stream mirror configuration can not be updated")], 400)?;
 
         let is_queue = |config: &Self| config.retention == Retention::WorkQueue;
+        let only_copies = self.subjects.is_empty();
         let changes = [
             (self.storage != new.storage, "change storage type"),
             (is_queue(self) != is_queue(new), "change retention policy to/from workqueue"),
@@ -299,7 +322,7 @@ impl StreamConfig {
             (self.deny_delete && !new.deny_delete, "cancel deny message deletes"),
             (self.deny_purge && !new.deny_purge, "cancel deny purge"),
             (self.persist_mode != new.persist_mode, "change persist mode"),
-            (self.bucket().is_some() != new.bucket().is_some(), "change the subjects of a bucket"),
+            (!only_copies && self.bucket().is_some() != new.bucket().is_some(), "change the subjects of a bucket"),
         ];
         match changes.iter().find(|(is_changed, _)| *is_changed) {
             Some((_, change)) => Err(ApiError::stream_config(format!("stream configuration update can not {change}"))),
@@ -375,6 +398,7 @@ impl StreamConfig {
             max_msgs_per_subject: or_unlimited(config.keep_last.filter(|last| *last < u64::MAX)),
             discard: if config.full == WhenFull::Refuse { Discard::New } else { Discard::Old },
             duplicate_window: time::nanos(config.dedup),
+            dedups_sources: noted.as_ref().is_some_and(|noted| noted.duplicate_window == WINDOW_FOR_SOURCES),
             no_ack: stream.rules.as_ref().is_some_and(|rules| rules.no_ack),
             ..noted.unwrap_or_else(|| Self {
                 retention: if config.kind == StreamKind::Queue { Retention::WorkQueue } else { Retention::Limits },

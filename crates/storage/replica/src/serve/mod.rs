@@ -63,6 +63,7 @@ pub use large::take_large;
 pub use metrics::is_full;
 pub use session::StreamSession;
 pub use sinew_stream::{ANY_WORKER, CopyPage, CopyStep, CopyTarget, parse_patterns, starts_empty};
+pub use sources::WINDOW_FOR_SOURCES;
 pub use streams::Streams;
 pub use vitals::Vitals;
 pub use writer::Writer;

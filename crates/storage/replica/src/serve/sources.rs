@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_all;
-use sinew_stream::{CopyStep, Item, Outcome};
-use sinew_wire::stream::{Rejection, Response};
+use serde::Deserialize;
+use sinew_stream::{Item, Outcome};
+use sinew_wire::stream::{Rejection, Response, StreamRules};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -28,6 +29,23 @@ const LONG_PAUSE: Duration = Duration::from_millis(250);
 
 /// Each stream warns at most this often.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// An interest stream starts to copy when it has got no further consumer for this long, or after so many waits.
+const CONSUMER_WAIT: Duration = Duration::from_secs(1);
+const MAX_CONSUMER_WAITS: usize = 10;
+
+/// The `duplicate_window` in the notes of a stream whose window also applies to its sources. This is a stored format.
+/// Release 0.1.3 cannot read notes with a new field, and ignores this one: the window itself is the stream's `dedup`.
+pub const WINDOW_FOR_SOURCES: i64 = -1;
+
+fn drops_duplicates(rules: &StreamRules) -> bool {
+    #[derive(Deserialize)]
+    struct Notes {
+        duplicate_window: i64,
+    }
+
+    serde_json::from_str::<Notes>(&rules.notes).is_ok_and(|notes| notes.duplicate_window == WINDOW_FOR_SOURCES)
+}
 
 /// Keeps one task for each stream with sources while this node leads.
 pub(super) async fn run(local: Arc<Local>) {
@@ -71,6 +89,8 @@ struct Task {
 
 impl Task {
     async fn run(mut self) {
+        self.wait_for_consumers().await;
+
         loop {
             // Each page that is written changes the stream itself, and so starts another round.
             let mut changes = vec![self.local.changes(self.stream_id)];
@@ -100,6 +120,21 @@ impl Task {
         }
     }
 
+    /// An interest stream would drop the origin's backlog, because its consumers can only be created after it.
+    async fn wait_for_consumers(&self) {
+        let count = || self.local.state.read().first_consumers(self.stream_id);
+        let mut changes = self.local.changes(self.stream_id);
+        while count() == Some(0) && changes.changed().await.is_ok() {}
+
+        for _ in 0..MAX_CONSUMER_WAITS {
+            let Some(before) = count() else { return };
+            sleep(CONSUMER_WAIT).await;
+            if count() == Some(before) {
+                return;
+            }
+        }
+    }
+
     async fn copy_page(&mut self, source: usize) -> Result<Turn, Rejection> {
         let _turn = Arc::clone(&self.turns).acquire_owned().await;
         let begun = self.local.checked(|state| Ok(state.begin_source_page(self.stream_id, source)))?;
@@ -117,7 +152,8 @@ impl Task {
             self.warn(problem);
         }
 
-        let item = Item::Copy(self.local.log.node(), Box::new(CopyStep::Source(page)));
+        let step = self.local.state.read().source_step(page, drops_duplicates);
+        let item = Item::Copy(self.local.log.node(), Box::new(step));
         let Ok(Outcome::Response(response)) = self.local.propose(&item, &entries)?.await else {
             return Err(LogError::NotLeader.into());
         };

@@ -44,8 +44,9 @@ async fn page(store: &StoreClient, asked: Asked, keys: String, current_only: boo
     // Replaced values are no loss in a listing, so it starts at the oldest that is left.
     fetch.from = fetch.from.max(info.first_seq);
     let keep = if current_only { |key: &StoredMessage| !key.run.label.deleted } else { |_: &StoredMessage| true };
+    let is_stale = store.is_stale(&info).await;
     let (rows, next) = forwards(store, fetch, shape, keep).await?;
-    Ok(listing(json!({ "keys": shown(rows), "next": next }), info.is_stale))
+    Ok(listing(json!({ "keys": shown(rows), "next": next }), is_stale))
 }
 
 pub(super) async fn get(store: &StoreClient, context: &Context, asked: Asked) -> Result<Response, HttpError> {

@@ -90,11 +90,12 @@ pub(super) async fn messages(
     }
     let info = store.find(&name).await?;
     let fetch = fetch(&info, filter, start.unwrap_or(Start::First));
+    let is_stale = store.is_stale(&info).await;
     let (rows, next) = match start {
         Some(_) => forwards(store, fetch, shape, |_| true).await?,
         None => backwards(store, &fetch, before.unwrap_or(u64::MAX), shape).await?,
     };
-    Ok(listing(json!({ "messages": shown(rows), "next": next }), info.is_stale))
+    Ok(listing(json!({ "messages": shown(rows), "next": next }), is_stale))
 }
 
 /// The oldest messages from the start of `fetch` on.

@@ -36,7 +36,8 @@ pub(in crate::http) async fn replay(session: ClientSession, asked: Asked) -> Res
 
     let incarnation = store.incarnation_of(info).await?;
     let fetch = fetch(info, Some(filter), resumed(&asked, info, incarnation)?.or(start).unwrap_or(Start::First));
-    follow(session, store, fetch, incarnation, info.is_stale, stored::as_message, asked).await
+    let is_stale = store.is_stale(info).await;
+    follow(session, store, fetch, incarnation, is_stale, stored::as_message, asked).await
 }
 
 pub(in crate::http) async fn watch(session: ClientSession, asked: Asked) -> Result<Response, HttpError> {
@@ -47,7 +48,8 @@ pub(in crate::http) async fn watch(session: ClientSession, asked: Asked) -> Resu
     let (keys, start) =
         (format!("$kv.{}.{}", asked.name, pattern(&asked.second)), resumed(&asked, &info, incarnation)?.or(start));
     let fetch = Fetch { current_only: start.is_none(), ..fetch(&info, Some(keys), start.unwrap_or(Start::First)) };
-    follow(session, store, fetch, incarnation, info.is_stale, stored::as_key, asked).await
+    let is_stale = store.is_stale(&info).await;
+    follow(session, store, fetch, incarnation, is_stale, stored::as_key, asked).await
 }
 
 fn resumed(asked: &Asked, info: &StreamInfo, incarnation: Incarnation) -> Result<Option<Start>, HttpError> {

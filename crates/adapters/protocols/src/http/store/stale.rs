@@ -1,4 +1,4 @@
-//! Says that a response may be out of date, because no leader has confirmed it.
+//! Says that a response may be out of date, because no leader has confirmed it or its stream is a copy that lags.
 
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ pub(super) fn next_change(store: StoreClient, stream: String, is_stale: bool) ->
             tokio::time::sleep(CHECK_INTERVAL).await;
 
             // The reader's fetch reports errors.
-            if store.find(&stream).boxed().await.is_ok_and(|info| info.is_stale != is_stale) {
+            let Ok(info) = store.find(&stream).boxed().await else { continue };
+            if store.is_stale(&info).await != is_stale {
                 return !is_stale;
             }
         }

@@ -1,12 +1,13 @@
-//! Prepares the sources of a stream, and asks how far they are.
+//! Prepares the sources of a stream, and asks how far they and other copies are.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use sinew_stream::{OPEN_PREFIXES, Route, Routes, parse_all};
 use sinew_topic::{Pattern, covers};
 use sinew_wire::codec;
-use sinew_wire::stream::{Feed, Rejection, SourceState, StreamDetails};
+use sinew_wire::stream::{CopyHealth, Feed, LEADER_WAIT, Rejection, Response, SourceState, StreamDetails, StreamInfo};
 
 use super::requests::{StoreClient, unexpected};
 use crate::serve::errand::{Errand, accepted};
@@ -42,6 +43,27 @@ impl StoreClient {
             Ok((accepted(answer.response)?, answer.entries))
         };
         codec::decode(&self.repeat(Duration::ZERO, ask).await?.1).map_err(|_| unexpected())
+    }
+
+    /// How a stream is doing as a copy, if it is one.
+    pub async fn copy_health(&self, name: &str) -> Result<Option<CopyHealth>, Rejection> {
+        let ask = || async { Ok((self.caller.ask_health(name).await?, Bytes::new())) };
+        match self.repeat(Duration::ZERO, ask).boxed().await?.0 {
+            Response::CopyHealth(health) => Ok(health),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Whether the readers of a stream may be out of date: without a leader, or on a copy that is stalled or far behind.
+    pub async fn is_stale(&self, stream: &StreamInfo) -> bool {
+        if stream.is_stale {
+            return true;
+        }
+
+        match self.clone().with_patience(LEADER_WAIT).copy_health(&stream.config.name).await {
+            Ok(health) => matches!(health, Some(CopyHealth { is_to_hub: false, problem: Some(_), .. })),
+            Err(_unknown) => true,
+        }
     }
 }
 
