@@ -1,7 +1,7 @@
 //! Sources, transforms and pauses.
 
 use proptest::prelude::*;
-use sinew_stream::{CopyStep, Item, MemoryTables, PLAIN_WRITES_FORMAT, State};
+use sinew_stream::{Item, MemoryTables, PLAIN_WRITES_FORMAT, REPLIES_FORMAT, State};
 use sinew_topic::{Pattern, Transform};
 use sinew_wire::stream::{
     ConsumerDefinition, ConsumerRules, Feed, Mapping, Operation, Rejection, Response, Source, Start, StreamConfig,
@@ -43,7 +43,7 @@ fn next_page(log: &TestLog) -> Option<(Item, Vec<u8>)> {
     }
 
     let entries = log.state.fill_source_page(&mut page, &selection.page, &entries)?;
-    Some((Item::Copy(CLIENT.peer, Box::new(CopyStep::Source(page))), entries.to_vec()))
+    Some((Item::Copy(CLIENT.peer, Box::new(log.state.source_step(page, |_| true))), entries.to_vec()))
 }
 
 fn catch_up(log: &mut TestLog) {
@@ -140,4 +140,15 @@ fn the_sources_and_pauses_of_format_6_are_still_read_and_written() {
     assert_eq!(next_page(&log), None);
     assert_eq!(log.state.next_due(), Some(5_000));
     assert_eq!(log.append(on("t.a"), "", &["c"]), Response::Rejected(Rejection::NoStreamFor("t.a".to_owned())));
+}
+
+#[test]
+fn the_sources_with_ids_of_format_7_are_still_read_and_written() {
+    let mut log = with_source(StreamConfig::new("s", ["s.>"]));
+    log.state.switch_format(REPLIES_FORMAT);
+    log.append(on("s.a"), "", &["a", "b"]);
+    catch_up(&mut log);
+
+    assert_eq!(log.batches.concat(), stored("batch-7-sources"));
+    assert_eq!(log.read_all(COPY), log.read_all(1));
 }
