@@ -274,8 +274,8 @@ impl MqttCodec {
         if matched.is_hidden {
             return run.confirm.into_iter().for_each(|token| session.confirm(token));
         }
-        // Level acked corresponds to QoS 1, and level fire to QoS 0.
-        let level = if run.confirm.is_some() { Qos::One } else { Qos::Zero };
+        // The levels acked and durable correspond to QoS 1, and level fire to QoS 0.
+        let level = if run.confirm.is_some() || run.durable { Qos::One } else { Qos::Zero };
         self.outbound.begin_run(run.confirm, run.count);
         let fields = self.fields.get_or_insert_default();
         for (_, entry) in Entries::new(run.entries) {

@@ -30,8 +30,10 @@ pub const UNCOUNTED: u64 = u64::MAX;
 pub const STATUS: &str = ":status";
 /// The header that holds the QoS of an MQTT message, if it is above 0.
 pub const MQTT_QOS: &str = "mqtt-qos";
+/// The header of a stored message that holds the end of its time to live, in milliseconds since 1970.
+pub const MQTT_EXPIRES: &str = "mqtt-expires";
 /// The headers that hold fields of an MQTT packet. NATS and HTTP clients do not see them.
-pub const MQTT_FIELDS: [&str; 3] = [MQTT_QOS, "mqtt-format", "mqtt-retain"];
+pub const MQTT_FIELDS: [&str; 4] = [MQTT_QOS, "mqtt-format", "mqtt-retain", MQTT_EXPIRES];
 
 /// One message from a client.
 #[derive(Debug, Clone, Copy, Default)]
@@ -97,6 +99,11 @@ pub trait Session {
         true
     }
 
+    /// Whether the client may receive the stored messages of a topic. Nothing is counted or logged.
+    fn may_read(&self, _topic: &str) -> bool {
+        true
+    }
+
     /// Notes that the codec will end a subscription after its first message.
     fn expect_one(&mut self, _number: u32) {}
 
@@ -139,6 +146,10 @@ pub struct Messages<'a> {
     pub origin: u64,
     /// They are retained values, sent because the subscription is new.
     pub retained: bool,
+    /// They were stored before they were published.
+    pub durable: bool,
+    /// When this node got them.
+    pub received: Option<Instant>,
     /// When their time to live ends.
     pub expires: Option<Instant>,
     /// The token for [`Session::confirm`], if their publisher waits for a confirmation.

@@ -8,6 +8,7 @@ use sinew_connection::sleep_until;
 use sinew_core::Batch;
 use sinew_core::session::{Codec, Item, Messages, Session};
 use sinew_pubsub::{Queued, SessionQueue, Slice};
+use sinew_wire::stream::DURABLE_INSTANCE;
 use sinew_wire::{Refusal, RefusedRun};
 
 use super::ClientSession;
@@ -111,6 +112,8 @@ impl ClientSession {
         self.payloads.offer(&slice);
         let retained = slice.run().retained;
         let expires = slice.run().expires;
+        let received = Some(slice.run().received);
+        let durable = slice.run().origin.instance == DURABLE_INSTANCE;
         // An instance is random, so the sums of two publishers are far apart.
         let mut next = slice.run().origin.instance.wrapping_add(slice.first_seq());
 
@@ -120,7 +123,18 @@ impl ClientSession {
             let origin = if retained { 0 } else { next };
             next = next.wrapping_add(count as u64);
 
-            let messages = Messages { topic, subscriptions, entries, count, origin, retained, expires, confirm };
+            let messages = Messages {
+                topic,
+                subscriptions,
+                entries,
+                count,
+                origin,
+                retained,
+                durable,
+                received,
+                expires,
+                confirm,
+            };
             codec.write(Item::Messages(messages), self, output, now);
             declined += std::mem::take(&mut self.declined);
         }
