@@ -418,7 +418,7 @@ fn requests<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> Vec<u64> {
     calls
 }
 
-const UNLIMITED: FrameLimits = FrameLimits { control: usize::MAX, run: usize::MAX, call: usize::MAX };
+const UNLIMITED: FrameLimits = FrameLimits { control: usize::MAX, run: usize::MAX, call: usize::MAX, imports: false };
 
 #[cfg(test)]
 mod tests {

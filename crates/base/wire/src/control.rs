@@ -486,6 +486,9 @@ impl Features {
     /// Supports [`crate::stream::Request::Backup`].
     pub const BACKUPS: Self = Self(1 << 35);
 
+    /// Supports [`crate::stream::Import::SERVER`], [`crate::stream::ImportedState`], and imported messages of any size.
+    pub const IMPORTS: Self = Self(1 << 58);
+
     /// Supports [`crate::stream::Schedule`].
     pub const SCHEDULES: Self = Self(1 << 53);
 
@@ -517,6 +520,7 @@ impl Features {
         .with(Self::SCHEDULES)
         .with(Self::REPLIES)
         .with(Self::BACKUPS)
+        .with(Self::IMPORTS)
         .with(Self::STREAM_JOBS)
         .with(Self::LEASES)
         .with(Self::UNCOUNTED_GAPS)

@@ -26,6 +26,9 @@ pub struct EntryLimits {
 }
 
 impl EntryLimits {
+    /// Whatever a stream can hold, however it got there.
+    pub const STORED: Self = Self { payload: crate::MAX_STORED_PAYLOAD, headers: crate::MAX_HEADERS };
+
     /// The limits for a message that a stream stores.
     #[must_use]
     pub fn for_streams(self) -> Self {

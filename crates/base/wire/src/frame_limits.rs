@@ -15,11 +15,15 @@ pub struct FrameLimits {
     pub run: usize,
     /// Largest body of a call frame, in bytes.
     pub call: usize,
+    /// Whether a stream frame may carry any message that a stream can hold, also beyond `run`.
+    pub imports: bool,
 }
 
 impl FrameLimits {
     /// Room for the fixed header of a run and the longest topic.
     const RUN_HEADER_ROOM: usize = 1024;
+
+    const STORED_RUN: usize = Self::for_payload(crate::MAX_STORED_PAYLOAD).run;
 
     /// Limits for messages of at most `max_payload` bytes.
     pub const fn for_payload(max_payload: usize) -> Self {
@@ -35,6 +39,7 @@ impl FrameLimits {
             control: MAX_CONTROL,
             run: largest.saturating_add(Self::RUN_HEADER_ROOM),
             call: (call::MAX_HEAD + crate::MAX_SMALL_HEADERS).saturating_add(part),
+            imports: false,
         }
     }
 
@@ -45,6 +50,9 @@ impl FrameLimits {
             FrameKind::Control | FrameKind::Mesh => self.control,
             FrameKind::Publish | FrameKind::Deliver => self.run,
             FrameKind::Call => self.call,
+            FrameKind::Stream if self.imports && self.run < Self::STORED_RUN => {
+                Self::STORED_RUN + crate::stream::MAX_REQUEST_HEAD
+            }
             FrameKind::Stream => self.run.saturating_add(crate::stream::MAX_REQUEST_HEAD),
             FrameKind::Forward => self.run.saturating_add(forward::FIXED_LEN + forward::MAX_GROUPS_LEN),
         }

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use sinew_topic::validate_topic;
-use sinew_wire::entry::Entry;
+use sinew_wire::Features;
+use sinew_wire::entry::{Entry, EntryLimits};
 use sinew_wire::stream::{
     ConsumerInfo, CopyDirection, CopyHealth, CopyInfo, Freshness, LEADER_WAIT, List, Operation, Rejection, Replies,
     Request, Response, StreamConfig, StreamDefinition, StreamDetails, StreamInfo, StreamKind, StreamRules, check_name,
@@ -245,7 +246,10 @@ impl Client {
     pub async fn send_operation(&self, operation: Operation, entry: Option<Entry<'_>>) -> Result<Receipt, StreamError> {
         check_size(&operation)?;
         if let Some(entry) = &entry {
-            check_entry(entry, &self.shared().state.lock().limits.for_streams())?;
+            let state = self.shared().state.lock();
+            let is_import =
+                matches!(operation, Operation::Import(_)) && state.streams.features.contains(Features::IMPORTS);
+            check_entry(entry, &if is_import { EntryLimits::STORED } else { state.limits.for_streams() })?;
         }
         if let Some(append) = operation.append() {
             validate_topic(&append.topic).map_err(PublishError::from)?;

@@ -194,8 +194,10 @@ impl State {
                 Err(Breach::Format.into())
             }
             Operation::Import(import) => {
-                return self.import(*import, block).map_or_else(Response::Rejected, Response::Appended);
+                return self.import(*import, peer, block).map_or_else(Response::Rejected, Response::Appended);
             }
+            Operation::ImportState { .. } if !self.has_whole_imports() => Err(Breach::Format.into()),
+            Operation::ImportState { stream, stream_id, state } => self.import_state(&stream, stream_id, *state, peer),
             Operation::SetCopy { .. } if !self.has_copies() => Err(Breach::Format.into()),
             Operation::SetCopy { stream, direction } => self.set_copy(&stream, direction),
             Operation::SetReplies { .. } if !self.has_replies() => Err(Breach::Format.into()),

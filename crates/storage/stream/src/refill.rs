@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use sinew_wire::PeerId;
 use sinew_wire::stream::{
-    Append, CopiedRun, CopyDirection, Label, Operation, Part, Purge, Put, Response, Rollup, Sequence, Series,
-    StreamKind, Transaction, WhenFull,
+    Append, CopiedRun, CopyDirection, Import, ImportedState, Label, Operation, Part, Purge, Put, Response, Rollup,
+    Sequence, Series, StreamKind, Transaction, WhenFull,
 };
 
 use crate::append::Block;
@@ -149,21 +149,13 @@ impl Refill {
             Operation::Append(append) => self.store(append, &Put::default(), peer, block),
             Operation::Put(append, put) => self.store(append, &put, peer, block),
             Operation::Commit(transaction) => self.store_parts(&transaction, peer, block),
-            Operation::Import(import) => {
-                let Some(message) = import.message else { return };
-                let Label { topic, publisher, ttl_ms, delay_ms, deleted, .. } = message.label;
-
-                // An import writes a key only on the condition that nobody else has.
-                let append = Append {
-                    topic,
-                    messages: 1,
-                    any_id: false,
-                    if_revision: Some(0),
-                    ttl_ms,
-                    delay_ms,
-                    delete: deleted,
-                };
-                self.store(append, &Put::default(), publisher, block);
+            Operation::Import(import) => self.store_imported(*import, peer, block),
+            Operation::ImportState { stream, mut state, .. } => {
+                let Some(&id) = self.state.names.get(&stream) else { return };
+                if let ImportedState::Schedule { name, seq, .. } = &mut *state {
+                    *seq = self.state.last_on(&stream, name).map_or(0, |(last, ..)| last);
+                    let _was_refused_then_too = self.state.import_state(&stream, id, *state, peer);
+                }
             }
             Operation::Purge(purge) | Operation::Clear(purge) if !is_of_all(&purge) => {}
             Operation::Purge(_) | Operation::Clear(_) => drop(self.state.execute(operation, peer, block)),
@@ -184,6 +176,21 @@ impl Refill {
             }
             _ => {}
         }
+    }
+
+    fn store_imported(&mut self, import: Import, peer: PeerId, block: Block<'_>) {
+        let Some((message, &id)) = import.message.zip(self.state.names.get(&import.stream)) else { return };
+        let Label { topic, publisher, ttl_ms, delay_ms, deleted, .. } = message.label;
+
+        // The import of another log writes a key only on the condition that nobody else has.
+        let is_of_server = import.source == Import::SERVER;
+        let if_revision = (!is_of_server).then_some(0);
+        let append = Append { topic, messages: 1, any_id: false, if_revision, ttl_ms, delay_ms, delete: deleted };
+
+        // Its topic has been through the stream's transform already.
+        let fed = self.state.edit(id).0.fed.take();
+        self.store_in(id, append, &Put::default(), if is_of_server { peer } else { publisher }, block);
+        self.state.edit(id).0.fed = fed;
     }
 
     fn store_parts(&mut self, transaction: &Transaction, publisher: PeerId, block: Block<'_>) {
@@ -207,8 +214,13 @@ impl Refill {
     }
 
     fn store(&mut self, append: Append, put: &Put, publisher: PeerId, block: Block<'_>) {
+        if let Ok(id) = self.state.storing(&append.topic).map(|stream| stream.id) {
+            self.store_in(id, append, put, publisher, block);
+        }
+    }
+
+    fn store_in(&mut self, id: u64, append: Append, put: &Put, publisher: PeerId, block: Block<'_>) {
         let Append { topic, messages, any_id, if_revision, ttl_ms, delay_ms, delete } = append;
-        let Ok(id) = self.state.storing(&topic).map(|stream| stream.id) else { return };
         let (stream, common) = self.state.edit(id);
         let is_bucket = stream.config.kind == StreamKind::Bucket;
         if messages == 0 || (delete && !is_bucket) || stream.check_writable().is_err() {

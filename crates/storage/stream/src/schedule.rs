@@ -50,6 +50,38 @@ impl State {
         Ok(page)
     }
 
+    /// Whether a stream has a schedule of this name.
+    pub fn is_scheduled(&self, stream_id: u64, name: &str) -> bool {
+        self.timetable(stream_id).is_some_and(|timetable| timetable.slot(name, self.tables()).is_some())
+    }
+
+    /// The schedule that follows this number, as an import brings it: its number, its name, and when it is due next.
+    pub fn schedule_after(&self, stream_id: u64, after: u64) -> Option<(u64, String, Schedule)> {
+        let timetable = self.timetable(stream_id)?;
+        let row = timetable.rows_after(after, 1, usize::MAX, self.tables()).0.pop()?;
+        let slot = timetable.slot(&row.name, self.tables())?;
+        Some((slot.number, row.name, Schedule { first_ms: slot.due, ..row.schedule }))
+    }
+
+    /// Changes nothing if the schedule exists, or its message was replaced or removed.
+    pub(crate) fn import_schedule(&mut self, stream_id: u64, seq: u64, row: Row) -> Result<(), Rejection> {
+        let stream = &self.streams[&stream_id];
+        if self.find_schedule(stream_id, &row.name).is_some() {
+            return Ok(());
+        }
+        if seq == 0 || stream.config.kind == StreamKind::Queue {
+            let queue = stream.config.name.clone();
+            return self.set_schedule(&queue, row.name, row.schedule, row.publisher);
+        }
+
+        self.check_schedule(stream, &row.schedule)?;
+        let last = stream.index.last_on(&row.name, stream.last_seq, self.tables());
+        if last == Some(seq) && stream.index.get(seq, self.tables()).is_some_and(|run| run.messages() == 1) {
+            self.add_schedule(stream_id, &row, seq, None);
+        }
+        Ok(())
+    }
+
     pub(crate) fn timetable(&self, stream_id: u64) -> Option<&Timetable> {
         self.streams.get(&stream_id)?.timetable.as_deref()
     }

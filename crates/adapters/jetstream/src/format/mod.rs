@@ -10,7 +10,7 @@ pub mod names;
 pub(crate) mod parcel;
 pub mod publish;
 pub(crate) mod pull;
-pub(crate) mod schedule;
+pub mod schedule;
 pub(crate) mod source;
 pub mod stream;
 pub(crate) mod subject;

@@ -33,7 +33,7 @@ pub(super) fn parse(
         // A program may pass a tick on with its headers.
         _ => None,
     };
-    let starts = text(headers, "Nats-Schedule").map(|when| schedule(topic, when, headers, stream)).transpose()?;
+    let starts = started_by(topic, headers, stream.has_max_age)?;
     if starts.is_none() && ends.is_none() {
         return Ok(None);
     }
@@ -45,7 +45,17 @@ pub(super) fn parse(
     Ok(Some(Box::new(SchedulePut { put, starts, ends })))
 }
 
-fn schedule(topic: &str, when: &str, headers: Headers<'_>, stream: &CatalogStream) -> Result<Schedule, ApiError> {
+/// The schedule that a message starts, if it has the headers for one.
+pub fn started_by(topic: &str, headers: Headers<'_>, has_max_age: bool) -> Result<Option<Schedule>, ApiError> {
+    text(headers, "Nats-Schedule").map(|when| schedule(topic, when, headers, has_max_age)).transpose()
+}
+
+/// For a message that a schedule has stored: the topic of that schedule, and whether it has ended with this.
+pub fn tick_of(headers: Headers<'_>) -> Option<(String, bool)> {
+    Some((names::topic(text(headers, SCHEDULER)?), text(headers, "Nats-Schedule-Next")? == "purge"))
+}
+
+fn schedule(topic: &str, when: &str, headers: Headers<'_>, has_max_age: bool) -> Result<Schedule, ApiError> {
     let zone = headers.get("Nats-Schedule-Time-Zone").map(|zone| String::from_utf8_lossy(zone).into_owned());
     let timing = timing(when, zone).ok_or(BadSchedule::Timing)?;
     let target = topic_besides(text(headers, "Nats-Schedule-Target"), &[topic]).ok_or(BadSchedule::Target)?;
@@ -57,7 +67,7 @@ fn schedule(topic: &str, when: &str, headers: Headers<'_>, stream: &CatalogStrea
 
     let ttl = text(headers, "Nats-Schedule-TTL");
     schedule.ttl_ms = match ttl {
-        Some("never") if stream.has_max_age => {
+        Some("never") if has_max_age => {
             return Err(ApiError::invalid(10_003, unsupported("Nats-Schedule-TTL: never in a stream with max_age")));
         }
         None | Some("never") => 0,

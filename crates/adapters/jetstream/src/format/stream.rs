@@ -239,7 +239,7 @@ impl StreamConfig {
     }
 
     /// Its mirror, sources and transform in Sinew's terms. A [definition](Self::definition) lacks them.
-    pub(crate) fn feed(&self) -> Feed {
+    pub fn feed(&self) -> Feed {
         Feed {
             transform: self.subject_transform.as_ref().map(SubjectTransform::mapping),
             sources: self.mirror.iter().chain(&self.sources).map(StreamSource::source).collect(),
@@ -248,7 +248,7 @@ impl StreamConfig {
     }
 
     /// Like [`Self::definition`], for a stream that has or had a feed. Its topics do not tell its subjects, so the notes do.
-    pub(crate) fn declaration(&self, name: &str, exists: bool) -> StreamDefinition {
+    pub fn declaration(&self, name: &str, exists: bool) -> StreamDefinition {
         let mut definition = self.definition(name, exists);
         let duplicate_window = if self.dedups_sources { WINDOW_FOR_SOURCES } else { self.duplicate_window };
         definition.rules.notes = serde_json::to_string(&Self { duplicate_window, ..self.clone() }).unwrap_or_default();
@@ -256,7 +256,7 @@ impl StreamConfig {
     }
 
     /// Whether a stream was made by a [declaration](Self::declaration).
-    pub(crate) fn is_declared(stream: &StreamDetails) -> bool {
+    pub fn is_declared(stream: &StreamDetails) -> bool {
         Self::noted(stream).is_some_and(|noted| noted.tells_subjects())
     }
 

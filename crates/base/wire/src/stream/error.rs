@@ -88,6 +88,7 @@ impl Rejection {
             crate::Features::REPLIES => "for the setting replies",
             crate::Features::BACKUPS => "for a backup over the network",
             crate::Features::STREAM_JOBS => "to order or list jobs",
+            crate::Features::IMPORTS => "for this import",
             crate::Features::PLAIN_WRITES => "to import another store",
             _ => "for JetStream, objects, long names or over 16 patterns",
         };

@@ -41,7 +41,7 @@ pub use error::{Rejection, StreamLimit};
 pub use feed::{Feed, MAX_SOURCES, Mapping, Source, SourceState};
 pub use freshness::{Freshness, LEADER_WAIT};
 pub use history::{Epoch, Held, History, MAX_EPOCHS, Place, Receipt};
-pub use import::{Import, ImportRole, Imported};
+pub use import::{Import, ImportRole, Imported, ImportedState};
 pub use instances::{DURABLE_INSTANCE, STORING_INSTANCE, is_stored_by_sender};
 pub use jobs::{
     ATTEMPTS_HEADER, ERROR_HEADER, JobInfo, JobPage, JobState, MAX_ERROR_BYTES, OrderBy, bounded_error,

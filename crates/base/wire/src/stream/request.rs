@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::config::{ConsumerConfig, Start, StreamConfig, is_wide};
 use super::copy::CopyDirection;
 use super::feed::Feed;
-use super::import::Import;
+use super::import::{Import, ImportedState};
 use super::jobs::{JobState, OrderBy};
 use super::replies::Replies;
 use super::rules::{ConsumerDefinition, Put, StreamDefinition};
@@ -441,6 +441,15 @@ pub enum Operation {
     },
     /// Like [`Operation::Put`], for a message that starts or ends a schedule. It needs format 7 of the log.
     PutSchedule(Append, Box<SchedulePut>),
+    /// Gives an imported stream what it had besides messages. It needs format 7 of the log.
+    ImportState {
+        /// The stream's name.
+        stream: String,
+        /// The stream's id.
+        stream_id: u64,
+        /// What it gets.
+        state: Box<ImportedState>,
+    },
 }
 
 impl Operation {
@@ -465,6 +474,8 @@ impl Operation {
             Self::SetReplies { .. } => Features::REPLIES,
             Self::SetCopy { .. } => Features::STREAM_COPIES,
             Self::Commit(_) => Features::TRANSACTIONS,
+            Self::Import(import) if import.source == Import::SERVER => Features::IMPORTS,
+            Self::ImportState { .. } => Features::IMPORTS,
             Self::Import(_) | Self::Declare(..) | Self::Pause(..) => Features::PLAIN_WRITES,
             Self::Fail { .. } | Self::Order(..) => Features::STREAM_JOBS,
             Self::Renew { .. } | Self::Report { .. } | Self::Disconnect { .. } | Self::Requeue { .. } => {
@@ -505,6 +516,7 @@ impl Operation {
             | Self::SetReplies { .. }
             | Self::Declare(..)
             | Self::Pause(..)
+            | Self::ImportState { .. }
             | Self::Import(_) => true,
         }
     }

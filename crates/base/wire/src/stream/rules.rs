@@ -46,7 +46,7 @@ pub struct StreamRules {
     pub allow_direct: bool,
     /// NATS clients get no acknowledgements.
     pub no_ack: bool,
-    /// Only messages with [`Put::original`] are stored.
+    /// Only imported messages are stored.
     pub importing: bool,
     /// When a topic's last message expires, a marker takes its place for this many milliseconds; 0 for no marker.
     pub marker_ttl_ms: u64,

@@ -75,7 +75,7 @@ fn body(frame: &[u8], kind: FrameKind) -> &[u8] {
 proptest! {
     #[test]
     fn frame_header_from_arbitrary_bytes(bytes: [u8; HEADER_LEN], small: bool) {
-        let limits = if small { FrameLimits { control: 10, run: 1000, call: 500 } } else { FrameLimits::default() };
+        let limits = if small { FrameLimits { control: 10, run: 1000, call: 500, imports: false } } else { FrameLimits::default() };
         let len = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]) as usize;
         match FrameHeader::decode(bytes, &limits) {
             Ok(header) => {

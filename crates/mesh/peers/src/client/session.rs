@@ -18,7 +18,7 @@ use sinew_replica::serve::StreamSession;
 use sinew_services::calls::CallEndpoint;
 use sinew_services::find::Owner;
 use sinew_wire::publish::{Flags, PublishHeader};
-use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, Refusal, Welcome, entry};
+use sinew_wire::{Control, Features, Frame, FrameKind, FrameLimits, HEADER_LEN, Limit, Refusal, Welcome, entry};
 use tracing::{debug, info};
 
 use crate::client::context::Context;
@@ -112,7 +112,11 @@ pub(crate) async fn run(greeting: Box<Greeting>, welcome: Welcome, slot: ClientS
 
 impl Session {
     fn start(greeting: Greeting, welcome: Welcome, client: &Arc<Client>, context: &Arc<Context>) -> (Self, Connection) {
-        let (config, features, (reader, writer)) = (&context.config, welcome.features, greeting.finish());
+        let (config, features, (mut reader, writer)) = (&context.config, welcome.features, greeting.finish());
+        if features.contains(Features::IMPORTS) && StreamSession::imports_any_size(client.permit()) {
+            reader.set_frame_limits(FrameLimits { imports: true, ..context.run_limits.frame });
+        }
+
         let state = ClientState::new(features, client.permit().clone());
         let (outgoing, calls) = (Arc::clone(state.outgoing()), CallQueue::new(config.call_queue));
         outgoing.control(&Control::Welcome(welcome));

@@ -4,8 +4,8 @@ use sinew_access::{Denied, Operation as Row, Permit, Target};
 use sinew_stream::{Routes, parse_all, parse_patterns};
 use sinew_topic::{Pattern, validate_topic};
 use sinew_wire::stream::{
-    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Feed, Import, Operation, Purge, Put, Rejection, Request, Rollup, Schedule,
-    Scope, Start, StreamConfig, StreamDefinition, Which, check_name,
+    ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Feed, Import, ImportedState, Operation, Purge, Put, Rejection, Request,
+    Rollup, Schedule, Scope, Start, StreamConfig, StreamDefinition, Which, check_name,
 };
 
 /// Checks the requests of one client, and records its refusals. It also validates their names.
@@ -78,6 +78,7 @@ impl<'a> Gate<'a> {
             Operation::SetCopy { stream, .. } => self.on_stream(Row::Copy, stream),
             Operation::SetReplies { stream, .. } => self.on_stream(Row::Update, stream),
             Operation::Import(import) => self.import(import),
+            Operation::ImportState { stream, state, .. } => self.import_state(stream, state),
             Operation::Schedule { stream, name, schedule: None } => {
                 check_name(name).or_else(|_| check_topic(name))?;
                 self.on_stream(Row::Purge, stream)
@@ -205,8 +206,9 @@ impl<'a> Gate<'a> {
     }
 
     /// An import names the publishers and times of its messages, so it is for those who could also restore a backup.
+    /// That of a server names no publishers, and only fills a stream that was made for it.
     fn import(self, import: &Import) -> Result<(), Rejection> {
-        self.on_stream(Row::Import, &import.stream)?;
+        self.on_stream(if import.source == Import::SERVER { Row::Manage } else { Row::Import }, &import.stream)?;
 
         let Some(message) = &import.message else { return Ok(()) };
         let topic = &message.label.topic;
@@ -216,6 +218,18 @@ impl<'a> Gate<'a> {
             (Some((original, 1..)), true) if validate_topic(topic).is_ok() => self.publish(original),
             _ => Err(Rejection::Invalid("the dead letter is malformed".to_owned())),
         }
+    }
+
+    fn import_state(self, stream: &str, state: &ImportedState) -> Result<(), Rejection> {
+        self.on_stream(Row::Update, stream)?;
+
+        let ImportedState::Schedule { name, seq, schedule } = state else { return Ok(()) };
+        if *seq > 0 {
+            // Each tick repeats that message on another topic.
+            self.publish(name)?;
+            self.read(name)?;
+        }
+        self.schedule(schedule)
     }
 
     /// NATS clients find a stream by its alias, so that name needs the permission too.

@@ -172,6 +172,7 @@ impl Executor {
         match item.needs() {
             Features::PLAIN_WRITES | Features::RIGHTS | Features::STREAM_SERIES => state.read().has_plain_writes(),
             Features::TRANSACTIONS => state.read().has_transactions(),
+            Features::IMPORTS => state.read().has_whole_imports(),
             Features::STREAM_COPIES => state.read().has_copies(),
             Features::REPLIES => state.read().has_replies(),
             Features::STREAM_JOBS => state.read().has_jobs(),

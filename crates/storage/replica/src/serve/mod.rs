@@ -62,7 +62,9 @@ pub use context::AskUplink;
 pub use large::take_large;
 pub use metrics::is_full;
 pub use session::StreamSession;
-pub use sinew_stream::{ANY_WORKER, CopyPage, CopyStep, CopyTarget, parse_patterns, starts_empty};
+pub use sinew_stream::{
+    ANY_WORKER, CopyPage, CopyStep, CopyTarget, OPEN_PREFIXES, Routes, parse_patterns, starts_empty,
+};
 pub use sources::WINDOW_FOR_SOURCES;
 pub use streams::Streams;
 pub use vitals::Vitals;

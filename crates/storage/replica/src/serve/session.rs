@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sinew_access::Permit;
+use sinew_access::{Operation as Row, Permit, Target};
 use sinew_connection::{Outgoing, clock, sleep_until};
 use sinew_core::{Budget, Reservation};
 use sinew_stream::{ClientId, Item};
@@ -124,6 +124,11 @@ impl StreamSession {
         }
     }
 
+    /// Whether a client may import messages above the node's limit. Its frames then take that much memory.
+    pub fn imports_any_size(permit: &Permit) -> bool {
+        Gate::new(permit).allows(Row::Store, Target::REALM)
+    }
+
     /// Handles the body of a stream frame. Never waits.
     ///
     /// # Errors
@@ -196,7 +201,8 @@ fn entry_summaries(request: &Request, entries: &[u8], limits: &EntryLimits) -> R
             Err(DecodeError::Invalid { field: "series", problem: "does not match its entries or limits" })
         }
         Request::Write(_, Operation::Import(import)) if import.message.is_some() => {
-            match entry::validate(entries, limits)?.messages {
+            // Only the size of its frames holds a client to the node's limit here.
+            match entry::validate(entries, &EntryLimits::STORED)?.messages {
                 1 => Ok(Vec::new()),
                 _ => Err(DecodeError::Invalid { field: "import", problem: "must have one entry" }),
             }

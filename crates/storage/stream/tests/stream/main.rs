@@ -5,6 +5,7 @@ mod copies;
 mod decoders;
 mod filters;
 mod formats;
+mod imports;
 mod jobs;
 mod large;
 mod leases;

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use sinew_stream::Item;
-use sinew_wire::stream::{BadSchedule, Breach, Operation, Rejection, StreamRules};
+use sinew_wire::stream::{BadSchedule, Breach, ImportedState, Operation, Rejection, StreamRules};
 
 use super::timing;
 use crate::error::LogError;
@@ -24,9 +24,17 @@ pub(in crate::serve) fn admit(local: &Local, item: &mut Item) -> Result<(), Reje
     else {
         return Ok(());
     };
+    let is_imported = matches!(operation, Operation::ImportState { .. });
     let (schedule, topic) = match operation {
+        Operation::ImportState { state, .. } => match &mut **state {
+            ImportedState::Schedule { schedule, seq, .. } => {
+                let topic = (*seq > 0).then(|| schedule.target.clone());
+                (Some(&mut **schedule), topic)
+            }
+            ImportedState::Sources(_) => return Ok(()),
+        },
         Operation::Schedule { schedule, .. } => (schedule.as_deref_mut(), None),
-        Operation::PutSchedule(append, change) => (change.starts.as_mut(), Some(&append.topic)),
+        Operation::PutSchedule(append, change) => (change.starts.as_mut(), Some(append.topic.clone())),
         Operation::Define(new) | Operation::Declare(new, _) if allows_schedules(&new.rules) => (None, None),
         _ => return Ok(()),
     };
@@ -38,14 +46,17 @@ pub(in crate::serve) fn admit(local: &Local, item: &mut Item) -> Result<(), Reje
         return Err(Breach::Format.into());
     }
     if let Some(topic) = topic
-        && !local.state.read().rules_for(topic)?.is_some_and(allows_schedules)
+        && !local.state.read().rules_for(&topic)?.is_some_and(allows_schedules)
     {
         return Err(BadSchedule::Disabled.because("the stream lacks allow_msg_schedules"));
     }
 
     if let Some(schedule) = schedule {
         schedule.check()?;
-        schedule.first_ms = timing::first(&schedule.timing, local.date())?;
+        let first_ms = timing::first(&schedule.timing, local.date())?;
+        if !is_imported || schedule.first_ms == 0 {
+            schedule.first_ms = first_ms;
+        }
     }
     Ok(())
 }
