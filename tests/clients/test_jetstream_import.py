@@ -12,7 +12,7 @@ import nats
 import pytest
 from nats.js import api
 
-from jetstream_support import cli, fill, finish, numbers, puller, refused, stored, take
+from jetstream_support import HOUR, becomes, cli, fill, finish, numbers, puller, refused, stored, take
 from nodes import PATIENCE, wait_until
 
 
@@ -20,7 +20,8 @@ from nodes import PATIENCE, wait_until
 async def old(tmp_path):
     """The URL of a JetStream server that needs a login, and a client of it."""
     server = Path(sys.executable).with_name("nats-server")
-    flags = ["-a", "127.0.0.1", "-p", "-1", "-js", "-sd", tmp_path / "old", "--ports_file_dir", tmp_path, "--user", "app", "--pass", "p@ss"]
+    (tmp_path / "old.conf").write_text("max_payload: 4MB")
+    flags = ["-c", tmp_path / "old.conf", "-a", "127.0.0.1", "-p", "-1", "-js", "-sd", tmp_path / "old", "--ports_file_dir", tmp_path, "--user", "app", "--pass", "p@ss"]
     with subprocess.Popen([server, *flags], stderr=subprocess.DEVNULL) as process, contextlib.ExitStack() as stack:
         stack.callback(process.kill)
         ports = wait_until(lambda: [text for file in tmp_path.glob("*.ports") if (text := file.read_text())], "the server listens")
@@ -97,14 +98,79 @@ async def test_an_import_that_succeeds_has_kept_every_message(old, nodes, jetstr
     assert (done.returncode == 0) == is_whole, done
 
 
+async def test_mirrors_sources_and_transforms_go_on_where_they_were(old, nodes, jetstream):
+    url, before = old
+    node = nodes.node()
+    await fill(before, "orders", "aabab", subject_transform=api.SubjectTransform(src="orders.>", dest="orders.eu.>"))
+    await before.add_stream(name="archive", mirror=api.StreamSource(name="orders"))
+    await before.add_stream(name="jobs", sources=[api.StreamSource(name="orders", filter_subject="orders.eu.a")], retention="workqueue")
+    await before.add_stream(name="full", sources=[api.StreamSource(name="orders")], max_msgs=2, discard="new")
+    await finish(await take(await puller(before, "jobs"), 3))
+    for name, count in ("archive", 5), ("full", 2), ("jobs", 0):
+        await becomes(lambda name=name: stored(before, name), count)
+    await before.delete_msg("orders", 1)
+
+    alone = await asyncio.to_thread(node.sinew, "stream", "import", url, "archive", check=False)
+    assert b"it copies orders" in alone.stderr, alone
+    await cli(node, "stream", "import", url, "archive", "orders", "--finish")
+    js = await jetstream(node)
+    await js.publish("orders.a", b"6")
+    await cli(node, "stream", "import", url, "jobs", "full", "--finish")
+
+    [job] = await take(await js.pull_subscribe_bind("worker", "jobs"), 1)
+    assert (job.subject, job.data, numbers([job])) == ("orders.eu.a", b"6", [4])
+    await js.update_stream((await js.stream_info("full")).config, max_msgs=-1)
+    for name in "archive", "full":
+        copies = await take(await puller(js, name), 6)
+        assert [(copy.subject, copy.data) for copy in copies] == [(f"orders.eu.{topic}", b"%d" % seq) for seq, topic in enumerate("aababa", 1)]
+
+
+async def test_finished_work_is_not_repeated_unless_a_warning_names_it(old, nodes, jetstream):
+    url, before = old
+    node = nodes.node()
+    await fill(before, "orders", "aaaaa")
+    await finish((await take(await puller(before, "orders", "busy"), 4))[1:])
+    failed, *others = await take(await puller(before, "orders", "gave-up", max_deliver=1), 4)
+    await finish(others)
+    await failed.nak()
+
+    async def unacknowledged():
+        with contextlib.suppress(TimeoutError):
+            await finish(await pull.fetch(1, 0.1))
+        info = await before.consumer_info("orders", "gave-up")
+        return info.num_ack_pending + info.num_pending
+
+    pull = await before.pull_subscribe_bind("gave-up", "orders")
+    await finish(await take(pull, 1))
+    await becomes(unacknowledged, 0)
+
+    done = await asyncio.to_thread(node.sinew, "stream", "import", url, "--finish")
+    assert b"consumer busy gets up to 3 finished" in done.stderr and b"gave-up" not in done.stderr, done
+    js = await jetstream(node)
+    assert [(await js.consumer_info("orders", name)).num_pending for name in ("busy", "gave-up")] == [5, 0]
+
+
+async def test_schedules_go_on_after_the_import(old, nodes, jetstream):
+    url, before = old
+    node = nodes.node()
+    await fill(before, "timers", allow_msg_schedules=True)
+    for name, when in ("beat", "@every 1s"), ("hourly", f"@every {HOUR}s"), ("once", "@at 2200-01-01T00:00:00Z"):
+        await before.publish(f"timers.{name}", name.encode(), headers={"Nats-Schedule": when, "Nats-Schedule-Target": "timers.out"})
+
+    await cli(node, "stream", "import", url, "--finish")
+    assert [row["name"] for row in await cli(node, "queue", "schedules", "timers")] == ["timers.beat", "timers.hourly", "timers.once"]
+    [tick] = await take(await puller(await jetstream(node), "timers", deliver_policy="new"), 1)
+    assert (tick.subject, tick.data) == ("timers.out", b"beat")
+
+
 async def test_a_dry_run_names_what_is_refused_and_a_wrong_login_is_denied(old, nodes):
     url, before = old
     node = nodes.node()
-    await fill(before, "orders", "a")
+    await fill(before, "orders", "a", retention="interest")
     await before.add_stream(name="copy", mirror=api.StreamSource(name="orders"))
     for flags in (["--dry-run"], []):
         done = await asyncio.to_thread(node.sinew, "stream", "import", url, *flags, check=False)
-        assert done.returncode == 1 and b"refused: mirror" in done.stdout, done
+        assert done.returncode == 1 and b"refused: its origin orders" in done.stdout, done
     assert await cli(node, "stream", "ls") == []
     done = await asyncio.to_thread(node.sinew, "stream", "import", url.replace("p%40ss", "wrong"), check=False)
     assert done.returncode == 6 and b"wrong" not in done.stderr, done

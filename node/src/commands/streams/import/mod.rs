@@ -2,22 +2,27 @@
 //! those in the `directory` of a store.
 
 mod connection;
+mod declare;
 mod directory;
 mod login;
+mod origins;
 mod plan;
 mod source;
 mod target;
+mod writer;
+
+use std::collections::HashMap;
 
 use anyhow::{Context, Result, ensure};
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use sinew_client::Client;
 use sinew_client::streams::Replicas;
-use sinew_wire::MAX_PAYLOAD;
+use sinew_wire::MAX_STORED_PAYLOAD;
 
 use self::connection::Connection;
-use self::plan::Plan;
-use self::target::Target;
+use self::plan::{Plan, origins_first};
+use self::target::{STILL_WRITTEN, Target};
+use self::writer::progress_bar;
 use super::session::with_client;
 use crate::cli::{Common, StreamImport};
 use crate::exit::Code;
@@ -41,14 +46,15 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
         sinew_wire::stream::check_name(name)?;
         plans.push(Plan::read(&mut source, name).await.with_context(|| name.clone())?);
     }
+    let plans = origins_first(plans);
     for plan in plans.iter().filter(|plan| flags.dry_run || !plan.refused.is_empty()) {
         show(plan, output)?;
+        warn(plan, output);
     }
-    if flags.dry_run && source.max_payload > MAX_PAYLOAD as u64 {
+    if flags.dry_run && source.max_payload > MAX_STORED_PAYLOAD as u64 {
         let allowed = human::bytes(source.max_payload as f64);
         output.say_always(format_args!(
-            "warning: the server allows messages of {allowed}, and the import stops at one above the node's \
-             limits.max_message_bytes, or above 16 MiB"
+            "warning: the server allows messages of {allowed}, and the import stops at one above 16 MiB"
         ));
     }
     ensure!(
@@ -60,8 +66,9 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
     }
     with_client(common, "sinew stream import", async |client| {
         let mut skipped = Vec::new();
-        for name in &names {
-            if !import(client, &mut source, name, flags.finish, output).await.with_context(|| name.clone())? {
+        let mut finished = flags.finish.then(HashMap::new);
+        for Plan { name, .. } in &plans {
+            if !import(client, &mut source, name, finished.as_mut(), output).await.with_context(|| name.clone())? {
                 skipped.push(name.as_str());
             }
         }
@@ -94,40 +101,49 @@ fn show(Plan { name, messages, bytes, consumers, refused, .. }: &Plan, output: O
         .result(&json, format_args!("{name}: {messages} messages, {size}, {} consumers{problems}", consumers.len()))?)
 }
 
-/// Returns `false` if a stream of this name is in the way.
-async fn import(client: &Client, source: &mut Connection, name: &str, finish: bool, output: Output) -> Result<bool> {
+fn warn(plan: &Plan, output: Output) {
+    for warning in &plan.warnings {
+        output.say_always(format_args!("warning: {}: {warning}", plan.name));
+    }
+}
+
+/// Returns `false` if a stream of this name is in the way. With `finished` the import ends, and adds its last number there.
+async fn import(
+    client: &Client,
+    source: &mut Connection,
+    name: &str,
+    finished: Option<&mut HashMap<String, u64>>,
+    output: Output,
+) -> Result<bool> {
     let plan = Plan::read(source, name).await?;
-    let config =
-        plan.config.as_ref().filter(|_| plan.refused.is_empty()).context("its settings have changed; see --dry-run")?;
-    let Some(target) = Target::open(client, config).await? else {
+    let Some(mut target) = Target::open(client, &plan).await? else {
         output.result(
             &json!({ "event": "skipped", "name": name }),
             format_args!("{name}: skipped, because it exists here and is in use"),
         )?;
         return Ok(false);
     };
-    let bar = if output.shows_progress() { ProgressBar::new(plan.last_seq) } else { ProgressBar::hidden() };
-    bar.set_style(ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len} {eta}")?);
-    bar.set_message(format!("{name}: copying"));
+    let bar = progress_bar(name, plan.last_seq, output)?;
     let copied = target.copy(source, plan.last_seq, |seq| bar.set_position(seq)).await?;
-    if !finish {
+    let Some(finished) = finished else {
         bar.finish_and_clear();
         output.result(
             &json!({ "event": "copied", "name": name, "copied": copied }),
             format_args!("{name}: copied {copied} messages"),
         )?;
         return Ok(true);
-    }
+    };
     bar.set_message(format!("{name}: comparing"));
     let messages = target.reconcile(source, plan.last_seq, |seq| bar.set_position(seq)).await?;
     bar.finish_and_clear();
     let last = Plan::read(source, name).await?;
-    ensure!(
-        last.last_seq == plan.last_seq && last.refused.is_empty(),
-        "it is still being written; stop the applications, and repeat the command"
-    );
+    ensure!(last.config == plan.config && last.refused.is_empty(), STILL_WRITTEN);
+    let copied = copied + target.copy_ticks(source, last.last_seq).await?;
+
     let consumers = &last.consumers;
-    target.finish(consumers, last.last_seq).await?;
+    warn(&last, output);
+    target.finish(source, &last, finished).await?;
+    finished.insert(name.to_owned(), last.last_seq);
     target.check_kept(source, &last).await?;
 
     let json = json!({ "event": "imported", "name": name, "copied": copied, "messages": messages, "consumers": consumers.len() });

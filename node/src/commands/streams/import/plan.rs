@@ -11,13 +11,12 @@ use sinew_jetstream::format::time;
 use sinew_wire::stream::Start;
 
 use super::connection::Connection;
+use super::origins::Origin;
 
 /// The clients of NATS let the consumer of a watch stay unused for at most this long.
 const READER_IDLE: Duration = Duration::from_secs(300);
 
-/// A new stream may have these. But an imported one would copy or transform its messages twice, or has publishers whose
-/// fast batches would fail here.
-const NOT_IMPORTED: [&str; 4] = ["mirror", "sources", "subject_transform", "allow_batched"];
+const DEFAULT_WINDOW_NANOS: u64 = 120_000_000_000;
 
 pub(super) struct Plan {
     pub(super) name: String,
@@ -32,6 +31,10 @@ pub(super) struct Plan {
     pub(super) pending: HashMap<String, u64>,
     /// The settings that Sinew lacks.
     pub(super) refused: Vec<String>,
+    /// The finished work that may come again.
+    pub(super) warnings: Vec<String>,
+    pub(super) origins: Vec<Origin>,
+    pub(super) allows_schedules: bool,
 }
 
 fn settings(info: &mut Value) -> serde_json::Map<String, Value> {
@@ -45,8 +48,42 @@ fn is_temporary_reader(config: &Value) -> bool {
     !is_durable && config["ack_policy"] == "none" && idle <= READER_IDLE
 }
 
+/// The number after which a consumer goes on, and at most how many later messages it has finished.
+fn floor_of(info: &Value, is_by_interest: bool) -> (u64, u64) {
+    let number = |mark: &str, field: &str| info[mark][field].as_u64().unwrap_or(0);
+    let open = info["num_ack_pending"].as_u64().unwrap_or(0);
+
+    // The server's floor stays at a message that was given up. Retention by interest would remove it once it is passed.
+    if open == 0 && number("delivered", "consumer_seq") > 0 && !is_by_interest {
+        return (number("delivered", "stream_seq"), 0);
+    }
+
+    let above = |field: &str| number("delivered", field).saturating_sub(number("ack_floor", field));
+    (number("ack_floor", "stream_seq"), above("stream_seq").min(above("consumer_seq")).saturating_sub(open))
+}
+
+/// Puts each stream after its origins, and refuses those that copy each other.
+pub(super) fn origins_first(mut plans: Vec<Plan>) -> Vec<Plan> {
+    let mut sorted = Vec::new();
+    while let Some(at) = plans.iter().position(|plan| !plan.copies_any_of(&plans)) {
+        sorted.push(plans.remove(at));
+    }
+
+    for mut plan in plans {
+        plan.refused.push("its sources lead to a cycle".to_owned());
+        sorted.push(plan);
+    }
+    sorted
+}
+
 impl Plan {
+    fn copies_any_of(&self, others: &[Self]) -> bool {
+        self.origins.iter().any(|origin| others.iter().any(|other| other.name == origin.name))
+    }
+
     pub(super) async fn read(source: &mut Connection, name: &str) -> Result<Self> {
+        // These come first, so that they count no message that the stream's description lacks.
+        let listed = source.list(&format!("CONSUMER.LIST.{name}"), "consumers").await?;
         let mut info = source.api(&format!("STREAM.INFO.{name}"), json!({})).await?;
         let [messages, bytes, last_seq] =
             ["messages", "bytes", "last_seq"].map(|field| info["state"][field].as_u64().unwrap_or(0));
@@ -54,14 +91,33 @@ impl Plan {
         let (mut consumers, mut refused) = (Vec::new(), Vec::new());
         let mut pending = HashMap::new();
 
-        let is_set = |field: &&str| !matches!(info["config"][*field], Value::Null | Value::Bool(false));
-        refused.extend(NOT_IMPORTED.into_iter().filter(is_set).map(|field| format!("{field} cannot be imported")));
+        let mut warnings = Vec::new();
+        let is_by_interest = info["config"]["retention"] == "interest";
+        let allows_schedules = info["config"]["allow_msg_schedules"] == true;
 
-        // Its schedules would arrive as plain messages, and never fire.
-        refused.extend(is_set(&"allow_msg_schedules").then(|| "allow_msg_schedules cannot be imported".to_owned()));
+        // A new stream may have it. But this one has publishers whose fast batches would fail here.
+        refused
+            .extend((info["config"]["allow_batched"] == true).then(|| "allow_batched cannot be imported".to_owned()));
+
+        let origins = Origin::read_all(source, &info).await?;
+        for origin @ Origin { name, .. } in &origins {
+            if origin.is_consumed {
+                refused.push(format!("its origin {name} has interest or workqueue retention"));
+            } else if origin.is_unsure() {
+                warnings.push(format!(
+                    "the server does not say how far it has copied {name}, so removed messages may return"
+                ));
+            }
+        }
+
+        // A server may show its default as if it were chosen, and sources drop duplicates only in a chosen window.
+        let max_age = info["config"]["max_age"].as_u64().filter(|age| *age > 0).unwrap_or(u64::MAX);
+        if info["config"]["duplicate_window"] == max_age.min(DEFAULT_WINDOW_NANOS) {
+            info["config"]["duplicate_window"] = 0.into();
+        }
 
         let config = StreamConfig::parse(settings(&mut info)).map_err(|error| refused.push(error.to_string())).ok();
-        for mut info in source.list(&format!("CONSUMER.LIST.{name}"), "consumers").await? {
+        for mut info in listed {
             let Some(stream) = &config else { break };
             if !consumers_keep_messages && is_temporary_reader(&info["config"]) {
                 continue;
@@ -75,17 +131,36 @@ impl Plan {
                 consumer.name.clone_from(&consumer_name);
                 consumer
             });
-            let (floor, created) =
-                (info["ack_floor"]["stream_seq"].as_u64(), info["created"].as_str().and_then(time::parse));
+            let created = info["created"].as_str().and_then(time::parse);
+            let (floor, repeats) = floor_of(&info, is_by_interest);
+            if let count @ 1.. = repeats.min(messages - pending[&consumer_name]) {
+                warnings.push(format!(
+                    "consumer {consumer_name} gets up to {count} finished messages after number {floor} again, because \
+                     the server does not say which ones are still open"
+                ));
+            }
+
             match named.and_then(|consumer| consumer.complete(stream)) {
                 Ok(consumer) => {
-                    let start = consumer.resumed(floor.unwrap_or(0), created.unwrap_or(0));
+                    let start = consumer.resumed(floor, created.unwrap_or(0));
                     // Choosing the last message of each subject anew would skip those that have come in between.
                     consumers.push((consumer, if start == Start::Last { Start::First } else { start }));
                 }
                 Err(error) => refused.push(format!("consumer {consumer_name}: {error}")),
             }
         }
-        Ok(Self { name: name.to_owned(), messages, bytes, last_seq, config, consumers, pending, refused })
+        Ok(Self {
+            name: name.to_owned(),
+            messages,
+            bytes,
+            last_seq,
+            config,
+            consumers,
+            pending,
+            refused,
+            warnings,
+            origins,
+            allows_schedules,
+        })
     }
 }

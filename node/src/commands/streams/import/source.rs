@@ -8,22 +8,19 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use sinew_jetstream::format::error::{ApiError, NO_MESSAGE};
+use sinew_jetstream::format::publish::Marks;
 use sinew_jetstream::format::{names, time};
+use sinew_wire::stream::{Append, Label, StreamKind};
+use sinew_wire::{Headers, PeerId};
 
 use super::connection::Connection;
+use super::writer::Message;
 
 /// The most requests at once, and the bytes that they should ask for together.
 const MAX_WINDOW: usize = 128;
 const WINDOW_BYTES: usize = 8 << 20;
 
-/// A message in Sinew's terms.
-pub(super) struct Message {
-    pub(super) seq: u64,
-    pub(super) time_ms: u64,
-    pub(super) topic: String,
-    pub(super) headers: Bytes,
-    pub(super) payload: Vec<u8>,
-}
+const NO_STREAM: u16 = 10_059;
 
 fn checked(mut reply: Value) -> Result<Value, ApiError> {
     serde_json::from_value::<ApiError>(reply["error"].take()).map_or(Ok(reply), Err)
@@ -32,6 +29,14 @@ fn checked(mut reply: Value) -> Result<Value, ApiError> {
 impl Connection {
     pub(super) async fn api(&mut self, path: &str, request: Value) -> Result<Value> {
         Ok(checked(self.ask(&format!("$JS.API.{path}"), &[request]).await?.remove(0))?)
+    }
+
+    /// `None` if the server has no such stream.
+    pub(super) async fn stream_info(&mut self, name: &str) -> Result<Option<Value>> {
+        match self.api(&format!("STREAM.INFO.{name}"), json!({})).await {
+            Err(error) if matches!(error.downcast_ref(), Some(ApiError { err_code: NO_STREAM, .. })) => Ok(None),
+            info => info.map(Some),
+        }
     }
 
     /// The rows of all pages.
@@ -104,11 +109,23 @@ fn decode(message: &Value) -> Result<Message> {
     let seq = message["seq"].as_u64().context("the server has sent a message without a number")?;
     let (block, payload) = (STANDARD.decode(text("hdrs"))?, STANDARD.decode(text("data"))?);
     let headers = if block.is_empty() { Ok(Bytes::new()) } else { sinew_nats::read_header_block(&block) };
+    let headers = headers.map_err(|problem| anyhow!("message {seq}: {problem}"))?;
+
+    // The mirror of a bucket has markers too.
+    let topic = names::topic(text("subject"));
+    let kind = if topic.starts_with("$kv.") { StreamKind::Bucket } else { StreamKind::Stream };
+    let marks = Marks::of(Headers::decode(&headers)?, kind);
+    let Append { topic, ttl_ms, delete: deleted, .. } = marks.append(&topic);
+    let id = Bytes::from(marks.id.into_owned());
+
+    // The log puts the client in its place.
+    let publisher = PeerId::from_public_key([0; 32]);
     Ok(Message {
         seq,
         time_ms: time::parse(text("time")).with_context(|| format!("message {seq} has no time"))?,
-        topic: names::topic(text("subject")),
-        headers: headers.map_err(|problem| anyhow!("message {seq}: {problem}"))?,
-        payload,
+        label: Label { topic, publisher, ttl_ms, delay_ms: 0, deleted, source: None },
+        id,
+        headers,
+        payload: payload.into(),
     })
 }

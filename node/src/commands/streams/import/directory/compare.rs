@@ -7,12 +7,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use anyhow::Result;
 use serde::Serialize;
-use sinew_client::streams::{ReadEvent, Start, StreamKind};
+use sinew_client::streams::{Start, StreamKind};
 use sinew_wire::PeerId;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{ImportRole, Retention};
 
-use super::plan::{Fate, Plan, now_ms};
+use super::plan::{Fate, Plan};
+use crate::commands::streams::import::writer::{next_stored, now_ms};
 
 /// About this many hashes are in memory. A longer stream is read several times, each for a share of them.
 const PASS_MESSAGES: u64 = 7_000_000;
@@ -71,13 +72,7 @@ impl Stored {
     async fn read(plan: &Plan<'_>, is_due: impl Fn(&Hashes) -> bool) -> Result<Self> {
         let mut stored = Self::default();
         let mut reader = plan.client.stream(plan.source.name()).read(Start::First).await?;
-        loop {
-            let message = match reader.next().await? {
-                ReadEvent::Message(message) => message,
-                ReadEvent::CaughtUp => return Ok(stored),
-                _ => continue,
-            };
-
+        while let Some(message) = next_stored(&mut reader).await? {
             let id = message.id().unwrap_or_default();
             let entry = Entry { id, headers: message.headers().as_bytes(), payload: message.payload() };
             let hashes = Hashes::of(plan, message.topic(), message.publisher(), message.is_deletion(), &entry);
@@ -86,6 +81,7 @@ impl Stored {
                 stored.values.extend(plan.is_key(message.topic()).then_some((hashes.topic, hashes.value)));
             }
         }
+        Ok(stored)
     }
 
     /// Each stored message stands for only one of the source.

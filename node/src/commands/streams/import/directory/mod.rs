@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use sinew_client::Client;
 use sinew_client::streams::{Rejection, Replicas, StreamError};
@@ -21,10 +20,11 @@ use sinew_store::Directory;
 use sinew_wire::stream::{Breach, DEAD_LETTERS};
 
 use self::compare::{Compared, compare};
-use self::copy::{Copied, copy};
+use self::copy::{add_schedules, copy};
 use self::disk::CopyOnWrite;
 use self::plan::Plan;
 use self::source::Source;
+use super::writer::{Copied, progress_bar};
 use crate::cli::{Common, StreamImport};
 use crate::commands::streams::session::with_client;
 use crate::exit::{Code, usage};
@@ -43,11 +43,6 @@ pub(super) fn is_meant(source: &str) -> bool {
 pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -> Result<Code> {
     let archive = open(Path::new(&flags.source), output)?;
     let sources = select(&archive, &flags.names)?;
-    for source in &sources {
-        if let count @ 1.. = archive.state(|state| state.schedule_count(source.stream.id))? {
-            output.say_always(format_args!("note: {} has {count} schedules, which are not imported", source.name()));
-        }
-    }
     if flags.dry_run {
         sources.iter().try_for_each(|source| show(source, output))?;
         return Ok(Code::Ok);
@@ -188,10 +183,9 @@ async fn import(client: &Client, source: &Source<'_>, is_same_log: bool, output:
     let name = source.name();
     let plan = Plan::open(client, source, is_same_log).await?;
 
-    let bar = if output.shows_progress() { ProgressBar::new(source.stream.last.0) } else { ProgressBar::hidden() };
-    bar.set_style(ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len} {eta}")?);
-    bar.set_message(format!("{name}: copying"));
-    let copied = copy(&plan, |seq| bar.set_position(seq)).await?;
+    let bar = progress_bar(name, source.stream.last.0, output)?;
+    let warn = |text: String| bar.suspend(|| output.say_always(format_args!("warning: {name}: {text}")));
+    let copied = copy(&plan, |seq| bar.set_position(seq), warn).await?;
 
     bar.set_message(format!("{name}: comparing"));
     let conflict = |key: &str| {
@@ -203,6 +197,7 @@ async fn import(client: &Client, source: &Source<'_>, is_same_log: bool, output:
         Ok(bar.suspend(|| output.result(&json, words))?)
     };
     let compared = compare(&plan, conflict, |seq| bar.set_position(seq)).await?;
+    add_schedules(&plan, warn).await?;
     bar.finish_and_clear();
 
     report(name, &copied, &compared, output)?;

@@ -1,14 +1,13 @@
 //! Finds or creates the stream that gets the messages, and says what becomes of each.
 
-use std::time::UNIX_EPOCH;
-
 use anyhow::{Result, ensure};
 use sinew_client::Client;
 use sinew_client::streams::{Rejection, StreamError};
-use sinew_wire::stream::{CopyInfo, ImportRole, Operation, StreamDefinition, StreamDetails};
+use sinew_wire::stream::{CopyInfo, ImportRole, Operation, StreamDefinition, StreamDetails, StreamKind};
 
 use super::objects::{Here, Objects};
-use super::source::{Message, Source};
+use super::source::Source;
+use crate::commands::streams::import::writer::{Message, execute, takes_whole_imports};
 
 pub(super) struct Plan<'a> {
     pub(super) client: &'a Client,
@@ -17,6 +16,10 @@ pub(super) struct Plan<'a> {
     pub(super) objects: Option<Objects>,
     /// Up to this number the two are the same stream. What the realm has removed of that must not return.
     pub(super) shared: u64,
+    /// Whether they were ever the same stream, even without a message.
+    pub(super) is_same: bool,
+    /// See [`takes_whole_imports`].
+    pub(super) is_whole: bool,
 }
 
 pub(super) enum Fate {
@@ -36,15 +39,27 @@ impl<'a> Plan<'a> {
         let kind = source.stream.config.kind;
         ensure!(target.config.kind == kind, "it is a {kind} there, but a {} here", target.config.kind);
 
-        let shared = if is_same_log { shared_through(client, source, &target).await? } else { 0 };
+        let shared = if is_same_log { shared_through(client, source, &target).await? } else { None };
+        let is_whole = takes_whole_imports(client, source.name()).await?;
         let objects = Objects::read(client, source).await?;
-        Ok(Self { client, source, target, objects, shared })
+        Ok(Self { client, source, target, objects, shared: shared.unwrap_or(0), is_same: shared.is_some(), is_whole })
     }
 
     /// Whether only the last message on this topic counts.
     pub(super) fn is_key(&self, topic: &str) -> bool {
         let is_description = self.objects.is_some() && topic.split('.').nth(2) == Some("M");
-        is_description || self.target.config.keep_last.is_some()
+        // A schedule that was set here must not be replaced.
+        let is_schedule = || self.source.archive.state(|state| state.is_scheduled(self.source.stream.id, topic));
+        is_description
+            || is_schedule().unwrap_or(false)
+            || self.target.config.keep_last.is_some_and(|limit| !self.is_only_bounded(topic, limit))
+    }
+
+    /// In JetStream, a limit per subject often just bounds a log. A topic that has not reached it is taken for one.
+    fn is_only_bounded(&self, topic: &str, limit: u64) -> bool {
+        let is_of_jetstream = self.target.config.kind == StreamKind::Stream && self.target.rules.is_some();
+        let kept = || self.source.archive.state(|state| state.kept_on(self.source.name(), topic)).ok().flatten();
+        is_of_jetstream && self.is_whole && !self.is_same && kept().is_some_and(|kept| kept < limit)
     }
 
     pub(super) fn fate(&self, message: &Message, now_ms: u64) -> Result<Fate> {
@@ -54,7 +69,12 @@ impl<'a> Plan<'a> {
         } else if self.has_expired(message.time_ms, label.ttl_ms, now_ms) {
             return Ok(Fate::Expired);
         } else if !self.is_key(&label.topic) {
-            return Ok(if label.deleted { Fate::Void } else { Fate::Kept(ImportRole::Message) });
+            return Ok(match label.deleted {
+                false => Fate::Kept(ImportRole::Message),
+                // It says that its topic is empty, so it must not follow the messages of others.
+                true if self.target.rules.is_some() => Fate::Kept(ImportRole::Value),
+                true => Fate::Void,
+            });
         }
 
         Ok(match self.source.archive.state(|state| state.last_on(self.source.name(), &label.topic))? {
@@ -79,10 +99,6 @@ impl<'a> Plan<'a> {
     }
 }
 
-pub(super) fn now_ms() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
-}
-
 async fn create(client: &Client, original: &StreamDetails) -> Result<StreamDetails, StreamError> {
     let config = original.config.clone();
     let operation = match original.rules.clone() {
@@ -90,17 +106,17 @@ async fn create(client: &Client, original: &StreamDetails) -> Result<StreamDetai
         None => Operation::Create(config),
     };
 
-    client.send_operation(operation, None).await?.await?;
+    execute(client, operation).await?;
     client.stream_details(&original.config.name).await
 }
 
 /// A recovery gives a stream a new id. The two have parted where the first of them gave up their last common one.
-async fn shared_through(client: &Client, source: &Source<'_>, target: &StreamDetails) -> Result<u64> {
+async fn shared_through(client: &Client, source: &Source<'_>, target: &StreamDetails) -> Result<Option<u64>> {
     let here = ids_of(target, client.copy_info(source.name()).await?);
     let there = ids_of(&source.stream, source.copy_info()?);
 
     let parting = |(id, last): &(u64, u64)| there.iter().find(|other| other.0 == *id).map(|other| other.1.min(*last));
-    Ok(here.iter().rev().find_map(parting).unwrap_or(0))
+    Ok(here.iter().rev().find_map(parting))
 }
 
 /// The ids that a stream has had, oldest first, each with its last number.

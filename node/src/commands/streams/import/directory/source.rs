@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use sinew_replica::serve::Archive;
-use sinew_wire::entry::{Entries, Entry};
-use sinew_wire::stream::{ConsumerDetails, CopyInfo, Fetch, Label, List, Response, StreamDetails};
+use sinew_wire::entry::Entries;
+use sinew_wire::stream::{ConsumerDetails, CopyInfo, Fetch, List, Response, StreamDetails};
+
+use crate::commands::streams::import::writer::Message;
 
 pub(super) struct Source<'a> {
     pub(super) archive: &'a Archive,
@@ -67,21 +69,6 @@ impl<'a> Source<'a> {
             wait: false,
         };
         Messages { archive: self.archive, fetch, unread: VecDeque::new(), lost: 0 }
-    }
-}
-
-pub(super) struct Message {
-    pub(super) seq: u64,
-    pub(super) time_ms: u64,
-    pub(super) label: Label,
-    id: Bytes,
-    headers: Bytes,
-    pub(super) payload: Bytes,
-}
-
-impl Message {
-    pub(super) fn entry(&self) -> Entry<'_> {
-        Entry { id: &self.id, headers: &self.headers, payload: &self.payload }
     }
 }
 
