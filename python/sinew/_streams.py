@@ -188,7 +188,10 @@ class Stream(Managed):
     async def read(
         self, start: Start = "first", *, filter: str | Sequence[str] = (), follow: bool = True
     ) -> Feed[StoredMessage]:
-        """The stored messages and then, with `follow`, the new ones: each once and in order, across reconnects."""
+        """The stored messages and then, with `follow`, the new ones: each once and in order, across reconnects.
+
+        A number resumes: what was removed from there on is reported as `Lagged`. One beyond the next raises `Conflict`.
+        """
         source = await self._session.run(self._stream.read(_position(start), as_list(filter)))
         return Feed(self._session, self.name, source, _rows.message, follow)
 

@@ -33,6 +33,18 @@ async def test_a_stream_stores_and_replays(client):
         await events.aclose()
 
 
+async def test_a_reader_that_resumes_is_told_what_it_cannot_get(client):
+    chat = client.stream("chat")
+    await chat.create(keep_last=1)
+    for number in range(3):
+        await client.publish_durable("chat.room", number)
+
+    events = [event async for event in (await chat.read(1, follow=False)).events()]
+    assert (events[0], events[1].seq) == (sinew.Lagged(2), 3)
+    with pytest.raises(sinew.Conflict):
+        await chat.read(5)
+
+
 def test_settings_change_one_by_one(sinew_client):
     orders = sinew_client.stream("orders")
     orders.create(topics="shop.>", keep=60, keep_count=5, replicas=1)

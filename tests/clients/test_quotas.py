@@ -196,7 +196,7 @@ async def test_consumers(node: Node, name: str, connect: Connect) -> None:
     await js.publish(name)
 
     # The second kind lives on the node, and not in the log.
-    for settings in ({}, {"ack_policy": "none"}):
+    for settings in ({}, {"ack_policy": "none", "mem_storage": True}):
         await js.add_consumer(name, inactive_threshold=HOUR, **settings)
         with refused(10026, "quota consumers"):
             await js.add_consumer(name, **settings)

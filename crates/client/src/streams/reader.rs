@@ -29,6 +29,7 @@ pub enum ReadEvent {
     /// The next message.
     Message(StoredMessage),
     /// This many messages of the stream were removed before they were read. Some may not have matched the filter.
+    /// After a start at a number it comes ahead of the page that has the gaps, and a gap of unknown size counts as one.
     Lagged(u64),
     /// The reader has reached the end of the stream for the first time.
     CaughtUp,
@@ -50,6 +51,8 @@ pub struct Reader {
     fetch: Fetch,
     /// Whether a replica must answer within the client's timeout.
     finite: bool,
+    /// Whether it also misses what was removed before it was opened.
+    has_resumed: bool,
     request: Option<Requested>,
     /// When it began the current page, unless that is the first one, which is small.
     page_begun: Option<Instant>,
@@ -122,7 +125,7 @@ fn next_request(selected: &VecDeque<u64>, fetch: &Fetch) -> Request {
 impl Reader {
     /// Fetches the first page, so that a missing permission is reported at once.
     pub(super) async fn open(client: Client, fetch: Fetch, finite: bool, is_stale: bool) -> Result<Self, StreamError> {
-        Self::open_after(client, VecDeque::new(), fetch, finite, is_stale).await
+        Self::open_after(client, VecDeque::new(), fetch, finite, is_stale, false).await
     }
 
     /// Like [`Reader::open`], but begins with the messages of the `selected` numbers.
@@ -132,6 +135,7 @@ impl Reader {
         fetch: Fetch,
         finite: bool,
         is_stale: bool,
+        has_resumed: bool,
     ) -> Result<Self, StreamError> {
         let request = next_request(&selected, &fetch);
         let check = async { is_stale || check_copy(client.shared(), &fetch.stream).await };
@@ -144,6 +148,7 @@ impl Reader {
             selected,
             fetch,
             finite,
+            has_resumed,
             request: None,
             page_begun: None,
             missed: 0,
@@ -228,7 +233,8 @@ impl Reader {
     /// Returns whether more messages may be stored.
     fn accept(&mut self, answer: Answer) -> Result<bool, StreamError> {
         let (unread, page) = Unread::decode(answer?)?;
-        (self.unread, self.missed) = (unread, page.missed);
+        self.missed = if self.has_resumed { page.missed_on_resuming(&self.fetch.stream)? } else { page.missed };
+        self.unread = unread;
         if !self.selected.is_empty() {
             let done =
                 if page.at_end { self.selected.len() } else { self.selected.partition_point(|seq| *seq < page.next) };

@@ -1,6 +1,6 @@
 //! The handle of one stream.
 
-use sinew_wire::stream::{ConsumerInfo, Operation, Start, StreamInfo, TopicInfo, Which};
+use sinew_wire::stream::{ConsumerInfo, Operation, Start, StreamInfo, TopicInfo, Which, check_position};
 
 use super::error::StreamError;
 use super::message::StoredMessage;
@@ -37,9 +37,16 @@ impl Stream {
 
     /// Reads the messages from `start` on, and then the new ones. Works while any one replica is running, except that
     /// [`Start::Last`] needs a leader to begin. It also holds 8 bytes for each topic.
+    ///
+    /// [`Start::Seq`] resumes: whatever was removed from there on is reported as `Lagged`, except for replaced values of a
+    /// bucket. It fails with `Conflict` if the number lies beyond the next one, or if a restore has skipped it.
     #[doc(alias = "replay")]
     pub async fn read(&self, start: Start) -> Result<Reader, StreamError> {
         let info = self.client.stream_info(&self.name).await?;
+        if let Start::Seq(from) = start {
+            check_position(&info, from)?;
+        }
+
         let is_stale = info.is_stale;
         let (scope, mut numbers) = (scope_of(&info, &self.filter), Vec::new());
         if start == Start::Last {
@@ -47,7 +54,8 @@ impl Stream {
             numbers.sort_unstable();
         }
         let fetch = first_fetch(info, self.filter.clone(), start);
-        Reader::open_after(self.client.clone(), numbers.into(), fetch, false, is_stale).await
+        Reader::open_after(self.client.clone(), numbers.into(), fetch, false, is_stale, matches!(start, Start::Seq(_)))
+            .await
     }
 
     /// The message with this sequence number, if it is stored and matches the filter.

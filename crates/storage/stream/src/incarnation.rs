@@ -19,6 +19,11 @@ pub fn incarnation(lineage: &Lineage) -> Option<u64> {
     }
 }
 
+/// The last number that the stream's latest restore has brought back. `None` if it was never restored.
+pub fn last_restored(lineage: &Lineage) -> Option<u64> {
+    lineage.restores.last().filter(|(id, _)| *id != MARK).map(|(_, seq)| *seq)
+}
+
 /// The hashes of the names and patterns of removed streams. A client may find a stream by either.
 #[derive(Debug, Default)]
 pub(crate) struct Removed(pub(crate) BTreeSet<u64>);

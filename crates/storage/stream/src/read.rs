@@ -8,7 +8,8 @@ use sinew_wire::stream::{ConsumerInfo, Counts, Fetch, List, PAGE_BYTES, Page, Re
 use crate::common::MAX_SCAN;
 use crate::consumer::Consumer;
 use crate::filter::Filter;
-use crate::run::{Piece, Run};
+use crate::gaps::Stretch;
+use crate::run::{Piece, Run, merged};
 use crate::state::State;
 use crate::stream::{Stream, parse_patterns};
 
@@ -125,19 +126,22 @@ impl State {
             }
         }
         page.at_end = page.next > stream.last_seq;
+
+        // Copies, and readers that start with a time or with the current values, never ask.
+        if fetch.live_after < u64::MAX / 2 && fetch.since_ms == 0 && !fetch.current_only {
+            // `missed` has the gaps before and after these.
+            let numbers = fetch.from.max(stream.trimmed + 1)..page.next.min(first_live);
+            let stretch = Stretch { numbers, filter: &filter, started_at: u64::MAX };
+            page.set_removed((!stream.has_discarded(fetch.from)).then(|| stream.removed_in(stretch, &self.common)));
+        }
         Ok(Selection::new(pieces, page))
     }
 }
 
 /// How many messages of the gap `from..to` a reader has missed. Gaps between `first_kept` and `first_live` are
-/// replaced values and finished jobs from before the reader started, which it does not expect.
+/// replaced values and finished jobs from before the reader started, which only one that resumes expects.
 fn missed_between(from: u64, to: u64, first_kept: u64, first_live: u64) -> u64 {
     to - from - to.min(first_live).saturating_sub(from.max(first_kept))
-}
-
-pub(crate) fn merged(a: impl Iterator<Item = Run>, b: impl Iterator<Item = Run>) -> impl Iterator<Item = Run> {
-    let (mut a, mut b) = (a.peekable(), b.peekable());
-    std::iter::from_fn(move || a.next_if(|a| b.peek().is_none_or(|b| a.last < b.last)).or_else(|| b.next()))
 }
 
 pub(crate) const fn after(name: &str) -> (Bound<&str>, Bound<&str>) {

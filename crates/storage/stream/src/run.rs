@@ -128,6 +128,11 @@ impl Run {
     }
 }
 
+pub(crate) fn merged(a: impl Iterator<Item = Run>, b: impl Iterator<Item = Run>) -> impl Iterator<Item = Run> {
+    let (mut a, mut b) = (a.peekable(), b.peekable());
+    std::iter::from_fn(move || a.next_if(|a| b.peek().is_none_or(|b| a.last < b.last)).or_else(|| b.next()))
+}
+
 /// Messages that were selected for a response, and still have to be read from the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Piece {

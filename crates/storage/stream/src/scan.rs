@@ -1,11 +1,12 @@
 //! Reads for a reader that has to know how many messages are left, as those of JetStream do.
 
-use sinew_wire::stream::{Counts, PAGE_BYTES, Page, Rejection, Scan};
+use sinew_wire::stream::{Counts, PAGE_BYTES, Page, Rejection, Scan, Start};
 
 use crate::common::{Common, MAX_SCAN};
 use crate::filter::Filter;
-use crate::read::{Selection, merged};
-use crate::run::{Piece, Run};
+use crate::gaps::Stretch;
+use crate::read::Selection;
+use crate::run::{Piece, Run, merged};
 use crate::state::State;
 use crate::stream::Stream;
 
@@ -41,7 +42,12 @@ impl State {
         let from = stream.seq_of(scan.from, &self.common);
         let (messages, through) = view.count(scan.count_from.unwrap_or(from).max(1));
         let (pieces, next, has_more) = view.page(from, scan.max.into());
-        let page = Page { next, at_end: next > stream.last_seq, ..Page::default() };
+        let mut page = Page { next, at_end: next > stream.last_seq, ..Page::default() };
+        if matches!(scan.from, Start::Seq(_)) && (!scan.last_per_topic || from > view.started_at) {
+            let stretch = Stretch { numbers: from..next, filter: &view.filter, started_at: view.started_at };
+            page.set_removed((!stream.has_discarded(from)).then(|| stream.removed_in(stretch, &self.common)));
+        }
+
         Ok(Selection {
             pieces,
             page,

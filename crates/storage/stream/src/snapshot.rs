@@ -164,6 +164,7 @@ impl State {
             [whole_snapshot::VERSION, records @ ..] | records @ [] => state.load_whole(records, pause)?,
             [version, ..] => return Err(FormatError::Version(*version)),
         }
+        state.streams.values_mut().for_each(|stream| stream.last_gap = stream.last_seq);
         state.finish_batch();
         Ok(state)
     }

@@ -61,6 +61,9 @@ pub(crate) struct Stream {
     pub(crate) last_seq: u64,
     /// The last message that was removed for the stream's age, count or size.
     pub(crate) trimmed: u64,
+    /// No later number lacks its message. In a bucket, only the newest value of a key counts. It affects only reads and
+    /// is not in snapshots, so it starts at their last number.
+    pub(crate) last_gap: u64,
     /// The earlier values of a queue's `dedup` in milliseconds, by which the ids of its jobs can be found.
     pub(crate) former_dedups: Vec<u64>,
     pub(crate) index: Index,
@@ -95,6 +98,7 @@ impl Stream {
             login: None,
             last_seq: 0,
             trimmed: 0,
+            last_gap: 0,
             former_dedups: Vec::new(),
             index: Index::new(id),
             keys: config.keep_last.map(|_| 0),
@@ -245,6 +249,9 @@ impl Stream {
         if let Some(expires) = run.expires() {
             self.expiries.insert((expires, run.last), &mut *common.tables);
         }
+        if self.config.kind != StreamKind::Bucket && run.first() > self.index.last_seq + 1 {
+            self.last_gap = run.first() - 1;
+        }
         common.runs += 1;
         self.index.insert(run, &mut *common.tables);
         key
@@ -257,6 +264,9 @@ impl Stream {
         let removed = self.index.remove(run, messages, tables);
         // Everything identifies a run by its last sequence number, so its entries stay until the whole run is removed.
         let is_gone = removed.last == run.last;
+        if self.config.kind != StreamKind::Bucket || key.is_none_or(|key| key.newest == removed.last) {
+            self.last_gap = self.last_gap.max(removed.last);
+        }
         if let Some(timetable) = self.timetable.as_mut().filter(|_| self.config.kind != StreamKind::Queue)
             && timetable.slot(topic, tables).is_some_and(|slot| slot.number == removed.last)
         {

@@ -14,6 +14,7 @@ use sinew_wire::stream::{
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::call::{ATTEMPTS, Answer, Call, ListRequest, Listing, success};
+use super::unacknowledged::{Placed, place};
 use crate::deliver::Reader;
 use crate::format::consumer::ConsumerConfig;
 use crate::format::error::{ApiError, check, unsupported};
@@ -136,7 +137,12 @@ pub(super) async fn create(call: &Call<'_>, new: NewConsumer<'_>) -> Answer {
                 && config.paused_until().is_none()
                 && settings.retention == Retention::Limits =>
             {
-                return add_reader(call, &stream, &settings, config).await;
+                let start = start_of(call, &stream, &config).await?;
+                match place(call, &stream, &config, start).await? {
+                    Placed::OnNode => return add_reader(call, &stream, &settings, config, start).await,
+                    Placed::InLog => true,
+                    Placed::ByAnother => false,
+                }
             }
             None => {
                 let definition = config.definition(start_of(call, &stream, &config).await?);
@@ -175,12 +181,13 @@ async fn add_reader(
     stream: &StreamDetails,
     settings: &StreamConfig,
     config: ConsumerConfig,
+    start: Start,
 ) -> Answer {
     let count = || stream.consumers as usize + call.shared.consumers.readers_of(stream.id).len();
     if json::limit(settings.max_consumers).is_some_and(|max| count() as u64 >= max) {
         return Err(ApiError::too_many_consumers());
     }
-    let (push, start) = (config.push(), start_of(call, stream, &config).await?);
+    let push = config.push();
     let reader = Reader::open(call.log, stream, config, start).await?;
     let reader = call.shared.consumers.add_reader(reader, call.log.store.permit())?;
     call.port.note_reader(reader.stream_id, &reader.name, &reader.removed);

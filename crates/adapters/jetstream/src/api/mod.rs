@@ -7,6 +7,7 @@ mod jsz;
 mod messages;
 mod sources;
 mod streams;
+mod unacknowledged;
 mod vitals;
 
 use std::sync::Arc;

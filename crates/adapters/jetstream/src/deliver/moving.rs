@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_wire::stream::{Operation, Rejection, Start, StreamLimit};
+use sinew_wire::stream::{Operation, Rejection, Start, StreamDetails, StreamLimit};
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -23,6 +23,19 @@ const RECONNECT_TIME: Duration = Duration::from_secs(30);
 
 /// Moved readers leave about this many of a stream's consumers to others.
 const SPARE_CONSUMERS: usize = 100;
+
+/// Fails if the log should take no further consumer that could be a reader.
+pub(crate) fn check_room(stream: &StreamDetails) -> Result<(), Rejection> {
+    // Only a stream beyond the limit of older logs is known to have the higher one.
+    let limit = StreamLimit::Consumers;
+    let consumers = stream.consumers as usize;
+    let allowed =
+        if consumers > StreamLimit::FORMER_CONSUMERS { limit.allowed() } else { StreamLimit::FORMER_CONSUMERS };
+    if consumers + SPARE_CONSUMERS >= allowed {
+        return Err(Rejection::Limit { limit, allowed: (allowed - SPARE_CONSUMERS) as u64 });
+    }
+    Ok(())
+}
 
 /// Returns when the reader has left this node.
 pub(crate) async fn move_reader(port: Arc<Port>, consumers: Arc<Consumers>, reader: Arc<Reader>) {
@@ -46,15 +59,7 @@ async fn define(log: &Log, reader: &Reader, next: u64) -> Result<(), Rejection> 
     if stream.id != reader.stream_id {
         return Err(Rejection::NoSuchStream(reader.stream.clone()));
     }
-
-    // Only a stream beyond the limit of older logs is known to have the higher one.
-    let limit = StreamLimit::Consumers;
-    let consumers = stream.consumers as usize;
-    let allowed =
-        if consumers > StreamLimit::FORMER_CONSUMERS { limit.allowed() } else { StreamLimit::FORMER_CONSUMERS };
-    if consumers + SPARE_CONSUMERS >= allowed {
-        return Err(Rejection::Limit { limit, allowed: (allowed - SPARE_CONSUMERS) as u64 });
-    }
+    check_room(&stream)?;
 
     let config = reader.config().awaiting_client(RECONNECT_TIME, reader.position().delivered.delivery);
     let definition = Box::new(config.definition(Start::Seq(next)));

@@ -8,6 +8,7 @@ use sinew_replica::serve::Found;
 use sinew_wire::stream::{Mark, Rejection, Scan, Scope, Start, StreamDetails};
 use tokio_util::sync::CancellationToken;
 
+use super::resume::set_back;
 use crate::format::consumer::ConsumerConfig;
 use crate::format::message::Stored;
 use crate::format::{names, time};
@@ -20,6 +21,8 @@ pub(crate) struct Position {
     pub(crate) pending: u64,
     counted_through: u64,
     pub(crate) delivered: Mark,
+    /// The next message has to tell the client that others may be missing.
+    has_gap: bool,
 }
 
 #[derive(Debug)]
@@ -44,6 +47,8 @@ pub(crate) struct Reader {
     pub(super) login: Option<Name>,
     started_at: u64,
     last_per_topic: bool,
+    /// Gaps up to this number are not reported: a new reader does not expect what was removed before it.
+    expects_after: u64,
     state: Mutex<State>,
     pub(crate) removed: CancellationToken,
 }
@@ -64,14 +69,26 @@ impl Reader {
         config: ConsumerConfig,
         start: Start,
     ) -> Result<Self, Rejection> {
-        let (scope, last_per_topic) = (scope_in(stream, config.filter()), start == Start::Last);
+        let scope = scope_in(stream, config.filter());
+        let resumes_at = config.resumes_at();
+        let restart = match resumes_at {
+            Some(from) => set_back(log, stream, &scope, from).await?,
+            None => None,
+        };
+
+        let start = restart.unwrap_or(start);
+        let last_per_topic = start == Start::Last;
         let mut scan = Scan {
             last_per_topic,
             ..log.store.scan_of(scope.clone(), if last_per_topic { Start::First } else { start })
         };
         let (next, counts) = log.store.count(&mut scan).await?;
         let delivered = Mark { delivery: 0, seq: next.saturating_sub(1) };
-        let position = Position { next, pending: counts.messages, counted_through: counts.through, delivered };
+        let has_gap = restart.is_some();
+        // The first read finds the gaps before the first message.
+        let next = resumes_at.filter(|_| !has_gap).unwrap_or(next);
+        let position = Position { next, pending: counts.messages, counted_through: counts.through, delivered, has_gap };
+
         Ok(Self {
             stream: names::alias(stream),
             stream_id: stream.id,
@@ -81,6 +98,7 @@ impl Reader {
             created_ms: time::now_ms(),
             started_at: counts.last_seq,
             last_per_topic,
+            expects_after: if resumes_at.is_some() { 0 } else { counts.last_seq },
             state: Mutex::new(State { config, scope, position, used: Instant::now(), is_frozen: false }),
             removed: CancellationToken::new(),
         })
@@ -103,7 +121,7 @@ impl Reader {
         if state.config.filter() != config.filter() {
             let delivered = state.position.delivered;
             state.position =
-                Position { next: delivered.seq + 1, pending: 0, counted_through: delivered.seq, delivered };
+                Position { next: delivered.seq + 1, pending: 0, counted_through: delivered.seq, ..state.position };
         }
         (state.scope, state.config) = (scope_in(stream, config.filter()), config);
     }
@@ -185,6 +203,7 @@ impl Reader {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
+            after.has_gap |= after.next > self.expects_after && page.missed_on_resuming(&self.stream) != Ok(0);
             after.pending = (after.pending + counts.messages).saturating_sub(found.len() as u64);
             (after.next, after.counted_through) = (page.next, counts.through.max(page.next - 1));
             messages.extend(for_nats(found));
@@ -197,14 +216,14 @@ impl Reader {
         }
     }
 
-    /// Offers each message with the number of its delivery and its pending count, until one is declined. Offers nothing
-    /// if another connection has read on meanwhile.
+    /// Offers each message with the number of its delivery, its pending count and whether it reports a gap, until one is
+    /// declined. Offers nothing if another connection has read on meanwhile.
     ///
     /// The position is locked meanwhile, so that no description of the reader overtakes the messages that it counts.
     pub(crate) fn hand_over(
         &self,
         Read { messages, before, mut after }: Read,
-        mut offer: impl FnMut(&Stored, u64, u64) -> bool,
+        mut offer: impl FnMut(&Stored, u64, u64, bool) -> bool,
     ) {
         let State { position, is_frozen, .. } = &mut *self.state.lock();
         if *is_frozen || (position.next, position.delivered) != (before.next, before.delivered) {
@@ -212,11 +231,12 @@ impl Reader {
         }
         for (at, message) in messages.iter().enumerate() {
             let (delivery, left) = (after.delivered.delivery + 1, (messages.len() - at) as u64);
-            if !offer(message, delivery, after.pending + left - 1) {
+            if !offer(message, delivery, after.pending + left - 1, after.has_gap) {
                 (after.next, after.pending) = (message.seq, after.pending + left);
                 break;
             }
             after.delivered = Mark { delivery, seq: message.seq };
+            after.has_gap = false;
         }
         *position = after;
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use sinew_core::session::GAP;
 use sinew_replica::serve::ANY_WORKER;
 use sinew_wire::stream::{ConsumerRef, Counts, Mark, Operation, Rejection, Verdict};
 use tokio_util::sync::CancellationToken;
@@ -181,19 +182,18 @@ impl Source {
         mut offer: impl FnMut(Outgoing, &Stored) -> bool,
     ) {
         let nobody: Arc<[u32]> = Arc::new([]);
-        let mut offer = |message: &Stored, delivery: u64, pending: u64| {
+        let mut offer = |message: &Stored, delivery: u64, pending: u64, has_gap: bool| {
             let Stored { seq, deliveries, time_ms, .. } = *message;
             let reply = ack_subject(
                 &self.ack_prefix,
                 [deliveries.into(), seq, delivery, time_ms.saturating_mul(1_000_000), pending],
             );
-            let (headers, payload) = match self.headers_only {
-                true => (
-                    message.headers(self.has_rules, &[("Nats-Msg-Size", &message.payload.len().to_string())]),
-                    Bytes::new(),
-                ),
-                false => (message.headers(self.has_rules, &[]), message.payload.clone()),
-            };
+            let size = self.headers_only.then(|| message.payload.len().to_string());
+            let mut added = Vec::new();
+            added.extend(size.as_deref().map(|size| ("Nats-Msg-Size", size)));
+            added.extend(has_gap.then_some((GAP, "unknown")));
+            let headers = message.headers(self.has_rules, &added);
+            let payload = if self.headers_only { Bytes::new() } else { message.payload.clone() };
             let (subscriptions, subject) = (Arc::clone(&nobody), Arc::clone(&message.subject));
             let is_sent = offer(Outgoing { subscriptions, subject, reply: Some(reply), headers, payload }, message);
             *last = if is_sent { Mark { delivery, seq: last.seq.max(seq) } } else { *last };
@@ -214,6 +214,7 @@ impl Source {
                             worker.earlier + counts.first_delivery + at
                         },
                         pending,
+                        false,
                     )
                 });
 

@@ -298,6 +298,25 @@ impl ConsumerConfig {
         self.ack_policy != AckPolicy::None
     }
 
+    /// For one without acknowledgements: whether it has the marks of the clients' ordered consumers and watches, which
+    /// they create again when they lose them.
+    pub(crate) const fn is_ordered(&self) -> bool {
+        self.mem_storage || self.max_deliver == 1
+    }
+
+    /// Whether it looks like a listing of keys, which must include those that are replaced meanwhile.
+    pub(crate) fn is_listing(&self) -> bool {
+        self.deliver_policy == DeliverPolicy::LastPerSubject && (self.headers_only || !self.is_push())
+    }
+
+    /// The number at which an ordered consumer goes on. Clients start new ones at 1.
+    pub(crate) fn resumes_at(&self) -> Option<u64> {
+        match self.start() {
+            Some(Start::Seq(from @ 2..)) if self.is_ordered() => Some(from),
+            _ => None,
+        }
+    }
+
     pub(crate) fn push(&self) -> Option<Push> {
         let group = Some(self.deliver_group.clone()).filter(|group| !group.is_empty());
         self.is_push().then(|| Push { topic: names::topic(&self.deliver_subject), group })

@@ -24,6 +24,7 @@ mod lease;
 mod replies;
 mod request;
 mod response;
+mod resume;
 mod rules;
 mod schedule;
 mod series;
@@ -57,6 +58,7 @@ pub use response::{
     Appended, Committed, ConsumerInfo, CopyHealth, CopyInfo, Label, Page, Response, SkipReason, Skipped, StoredRun,
     StreamInfo, TopicInfo, Written,
 };
+pub use resume::check_position;
 pub use rules::{
     Acks, Breach, ConsumerDefinition, ConsumerRules, Push, Put, Retention, Rollup, StreamDefinition, StreamRules,
 };

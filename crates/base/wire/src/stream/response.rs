@@ -251,7 +251,7 @@ pub struct Page {
     pub next: u64,
     /// The replica has no later message. For workers: it has the last attempt at a message that may have crashed a worker.
     pub at_end: bool,
-    /// For workers: the consumer's acknowledgement timeout, in milliseconds.
+    /// For workers: the consumer's acknowledgement timeout, in milliseconds. For readers: see [`Page::set_removed`].
     pub ack_wait_ms: u64,
 }
 

@@ -175,7 +175,8 @@ impl Local {
             let selection = self.checked(|state| state.fetch_up_to(&fetch, max_bytes))?;
             let page = &selection.page;
             let catches_up = (fetch.from..page.next).contains(&fetch.live_after);
-            if fetch.wait && selection.pieces.is_empty() && page.missed == 0 && page.at_end && !catches_up {
+            let has_gap = page.missed_on_resuming(&fetch.stream) != Ok(0);
+            if fetch.wait && selection.pieces.is_empty() && !has_gap && page.at_end && !catches_up {
                 fetch.from = page.next;
                 fetch.wait = Instant::now() < deadline && timeout_at(deadline, changes.changed()).await.is_ok();
                 self.check_replica()?;

@@ -1,6 +1,5 @@
 //! Follows a stream from a position: `GET /sub` with `from`, and `GET /watch`. An event's id is its [`Cursor`].
 
-use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -8,7 +7,7 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use sinew_connection::End;
 use sinew_replica::serve::{Cursor, Found, Incarnation, StoreClient, StoredMessage, of_kind};
-use sinew_wire::stream::{Fetch, List, Page, Rejection, Start, StreamInfo, StreamKind};
+use sinew_wire::stream::{Fetch, List, Page, Rejection, Start, StreamInfo, StreamKind, check_position};
 
 use super::open::open;
 use super::pages::fetch;
@@ -35,49 +34,75 @@ pub(in crate::http) async fn replay(session: ClientSession, asked: Asked) -> Res
     };
 
     let incarnation = store.incarnation_of(info).await?;
-    let fetch = fetch(info, Some(filter), resumed(&asked, info, incarnation)?.or(start).unwrap_or(Start::First));
+    let origin = Origin::new(&asked, info, incarnation, start)?;
+    let fetch = fetch(info, Some(filter), origin.start.unwrap_or(Start::First));
     let is_stale = store.is_stale(info).await;
-    follow(session, store, fetch, incarnation, is_stale, stored::as_message, asked).await
+    follow(session, store, fetch, origin, is_stale, stored::as_message, asked).await
 }
 
 pub(in crate::http) async fn watch(session: ClientSession, asked: Asked) -> Result<Response, HttpError> {
     let (store, start) = (open(&session)?, asked.parameters.start()?);
     let info = of_kind(store.find(&asked.name).await?, StreamKind::Bucket)?;
     let incarnation = store.incarnation_of(&info).await?;
+    let origin = Origin::new(&asked, &info, incarnation, start)?;
 
-    let (keys, start) =
-        (format!("$kv.{}.{}", asked.name, pattern(&asked.second)), resumed(&asked, &info, incarnation)?.or(start));
-    let fetch = Fetch { current_only: start.is_none(), ..fetch(&info, Some(keys), start.unwrap_or(Start::First)) };
+    let keys = format!("$kv.{}.{}", asked.name, pattern(&asked.second));
+    let fetch = fetch(&info, Some(keys), origin.start.unwrap_or(Start::First));
+    let fetch = Fetch { current_only: origin.start.is_none(), ..fetch };
     let is_stale = store.is_stale(&info).await;
-    follow(session, store, fetch, incarnation, is_stale, stored::as_key, asked).await
+    follow(session, store, fetch, origin, is_stale, stored::as_key, asked).await
 }
 
-fn resumed(asked: &Asked, info: &StreamInfo, incarnation: Incarnation) -> Result<Option<Start>, HttpError> {
-    let Some(id) = asked.last_event_id() else { return Ok(None) };
-    let cursor = str::from_utf8(id).ok().and_then(|id| id.parse::<Cursor>().ok());
-    let cursor = cursor.ok_or_else(|| HttpError::bad_request("Last-Event-ID must be the id of an event"))?;
+/// Where a replay starts, and in which stream of its name.
+struct Origin {
+    start: Option<Start>,
+    incarnation: Incarnation,
+}
 
-    let name = &info.config.name;
-    let problem = match cursor.seq_in(incarnation) {
-        Some(seq) if seq <= info.last_seq => return Ok(Some(Start::Seq(seq + 1))),
-        _ if info.is_stale => {
-            return Err(
-                Rejection::Unavailable(format!("no leader is reachable, and this replica lacks {cursor}")).into()
-            );
+impl Origin {
+    /// `Last-Event-ID` wins over `from`.
+    fn new(asked: &Asked, info: &StreamInfo, incarnation: Incarnation, from: Option<Start>) -> Result<Self, HttpError> {
+        let start = match last_event(asked)? {
+            Some(cursor) => Some(after(cursor, info, incarnation).inspect_err(log_refusal)?),
+            None => from,
+        };
+
+        if let Some(Start::Seq(from)) = start {
+            check_position(info, from).inspect_err(log_refusal)?;
         }
-        Some(seq) => format!("{name} ends at {}, before {seq}: it may have been created anew", info.last_seq),
-        None => format!("{name} was created anew after the event {cursor}: start again without Last-Event-ID"),
-    };
-    // A browser hides this response from the page.
-    tracing::info!(problem, "refused to resume a replay");
-    Err(HttpError(StatusCode::CONFLICT, problem))
+        Ok(Self { start, incarnation })
+    }
+}
+
+fn last_event(asked: &Asked) -> Result<Option<Cursor>, HttpError> {
+    let Some(id) = asked.last_event_id() else { return Ok(None) };
+    let cursor = str::from_utf8(id).ok().and_then(|id| id.parse().ok());
+    cursor.map(Some).ok_or_else(|| HttpError::bad_request("Last-Event-ID must be the id of an event"))
+}
+
+fn after(cursor: Cursor, info: &StreamInfo, incarnation: Incarnation) -> Result<Start, Rejection> {
+    match cursor.seq_in(incarnation) {
+        Some(seq) => Ok(Start::Seq(seq.saturating_add(1))),
+        None if info.is_stale => {
+            Err(Rejection::Unavailable(format!("no leader is reachable, and this replica lacks {cursor}")))
+        }
+        None => Err(Rejection::Conflict(format!(
+            "{} was restored or created anew after the event {cursor}: start again without Last-Event-ID",
+            info.config.name
+        ))),
+    }
+}
+
+/// A browser hides the response from the page.
+fn log_refusal(problem: &Rejection) {
+    tracing::info!(%problem, "refused to resume a replay");
 }
 
 async fn follow(
     session: ClientSession,
     store: StoreClient,
     fetch: Fetch,
-    incarnation: Incarnation,
+    Origin { start, incarnation }: Origin,
     is_stale: bool,
     show: fn(&StoredMessage, Option<usize>) -> Value,
     asked: Asked,
@@ -93,6 +118,7 @@ async fn follow(
         store,
         fetch,
         incarnation,
+        has_resumed: matches!(start, Some(Start::Seq(_))),
         show,
         follows,
         is_caught_up: false,
@@ -109,7 +135,7 @@ async fn follow(
         replay.events.position(incarnation.at(start.saturating_sub(1).min(replay.fetch.live_after)));
         replay.set_stale(is_stale);
     }
-    replay.put(messages, &page);
+    replay.put(messages, &page).inspect_err(log_refusal)?;
     Ok(stale::marked(respond(replay), is_stale))
 }
 
@@ -118,6 +144,7 @@ struct Replay {
     store: StoreClient,
     fetch: Fetch,
     incarnation: Incarnation,
+    has_resumed: bool,
     show: fn(&StoredMessage, Option<usize>) -> Value,
     follows: bool,
     is_caught_up: bool,
@@ -129,10 +156,11 @@ struct Replay {
 }
 
 impl Replay {
-    fn put(&mut self, messages: Vec<StoredMessage>, page: &Page) {
+    fn put(&mut self, messages: Vec<StoredMessage>, page: &Page) -> Result<(), Rejection> {
         let end = self.fetch.live_after;
-        if page.missed > 0 {
-            self.events.event(&json!({ "event": "lagged", "missed": page.missed }));
+        let missed = if self.has_resumed { page.missed_on_resuming(&self.fetch.stream)? } else { page.missed };
+        if missed > 0 {
+            self.events.event(&json!({ "event": "lagged", "missed": missed }));
         }
         let mut position = self.fetch.from.saturating_sub(1);
         for message in messages {
@@ -140,7 +168,7 @@ impl Replay {
                 self.catch_up();
             }
             if self.events.left == 0 {
-                return;
+                return Ok(());
             }
             // Nobody misses a key that was deleted before the watch began.
             if !(self.fetch.current_only && message.run.label.deleted && message.seq <= end) {
@@ -148,8 +176,8 @@ impl Replay {
                 position = message.seq;
             }
         }
-        // Without it a reconnect would report the same loss again.
-        if page.missed > 0 && position < page.next.saturating_sub(1) && self.events.left > 0 {
+        // Without it a reconnect would report the same loss again, or that of other topics.
+        if position < page.next.saturating_sub(1) && self.events.left > 0 {
             self.events.position(self.incarnation.at(page.next - 1));
         }
         if page.next > end {
@@ -159,6 +187,7 @@ impl Replay {
         let store = self.store.clone();
         let fetch = self.fetch.clone();
         self.reading = async move { store.fetch(&fetch).await }.boxed();
+        Ok(())
     }
 
     fn set_stale(&mut self, is_stale: bool) {
@@ -195,10 +224,11 @@ impl Feed for Replay {
                     }
                     self.set_stale(is_stale);
                 }
-                read = &mut self.reading => match read {
-                    Ok(Found { messages, page, .. }) => self.put(messages, &page),
-                    Err(rejection) => self.events.close(&rejection.to_string()),
-                },
+                read = &mut self.reading => {
+                    if let Err(rejection) = read.and_then(|found| self.put(found.messages, &found.page)) {
+                        self.events.close(&rejection.to_string());
+                    }
+                }
             }
         }
         self.events.take(self.session.context())

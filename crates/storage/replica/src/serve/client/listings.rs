@@ -66,13 +66,22 @@ impl StoreClient {
     }
 
     /// The incarnation of a stream that [`Self::list`] has found. It needs no leader either.
+    ///
+    /// It is for the positions of readers, so it also changes with a restore.
     pub async fn incarnation_of(&self, info: &StreamInfo) -> Result<Incarnation, Rejection> {
         match with_lineage(self.look_up(Request::Copies, named(&info.config.name), Freshness::PreferLeader).await)? {
             Some(found) if found.stream.id != info.id => {
                 Err(Rejection::Unavailable(format!("{} was just created again", info.config.name)))
             }
+            Some(found) if sinew_stream::last_restored(&found.lineage).is_some() => Ok(Incarnation(Some(info.id))),
             found => Ok(Incarnation(found.and_then(|stream| sinew_stream::incarnation(&stream.lineage)))),
         }
+    }
+
+    /// The last number that the latest restore of a stream has brought back.
+    pub async fn last_restored(&self, name: &str) -> Result<Option<u64>, Rejection> {
+        let stream = with_lineage(self.ask(Request::Copies(named(name))).await)?;
+        Ok(stream.and_then(|stream| sinew_stream::last_restored(&stream.lineage)))
     }
 
     /// A stream with its rules, and with its `gaps` if they are asked for.
