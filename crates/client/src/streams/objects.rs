@@ -233,6 +233,11 @@ impl Objects {
     async fn describe(&self, info: &ObjectInfo, former: &mut Former) -> Result<bool, StreamError> {
         let (mut headers, mut description) = (BytesMut::new(), json!(info));
         encode_header("Nats-Rollup", b"sub", &mut headers).expect("one short header fits");
+        if let Some(replaced) = former.description.as_ref().filter(|_| !info.deleted) {
+            // The replicas then go on serving its chunks after the purge.
+            let _no_valid_id = encode_header("Sinew-Replaces", replaced.nuid.as_bytes(), &mut headers);
+        }
+
         // Clients need the field, and take the time from the message.
         description["mtime"] = "0001-01-01T00:00:00Z".into();
         let append = Append { topic: self.description_topic(&info.name), messages: 1, ..Append::default() };
@@ -273,6 +278,8 @@ impl Objects {
     }
 
     /// Writes an object to `output`, and checks its digest. It follows a link that a NATS client has stored.
+    ///
+    /// If [`Objects::put`] replaces the object meanwhile, the download has an hour to end, unless the room is needed.
     pub async fn get(
         &self,
         name: &str,
@@ -288,7 +295,9 @@ impl Objects {
             let Some(target) = store.info(name).await? else { return Ok(None) };
             info = target;
         }
-        let mut reader = store.matching(store.topic("C", &info.nuid)).read(Start::First).await?;
+
+        // If it has just been replaced, its chunks may lie before the stream's first message.
+        let mut reader = store.matching(store.topic("C", &info.nuid)).read(Start::Seq(1)).await?;
         let (mut hash, mut size, mut chunks) = (Context::new(&SHA256), 0, 0);
         while chunks < info.chunks {
             match reader.next().await? {
@@ -307,7 +316,7 @@ impl Objects {
         if is_whole { Ok(Some(info)) } else { Err(ObjectError::Incomplete(info.name)) }
     }
 
-    /// Removes an object. Returns whether there was one.
+    /// Removes an object, and ends the downloads of all its versions. Returns whether there was one.
     pub async fn delete(&self, name: &str) -> Result<bool, StreamError> {
         let mut former = self.last_description(name).await?;
         while let Some(info) = former.description.take() {

@@ -59,6 +59,11 @@ pub trait Application: Send + Sync + 'static {
     fn full_streams(&self) -> usize {
         0
     }
+    /// The blocks of at most `room` bytes that it would like to read although its tables have let go of them. `None` if
+    /// they are the same as at the last call with this `version`, which starts at 0.
+    fn held_blocks(&self, _room: u64, _version: &mut u64) -> Option<Vec<Location>> {
+        None
+    }
     /// The dates of the log's times.
     fn calendar(&self) -> Arc<Calendar> {
         Arc::default()

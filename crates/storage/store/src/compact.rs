@@ -32,6 +32,8 @@ pub type Live = Box<dyn Fn(RangeInclusive<u64>, &mut dyn FnMut(Extent)) -> Resul
 pub struct Compaction {
     store: Arc<Store>,
     live: Live,
+    /// Kept as if they were live, in ascending order.
+    held: Vec<Extent>,
     /// By the first batch of the file.
     measures: BTreeMap<u64, Measure>,
 }
@@ -56,7 +58,18 @@ impl fmt::Debug for Compaction {
 impl Compaction {
     /// Knows nothing about the files yet.
     pub const fn new(store: Arc<Store>, live: Live) -> Self {
-        Self { store, live, measures: BTreeMap::new() }
+        Self { store, live, held: Vec::new(), measures: BTreeMap::new() }
+    }
+
+    /// Also keeps these extents, in place of those of the last call. An extent must be named before the first
+    /// compaction with a state file that lacks it.
+    pub fn hold(&mut self, mut extents: Vec<Extent>) {
+        extents.sort_unstable_by_key(place);
+        for former in std::mem::replace(&mut self.held, extents) {
+            if self.held.binary_search_by_key(&place(&former), place).is_err() {
+                self.freed(former.index, former.len.into());
+            }
+        }
     }
 
     /// Notes that the state file has stopped referring to this many bytes in the file with this batch.
@@ -141,10 +154,26 @@ impl Compaction {
         (self.measures.get(&segment.file.first).map_or(TOO_LARGE, |measure| measure.rewritten), stored)
     }
 
+    /// Visits the live and the held extents of these batches, in ascending order.
+    fn visit_kept(&self, batches: RangeInclusive<u64>, visit: &mut dyn FnMut(Extent)) -> Result<()> {
+        let start = self.held.partition_point(|extent| extent.index < *batches.start());
+        let end = self.held.partition_point(|extent| extent.index <= *batches.end());
+        let mut held = self.held[start..end.max(start)].iter().copied().peekable();
+
+        (self.live)(batches, &mut |live| {
+            while let Some(earlier) = held.next_if(|extent| place(extent) <= place(&live)) {
+                visit(earlier);
+            }
+            visit(live);
+        })?;
+        held.for_each(visit);
+        Ok(())
+    }
+
     /// The extents of a file that a rewrite keeps, sorted and disjoint. They span no gap with a hole.
     fn live_in(&self, segment: &Segment, holes: &[Extent]) -> Result<(Vec<Extent>, Measure)> {
         let (mut extents, mut referenced) = (Vec::<Extent>::new(), 0);
-        (self.live)(segment.file.first..=segment.trailer.last, &mut |next| {
+        self.visit_kept(segment.file.first..=segment.trailer.last, &mut |next| {
             referenced += u64::from(next.len);
             let is_near = |kept: &Extent| {
                 let gap = Extent { offset: kept.end(), len: next.offset.saturating_sub(kept.end()), ..next };
@@ -190,6 +219,10 @@ impl Compaction {
         self.measures.insert(first, total);
         group[1..].iter().try_for_each(|segment| directory.remove(&segment.file.handle.name))
     }
+}
+
+const fn place(extent: &Extent) -> (u64, u32) {
+    (extent.index, extent.offset)
 }
 
 /// The first neighbouring files with more than `waste` [`PARTS`] unused, or that are many and small. `sizes` has the

@@ -103,6 +103,24 @@ fn compact(store: &Arc<Store>, extents: &[Extent], through: u64) -> Result<()> {
 }
 
 #[test]
+fn held_bytes_stay_until_they_are_let_go() {
+    let live = Extent { index: 3, offset: 200, len: 5 };
+    let held = [(3, 400, 100), (3, 10, 5)].map(|(index, offset, len)| Extent { index, offset, len });
+    let action = |opened: &mut Opened| {
+        opened.store.write_state(6, "six".into(), Tables::default())?;
+        let mut compaction = compaction(&opened.store, &[live]);
+        for extents in [&held[..], &[]] {
+            compaction.hold(extents.to_vec());
+            while compaction.measure_next(8)? {}
+            while compaction.rewrite_next(8, &mut |_| {})? {}
+            assert_eq!(opened.store.read(&held).is_ok(), !extents.is_empty());
+        }
+        Ok(())
+    };
+    cut_at_every_sync(action, |Opened { store, .. }, _| assert_readable(store, &[live]));
+}
+
+#[test]
 fn an_interrupted_compaction_keeps_the_live_bytes() {
     let live = [(3, 10, 5), (3, 20, 5), (3, 400, 100)].map(|(index, offset, len)| Extent { index, offset, len });
     let action = |opened: &mut Opened| {

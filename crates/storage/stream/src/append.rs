@@ -88,7 +88,7 @@ impl State {
         if any_id != Some(true) && stream.config.kind == StreamKind::Stream && stream.retention() == Retention::Limits {
             match self.append_span(id, Span::whole(block.at, messages), label, if_revision, put, &[]) {
                 Err(Rejection::Full(_)) => {}
-                result => return result,
+                result => return result.inspect(|_| self.note_object_write(id, &label.topic, block.entries)),
             }
         }
         let mut total: Option<Appended> = None;

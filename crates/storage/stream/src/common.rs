@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::calendar::Calendar;
 use crate::epochs::Term;
+use crate::replaced::Replaced;
 use crate::run::Run;
 use crate::tables::Tables;
 
@@ -76,6 +77,7 @@ pub(crate) struct Common {
     /// The time of the last batch, in milliseconds. Clients see only its date in `calendar`.
     pub(crate) now: u64,
     pub(crate) calendar: Arc<Calendar>,
+    pub(crate) replaced: Replaced,
     pub(crate) runs: u64,
     /// The keys of the streams with `keep_last`.
     pub(crate) keys: u64,
@@ -112,6 +114,7 @@ impl Common {
             has_replies: false,
             now: 0,
             calendar: Arc::default(),
+            replaced: Replaced::default(),
             runs: 0,
             keys: 0,
             stored: (0, 0),

@@ -11,6 +11,7 @@ impl State {
     pub(crate) fn expire(&mut self, steps: usize) {
         let now = self.common.now;
         self.clients.expire(now);
+        self.common.replaced.expire(now);
         self.ids.expire(now, self.common.steps(steps), &mut *self.common.tables);
         let due: Vec<_> = self.timers.range(..=(now, u64::MAX)).map(|(_, id)| *id).collect();
         let steps = self.common.steps((steps / due.len().max(1)).max(MIN_STEPS));

@@ -127,6 +127,7 @@ impl State {
 
         self.common.keys -= stream.counted_keys();
         self.common.runs -= stream.index.runs;
+        self.common.replaced.drop_stream(stream.id);
         self.trash.add(stream.index.owner, &[Section::Runs, Section::Topics, Section::Expiries, Section::Keys]);
         stream.consumers.values().for_each(|consumer| self.discard_tables(consumer));
         Ok(())

@@ -5,6 +5,7 @@ use sinew_wire::stream::{PAGE_BYTES, Purge, Rejection, Scope};
 
 use crate::common::STEP;
 use crate::key::{Fields, Reader, Section};
+use crate::replaced::Replaced;
 use crate::run::Piece;
 use crate::state::State;
 use crate::stream::Stream;
@@ -44,6 +45,29 @@ impl ObjectStore {
 }
 
 impl State {
+    /// The earlier versions of objects that downloads may still read.
+    pub const fn replaced(&self) -> &Replaced {
+        &self.common.replaced
+    }
+
+    /// Drops the oldest of them until the rest have at most `room` bytes. Replicas need not agree on that.
+    pub fn shrink_replaced(&mut self, room: u64) {
+        self.common.replaced.shrink_to(room);
+    }
+
+    /// Call it after messages were stored. Earlier versions get only the room that the stream's limit leaves.
+    pub(crate) fn note_object_write(&mut self, id: u64, topic: &str, entries: &[u8]) {
+        if !topic.starts_with(OBJECT_PREFIX) {
+            return;
+        }
+        self.common.replaced.note_stored(id, topic, entries, self.common.now);
+
+        let stream = &self.streams[&id];
+        if let Some(limit) = stream.config.keep_bytes {
+            self.common.replaced.shrink_stream_to(id, limit.saturating_sub(stream.index.bytes));
+        }
+    }
+
     /// The object stores whose chunks may be removed. In an import or a copy, a description may follow at any time.
     pub fn object_stores(&self) -> Vec<ObjectStore> {
         let is_open = |stream: &&Stream| {

@@ -73,6 +73,7 @@ impl State {
 
         if let Some(removed) = single.or_else(|| requeued.filter(|run| from == through && run.span.block.len > 0)) {
             Erasure::add(&removed, owner, batch, &mut *common.tables);
+            common.replaced.drop_upload(scope.stream_id, &removed.label.topic);
             self.forget_original(&removed);
         }
         self.cancel_jobs(scope.stream_id, &purged);

@@ -101,7 +101,8 @@ impl State {
         // Gaps count as missed among the live messages, so only the ones before them may be skipped by topic.
         let live_from = page.next.max(first_live);
         let earlier = (page.next < first_live).then(|| filter.candidates_to_read(&stream.index, page.next, tables));
-        let earlier = earlier.into_iter().flatten().take_while(|run| run.last < first_live);
+        let chunks = self.common.replaced.runs(stream.id, &filter.0, page.next);
+        let earlier = merged(earlier.into_iter().flatten(), chunks).take_while(|run| run.last < first_live);
         let recent = self.common.recent.range((stream.id, live_from)..=(stream.id, u64::MAX));
         let mut runs =
             earlier.chain(merged(stream.index.from(live_from, tables), recent.map(|(_, (run, _))| run.clone())));

@@ -62,6 +62,7 @@ impl View<'_> {
         let (stream, tables) = (self.stream, &*self.common.tables);
         let recent = self.common.recent.range((stream.id, from)..=(stream.id, u64::MAX));
         let replaced = recent.filter(|(_, (_, at))| *at > self.started_at).map(|(_, (run, _))| run.clone());
+        let replaced = merged(replaced, self.common.replaced.runs(stream.id, &self.filter.0, from));
         merged(self.filter.candidates_to_read(&stream.index, from, tables), replaced).map(move |run| {
             let topic = &run.label.topic;
             if !self.filter.matches(topic) || (!self.except.0.is_empty() && self.except.matches(topic)) {

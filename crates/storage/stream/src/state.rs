@@ -133,7 +133,8 @@ impl State {
 
     /// The log time at which something expires, or 0 during a large job. The leader then adds a batch, even an empty one.
     pub fn next_due(&self) -> Option<u64> {
-        if self.trash.is_empty() { self.timers.first().map(|(due, _)| *due) } else { Some(0) }
+        let streams = self.timers.first().map(|(due, _)| *due);
+        if self.trash.is_empty() { streams.into_iter().chain(self.common.replaced.due()).min() } else { Some(0) }
     }
 
     /// The names and patterns of the streams that clients can publish to, and whether each has opted out of acknowledging.

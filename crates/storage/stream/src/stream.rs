@@ -305,6 +305,9 @@ impl Stream {
                 given_up.remove(removed.first(), removed.last, &mut *common.tables);
             }
         });
+
+        let was_last = || self.index.next_on(&run.label.topic, 0, &*common.tables).is_none();
+        common.replaced.note_removed(self.id, &removed, was_last);
         removed
     }
 

@@ -15,7 +15,7 @@ use super::worker::{Thread, Worker};
 use crate::consensus::checkpoint::{Checkpoint, compaction};
 use crate::error::{LogError, Result};
 use crate::host;
-use crate::machine::Application;
+use crate::machine::{Application, extent};
 use crate::shared::{Event, Running, Shared};
 
 const POLL: Duration = Duration::from_millis(250);
@@ -37,6 +37,8 @@ const TURN_START_MS: u64 = 2_000;
 /// At most this much of the log stays complete for replicas that are behind, and no more than the disk can spare.
 const KEPT_BYTES: u64 = 1 << 30;
 const KEPT_FILES: usize = 64;
+/// Replaced objects may take one such part of the space that the disk can spare.
+const HELD_SHARE: u64 = 4;
 
 pub(super) struct Maintenance {
     shared: Arc<Shared>,
@@ -44,6 +46,8 @@ pub(super) struct Maintenance {
     running: Running,
     unsaved: Arc<Mutex<Option<Checkpoint>>>,
     compaction: Compaction,
+    /// See [`Application::held_blocks`].
+    held_version: u64,
     eraser: Eraser,
     state_bytes: u64,
     saved_at: Instant,
@@ -67,6 +71,11 @@ impl Worker for Maintenance {
     fn step(&mut self, _: Option<Infallible>, thread: &dyn Thread) -> Result<()> {
         let space = self.running.store.directory().lasting_space()?;
         self.save(space.is_tight())?;
+        // After the save, so that the answer covers all that the state file has let go of.
+        if let Some(blocks) = self.application.held_blocks(space.spare() / HELD_SHARE, &mut self.held_version) {
+            self.compaction.hold(blocks.into_iter().map(extent).collect());
+        }
+
         self.erase(thread)?;
         self.compact(space, thread)?;
         if clock::since(self.scrubbed_at) >= SCRUB_INTERVAL {
@@ -91,6 +100,7 @@ impl Maintenance {
             shared,
             application,
             compaction: compaction(&running.store),
+            held_version: 0,
             eraser,
             running,
             unsaved,

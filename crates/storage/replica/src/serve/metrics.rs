@@ -105,9 +105,12 @@ pub(super) fn refuses(state: &State, stream: &StreamInfo) -> bool {
 type StreamGauge = fn(&State, &StreamInfo) -> u64;
 
 /// The name, the help and the value of each metric with the label `stream`.
-pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 7] = [
+pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 8] = [
     ("stream_bytes", "Size of a stream's messages", |_, stream| stream.bytes),
     ("stream_messages", "Messages in a stream", |_, stream| stream.messages),
+    ("stream_replaced_bytes", "Size of the replaced objects that downloads may still read", |state, stream| {
+        state.replaced().bytes_of(stream.id)
+    }),
     ("stream_schedules", "Schedules of a stream", |state, stream| state.schedule_count(stream.id)),
     ("stream_full", "1 if a stream refuses messages, because it is at its limit", |state, stream| {
         refuses(state, stream).into()

@@ -33,7 +33,7 @@ use super::{orphans, plain, schedules, sources};
 use crate::channel::Channel;
 use crate::error::LogError;
 use crate::log::Log;
-use crate::machine::{Application, Batch};
+use crate::machine::{Application, Batch, Location};
 use crate::outage::Outage;
 use crate::tables::Failure;
 
@@ -326,6 +326,18 @@ impl Application for Applier {
         let Some(local) = self.local() else { return 0 };
         let state = local.state.read();
         state.streams().filter(|stream| refuses(&state, stream)).count()
+    }
+
+    fn held_blocks(&self, room: u64, version: &mut u64) -> Option<Vec<Location>> {
+        let local = self.local()?;
+        if local.state.read().replaced().bytes() > room {
+            tracing::debug!(room, "the disk needs the room of replaced objects; their downloads end");
+            local.state.write().shrink_replaced(room);
+        }
+
+        let state = local.state.read();
+        let changes = state.replaced().changes();
+        (std::mem::replace(version, changes) != changes).then(|| state.replaced().blocks())
     }
 
     fn first_uncopied_expiry(&self) -> Option<u64> {

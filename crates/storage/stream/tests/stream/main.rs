@@ -13,6 +13,7 @@ mod model;
 mod order;
 mod plain;
 mod quotas;
+mod replaced;
 mod replies;
 mod ruled;
 mod rules;
