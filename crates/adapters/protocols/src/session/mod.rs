@@ -483,7 +483,7 @@ impl Session for ClientSession {
 
     fn unsubscribe(&mut self, number: u32, now: Instant) {
         self.runs.flush_before(|| self.subscriptions.pattern(number), now);
-        self.subscriptions.end(number);
+        self.subscriptions.unsubscribe(number);
         self.runs.settling.note_end(number);
         self.jetstream.iter_mut().for_each(|jetstream| jetstream.unsubscribed(number));
     }

@@ -100,6 +100,17 @@ impl Subscriptions {
         self.active.lock().get(&number).map(|subscription| subscription.pattern().clone())
     }
 
+    /// Ends one at the client's request, which may have started another in its place.
+    pub(super) fn unsubscribe(&mut self, number: u32) {
+        let active = self.active.lock();
+        if let Some(subscription) = active.get(&number) {
+            subscription.hand_over_held(active.values());
+        }
+        drop(active);
+
+        self.end(number);
+    }
+
     pub(super) fn end(&mut self, number: u32) {
         let Some(subscription) = self.active.lock().remove(&number) else { return };
         self.context.pubsub.unsubscribe(&subscription);

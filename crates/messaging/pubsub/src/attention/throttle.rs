@@ -133,12 +133,17 @@ impl<B: Batch + Send + 'static> Throttle<B> {
         self.update(&mut state, now());
     }
 
+    /// Takes all held messages.
+    pub(crate) fn take_all(&self) -> Vec<B> {
+        let mut state = self.state.lock();
+        let held = (0..state.pacer.keys()).filter_map(|_| state.pacer.evict()).collect();
+        self.update(&mut state, now());
+        held
+    }
+
     /// Discards all held messages, when the subscription ends.
     pub(crate) fn clear(&self) {
-        let mut state = self.state.lock();
-        let held = (0..state.pacer.keys()).filter_map(|_| state.pacer.evict()).count();
-        self.shared.metrics.thinned.inc_by(held as u64);
-        self.update(&mut state, now());
+        self.shared.metrics.thinned.inc_by(self.take_all().len() as u64);
     }
 
     /// Visits the messages that could be sent: the first and the last of each sequence with the same key.

@@ -23,6 +23,33 @@ impl Subscription {
         }
     }
 
+    /// Call it before it ends, with its client's other subscriptions. NATS and MQTT clients change an interval by
+    /// subscribing again, so the held messages go to those with the same pattern that came too late for them.
+    pub fn hand_over_held<'a>(&self, others: impl Iterator<Item = &'a Arc<Self>>) {
+        let Some(throttle) = self.throttle.get().filter(|_| self.kind() == Kind::Topics) else { return };
+        let held = throttle.take_all();
+        if held.is_empty() {
+            return;
+        }
+
+        let is_alike = |other: &&Arc<Self>| {
+            other.pattern() == self.pattern() && other.group().is_none() && other.spec.no_local == self.spec.no_local
+        };
+        let heirs: Vec<_> = others.filter(|other| other.key > self.key).filter(is_alike).collect();
+
+        for sample in held {
+            let mut late = heirs.iter().filter(|heir| sample.run().received <= heir.made).peekable();
+            if late.peek().is_none() {
+                self.shared.metrics.thinned.inc();
+            }
+            for &heir in late {
+                if heir.thin(&sample).is_none() {
+                    Sink::send(Arc::clone(heir), sample.clone());
+                }
+            }
+        }
+    }
+
     /// Takes the slice if the subscription has an interval. Returns the number of messages skipped, or `None` if the
     /// caller must deliver the slice as usual.
     #[inline]
