@@ -92,5 +92,11 @@ def curl_subscribe(node, path, *arguments):
     return process
 
 
+def after_opening(lines):
+    """Decodes the lines of a subscription. It opens with `lagged` if another node has stalled at that moment."""
+    rows = map(json.loads, lines)
+    return (row for number, row in enumerate(rows) if number or row != {"event": "lagged"})
+
+
 def json_lines(process):
-    return [json.loads(line) for line in process.communicate()[0].splitlines()]
+    return list(after_opening(process.communicate()[0].splitlines()))

@@ -10,7 +10,7 @@ import urllib.parse
 import pytest
 
 from mqtt_client import V3, V5
-from nats_support import curl, curl_subscribe, json_lines
+from nats_support import after_opening, curl, curl_subscribe, json_lines
 from nodes import PATIENCE
 
 ALL_BYTES = bytes(range(256))
@@ -57,9 +57,9 @@ def from_json(message):
 
 
 def read_events(process):
-    lines = [line.partition(":") for line in process.communicate()[0].split("\n")]
+    lines = [line.partition(":") for line in process.communicate()[0].split("\n") if line != "event: lagged"]
     assert {field for field, _, _ in lines} <= {"", "id", "data", "retry"}
-    return [json.loads(value) for field, _, value in lines if field == "data"]
+    return list(after_opening(value for field, _, value in lines if field == "data"))
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from nats_support import connect, curl, curl_subscribe, json_lines, serve, settle, upper
+from nats_support import after_opening, connect, curl, curl_subscribe, json_lines, serve, settle, upper
 from nodes import HERE, SINEW, environment, sinew, wait_until
 
 
@@ -28,7 +28,7 @@ def test_a_retained_value_is_set_read_and_cleared(mesh, name):
     curl(mesh[0], f"/pub/{name}?retain=true", "-d", "<b>", "-H", "Content-Type: text/html")
     value = curl(mesh[0], f"/last/{name}")
     assert (value.body, value.headers["Content-Type"], value.headers["Content-Security-Policy"]) == (b"<b>", "text/html", "sandbox")
-    assert curl(mesh[0], f"/sub/{name}?last&count=1").json()["retained"]
+    assert json_lines(curl_subscribe(mesh[0], f"/sub/{name}?last&count=1"))[0]["retained"]
     assert curl(mesh[0], f"/last/{name}?_=1", "--head").status == 200
     curl(mesh[0], f"/pub/{name}?clear", "-X", "POST")
     assert curl(mesh[0], f"/last/{name}").status == 404
@@ -37,7 +37,7 @@ def test_a_retained_value_is_set_read_and_cleared(mesh, name):
 def test_an_interval_skips_to_the_newest_message(mesh, name):
     with curl_subscribe(mesh[0], f"/sub/{name}?every=200ms") as subscriber:
         mesh[0].sinew("pub", name, "{{n}}", "--template", "--count", 1_000)
-        before_last = next(count for count, line in enumerate(subscriber.stdout) if json.loads(line)["payload"] == "1000")
+        before_last = next(count for count, row in enumerate(after_opening(subscriber.stdout)) if row["payload"] == "1000")
         subscriber.kill()
     assert before_last < 100
 
@@ -46,8 +46,8 @@ def test_a_quiet_stream_gets_heartbeats_and_its_lines_stay_json(mesh, name):
     with curl_subscribe(mesh[0], f"/sub/{name}?heartbeat=100ms&count=1") as subscriber:
         heartbeats = subscriber.stdout.read(2)
         curl(mesh[0], f"/pub/{name}", "-d", "x")
-        [line] = (heartbeats + subscriber.stdout.read()).splitlines()
-    assert json.loads(line)["payload"] == "x"
+        [row] = after_opening((heartbeats + subscriber.stdout.read()).splitlines())
+    assert row["payload"] == "x"
 
 
 async def test_requests_reach_services_and_nats_responders(mesh, connect, serve, name):

@@ -8,7 +8,7 @@ import urllib.request
 import pytest
 
 from mqtt_client import V3, V5
-from nats_support import flush
+from nats_support import after_opening, flush
 from nodes import HERE, PATIENCE, sinew, wait_until
 
 WITHHELD = "sinew_jetstream_withheld_acks_total"
@@ -30,7 +30,7 @@ def watching(node, name, mqtt):
     ):
         assert command.stderr.readline()
         node.settle()
-        yield lambda: [*device.payloads(1), *(json.loads(lines.readline())["payload"] for lines in (page, command.stdout))]
+        yield lambda: [*device.payloads(1), *(next(after_opening(lines))["payload"] for lines in (page, command.stdout))]
 
 
 async def respond(client, subject):

@@ -106,7 +106,7 @@ impl Api {
             Action::Subscribe if asked.parameters.text("from").is_some() => {
                 return store::replay(login.session, asked).boxed().await;
             }
-            Action::Subscribe => return subscribe::subscribe(login.session, &asked),
+            Action::Subscribe => return subscribe::subscribe(login.session, asked).boxed().await,
             Action::Watch => return store::watch(login.session, asked).boxed().await,
             Action::Live => return admin::live(login.session, remote, viewers, &asked),
             Action::Publish => exchange::publish(session, asked).await,
