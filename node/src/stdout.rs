@@ -1,8 +1,11 @@
 //! Asynchronous stdout for streaming commands. A stalled reader does not block signals, timeouts or the connection.
 
 use std::io::{self, IsTerminal};
+use std::time::Duration;
 
 use bytes::BytesMut;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FileType, fstat};
 use serde::Serialize;
 use tokio::io::AsyncWriteExt;
 
@@ -10,6 +13,11 @@ use crate::escape;
 
 /// Buffer size at which output is flushed.
 const FULL: usize = 64 << 10;
+
+/// Nothing signals that a pipe has become empty. A quick reader empties it within this many turns of the scheduler, and
+/// a slow one is looked after ever less often.
+const QUICK_TURNS: usize = 64;
+const LONGEST_PAUSE: Duration = Duration::from_millis(16);
 
 /// Buffered standard output.
 #[derive(Debug)]
@@ -67,22 +75,59 @@ impl Stdout {
     }
 }
 
+pub(crate) fn is_pipe() -> bool {
+    fstat(io::stdout()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo)
+}
+
+/// Whether stdout is a file that already has content, as after `>>`.
+pub(crate) fn is_appended() -> bool {
+    fstat(io::stdout())
+        .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile && stat.st_size > 0)
+}
+
+/// Waits until the reader of the stdout pipe has taken all that was written. Fails if it has left before that.
+///
+/// Only Linux tells the writer how much a pipe holds. Elsewhere this returns at once. Cancel safe.
+pub(crate) async fn pipe_emptied() -> io::Result<()> {
+    let is_empty = || rustix::io::ioctl_fionread(io::stdout()).unwrap_or(0) == 0;
+    for _ in 0..QUICK_TURNS {
+        if is_empty() {
+            return Ok(());
+        }
+        std::thread::yield_now();
+    }
+
+    let mut pause = Duration::from_millis(1);
+    loop {
+        // In this order, because a reader may take the rest and leave between the two.
+        let has_left = is_closed(Some(&Timespec { tv_sec: 0, tv_nsec: 0 }));
+        if is_empty() {
+            return Ok(());
+        } else if has_left {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+
+        tokio::time::sleep(pause).await;
+        pause = LONGEST_PAUSE.min(pause * 2);
+    }
+}
+
 /// Returns when the reading end of the stdout pipe is closed. Never returns for a file.
 pub(crate) async fn stdout_closed() {
-    use rustix::event::{PollFd, PollFlags, poll};
-    let closed = || {
-        let stdout = io::stdout();
-        // No events are requested: poll always reports errors and hang-ups.
-        let mut fds = [PollFd::new(&stdout, PollFlags::empty())];
-        loop {
-            match poll(&mut fds, None) {
-                Ok(_) => return fds[0].revents().intersects(PollFlags::HUP | PollFlags::ERR),
-                Err(rustix::io::Errno::INTR) => {}
-                Err(_) => return false,
-            }
-        }
-    };
-    if !tokio::task::spawn_blocking(closed).await.unwrap_or(false) {
+    if !tokio::task::spawn_blocking(|| is_closed(None)).await.unwrap_or(false) {
         std::future::pending().await
+    }
+}
+
+fn is_closed(within: Option<&Timespec>) -> bool {
+    let stdout = io::stdout();
+    // No events are requested: poll always reports errors and hang-ups.
+    let mut fds = [PollFd::new(&stdout, PollFlags::empty())];
+    loop {
+        match poll(&mut fds, within) {
+            Ok(_) => return fds[0].revents().intersects(PollFlags::HUP | PollFlags::ERR),
+            Err(rustix::io::Errno::INTR) => {}
+            Err(_) => return false,
+        }
     }
 }

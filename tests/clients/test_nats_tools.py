@@ -183,5 +183,6 @@ def test_a_reader_whose_node_lacks_the_memory_goes_on_behind_a_large_message(nod
     assert [line.get("payload") or line["missed"] for line in map(json.loads, read.stdout.splitlines())] == ["before", 1, "after"]
     assert b"message 2 is above" in node.sinew("stream", "get", "scans", 2, check=False).stderr
 
-    with node.running("sub", "scans.>", "--consumer=worker", "--from=first", "--max-deliveries=1"):
+    with node.running("sub", "scans.>", "--consumer=worker", "--from=first", "--max-deliveries=1") as worker:
+        assert worker.stdout.readline() == b"before\n"
         wait_until(lambda: node.metric('sinew_stream_messages{stream="dead-letters"}') == 1, "the worker has failed it")

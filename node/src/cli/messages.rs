@@ -139,6 +139,12 @@ pub(crate) struct Subscribe {
     /// Print the exact bytes of the payloads, without separators; overrides --json and --format
     #[arg(long)]
     pub(crate) raw: bool,
+    /// Print time, topic and payload as CSV for a spreadsheet; overrides --json
+    #[arg(long, conflicts_with_all = ["raw", "format"])]
+    pub(crate) csv: bool,
+    /// Print topics as MQTT clients write them
+    #[arg(long)]
+    pub(crate) mqtt_topics: bool,
     #[command(flatten)]
     pub(crate) replay: Replay,
 }
@@ -191,7 +197,7 @@ fn parse_format(text: &str) -> Result<Format, String> {
     };
     match text {
         "payload" | "topic" => Ok(Format::plain(text == "topic")),
-        "json" => Err("use the flag --json".to_owned()),
+        "json" | "csv" => Err(format!("use the flag --{text}")),
         _ if !text.contains("{{") => {
             Err("use payload, topic, or a template such as '{{topic}}: {{payload}}'".to_owned())
         }

@@ -45,7 +45,7 @@ pub(crate) use self::schedule::Schedule;
 pub(crate) use self::store::{Store, StoreCommand};
 pub(crate) use self::streams::{
     ConsumerName, Full, KeyChange, KeyPath, KvCommand, Letters, Matching, Push, QueueCommand, Redelivery,
-    StreamCommand, StreamGet, StreamImport, StreamPurge, StreamSettings, Work,
+    StreamCommand, StreamGet, StreamImport, StreamPurge, StreamSettings, Until, Work,
 };
 
 /// What `sinew --help` prints. clap's own layout does not fit on 80 x 24.

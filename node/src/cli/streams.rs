@@ -1,7 +1,7 @@
 //! Flags of `stream`, `kv` and `queue`, and those of `sub` for stored messages.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand, ValueEnum};
 use sinew_client::streams::{JobState, OrderBy, Replies, Start};
@@ -472,12 +472,33 @@ pub(crate) struct Replay {
     /// Stop at the end of the stored messages
     #[arg(long, requires = "from", conflicts_with = "consumer")]
     pub(crate) no_follow: bool,
+    /// Stop before this time or age, or after this sequence number; implies --no-follow
+    #[arg(long, value_name = "END", value_parser = parse_until, requires = "from", conflicts_with = "consumer")]
+    pub(crate) until: Option<Until>,
     /// Continue where this consumer stopped, and share the messages with its other workers. A new one starts at --from,
     /// or else at the first message
     #[arg(long, value_name = "NAME", conflicts_with_all = LIVE_ONLY)]
     pub(crate) consumer: Option<String>,
     #[command(flatten)]
     pub(crate) redelivery: Redelivery,
+}
+
+/// Where a replay ends.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Until {
+    /// The last message that is printed.
+    Seq(u64),
+    /// The first time that is left out, so that one day ends where the next begins.
+    Time(SystemTime),
+}
+
+fn parse_until(text: &str) -> Result<Until, &'static str> {
+    match parse_start(text) {
+        Ok(Start::Seq(seq)) => Ok(Until::Seq(seq)),
+        Ok(Start::TimeMs(ms)) => Ok(Until::Time(SystemTime::UNIX_EPOCH + Duration::from_millis(ms))),
+        _ if text.trim() == "now" => Ok(Until::Time(SystemTime::now())),
+        _ => Err("write now, a sequence number, an age like 10m, or a time like '2026-03-01 08:00' (UTC)"),
+    }
 }
 
 fn parse_from(text: &str) -> Result<Start, String> {

@@ -1,5 +1,6 @@
 //! `sinew sub`: subscribes and prints messages.
 
+mod csv;
 mod print;
 pub(super) mod stored;
 
@@ -103,14 +104,19 @@ async fn replay(
     output: Output,
 ) -> anyhow::Result<Code> {
     let mut printer = Printer::new(subscribe, output);
-    let stored = signals.unless(Stored::open(client, subscribe)).await?;
+    let mut stored = signals.unless(Stored::open(client, subscribe)).await?;
     output.say(format_args!("reading {}", subscribe.patterns.join(" ")));
     if subscribe.settle {
         output.say_always("ready");
     }
-    tokio::select! {
-        printed = stored.print(&mut printer) => printed?,
-        end = stopped(subscribe, common, signals) => return leave(client, end, printer).await,
+    let end = tokio::select! {
+        printed = stored.print(&mut printer) => printed.map(|()| None)?,
+        end = stopped(subscribe, common, signals) => Some(end),
+    };
+
+    stored.close(&mut printer).await?;
+    if let Some(end) = end {
+        return leave(client, end, printer).await;
     }
     client.close().await?;
     Ok(Code::Ok)

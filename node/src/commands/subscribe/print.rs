@@ -8,12 +8,14 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 use sinew_client::streams::StoredMessage;
 use sinew_client::{Event, Headers, Message, PeerId, Run, RunEvent, SubscribeError};
+use sinew_mqtt::names::to_mqtt;
 
+use super::csv;
 use crate::cli::{Field, Format, Subscribe};
 use crate::commands::payload::{Payload, headers};
 use crate::exit::{Code, failure};
 use crate::output::Output;
-use crate::stdout::Stdout;
+use crate::stdout::{Stdout, is_appended};
 use crate::template::{Part, timestamp};
 
 /// The output format of a message.
@@ -22,6 +24,7 @@ enum Style {
     Json,
     /// The payload and nothing else.
     Raw,
+    Csv,
     Line(Format),
 }
 
@@ -29,6 +32,7 @@ impl Style {
     fn of(subscribe: &Subscribe, output: Output) -> Self {
         match &subscribe.format {
             _ if subscribe.raw => Self::Raw,
+            _ if subscribe.csv => Self::Csv,
             _ if output.is_json() => Self::Json,
             Some(format) => Self::Line(format.clone()),
             None => Self::Line(Format::plain(io::stdout().is_terminal())),
@@ -52,6 +56,13 @@ struct Fields<'a> {
     id: Option<&'a [u8]>,
     retained: bool,
     stored: Option<StoredFields<'a>>,
+}
+
+impl Fields<'_> {
+    /// When it was stored, or else now.
+    fn time(&self) -> String {
+        self.stored.as_ref().map_or_else(timestamp, |stored| stored.time.to_string())
+    }
 }
 
 /// The additional fields of a message from a stream.
@@ -81,6 +92,7 @@ pub(super) struct Printer {
     out: Stdout,
     pub(super) output: Output,
     style: Style,
+    mqtt_topics: bool,
     /// Messages still to come, when they are counted.
     left: Option<u64>,
     /// The value of `--count`.
@@ -89,13 +101,22 @@ pub(super) struct Printer {
 
 impl Printer {
     pub(super) fn new(subscribe: &Subscribe, output: Output) -> Self {
-        let (left, count) = (subscribe.count, subscribe.count.unwrap_or(0));
-        Self { out: Stdout::new(), output, style: Style::of(subscribe, output), left, count }
+        let mut out = Stdout::new();
+        let style = Style::of(subscribe, output);
+        if matches!(style, Style::Csv) && !is_appended() {
+            if !out.is_terminal() {
+                out.put(csv::BYTE_ORDER_MARK.as_bytes());
+            }
+            out.put(csv::HEADER.as_bytes());
+        }
+
+        let left = subscribe.count;
+        Self { out, output, style, mqtt_topics: subscribe.mqtt_topics, left, count: left.unwrap_or(0) }
     }
 
     /// Prints all messages as JSON, whatever the flags say.
     pub(super) fn json(output: Output) -> Self {
-        Self { out: Stdout::new(), output, style: Style::Json, left: None, count: 0 }
+        Self { out: Stdout::new(), output, style: Style::Json, mqtt_topics: false, left: None, count: 0 }
     }
 
     /// Whether it is time to call [`Printer::finish`].
@@ -192,13 +213,13 @@ impl Printer {
         let (topic, publisher, retained) = (run.topic(), run.publisher(), run.is_retained());
         for message in run {
             let (payload, headers, seq, id) = (message.payload(), message.headers(), message.seq(), message.id());
-            self.message(&Fields { topic, payload, headers, publisher, seq, id, retained, stored: None })?;
+            self.message(Fields { topic, payload, headers, publisher, seq, id, retained, stored: None })?;
         }
         Ok(())
     }
 
     fn single(&mut self, message: &Message, stored: Option<StoredFields<'_>>) -> io::Result<()> {
-        self.message(&Fields {
+        self.message(Fields {
             topic: message.topic(),
             payload: message.payload(),
             headers: message.headers(),
@@ -210,13 +231,27 @@ impl Printer {
         })
     }
 
-    fn message(&mut self, message: &Fields<'_>) -> io::Result<()> {
+    fn message(&mut self, message: Fields<'_>) -> io::Result<()> {
         match &mut self.left {
             Some(0) => return Ok(()),
             Some(left) => *left -= 1,
             None => {}
         }
+
+        let mut mqtt_topic = String::new();
+        let topic = if self.mqtt_topics {
+            to_mqtt(message.topic, &mut mqtt_topic);
+            mqtt_topic.as_str()
+        } else {
+            message.topic
+        };
+        let message = &Fields { topic, ..message };
+
         match &self.style {
+            Style::Csv => {
+                self.out.put_untrusted(csv::row(&message.time(), topic, message.payload).as_bytes());
+                self.out.put(b"\n");
+            }
             Style::Json => print_json(&mut self.out, message)?,
             Style::Raw => self.out.put(message.payload),
             Style::Line(format) => print_line(&mut self.out, format, message),
@@ -235,9 +270,7 @@ fn print_line(out: &mut Stdout, Format(parts): &Format, message: &Fields<'_>) {
             Part::Field(Field::Size) => out.put(message.payload.len().to_string().as_bytes()),
             Part::Field(Field::Seq) => out.put(message.seq.to_string().as_bytes()),
             Part::Field(Field::Publisher) => out.put(message.publisher.to_string().as_bytes()),
-            Part::Field(Field::Time) => {
-                out.put(message.stored.as_ref().map_or_else(timestamp, |stored| stored.time.to_string()).as_bytes())
-            }
+            Part::Field(Field::Time) => out.put(message.time().as_bytes()),
         }
     }
     out.put(b"\n");

@@ -1,20 +1,24 @@
 //! `sinew sub --from`, `sinew sub --consumer` and `sinew stream export`: print stored messages.
 
 use std::collections::BTreeMap;
+use std::io;
 
 use anyhow::Result;
 use futures::stream::{BoxStream, SelectAll};
 use futures::{FutureExt, StreamExt, stream};
 use sinew_client::Client;
 use sinew_client::streams::{Confirmation, Delivery, ReadEvent, Reader, Start, StoredMessage, StreamError, Worker};
+use tokio::time::timeout;
 
 use super::print::Printer;
-use crate::cli::Subscribe;
+use crate::cli::{Subscribe, Until};
+use crate::commands::connect::CLOSE_TIMEOUT;
 use crate::commands::hints;
 use crate::commands::streams::receipts::no_stream;
 use crate::commands::streams::session::{configured, report_stale};
 use crate::exit::{Code, failure, usage};
 use crate::output::Output;
+use crate::stdout::{is_pipe, pipe_emptied};
 
 enum Item {
     Read(ReadEvent),
@@ -24,7 +28,14 @@ enum Item {
 type Items = BoxStream<'static, Result<Item, StreamError>>;
 
 /// The readers or workers of all streams that match the patterns.
-pub(super) struct Stored(SelectAll<Items>);
+pub(super) struct Stored {
+    items: SelectAll<Items>,
+    /// Printed, but not yet taken by whoever reads the output.
+    untaken: Vec<Delivery>,
+    /// A consumer's pipe holds one message at a time. Its reader would otherwise take many into a buffer, and lose them
+    /// when it ends.
+    is_paced: bool,
+}
 
 impl Stored {
     pub(super) async fn open(client: &Client, subscribe: &Subscribe) -> Result<Self> {
@@ -43,10 +54,11 @@ impl Stored {
             }
         }
         let (flags, start) = (&subscribe.replay, subscribe.replay.from.unwrap_or(Start::First));
-        if streams.len() > 1 && matches!(start, Start::Seq(_)) {
+        if streams.len() > 1 && (matches!(start, Start::Seq(_)) || matches!(flags.until, Some(Until::Seq(_)))) {
+            let flag = if matches!(start, Start::Seq(_)) { "--from" } else { "--until" };
             let names = streams.into_keys().collect::<Vec<_>>().join(", ");
             return Err(usage(format_args!(
-                "--from with a sequence number needs one stream, but the patterns match {names}"
+                "{flag} with a sequence number needs one stream, but the patterns match {names}"
             )));
         }
         let mut items = SelectAll::new();
@@ -55,22 +67,23 @@ impl Stored {
                 Some(name) => {
                     deliveries(configured(stream.consumer(name).start(start), &flags.redelivery).messages().await?)
                 }
-                None => events(stream.read(start).await?, !flags.no_follow),
+                None => events(stream.read(start).await?, !flags.no_follow && flags.until.is_none(), flags.until),
             });
         }
-        Ok(Self(items))
+        Ok(Self { items, untaken: Vec::new(), is_paced: flags.consumer.is_some() && is_pipe() })
     }
 
-    /// Prints until `--count` or the end. A message is acknowledged only after it was written.
-    pub(super) async fn print(mut self, printer: &mut Printer) -> Result<()> {
-        let (mut unwritten, mut last_ack) = (Vec::new(), None);
+    /// Prints until `--count` or the end. A message is acknowledged only after it was written, and read if
+    /// the output is a pipe. Cancel safe.
+    pub(super) async fn print(&mut self, printer: &mut Printer) -> Result<()> {
+        let mut last_ack = None;
         let mut result = Ok(());
         while !printer.is_done() && result.is_ok() {
-            let item = match if printer.is_full() { None } else { self.0.next().now_or_never() } {
+            let item = match if self.is_paced || printer.is_full() { None } else { self.items.next().now_or_never() } {
                 Some(item) => item,
                 None => {
-                    last_ack = flush(printer, &mut unwritten).await?.or(last_ack);
-                    self.0.next().await
+                    last_ack = self.flush(printer).await?.or(last_ack);
+                    self.items.next().await
                 }
             };
             match item {
@@ -81,28 +94,51 @@ impl Stored {
                 Some(Ok(Item::Read(_))) => {}
                 Some(Ok(Item::Delivered(message))) => {
                     printer.stored(&message, Some(message.deliveries()))?;
-                    unwritten.push(message);
+                    self.untaken.push(message);
                 }
                 Some(Err(error)) => result = Err(error),
                 None => break,
             }
         }
-        last_ack = flush(printer, &mut unwritten).await?.or(last_ack);
+        last_ack = self.flush(printer).await?.or(last_ack);
         result?;
         if let Some(confirmation) = last_ack {
             confirmation.await?;
         }
         Ok(())
     }
+
+    /// Gives the reader a moment to take what was printed. The rest goes back to the consumer.
+    pub(super) async fn close(mut self, printer: &mut Printer) -> io::Result<()> {
+        if !self.untaken.is_empty()
+            && let Ok(flushed) = timeout(CLOSE_TIMEOUT, self.flush(printer)).await
+        {
+            flushed?;
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self, printer: &mut Printer) -> io::Result<Option<Confirmation>> {
+        printer.finish().await?;
+        if self.is_paced {
+            pipe_emptied().await?;
+        }
+        Ok(self.untaken.drain(..).fold(None, |_, message| Some(message.ack())))
+    }
 }
 
-async fn flush(printer: &mut Printer, unwritten: &mut Vec<Delivery>) -> Result<Option<Confirmation>> {
-    printer.finish().await?;
-    Ok(unwritten.drain(..).fold(None, |_, message| Some(message.ack())))
+impl Drop for Stored {
+    /// A message that nobody has read has not failed, and must not end as a dead letter.
+    fn drop(&mut self) {
+        for message in self.untaken.drain(..) {
+            message.release();
+        }
+    }
 }
 
 pub(crate) async fn export(reader: Reader, output: Output) -> Result<()> {
-    Stored(stream::select_all([events(reader, false)])).print(&mut Printer::json(output)).await
+    let items = stream::select_all([events(reader, false, None)]);
+    Stored { items, untaken: Vec::new(), is_paced: false }.print(&mut Printer::json(output)).await
 }
 
 pub(crate) async fn print_json(message: &StoredMessage, output: Output) -> Result<()> {
@@ -112,15 +148,23 @@ pub(crate) async fn print_json(message: &StoredMessage, output: Output) -> Resul
     Ok(())
 }
 
-fn events(reader: Reader, follow: bool) -> Items {
+fn events(reader: Reader, follow: bool, until: Option<Until>) -> Items {
     let next = move |mut reader: Reader| async move {
         match reader.next().await {
             Ok(ReadEvent::CaughtUp) if !follow => None,
             Ok(ReadEvent::Message(message)) if !follow && message.seq() > reader.last_seq_at_start() => None,
+            Ok(ReadEvent::Message(message)) if until.is_some_and(|until| is_beyond(&message, until)) => None,
             event => Some((event.map(Item::Read), reader)),
         }
     };
     stream::unfold(reader, next).boxed()
+}
+
+fn is_beyond(message: &StoredMessage, until: Until) -> bool {
+    match until {
+        Until::Seq(last) => message.seq() > last,
+        Until::Time(end) => message.time() >= end,
+    }
 }
 
 fn deliveries(worker: Worker) -> Items {
