@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use sinew_wire::entry::Entries;
 use sinew_wire::stream::{
-    Breach, Copied, CopiedRun, CopyDirection, CopyInfo, CopyState, DEAD_LETTERS, Label, List, Place, Position,
-    Rejection, Response, StreamConfig, StreamKind,
+    Breach, Copied, CopiedRun, CopyDirection, CopyInfo, CopyState, DEAD_LETTERS, HISTORY_PUBLISHER, Label, List, Place,
+    Position, Rejection, Response, StreamConfig, StreamKind,
 };
 use sinew_wire::{PeerId, codec};
 
@@ -38,7 +38,7 @@ fn info_of(stream: &Stream) -> CopyInfo {
 
 /// What a run of a page has become.
 struct Taken {
-    /// The first number that it has got, and how many of its messages were stored.
+    /// The first number that it has got, and how many of its messages were stored as news.
     stored: (u64, u32),
     /// How many of its messages are done with. That includes those that were stored before.
     passed: u32,
@@ -131,6 +131,7 @@ impl State {
                 self.edit(self.named(&stream)?.id).0.epochs.end();
                 Ok(Response::Purged { messages: 0, next: None })
             }
+            CopyStep::Pass { stream, stream_id, leaf, seq } => self.note_passed(&stream, stream_id, &leaf, seq),
             CopyStep::Fork { stream, random } => {
                 let (id, copy) = self.copied(&stream, CopyDirection::ToHub)?;
                 let (stream, common) = self.edit(id);
@@ -256,7 +257,7 @@ impl State {
             let own = Block { entries, at };
             let taken = match receipts.as_deref_mut().filter(|_| mirror.is_none() && next.epoch != 0) {
                 Some(receipts) => self.store_once(run, next, receipts, peer, own),
-                None => self.store_run(run, mirror, peer, own).map(|stored| Taken { stored, passed: stored.1 }),
+                None => self.store_run(run, mirror, peer, own),
             };
             let taken = match taken {
                 Err(rejection) if copied.stored.is_empty() => return Err(rejection),
@@ -308,7 +309,7 @@ impl State {
         {
             block = Block { entries: &block.entries[..len], at: Location { len: len as u32, ..block.at } };
         }
-        let stored @ (_, passed) = self.store_run(CopiedRun { messages, ..run }, None, peer, block)?;
+        let Taken { stored, passed } = self.store_run(CopiedRun { messages, ..run }, None, peer, block)?;
 
         let position = Position { seq: first + u64::from(passed) - 1, ..next.position };
         receipts.add(target, first, Place { position, ..next });
@@ -337,23 +338,34 @@ impl State {
         Ok(Some(self.named(name)?.id))
     }
 
-    /// Returns the first number that the run has got, and how many of its messages were stored.
+    /// The stream for a run, and whether the topic is one of its own. If not, it is a former topic of the hub's stream.
+    fn stream_for(&self, topic: &str, mirror: Option<u64>) -> Result<(&Stream, bool), Rejection> {
+        let Some(id) = mirror else {
+            let stream = self.storing(topic)?;
+            stream.check_writable()?;
+            return Ok((stream, true));
+        };
+
+        let stream = &self.streams[&id];
+        let is_own = self.storing(topic).is_ok_and(|storing| storing.id == id);
+        let takes_any = self.has_whole_copies() && stream.config.kind == StreamKind::Stream;
+        if is_own || takes_any { Ok((stream, is_own)) } else { Err(Rejection::NoStreamFor(topic.to_owned())) }
+    }
+
     fn store_run(
         &mut self,
         run: CopiedRun,
         mirror: Option<u64>,
         publisher: PeerId,
         block: Block<'_>,
-    ) -> Result<(u64, u32), Rejection> {
+    ) -> Result<Taken, Rejection> {
         let CopiedRun { topic, first_seq, messages, mut ttl_ms, delay_ms, deleted, .. } = run;
-        let stream = self.storing(&topic)?;
+        let (stream, is_own) = self.stream_for(&topic, mirror)?;
         let id = stream.id;
-        match mirror {
-            Some(mirror) if mirror != id => return Err(Rejection::NoStreamFor(topic)),
-            Some(_) => {}
-            None => stream.check_writable()?,
-        }
-        if messages == 0 || first_seq > u64::MAX / 4 || (deleted && stream.config.kind != StreamKind::Bucket) {
+
+        let kind = stream.config.kind;
+        let takes_markers = kind == StreamKind::Bucket || (kind == StreamKind::Stream && self.has_whole_copies());
+        if messages == 0 || first_seq > u64::MAX / 4 || (deleted && !takes_markers) {
             return Err(Rejection::Invalid(format!("{} cannot hold this run of {topic}", stream.config.name)));
         }
         stream.check_rules(None, ttl_ms, &[])?;
@@ -364,10 +376,16 @@ impl State {
         } else if deleted {
             ttl_ms = stream.marker_ttl(ttl_ms);
         }
+
+        // A hub must not publish in a leaf on topics that the leaf has not listed.
+        let publisher = if is_own { publisher } else { HISTORY_PUBLISHER };
         let label = Arc::new(Label { topic, publisher, ttl_ms, delay_ms, deleted, source: None });
         // The source has already removed duplicates. Ids that were far apart there may be close together here.
         let stored = self.append_run(id, &label, (messages, None), None, None, block)?;
-        Ok((stored.first_seq, stored.messages))
+
+        // The marker of an expiry was not published in its own realm either.
+        let is_news = !label.is_history() && (!deleted || kind == StreamKind::Bucket);
+        Ok(Taken { stored: (stored.first_seq, if is_news { stored.messages } else { 0 }), passed: stored.messages })
     }
 
     fn set_position(&mut self, target: &CopyTarget, mirror: Option<u64>, position: Option<Position>) {

@@ -66,6 +66,18 @@ pub enum CopyStep {
     /// Like [`Self::Source`], but the stream remembers the ids of the messages. Unless it is a mirror, it leaves out those
     /// whose ids it knows. It needs format 7 of the log.
     SourceWithIds(SourcePage),
+    /// Notes in a hub how far a leaf has copied. Answered with the furthest position that this leaf has ever had. It
+    /// needs format 7 of the log.
+    Pass {
+        /// The stream's name.
+        stream: String,
+        /// The stream's id.
+        stream_id: u64,
+        /// The leaf's login, or else its key.
+        leaf: String,
+        /// The last number that the leaf has now.
+        seq: u64,
+    },
 }
 
 impl CopyStep {

@@ -171,6 +171,8 @@ impl Item {
             Self::Series { .. } => Features::STREAM_SERIES,
             Self::Tick(_) => Features::SCHEDULES,
             Self::Charged { .. } => Features::RIGHTS,
+            // Both came with format 7, and a leader that lacks either answers that the format is too old.
+            Self::Copy(_, step) if matches!(**step, CopyStep::Pass { .. }) => Features::LEASES,
             Self::Copy(_, step) if step.needs_histories() => Features::PLAIN_WRITES,
             Self::Copy(..) => Features::STREAM_COPIES,
             Self::Plain { .. } | Self::Clock(_) => Features::PLAIN_WRITES,

@@ -55,6 +55,8 @@ pub(crate) enum Section {
     Lapses = 0x89,
     /// No other fields for a copy from the hub, or the owner 0 with a leaf and its stream. The value has the receipts.
     Receipts = 0x90,
+    /// The name of a leaf, with the highest number that it has ever copied from the stream as the value.
+    Passed = 0x91,
     /// The name of a schedule, with its number and its two dates as the value.
     ScheduleNames = 0xA0,
 }

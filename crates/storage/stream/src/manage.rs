@@ -120,6 +120,7 @@ impl State {
         if self.common.tables.get(&receipts).is_some() {
             self.common.tables.remove(&receipts);
         }
+        self.forget_passed(stream.index.owner);
 
         if stream.timetable.is_some() {
             self.trash.add(stream.index.owner, &Timetable::SECTIONS);

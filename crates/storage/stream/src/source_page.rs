@@ -8,6 +8,7 @@ use sinew_wire::{Headers, encode_header};
 use crate::copy_step::{SourcePage, SourceRun};
 use crate::declare::check_holdable;
 use crate::fed::{Bookmark, Fed, invalid_result};
+use crate::marker::encode_expiry_headers;
 use crate::read::Selection;
 use crate::run::{Location, Span};
 use crate::source_state::being_imported;
@@ -180,12 +181,7 @@ impl Draft<'_> {
         let is_expiry = run.label.deleted && run.label.ttl_ms > 0 && self.origin.rules().is_some();
         let keeps_label = is_mirror && self.keeps_ttl();
         if is_expiry && original.is_empty() && !keeps_label {
-            let ttl = format!("{}s", run.label.ttl_ms / 1_000);
-            for (key, value) in
-                [("Nats-Marker-Reason", "MaxAge"), ("Nats-TTL", ttl.as_str()), ("KV-Operation", "PURGE")]
-            {
-                let _fits = encode_header(key, value.as_bytes(), &mut headers);
-            }
+            encode_expiry_headers(run.label.ttl_ms, &mut headers);
         }
 
         // NATS clients get the headers of a marker only if it has no others.

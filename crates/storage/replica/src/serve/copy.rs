@@ -5,7 +5,7 @@ use sinew_connection::clock;
 use sinew_stream::{CopyStep, Item};
 use sinew_wire::MAX_STORED_PAYLOAD;
 use sinew_wire::entry::{self, EntryLimits, Summary};
-use sinew_wire::stream::{Append, Appended, CopiedRun, DEAD_PREFIX, Rejection, Response};
+use sinew_wire::stream::{Append, Appended, CopiedRun, DEAD_PREFIX, HISTORY_PUBLISHER, Rejection, Response};
 
 use super::caller::Caller;
 use super::errand::{Errand, accepted};
@@ -20,9 +20,11 @@ impl Caller {
         let runs = self.checked(step.runs(), entries.clone())?;
         let errand = Errand::Propose(Item::Copy(self.peer, Box::new(step)));
         let response = accepted(self.context.router.ask(errand, entries).await.response)?;
-        if let Response::Copied(copied) = &response {
+        if let Response::Copied(copied) = &response
+            && self.peer != HISTORY_PUBLISHER
+        {
             let mut republisher = Republisher::new(&self.context.pubsub, self.peer);
-            // A refill passes the runs that were stored before.
+            // The log counts neither history nor what a refill has passed.
             let stored = runs.into_iter().zip(&copied.stored).filter(|(_, (_, messages))| *messages > 0);
             for ((append, entries, summary), &(first_seq, messages)) in stored {
                 let stored = Appended { first_seq, messages, ..Appended::default() };

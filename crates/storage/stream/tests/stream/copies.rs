@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use sinew_stream::{COPIES_FORMAT, CopyStep, CopyTarget, INCARNATIONS_FORMAT, Item, State, incarnation};
+use sinew_stream::{COPIES_FORMAT, CopyStep, CopyTarget, INCARNATIONS_FORMAT, Item, LEASES_FORMAT, State, incarnation};
 use sinew_wire::stream::{
     Append, Breach, CopiedRun, CopyDirection, CopyInfo, List, Operation, Position, Rejection, Response, StreamConfig,
     WhenFull,
@@ -282,4 +282,56 @@ fn a_copied_message_stays_while_a_consumer_needs_it() {
 
     leaf.append(on("s.a"), "", &["e", "f"]);
     assert_eq!(contents(&leaf), ["2=b", "3=c", "4=d", "5=e"]);
+}
+
+fn pass(hub: &mut TestLog, leaf: &str, seq: u64) -> Result<u64, Rejection> {
+    let stream_id = info(hub).stream.id;
+    match step(hub, CopyStep::Pass { stream: "s".to_owned(), stream_id, leaf: leaf.to_owned(), seq }, &[]) {
+        Response::Copied(copied) => Ok(copied.position.unwrap().seq),
+        Response::Rejected(rejection) => Err(rejection),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_hub_remembers_the_furthest_position_of_each_leaf_as_long_as_the_stream() {
+    let mut hub = log(StreamConfig::new("s", ["s.>"]), None);
+    hub.append(on("s.a"), "", &["1", "2", "3"]);
+    assert_eq!(pass(&mut hub, "anna", 2), Err(Breach::Format.into()));
+
+    hub.state.switch_format(LEASES_FORMAT);
+    assert_eq!(pass(&mut hub, "anna", 2), Ok(2));
+    hub.restart();
+    assert_eq!(pass(&mut hub, "anna", 0), Ok(2));
+    assert_eq!(pass(&mut hub, "bert", 0), Ok(0));
+    assert_eq!(pass(&mut hub, "bert", 9), Ok(3));
+
+    hub.execute(Operation::Remove("s".to_owned()), &[]);
+    hub.settle();
+    assert_eq!(hub.entries(), 0);
+}
+
+#[test]
+fn a_copy_takes_a_former_topic_from_format_7_on_and_gives_it_to_no_other_stream() {
+    let mut copy = log(StreamConfig::new("b", ["new.>"]), Some(CopyDirection::FromHub));
+    copy.execute(Operation::Create(StreamConfig::new("other", ["old.>"])), &[]);
+    let page = [("old.a", 1), ("new.a", 2)];
+    assert_eq!(store(&mut copy, mirror(false), None, &page), Err(Rejection::NoStreamFor("old.a".to_owned())));
+
+    copy.state.switch_format(LEASES_FORMAT);
+    assert_eq!(store(&mut copy, mirror(false), None, &page), Ok(Some(2)));
+    assert_eq!(contents(&copy), ["1=1", "2=2"]);
+    assert!(copy.read_all(2).is_empty());
+}
+
+/// These bytes are those of the first version, and must never change.
+#[test]
+fn the_position_of_a_leaf_keeps_its_format() {
+    let stored = b"\x0a\0\0\0\x01\0\0\0\0\0\0\0s\x01\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0anna\x02\0\0\0\0\0\0\0";
+    let mut hub = log(StreamConfig::new("s", ["s.>"]), None);
+    hub.state.switch_format(LEASES_FORMAT);
+    hub.append(on("s.a"), "", &["1", "2", "3"]);
+
+    step(&mut hub, sinew_wire::codec::decode(stored).unwrap(), &[]);
+    assert_eq!(hub.state.tables().get(b"\x91\x01\x01anna\0"), Some(vec![1, 2]));
 }

@@ -7,6 +7,7 @@ mod cursor;
 mod dead;
 mod leaf_time;
 mod listings;
+mod markers;
 mod message;
 mod reads;
 mod requests;

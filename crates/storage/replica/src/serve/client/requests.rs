@@ -56,6 +56,13 @@ impl StoreClient {
         client
     }
 
+    /// A client whose copies are [history](sinew_wire::stream::Label::is_history).
+    pub fn for_history(&self) -> Self {
+        let mut client = self.clone();
+        client.caller.peer = sinew_wire::stream::HISTORY_PUBLISHER;
+        client
+    }
+
     /// The client's permissions.
     pub const fn permit(&self) -> &Permit {
         &self.caller.permit
