@@ -61,7 +61,7 @@ fn line(link: &Value) -> [String; 13] {
             .map(|field| cell(&link[field]));
     let (age, rtt) = (human::age(link["state_seconds"].as_u64().unwrap_or(0)), human::micros(link["rtt_us"].as_u64()));
     let seen = match link["last_seen_seconds"].as_u64() {
-        _ if state == "up" => "now".to_owned(),
+        None | Some(0) if state == "up" => "now".to_owned(),
         Some(seconds) => human::age(seconds),
         None => "-".to_owned(),
     };

@@ -46,6 +46,7 @@ mod node_queue;
 mod open_requests;
 mod overlooked;
 mod oversized;
+mod own_values;
 mod persistent;
 mod plans;
 mod publisher;

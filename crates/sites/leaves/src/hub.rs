@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::board::{Board, Terms};
 use crate::claim::Claim;
+use crate::copies::answer::LeafNames;
 use crate::copies::link::Copies;
 use crate::session::{Event, Session};
 use crate::status::LinkStatus;
@@ -135,13 +136,16 @@ impl Hub {
         let admission = visit.entry.admission();
         let (permit, (visits, visitors)) = (admission.permit(), mpsc::channel(1));
         let name = permit.permissions().name().map(ToString::to_string);
-        let status = Arc::new(Mutex::new(LinkStatus::new(false, name.clone().unwrap_or_else(|| key.to_string()), key)));
+        let names = LeafNames {
+            own: permit.permissions().login().map_or_else(|| key.to_string(), str::to_owned),
+            stored: name.into_iter().chain([key.to_string()]).collect(),
+        };
+        let status = Arc::new(Mutex::new(LinkStatus::new(false, names.own.clone(), key)));
         if !self.register((key, own.session), Known { status: Arc::clone(&status), visits }) {
             let problem = format!("limit max_clients reached: at most {} leaves, including absent ones", self.limit);
             return Box::pin(self.refuse(visit.channel, &visit.entry, problem)).await;
         }
-        // A login's name outlasts its keys.
-        let copies = Copies::of_hub(name.into_iter().chain([key.to_string()]).collect());
+        let copies = Copies::of_hub(names);
         let terms = (visit.terms.clone(), permit.clone());
         let mut session = Box::new(Session::new(own.session, visit.hello.features, &self.board, terms, copies, status));
         unpermitted(&visit.terms, permit).into_iter().for_each(|problem| session.complain(problem));

@@ -27,7 +27,7 @@ use crate::roster::{CopyRow, LinkRow, Roster, RosterParts};
 use crate::status::LinkStatus;
 use crate::uplink::Uplink;
 
-/// Metrics name this many links, those with the largest backlog.
+/// Metrics name this many links, the worst first.
 const MAX_ROWS: usize = 100;
 
 /// How long the start of a node waits for its declared copies.
@@ -199,6 +199,18 @@ impl Leaves {
         let roster = Arc::downgrade(&self.roster);
         readings.gauge("roster_leaves", "Leaves that this node remembers", move || {
             roster.upgrade().map_or(0, |roster| roster.len() as u64)
+        });
+
+        let roster = Arc::downgrade(&self.roster);
+        let presence = move || roster.upgrade().map(|roster| roster.presence()).unwrap_or_default();
+        let read = presence.clone();
+        readings.gauge("leaves_down", "Leaves that are connected to no node of the realm", move || {
+            read().iter().filter(|(_, is_up)| !is_up).count() as u64
+        });
+        readings.gauges_by("leaf_up", "1 if a leaf is connected to a node of the realm", ["name"], move || {
+            let mut leaves = presence();
+            leaves.sort_by_key(|(_, is_up)| *is_up);
+            leaves.into_iter().take(MAX_ROWS).map(|(name, is_up)| ([name], is_up.into())).collect()
         });
 
         let copies = |name, help, list: fn(&Roster) -> Vec<LinkRow>, figure: fn(&CopyRow) -> u64| {

@@ -28,6 +28,7 @@ mod held_calls;
 mod hub;
 mod jetstream;
 mod leaves;
+mod new_wants;
 mod outflow;
 mod retained;
 mod roster;

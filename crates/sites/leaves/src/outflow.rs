@@ -16,6 +16,7 @@ use sinew_wire::stream::DURABLE_INSTANCE;
 use crate::board::Terms;
 use crate::context::Context;
 use crate::jetstream::is_only_for_hub;
+use crate::new_wants::NewWants;
 
 /// The live messages that wait for one link, within the free queue memory.
 const BACKLOG_BYTES: usize = 16 << 20;
@@ -57,6 +58,7 @@ pub(crate) struct Outflow {
     refused: HashMap<Want, (Interval, bool)>,
     /// The wishes outside of queue groups.
     direct: PatternTrie<u32>,
+    pub(crate) new_wants: NewWants,
     last_number: u32,
     has_intervals: bool,
     /// The patterns of the streams that are copied.
@@ -92,6 +94,7 @@ impl Outflow {
             numbers,
             refused: HashMap::new(),
             direct,
+            new_wants: NewWants::default(),
             last_number,
             has_intervals,
             copied,
@@ -143,6 +146,7 @@ impl Outflow {
         })?;
         if want.1.is_none() {
             self.direct.insert(&want.0, self.last_number);
+            self.new_wants.add(now);
         }
         self.numbers.insert(want.clone(), self.last_number);
         self.wishes
@@ -213,9 +217,21 @@ impl Outflow {
         !self.copied.is_empty() && !self.copied.matches(topic).is_empty()
     }
 
-    /// Since when the messages on a topic have been crossing, if they are.
-    pub(crate) fn wanted_since(&self, topic: &str) -> Option<Instant> {
-        self.direct.matches(topic).iter().filter_map(|number| self.wishes.get(number)).map(|wish| wish.since).min()
+    /// Whether a message that was published on a topic `at` this time may not cross.
+    pub(crate) fn may_miss(&self, topic: &str, at: Instant) -> bool {
+        let wishes = self.direct.matches(topic);
+        wishes.iter().filter_map(|number| self.wishes.get(number)).all(|wish| self.new_wants.has(wish.since, at))
+    }
+
+    /// The value that these messages have set would later cross as news, and be delivered again. The other end ignores a
+    /// value that it has.
+    fn send_value_ahead(&self, slice: &Slice, pipe: &mut Pipe, now: Instant) {
+        if self.new_wants.has_any(now)
+            && let Some(record) = self.far.value_set_by(slice).filter(|record| record.len() < MAX_MESSAGE - 16)
+            && self.may_miss(slice.run().topic.as_str(), now)
+        {
+            pipe.send(Lane::Topics, encode(&Message::Retained { is_news: false }, &record));
+        }
     }
 
     pub(crate) const fn backlog_bytes(&self) -> usize {
@@ -310,6 +326,9 @@ impl Outflow {
         self.allowance = self.allowance.map(|left| left.saturating_sub(waiting.slice.messages() as u64));
         match self.head_of(&waiting, now) {
             Ok(head) => {
+                if head.to == To::Direct {
+                    self.send_value_ahead(&waiting.slice, pipe, now);
+                }
                 pipe.send(Lane::Topics, encode(&Message::Run(head), waiting.slice.block()));
                 self.sent += waiting.slice.messages() as u64;
                 self.context.counters.sent.inc_by(waiting.slice.messages() as u64);

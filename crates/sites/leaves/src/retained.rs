@@ -25,8 +25,8 @@ use crate::outflow::Outflow;
 
 const BUCKETS: usize = 64;
 
-/// A value that changed this soon after its topic was wanted may not have crossed as a message.
-const NEW_WANT: Duration = Duration::from_secs(3);
+/// A change waits this long, so that it does not overtake its message.
+const MESSAGE_LEAD: Duration = Duration::from_millis(10);
 
 /// With more values in one comparison, those that the other realm has deleted long ago are not removed.
 const MAX_SEEN: usize = 1 << 21;
@@ -111,8 +111,6 @@ pub(crate) struct RetainedSync {
     /// The changed topics, by the time at which their floor lets them cross.
     changed: BTreeSet<(Instant, Topic)>,
     is_changed: HashSet<Topic>,
-    /// Until this time, changes may not have crossed as messages.
-    pub(crate) news_until: Instant,
     /// The hashes of the topics that the other end has sent in its comparison, until that ends.
     seen: Option<HashSet<u64>>,
     /// The topics to ask the other end about. There is at most one for each value of this realm.
@@ -122,7 +120,7 @@ pub(crate) struct RetainedSync {
 }
 
 impl RetainedSync {
-    pub(crate) fn new(pubsub: PubSub, permit: Permit, terms: &Terms, pipe: &mut Pipe, now: Instant) -> Self {
+    pub(crate) fn new(pubsub: PubSub, permit: Permit, terms: &Terms, pipe: &mut Pipe) -> Self {
         let (comparing, changed, is_changed) = (None, BTreeSet::new(), HashSet::new());
         let this = Self {
             pubsub,
@@ -130,7 +128,6 @@ impl RetainedSync {
             comparing,
             changed,
             is_changed,
-            news_until: now,
             seen: Some(HashSet::new()),
             absent: Vec::new(),
             lost: HashSet::new(),
@@ -166,7 +163,7 @@ impl RetainedSync {
         for topic in topics.into_iter().filter(|topic| self.permit.may(Verb::Subscribe, topic.as_str())) {
             let floor = terms.outbound.floor(&topic.clone().into()).unwrap_or_default();
             if self.is_changed.insert(topic.clone()) {
-                self.changed.insert((now + floor.duration(), topic));
+                self.changed.insert((now + floor.duration().max(MESSAGE_LEAD), topic));
             }
         }
     }
@@ -198,8 +195,7 @@ impl RetainedSync {
             }
             let (due, topic) = self.changed.pop_first()?;
             self.is_changed.remove(&topic);
-            let is_news = due <= self.news_until
-                || outflow.wanted_since(topic.as_str()).is_none_or(|since| due < since + NEW_WANT);
+            let is_news = outflow.may_miss(topic.as_str(), due);
             self.pubsub.retained_on(&topic.into()).for_each(|record| send(&record, is_news, terms, pipe));
         }
         Some(now)

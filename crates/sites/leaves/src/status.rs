@@ -4,8 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use sinew_observe::{Counter, Readings};
+use sinew_topic::OBJECT_PREFIX;
+use sinew_uplink::message::Page;
 use sinew_uplink::{PageSize, State};
 use sinew_wire::PeerId;
+
+/// After this long without a chunk, an upload is taken for abandoned.
+const UPLOAD_PAUSE: Duration = Duration::from_secs(60);
 
 /// One link: this realm's uplink, or a leaf of this node.
 #[derive(Debug, Clone)]
@@ -22,6 +27,8 @@ pub(crate) struct LinkStatus {
     pub(crate) since: Instant,
     /// When it last ceased to be up.
     pub(crate) left: Option<Instant>,
+    /// In a hub: when the last frame came. A link counts as up for a while after that.
+    pub(crate) heard: Option<Instant>,
     /// The other end's last address.
     pub(crate) remote: String,
     /// The time that an answer takes.
@@ -63,6 +70,36 @@ pub(crate) struct CopyStatus {
     pub(crate) page_size: PageSize,
     /// Why it does not advance.
     pub(crate) problem: Option<String>,
+    /// In a leaf, for a copy that goes down: it has all that the hub had when it last answered.
+    is_at_end: bool,
+    /// When a chunk came that no object's description has followed. The hub may have the whole object by now.
+    last_chunk: Option<Instant>,
+}
+
+impl CopyStatus {
+    /// Call it before a page of the hub is stored. A later message of another copy may be stored first.
+    pub(crate) fn note_arrived(&mut self, page: &Page) {
+        self.is_at_end &= page.behind == 0;
+        if page.runs.iter().any(|run| is_chunk(&run.topic)) {
+            self.last_chunk = Some(Instant::now());
+        }
+    }
+
+    pub(crate) fn note_stored(&mut self, page: &Page, is_at_end: bool) {
+        self.is_at_end = is_at_end;
+        if page.runs.last().is_some_and(|run| !is_chunk(&run.topic)) {
+            self.last_chunk = None;
+        }
+    }
+
+    /// In a leaf: whether more is to come from the hub than the page that may be on its way.
+    pub(crate) fn is_behind(&self) -> bool {
+        !self.is_to_hub && (!self.is_at_end || self.last_chunk.is_some_and(|at| at.elapsed() < UPLOAD_PAUSE))
+    }
+}
+
+fn is_chunk(topic: &str) -> bool {
+    topic.strip_prefix(OBJECT_PREFIX).is_some_and(|rest| rest.split('.').nth(1) == Some("C"))
 }
 
 impl LinkStatus {
@@ -76,6 +113,7 @@ impl LinkStatus {
             state,
             since,
             left: None,
+            heard: None,
             lost_here: None,
             lost_there: None,
             remote,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use sinew_core::Interval;
-use sinew_topic::{MAX_NAME_BYTES, Pattern, covers, is_internal, overlaps};
+use sinew_topic::{DEMAND_PREFIX, LEAVES_PREFIX, MAX_NAME_BYTES, Pattern, covers, is_internal, overlaps};
 
 /// The most filters in one direction.
 pub const MAX_FILTERS: usize = 256;
@@ -34,7 +34,7 @@ impl FromStr for Filter {
             return Err(format!(
                 "{text} is an MQTT filter: write it with dots, * and >, as in sensors.*.temp or sensors.>"
             ));
-        } else if is_internal(pattern) || pattern.starts_with(sinew_topic::DEMAND_PREFIX) {
+        } else if is_internal(pattern) || pattern.starts_with(DEMAND_PREFIX) || pattern.starts_with(LEAVES_PREFIX) {
             return Err(format!("{text}: this name is reserved, and stays in its realm"));
         }
         Ok(Self { pattern: Pattern::parse(pattern).map_err(|error| format!("{text}: {error}"))?, floor })

@@ -17,8 +17,11 @@ pub const WATCHERS: u64 = 1 << 4;
 /// The feature of an end that knows [`Message::Leave`], [`Message::Left`] and [`Succession`].
 pub const HANDOVERS: u64 = 1 << 1;
 
+/// The feature of a hub that knows [`Ask::FollowWith`].
+pub const WHOLE_COPIES: u64 = 1 << 2;
+
 /// The features of this release.
-pub const FEATURES: u64 = HISTORIES | WATCHERS | HANDOVERS;
+pub const FEATURES: u64 = HISTORIES | WATCHERS | HANDOVERS | WHOLE_COPIES;
 
 /// The other end has broken the protocol.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -223,6 +226,17 @@ pub enum Ask {
     },
     /// Like [`Ask::Read`], but after the last message that both share. Answered with [`Answer::Followed`].
     Follow(Follow),
+    /// Like [`Ask::Follow`], and may be answered with [`Answer::Repeated`]. It needs [`WHOLE_COPIES`].
+    FollowWith(Follow, FollowOptions),
+}
+
+/// What release 0.1.4 has added to [`Follow`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct FollowOptions {
+    /// The leaf does not know yet how far it had copied before a reset.
+    pub asks_for_passed: bool,
+    /// If the leaf gets all present topics of the stream, it also takes the former ones.
+    pub takes_former_topics: bool,
 }
 
 /// Asks for the next page of a copy from the hub.
@@ -261,6 +275,8 @@ pub enum Answer {
     Followed(Page, u64, Place),
     /// The leaf's place is not in the hub's history.
     Unknown,
+    /// Like [`Answer::Followed`], for a leaf that has once had the messages up to the last of these numbers.
+    Repeated(Page, u64, Place, u64),
 }
 
 /// Consecutive messages of a stream.

@@ -55,9 +55,18 @@ fn everything(flags: &RuleFlags, verb: Verb) -> &'static [&'static str] {
         // `--deny publish='>'` is meant to cover those names too.
         _ if flags.deny.iter().any(|(denied, pattern)| *denied == verb && pattern == ">") => &[">"],
         Verb::Publish => &[">", "$kv.>", "$queue.>", "$SRV.>", "$O.>"],
-        Verb::Subscribe => {
-            &[">", "$kv.>", "$queue.>", "$dead.>", "$SRV.>", "$O.>", "$JS.EVENT.>", "$SYS.>", "$demand.>"]
-        }
+        Verb::Subscribe => &[
+            ">",
+            "$kv.>",
+            "$queue.>",
+            "$dead.>",
+            "$SRV.>",
+            "$O.>",
+            "$JS.EVENT.>",
+            "$SYS.>",
+            "$demand.>",
+            "$node.leaves.>",
+        ],
         Verb::Manage => &[">", "$store", "$admin"],
         Verb::Call | Verb::Serve => &[">"],
     }

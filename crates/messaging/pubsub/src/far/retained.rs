@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sinew_access::Verb;
 use sinew_connection::clock;
+use sinew_core::Batch;
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::retained::{Record, Stamp};
 
@@ -12,6 +13,7 @@ use super::FarSide;
 use crate::hub::PubSub;
 use crate::persistent::merge::Source;
 use crate::retained::value::{Value, redated, wall_clock};
+use crate::run::Slice;
 
 impl PubSub {
     /// The records of the persistent values and remembered deletions that match, read as the iterator advances.
@@ -34,6 +36,16 @@ impl PubSub {
 }
 
 impl FarSide {
+    /// The current value of their topic, as in [`PubSub::retained_on`], if one of these messages has set it.
+    pub fn value_set_by(&self, slice: &Slice) -> Option<Bytes> {
+        let run = slice.run();
+        let encoded = self.pubsub.retained_on(&run.topic.clone().into()).next()?;
+        let Record { publisher, instance, seq, .. } = Record::decode_trusted(&mut &encoded[..]).ok()?;
+
+        let is_among = seq.checked_sub(slice.first_seq()).is_some_and(|index| index < slice.messages() as u64);
+        (is_among && publisher == run.origin.peer && instance == run.origin.instance).then_some(encoded)
+    }
+
     /// When a value of [`PubSub::retained_on`] expires by this realm's clock. `rest` is what follows its record.
     pub fn expiry(record: &Record<'_>, rest: &[u8]) -> u64 {
         match rest.first_chunk() {

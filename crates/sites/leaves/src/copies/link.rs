@@ -12,7 +12,7 @@ use sinew_uplink::{Lane, Pipe};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::answer::answer;
+use super::answer::{LeafNames, answer};
 use super::ask::Asked;
 use super::list::Plan;
 use super::task::CopyTask;
@@ -43,8 +43,7 @@ pub(crate) enum Copies {
         last_number: u64,
     },
     Hub {
-        /// See [`answer`].
-        leaf: Arc<[String]>,
+        leaf: Arc<LeafNames>,
         open: HashMap<String, (u64, AbortOnDropHandle<()>)>,
         answered: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     },
@@ -56,7 +55,7 @@ impl Copies {
         Self::Leaf { plans, has_new_plans: true, tasks, asked: mpsc::channel(1), open, last_number }
     }
 
-    pub(crate) fn of_hub(leaf: Vec<String>) -> Self {
+    pub(crate) fn of_hub(leaf: LeafNames) -> Self {
         Self::Hub { leaf: leaf.into(), open: HashMap::new(), answered: mpsc::channel(1) }
     }
 
@@ -127,7 +126,9 @@ impl Copies {
                     if matches!(answered, Ok((Answer::Place(_) | Answer::Position(_), _))) {
                         copy.backlog = copy.backlog.saturating_sub(std::mem::take(&mut copy.offered));
                     }
-                    if let Ok((Answer::Page(page) | Answer::Followed(page, ..), entries)) = &answered {
+                    if let Ok((Answer::Page(page) | Answer::Followed(page, ..) | Answer::Repeated(page, ..), entries)) =
+                        &answered
+                    {
                         copy.page_size.sent(entries.len(), Instant::now());
                         copy.backlog = page.behind;
                     }
@@ -161,7 +162,10 @@ impl Copies {
             copy.offered = page.runs.iter().map(|run| u64::from(run.messages)).sum();
             copy.backlog = page.behind.saturating_add(copy.offered);
         }
-        if let Ask::Put { missed, .. } | Ask::Follow(Follow { missed, .. }) = &ask {
+        if let Ask::Put { missed, .. }
+        | Ask::Follow(Follow { missed, .. })
+        | Ask::FollowWith(Follow { missed, .. }, _) = &ask
+        {
             copy.missed = *missed;
         }
 

@@ -1,7 +1,8 @@
 //! Copies of streams. The leaf runs a task for each, and the hub only answers its requests.
 
-mod answer;
+pub(crate) mod answer;
 mod ask;
+mod follow;
 pub(crate) mod link;
 pub(crate) mod list;
 mod prune;

@@ -1,14 +1,13 @@
 //! Reads the stream that a copy is made from, in whichever realm it is.
 
 use bytes::Bytes;
-use sinew_replica::serve::{CopyStep, StoreClient, parse_patterns};
-use sinew_topic::overlaps;
-use sinew_uplink::message::{Follow, Page};
+use sinew_replica::serve::StoreClient;
+use sinew_uplink::message::{Follow, FollowOptions, Page};
 use sinew_uplink::{Resume, Source, shorten};
 use sinew_wire::entry::Entries;
 use sinew_wire::stream::{self, CopiedRun, CopyInfo, Fetch, Rejection, StoredRun, StreamKind};
 
-use super::share::{Tally, readable};
+use super::share::{Tally, is_all, readable};
 
 /// The stored messages after a number. With `topics`, only those that match and may be read.
 pub(super) async fn fetch(
@@ -65,51 +64,19 @@ pub(super) async fn look_up(store: &StoreClient, name: &str, stale: bool) -> Res
     Ok(Source { info, history })
 }
 
-/// Reads for a leaf. `None` if that takes the receipts which the leaf has left out.
-pub(super) async fn follow(
-    store: &StoreClient,
-    name: &str,
-    asked: &Follow,
-    limit: Option<usize>,
-) -> Result<Option<Read>, Rejection> {
-    let Follow { topics, held, .. } = asked;
-    let mut source = look_up(store, name, true).await?;
-    if source.resume_from_hub(held, asked.starts_empty).is_restart {
-        // It may be only this replica that lacks the copied messages.
-        source = look_up(store, name, false).await?;
-    }
-
-    let wanted = parse_patterns(topics)?;
-    let stored = parse_patterns(&source.info.stream.config.topics)?;
-    if !wanted.iter().any(|wanted| stored.iter().any(|stored| overlaps(wanted, stored))) {
-        return Err(Rejection::Invalid(format!("{name} stores nothing that matches {}", topics.join(" "))));
-    }
-
-    let resume = source.resume_from_hub(held, asked.starts_empty);
-    if resume.is_restart && asked.is_partial {
-        return Ok(None);
-    }
-
-    if resume.is_restart && source.is_overtaken(held) {
-        store.trim_copy(CopyStep::EndEpoch(name.to_owned())).await?;
-    }
-
-    // Only a copy with a position can tell what it misses.
-    let at_once = asked.at_once || resume.is_restart || held.place.is_none();
-    read(store, &mut source, Some(asked), resume, at_once, limit).await.map(Some)
-}
-
 /// Waits until there is a page, or a mirrored bucket or object store no longer has as many messages. Keeps `source` current.
 ///
 /// Without a `mirror`, it reads for the hub.
 pub(super) async fn read(
     store: &StoreClient,
     source: &mut Source,
-    mirror: Option<&Follow>,
+    mirror: Option<(&Follow, FollowOptions)>,
     mut resume: Resume,
     at_once: bool,
     limit: Option<usize>,
 ) -> Result<Read, Rejection> {
+    let takes_former = mirror.is_some_and(|(_, options)| options.takes_former_topics);
+    let mirror = mirror.map(|(asked, _)| asked);
     let topics = mirror.map(|mirror| &mirror.topics[..]);
     let messages = mirror.and_then(|mirror| mirror.messages);
     let is_mirrored_bucket = mirror.is_some() && source.info.stream.config.kind == StreamKind::Bucket;
@@ -122,9 +89,14 @@ pub(super) async fn read(
     loop {
         let counted = count(store, source, state, resume.after, &mut tally).await?;
         let must_answer = at_once || (counted.is_some() && counted != messages);
+        let filter = filter_of(store, source, topics, takes_former)?;
         let (mut page, mut entries) =
-            fetch_up_to(store, &source.info, topics, (resume.after, !must_answer), limit).await?;
+            fetch_up_to(store, &source.info, filter, (resume.after, !must_answer), limit).await?;
         refresh(store, source, resume.after, page.next.saturating_sub(1)).await?;
+        if filter != filter_of(store, source, topics, takes_former)? {
+            // The stream has got other topics during the wait.
+            continue;
+        }
 
         entries.truncate(source.cut(resume, &mut page));
         resume.after = page.next.saturating_sub(1);
@@ -132,8 +104,11 @@ pub(super) async fn read(
 
         // Numbers without messages must leave a leaf's backlog too.
         let has_news = missed > 0 || (mirror.is_none() && resume.after > start);
-        if must_answer || !page.runs.is_empty() || (has_news && page.at_end) {
+        if !page.runs.is_empty() || (must_answer && mirror.is_none()) || ((must_answer || has_news) && page.at_end) {
+            let entries = store.spell_out_expiries(&source.info.stream.config.name, &mut page.runs, entries).await?;
             let next = source.place(resume.after);
+            // What has come since the read may be for other leaves.
+            let end = if mirror.is_some() && page.at_end { resume.after } else { source.info.stream.last_seq };
             let page = Page {
                 dates: page.runs.iter().map(|run| run.time_ms).collect(),
                 runs: described(store, source.info.stream.id, page.runs, &entries).await?,
@@ -141,12 +116,28 @@ pub(super) async fn read(
                 seen: source.place(source.info.stream.last_seq),
                 is_restart: resume.is_restart,
                 missed,
-                behind: source.given(resume.after, source.info.stream.last_seq),
+                behind: source.given(resume.after, end),
                 keep_last: source.info.stream.config.keep_last.filter(|_| is_mirrored_bucket),
                 messages: count(store, source, state, resume.after, &mut tally).await?,
             };
             return Ok((page, next.epoch, entries));
         }
+    }
+}
+
+/// The `topics` of a leaf, unless it gets the whole stream. The store still leaves out what the leaf may not read.
+fn filter_of<'a>(
+    store: &StoreClient,
+    source: &Source,
+    topics: Option<&'a [String]>,
+    takes_former: bool,
+) -> Result<Option<&'a [String]>, Rejection> {
+    let stream = &source.info.stream;
+    match topics {
+        Some(topics) if takes_former && is_all(stream, &readable(store.permit(), &stream.config.name, topics)?)? => {
+            Ok(None)
+        }
+        _ => Ok(topics),
     }
 }
 

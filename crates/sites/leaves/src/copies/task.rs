@@ -9,8 +9,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_core::backoff;
 use sinew_replica::serve::{CopyPage, CopyStep, CopyTarget, StoreClient, starts_empty};
-use sinew_uplink::message::{Answer, Ask, Follow, HISTORIES, Page};
-use sinew_uplink::{PageSize, Source};
+use sinew_uplink::message::{Answer, Ask, Follow, FollowOptions, HISTORIES, Page, WHOLE_COPIES};
+use sinew_uplink::{PageSize, Source, keep_history};
 use sinew_wire::stream::{Breach, CopyDirection, CopyState, Held, Place, Position, Rejection};
 use sinew_wire::{MAX_PAYLOAD, entry};
 use tokio::sync::mpsc;
@@ -204,13 +204,27 @@ impl CopyTask {
         self.store.held(target).await.map_err(here)
     }
 
-    async fn read_in_hub(&self, mut asked: Follow) -> Result<Read, String> {
+    /// Sets `passed` if the hub says that this leaf was further before.
+    async fn read_in_hub(
+        &self,
+        mut asked: Follow,
+        options: FollowOptions,
+        passed: &mut Option<Position>,
+    ) -> Result<Read, String> {
         if self.is_hub_old() {
             return self.read_in_old_hub(asked).await;
         }
 
         loop {
-            match self.ask(Ask::Follow(asked.clone()), Bytes::new()).await? {
+            let request = match self.features & WHOLE_COPIES {
+                0 => Ask::Follow(asked.clone()),
+                _ => Ask::FollowWith(asked.clone(), options),
+            };
+            match self.ask(request, Bytes::new()).await? {
+                (Answer::Repeated(page, epoch, seen, seq), entries) => {
+                    *passed = Some(Position { seq, ..page.next });
+                    return Ok((Page { seen, ..page }, epoch, entries));
+                }
                 (Answer::Followed(page, epoch, seen), entries) => return Ok((Page { seen, ..page }, epoch, entries)),
                 (Answer::Unknown, _) if asked.is_partial => {
                     asked.held.receipts = self.held_here().await?.unwrap_or_default().receipts;
@@ -243,12 +257,23 @@ impl CopyTask {
             missed: copy.missed,
         };
 
+        // Former topics need format 7 of the log, as transactions do.
+        let takes_former_topics = !starts_empty && self.store.has_transactions().await.map_err(here)?;
+        let mut options = FollowOptions { asks_for_passed: true, takes_former_topics };
+        let mut passed = None;
+        let history = self.store.for_history();
+
         let mut messages = None;
         let mut pruner = Pruner::new(self.plan.clone(), self.store.clone(), self.hub.clone());
         let mut refills = false;
         loop {
             let held = if refills { Held::default() } else { asked.held.clone() };
-            let (page, epoch, entries) = self.read_in_hub(Follow { messages, held, ..asked.clone() }).await?;
+            let request = Follow { messages, held, ..asked.clone() };
+            let (mut page, epoch, mut entries) = self.read_in_hub(request, options, &mut passed).await?;
+            options.asks_for_passed = false;
+
+            let is_history = passed.is_some_and(|passed| keep_history(&mut page, &mut entries, passed));
+            self.update(|status| status.note_arrived(&page));
             let Page { next, missed, keep_last, .. } = page;
 
             // Only what the hub sends again from its start may be emptied.
@@ -261,7 +286,8 @@ impl CopyTask {
                 missed: None,
                 seen: asked.starts_empty.then_some(page.seen),
             };
-            let stored = self.store.receive_copy(received, &[], entries).await;
+            let store = if is_history { &history } else { &self.store };
+            let stored = store.receive_copy(received, &[], entries).await;
             if matches!(stored, Err(Rejection::Full(_)))
                 && let Some(place) = asked.held.place.filter(|_| asked.starts_empty && !is_restart)
             {
@@ -273,10 +299,13 @@ impl CopyTask {
                 pruner = Pruner::new(self.plan.clone(), self.store.clone(), self.hub.clone());
             }
             self.advanced(&page);
+            let is_at_end = page.behind == 0 && place.is_some_and(|place| place.position == next);
+            self.update(|status| status.note_stored(&page, is_at_end));
 
             asked.held = Held { place, ..Held::default() };
             asked.missed = asked.missed.saturating_add(missed);
-            asked.at_once = false;
+            // The rest may be for other leaves, and only an answer tells that.
+            asked.at_once = !is_at_end;
             messages = page.messages.filter(|_| place.is_some_and(|place| place.position == next));
 
             let Some(theirs) = messages else { continue };

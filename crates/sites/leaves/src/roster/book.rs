@@ -35,7 +35,7 @@ pub struct LinkRow {
     node: String,
     pub(crate) state: String,
     state_seconds: u64,
-    /// When it was last up, in milliseconds since 1970.
+    /// When it last gave a sign of life, in milliseconds since 1970.
     last_seen_ms: Option<u64>,
     last_seen_seconds: Option<u64>,
     remote: String,
@@ -60,12 +60,17 @@ pub(crate) struct CopyRow {
     pub(crate) missed: u64,
     /// Whether `missed` has grown in the last hour.
     pub(crate) is_lossy: bool,
+    /// In a leaf: whether it has yet to catch up with the hub.
+    pub(crate) is_behind: bool,
     pub(crate) problem: Option<String>,
 }
 
 impl LinkRow {
     pub(crate) fn new(link: LinkStatus, node: &str, now_ms: u64) -> Self {
-        let unseen = if link.state == State::Up { Some(Duration::ZERO) } else { link.left.map(|at| at.elapsed()) };
+        let unseen = match link.heard {
+            None if link.state == State::Up => Some(Duration::ZERO),
+            heard => heard.or(link.left).map(|at| at.elapsed()),
+        };
         let lost = link.lost_retained();
         let copies = link.copies.into_iter().map(|(stream, copy)| CopyRow {
             stream,
@@ -73,6 +78,7 @@ impl LinkRow {
             backlog: copy.backlog,
             missed: copy.missed,
             is_lossy: false,
+            is_behind: link.is_uplink && copy.is_behind(),
             problem: copy.problem,
         });
 
@@ -211,6 +217,11 @@ impl Book {
                 self.leaves.insert(name, other);
             }
         }
+    }
+
+    /// Whether some leaf was last connected to this node.
+    pub(super) fn has_leaves_of(&self, node: &str) -> bool {
+        self.leaves.values().any(|record| record.link.node == node)
     }
 
     /// Forgets the leaves that are revoked or beyond the limit.

@@ -6,6 +6,7 @@
 mod book;
 mod file;
 mod nodes;
+mod presence;
 
 pub(crate) use book::CopyRow;
 pub use book::LinkRow;

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sinew_observe::wall_clock_ms;
-use sinew_peers::{AccessControl, AskError, Effort, Exchange, Subject};
+use sinew_peers::{AccessControl, AskError, Effort, Exchange, Subject, Tagged};
 use sinew_uplink::State;
 use sinew_wire::PeerId;
 use sinew_wire::stream::CopyHealth;
@@ -19,10 +19,11 @@ use tokio::task::spawn_blocking;
 
 use super::book::{Book, LinkRow, Record};
 use super::file;
+use super::presence::{OLD_TAG, Presence, View, tag_of, view_of};
 use crate::context::Context;
 use crate::status::LinkStatus;
 
-/// In the record of a node that has had leaves.
+/// In the record of a node that has had leaves. Its value changes with the node's [`View`].
 const TAG: &str = "roster";
 
 const SUBJECT: Subject = Subject { channel: "roster", step: Duration::from_secs(10), max_answering: 64 };
@@ -31,6 +32,7 @@ const MAX_ANSWER_BYTES: usize = 256 << 20;
 /// The questions.
 const LEAVES: &[u8] = b"leaves";
 const UPLINK: &[u8] = b"uplink";
+const VIEW: &[u8] = b"view";
 
 /// A reader waits 2 s for the news of its copy.
 const UPLINK_EFFORT: Effort = Effort { attempts: 2, deadline: Duration::from_secs(1) };
@@ -46,6 +48,10 @@ const REFRESH: Duration = Duration::from_secs(60);
 struct Report {
     sessions: Vec<LinkRow>,
     leaves: BTreeMap<String, Record>,
+    #[serde(default)]
+    view: View,
+    /// That of the view.
+    tag: Option<String>,
 }
 
 pub(crate) struct RosterParts {
@@ -63,6 +69,7 @@ pub(crate) struct RosterParts {
 pub(crate) struct Roster {
     parts: RosterParts,
     book: Mutex<Book>,
+    presence: Mutex<Presence>,
     /// Held during a save.
     path: Mutex<Option<PathBuf>>,
     /// The holder's last answer, which all readers of this node share.
@@ -80,7 +87,13 @@ impl Roster {
         let context = Arc::clone(&parts.context);
         let path = parts.data_dir.as_ref().map(|directory| directory.join(file::NAME));
         let book = path.as_deref().map(file::load).unwrap_or_default();
-        let this = Arc::new(Self { parts, book: book.into(), path: path.into(), holder: Default::default() });
+        let this = Arc::new(Self {
+            parts,
+            book: book.into(),
+            presence: Mutex::default(),
+            path: path.into(),
+            holder: Default::default(),
+        });
 
         if let Some(mesh) = &context.services.mesh {
             let roster = Arc::downgrade(&this);
@@ -95,19 +108,74 @@ impl Roster {
 
     async fn follow(self: Arc<Self>) {
         let mut refreshed = None::<Instant>;
+        let mut tag = None::<String>;
         loop {
-            let has_sessions = self.sessions().iter().any(|row| !row.is_uplink());
+            let sessions = self.sessions();
+            let has_sessions = sessions.iter().any(|row| !row.is_uplink());
+
+            let view = self.view(&sessions);
+            // Otherwise all nodes of a large realm would ask each other.
+            let has_had_leaves = tag.is_some() || self.book.lock().has_leaves_of(&self.parts.node);
+            let new_tag = has_had_leaves.then(|| tag_of(&view));
+            if tag != new_tag {
+                tag = new_tag;
+                self.parts.context.services.mesh.iter().for_each(|mesh| mesh.set_tag(TAG, tag.clone()));
+            }
+            self.publish(view).await;
+
             let is_due = self.len() > 0 && refreshed.is_none_or(|at| at.elapsed() >= REFRESH);
             if is_due {
-                if refreshed.replace(Instant::now()).is_none() {
-                    self.parts.context.services.mesh.iter().for_each(|mesh| mesh.set_tag(TAG, Some("1".to_owned())));
-                }
+                refreshed = Some(Instant::now());
                 self.gather().await;
             }
 
             self.save(is_due && has_sessions).await;
             tokio::time::sleep(PAUSE + Duration::from_millis(self.len() as u64)).await;
         }
+    }
+
+    fn view(&self, sessions: &[LinkRow]) -> View {
+        view_of(self.book.lock().leaves.keys(), sessions)
+    }
+
+    /// The other nodes that have had leaves.
+    fn others(&self) -> Vec<Tagged> {
+        self.parts.context.services.mesh.as_ref().map(|mesh| mesh.tagged(TAG)).unwrap_or_default()
+    }
+
+    /// Tells this node's clients which leaves are up, after asking the nodes at which that has changed.
+    async fn publish(&self, own: View) {
+        let nodes = self.others();
+        let changed = nodes.iter().filter(|node| self.presence.lock().lacks(node));
+        let asked: Vec<_> = changed.map(|node| self.learn_view(node)).collect();
+        join_all(asked).await;
+
+        self.presence.lock().publish(own, &nodes, &self.parts.context.services.pubsub);
+    }
+
+    async fn learn_view(&self, node: &Tagged) {
+        let is_old = node.value == OLD_TAG;
+        let Some(report) = self.ask(node.peer, if is_old { LEAVES } else { VIEW }, LEAVES_EFFORT).await else { return };
+
+        let view = if is_old { view_of(report.leaves.keys(), &report.sessions) } else { report.view };
+        let has_strangers = view.keys().any(|name| !self.book.lock().leaves.contains_key(name));
+        // The answer may be later than the tag, which may then stay as it is.
+        self.presence.lock().note(node.peer, report.tag.unwrap_or_else(|| OLD_TAG.to_owned()), view);
+
+        // A leaf must still be known as down when its node has been replaced.
+        if has_strangers && let Some(report) = self.ask(node.peer, LEAVES, LEAVES_EFFORT).await {
+            self.book.lock().merge(report.leaves, wall_clock_ms());
+            self.tidy();
+        }
+    }
+
+    /// The leaves of the realm, and whether each is up.
+    pub(crate) fn presence(&self) -> Vec<(String, bool)> {
+        self.presence.lock().leaves()
+    }
+
+    fn tidy(&self) {
+        self.book.lock().tidy(|key| key.parse().is_ok_and(|key| self.parts.access.shared().is_revoked(key)));
     }
 
     /// The number of leaves.
@@ -180,18 +248,17 @@ impl Roster {
 
     /// Merges the other nodes' records, and returns their sessions.
     async fn gather(&self) -> Vec<LinkRow> {
-        let nodes = self.parts.context.services.mesh.as_ref().map(|mesh| mesh.tagged(TAG)).unwrap_or_default();
+        let nodes = self.others();
         let asked: Vec<_> =
             nodes.iter().filter(|node| node.up).map(|node| self.ask(node.peer, LEAVES, LEAVES_EFFORT)).collect();
         let reports = join_all(asked).await;
 
         let mut sessions = Vec::new();
-        let mut book = self.book.lock();
         for report in reports.into_iter().flatten() {
-            book.merge(report.leaves, wall_clock_ms());
+            self.book.lock().merge(report.leaves, wall_clock_ms());
             sessions.extend(report.sessions.into_iter().filter(|row| !row.is_uplink()));
         }
-        book.tidy(|key| key.parse().is_ok_and(|key| self.parts.access.shared().is_revoked(key)));
+        self.tidy();
         sessions
     }
 
@@ -213,7 +280,13 @@ impl Roster {
         let question = exchange.receive(64).await?;
         let encode = move || {
             let report = match &*question {
-                LEAVES => Report { sessions: self.sessions(), leaves: self.book.lock().leaves.clone() },
+                LEAVES => {
+                    Report { sessions: self.sessions(), leaves: self.book.lock().leaves.clone(), ..Report::default() }
+                }
+                VIEW => {
+                    let view = self.view(&self.sessions());
+                    Report { tag: Some(tag_of(&view)), view, ..Report::default() }
+                }
                 UPLINK => Report { sessions: self.uplink().into_iter().collect(), ..Report::default() },
                 _ => return Err(AskError::unusable("the question is unknown")),
             };
@@ -255,7 +328,9 @@ impl Roster {
 
         let copy = link.copies.iter().find(|copy| copy.stream == stream).cloned().unwrap_or_default();
         let problem = match &link.problem {
-            _ if link.is(State::Up) => copy.problem,
+            _ if link.is(State::Up) => {
+                copy.problem.or_else(|| copy.is_behind.then(|| "it has yet to catch up with the hub".to_owned()))
+            }
             Some(cause) => Some(format!("the uplink is down: {cause}")),
             None => Some("the uplink is down".to_owned()),
         };

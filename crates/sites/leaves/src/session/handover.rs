@@ -139,7 +139,7 @@ impl Session {
         let context = &self.board.context;
         context.counters.sessions.inc();
         let pubsub = context.services.pubsub.clone();
-        self.retained = RetainedSync::new(pubsub, Permit::unrestricted(), &self.mailbox.terms, &mut self.pipe, now);
+        self.retained = RetainedSync::new(pubsub, Permit::unrestricted(), &self.mailbox.terms, &mut self.pipe);
         self.status.lock().lost_here = None;
         self.status.lock().lost_there = None;
 

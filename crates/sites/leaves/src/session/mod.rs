@@ -75,6 +75,8 @@ pub(crate) struct Session {
     connection: Option<Connection>,
     /// When the last connection ended.
     disconnected: Instant,
+    /// When the last frame or connection came.
+    heard: Instant,
     outflow: Outflow,
     calls: CallBridge,
     /// In a hub.
@@ -111,7 +113,7 @@ impl Session {
         let far = services.pubsub.far_side(permit.clone(), key);
         let permitted = terms.permitted(&permit);
         let mailbox = board.join(far.number(), terms, &permitted);
-        let retained = RetainedSync::new(services.pubsub.clone(), permit.clone(), &mailbox.terms, &mut pipe, now);
+        let retained = RetainedSync::new(services.pubsub.clone(), permit.clone(), &mailbox.terms, &mut pipe);
         // Its comparison finds again what is still lost.
         status.lock().lost_here = None;
         status.lock().lost_there = None;
@@ -127,6 +129,7 @@ impl Session {
             pipe,
             connection: None,
             disconnected: now,
+            heard: now,
             outflow: Outflow::new(Arc::clone(context), far, is_leaf && features & HISTORIES != 0),
             publishes: (!is_leaf).then(|| Publishes::new(context.jetstream.remote_clients(key, permit.clone()))),
             calls: CallBridge::new(services.clone(), key, permit.clone()),
@@ -162,11 +165,13 @@ impl Session {
         let now = Instant::now();
         self.pipe.resume(received)?;
         self.pipe.ping();
+        self.heard = now;
         self.connection = Some(Connection::new(channel, self.is_leaf));
         if self.outflow.is_absent {
             // Only what comes from now on is sent.
             while self.outflow.flush(&mut self.pipe, &self.mailbox.terms, false, now) {}
-            (self.outflow.is_absent, self.retained.news_until) = (false, now + WAIT_TIME / 10);
+            self.outflow.is_absent = false;
+            self.outflow.new_wants.renew_all(now);
             self.calls.renew(now);
             for (want, is_watched) in std::mem::take(&mut self.suspended) {
                 let _was_reported = self.outflow.want(want, Some(Interval::ZERO), is_watched, &self.mailbox.terms, now);
@@ -364,6 +369,8 @@ impl Session {
 
     fn update_status(&self) {
         let status = &mut *self.status.lock();
+        // An idle leaf hears only its transport, which this does not count.
+        status.heard = (!self.is_leaf).then_some(self.heard);
         status.round_trip = self.pipe.round_trip().filter(|_| self.is_up());
         (status.backlog, status.backlog_bytes) = (self.outflow.waiting.0, self.outflow.backlog_bytes() as u64);
         (status.sent, status.received) = (self.outflow.sent, self.received.0);

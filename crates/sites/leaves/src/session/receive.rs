@@ -33,6 +33,7 @@ impl Session {
         for left in (0..FRAMES_PER_TURN).rev() {
             if let Some(frame) = next.map_err(|end| self.lost(end))? {
                 self.board.context.counters.received_bytes.inc_by(frame.len() as u64);
+                self.heard = now;
                 let received = self.pipe.receive(&frame, now)?;
                 self.connection.iter_mut().for_each(|link| link.liveness.heard(received != Received::Sign, now));
                 if let Received::Message(message) = received {

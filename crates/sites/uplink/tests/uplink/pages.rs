@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use sinew_uplink::{PageSize, shorten};
+use sinew_uplink::{PageSize, keep_history, message, shorten};
 use sinew_wire::PeerId;
 use sinew_wire::entry::{Entries, Entry};
-use sinew_wire::stream::{Label, PAGE_BYTES, Page, StoredRun};
+use sinew_wire::stream::{CopiedRun, Label, PAGE_BYTES, Page, Position, StoredRun};
 
 /// The share of a link's capacity that a contact of a minute stores.
 fn stored_share(bytes_per_second: f64, round_trip: Duration) -> f64 {
@@ -54,5 +54,38 @@ fn a_shortened_page_goes_on_with_the_first_message_that_it_leaves_out() {
         assert_eq!(page.at_end, kept == numbers.len());
         assert_eq!(page.runs.len(), kept.div_ceil(3));
         assert_eq!(page.runs.iter().map(|run| run.bytes as usize).sum::<usize>(), len);
+    }
+}
+
+#[test]
+fn a_page_holds_either_history_or_news() {
+    let numbers = [2_u64, 3, 4, 7, 8, 9];
+    let mut all = BytesMut::new();
+    numbers.iter().for_each(|_| Entry { id: &[], headers: &[], payload: &[0; 12] }.encode(&mut all));
+
+    let at = |seq| Position { born: 1, stream_id: 1, seq };
+    let run = |first_seq| CopiedRun {
+        topic: "a".to_owned(),
+        first_seq,
+        messages: 3,
+        bytes: 60,
+        ttl_ms: 0,
+        delay_ms: 0,
+        deleted: false,
+    };
+    for passed in 0..12 {
+        let mut page = message::Page { runs: vec![run(2), run(7)], next: at(10), ..message::Page::default() };
+        let mut entries = all.clone().freeze();
+        assert!(!keep_history(&mut page, &mut entries, Position { stream_id: 2, ..at(passed) }));
+
+        let is_history = keep_history(&mut page, &mut entries, at(passed));
+        assert_eq!(is_history, passed >= 2);
+        assert_eq!(page.next, at(if is_history { passed.min(10) } else { 10 }));
+        assert_eq!(page.behind, 10 - page.next.seq);
+
+        let kept = numbers.iter().filter(|seq| **seq <= page.next.seq).count();
+        assert_eq!(page.runs.iter().map(|run| run.messages as usize).sum::<usize>(), kept);
+        assert_eq!(page.runs.iter().map(|run| run.bytes as usize).sum::<usize>(), entries.len());
+        assert_eq!(Entries::new(&entries).count(), kept);
     }
 }
