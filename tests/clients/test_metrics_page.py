@@ -19,8 +19,9 @@ def test_the_page_names_exactly_the_metrics_of_a_node(nodes: Nodes) -> None:
     leaf.sinew("sub", "orders.>", "--consumer", "billing", "--from", "first", "--count", 1)
     late = ("sinew_copy_stalled{", "sinew_consumer_lag{", "sinew_uplink_backlog{")
     wait_until(lambda: all(name in leaf.admin("/metrics") for name in late), f"the leaf exports {late}")
+    wait_until(lambda: hub.metric("sinew_leaf_up"), "the hub exports its leaf")
 
-    families = re.findall(r"^# TYPE (\w+) (\w+)", leaf.admin("/metrics"), re.MULTILINE)
+    families = re.findall(r"^# TYPE (\w+) (\w+)", leaf.admin("/metrics") + hub.admin("/metrics"), re.MULTILINE)
     exported = {name + SUFFIXES.get(kind, "") for name, kind in families}
     documented = set(re.findall(r"\bsinew_\w+", PAGE.read_text()))
     assert documented == exported, f"{PAGE}: add {sorted(exported - documented)}, remove {sorted(documented - exported)}"
