@@ -1,5 +1,6 @@
 //! The state of one MQTT session, and the dispatch of its packets.
 
+mod fill;
 mod saved;
 
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{BufMut, BytesMut};
 use sinew_core::Budget;
-use sinew_core::session::{Codec, Item, Messages, Session, UNCOUNTED};
+use sinew_core::session::{Codec, Item, Messages, Session};
 use sinew_wire::Refusal;
 use sinew_wire::entry::{Entries, EntryLimits};
 
@@ -224,6 +225,7 @@ impl MqttCodec {
                 }
                 packet::PUBREL => self.inbound.release(read_ack(packet.body, version)?.0, out),
                 packet::SUBSCRIBE => {
+                    self.subscriptions.date_ms = self.outbound.tracker.as_ref().map_or(0, |tracker| tracker.date(now));
                     self.subscriptions.subscribe(packet.body, version, &mut budget, session, out, now)?;
                     if self.subscriptions.is_paused() {
                         break;
@@ -264,6 +266,7 @@ impl MqttCodec {
 
     fn write_messages(&mut self, run: &Messages<'_>, session: &mut impl Session, out: &mut BytesMut, now: Instant) {
         let version = self.version();
+        let has_gap = self.has_open_gap();
         if self.name != run.topic {
             run.topic.clone_into(&mut self.name);
             names::to_mqtt(run.topic, &mut self.topic);
@@ -277,6 +280,8 @@ impl MqttCodec {
         // The levels acked and durable correspond to QoS 1, and level fire to QoS 0.
         let level = if run.confirm.is_some() || run.durable { Qos::One } else { Qos::Zero };
         self.outbound.begin_run(run.confirm, run.count);
+        let tracker = self.outbound.tracker.as_mut();
+        let arrived_ms = tracker.map_or(0, |tracker| tracker.take(run, matched.is_filled, session, now));
         let fields = self.fields.get_or_insert_default();
         for (_, entry) in Entries::new(run.entries) {
             fields.set(entry.headers, version);
@@ -285,11 +290,15 @@ impl MqttCodec {
                 qos: fields.qos.unwrap_or(level).min(matched.qos),
                 retain: run.retained || (fields.retain && matched.retain_as_published),
                 expires: run.expires,
+                arrived_ms,
                 subscription_ids: &matched.ids,
                 properties: &fields.properties,
                 payload: entry.payload,
             };
-            self.outbound.send(&message, run.confirm, session, out, now);
+            match has_gap {
+                true => self.outbound.offer_or_queue(&message, run.confirm, session, out, now),
+                false => self.outbound.offer(&message, run.confirm, session, out, now),
+            }
         }
     }
 }
@@ -315,10 +324,7 @@ impl Codec for MqttCodec {
     fn write(&mut self, item: Item<'_>, session: &mut impl Session, output: &mut BytesMut, now: Instant) {
         match item {
             Item::Messages(run) => self.write_messages(&run, session, output, now),
-            Item::Gap { missed: UNCOUNTED, .. } => self.outbound.encoder.has_gap = true,
-            Item::Gap { missed, .. } => {
-                self.outbound.encoder.missed = self.outbound.encoder.missed.saturating_add(missed)
-            }
+            Item::Gap { subscription, missed } => self.note_gap(subscription, missed, now),
             Item::Published(result) => {
                 let run = result.first_seq..result.first_seq + u64::from(result.messages);
                 self.will_seq.take_if(|seq| run.contains(seq));
@@ -333,7 +339,7 @@ impl Codec for MqttCodec {
     }
 
     fn write_held(&mut self, session: &mut impl Session, output: &mut BytesMut, now: Instant) -> bool {
-        self.outbound.catch_up(session, output, now)
+        self.outbound.catch_up(session, output, now) || (self.has_open_gap() && self.write_filled(session, output, now))
     }
 
     fn is_paused(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Maps the flags and properties of a PUBLISH to message headers, and back.
 
 use bytes::{BufMut, BytesMut};
-use sinew_core::session::{CONTENT_TYPE, CORRELATION_ID, MQTT_FIELDS, Publish, PublishOptions, REPLY_TO};
+use sinew_core::session::{CONTENT_TYPE, CORRELATION_ID, MQTT_EXPIRES, MQTT_FIELDS, Publish, PublishOptions, REPLY_TO};
 use sinew_wire::{Headers, Refusal, encode_header};
 
 use crate::names;
@@ -140,6 +140,7 @@ impl Fields {
                 (QOS, b"1") => self.qos = Some(Qos::One),
                 (QOS, b"2") => self.qos = Some(Qos::Two),
                 (RETAIN, b"1") => self.retain = true,
+                (MQTT_EXPIRES, _) => {}
                 _ if version == Version::V3 => {}
                 (FORMAT, b"1") if is_first(properties::PAYLOAD_FORMAT) => {
                     self.properties.put_slice(&[properties::PAYLOAD_FORMAT, 1])

@@ -12,6 +12,7 @@ mod codec;
 mod connect;
 mod download;
 mod error;
+pub mod fill;
 mod headers;
 mod inbound;
 mod message;

@@ -18,6 +18,9 @@ const MAX_ALIASES: usize = 64;
 /// The bytes of the Topic Alias property, plus one for each of the two lengths that it may extend.
 const ALIAS_BYTES: usize = 5;
 
+/// The arrival of a message that was saved: earlier than any other.
+pub(crate) const RESTORED: u64 = 1;
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Message<'a> {
     /// In MQTT's form.
@@ -25,6 +28,8 @@ pub(crate) struct Message<'a> {
     pub(crate) qos: Qos,
     pub(crate) retain: bool,
     pub(crate) expires: Option<Instant>,
+    /// The store's date when it reached the node, or [`RESTORED`]; 0 if no stream could replace it.
+    pub(crate) arrived_ms: u64,
     pub(crate) subscription_ids: &'a [u32],
     /// The encoded properties that come from the publisher.
     pub(crate) properties: &'a [u8],
@@ -53,7 +58,7 @@ impl Message<'_> {
         let (retain, expires) = (get_flag(input)?, clock.get(input)?);
         let subscription_ids = &get_list(input, |input| Ok(input.try_get_u32()? & write::MAX_VARINT as u32))?;
         let (properties, payload) = (get_bytes(input)?, get_bytes(input)?);
-        Ok(copy(&Message { topic, qos, retain, expires, subscription_ids, properties, payload }))
+        Ok(copy(&Message { topic, qos, retain, expires, arrived_ms: RESTORED, subscription_ids, properties, payload }))
     }
 }
 
@@ -64,6 +69,7 @@ pub(crate) struct Stored {
     qos: Qos,
     retain: bool,
     expires: Option<Instant>,
+    pub(crate) arrived_ms: u64,
     subscription_ids: Box<[u32]>,
     properties: Box<[u8]>,
     payload: Box<[u8]>,
@@ -73,7 +79,7 @@ pub(crate) struct Stored {
 impl Stored {
     /// Returns `None` if the node's queue memory is exhausted.
     pub(crate) fn new(message: &Message<'_>, budget: &Arc<Budget>) -> Option<Arc<Self>> {
-        let Message { topic, qos, retain, expires, subscription_ids, properties, payload } = *message;
+        let Message { topic, qos, retain, expires, arrived_ms, subscription_ids, properties, payload } = *message;
         let bytes = size_of::<Self>() + topic.len() + size_of_val(subscription_ids) + properties.len() + payload.len();
         Some(Arc::new(Self {
             memory: budget.try_reserve(bytes)?,
@@ -81,6 +87,7 @@ impl Stored {
             qos,
             retain,
             expires,
+            arrived_ms,
             subscription_ids: subscription_ids.into(),
             properties: properties.into(),
             payload: payload.into(),
@@ -98,6 +105,7 @@ impl Stored {
             qos: self.qos,
             retain: self.retain,
             expires: self.expires,
+            arrived_ms: self.arrived_ms,
             subscription_ids,
             properties,
             payload,

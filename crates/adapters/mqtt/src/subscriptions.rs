@@ -26,15 +26,23 @@ const RETAINED_IF_NEW: u8 = 0x10;
 const NO_RETAINED: u8 = 0x20;
 
 #[derive(Debug, Clone, Copy)]
-struct Options {
-    qos: Qos,
+pub(crate) struct Options {
+    pub(crate) qos: Qos,
     flags: u8,
     id: Option<u32>,
     /// The filter starts with a wildcard, so it matches no topic that starts with `$`.
     is_wide: bool,
+    /// Whether its gaps are filled from the store.
+    pub(crate) is_filled: bool,
+    /// The store's date when the client first subscribed.
+    pub(crate) since_ms: u64,
 }
 
 impl Options {
+    const fn new(qos: Qos, flags: u8, id: Option<u32>) -> Self {
+        Self { qos, flags, id, is_wide: false, is_filled: false, since_ms: 0 }
+    }
+
     const fn has(self, flag: u8) -> bool {
         self.flags & flag != 0
     }
@@ -48,6 +56,7 @@ pub(crate) struct Matched {
     pub(crate) ids: Vec<u32>,
     /// Only the Sinew patterns match, and none of the filters.
     pub(crate) is_hidden: bool,
+    pub(crate) is_filled: bool,
 }
 
 /// Each filter has an even subscription number. A filter such as `a/#` needs a [second pattern](Filter::parent) to
@@ -60,6 +69,8 @@ pub(crate) struct Subscriptions {
     last_number: u32,
     /// Counts the changes of `numbers`.
     pub(crate) changes: u64,
+    /// The store's date, for new subscriptions.
+    pub(crate) date_ms: u64,
     matched: Matched,
     paused: Option<Box<Progress>>,
     gives_reasons: bool,
@@ -119,7 +130,7 @@ impl Subscriptions {
             // of `#` filters could make the node queue every retained value 250,000 times.
             let is_repeated = self.numbers.get(filter).is_some_and(|&number| number > before_packet);
             let once = if is_repeated { NO_RETAINED } else { 0 };
-            let options = Options { qos: read::qos(flags)?, flags: flags | implied | once, id, is_wide: false };
+            let options = Options::new(read::qos(flags)?, flags | implied | once, id);
             codes.push(match self.add(filter, options, session, now) {
                 Ok(()) => options.qos as u8,
                 Err(_) if version == Version::V3 || !self.gives_reasons => Reason::UnspecifiedError as u8,
@@ -172,7 +183,13 @@ impl Subscriptions {
                 return Err(full);
             }
         }
-        self.options.insert(number, Options { is_wide: filter.pattern.starts_with(['*', '>']), ..options });
+
+        // A stream does not say which session has published a message, so a bridge would get its own back.
+        let is_filled = options.qos == Qos::One && !options.has(NO_LOCAL) && filter.every.is_zero();
+        let earlier = self.numbers.get(text).and_then(|number| self.options.get(number));
+        let since_ms = earlier.filter(|earlier| earlier.is_filled).map_or(self.date_ms, |earlier| earlier.since_ms);
+        let is_wide = filter.pattern.starts_with(['*', '>']);
+        self.options.insert(number, Options { is_wide, is_filled, since_ms, ..options });
         self.changes += 1;
         // The replaced subscription ends last, so that no message falls between the two.
         if let Some(replaced) = self.numbers.insert(text.into(), number) {
@@ -232,9 +249,51 @@ impl Subscriptions {
         let filters = get_list(input, |input| {
             let (filter, flags, id) = (get_text(input)?, input.try_get_u8()?, input.try_get_u32()?);
             let (qos, id) = (read::qos(flags).map_err(|_| Malformed)?, Some(id).filter(|id| *id > 0));
-            Ok((filter, Options { qos, flags: flags | NO_RETAINED, id, is_wide: false }))
+            Ok((filter, Options::new(qos, flags | NO_RETAINED, id)))
         })?;
         Ok(filters.into_iter().try_for_each(|(filter, options)| self.add(filter, options, session, now)).err())
+    }
+
+    /// Each filter with its number.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, u32, Options)> {
+        self.numbers.iter().map(|(filter, number)| (&**filter, *number, self.options[number]))
+    }
+
+    pub(crate) fn put_dates(&self, out: &mut BytesMut) {
+        put_len(self.numbers.len(), out);
+        self.iter().for_each(|(.., options)| out.put_u64(options.since_ms));
+    }
+
+    pub(crate) fn restore_dates(&mut self, input: &mut &[u8]) -> Result<(), Malformed> {
+        let dates = get_list(input, |input| Ok(input.try_get_u64()?))?;
+        // One for statistics may have ended with its permission.
+        if dates.len() != self.numbers.len() {
+            self.start_at(dates.into_iter().max().unwrap_or(0));
+            return Ok(());
+        }
+
+        for (number, date) in self.numbers.values().zip(dates) {
+            self.options.entry(*number).and_modify(|options| options.since_ms = date);
+        }
+        Ok(())
+    }
+
+    /// Takes the earlier dates from another copy of the session.
+    pub(crate) fn merge_dates(&mut self, other: &Self) {
+        for (filter, _, theirs) in other.iter() {
+            if let Some(ours) = self.numbers.get(filter).and_then(|number| self.options.get_mut(number)) {
+                ours.since_ms = ours.since_ms.min(theirs.since_ms);
+            }
+        }
+    }
+
+    /// The store's clock has gone back to this date.
+    pub(crate) fn set_back(&mut self, date: u64) {
+        self.options.values_mut().for_each(|options| options.since_ms = options.since_ms.min(date));
+    }
+
+    pub(crate) fn is_filled(&self, number: u32) -> bool {
+        self.options.get(&(number & !1)).is_some_and(|options| options.is_filled)
     }
 
     /// Whether this is the main subscription of a current filter.
@@ -249,12 +308,15 @@ impl Subscriptions {
         let matched = &mut self.matched;
         (matched.qos, matched.retain_as_published, matched.is_hidden) = (Qos::Zero, false, true);
         matched.ids.clear();
+        matched.is_filled = false;
         for options in all.filter(|options| !(starts_with_dollar && options.is_wide)) {
             matched.is_hidden = false;
+            matched.is_filled |= options.is_filled;
             matched.qos = matched.qos.max(options.qos);
             matched.retain_as_published |= options.has(RETAIN_AS_PUBLISHED);
             matched.ids.extend(options.id);
         }
+        matched.is_filled &= matched.qos == Qos::One;
         Some(matched)
     }
 }

@@ -192,6 +192,11 @@ impl Mesh {
         self.context.members.watchers.subscribe()
     }
 
+    /// How often a member has gone without a goodbye, or has come back. It rises before [`Self::members_changed`] signals.
+    pub fn faults(&self) -> u64 {
+        self.context.members.faults.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn counters(&self) -> &MeshCounters {
         &self.context.counters
     }

@@ -78,6 +78,16 @@ impl ClientState {
         })
     }
 
+    /// Ends the wait in [`SessionQueue::ready`](crate::SessionQueue::ready), or the next one.
+    pub fn wake(&self) {
+        self.queue.iter().for_each(|queue| queue.ready.notify_one());
+    }
+
+    /// Whether no message and no gap waits in its [`SessionQueue`](crate::SessionQueue).
+    pub fn is_drained(&self) -> bool {
+        self.queue.as_ref().is_none_or(|queue| queue.is_drained())
+    }
+
     /// The outgoing queue of the client's connection.
     pub const fn outgoing(&self) -> &Arc<Outgoing> {
         &self.outgoing

@@ -332,6 +332,11 @@ impl SharedQueue {
         results + self.state.lock().barriers.len()
     }
 
+    pub(crate) fn is_drained(&self) -> bool {
+        let state = self.state.lock();
+        state.queue.is_empty() && state.gaps.unreported.is_empty()
+    }
+
     pub(crate) fn last_taken(&self) -> Option<Instant> {
         self.state.lock().last_taken
     }

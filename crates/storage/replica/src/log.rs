@@ -202,6 +202,20 @@ impl Log {
         self.shared.time.lock().now
     }
 
+    /// The date that the leader would give a message now.
+    pub(crate) fn date(&self) -> u64 {
+        let time = self.shared.time.lock();
+        time.calendar.date(time.now + time.read_at.map_or(0, |at| clock::since(at).as_millis() as u64))
+    }
+
+    /// The hub's wall clock if this node has heard it, and otherwise its own.
+    pub(crate) fn hub_date(&self) -> u64 {
+        let hub = self.shared.time.lock().hub;
+        hub.map_or_else(crate::host::wall_clock_ms, |(date, at)| {
+            date.saturating_add(clock::since(at).as_millis() as u64)
+        })
+    }
+
     pub(crate) fn note_hub_clock(&self, date: u64) {
         self.shared.time.lock().hub = Some((date, clock::now()));
     }

@@ -178,6 +178,8 @@ pub(crate) struct Time {
     /// The log's time and calendar, a moment ago.
     pub(crate) now: u64,
     pub(crate) calendar: Arc<Calendar>,
+    /// When that was.
+    pub(crate) read_at: Option<Instant>,
     /// The hub's clock, and when it was told.
     pub(crate) hub: Option<(u64, Instant)>,
     /// An operator has just confirmed the date.

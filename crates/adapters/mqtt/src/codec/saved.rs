@@ -17,7 +17,7 @@ use crate::saved::record::Record;
 /// Tells what has to be saved, when it is compared with an earlier one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Changes with the subscriptions. They need [`MqttCodec::state`].
+    /// Changes with the subscriptions and their position in the store. They need [`MqttCodec::state`].
     pub subscriptions: u64,
     /// The numbers of the stored messages. They need only [`MqttCodec::save_messages`].
     pub stored: Range<u64>,
@@ -27,7 +27,8 @@ impl MqttCodec {
     /// See [`Progress`].
     #[inline]
     pub fn progress(&self) -> Progress {
-        Progress { subscriptions: self.subscriptions.changes, stored: self.outbound.numbers() }
+        let position = self.outbound.tracker.as_ref().map_or(0, |tracker| tracker.changes);
+        Progress { subscriptions: self.subscriptions.changes + position, stored: self.outbound.numbers() }
     }
 
     /// Whether anything of the session must outlive a failure of its node.
@@ -56,6 +57,7 @@ impl MqttCodec {
         put_len(unreleased.clone().count(), &mut out);
         unreleased.for_each(|id| out.put_u16(*id));
         self.outbound.put_in_flight(clock, &mut out);
+        self.put_position(&mut out);
         // Without the spare capacity, because a node keeps one for every session.
         Bytes::copy_from_slice(&out)
     }
@@ -92,11 +94,12 @@ impl MqttCodec {
         self.go_offline();
         self.outbound.get_in_flight(input, record.status.link, clock)?;
         self.outbound.restore_backlog(record);
-        Ok(())
+        self.restore_position(input)
     }
 
-    /// Tells the client, with its next message, that a failure may have lost messages.
-    pub const fn report_gap(&mut self) {
+    /// Tells the client, with its next message, that a failure may have lost messages. The stored ones are filled.
+    pub fn report_gap(&mut self) {
+        self.suspect_gap();
         self.outbound.encoder.has_gap = true;
     }
 

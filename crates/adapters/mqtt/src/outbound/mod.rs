@@ -1,6 +1,7 @@
 //! Messages to the client: flow control, resending, and storage while the client is offline.
 
 mod confirmations;
+mod fill;
 mod saved;
 mod window;
 
@@ -16,6 +17,7 @@ use self::confirmations::Confirmations;
 use self::window::{InFlight, Window};
 use crate::connect::Connect;
 use crate::error::Reason;
+use crate::fill::tracker::Tracker;
 use crate::message::{Encoder, Message, Stored};
 use crate::names;
 use crate::packet::{self, Qos, Version, write};
@@ -39,9 +41,9 @@ pub struct OfflineLimits {
 #[derive(Debug)]
 pub(crate) struct Outbound {
     pub(crate) encoder: Encoder,
-    budget: Arc<Budget>,
+    pub(crate) budget: Arc<Budget>,
     pub(crate) limits: OfflineLimits,
-    is_online: bool,
+    pub(crate) is_online: bool,
     is_persistent: bool,
     receive_maximum: usize,
     window: Window,
@@ -53,6 +55,8 @@ pub(crate) struct Outbound {
     first: u64,
     backlog_bytes: usize,
     confirmations: Confirmations,
+    /// Only in a session that fills its gaps from the store.
+    pub(crate) tracker: Option<Box<Tracker>>,
 }
 
 impl Outbound {
@@ -71,6 +75,7 @@ impl Outbound {
             first: 0,
             backlog_bytes: 0,
             confirmations: Confirmations::default(),
+            tracker: None,
         }
     }
 
@@ -86,6 +91,7 @@ impl Outbound {
         let mut sent = self.window.take_all();
         sent.append(&mut self.to_resend);
         self.to_resend = sent;
+        self.pause_fill();
     }
 
     /// The messages that were never sent.
@@ -95,7 +101,12 @@ impl Outbound {
 
     /// How many new messages [`Self::send`] can take. For a connected client this is 0 while older messages wait.
     pub(crate) fn room(&self) -> usize {
-        if self.is_online && !self.backlog.is_empty() { 0 } else { self.window_room() }
+        match self.is_online {
+            true if !self.backlog.is_empty() => 0,
+            // The live copies of what a fill sends must not fall behind in the queue, where they would not be recognised.
+            true if self.is_holding() => MAX_IN_FLIGHT,
+            _ => self.window_room(),
+        }
     }
 
     fn window_room(&self) -> usize {
@@ -121,7 +132,7 @@ impl Outbound {
         now: Instant,
     ) {
         if !self.is_online {
-            return self.store(message, confirm, session);
+            return self.store(message, confirm, session, now);
         }
         let id = if message.qos == Qos::Zero { 0 } else { self.window.next_id() };
         if !self.encoder.write_head(message, id, false, out, now) {
@@ -139,21 +150,21 @@ impl Outbound {
         self.window.push(InFlight { id, awaits, confirm, copy });
     }
 
-    fn store(&mut self, message: &Message<'_>, confirm: Option<u64>, session: &mut impl Session) {
+    fn store(&mut self, message: &Message<'_>, confirm: Option<u64>, session: &mut impl Session, now: Instant) {
         // Offline sessions leave half of the queue memory to the connected clients.
         let spare = self.budget.free().saturating_sub(self.budget.limit() / 2);
         let is_kept = (message.qos != Qos::Zero || self.limits.qos0) && spare > 0;
         // A backlog stops growing when it is as large as what is left, so that one session cannot take it all.
         let max_bytes = self.limits.bytes.min(spare.max(self.backlog_bytes));
         let Some(copy) = is_kept.then(|| Stored::new(message, &self.budget)).flatten() else {
-            return self.drop_one(confirm, session);
+            return self.evict(message, confirm, session, now);
         };
         // A session that has moved brings all that was queued for it, which may be more than the limit.
         let max_messages = self.limits.messages.max(self.backlog.len());
         while (self.backlog.len() >= max_messages || self.backlog_bytes + copy.bytes() > max_bytes)
-            && let Some((_, confirm)) = self.pop_backlog()
+            && let Some((oldest, confirm)) = self.pop_backlog()
         {
-            self.drop_one(confirm, session);
+            self.evict(&oldest.message(), confirm, session, now);
         }
         self.backlog_bytes += copy.bytes();
         self.backlog.push_back((copy, confirm));
@@ -189,7 +200,7 @@ impl Outbound {
             match copy.message() {
                 Message { expires: Some(at), .. } if at <= now => self.drop_one(confirm, session),
                 message if !session.may_receive(&names::sources(message.topic)) => self.drop_one(confirm, session),
-                message => self.send(&message, confirm, session, out, now),
+                message => self.offer(&message, confirm, session, out, now),
             }
         }
         false

@@ -48,6 +48,10 @@ impl Window {
         self.messages.len()
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = &InFlight> {
+        self.messages.iter()
+    }
+
     /// The bytes of all copies.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes

@@ -25,6 +25,13 @@ pub struct Clock {
 }
 
 impl Clock {
+    /// The milliseconds since 1970 at another moment.
+    pub fn date(self, at: Instant) -> u64 {
+        let later = at.saturating_duration_since(self.now).as_millis() as u64;
+        let earlier = self.now.saturating_duration_since(at).as_millis() as u64;
+        self.unix_ms.saturating_add(later).saturating_sub(earlier)
+    }
+
     /// Writes 0 for `None`.
     pub(crate) fn put(self, at: Option<Instant>, out: &mut BytesMut) {
         let wall = |at: Instant| self.unix_ms.saturating_add(at.saturating_duration_since(self.now).as_millis() as u64);

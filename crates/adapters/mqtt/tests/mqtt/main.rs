@@ -3,6 +3,7 @@
 mod connecting;
 mod delivering;
 mod exercise;
+mod filling;
 mod naming;
 mod publishing;
 mod saving;

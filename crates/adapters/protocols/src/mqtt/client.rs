@@ -12,6 +12,7 @@ use sinew_observe::wall_clock_ms;
 use sinew_wire::Refusal;
 use tokio::time::{timeout, timeout_at};
 
+use super::fill::Filling;
 use super::key::Key;
 use super::records::{Records, clock};
 use super::saver::Saver;
@@ -33,6 +34,8 @@ pub(super) struct Client {
     pub(super) session: ClientSession,
     pub(super) codec: MqttCodec,
     pub(super) saver: Saver,
+    /// Only for a persistent session.
+    pub(super) filling: Option<Box<Filling>>,
     offline_since: Instant,
     /// The will is not published before this time.
     grace_until: Instant,
@@ -48,7 +51,7 @@ pub(super) enum Due {
 impl Client {
     pub(super) fn new(session: ClientSession, codec: MqttCodec, saver: Saver) -> Box<Self> {
         let now = Instant::now();
-        Box::new(Self { session, codec, saver, offline_since: now, grace_until: now })
+        Box::new(Self { session, codec, saver, filling: None, offline_since: now, grace_until: now })
     }
 
     /// Starts the subscriptions of a saved session. Their messages stay queued until [`Self::restore`].
@@ -77,6 +80,9 @@ impl Client {
     /// Takes over the will and the messages of a saved session.
     pub(super) fn restore(&mut self, record: &Record) -> Result<(), Malformed> {
         let clock = clock();
+        if record.is_persistent() {
+            self.start_filling();
+        }
         self.codec.restore(record, clock)?;
         self.session.will_topic = self.codec.will_topic().map(Into::into);
         let status = &mut self.saver.status;
@@ -87,6 +93,17 @@ impl Client {
         let away = Duration::from_millis(clock.unix_ms.saturating_sub(status.offline_ms));
         self.offline_since = clock.now.checked_sub(away).unwrap_or(clock.now);
         Ok(())
+    }
+
+    pub(super) fn start_filling(&mut self) {
+        if self.filling.is_none() {
+            self.filling = Filling::start(&self.session, self.saver.key(), &mut self.codec);
+        }
+    }
+
+    /// See [`Filling::tend`].
+    pub(super) fn tend(&mut self, now: Instant) {
+        self.filling.iter_mut().for_each(|filling| filling.tend(&mut self.codec, now));
     }
 
     /// Notes that the session's node has failed, or has stopped while other nodes went on.
@@ -166,7 +183,9 @@ impl Client {
         loop {
             let now = Instant::now();
             self.session.advance(now);
+            self.tend(now);
             self.session.deliver(&mut self.codec, &mut BytesMut::new(), now);
+            self.filling.iter_mut().for_each(|filling| filling.count(&mut self.codec));
             self.saver.follow(&self.codec, now);
             if !condition(self) {
                 return Ok(());
@@ -181,6 +200,7 @@ impl Client {
 
     /// Stores all that is queued, beyond the limits of an offline session. Returns which messages those were.
     pub(super) fn store_rest(&mut self) -> Vec<Taken> {
+        self.tend(Instant::now());
         let mut taken = Vec::new();
         self.codec.without_limits(|codec| taken = self.session.deliver_rest(codec));
         self.save();

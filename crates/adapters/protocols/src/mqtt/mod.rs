@@ -8,6 +8,7 @@
 //! | `saver`, `records`, `file` | saving sessions |
 //! | `send`, `receive` | moving them to another node |
 //! | `backup`, `backups`, `compare` | recovering them when a node fails |
+//! | `fill` | reading from the store what they have missed |
 //! | `realm`, `members`, `channel` | the other nodes |
 
 mod backup;
@@ -17,6 +18,7 @@ mod claims;
 mod client;
 mod compare;
 mod file;
+mod fill;
 mod key;
 mod members;
 mod realm;
@@ -45,6 +47,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::client::Client;
 pub use self::file::SessionFileError;
+pub(crate) use self::fill::Filler;
 use self::key::Key;
 use self::registry::{Hold, Request};
 use self::saver::{Saver, Saving};
@@ -115,6 +118,8 @@ impl MqttServer {
         let help = "MQTT sessions of other nodes that this node would recover";
         readings.gauge("mqtt_backup_sessions", help, move || backups.backups.count() as u64);
 
+        self.context.filler.iter().for_each(|filler| filler.export(readings));
+
         let was_damaged = self.file_was_damaged.get() == Some(&true);
         let help = "1 if the file of MQTT sessions was damaged at the start";
         readings.gauge("mqtt_file_damaged", help, move || was_damaged.into());
@@ -158,8 +163,8 @@ impl MqttServer {
                 return Box::pin(connection.close()).await;
             }
         };
-        let Client { codec, session, saver, .. } = &mut *client;
-        let codec = &mut Saving { codec, saver };
+        let Client { codec, session, saver, filling, .. } = &mut *client;
+        let codec = &mut Saving { codec, saver, filling: filling.as_deref_mut() };
         let (end, request) = tokio::select! {
             // Read the input first: it may hold the DISCONNECT of a client that has already reconnected.
             biased;
@@ -227,6 +232,10 @@ impl MqttServer {
         client.session.set_patience(if connect.version == Version::V5 { Patience::Answer } else { Patience::Room });
         client.session.outlives_drain = !connect.session_expiry.is_zero();
         client.session.will_topic = connect.will.as_ref().map(|will| will.name.as_str().into());
+        if !connect.session_expiry.is_zero() {
+            client.start_filling();
+        }
+        client.tend(now);
         client.codec.accept(connect, &id, &mut client.session, &mut connection.output, now);
         if client.codec.needs_saving() {
             client.saver.status.login = client.session.saved_login();

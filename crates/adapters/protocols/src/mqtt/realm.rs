@@ -11,6 +11,7 @@ use super::backup::{keep_backup, send_backup};
 use super::channel::{self, Purpose};
 use super::claims::{Answer, Claim};
 use super::compare::{self, compare_with};
+use super::fill;
 use super::key::Key;
 use super::members::Members;
 use super::receive::receive_sessions;
@@ -20,7 +21,12 @@ use super::sessions::Sessions;
 /// Starts the tasks. The token is cancelled once this node and the others get each other's claims.
 pub(super) fn join(sessions: &Arc<Sessions>) -> CancellationToken {
     let (joined, closed) = (CancellationToken::new(), &sessions.closed);
-    let Some(mesh) = sessions.context.gateway.services().mesh else {
+    let mesh = sessions.context.gateway.services().mesh;
+    if let Some(filler) = sessions.context.filler.clone() {
+        tokio::spawn(closed.clone().run_until_cancelled_owned(fill::follow(filler, mesh.clone())));
+    }
+
+    let Some(mesh) = mesh else {
         joined.cancel();
         return joined;
     };

@@ -10,6 +10,7 @@ use sinew_mqtt::{MqttCodec, Progress};
 use sinew_wire::Refusal;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use super::fill::Filling;
 use super::key::Key;
 use super::records::{Records, clock};
 
@@ -106,10 +107,11 @@ impl Saver {
     }
 }
 
-/// A codec that saves what its connected client changes.
+/// A codec that saves what its connected client changes, and fills its gaps.
 pub(super) struct Saving<'a> {
     pub(super) codec: &'a mut MqttCodec,
     pub(super) saver: &'a mut Saver,
+    pub(super) filling: Option<&'a mut Filling>,
 }
 
 impl Codec for Saving<'_> {
@@ -132,7 +134,11 @@ impl Codec for Saving<'_> {
     }
 
     fn write_held(&mut self, session: &mut impl Session, output: &mut BytesMut, now: Instant) -> bool {
-        self.codec.write_held(session, output, now)
+        let Some(filling) = &mut self.filling else { return self.codec.write_held(session, output, now) };
+        filling.tend(self.codec, now);
+        let has_more = self.codec.write_held(session, output, now);
+        filling.count(self.codec);
+        has_more
     }
 
     fn room(&self) -> usize {
@@ -140,10 +146,12 @@ impl Codec for Saving<'_> {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        [self.codec.deadline(), self.saver.deadline(self.codec)].into_iter().flatten().min()
+        let earlier = |a: Option<Instant>, b: Option<Instant>| b.map_or(a, |b| Some(a.map_or(b, |a| a.min(b))));
+        earlier(self.codec.deadline(), earlier(self.saver.deadline(self.codec), self.codec.fill_deadline()))
     }
 
     fn tick(&mut self, output: &mut BytesMut, now: Instant) -> Result<(), Refusal> {
+        self.filling.iter_mut().for_each(|filling| filling.tend(self.codec, now));
         self.saver.follow(self.codec, now);
         self.codec.tick(output, now)
     }

@@ -477,6 +477,11 @@ impl Session for ClientSession {
             || names.last().is_some_and(|name| permit.check(Verb::Subscribe, name).is_ok())
     }
 
+    fn may_read(&self, topic: &str) -> bool {
+        let permit = self.permit();
+        permit.may(Verb::Subscribe, topic) && permit.may(Verb::Read, topic)
+    }
+
     fn expect_one(&mut self, number: u32) {
         self.runs.settling.note_one_shot(number, || self.subscriptions.pattern(number));
     }

@@ -379,6 +379,7 @@ impl Driver {
         info!(peer = %peer.short(), name = tags::name(&record.info), epoch = record.info.epoch, "a node is back");
         self.context.overlay.add_addresses(peer, &record.info.mesh);
         self.pubsub.remote_back(&before.remote);
+        self.context.members.faults.fetch_add(1, Ordering::Relaxed);
         self.insert(before.back(record));
         // Discovery dropped its services when it failed. Pub/sub has kept its subscriptions.
         for (name, instances) in self.services_of(&peer) {
@@ -438,6 +439,9 @@ impl Driver {
             self.pubsub.remote_away(&member.remote);
         } else {
             self.pubsub.remove_remote(&member.remote);
+        }
+        if matches!(reason, Some(DownReason::Failed | DownReason::Restarted)) {
+            self.context.members.faults.fetch_add(1, Ordering::Relaxed);
         }
         self.context.members.remove(&peer);
         member.gone.cancel();

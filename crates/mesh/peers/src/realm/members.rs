@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use hashbrown::{HashMap, HashSet};
@@ -18,6 +19,8 @@ pub(crate) struct Members {
     has_changes: Notify,
     /// Signals each change to watchers outside the pool.
     pub(crate) watchers: watch::Sender<()>,
+    /// Counts the failures of members, and their returns.
+    pub(crate) faults: AtomicU64,
 }
 
 /// Changes that the pool has not handled yet. At most one per member and kind.

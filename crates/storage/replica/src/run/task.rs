@@ -213,6 +213,7 @@ impl Task {
 
         let mut time = self.shared.time.lock();
         time.now = self.core.log_time();
+        time.read_at = Some(self.started + Duration::from_millis(self.core.now));
         time.calendar = calendar;
     }
 

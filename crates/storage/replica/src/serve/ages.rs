@@ -5,9 +5,20 @@ use sinew_wire::stream::{Breach, Rejection, Response, StoredRun};
 
 use super::caller::Caller;
 use super::errand::{Errand, accepted};
+use super::expiry::expiry_of;
 use crate::host;
 
 impl Caller {
+    /// The date that a message would get now. A leader before 0.1.4 does not tell. Cancel safe.
+    pub async fn date(&self) -> Result<Option<u64>, Rejection> {
+        Ok(self.ages(0, &[]).await?.pop())
+    }
+
+    /// How many milliseconds a stored message with these headers may still be delivered to subscribers.
+    pub fn time_to_live(&self, headers: &[u8]) -> Option<u64> {
+        Some(expiry_of(headers)?.saturating_sub(self.context.local.log.hub_date()))
+    }
+
     /// The age of each run of a page in milliseconds. Cancel safe.
     pub async fn ages(&self, stream_id: u64, runs: &[StoredRun]) -> Result<Vec<u64>, Rejection> {
         let asked: Vec<_> = runs.iter().map(|run| (run.first_seq, run.time_ms)).collect();

@@ -1,7 +1,6 @@
 //! The writes of an uplink, which copies streams between two realms.
 
 use bytes::Bytes;
-use sinew_connection::clock;
 use sinew_stream::{CopyStep, Item};
 use sinew_wire::MAX_STORED_PAYLOAD;
 use sinew_wire::entry::{self, EntryLimits, Summary};
@@ -28,7 +27,7 @@ impl Caller {
             let stored = runs.into_iter().zip(&copied.stored).filter(|(_, (_, messages))| *messages > 0);
             for ((append, entries, summary), &(first_seq, messages)) in stored {
                 let stored = Appended { first_seq, messages, ..Appended::default() };
-                republisher.publish(&append, stored, entries, summary, clock::now());
+                republisher.publish_copy(&append, stored, entries, summary, self.context.local.log.hub_date());
             }
             while republisher.is_blocked() {
                 republisher.advance().await;

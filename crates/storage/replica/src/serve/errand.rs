@@ -23,7 +23,8 @@ pub(super) enum Errand {
         known: Option<u64>,
         offset: u64,
     },
-    /// Its entries list the numbers and dates of messages, and those of the answer their ages.
+    /// Its entries list the numbers and dates of messages, and those of the answer their ages. For the id 0
+    /// the answer lists the date of the log.
     Ages {
         stream_id: u64,
     },

@@ -24,6 +24,7 @@ mod copy_health;
 mod deletes;
 mod errand;
 mod execute;
+mod expiry;
 mod failures;
 mod lanes;
 mod large;

@@ -102,6 +102,8 @@ impl Local {
     pub(super) fn ages(&self, stream_id: u64, asked: &[u8]) -> Result<Answer, Rejection> {
         if !self.is_leading() {
             return Err(LogError::NotLeader.into());
+        } else if stream_id == 0 {
+            return Ok(Answer::new(Response::Done, codec::encode(&vec![self.log.date()]).into()));
         }
 
         let asked: Vec<(u64, u64)> = codec::decode(asked).map_err(|error| Rejection::Invalid(error.to_string()))?;

@@ -7,9 +7,11 @@ use bytes::Bytes;
 use sinew_access::Permit;
 use sinew_connection::{clock, sleep_until};
 use sinew_pubsub::{ClientState, Origin, PubSub, Publisher, Submission};
-use sinew_wire::entry::{self, Summary};
+use sinew_wire::entry::{self, Entries, Summary};
 use sinew_wire::stream::{Append, Appended, DURABLE_INSTANCE, Operation, Response};
 use sinew_wire::{Features, PeerId};
+
+use super::expiry::expiry_of;
 
 #[derive(Debug)]
 pub(super) struct Republisher(Publisher);
@@ -41,6 +43,35 @@ impl Republisher {
             Submission { run, wants: None, deadline: Duration::ZERO, retain: false, require_subscribers: false },
             now,
         );
+    }
+
+    /// Like [`Self::publish`], for messages from another realm. It leaves out those that have expired at `date`.
+    pub(super) fn publish_copy(
+        &mut self,
+        append: &Append,
+        stored: Appended,
+        entries: Bytes,
+        summary: Summary,
+        date: u64,
+    ) {
+        let now = clock::now();
+        if !summary.any_headers || Entries::new(&entries).all(|(_, entry)| expiry_of(entry.headers).is_none()) {
+            return self.publish(append, stored, entries, summary, now);
+        }
+
+        for (first_seq, (offset, entry)) in
+            (stored.first_seq..).zip(Entries::new(&entries).take(stored.messages as usize))
+        {
+            let ttl_ms = match expiry_of(entry.headers) {
+                Some(expiry) if expiry <= date => continue,
+                Some(expiry) if append.ttl_ms == 0 || expiry - date < append.ttl_ms => expiry - date,
+                _ => append.ttl_ms,
+            };
+
+            let own = Bytes::copy_from_slice(&entries[offset..offset + entry.encoded_len()]);
+            let one = Appended { first_seq, messages: 1, ..stored };
+            self.publish(&Append { ttl_ms, ..append.clone() }, one, own, Summary { messages: 1, ..summary }, now);
+        }
     }
 
     /// Publishes what a write has stored. Returns the number of its messages that were confirmed.

@@ -3,6 +3,7 @@
 //! A log before format 6 takes a message's publisher from the client of its write. There each run is a write of its own,
 //! and each publisher counts against the log's limit on clients.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ use tokio::time::timeout;
 
 use crate::host;
 use crate::serve::context::Context;
+use crate::serve::expiry::stamped;
 use crate::serve::ordered::{Body, OrderedWriter, Patience, Write, is_older_log};
 
 /// In an older log: how often the clients are closed, and the format is tried again.
@@ -69,8 +71,9 @@ impl<'a> PlainWriter<'a> {
             return self.write_each(round).await;
         }
 
-        let body = Body::Plain(round.iter().map(run_of).collect());
-        let entries = round.iter().map(|messages| messages.slice().block()).collect::<Vec<_>>().concat();
+        let (runs, blocks): (Vec<_>, Vec<_>) = round.iter().map(|messages| run_of(messages, self.context)).unzip();
+        let body = Body::Plain(runs);
+        let entries = blocks.concat();
         self.rounds.push(Write::new(body, entries.into(), Patience::Endless, round));
 
         match next_response(self.context, &mut self.rounds).await {
@@ -95,8 +98,9 @@ impl<'a> PlainWriter<'a> {
             let most = if context.pubsub.intake().waits_for_room(&messages) { 1 } else { usize::MAX };
             let mut rest = Some(messages);
             while let Some((run, others)) = rest.map(|rest| rest.split(most)) {
-                let body = Body::Operation(Operation::Append(run_of(&run).append()));
-                let entries = run.slice().run().entries.slice_ref(run.slice().block());
+                let (described, entries) = run_of(&run, context);
+                let body = Body::Operation(Operation::Append(described.append()));
+                let entries = entries.into_owned().into();
                 writer.push(Write::new(body, entries, Patience::Endless, run));
                 self.last_number += 1;
                 rest = others;
@@ -147,15 +151,17 @@ async fn next_response<T>(context: &Context, writer: &mut OrderedWriter<T>) -> (
     }
 }
 
-fn run_of(messages: &Unstored) -> PlainRun {
+fn run_of<'a>(messages: &'a Unstored, context: &Context) -> (PlainRun, Cow<'a, [u8]>) {
     let slice = messages.slice();
-    PlainRun {
+    let entries = stamped(slice.block(), slice.run().expires, &context.local.log);
+    let run = PlainRun {
         publisher: slice.run().origin.peer,
         topic: slice.run().topic.as_str().to_owned(),
         messages: slice.messages() as u32,
-        bytes: slice.bytes() as u32,
+        bytes: entries.len() as u32,
         any_id: slice.run().any_id,
-    }
+    };
+    (run, entries)
 }
 
 /// Pairs the messages of a write with what its response says of them.

@@ -1,0 +1,185 @@
+//! The part of a session that fills its gaps from the store.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::{Buf, BufMut, BytesMut};
+use sinew_core::session::{Session, UNCOUNTED};
+
+use super::MqttCodec;
+use crate::fill::fingerprints::SKEW_MS;
+use crate::fill::gap::Step;
+use crate::fill::held::Live;
+use crate::fill::store::{Found, Page, Read, View};
+use crate::fill::tracker::Tracker;
+use crate::message::Message;
+use crate::names;
+use crate::outbound::Outbound;
+use crate::packet::Qos;
+use crate::saved::fields::Malformed;
+
+/// The version of the position at the end of a saved state. Release 0.1.3 reads only what comes before.
+const VERSION: u8 = 1;
+
+impl MqttCodec {
+    /// Lets a persistent session fill its gaps. Call it before [`Self::accept`] or [`Self::restore`], and with each new
+    /// view. `is_drained` says that no item waits in the session's queue.
+    pub fn follow_store(&mut self, view: Arc<View>, is_drained: bool, now: Instant) {
+        let open_ms = self.outbound.open_ms();
+        let Some(tracker) = &mut self.outbound.tracker else {
+            self.outbound.tracker = Some(Tracker::new(view, now));
+            return;
+        };
+
+        let date = view.clock.date(now);
+        if date + SKEW_MS < tracker.date(now) {
+            self.subscriptions.set_back(date);
+        }
+        tracker.set_view(view, now);
+        tracker.tick(now);
+        tracker.advance(if is_drained { open_ms } else { open_ms.min(tracker.taken_ms) }, self.outbound.is_online);
+    }
+
+    /// Notes a fault that may have cost stored messages, without telling the client.
+    pub fn suspect_gap(&mut self) {
+        if let Some(tracker) = &mut self.outbound.tracker {
+            tracker.is_fault_due = true;
+        }
+    }
+
+    pub(super) fn note_gap(&mut self, subscription: u32, missed: u64, now: Instant) {
+        let encoder = &mut self.outbound.encoder;
+        match missed {
+            UNCOUNTED => encoder.has_gap = true,
+            _ => encoder.missed = encoder.missed.saturating_add(missed),
+        }
+
+        if let Some(tracker) = &mut self.outbound.tracker
+            && self.subscriptions.is_filled(subscription)
+        {
+            tracker.note_fault(now);
+        }
+    }
+
+    /// Whether the session has a gap that it has yet to fill.
+    #[inline]
+    pub fn has_open_gap(&self) -> bool {
+        self.outbound.tracker.as_ref().is_some_and(|tracker| tracker.gap.is_some())
+    }
+
+    /// When to call [`Self::next_read`] at the latest, while the client is connected.
+    #[inline]
+    pub fn fill_deadline(&self) -> Option<Instant> {
+        self.outbound.tracker.as_ref().filter(|tracker| !tracker.is_idle())?.deadline()
+    }
+
+    /// What to read now. It replaces any read that is still open.
+    #[inline]
+    pub fn next_read(&mut self, now: Instant) -> Option<Read> {
+        let tracker = self.outbound.tracker.as_mut().filter(|tracker| !tracker.is_idle())?;
+        tracker.tick(now);
+        if self.outbound.is_online { tracker.next_read(&self.subscriptions, now) } else { None }
+    }
+
+    /// Takes the answer to the last read, or `None` if it has failed.
+    pub fn take_page(&mut self, page: Option<Page>, now: Instant) {
+        if let Some(tracker) = &mut self.outbound.tracker {
+            self.outbound.encoder.has_gap |= tracker.take_page(page, &self.subscriptions, now);
+        }
+    }
+
+    /// How many messages only a stream has had, since the last call.
+    pub fn take_filled(&mut self) -> u64 {
+        self.outbound.tracker.as_mut().map_or(0, |tracker| std::mem::take(&mut tracker.filled))
+    }
+
+    /// Returns whether more wait only for room in `out`.
+    pub(super) fn write_filled(&mut self, session: &mut impl Session, out: &mut BytesMut, now: Instant) -> bool {
+        while self.outbound.may_fill() {
+            if Outbound::is_output_full(out) {
+                return true;
+            }
+
+            let Some(step) = self.outbound.tracker.as_mut().and_then(|tracker| tracker.step(session, now)) else {
+                break;
+            };
+            let is_unmet = matches!(step, Step::Release(_));
+            match step {
+                Step::Release(live) | Step::Pass(live) => {
+                    self.outbound.send_filled(&live.copy.message(), live.confirm, is_unmet, session, out, now);
+                }
+                Step::Cede(live) => self.outbound.pass_over(live.confirm, session),
+                Step::Fill(found, numbers, live) => self.write_found(&found, &numbers, live, session, out, now),
+                Step::Skip => {}
+            }
+        }
+
+        if self.outbound.is_online
+            && let Some(lost) = self.outbound.tracker.as_mut().and_then(|tracker| tracker.close_gap())
+        {
+            self.outbound.encoder.missed = self.outbound.encoder.missed.saturating_add(lost);
+            session.count_dropped(lost);
+        }
+        false
+    }
+
+    fn write_found(
+        &mut self,
+        found: &Found,
+        numbers: &[u32],
+        live: Option<Live>,
+        session: &mut impl Session,
+        out: &mut BytesMut,
+        now: Instant,
+    ) {
+        found.topic.clone_into(&mut self.name);
+        names::to_mqtt(&found.topic, &mut self.topic);
+        let confirm = live.as_ref().and_then(|live| live.confirm);
+        let matched = self.subscriptions.matched(numbers, self.topic.starts_with('$'));
+        let Some(matched) = matched.filter(|matched| !matched.is_hidden) else {
+            return self.outbound.pass_over(confirm, session);
+        };
+
+        let fields = self.fields.get_or_insert_default();
+        fields.set(&found.headers, self.outbound.encoder.version);
+        let message = Message {
+            topic: &self.topic,
+            // A stream does not say whether a message was durable.
+            qos: live.filter(|_| fields.qos.is_none()).map_or(Qos::One, |live| live.copy.message().qos),
+            retain: fields.retain && matched.retain_as_published,
+            expires: found.expires,
+            arrived_ms: found.stored_ms,
+            subscription_ids: &matched.ids,
+            properties: &fields.properties,
+            payload: &found.payload,
+        };
+        self.outbound.send_filled(&message, confirm, false, session, out, now);
+    }
+
+    pub(super) fn put_position(&self, out: &mut BytesMut) {
+        let Some(tracker) = self.outbound.tracker.as_ref().filter(|_| !self.session_expiry.is_zero()) else { return };
+        out.put_u8(VERSION);
+        self.subscriptions.put_dates(out);
+        tracker.put(self.outbound.is_online.then(|| self.outbound.in_flight_ms()), out);
+    }
+
+    /// Fills what another copy of the session lacks too.
+    pub fn merge_position(&mut self, other: &Self, now: Instant) {
+        if let Some((ours, theirs)) = self.outbound.tracker.as_mut().zip(other.outbound.tracker.as_ref()) {
+            self.subscriptions.merge_dates(&other.subscriptions);
+            ours.merge(theirs, other.outbound.in_flight_ms(), &self.outbound.budget, now);
+        }
+    }
+
+    /// A session without a position starts with the present.
+    pub(super) fn restore_position(&mut self, input: &mut &[u8]) -> Result<(), Malformed> {
+        let Some(tracker) = &mut self.outbound.tracker else { return Ok(()) };
+        if !matches!(input.try_get_u8(), Ok(VERSION)) {
+            self.subscriptions.start_at(tracker.position_ms);
+            return Ok(());
+        }
+
+        self.subscriptions.restore_dates(input)?;
+        tracker.restore(input, &self.outbound.budget)
+    }
+}

@@ -1,0 +1,200 @@
+//! Merges what a session reads from streams with what it gets live.
+
+use std::time::Instant;
+
+use sinew_core::session::Session;
+
+use super::fingerprints::{Recent, SKEW_MS, fingerprint, hash};
+use super::held::{Held, Live};
+use super::reading::{Lane, Reading, Takers};
+use super::store::Found;
+use crate::message::RESTORED;
+use crate::names;
+
+/// The shortest pause between two reads at the end of a stream, and the longest while a live message waits.
+const MIN_PAUSE_MS: u64 = 20;
+const MAX_PAUSE_MS: u64 = 1_000;
+/// A live message that is not in its stream this long after its arrival is sent anyway.
+const MAX_HOLD_MS: u64 = 5_000;
+/// Beyond this many topics, a late message is not followed by the newer ones again.
+const MAX_REWOUND: usize = 65_536;
+
+/// The dates in which a session may have missed messages. Until it has read past them, the streams set the order.
+#[derive(Debug, Default)]
+pub(crate) struct Gap {
+    pub(super) from_ms: u64,
+    pub(super) until_ms: u64,
+    /// If not, only the offline queue was full.
+    pub(super) is_fault: bool,
+    /// The messages that have arrived earlier are older than the missing ones.
+    pub(super) hold_from_ms: u64,
+    /// Dropped messages that no stream has replaced yet.
+    pub(super) owed: u64,
+    /// When the last fault was noticed.
+    pub(super) noticed_ms: u64,
+    /// When the gap was last noticed, or a live message came.
+    pub(super) active_ms: u64,
+    /// The store has failed, and is asked again at this date. Meanwhile nothing waits for it.
+    pub(super) retry_ms: Option<u64>,
+    pub(crate) held: Held,
+    pub(super) reading: Option<Box<Reading>>,
+}
+
+/// What to do next.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// Send a live message that was not met in its stream.
+    Release(Live),
+    /// Send one that was.
+    Pass(Live),
+    /// Leave it to another member of its shared subscription.
+    Cede(Live),
+    /// Send a stored message for these subscriptions, in place of its live copy.
+    Fill(Found, Vec<u32>, Option<Live>),
+    Skip,
+}
+
+impl Gap {
+    /// The session has had all that was stored before this date.
+    pub(super) fn reached_ms(&self) -> u64 {
+        let Some(reading) = self.reading.as_ref().filter(|reading| reading.version.is_some()) else { return 0 };
+        reading.lanes.values().map(|lane| lane.reached_ms).min().unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn is_read(&self) -> bool {
+        let is_at_end = |reading: &Reading| reading.turn.is_none() && reading.lanes.values().all(|lane| lane.at_end);
+        self.reading.as_deref().is_some_and(is_at_end) && self.reached_ms() >= self.until_ms
+    }
+
+    pub(crate) fn is_holding(&self) -> bool {
+        self.retry_ms.is_none() && !self.is_read()
+    }
+
+    /// What arrives until this date is stored before the last read.
+    pub(super) const fn covered_ms(&self) -> u64 {
+        self.until_ms.saturating_sub(SKEW_MS)
+    }
+
+    /// When to read a stream again. The pauses grow while nothing happens.
+    pub(super) fn due_ms(&self, lane: &Lane) -> Option<u64> {
+        if lane.at_end && lane.reached_ms >= self.until_ms {
+            return None;
+        }
+
+        let idle = lane.reached_ms.saturating_sub(self.active_ms);
+        let pause = match self.held.oldest_ms() {
+            Some(_) => idle.clamp(MIN_PAUSE_MS, MAX_PAUSE_MS),
+            None => idle.max(MAX_PAUSE_MS),
+        };
+        let due = if lane.at_end { self.until_ms.min(lane.reached_ms + pause) } else { 0 };
+        Some(self.retry_ms.unwrap_or(due))
+    }
+
+    /// `None` if it has to wait for a read.
+    pub(super) fn step(&mut self, recent: &mut Recent, session: &impl Session, now: Instant) -> Option<Step> {
+        if let Some(step) = self.next_stored(recent, session, now) {
+            return Some(step);
+        }
+        self.end_turn();
+
+        let oldest = self.held.oldest_ms()?;
+        let is_absent = |lane: &Lane| lane.at_end && oldest + MAX_HOLD_MS <= lane.reached_ms;
+        let is_overdue = self.reading.as_ref().is_some_and(|reading| reading.lanes.values().all(is_absent));
+        if is_overdue || !self.is_holding() { self.held.remove(0).map(Step::Release) } else { None }
+    }
+
+    fn end_turn(&mut self) {
+        if let Some(reading) = &mut self.reading
+            && let Some(turn) = reading.turn.take_if(|turn| turn.page.is_some())
+            && let Some((page, lane)) = turn.page.zip(reading.lanes.get_mut(&turn.stream))
+        {
+            lane.cursor = page.next;
+            lane.at_end = page.at_end;
+            if page.at_end {
+                lane.reached_ms = turn.asked_ms;
+            }
+        }
+    }
+
+    fn next_stored(&mut self, recent: &mut Recent, session: &impl Session, now: Instant) -> Option<Step> {
+        let reading = self.reading.as_deref()?;
+        let page = reading.turn.as_ref()?.page.as_ref()?;
+        let found = page.messages.front()?;
+
+        let mut topic = String::new();
+        names::to_mqtt(&found.topic, &mut topic);
+        let print = fingerprint(&topic, &found.payload);
+
+        let is_valid = !found.is_marker && found.expires.is_none_or(|at| at > now);
+        let is_due = is_valid && found.stored_ms >= self.from_ms && session.may_read(&found.topic);
+        let takers = if is_due { reading.takers(found) } else { Takers::default() };
+        let is_taken = !takers.numbers.is_empty();
+
+        // A delivered message that the stream has removed must not stand for a later one with the same payload.
+        let earliest = if page.is_whole { 0 } else { found.stored_ms.saturating_sub(SKEW_MS) };
+        let near = found.stored_ms.saturating_add(SKEW_MS);
+        if let Some(date) = reading.delivered.find(print, earliest..=if is_taken { u64::MAX } else { near }) {
+            // The last message that the client gets on a topic must be the newest.
+            let is_repeated = takers.is_exclusive && reading.rewound.contains(&hash(0, topic.as_bytes()));
+            let is_read_anyway = self.is_fault && page.is_whole && takers.is_exclusive;
+            self.reading.as_mut()?.delivered.remove(print, date);
+
+            // Another copy of the session may have brought it again.
+            if let Some(place) = self.held.find(print, RESTORED).filter(|_| is_read_anyway) {
+                self.held.remove(place);
+            }
+
+            let found = self.pop_stored()?;
+            return Some(if is_repeated { Step::Fill(found, takers.numbers, None) } else { Step::Skip });
+        }
+
+        // Taking the wrong one of two equal messages does no harm, as long as the right one is read too.
+        let certain = if recent.contains(print, found.stored_ms) { found.stored_ms } else { near };
+        let place = self.held.find(print, if takers.is_exclusive { certain.max(self.covered_ms()) } else { certain });
+
+        // Older live messages may have left the stream, or have been passed by the fill.
+        let older = match place {
+            Some(place) if !page.is_whole || !is_taken => self.held.first_on(&topic, place, u64::MAX),
+            None if is_taken && self.is_fault => self.held.first_on(&topic, usize::MAX, earliest),
+            _ => None,
+        };
+        if let Some(place) = older {
+            return self.held.remove(place).map(Step::Release);
+        }
+
+        let found = self.pop_stored()?;
+        let live = place.and_then(|place| self.held.remove(place));
+        if !is_taken {
+            let is_ceded = takers.is_ceded && !self.is_fault;
+            self.owed = self.owed.saturating_sub((is_ceded && live.is_none()).into());
+            return Some(live.map_or(Step::Skip, if is_ceded { Step::Cede } else { Step::Pass }));
+        }
+
+        let reading = self.reading.as_mut()?;
+        if near + SKEW_MS >= reading.turn.as_ref()?.asked_ms {
+            recent.insert(print, found.stored_ms, live.is_none());
+        }
+        if live.is_none() {
+            self.owed = self.owed.saturating_sub(1);
+            if self.is_fault && reading.rewound.len() < MAX_REWOUND {
+                reading.rewound.insert(hash(0, topic.as_bytes()));
+            }
+        }
+        Some(Step::Fill(found, takers.numbers, live))
+    }
+
+    fn pop_stored(&mut self) -> Option<Found> {
+        let reading = self.reading.as_mut()?;
+        let turn = reading.turn.as_mut()?;
+        let page = turn.page.as_mut()?;
+        let found = page.messages.pop_front()?;
+
+        if let Some(lane) = reading.lanes.get_mut(&turn.stream) {
+            lane.cursor.stream_id = page.next.stream_id;
+            lane.cursor.seq = found.seq.saturating_add(1);
+            lane.reached_ms = found.stored_ms;
+            lane.at_end = false;
+        }
+        Some(found)
+    }
+}

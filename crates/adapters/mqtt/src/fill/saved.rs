@@ -1,0 +1,100 @@
+//! Saves and restores a session's position and its gap.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::{Buf, BufMut, BytesMut};
+use sinew_core::Budget;
+
+use super::gap::Gap;
+use super::reading::{Lane, Reading};
+use super::store::Cursor;
+use super::tracker::Tracker;
+use crate::saved::fields::{Malformed, get_flag, get_list, get_text, put_bytes, put_len};
+
+/// Only the newest fingerprints are saved.
+const MAX_SAVED: usize = 256;
+
+impl Tracker {
+    /// `in_flight_ms` is the arrival of the oldest message in flight, for a session that does not save those.
+    pub(crate) fn put(&self, in_flight_ms: Option<u64>, out: &mut BytesMut) {
+        out.put_u64(self.position_ms);
+        out.put_u8(self.is_fault_due.into());
+
+        let newest = self.sent.messages.iter().skip(self.sent.messages.len().saturating_sub(MAX_SAVED));
+        let safe = newest.filter(|(_, date)| in_flight_ms.is_none_or(|open| *date < open));
+        put_len(safe.clone().count(), out);
+        for (print, date) in safe {
+            out.put_u64(*print);
+            out.put_u64(*date);
+        }
+
+        out.put_u8(self.gap.is_some().into());
+        let Some(gap) = &self.gap else { return };
+        out.put_u64(gap.from_ms.max(self.position_ms));
+        out.put_u64(gap.until_ms);
+        out.put_u64(gap.owed);
+        out.put_u8(gap.is_fault.into());
+
+        let lanes = gap.reading.iter().flat_map(|reading| &reading.lanes);
+        let begun = lanes.filter(|(_, lane)| in_flight_ms.is_none() && lane.reached_ms >= gap.from_ms);
+        put_len(begun.clone().count(), out);
+        for (name, lane) in begun {
+            put_bytes(name.as_bytes(), out);
+            out.put_u64(lane.cursor.stream_id);
+            out.put_u64(lane.cursor.seq);
+        }
+    }
+
+    /// Fills what another copy of the session lacks too.
+    pub(crate) fn merge(&mut self, other: &Self, in_flight_ms: u64, budget: &Arc<Budget>, now: Instant) {
+        self.position_ms = self.position_ms.min(other.position_ms);
+        self.changes += 1;
+        self.note_fault(now);
+        if let Some(gap) = &mut self.gap {
+            gap.hold_from_ms = 0;
+            gap.reading = None;
+        }
+
+        // A message that counted twice could hide an equal one.
+        let known: BTreeSet<_> = self.sent.messages.iter().map(|(print, _)| *print).collect();
+        for (print, date) in
+            other.sent.messages.iter().filter(|(print, date)| *date < in_flight_ms && !known.contains(print))
+        {
+            self.sent.push(*print, *date, budget);
+        }
+    }
+
+    pub(crate) fn restore(&mut self, input: &mut &[u8], budget: &Arc<Budget>) -> Result<(), Malformed> {
+        self.position_ms = input.try_get_u64()?;
+        self.saved_position_ms = self.position_ms;
+        self.is_fault_due = get_flag(input)?;
+        for (print, date) in get_sent(input)? {
+            self.sent.push(print, date, budget);
+        }
+        if !get_flag(input)? {
+            return Ok(());
+        }
+
+        let gap = self.gap.insert(Box::new(Gap {
+            from_ms: input.try_get_u64()?,
+            until_ms: input.try_get_u64()?,
+            owed: input.try_get_u64()?,
+            is_fault: get_flag(input)?,
+            ..Gap::default()
+        }));
+
+        for _ in 0..input.try_get_u32()? {
+            let name = get_text(input)?.to_owned();
+            let cursor = Cursor { stream_id: input.try_get_u64()?, seq: input.try_get_u64()? };
+            let reading: &mut Reading = gap.reading.get_or_insert_default();
+            reading.lanes.insert(name, Lane { cursor, reached_ms: gap.from_ms, ..Lane::default() });
+        }
+        Ok(())
+    }
+}
+
+fn get_sent(input: &mut &[u8]) -> Result<Vec<(u64, u64)>, Malformed> {
+    get_list(input, |input| Ok((input.try_get_u64()?, input.try_get_u64()?)))
+}

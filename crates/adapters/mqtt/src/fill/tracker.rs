@@ -1,0 +1,334 @@
+//! A session's position in the store, and the start and the end of its gap.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sinew_core::Budget;
+use sinew_core::session::{Messages, Session};
+
+use super::fingerprints::{Recent, SKEW_MS, Sent};
+use super::gap::{Gap, Step};
+use super::held::Live;
+use super::reading::{Reading, Turn};
+use super::store::{Page, Read, View};
+use crate::message::RESTORED;
+use crate::subscriptions::Subscriptions;
+
+/// How long after a fault its messages may still reach the store: they wait for an election, or for a new link.
+const AFTER_FAULT_MS: u64 = 15_000;
+const RETRY_MS: u64 = 2_000;
+
+/// A session saves what it has sent after the first time, and then at most once in the second.
+const SAVE_DELAY_MS: u64 = 1_000;
+const SAVE_PAUSE_MS: u64 = 5_000;
+/// A session without messages saves its position when that has moved this far. An old one only makes a read longer.
+const IDLE_ONLINE_MS: u64 = 50_000;
+const IDLE_OFFLINE_MS: u64 = 3_600_000;
+
+#[derive(Debug)]
+pub(crate) struct Tracker {
+    view: Arc<View>,
+    /// The client has acknowledged all that was stored for it before this date.
+    pub(crate) position_ms: u64,
+    pub(super) sent: Sent,
+    recent: Recent,
+    pub(crate) gap: Option<Box<Gap>>,
+    /// A fault was reported without a time.
+    pub(crate) is_fault_due: bool,
+    /// When the last message that has left the node's queue arrived there.
+    pub(crate) taken_ms: u64,
+    /// Counts the messages that only a stream has had.
+    pub(crate) filled: u64,
+    /// Counts the reasons to save the session.
+    pub(crate) changes: u64,
+    pub(super) saved_position_ms: u64,
+    saved_ms: u64,
+    save_at_ms: Option<u64>,
+}
+
+impl Tracker {
+    pub(crate) fn new(view: Arc<View>, now: Instant) -> Box<Self> {
+        let position_ms = view.clock.date(now);
+        Box::new(Self {
+            view,
+            position_ms,
+            sent: Sent::default(),
+            recent: Recent::default(),
+            gap: None,
+            is_fault_due: false,
+            taken_ms: 0,
+            filled: 0,
+            changes: 0,
+            saved_position_ms: position_ms,
+            saved_ms: 0,
+            save_at_ms: None,
+        })
+    }
+
+    pub(crate) fn date(&self, at: Instant) -> u64 {
+        self.view.clock.date(at)
+    }
+
+    #[inline]
+    pub(crate) fn has_sources(&self) -> bool {
+        self.view.sources.as_ref().is_some_and(|sources| !sources.is_empty())
+    }
+
+    pub(crate) fn can_fill(&self, topic: &str, session: &impl Session) -> bool {
+        self.view.sources.as_ref().is_some_and(|sources| sources.stream_of(topic).is_some()) && session.may_read(topic)
+    }
+
+    /// Notes that messages have left the node's queue. Returns their arrival, or 0 if no stream could replace them.
+    #[inline]
+    pub(crate) fn take(&mut self, run: &Messages<'_>, is_filled: bool, session: &impl Session, now: Instant) -> u64 {
+        if !self.has_sources() || run.retained {
+            return 0;
+        }
+
+        self.taken_ms = self.date(run.received.unwrap_or(now));
+        if is_filled && self.can_fill(run.topic, session) { self.taken_ms } else { 0 }
+    }
+
+    pub(crate) fn set_view(&mut self, view: Arc<View>, now: Instant) {
+        if view.sources.as_ref().map(Arc::as_ptr) != self.view.sources.as_ref().map(Arc::as_ptr)
+            && let Some(reading) = self.reading()
+        {
+            reading.version = None;
+        }
+
+        // The clock may have been set back. What was saved by the old one would hide the next messages.
+        let date = view.clock.date(now);
+        if date + SKEW_MS < self.date(now) {
+            self.position_ms = self.position_ms.min(date);
+            self.changes += 1;
+            if let Some(gap) = &mut self.gap {
+                gap.from_ms = gap.from_ms.min(date);
+                gap.until_ms = gap.until_ms.min(date + AFTER_FAULT_MS);
+                gap.noticed_ms = 0;
+                gap.retry_ms = None;
+                gap.reading = None;
+            }
+        }
+        self.view = view;
+    }
+
+    fn reading(&mut self) -> Option<&mut Reading> {
+        self.gap.as_mut()?.reading.as_deref_mut()
+    }
+
+    /// Moves the position on. `open_ms` is the arrival of the oldest message that the client has not acknowledged.
+    pub(crate) fn advance(&mut self, open_ms: u64, is_online: bool) {
+        let mut limit = self.view.settled_ms.min(open_ms.saturating_sub(SKEW_MS));
+        if let Some(gap) = &self.gap {
+            limit = limit.min(gap.reached_ms());
+        }
+
+        self.position_ms = self.position_ms.max(limit);
+        self.sent.forget_before(self.position_ms.saturating_sub(SKEW_MS));
+        self.recent.forget_before(self.position_ms);
+
+        let step = if is_online { IDLE_ONLINE_MS } else { IDLE_OFFLINE_MS };
+        if self.has_sources() && self.position_ms.abs_diff(self.saved_position_ms) >= step {
+            self.saved_position_ms = self.position_ms;
+            self.changes += 1;
+        }
+    }
+
+    /// Any message since the position may be missing.
+    pub(crate) fn note_fault(&mut self, now: Instant) {
+        if self.view.sources.as_ref().is_some_and(|sources| sources.is_empty()) {
+            return;
+        }
+
+        let date = self.date(now);
+        // What is still in the node's queue may be newer than what that has dropped.
+        let hold_from_ms = self.taken_ms.max(RESTORED + 1);
+        let gap =
+            self.gap.get_or_insert_with(|| Box::new(Gap { from_ms: self.position_ms, hold_from_ms, ..Gap::default() }));
+        if gap.from_ms > self.position_ms {
+            gap.from_ms = self.position_ms;
+            gap.reading = None;
+        }
+
+        gap.until_ms = date + AFTER_FAULT_MS;
+        gap.is_fault = true;
+        gap.noticed_ms = date;
+        gap.active_ms = date;
+        gap.retry_ms = None;
+    }
+
+    /// The session has dropped a message for lack of room.
+    pub(crate) fn note_dropped(&mut self, arrived_ms: u64, now: Instant) {
+        let date = self.date(now);
+        let gap = self.gap.get_or_insert_with(|| {
+            let last_sent = self.sent.messages.back().map_or(0, |(_, date)| *date);
+            let known_ms = if arrived_ms == RESTORED { last_sent } else { arrived_ms };
+            Box::new(Gap { from_ms: self.position_ms.max(known_ms.saturating_sub(SKEW_MS)), ..Gap::default() })
+        });
+
+        gap.owed = gap.owed.saturating_add(1);
+        gap.hold_from_ms = 0;
+        // In steps, because a shared subscription has to claim each extension.
+        if gap.covered_ms() <= date {
+            gap.until_ms = date + 2 * SKEW_MS;
+        }
+    }
+
+    /// `is_unmet` says that a fill may yet find the message in its stream.
+    pub(crate) fn note_sent(&mut self, print: u64, date: u64, is_unmet: bool, budget: &Arc<Budget>, now: Instant) {
+        let date = if date == RESTORED { self.position_ms } else { date };
+        self.sent.push(print, date, budget);
+        if let Some(reading) = self.reading().filter(|_| is_unmet) {
+            reading.delivered.insert(print, date);
+        }
+
+        if self.save_at_ms.is_none() {
+            self.save_at_ms = Some((self.date(now) + SAVE_DELAY_MS).max(self.saved_ms + SAVE_PAUSE_MS));
+        }
+    }
+
+    /// Whether the client has had this live message from its stream.
+    pub(crate) fn was_filled(&mut self, print: u64, arrived_ms: u64) -> bool {
+        let is_covered = self.gap.as_ref().is_some_and(|gap| {
+            let reads_all = gap.reading.as_ref().is_some_and(|reading| reading.shares.is_empty());
+            reads_all && gap.is_holding() && arrived_ms <= gap.covered_ms()
+        });
+        let was_filled = self.recent.take(print, arrived_ms, is_covered);
+        if let Some(gap) = &mut self.gap {
+            gap.active_ms = gap.active_ms.max(arrived_ms);
+        }
+        was_filled
+    }
+
+    pub(crate) fn must_hold(&self, arrived_ms: u64) -> bool {
+        self.gap
+            .as_ref()
+            .is_some_and(|gap| gap.held.oldest_ms().is_some() || (gap.is_holding() && arrived_ms >= gap.hold_from_ms))
+    }
+
+    pub(crate) fn hold(&mut self, live: Live) {
+        if let Some(gap) = &mut self.gap {
+            gap.held.push(live);
+        }
+    }
+
+    /// Forgets the open read.
+    pub(crate) fn go_offline(&mut self) {
+        self.save_at_ms = None;
+        if let Some(gap) = &mut self.gap {
+            gap.retry_ms = None;
+        }
+        if let Some(reading) = self.reading() {
+            reading.turn = None;
+            reading.lanes.values_mut().for_each(|lane| lane.at_end = false);
+        }
+    }
+
+    #[inline]
+    pub(crate) const fn is_idle(&self) -> bool {
+        self.gap.is_none() && self.save_at_ms.is_none() && !self.is_fault_due
+    }
+
+    pub(crate) fn tick(&mut self, now: Instant) {
+        if std::mem::take(&mut self.is_fault_due) {
+            self.note_fault(now);
+        }
+
+        let date = self.date(now);
+        if self.save_at_ms.take_if(|at| *at <= date).is_some() {
+            self.saved_ms = date;
+            self.saved_position_ms = self.position_ms;
+            self.changes += 1;
+        }
+    }
+
+    /// When to call [`Self::tick`] and [`Self::next_read`].
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let is_outdated = |reading: &Reading| reading.turn.is_none() && reading.version.is_none();
+        if self.view.sources.is_some()
+            && self.gap.as_ref().is_some_and(|gap| gap.reading.as_deref().is_none_or(is_outdated))
+        {
+            return Some(self.view.clock.now);
+        }
+
+        let date = self.next_lane().map(|(due, _)| due).into_iter().chain(self.save_at_ms).min()?;
+        self.view.clock.now.checked_add(Duration::from_millis(date.saturating_sub(self.view.clock.unix_ms)))
+    }
+
+    fn next_lane(&self) -> Option<(u64, &String)> {
+        let gap = self.gap.as_ref()?;
+        let reading = gap.reading.as_ref().filter(|reading| reading.turn.is_none() && reading.version.is_some())?;
+        let due = reading.lanes.iter().filter_map(|(name, lane)| Some((gap.due_ms(lane)?, lane.reached_ms, name)));
+        due.min().map(|(due, _, name)| (due, name))
+    }
+
+    pub(crate) fn next_read(&mut self, subscriptions: &Subscriptions, now: Instant) -> Option<Read> {
+        let date = self.date(now);
+        let gap = self.gap.as_mut()?;
+        let reading = gap.reading.get_or_insert_with(|| {
+            let mut reading = Box::<Reading>::default();
+            let relevant = self.sent.messages.iter().filter(|(_, date)| date.saturating_add(SKEW_MS) >= gap.from_ms);
+            relevant.for_each(|(print, date)| reading.delivered.insert(*print, *date));
+            reading
+        });
+        if reading.turn.is_none() {
+            reading.follow(subscriptions, self.view.sources.as_ref()?);
+        }
+
+        let stream = self.next_lane().filter(|(due, _)| *due <= date)?.1.clone();
+        let gap = self.gap.as_mut()?;
+        let reading = gap.reading.as_mut()?;
+        reading.turn = Some(Turn { stream: stream.clone(), asked_ms: date, until_ms: gap.until_ms, page: None });
+
+        // It starts early enough to meet each delivered message. One that is left over could hide an equal one.
+        let from_ms = gap.from_ms.saturating_sub(2 * SKEW_MS);
+        let lane = reading.lanes.get(&stream)?;
+        let shares = reading.unclaimed(gap.from_ms..gap.until_ms);
+        Some(Read { stream, patterns: Arc::clone(&lane.patterns), from_ms, cursor: lane.cursor, shares })
+    }
+
+    /// `None` stands for a failure. Returns whether dropped messages may stay missing.
+    pub(crate) fn take_page(&mut self, page: Option<Page>, subscriptions: &Subscriptions, now: Instant) -> bool {
+        let date = self.date(now);
+        let Some(gap) = &mut self.gap else { return false };
+        let Some(reading) = &mut gap.reading else { return false };
+        let Some(turn) = reading.turn.take() else { return false };
+
+        // A partition may just have healed, so the store gets its full time again.
+        if page.is_none() && turn.asked_ms < gap.noticed_ms {
+            return false;
+        }
+
+        // The messages that have waited for the store are yet to come.
+        if page.is_none() || gap.retry_ms.is_some() {
+            gap.until_ms = gap.until_ms.max(date + AFTER_FAULT_MS);
+        }
+        gap.retry_ms = page.is_none().then_some(date + RETRY_MS);
+        gap.is_fault |= page.is_none();
+        let Some(mut page) = page else { return gap.owed > 0 };
+
+        self.view.sources.iter().for_each(|sources| reading.follow(subscriptions, sources));
+        reading.claimed_ms = turn.until_ms;
+        for share in page.shares.drain(..) {
+            let own = reading.shares.entry(share.filter).or_default();
+            own.retain(|dates| dates.end > self.position_ms);
+            own.extend(share.dates);
+        }
+
+        let may_lack = gap.owed > 0 && !page.is_whole;
+        reading.turn = Some(Turn { page: Some(page), ..turn });
+        may_lack
+    }
+
+    pub(crate) fn step(&mut self, session: &impl Session, now: Instant) -> Option<Step> {
+        let step = self.gap.as_mut()?.step(&mut self.recent, session, now)?;
+        self.filled += u64::from(matches!(step, Step::Fill(_, _, None)));
+        Some(step)
+    }
+
+    /// Ends the gap if it is filled. Returns how many dropped messages no stream has had.
+    pub(crate) fn close_gap(&mut self) -> Option<u64> {
+        let gap = self.gap.take_if(|gap| gap.is_read() && gap.held.oldest_ms().is_none())?;
+        Some(gap.owed)
+    }
+}

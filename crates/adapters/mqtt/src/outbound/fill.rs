@@ -1,0 +1,183 @@
+//! Keeps live messages behind those that a session reads from the store.
+
+use std::time::Instant;
+
+use bytes::BytesMut;
+use sinew_core::session::Session;
+
+use super::{MAX_IN_FLIGHT_BYTES, Outbound};
+use crate::fill::fingerprints::fingerprint;
+use crate::fill::held::Live;
+use crate::message::{Message, RESTORED, Stored};
+use crate::names;
+use crate::packet::Qos;
+
+/// The live messages that wait for a fill, unless an offline session may have more. Beyond that the oldest are dropped.
+const MAX_HELD: usize = 8_192;
+
+impl Outbound {
+    /// Whether live messages on stored topics wait.
+    #[inline]
+    pub(super) fn is_holding(&self) -> bool {
+        self.tracker.as_ref().and_then(|tracker| tracker.gap.as_ref()).is_some_and(|gap| gap.is_holding())
+    }
+
+    fn can_fill(&self, message: &Message<'_>, session: &impl Session) -> bool {
+        let Some(tracker) = &self.tracker else { return false };
+        if message.arrived_ms != RESTORED {
+            return message.arrived_ms > 0;
+        }
+
+        message.qos == Qos::One
+            && tracker.has_sources()
+            && names::sources(message.topic).iter().any(|name| tracker.can_fill(name, session))
+    }
+
+    /// Sends a live message, unless a fill has sent it or goes first.
+    #[inline]
+    pub(crate) fn offer(
+        &mut self,
+        message: &Message<'_>,
+        confirm: Option<u64>,
+        session: &mut impl Session,
+        out: &mut BytesMut,
+        now: Instant,
+    ) {
+        if message.arrived_ms == 0 || !self.is_online || !self.divert(message, confirm, session, now) {
+            self.send(message, confirm, session, out, now);
+        }
+    }
+
+    /// As [`Self::offer`], for a session with a gap. That takes messages from its queue even while its window is full.
+    pub(crate) fn offer_or_queue(
+        &mut self,
+        message: &Message<'_>,
+        confirm: Option<u64>,
+        session: &mut impl Session,
+        out: &mut BytesMut,
+        now: Instant,
+    ) {
+        let is_held =
+            message.arrived_ms > 0 && self.tracker.as_ref().is_some_and(|it| it.must_hold(message.arrived_ms));
+        if !self.is_online || (self.backlog.is_empty() && (is_held || self.window_room() > 0)) {
+            return self.offer(message, confirm, session, out, now);
+        }
+
+        let Some(copy) = Stored::new(message, &self.budget) else { return self.evict(message, confirm, session, now) };
+        self.backlog_bytes += copy.bytes();
+        self.backlog.push_back((copy, confirm));
+    }
+
+    /// Returns `false` if the message is to be sent now.
+    fn divert(
+        &mut self,
+        message: &Message<'_>,
+        confirm: Option<u64>,
+        session: &mut impl Session,
+        now: Instant,
+    ) -> bool {
+        let can_fill = self.can_fill(message, session);
+        let Some(tracker) = self.tracker.as_mut().filter(|_| can_fill) else { return false };
+
+        let print = fingerprint(message.topic, message.payload);
+        if tracker.was_filled(print, message.arrived_ms) {
+            self.confirmations.settle(confirm, true, session);
+            return true;
+        } else if !tracker.must_hold(message.arrived_ms) {
+            tracker.note_sent(print, message.arrived_ms, true, &self.budget, now);
+            return false;
+        }
+
+        match Stored::new(message, &self.budget) {
+            Some(copy) => tracker.hold(Live { copy, confirm, print }),
+            None => self.evict(message, confirm, session, now),
+        }
+        while let Some(oldest) = self.excess_held() {
+            self.evict(&oldest.copy.message(), oldest.confirm, session, now);
+        }
+        true
+    }
+
+    fn excess_held(&mut self) -> Option<Live> {
+        let held = &mut self.tracker.as_mut()?.gap.as_mut()?.held;
+        let is_large = held.len() > 1 && held.bytes() > self.limits.bytes.min(self.budget.free() / 2);
+        if is_large || held.len() > MAX_HELD.max(self.limits.messages) { held.remove(0) } else { None }
+    }
+
+    /// Drops a message for lack of room. If a stream should have it, it does not count as missed yet.
+    pub(super) fn evict(
+        &mut self,
+        message: &Message<'_>,
+        confirm: Option<u64>,
+        session: &mut impl Session,
+        now: Instant,
+    ) {
+        let is_wanted = self.is_online || message.qos != Qos::Zero || self.limits.qos0;
+        let can_fill = is_wanted && self.can_fill(message, session);
+        let Some(tracker) = self.tracker.as_mut().filter(|_| can_fill) else { return self.drop_one(confirm, session) };
+
+        tracker.note_dropped(message.arrived_ms, now);
+        self.confirmations.settle(confirm, false, session);
+    }
+
+    /// Puts the held messages back at the front of the backlog, where they are saved.
+    pub(super) fn pause_fill(&mut self) {
+        let Some(tracker) = &mut self.tracker else { return };
+        tracker.go_offline();
+        let Some(gap) = tracker.gap.as_mut().filter(|gap| gap.held.oldest_ms().is_some()) else { return };
+
+        // A record takes new messages only at its end, so all get new numbers.
+        self.first += self.backlog.len() as u64;
+        self.backlog_bytes += gap.held.bytes();
+        let held = std::iter::from_fn(|| gap.held.remove(0)).map(|live| (live.copy, live.confirm));
+        self.backlog = held.chain(self.backlog.drain(..)).collect();
+    }
+
+    pub(crate) fn may_fill(&self) -> bool {
+        self.is_online && self.backlog.is_empty() && self.to_resend.is_empty() && self.window_room() > 0
+    }
+
+    pub(crate) fn is_output_full(out: &BytesMut) -> bool {
+        out.len() >= MAX_IN_FLIGHT_BYTES
+    }
+
+    /// Sends a message that a fill has read or released. See `Tracker::note_sent` for `is_unmet`.
+    pub(crate) fn send_filled(
+        &mut self,
+        message: &Message<'_>,
+        confirm: Option<u64>,
+        is_unmet: bool,
+        session: &mut impl Session,
+        out: &mut BytesMut,
+        now: Instant,
+    ) {
+        if message.expires.is_some_and(|at| at <= now) || !session.may_receive(&names::sources(message.topic)) {
+            return self.drop_one(confirm, session);
+        }
+
+        if let Some(tracker) = &mut self.tracker {
+            let print = fingerprint(message.topic, message.payload);
+            tracker.note_sent(print, message.arrived_ms, is_unmet, &self.budget, now);
+        }
+        self.send(message, confirm, session, out, now);
+    }
+
+    /// Forgets a message that has no subscription in this session.
+    pub(crate) fn pass_over(&mut self, confirm: Option<u64>, session: &mut impl Session) {
+        self.confirmations.settle(confirm, false, session);
+    }
+
+    /// The arrival of the oldest message on a stored topic that awaits its PUBACK; `u64::MAX` if none does.
+    pub(crate) fn in_flight_ms(&self) -> u64 {
+        let open = self.window.iter().chain(&self.to_resend).filter(|message| message.awaits == crate::packet::PUBACK);
+        let dates = open.map(|message| message.copy.as_ref().map_or(RESTORED, |copy| copy.arrived_ms));
+        dates.filter(|date| *date > 0).min().unwrap_or(u64::MAX)
+    }
+
+    /// Like [`Self::in_flight_ms`], with the messages that were never sent.
+    pub(crate) fn open_ms(&self) -> u64 {
+        let stored = self.backlog.iter().map(|(copy, _)| copy.arrived_ms).find(|date| *date > 0);
+        let held = self.tracker.as_ref().and_then(|tracker| tracker.gap.as_ref()?.held.oldest_ms());
+        stored.into_iter().chain(held).fold(self.in_flight_ms(), u64::min)
+    }
+}

@@ -1,0 +1,140 @@
+//! Runs the reads of one persistent session.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use sinew_access::{Extent, Permit, Verb};
+use sinew_mqtt::MqttCodec;
+use sinew_mqtt::fill::{Page, Read, Share, ShareClaim};
+use sinew_pubsub::ClientState;
+use sinew_wire::stream::Rejection;
+use tokio::sync::oneshot;
+use tracing::debug;
+
+use super::filler::Filler;
+use crate::mqtt::key::Key;
+use crate::session::ClientSession;
+
+#[derive(Debug)]
+pub(in crate::mqtt) struct Filling {
+    filler: Arc<Filler>,
+    client: Arc<ClientState>,
+    permit: Permit,
+    /// Stands for the session in its claims.
+    id: u64,
+    /// What the codec knows of the filler's state.
+    version: u64,
+    faults: u64,
+    /// Dropping it cancels the read.
+    answer: Option<oneshot::Receiver<Option<Page>>>,
+    is_counted: bool,
+}
+
+impl Filling {
+    /// `None` on a node without streams.
+    pub(in crate::mqtt) fn start(session: &ClientSession, key: &Key, codec: &mut MqttCodec) -> Option<Box<Self>> {
+        let filler = session.context().filler.clone()?;
+        let client = Arc::clone(session.queue().client());
+        filler.sessions.lock().insert(Arc::as_ptr(&client).addr(), Arc::clone(&client));
+
+        let version = filler.version.load(Ordering::Acquire);
+        let (view, faults) = filler.state();
+        codec.follow_store(view, false, Instant::now());
+
+        let permit = session.permit().clone();
+        let id = ShareClaim::id_of(&key.0);
+        Some(Box::new(Self { filler, client, permit, id, version, faults, answer: None, is_counted: false }))
+    }
+
+    /// Passes news of the store to the codec, and starts the read that it asks for.
+    #[inline]
+    pub(in crate::mqtt) fn tend(&mut self, codec: &mut MqttCodec, now: Instant) {
+        let version = self.filler.version.load(Ordering::Acquire);
+        if std::mem::replace(&mut self.version, version) != version {
+            self.take_view(codec, now);
+        }
+
+        if let Some(Ok(page)) = self.answer.as_mut().map(oneshot::Receiver::try_recv) {
+            self.answer = None;
+            codec.take_page(page, now);
+        }
+        if let Some(read) = codec.next_read(now) {
+            self.start_read(read);
+        }
+
+        self.count(codec);
+    }
+
+    #[cold]
+    fn take_view(&mut self, codec: &mut MqttCodec, now: Instant) {
+        let (view, faults) = self.filler.state();
+        if std::mem::replace(&mut self.faults, faults) != faults {
+            codec.suspect_gap();
+        }
+        codec.follow_store(view, self.client.is_drained(), now);
+    }
+
+    #[cold]
+    fn start_read(&mut self, read: Read) {
+        let (mut sender, answer) = oneshot::channel();
+        self.answer = Some(answer);
+
+        let filler = Arc::clone(&self.filler);
+        let client = Arc::clone(&self.client);
+        let permit = self.permit.clone();
+        let id = self.id;
+        tokio::spawn(async move {
+            let page = tokio::select! {
+                page = read_page(&filler, read, id, &permit) => page,
+                () = sender.closed() => return,
+            };
+            if let Err(reason) = &page {
+                filler.failures.fetch_add(1, Ordering::Relaxed);
+                debug!(%reason, "an MQTT session cannot fill its gap yet");
+            }
+
+            let _the_session_has_ended = sender.send(page.ok());
+            client.wake();
+        });
+    }
+
+    /// Brings the metrics up to date.
+    #[inline]
+    pub(in crate::mqtt) fn count(&mut self, codec: &mut MqttCodec) {
+        if self.is_counted {
+            self.filler.filled.fetch_add(codec.take_filled(), Ordering::Relaxed);
+        }
+        self.set_counted(codec.has_open_gap());
+    }
+
+    #[inline]
+    fn set_counted(&mut self, has_gap: bool) {
+        match (std::mem::replace(&mut self.is_counted, has_gap), has_gap) {
+            (false, true) => _ = self.filler.open_gaps.fetch_add(1, Ordering::Relaxed),
+            (true, false) => _ = self.filler.open_gaps.fetch_sub(1, Ordering::Relaxed),
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Filling {
+    fn drop(&mut self) {
+        self.set_counted(false);
+        self.filler.sessions.lock().remove(&Arc::as_ptr(&self.client).addr());
+    }
+}
+
+async fn read_page(filler: &Filler, read: Read, id: u64, permit: &Permit) -> Result<Page, Rejection> {
+    let (view, _) = filler.state();
+    let mut page = filler.reader.read(&read, &view).await?;
+
+    // A member that may not read all of a gap must not keep the others from filling it.
+    let may_read =
+        |share: &Share| permit.permissions().check_pattern(Verb::Read, &share.pattern, Extent::Whole).allowed;
+    let (mut whole, partial): (Vec<_>, Vec<_>) = read.shares.into_iter().partition(may_read);
+    filler.shares.claim(id, &mut whole, view.clock.date(Instant::now())).await;
+
+    page.shares = whole.into_iter().chain(partial).collect();
+    Ok(page)
+}

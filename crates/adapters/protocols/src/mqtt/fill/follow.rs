@@ -1,0 +1,128 @@
+//! Keeps a node's view of the store up to date.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt;
+use sinew_mqtt::fill::Sources;
+use sinew_mqtt::saved::Clock;
+use sinew_observe::wall_clock_ms;
+use sinew_peers::Mesh;
+use sinew_replica::serve::parse_patterns;
+use sinew_wire::stream::{CatalogRow, DEAD_LETTERS};
+use tokio::time::{sleep, timeout};
+
+use super::filler::Filler;
+
+/// How often a node asks for the store's date.
+const ROUND: Duration = Duration::from_secs(5);
+/// A fault is known after this many rounds. Unlike time, they do not pass while the node is frozen or cut off.
+const ROUNDS_TO_SETTLE: usize = 6;
+/// Idle sessions move their position after this many.
+const ROUNDS_TO_WAKE: u64 = 12;
+
+/// Takes the first view at once. The future never returns.
+pub(in crate::mqtt) fn follow(filler: Arc<Filler>, mesh: Option<Mesh>) -> impl Future<Output = ()> {
+    let version = load_sources(&filler);
+    async move {
+        let in_mesh = async {
+            let Some(mesh) = &mesh else { return };
+            tokio::join!(follow_faults(&filler, mesh), filler.shares.listen());
+        };
+        tokio::join!(follow_sources(&filler, version), follow_date(&filler, mesh.as_ref()), in_mesh);
+    }
+}
+
+/// Returns the version of the catalog, unless the node does not know the streams.
+fn load_sources(filler: &Filler) -> Option<u64> {
+    let catalog = filler.streams.catalog();
+    if catalog.is_in_doubt() {
+        return None;
+    }
+
+    let (version, rows) = catalog.rows_after(u64::MAX).now_or_never()?;
+    let streams = rows.iter().filter_map(|row| match row {
+        CatalogRow::Stream(stream) if stream.name != DEAD_LETTERS => {
+            Some((stream.name.clone(), parse_patterns(&stream.topics).ok()?))
+        }
+        _ => None,
+    });
+    let sources = Arc::new(Sources::new(streams.collect()));
+
+    filler.reader.forget_streams();
+    filler.update(|view, _| view.sources = Some(sources));
+    Some(version)
+}
+
+async fn follow_sources(filler: &Filler, mut version: Option<u64>) {
+    let catalog = filler.streams.catalog();
+    loop {
+        match version {
+            Some(known) => _ = catalog.rows_after(known).await,
+            None => catalog.known().await,
+        }
+
+        if std::mem::replace(&mut version, load_sources(filler)).is_none() {
+            filler.wake_sessions();
+        }
+    }
+}
+
+/// A node that fails takes along what it has stored and not yet forwarded, and nobody reports that.
+async fn follow_faults(filler: &Filler, mesh: &Mesh) {
+    let mut changes = mesh.members_changed();
+    let mut known = mesh.faults();
+    while changes.changed().await.is_ok() {
+        if std::mem::replace(&mut known, mesh.faults()) != known && may_have_streams(filler) {
+            filler.update(|_, faults| *faults += 1);
+            filler.wake_sessions();
+        }
+    }
+}
+
+fn may_have_streams(filler: &Filler) -> bool {
+    filler.state().0.sources.as_ref().is_none_or(|sources| !sources.is_empty())
+}
+
+async fn follow_date(filler: &Filler, mesh: Option<&Mesh>) {
+    let mut dates = VecDeque::new();
+    for round in 1_u64.. {
+        if let Some(clock) = read_clock(filler).await {
+            // A member without a link reports what it has dropped only when it has one again.
+            if mesh.is_none_or(|mesh| mesh.unlinked().is_empty()) {
+                dates.push_back(clock.unix_ms);
+            }
+
+            dates.retain(|date| *date <= clock.unix_ms);
+            let settled_ms = if dates.len() > ROUNDS_TO_SETTLE { dates.pop_front() } else { None };
+            filler.update(|view, _| {
+                view.clock = clock;
+                view.settled_ms = settled_ms.unwrap_or(0);
+            });
+        }
+
+        if round.is_multiple_of(ROUNDS_TO_WAKE) && may_have_streams(filler) {
+            filler.wake_sessions();
+        }
+        sleep(ROUND).await;
+    }
+}
+
+/// `None` without a leader. The node's own clock counts, as far as the leader's answer allows it.
+async fn read_clock(filler: &Filler) -> Option<Clock> {
+    let asked = Instant::now();
+    let told = match may_have_streams(filler) {
+        true => timeout(ROUND, filler.reader.store.caller().date()).await.ok()?.ok()?,
+        false => None,
+    };
+
+    let now = Instant::now();
+    let Some(told) = told else { return Some(Clock { now, unix_ms: wall_clock_ms() }) };
+
+    // A slow answer says little, so it changes the last reading only as far as it must.
+    let last = filler.state().0.clock;
+    let date = last.date(now);
+    let unix_ms = date.clamp(told, told.saturating_add(now.duration_since(asked).as_millis() as u64 + 1));
+    Some(Clock { now: last.now + Duration::from_millis(date - last.unix_ms), unix_ms })
+}
