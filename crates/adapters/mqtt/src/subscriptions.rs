@@ -278,6 +278,10 @@ impl Subscriptions {
         Ok(())
     }
 
+    pub(crate) fn start_at(&mut self, date: u64) {
+        self.options.values_mut().for_each(|options| options.since_ms = date);
+    }
+
     /// Takes the earlier dates from another copy of the session.
     pub(crate) fn merge_dates(&mut self, other: &Self) {
         for (filter, _, theirs) in other.iter() {

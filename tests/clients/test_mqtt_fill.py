@@ -1,0 +1,144 @@
+"""Persistent MQTT sessions get from a stream what a crash or a full queue has taken."""
+
+import json
+import time
+
+import realm_support
+from mqtt_client import V3, V5
+from nodes import sinew, wait_until
+
+SMALL_QUEUE = "--set=mqtt.offline_messages=3"
+
+
+def session(mqtt, node, id="device", version=V5, **options):
+    return mqtt(node, version, id, clean=False, SessionExpiryInterval=600, **options)
+
+
+def leave(mqtt, node, filter, id="device", qos=1, **options):
+    before = node.metric("sinew_mqtt_offline_sessions")
+    client = session(mqtt, node, id, **options)
+    assert client.subscribe(filter, qos) == qos
+    client.disconnect()
+    wait_until(lambda: node.metric("sinew_mqtt_offline_sessions") == before + 1, "the session is offline")
+
+
+def publish(client, count):
+    payloads = [str(number) for number in range(count)]
+    for payload in payloads:
+        assert client.publish("cmd/valve", payload) == 0
+    return payloads
+
+
+def notes(message):
+    return dict(getattr(message.properties, "UserProperty", []))
+
+
+def await_expiry(node):
+    """Waits until the first message of the stream has expired."""
+    first = json.loads(node.sinew("stream", "export", "cmd").stdout.splitlines()[0])
+    date = int(dict(first["headers"])["mqtt-expires"])
+    wait_until(lambda: time.time() * 1000 > date, "the message has expired")
+
+
+def test_a_sleeping_device_gets_a_durable_message(nodes, mqtt):
+    node = nodes.node()
+    node.sinew("stream", "create", "cmd")
+    leave(mqtt, node, "cmd/#", version=V3)
+    node.sinew("pub", "cmd.valve", "open", "--level=durable")
+
+    message = session(mqtt, node, version=V3).next()
+    assert (message.payload, message.qos) == (b"open", 1)
+
+
+def test_a_full_queue_is_filled_after_a_restart_without_what_has_expired(nodes, mqtt):
+    node = nodes.node(SMALL_QUEUE)
+    node.sinew("stream", "create", "cmd")
+    leave(mqtt, node, "cmd/#")
+    leave(mqtt, node, "cmd/#", "exact", qos=2)
+
+    publisher = mqtt(node)
+    publisher.publish("cmd/valve", "brief", MessageExpiryInterval=1)
+    publisher.publish("cmd/valve", "lasting", MessageExpiryInterval=500, ContentType="text")
+    payloads = publish(publisher, 20)
+    node.stop()
+    node.start()
+    await_expiry(node)
+
+    device = session(mqtt, node)
+    first = device.next()
+    assert (first.payload, first.qos, first.properties.ContentType, notes(first)) == (b"lasting", 1, "text", {})
+    assert 300 < first.properties.MessageExpiryInterval <= 500
+    assert device.payloads(20) == payloads
+    wait_until(lambda: node.metric("sinew_mqtt_filled_messages_total") == 18, "they are counted")
+
+    first = session(mqtt, node, "exact").next()
+    assert (first.payload, notes(first)) == (b"17", {"Sinew-Missed": "19"})
+
+
+def test_a_crash_is_filled_from_the_subscription_on_and_ahead_of_newer_messages(nodes, mqtt):
+    store = nodes.node(listen=())
+    store.sinew("stream", "create", "cmd")
+    store.sinew("pub", "cmd.valve", "before", "--level=durable")
+    node = nodes.node("--bootstrap", store.ready["mesh"][0])
+    wait_until(lambda: node.metric("sinew_peers") == 1, "the node has joined")
+
+    session(mqtt, node).subscribe("cmd/#")
+    file = node.directory / "mqtt-sessions"
+    wait_until(lambda: file.exists() and b"cmd/#" in file.read_bytes(), "the session is saved")
+    node.kill()
+    store.sinew("pub", "cmd.valve", "--lines", "--level=durable", input=b"on\noff\non\n")
+
+    node.start()
+    mqtt(node).publish("cmd/valve", "newer")
+    assert session(mqtt, node).payloads(4) == ["on", "off", "on", "newer"]
+
+
+def test_a_shared_subscription_is_filled_once(nodes, mqtt):
+    node = nodes.node(SMALL_QUEUE)
+    node.sinew("stream", "create", "cmd")
+    for id in "ab":
+        leave(mqtt, node, "$share/writers/cmd/#", id)
+    payloads = publish(mqtt(node), 40)
+
+    members = [session(mqtt, node, id) for id in "ab"]
+    wait_until(lambda: node.metric("sinew_mqtt_filled_messages_total") > 0, "the fill has begun")
+    wait_until(lambda: node.metric("sinew_mqtt_open_gaps") == 0, "the gaps are filled")
+    got = [message.payload.decode() for member in members for message in member.received()]
+    assert sorted(got, key=int) == payloads
+
+
+def test_a_fill_needs_the_right_to_read(nodes, mqtt):
+    node = realm_support.start(nodes, 4537, SMALL_QUEUE)
+    admin = realm_support.Login(node, "admin", "--everything")
+    device = realm_support.Login(node, "device", "--subscribe 'cmd.>' --read cmd.valve")
+    assert admin.cli("stream create cmd").returncode == 0
+    leave(mqtt, node, "cmd/#", login=device.pair)
+
+    publisher = mqtt(node, login=admin.pair)
+    publisher.publish("cmd/secret", "only live")
+    payloads = publish(publisher, 10)
+    assert session(mqtt, node, login=device.pair).payloads(10) == payloads
+
+
+def test_a_leaf_stores_an_expired_command_and_does_not_deliver_it(nodes, mqtt):
+    hub = nodes.node()
+    hub.sinew("stream", "create", "cmd")
+    operator = mqtt(hub)
+    operator.publish("cmd/gate", "brief", MessageExpiryInterval=1)
+    operator.publish("cmd/gate", "lasting", MessageExpiryInterval=500)
+
+    leaf = nodes.node()
+    leave(mqtt, leaf, "cmd/#")
+    leaf.stop()
+    await_expiry(hub)
+
+    identity = nodes.home / "site.id"
+    sinew(nodes.home, "key", "new", "--identity", identity)
+    leaf.start("--uplink", identity, "--hub", hub.url("tls"))
+    device = session(mqtt, leaf)
+    leaf.sinew("stream", "create", "cmd", "--from-hub")
+
+    message = device.next()
+    assert (message.payload, "mqtt-expires" in notes(message)) == (b"lasting", False)
+    assert 300 < message.properties.MessageExpiryInterval <= 510
+    assert len(leaf.sinew("stream", "export", "cmd").stdout.splitlines()) == 2
