@@ -37,7 +37,7 @@ class Client:
         if ca:
             client.tls_set(ca, *identity)
         options = {"clean_start": clean, "properties": properties("CONNECT", **connect)} if version == V5 else {}
-        client.connect("127.0.0.1", node.port(scheme), **options)
+        client.connect(getattr(node, "address", "127.0.0.1"), node.port(scheme), **options)
         client.loop_start()
         flags, self.reason, _ = self.answer()
         self.session_present = flags.session_present

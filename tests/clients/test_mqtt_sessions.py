@@ -131,8 +131,10 @@ def test_messages_for_a_session_on_an_unreachable_node_are_counted_and_reported(
     client = mqtt(paused, id="kept", clean=False)
     wait_until(lambda: any(row["missed"] == 3 for row in paused.api("clients")), "the node has learned of the drops")
     client.publish("t", "next")
-    message = client.next()
-    assert (message.payload, message.properties.UserProperty) == (b"next", [("Sinew-Missed", "3")])
+    # A copy on the other node may have begun to store in time.
+    messages = client.received()
+    assert [message.payload for message in messages if message.payload != b"lost"] == [b"next"]
+    assert [pair for message in messages for pair in getattr(message.properties, "UserProperty", [])] == [("Sinew-Missed", "3")]
 
 
 def test_a_shared_subscription_prefers_connected_members(nodes, mqtt):

@@ -1,6 +1,7 @@
 //! The state of one MQTT session, and the dispatch of its packets.
 
 mod fill;
+mod merge;
 mod saved;
 
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{BufMut, BytesMut};
 use sinew_core::Budget;
-use sinew_core::session::{Codec, Item, Messages, Session};
+use sinew_core::session::{Codec, Item, Messages, Publish, Session};
 use sinew_wire::Refusal;
 use sinew_wire::entry::{Entries, EntryLimits};
 
@@ -16,6 +17,7 @@ pub use self::saved::Progress;
 use crate::connect::{Connect, Will, reason_string};
 use crate::error::{Reason, Violation};
 use crate::headers::Fields;
+use crate::history::Mark;
 use crate::inbound::{self, Inbound};
 use crate::message::Message;
 use crate::names;
@@ -180,12 +182,12 @@ impl MqttCodec {
         self.will = None;
     }
 
-    /// Publishes the will, if there is one.
-    pub fn publish_will(&mut self, session: &mut impl Session, now: Instant) {
+    /// Publishes the will, if there is one. `publish` returns its sequence number.
+    pub fn publish_will(&mut self, publish: impl FnOnce(Publish<'_>) -> Result<u64, Refusal>) {
         let Some(will) = self.will.take() else { return };
         let mut message = will.message();
         message.options.report = true;
-        self.will_seq = session.publish(message, now).ok();
+        self.will_seq = publish(message).ok();
     }
 
     /// Whether the will is published, but not yet in the queues of all its subscribers.
@@ -283,9 +285,10 @@ impl MqttCodec {
         let tracker = self.outbound.tracker.as_mut();
         let arrived_ms = tracker.map_or(0, |tracker| tracker.take(run, matched.is_filled, session, now));
         let fields = self.fields.get_or_insert_default();
-        for (_, entry) in Entries::new(run.entries) {
+        for (index, (_, entry)) in Entries::new(run.entries).enumerate() {
             fields.set(entry.headers, version);
-            let message = Message {
+            let mut message = Message {
+                mark: Mark::of(run.origin, index),
                 topic: &self.topic,
                 qos: fields.qos.unwrap_or(level).min(matched.qos),
                 retain: run.retained || (fields.retain && matched.retain_as_published),
@@ -295,6 +298,11 @@ impl MqttCodec {
                 properties: &fields.properties,
                 payload: entry.payload,
             };
+            if !self.outbound.stamp(&mut message, now) {
+                self.outbound.pass_over(run.confirm, session);
+                continue;
+            }
+
             match has_gap {
                 true => self.outbound.offer_or_queue(&message, run.confirm, session, out, now),
                 false => self.outbound.offer(&message, run.confirm, session, out, now),

@@ -10,6 +10,7 @@ use sinew_core::{Budget, Reservation};
 
 use crate::connect::Connect;
 use crate::headers::put_user_property;
+use crate::history::Mark;
 use crate::packet::{self, Qos, Version, properties, read, write};
 use crate::saved::fields::{Clock, Malformed, get_bytes, get_flag, get_list, get_text, put_bytes, put_len};
 
@@ -23,6 +24,7 @@ pub(crate) const RESTORED: u64 = 1;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Message<'a> {
+    pub(crate) mark: Mark,
     /// In MQTT's form.
     pub(crate) topic: &'a str,
     pub(crate) qos: Qos,
@@ -58,13 +60,24 @@ impl Message<'_> {
         let (retain, expires) = (get_flag(input)?, clock.get(input)?);
         let subscription_ids = &get_list(input, |input| Ok(input.try_get_u32()? & write::MAX_VARINT as u32))?;
         let (properties, payload) = (get_bytes(input)?, get_bytes(input)?);
-        Ok(copy(&Message { topic, qos, retain, expires, arrived_ms: RESTORED, subscription_ids, properties, payload }))
+        Ok(copy(&Message {
+            mark: Mark::default(),
+            topic,
+            qos,
+            retain,
+            expires,
+            arrived_ms: RESTORED,
+            subscription_ids,
+            properties,
+            payload,
+        }))
     }
 }
 
 /// A persistent session's copy of a message. The session shares it with its saved record.
 #[derive(Debug)]
 pub(crate) struct Stored {
+    pub(crate) mark: Mark,
     topic: Box<str>,
     qos: Qos,
     retain: bool,
@@ -79,10 +92,11 @@ pub(crate) struct Stored {
 impl Stored {
     /// Returns `None` if the node's queue memory is exhausted.
     pub(crate) fn new(message: &Message<'_>, budget: &Arc<Budget>) -> Option<Arc<Self>> {
-        let Message { topic, qos, retain, expires, arrived_ms, subscription_ids, properties, payload } = *message;
+        let Message { mark, topic, qos, retain, expires, arrived_ms, subscription_ids, properties, payload } = *message;
         let bytes = size_of::<Self>() + topic.len() + size_of_val(subscription_ids) + properties.len() + payload.len();
         Some(Arc::new(Self {
             memory: budget.try_reserve(bytes)?,
+            mark,
             topic: topic.into(),
             qos,
             retain,
@@ -101,6 +115,7 @@ impl Stored {
     pub(crate) fn message(&self) -> Message<'_> {
         let Self { topic, subscription_ids, properties, payload, .. } = self;
         Message {
+            mark: self.mark,
             topic,
             qos: self.qos,
             retain: self.retain,

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use bytes::{Buf, BufMut, BytesMut};
 use sinew_core::session::{Session, Subscribe};
+use sinew_topic::Pattern;
 use sinew_wire::Refusal;
 
 use crate::error::{Reason, Violation};
@@ -298,6 +299,16 @@ impl Subscriptions {
 
     pub(crate) fn is_filled(&self, number: u32) -> bool {
         self.options.get(&(number & !1)).is_some_and(|options| options.is_filled)
+    }
+
+    /// Those of all current filters.
+    pub(crate) fn patterns(&self) -> Vec<Pattern> {
+        let mut patterns = Vec::new();
+        for filter in self.numbers.keys().filter_map(|text| Filter::parse(text).ok()) {
+            patterns.extend(Pattern::parse(&filter.pattern));
+            patterns.extend(filter.parent().and_then(|parent| Pattern::parse(parent).ok()));
+        }
+        patterns
     }
 
     /// Whether this is the main subscription of a current filter.

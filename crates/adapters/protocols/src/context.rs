@@ -102,6 +102,10 @@ impl Context {
         outage.map_or_else(|| self.pubsub.intake().is_in_doubt(), |outage| outage.may_be_cut_off)
     }
 
+    pub(crate) fn lacks_leader(&self) -> bool {
+        self.outage.as_ref().is_some_and(|outage| outage.borrow().is_some()) || self.pubsub.intake().is_in_doubt()
+    }
+
     /// Counts that a limit was reached, and returns the refusal.
     pub(crate) fn over_limit(&self, limit: Limit, allowed: usize) -> Refusal {
         self.metrics.limit_refused(limit).inc();

@@ -12,6 +12,7 @@ use crate::fill::gap::Step;
 use crate::fill::held::Live;
 use crate::fill::store::{Found, Page, Read, View};
 use crate::fill::tracker::Tracker;
+use crate::history::Mark;
 use crate::message::Message;
 use crate::names;
 use crate::outbound::Outbound;
@@ -143,6 +144,7 @@ impl MqttCodec {
         let fields = self.fields.get_or_insert_default();
         fields.set(&found.headers, self.outbound.encoder.version);
         let message = Message {
+            mark: Mark::default(),
             topic: &self.topic,
             // A stream does not say whether a message was durable.
             qos: live.filter(|_| fields.qos.is_none()).map_or(Qos::One, |live| live.copy.message().qos),

@@ -93,6 +93,7 @@ impl MqttCodec {
         self.inbound.unreleased = get_list(input, |input| Ok(input.try_get_u16()?))?.into_iter().collect();
         self.go_offline();
         self.outbound.get_in_flight(input, record.status.link, clock)?;
+        self.outbound.restore_history(record, clock.now)?;
         self.outbound.restore_backlog(record);
         self.restore_position(input)
     }

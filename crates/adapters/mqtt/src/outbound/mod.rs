@@ -2,6 +2,7 @@
 
 mod confirmations;
 mod fill;
+mod merge;
 mod saved;
 mod window;
 
@@ -18,6 +19,7 @@ use self::window::{InFlight, Window};
 use crate::connect::Connect;
 use crate::error::Reason;
 use crate::fill::tracker::Tracker;
+use crate::history::History;
 use crate::message::{Encoder, Message, Stored};
 use crate::names;
 use crate::packet::{self, Qos, Version, write};
@@ -54,6 +56,8 @@ pub(crate) struct Outbound {
     /// The number of the oldest of them. It counts all that have left the backlog.
     first: u64,
     backlog_bytes: usize,
+    /// Only in a persistent session.
+    history: Option<Box<History>>,
     confirmations: Confirmations,
     /// Only in a session that fills its gaps from the store.
     pub(crate) tracker: Option<Box<Tracker>>,
@@ -74,6 +78,7 @@ impl Outbound {
             backlog: VecDeque::new(),
             first: 0,
             backlog_bytes: 0,
+            history: None,
             confirmations: Confirmations::default(),
             tracker: None,
         }
@@ -139,6 +144,10 @@ impl Outbound {
             return self.drop_one(confirm, session);
         }
         session.write_payload(message.payload, out);
+        if let Some(history) = self.history.as_mut().filter(|_| message.mark.is_set()) {
+            history.note_sent(message.mark.id, message.mark.time);
+        }
+
         let awaits = match message.qos {
             Qos::Zero => return self.confirmations.settle(confirm, true, session),
             Qos::One => packet::PUBACK,
@@ -233,6 +242,9 @@ impl Outbound {
         let message = self.window.remove(kind, id);
         if let Some(message) = &message {
             self.confirmations.settle(message.confirm, accepted, session);
+            if let Some((history, copy)) = self.history.as_mut().zip(message.copy.as_ref()) {
+                history.note_acknowledged(copy.mark.process, copy.mark.time);
+            }
         }
         if kind == packet::PUBREC && accepted {
             let is_known = message.or_else(|| self.window.remove(packet::PUBCOMP, id)).is_some();

@@ -4,6 +4,14 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, BytesMut, TryGetError};
 
+// The kinds of changes.
+pub(super) const REMOVE: u8 = 0;
+pub(super) const UPDATE: u8 = 1;
+
+// The kinds of notes.
+pub(super) const MERGE_NOTE: u8 = 1;
+pub(super) const PAST_NOTE: u8 = 2;
+
 /// Bytes that are not a saved session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a saved MQTT session is malformed")]
@@ -51,6 +59,16 @@ pub(crate) fn put_len(len: usize, out: &mut BytesMut) {
 pub(crate) fn put_bytes(bytes: &[u8], out: &mut BytesMut) {
     put_len(bytes.len(), out);
     out.put_slice(bytes);
+}
+
+/// Release 0.1.3 takes a note for the removals of two keys that it does not have.
+pub(super) fn put_note(kind: u8, note: &[u8], out: &mut BytesMut) {
+    out.put_u8(REMOVE);
+    put_len(0, out);
+    out.put_u8(REMOVE);
+    put_len(1 + note.len(), out);
+    out.put_u8(kind);
+    out.put_slice(note);
 }
 
 pub(crate) fn get_bytes<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {

@@ -5,9 +5,11 @@
 //! [`Table::apply`] repeats these changes in another one.
 
 pub(crate) mod fields;
+mod past;
 pub(crate) mod record;
 mod table;
 
 pub use fields::{Clock, Malformed};
+pub use past::{Past, Seen};
 pub use record::{Link, Rank, Record, Status};
 pub use table::{Follower, Table};

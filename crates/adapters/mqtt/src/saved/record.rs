@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::fields::{Malformed, get_bytes, put_bytes};
+use super::past::Seen;
 use crate::message::Stored;
 
 /// A session's status, its state, and the messages that wait for its client. Clones share the messages.
@@ -16,6 +17,8 @@ pub struct Record {
     pub status: Status,
     /// What the codec knows: subscriptions, will, expiry and the messages in flight.
     pub(crate) state: Bytes,
+    /// What a merge with another copy needs. It changes with `state`.
+    pub(crate) history: Bytes,
     /// Dropped messages that the client has not been told of.
     pub(crate) missed: u64,
     /// With ascending numbers.
@@ -32,6 +35,7 @@ impl Record {
 
     /// Takes the status and the state of another record.
     pub fn set_head(&mut self, other: Self) {
+        self.history = other.history;
         (self.status, self.state, self.revision) = (other.status, other.state, self.revision + 1);
     }
 
@@ -43,7 +47,7 @@ impl Record {
     /// An upper estimate of its encoded size.
     pub fn bytes(&self) -> usize {
         let messages: usize = self.messages.iter().map(|(_, copy)| copy.bytes()).sum();
-        size_of::<Self>() + self.status.login.len() + self.state.len() + messages
+        size_of::<Self>() + self.status.login.len() + self.state.len() + self.history.len() + messages
     }
 
     /// The bytes that the record holds besides its messages.
@@ -85,23 +89,30 @@ pub struct Status {
     pub login: Bytes,
     /// Whether it has a client.
     pub link: Link,
-    /// When its client last connected or disconnected.
+    /// When its client last connected, as an even number. The end of that connection adds 1.
     pub used_ms: u64,
+    /// The copies that were last used before this time belong to an earlier session.
+    pub cleared_ms: u64,
     /// When it went offline. Its expiry and the delay of its will count from then.
     pub offline_ms: u64,
     /// When it was recovered from a failed node; 0 if it has been used since.
     pub recovered_ms: u64,
 }
 
-/// Of two sessions with one key, the greater stays: the connected one, then the one that was used last, and then the
+/// Of two sessions with one key, the greater stays: the one that was used last, then the connected one, and then the
 /// one that has stored messages for longest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Rank(pub bool, pub u64, pub Reverse<u64>);
+pub struct Rank(pub u64, pub bool, pub Reverse<u64>);
 
 impl Status {
     /// See [`Rank`].
     pub fn rank(&self) -> Rank {
-        Rank(self.link == Link::Connected, self.used_ms, Reverse(self.recovered_ms))
+        Rank(self.used_ms, self.link == Link::Connected, Reverse(self.recovered_ms))
+    }
+
+    /// What it says about other copies.
+    pub const fn seen(&self) -> Seen {
+        Seen { ended_ms: self.cleared_ms, ..Seen::connection(self.used_ms) }
     }
 
     pub(super) fn put(&self, out: &mut BytesMut) {
@@ -117,6 +128,7 @@ impl Status {
             login,
             link: *link.ok_or(Malformed)?,
             used_ms: input.try_get_u64()?,
+            cleared_ms: 0,
             offline_ms: input.try_get_u64()?,
             recovered_ms: input.try_get_u64()?,
         })

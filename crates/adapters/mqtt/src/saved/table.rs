@@ -6,13 +6,42 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use sinew_core::Budget;
 
-use super::fields::{Clock, Malformed, get_bytes, get_flag, get_list, put_bytes, put_len};
+use super::fields::{
+    Clock, MERGE_NOTE, Malformed, PAST_NOTE, REMOVE, UPDATE, get_bytes, get_flag, get_list, put_bytes, put_len,
+    put_note,
+};
+use super::past::Past;
 use super::record::{Record, Status};
+use crate::history::Mark;
 use crate::message::{Message, Stored};
 
-// The kinds of changes.
-const REMOVE: u8 = 0;
-const UPDATE: u8 = 1;
+/// What an update lacks for a merge. It is in a note before the update.
+#[derive(Debug, Default)]
+struct MergeNote {
+    cleared_ms: u64,
+    history: Bytes,
+    marks: Vec<Mark>,
+}
+
+impl MergeNote {
+    fn put(&self, out: &mut BytesMut) {
+        let mut note = BytesMut::new();
+        note.put_u64(self.cleared_ms);
+        put_bytes(&self.history, &mut note);
+        put_len(self.marks.len(), &mut note);
+        self.marks.iter().for_each(|mark| mark.put(&mut note));
+        put_note(MERGE_NOTE, &note, out);
+    }
+
+    fn get(mut note: &[u8]) -> Result<Self, Malformed> {
+        let input = &mut note;
+        Ok(Self {
+            cleared_ms: input.try_get_u64()?,
+            history: Bytes::copy_from_slice(get_bytes(input)?),
+            marks: get_list(input, Mark::get)?,
+        })
+    }
+}
 
 /// The records of some sessions.
 #[derive(Debug, Default)]
@@ -21,6 +50,8 @@ pub struct Table {
     records: HashMap<Bytes, (u64, Record)>,
     last_serial: u64,
     state_bytes: usize,
+    /// A [`Follower`] does not copy it.
+    pub past: Past,
 }
 
 impl Table {
@@ -68,11 +99,18 @@ impl Table {
     /// `budget` is in use.
     pub fn apply(&mut self, mut changes: &[u8], budget: &Arc<Budget>, clock: Clock) -> Result<(), Malformed> {
         let input = &mut changes;
+        let mut merge = MergeNote::default();
         while let Ok(kind) = input.try_get_u8() {
             let key = get_bytes(input)?;
             match kind {
+                REMOVE if key.is_empty() => match (input.try_get_u8()?, get_bytes(input)?) {
+                    (REMOVE, [MERGE_NOTE, note @ ..]) => merge = MergeNote::get(note)?,
+                    (REMOVE, [PAST_NOTE, note @ ..]) => self.past.apply(note, clock)?,
+                    (REMOVE, _of_a_later_release) => {}
+                    _ => return Err(Malformed),
+                },
                 REMOVE => _ = self.remove(key),
-                UPDATE => self.apply_update(key, input, budget, clock)?,
+                UPDATE => self.apply_update(key, std::mem::take(&mut merge), input, budget, clock)?,
                 _ => return Err(Malformed),
             }
         }
@@ -82,13 +120,15 @@ impl Table {
     fn apply_update(
         &mut self,
         key: &[u8],
+        MergeNote { cleared_ms, history, marks }: MergeNote,
         input: &mut &[u8],
         budget: &Arc<Budget>,
         clock: Clock,
     ) -> Result<(), Malformed> {
         let mut head = None;
         if get_flag(input)? {
-            head = Some(Record::new(Status::get(input)?, Bytes::copy_from_slice(get_bytes(input)?)));
+            let status = Status { cleared_ms, ..Status::get(input)? };
+            head = Some(Record { history, ..Record::new(status, Bytes::copy_from_slice(get_bytes(input)?)) });
         }
         let (missed, first) = (input.try_get_u64()?, input.try_get_u64()?);
         let serial = match self.get(key) {
@@ -97,10 +137,13 @@ impl Table {
             // The owner of this table has removed the record.
             None => 0,
         };
+        let mut marks = marks.into_iter();
         let messages = get_list(input, |input| {
             let number = input.try_get_u64()?;
             let has_room = serial != 0 && budget.free() > budget.limit() / 2;
-            Ok((number, Message::get(input, clock, |message| has_room.then(|| Stored::new(message, budget))?)?))
+            let mark = marks.next().unwrap_or_default();
+            let copy = |message: &Message<'_>| has_room.then(|| Stored::new(&Message { mark, ..*message }, budget))?;
+            Ok((number, Message::get(input, clock, copy)?))
         })?;
         self.update(key, serial, |record| {
             if let Some(head) = head {
@@ -188,9 +231,27 @@ impl Follower {
 }
 
 fn put_update(key: &[u8], record: &Record, sent: &mut Sent, enough: usize, clock: Clock, out: &mut BytesMut) {
+    let has_head = sent.revision.replace(record.revision) != Some(record.revision);
+    let history = if has_head { record.history.clone() } else { Bytes::new() };
+    let mut note = MergeNote { cleared_ms: record.status.cleared_ms, history, marks: Vec::new() };
+
+    let mut messages = BytesMut::new();
+    for (number, copy) in record.messages.range(record.messages.partition_point(|(number, _)| *number < sent.end)..) {
+        messages.put_u64(*number);
+        copy.message().put(clock, &mut messages);
+        note.marks.push(copy.mark);
+        sent.end = number.saturating_add(1);
+        if out.len() + messages.len() >= enough {
+            break;
+        }
+    }
+
+    if !note.history.is_empty() || !note.marks.is_empty() {
+        note.put(out);
+    }
+
     out.put_u8(UPDATE);
     put_bytes(key, out);
-    let has_head = sent.revision.replace(record.revision) != Some(record.revision);
     out.put_u8(has_head.into());
     if has_head {
         record.status.put(out);
@@ -198,15 +259,6 @@ fn put_update(key: &[u8], record: &Record, sent: &mut Sent, enough: usize, clock
     }
     out.put_u64(record.missed);
     out.put_u64(record.messages.front().map_or(u64::MAX, |(number, _)| *number));
-    let (mut messages, mut count) = (BytesMut::new(), 0);
-    for (number, copy) in record.messages.range(record.messages.partition_point(|(number, _)| *number < sent.end)..) {
-        messages.put_u64(*number);
-        copy.message().put(clock, &mut messages);
-        (sent.end, count) = (number.saturating_add(1), count + 1);
-        if out.len() + messages.len() >= enough {
-            break;
-        }
-    }
-    put_len(count, out);
+    put_len(note.marks.len(), out);
     out.put_slice(&messages);
 }

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use sinew_core::Budget;
 use sinew_core::session::{Codec, Item, Messages, Publish, Session, Subscribe};
 use sinew_mqtt::saved::{Clock, Follower, Record, Status, Table};
-use sinew_mqtt::{Connect, MqttCodec, MqttConfig, OfflineLimits};
+use sinew_mqtt::{Connect, MqttCodec, MqttConfig, OfflineLimits, Process};
 use sinew_wire::entry::{Entry, EntryLimits};
 use sinew_wire::{Headers, Refusal};
 
@@ -76,6 +76,7 @@ impl Server {
         let (connect, len) = Connect::read(input, &mut output).ok()??;
         let codec = MqttCodec::new(&connect, &config(), now);
         let mut server = Self { codec, session: Recorder::default(), output, now };
+        server.codec.track(Process { id: 1, clock: server.clock() });
         server.resume(input);
         Some((server, len))
     }
@@ -97,6 +98,7 @@ impl Server {
     pub(crate) fn saved(&self) -> BytesMut {
         let (mut record, mut table) =
             (Record::new(Status::default(), self.codec.state(false, self.clock())), Table::default());
+        self.codec.save_history(&mut record);
         self.codec.save_messages(&mut record);
         table.insert("key".into(), record);
         Follower::new(&table).changes(&table, usize::MAX, self.clock())
@@ -108,8 +110,13 @@ impl Server {
         table.apply(changes, &config.budget, clock).ok()?;
         let (_, record) = table.iter().next()?;
         let mut codec = MqttCodec::resubscribe(record, &config, &mut session, clock).ok()?;
+        codec.track(Process { id: 2, clock });
         codec.restore(record, clock).ok()?;
         Some(Self { codec, session, output: BytesMut::new(), now: clock.now })
+    }
+
+    fn publish_will(&mut self) {
+        self.codec.publish_will(|will| self.session.publish(will, self.now));
     }
 
     /// Delivers one message to all subscriptions.
@@ -141,11 +148,11 @@ pub(crate) fn exercise(input: &[u8]) {
     damaged.iter_mut().rev().zip(&input[start..]).for_each(|(byte, flip)| *byte ^= flip);
     for changes in [&damaged, &input[start..]] {
         if let Some(mut other) = Server::restored(changes, server.clock()) {
-            other.codec.publish_will(&mut other.session, other.now);
+            other.publish_will();
             other.resume(input);
         }
     }
-    server.codec.publish_will(&mut server.session, server.now);
+    server.publish_will();
     let before = server.output.len();
     server.resume(input);
     if !moved.codec.session_expiry().is_zero() {

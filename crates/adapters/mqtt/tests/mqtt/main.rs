@@ -4,6 +4,7 @@ mod connecting;
 mod delivering;
 mod exercise;
 mod filling;
+mod merging;
 mod naming;
 mod publishing;
 mod saving;

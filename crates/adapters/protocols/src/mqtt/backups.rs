@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use sinew_core::Budget;
-use sinew_mqtt::saved::{Record, Table};
+use sinew_mqtt::saved::{Record, Seen, Table};
 use sinew_wire::PeerId;
 
 use super::key::Key;
@@ -77,6 +77,12 @@ impl Backups {
     pub(super) fn owner(&self, key: &Key) -> Option<PeerId> {
         let has = |backup: &Backup| backup.table.get(&key.0).is_some_and(|(_, record)| record.is_persistent());
         self.by_node.lock().iter().find(|(_, backup)| has(backup)).map(|(of, _)| *of)
+    }
+
+    pub(super) fn seen(&self, key: &Key) -> Seen {
+        let backups = self.by_node.lock();
+        let records = backups.values().filter_map(|backup| backup.table.get(&key.0));
+        records.fold(Seen::default(), |seen, (_, record)| seen.join(record.status.seen()))
     }
 
     /// Takes a session out of the backups of all nodes but `except`, and returns the best of them.

@@ -24,9 +24,13 @@ const MAX_ITEMS: usize = 4 << 20;
 /// Variants are only ever added at the end.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Purpose {
-    Backup { incarnation: u64 },
+    Backup {
+        incarnation: u64,
+    },
     Move,
     Compare,
+    /// A comparison of nodes that merge their copies.
+    Merge,
 }
 
 pub(super) async fn open(mesh: &Mesh, peer: PeerId, purpose: Purpose) -> Result<Exchange, AskError> {

@@ -3,15 +3,18 @@
 //! A node publishes a token, a kind and the key on `$mqtt.claim`. Every other node that serves MQTT returns the token
 //! and its answer on `$mqtt.released.NODE`. A claim that asks for the session is a takeover with a header, so that a node
 //! which cannot send sessions ends its own.
+//!
+//! Before its answer, a node sends what it has [`Seen`] of the identifier.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use sinew_mqtt::saved::Seen;
 use sinew_pubsub::{Announcer, Heard, PubSub};
 use sinew_topic::{Pattern, Topic};
 use sinew_wire::{Headers, PeerId, encode_header};
@@ -21,6 +24,7 @@ use tracing::debug;
 
 use super::key::Key;
 use super::members::Members;
+use super::records::Records;
 use super::registry::Released;
 
 const CLAIM: &str = "$mqtt.claim";
@@ -39,6 +43,9 @@ const SESSION: &str = "session";
 const CONNECTED: u8 = 1;
 const COMING: u8 = 2;
 const BACKUP: u8 = 3;
+
+/// Starts a [`Seen`] on either topic. Release 0.1.3 takes it for the token and the kind of a query or a late answer.
+const SEEN: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 4];
 
 type Token = [u8; 8];
 
@@ -65,6 +72,16 @@ pub(super) enum Answer {
     Backup(PeerId),
 }
 
+/// The sessions of this node, as the claims see them.
+pub(super) trait Respondent {
+    fn answer(&self, from: PeerId, claim: Claim, key: &Key) -> Answer;
+
+    fn seen(&self, key: &Key) -> Seen;
+
+    /// Another node has told something of this key unasked.
+    fn told(&self, key: &Key);
+}
+
 /// What the other nodes have answered.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Answers {
@@ -82,6 +99,7 @@ pub(super) struct Claims {
     node: PeerId,
     pubsub: PubSub,
     members: Arc<Members>,
+    records: Arc<Records>,
     topic: Topic,
     announcer: Mutex<Announcer>,
     /// The open claims, at most one per session.
@@ -98,9 +116,17 @@ impl Drop for Open<'_> {
 }
 
 impl Claims {
-    pub(super) fn new(node: PeerId, pubsub: &PubSub, members: &Arc<Members>) -> Self {
+    pub(super) fn new(node: PeerId, pubsub: &PubSub, members: &Arc<Members>, records: &Arc<Records>) -> Self {
         let (topic, announcer) = (Topic::parse(CLAIM).expect("a valid topic"), Mutex::new(pubsub.announcer(node)));
-        Self { node, pubsub: pubsub.clone(), members: Arc::clone(members), topic, announcer, open: Mutex::default() }
+        Self {
+            node,
+            pubsub: pubsub.clone(),
+            members: Arc::clone(members),
+            records: Arc::clone(records),
+            topic,
+            announcer,
+            open: Mutex::default(),
+        }
     }
 
     /// Collects the answers of the other nodes for at most `limit`. Cancel safe.
@@ -146,6 +172,28 @@ impl Claims {
         }
     }
 
+    /// Makes all nodes remember something, so that one that is away learns of it even if this one is gone by then.
+    pub(super) fn tell(&self, key: &Key, seen: Seen) {
+        self.records.note(key, seen);
+        if self.members.count() > 0 {
+            self.publish_seen(&self.topic, key, seen);
+        }
+    }
+
+    fn publish_seen(&self, topic: &Topic, key: &Key, seen: Seen) {
+        let mut payload = BytesMut::from(&SEEN[..]);
+        seen.put(&key.0, &mut payload);
+        self.publish(topic, &[], &payload);
+    }
+
+    /// Remembers a [`Seen`], and returns its key. `None` for any other message.
+    fn learn(&self, payload: &[u8]) -> Option<Key> {
+        let (key, seen) = Seen::get(payload.strip_prefix(&SEEN[..])?).ok()?;
+        let key = Key(key);
+        self.records.note(&key, seen);
+        Some(key)
+    }
+
     fn publish_claim(&self, token: Token, claim: Claim, key: &Key) {
         let (kind, session) = match claim {
             Claim::Query => (QUERY, None),
@@ -160,11 +208,8 @@ impl Claims {
         self.publish(&self.topic, &headers, &[&token[..], &[kind], &key.0].concat());
     }
 
-    /// Subscribes to claims and answers. The future answers claims with `answer`, and never returns.
-    pub(super) fn listen<F: Fn(PeerId, Claim, &Key) -> Answer>(
-        self: Arc<Self>,
-        answer: F,
-    ) -> impl Future<Output = ()> + use<F> {
+    /// Subscribes to claims and answers. The future answers claims for `sessions`, and never returns.
+    pub(super) fn listen<R: Respondent>(self: Arc<Self>, sessions: R) -> impl Future<Output = ()> + use<R> {
         let tap = |name| self.pubsub.tap(Pattern::parse(name).expect("a valid topic"), MAX_QUEUED, Instant::now());
         let (mut answers, mut claims) = (tap(released_topic(self.node).as_str()), tap(CLAIM));
         async move {
@@ -179,8 +224,20 @@ impl Claims {
                 let now = Instant::now();
                 claims.take(now, |heard| {
                     let from = heard.from;
-                    let Some((token, claim, key)) = read_claim(heard).filter(|_| from != self.node) else { return };
-                    match answer(from, claim, &key) {
+                    if from == self.node {
+                        return;
+                    }
+                    if let Some(key) = self.learn(&heard.payload) {
+                        return sessions.told(&key);
+                    }
+
+                    let Some((token, claim, key)) = read_claim(heard) else { return };
+                    let seen = sessions.seen(&key);
+                    if seen != Seen::default() {
+                        self.publish_seen(&released_topic(from), &key, seen);
+                    }
+
+                    match sessions.answer(from, claim, &key) {
                         Answer::Absent => self.answer(from, token, &[]),
                         Answer::After(released) => ending.push(released.map(move |_| (from, token))),
                         Answer::Connected => self.answer(from, token, &[CONNECTED]),
@@ -199,6 +256,10 @@ impl Claims {
     }
 
     fn count_answer(&self, from: PeerId, answer: &[u8]) {
+        if self.learn(answer).is_some() {
+            return;
+        }
+
         let Some((token, answer)) = answer.split_first_chunk::<8>() else { return };
         let open = self.open.lock();
         let Some(answers) = open.get(token).filter(|answers| !answers.borrow().from.contains(&from)) else { return };
@@ -228,7 +289,8 @@ fn read_claim(Heard { mut payload, headers, .. }: Heard) -> Option<(Token, Claim
         (TAKEOVER, Some(_)) => Claim::Move,
         _ => Claim::Query,
     };
-    Some((token, claim, Key(payload)))
+    // A key may be kept for long, and must not keep its whole run in memory.
+    Some((token, claim, Key(Bytes::copy_from_slice(&payload))))
 }
 
 fn released_topic(node: PeerId) -> Topic {

@@ -17,10 +17,8 @@ use super::key::Key;
 use super::records::{Records, clock};
 use super::saver::Saver;
 use crate::context::Context;
-use crate::session::{ClientSession, Taken};
+use crate::session::{ClientSession, Taken, UnstoredWill};
 
-/// The longest wait for a will to reach the queues of its subscribers.
-const WILL_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The longest that a session waits for the results of its QoS 2 messages before it is saved or moves.
 const RESULTS_TIMEOUT: Duration = Duration::from_millis(500);
 /// After a node has failed, its clients have this long to connect again before their wills are published.
@@ -70,7 +68,8 @@ impl Client {
 
         // Only the codec knows the session's version.
         session.set_watcher(true);
-        let codec = MqttCodec::resubscribe(record, config, &mut session, clock())?;
+        let mut codec = MqttCodec::resubscribe(record, config, &mut session, clock())?;
+        codec.track(records.process());
         session.set_watcher(codec.version() == sinew_mqtt::Version::V3);
 
         let saver = Saver::new(records, key.with_login(session.login()), record.status.clone());
@@ -129,8 +128,8 @@ impl Client {
     /// Notes that the client has connected or disconnected, and saves the session.
     pub(super) fn set_link(&mut self, link: Link) {
         let (status, clock) = (&mut self.saver.status, clock());
-        // It must rank above all older copies, even if this node's clock is behind.
-        status.used_ms = clock.unix_ms.max(status.used_ms.saturating_add(1));
+        // A node may notice the end of a connection long after the next one has begun.
+        status.used_ms |= u64::from(link != Link::Connected);
         (status.link, status.offline_ms, status.recovered_ms) = (link, clock.unix_ms, 0);
         (self.offline_since, self.grace_until) = (clock.now, clock.now);
         self.save();
@@ -145,9 +144,8 @@ impl Client {
         !self.codec.session_expiry().is_zero() && self.session.is_admitted()
     }
 
-    /// Publishes the will, if there is one, and waits until it is queued. Otherwise its "offline" could overtake the
-    /// "online" of the client's next connection. Cancel safe.
-    pub(super) async fn publish_will(&mut self) {
+    /// Publishes the will, if there is one. Returns it if it has yet to be stored.
+    pub(super) fn publish_will(&mut self) -> Option<UnstoredWill> {
         if let Some(topic) = self.codec.will_topic()
             && self.session.permit().permissions().awaits_token()
         {
@@ -156,9 +154,29 @@ impl Client {
         }
 
         let now = Instant::now();
-        self.codec.publish_will(&mut self.session, now);
+        let mut unstored = None;
+        self.codec.publish_will(|will| {
+            let (seq, rest) = self.session.publish_will(will, now)?;
+            unstored = rest;
+            Ok(seq)
+        });
         self.session.flush(now);
-        let _ = timeout(WILL_TIMEOUT, self.store_while(|client| client.codec.is_will_pending())).await;
+        unstored
+    }
+
+    /// Waits until the will is in the queues of its subscribers. Cancel safe.
+    pub(super) async fn await_will(&mut self) {
+        let _ended = self.store_while(|client| client.codec.is_will_pending()).await;
+    }
+
+    /// Takes the messages of another copy of this session.
+    pub(super) fn merge(&mut self, other: &mut Self) {
+        let now = Instant::now();
+        self.tend(now);
+        other.tend(now);
+
+        other.codec.without_limits(|codec| drop(other.session.deliver_rest(codec)));
+        self.codec.merge(&other.codec, &mut self.session, now);
     }
 
     /// Without these results, another node would publish the repetitions of QoS 2 messages. Cancel safe.
@@ -207,9 +225,8 @@ impl Client {
         taken
     }
 
-    /// Ends the session. A will that was delayed is due now.
+    /// Ends the session, after its will.
     pub(super) async fn finish(mut self: Box<Self>) {
-        self.publish_will().await;
         self.session.count_dropped(self.codec.stored() as u64);
         self.saver.remove();
         self.finish_session().await;

@@ -1,5 +1,10 @@
 //! The other nodes that can take MQTT sessions. They have a tag in their record.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 use sinew_peers::Mesh;
 use sinew_wire::PeerId;
 use tokio::sync::watch;
@@ -7,50 +12,82 @@ use tokio::sync::watch;
 const TAG: &str = "mqtt";
 /// The version of what the nodes send each other.
 const VERSION: &str = "1";
+/// The tag of the nodes that merge two copies of a session.
+const MERGES: &str = "mqtt.merges";
 
-/// Sorted by id.
+/// A node that was cut off meets the others within this time of each other.
+pub(super) const MEETING: Duration = Duration::from_secs(3);
+
 #[derive(Debug, Default)]
-pub(super) struct Members(watch::Sender<Vec<PeerId>>);
+pub(super) struct Members {
+    /// Sorted by id.
+    up: watch::Sender<Vec<PeerId>>,
+    is_any_away: AtomicBool,
+    last_met: Mutex<Option<Instant>>,
+}
 
 impl Members {
     /// Says whether this node takes sessions.
     pub(super) fn announce(mesh: &Mesh, takes_sessions: bool) {
+        mesh.set_tag(MERGES, Some(VERSION.to_owned()));
         mesh.set_tag(TAG, takes_sessions.then(|| VERSION.to_owned()));
+    }
+
+    pub(super) fn merges(mesh: &Mesh, peer: PeerId) -> bool {
+        mesh.tagged(MERGES).iter().any(|member| member.peer == peer)
+    }
+
+    /// Whether a member has failed or is cut off.
+    pub(super) fn is_any_away(&self) -> bool {
+        self.is_any_away.load(Relaxed)
+    }
+
+    /// Whether one member has just come up, and others may follow.
+    pub(super) fn is_meeting(&self) -> bool {
+        self.is_any_away() && self.last_met.lock().is_some_and(|at| at.elapsed() < MEETING)
     }
 
     /// Reads the members from the mesh, and returns those that are new.
     pub(super) fn refresh(&self, mesh: &Mesh) -> Vec<PeerId> {
-        let tagged = mesh.tagged(TAG).into_iter().filter(|member| member.up && member.value == VERSION);
+        let tagged = mesh.tagged(TAG);
+        let is_any_away = tagged.iter().any(|member| !member.up);
+
+        let tagged = tagged.into_iter().filter(|member| member.up && member.value == VERSION);
         let (now, mut new) = (tagged.map(|member| member.peer).collect::<Vec<_>>(), Vec::new());
-        self.0.send_if_modified(|before| {
+        self.up.send_if_modified(|before| {
             new.extend(now.iter().filter(|peer| !before.contains(peer)));
             std::mem::replace(before, now) != *before
         });
+
+        if !new.is_empty() {
+            *self.last_met.lock() = Some(Instant::now());
+        }
+        self.is_any_away.store(is_any_away, Relaxed);
         new
     }
 
     pub(super) fn list(&self) -> Vec<PeerId> {
-        self.0.borrow().clone()
+        self.up.borrow().clone()
     }
 
     pub(super) fn count(&self) -> usize {
-        self.0.borrow().len()
+        self.up.borrow().len()
     }
 
     /// The node that keeps the backup of `node`: the next one by id.
     pub(super) fn after(&self, node: PeerId) -> Option<PeerId> {
-        let members = self.0.borrow();
+        let members = self.up.borrow();
         members.iter().find(|peer| **peer > node).or_else(|| members.first()).copied()
     }
 
     /// Waits until a node takes no sessions. Cancel safe.
     pub(super) async fn gone(&self, node: PeerId) {
-        let _the_sender_is_here = self.0.subscribe().wait_for(|members| !members.contains(&node)).await.map(drop);
+        let _the_sender_is_here = self.up.subscribe().wait_for(|members| !members.contains(&node)).await.map(drop);
     }
 
     /// Waits until [`Self::after`] is no longer `known`. Cancel safe.
     pub(super) async fn after_changed(&self, node: PeerId, known: Option<PeerId>) {
-        let mut changes = self.0.subscribe();
+        let mut changes = self.up.subscribe();
         while self.after(node) == known {
             let _the_sender_is_here = changes.changed().await;
         }

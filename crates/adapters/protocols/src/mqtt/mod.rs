@@ -5,9 +5,10 @@
 //! |---|---|
 //! | `registry`, `takeover`, `claims` | one session per client identifier, on this node and in the realm |
 //! | `client`, `sessions` | a session without a connection |
+//! | `wills` | publishing and storing a will, unless its client is back |
 //! | `saver`, `records`, `file` | saving sessions |
 //! | `send`, `receive` | moving them to another node |
-//! | `backup`, `backups`, `compare` | recovering them when a node fails |
+//! | `backup`, `backups`, `compare` | recovering them when a node fails, and finding their copies when it returns |
 //! | `fill` | reading from the store what they have missed |
 //! | `realm`, `members`, `channel` | the other nodes |
 
@@ -29,12 +30,14 @@ mod saver;
 mod send;
 mod sessions;
 mod takeover;
+mod wills;
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Buf;
+use futures::FutureExt;
 use sinew_connection::End;
 use sinew_core::session::Codec;
 use sinew_mqtt::names::DOLLAR;
@@ -77,6 +80,10 @@ pub(crate) struct MqttServer {
 impl MqttServer {
     pub(crate) fn new(context: &Arc<Context>, config: MqttConfig, has_peers: bool) -> Arc<Self> {
         let sessions = Sessions::new(context, config);
+        if has_peers {
+            sessions.records.set_shared();
+        }
+
         context.tasks.spawn(close_at_drain(Arc::clone(&sessions)));
         Arc::new(Self {
             context: Arc::clone(context),
@@ -91,11 +98,12 @@ impl MqttServer {
     pub(crate) async fn open(&self, data_dir: PathBuf) -> Result<(), SessionFileError> {
         let Sessions { config, records, closed, counters, .. } = &*self.sessions;
         let (directory, budget) = (data_dir.clone(), Arc::clone(&config.budget));
-        let (table, is_whole) = match tokio::task::spawn_blocking(move || file::read(&directory, &budget)).await {
+        let (mut table, is_whole) = match tokio::task::spawn_blocking(move || file::read(&directory, &budget)).await {
             Ok(read) => read?,
             Err(failed) => return Err(SessionFileError { path: data_dir, source: failed.into() }),
         };
         self.file_was_damaged.get_or_init(|| !is_whole);
+        records.restore_past(std::mem::take(&mut table.past));
         for (key, record) in table.iter() {
             let mut record = record.clone();
             // Other nodes may have started before this one.
@@ -104,7 +112,7 @@ impl MqttServer {
             }
             self.sessions.restore(&Key(key.clone()), &record);
         }
-        if table.iter().len() > 0 {
+        if !records.is_empty() {
             self.join_realm();
         }
         let failures = counters.save_failures.clone();
@@ -119,6 +127,10 @@ impl MqttServer {
         readings.gauge("mqtt_backup_sessions", help, move || backups.backups.count() as u64);
 
         self.context.filler.iter().for_each(|filler| filler.export(readings));
+
+        let records = Arc::clone(&self.sessions.records);
+        let help = "MQTT client identifiers whose last connection or end this node remembers";
+        readings.gauge("mqtt_remembered_clients", help, move || records.remembered() as u64);
 
         let was_damaged = self.file_was_damaged.get() == Some(&true);
         let help = "1 if the file of MQTT sessions was damaged at the start";
@@ -135,6 +147,8 @@ impl MqttServer {
             "MQTT clients for which not all nodes answered in time",
             &all.claims_timed_out,
         );
+        export("mqtt_wills_discarded", "MQTT wills that were out of date", &self.sessions.wills.discarded);
+        export("mqtt_sessions_merged", "Copies of MQTT sessions merged into another", &all.merged);
         export("mqtt_sessions_moved", "MQTT sessions sent to another node", &all.moved);
         export("mqtt_sessions_recovered", "MQTT sessions continued after a failure of their node", &all.recovered);
         export("mqtt_sessions_not_restored", "Saved MQTT sessions that this node has refused", &all.not_restored);
@@ -163,23 +177,31 @@ impl MqttServer {
                 return Box::pin(connection.close()).await;
             }
         };
-        let Client { codec, session, saver, filling, .. } = &mut *client;
-        let codec = &mut Saving { codec, saver, filling: filling.as_deref_mut() };
-        let (end, request) = tokio::select! {
-            // Read the input first: it may hold the DISCONNECT of a client that has already reconnected.
-            biased;
-            end = drive(&mut connection, codec, session) => (end, None),
-            request = hold.requested() => {
-                let reason = match request {
-                    // A client announces that it is online when it connects.
-                    Request::WillPublished => Refusal::Unavailable("the will was published: connect again".to_owned()),
-                    Request::Takeover(_) | Request::Move(_) => Refusal::Replaced,
-                };
-                codec.close(&reason, &mut connection.output);
-                (End::Closed(reason), Some(request))
-            }
+        let (end, request) = loop {
+            let Client { codec, session, saver, filling, .. } = &mut *client;
+            let codec = &mut Saving { codec, saver, filling: filling.as_deref_mut() };
+            let request = tokio::select! {
+                // Read the input first: it may hold the DISCONNECT of a client that has already reconnected.
+                biased;
+                end = drive(&mut connection, codec, session) => break (end, None),
+                request = hold.requested() => request,
+            };
+
+            let reason = match request {
+                Request::Merge(other) => {
+                    self.sessions.absorb(&mut client, other);
+                    continue;
+                }
+                // A client announces that it is online when it connects.
+                Request::Outdated => {
+                    Refusal::Unavailable("other nodes took the connection for lost: connect again".to_owned())
+                }
+                Request::Takeover(_) | Request::Move(_) => Refusal::Replaced,
+            };
+            codec.close(&reason, &mut connection.output);
+            break (End::Closed(reason), Some(request));
         };
-        session.ended(&end);
+        client.session.ended(&end);
         // Closing a dead connection is slow, and the client's next connection must not wait for that.
         self.context.tasks.spawn(connection.close());
         Box::pin(Arc::clone(&self.sessions).disconnect(client, hold, request)).await;
@@ -203,10 +225,17 @@ impl MqttServer {
         connection.end_handshake();
 
         self.context.draining.run_until_cancelled(self.join_realm().cancelled()).await;
+        if (connect.will.is_some() || !connect.clean_start)
+            && self.sessions.members.count() > 0
+            && has_given_up(connection)
+        {
+            return Err(Refusal::Closed);
+        }
+
         let taken = take_over(&self.sessions, Key::new(session.login(), &id), &connect).await;
         let (hold, mut resumed) = taken.inspect_err(|reason| connect.refuse(reason, &mut connection.output))?;
         if let Some(foreign) = resumed.take_if(|client| !client.session.has_permissions_of(&session)) {
-            foreign.finish().await;
+            self.sessions.finish(foreign, None).await;
         }
         if resumed.is_none() && !connect.session_expiry.is_zero() {
             session.keep().inspect_err(|reason| connect.refuse(reason, &mut connection.output))?;
@@ -234,16 +263,17 @@ impl MqttServer {
         client.session.will_topic = connect.will.as_ref().map(|will| will.name.as_str().into());
         if !connect.session_expiry.is_zero() {
             client.start_filling();
+            client.codec.track(self.sessions.records.process());
         }
+
+        self.sessions.note_connection(&mut client, &connect);
         client.tend(now);
         client.codec.accept(connect, &id, &mut client.session, &mut connection.output, now);
         if client.codec.needs_saving() {
             client.saver.status.login = client.session.saved_login();
         }
         client.set_link(Link::Connected);
-        if let Some(late) = hold.set_connected(&client) {
-            self.context.tasks.spawn(late.give_way());
-        }
+        hold.set_connected(&client);
         Ok((client, hold))
     }
 
@@ -298,6 +328,12 @@ async fn read_connect(connection: &mut Connection) -> Result<Connect, Refusal> {
             return Ok(connect);
         }
     }
+}
+
+/// Whether the client has closed the connection after its CONNECT. If this node was paused, the client is connected to
+/// another by now, and must not be taken over by its own earlier attempt.
+fn has_given_up(connection: &mut Connection) -> bool {
+    connection.input.is_empty() && matches!(connection.fill().now_or_never(), Some(Err(_)))
 }
 
 fn credentials(connect: &Connect) -> Credentials {

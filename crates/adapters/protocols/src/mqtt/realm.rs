@@ -1,15 +1,17 @@
 //! Connects this node's sessions to those of the other nodes.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use sinew_mqtt::saved::Seen;
 use sinew_peers::{AskError, Exchange, JOIN_TIMEOUT, Mesh};
 use sinew_wire::PeerId;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::backup::{keep_backup, send_backup};
 use super::channel::{self, Purpose};
-use super::claims::{Answer, Claim};
+use super::claims::{Answer, Claim, Respondent};
 use super::compare::{self, compare_with};
 use super::fill;
 use super::key::Key;
@@ -17,6 +19,9 @@ use super::members::Members;
 use super::receive::receive_sessions;
 use super::registry::Whereabouts;
 use super::sessions::Sessions;
+
+/// The mesh lists a member as failed within this time of reporting the change.
+const LISTING_DELAY: Duration = Duration::from_millis(600);
 
 /// Starts the tasks. The token is cancelled once this node and the others get each other's claims.
 pub(super) fn join(sessions: &Arc<Sessions>) -> CancellationToken {
@@ -30,22 +35,23 @@ pub(super) fn join(sessions: &Arc<Sessions>) -> CancellationToken {
         joined.cancel();
         return joined;
     };
-    let answering = Arc::clone(sessions);
-    let listening = Arc::clone(&sessions.claims).listen(move |from, claim, key| answer(&answering, from, claim, key));
+    let listening = Arc::clone(&sessions.claims).listen(Arc::clone(sessions));
     tokio::spawn(closed.clone().run_until_cancelled_owned(listening));
     accept_channels(Arc::downgrade(sessions), &mesh);
     tokio::spawn(closed.clone().run_until_cancelled_owned(follow_members(Arc::clone(sessions), mesh.clone())));
+    tokio::spawn(closed.clone().run_until_cancelled_owned(compare::repeat(Arc::clone(sessions), mesh.clone())));
     sessions.context.tasks.spawn(send_backup(Arc::clone(sessions), mesh.clone()));
     let (sessions, done) = (Arc::clone(sessions), joined.clone().drop_guard());
     tokio::spawn(async move {
         let _done = done;
+        // The join has its own limit, which grows while it makes progress.
+        sessions.context.joined.cancelled().await;
         let _late = timeout(JOIN_TIMEOUT, meet_others(&sessions, &mesh)).await;
     });
     joined
 }
 
 async fn meet_others(sessions: &Sessions, mesh: &Mesh) {
-    sessions.context.joined.cancelled().await;
     if mesh.peer_count() > 0 {
         mesh.settle(JOIN_TIMEOUT).await;
         sessions.claims.knows_all_members().await;
@@ -54,16 +60,37 @@ async fn meet_others(sessions: &Sessions, mesh: &Mesh) {
 
 async fn follow_members(sessions: Arc<Sessions>, mesh: Mesh) {
     let (mut changes, mut takes_sessions) = (mesh.members_changed(), true);
+    let mut has_changed = true;
     Members::announce(&mesh, true);
     loop {
-        compare_with(&sessions, &mesh, sessions.members.refresh(&mesh));
+        let new = sessions.members.refresh(&mesh);
+        if !new.is_empty() {
+            sessions.records.set_shared();
+            compare_with(&sessions, &mesh, new);
+        }
+
         tokio::select! {
-            _the_mesh_is_held_here = changes.changed() => {}
+            _the_mesh_is_held_here = changes.changed() => has_changed = true,
+            () = sleep(LISTING_DELAY), if has_changed => has_changed = false,
             () = sessions.context.draining.cancelled(), if takes_sessions => {
                 takes_sessions = false;
                 Members::announce(&mesh, false);
             }
         }
+    }
+}
+
+impl Respondent for Arc<Sessions> {
+    fn answer(&self, from: PeerId, claim: Claim, key: &Key) -> Answer {
+        answer(self, from, claim, key)
+    }
+
+    fn seen(&self, key: &Key) -> Seen {
+        self.records.seen(key).join(self.backups.seen(key))
+    }
+
+    fn told(&self, key: &Key) {
+        self.review(key);
     }
 }
 
@@ -109,7 +136,8 @@ async fn serve(sessions: &Arc<Sessions>, mesh: &Mesh, mut exchange: Exchange) ->
     match channel::read_purpose(&mut exchange).await? {
         Purpose::Backup { incarnation } => keep_backup(sessions, mesh, exchange.channel, incarnation).await,
         Purpose::Move => receive_sessions(sessions, mesh, exchange).await?,
-        Purpose::Compare => compare::answer(sessions, exchange).await?,
+        Purpose::Compare => compare::answer(sessions, exchange, false).await?,
+        Purpose::Merge => compare::answer(sessions, exchange, true).await?,
     }
     Ok(())
 }

@@ -1,10 +1,12 @@
 //! The records of this node's sessions, and what the file and the backup node still lack of them.
 
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sinew_mqtt::saved::{Clock, Follower, Rank, Record, Table};
+use sinew_mqtt::Process;
+use sinew_mqtt::saved::{Clock, Follower, Past, Rank, Record, Seen, Table};
 use sinew_observe::wall_clock_ms;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
@@ -33,6 +35,7 @@ pub(super) enum Place {
 pub(super) struct Records {
     state: Mutex<State>,
     changed: [Notify; 2],
+    process: OnceLock<Process>,
     /// Has a token for each session that may still change its record.
     pub(super) writers: TaskTracker,
 }
@@ -41,9 +44,76 @@ pub(super) struct Records {
 struct State {
     table: Table,
     followers: [Option<Follower>; 2],
+    /// Whether there may be other nodes. If not, no copy of a session can return, and the past is of no use.
+    is_shared: bool,
+    /// How much of the past the file has.
+    past_written: u64,
+}
+
+impl State {
+    fn is_current(&self, place: Place) -> bool {
+        let lacks_past = self.has_past_for(place) && self.table.past.has_changes(self.past_written);
+        self.followers[place as usize].as_ref().is_none_or(|follower| follower.is_current() && !lacks_past)
+    }
+
+    const fn has_past_for(&self, place: Place) -> bool {
+        self.is_shared && matches!(place, Place::File)
+    }
 }
 
 impl Records {
+    pub(super) fn process(&self) -> Process {
+        *self.process.get_or_init(|| Process { id: rand::random(), clock: clock() })
+    }
+
+    /// Notes that there are other nodes.
+    pub(super) fn set_shared(&self) {
+        self.state.lock().is_shared = true;
+    }
+
+    pub(super) fn restore_past(&self, past: Past) {
+        let mut state = self.state.lock();
+        state.is_shared |= past.iter().len() > 0;
+        state.table.past = past;
+    }
+
+    /// What the past and the record say of a key.
+    pub(super) fn seen(&self, key: &Key) -> Seen {
+        let table = &self.state.lock().table;
+        let past = table.past.get(&key.0, Instant::now()).unwrap_or_default();
+        table.get(&key.0).map_or(past, |(_, record)| past.join(record.status.seen()))
+    }
+
+    pub(super) fn note(&self, key: &Key, seen: Seen) {
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        if state.is_shared || state.table.past.get(&key.0, now).is_some() {
+            state.table.past.note(&key.0, seen, now);
+            self.changed[Place::File as usize].notify_one();
+        }
+    }
+
+    /// Makes even a lone node remember the connections after this one.
+    pub(super) fn watch(&self, key: &Key, used_ms: u64) {
+        self.state.lock().table.past.note(&key.0, Seen::connection(used_ms), Instant::now());
+    }
+
+    /// The keys that have a [`Seen::will_ms`].
+    pub(super) fn wills(&self) -> Vec<(Key, u64)> {
+        let past = &self.state.lock().table.past;
+        past.iter().filter(|(_, seen)| seen.will_ms > 0).map(|(key, seen)| (Key(key.clone()), seen.will_ms)).collect()
+    }
+
+    /// The number of keys in the past.
+    pub(super) fn remembered(&self) -> usize {
+        self.state.lock().table.past.iter().len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        let table = &self.state.lock().table;
+        table.iter().len() + table.past.iter().len() == 0
+    }
+
     /// Returns the serial number for later changes.
     pub(super) fn insert(&self, key: &Key, record: Record) -> u64 {
         self.change(key, |table| table.insert(key.0.clone(), record))
@@ -63,7 +133,7 @@ impl Records {
     }
 
     fn change<T>(&self, key: &Key, change: impl FnOnce(&mut Table) -> T) -> T {
-        let State { table, followers } = &mut *self.state.lock();
+        let State { table, followers, .. } = &mut *self.state.lock();
         let result = change(table);
         for (follower, changed) in followers.iter_mut().zip(&self.changed) {
             let Some(follower) = follower else { continue };
@@ -86,13 +156,17 @@ impl Records {
 
     /// An upper estimate of their encoded size.
     pub(super) fn bytes(&self) -> usize {
-        self.state.lock().table.iter().map(|(key, record)| key.len() + record.bytes()).sum()
+        let table = &self.state.lock().table;
+        table.iter().map(|(key, record)| key.len() + record.bytes()).sum::<usize>() + table.past.bytes()
     }
 
     /// From now on [`Self::changes`] fills an empty copy.
     pub(super) fn follow(&self, place: Place) {
-        let State { table, followers } = &mut *self.state.lock();
+        let State { table, followers, past_written, .. } = &mut *self.state.lock();
         followers[place as usize] = Some(Follower::new(table));
+        if matches!(place, Place::File) {
+            *past_written = 0;
+        }
     }
 
     pub(super) fn unfollow(&self, place: Place) {
@@ -101,18 +175,23 @@ impl Records {
 
     /// The next piece of what the copy lacks, if there is any.
     pub(super) fn changes(&self, place: Place) -> Option<Bytes> {
-        let State { table, followers } = &mut *self.state.lock();
+        let state = &mut *self.state.lock();
         let enough = match place {
             Place::File => FILE_PIECE_BYTES,
             Place::Backup => PIECE_BYTES,
         };
-        let changes = followers[place as usize].as_mut()?.changes(table, enough, clock());
+
+        // The past has its own room in a piece, so that busy sessions cannot keep it out.
+        let mut changes = state.followers[place as usize].as_mut()?.changes(&state.table, enough, clock());
+        if state.has_past_for(place) {
+            state.table.past.changes(&mut state.past_written, changes.len() + enough, clock(), &mut changes);
+        }
         (!changes.is_empty()).then(|| changes.freeze())
     }
 
     /// Waits until the copy lacks something. Cancel safe.
     pub(super) async fn changed(&self, place: Place) {
-        while self.state.lock().followers[place as usize].as_ref().is_none_or(Follower::is_current) {
+        while self.state.lock().is_current(place) {
             self.changed[place as usize].notified().await;
         }
     }

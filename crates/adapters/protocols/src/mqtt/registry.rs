@@ -1,6 +1,7 @@
 //! The client identifiers that are in use on this node. The task that serves a session holds its identifier.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -37,10 +38,12 @@ pub(super) type Released = oneshot::Receiver<Box<Client>>;
 #[derive(Debug)]
 pub(super) enum Request {
     Takeover(Takeover),
-    /// The client is connecting to this other node.
+    /// The client is connecting to this other node, or a better copy of the session is there.
     Move(PeerId),
-    /// Another node has taken this one for dead, and has published the will.
-    WillPublished,
+    /// Another node has published the will, or has had a later connection.
+    Outdated,
+    /// Another copy of the session has arrived.
+    Merge(Box<Client>),
 }
 
 /// The answer to a node whose client wants to resume its session.
@@ -70,9 +73,11 @@ struct State {
 struct Holder {
     serial: u64,
     takeover: oneshot::Sender<Takeover>,
-    /// Notified when `request` or `Connecting::arrived` is set.
+    /// Notified when `request` or `arrived` is set.
     changed: Arc<Notify>,
     request: Option<Box<Request>>,
+    /// Copies of the session that the holder has not taken yet: at most one from each node, its file and a backup.
+    arrived: VecDeque<Box<Client>>,
     /// Until the CONNACK.
     connecting: Option<Connecting>,
     /// From the CONNACK to the end of the connection.
@@ -85,7 +90,6 @@ struct Holder {
 #[derive(Debug, Default)]
 struct Connecting {
     has_session: bool,
-    arrived: Option<Box<Client>>,
     /// Another node has been told that the identifier is free.
     is_contested: bool,
 }
@@ -113,17 +117,7 @@ impl State {
         let holder = self.holders.remove(&self.find(key)?)?;
         self.offline.remove(holder.serial);
         let (done, released) = oneshot::channel();
-        // A session that has arrived for a connection stays with the identifier.
-        match holder.connecting.and_then(|connecting| connecting.arrived) {
-            Some(arrived) if fate == Fate::Resume => {
-                _ = holder.takeover.send(Takeover { fate: Fate::GiveWay, done: oneshot::channel().0 });
-                done.send(arrived).ok().map(|()| released)
-            }
-            arrived => {
-                arrived.into_iter().for_each(|mut client| client.saver.remove());
-                holder.takeover.send(Takeover { fate, done }).ok().map(|()| released)
-            }
-        }
+        holder.takeover.send(Takeover { fate, done }).ok().map(|()| released)
     }
 
     fn hold(&mut self, registry: &Arc<Registry>, key: Key, connecting: Option<Connecting>) -> Hold {
@@ -134,6 +128,7 @@ impl State {
             takeover,
             changed: Arc::clone(&changed),
             request: None,
+            arrived: VecDeque::new(),
             connecting,
             is_connected: false,
             is_persistent: false,
@@ -155,36 +150,32 @@ impl Registry {
     /// Makes a connecting client the holder of `key`. It must wait until the previous holder, if any, has released it.
     pub(super) fn hold(self: &Arc<Self>, key: Key, fate: Fate) -> (Hold, Option<Released>) {
         let mut state = self.0.lock();
+        // The copies that have arrived stay with the identifier.
+        let arrived = state.holder(&key).map(|holder| std::mem::take(&mut holder.arrived)).unwrap_or_default();
         let released = state.take_over(&key, fate);
+
         let connecting = Connecting { has_session: released.is_some(), ..Connecting::default() };
-        (state.hold(self, key, Some(connecting)), released)
+        let hold = state.hold(self, key, Some(connecting));
+        state.holders.get_mut(&hold.key).expect("it has just been inserted").arrived = arrived;
+        (hold, released)
     }
 
     /// Finds a place for a session that comes from the file or another node. Returns it with its hold, unless it has
-    /// gone to a client that is connecting. Fails if a better session has its key.
-    pub(super) fn admit(
-        self: &Arc<Self>,
-        mut client: Box<Client>,
-        is_better: bool,
-    ) -> Result<Option<(Box<Client>, Hold)>, Box<Client>> {
-        let (mut state, key) = (self.0.lock(), client.saver.key().clone());
-        match state.holder(&key) {
-            Some(Holder { connecting: Some(connecting), changed, .. }) => {
-                if connecting.arrived.as_ref().is_some_and(|arrived| arrived.rank() >= client.rank()) {
-                    return Err(client);
-                }
-                connecting.arrived = Some(client);
-                changed.notify_one();
-                return Ok(None);
-            }
-            Some(holder) if holder.is_connected || !is_better => return Err(client),
-            _ => drop(state.take_over(&key, Fate::GiveWay)),
+    /// gone to the holder of its key.
+    pub(super) fn admit(self: &Arc<Self>, mut client: Box<Client>) -> Option<(Box<Client>, Hold)> {
+        let mut state = self.0.lock();
+        let key = client.saver.key().clone();
+        if let Some(holder) = state.holder(&key) {
+            holder.arrived.push_back(client);
+            holder.changed.notify_one();
+            return None;
         }
+
         client.save();
         let hold = state.hold(self, key, None);
         let holder = state.holders.get_mut(&hold.key).expect("it has just been inserted");
         (holder.is_persistent, holder.permit) = (client.is_persistent(), Some(client.session.permit().clone()));
-        Ok(Some((client, hold)))
+        Some((client, hold))
     }
 
     /// Ends the session with this key, if there is one.
@@ -192,17 +183,22 @@ impl Registry {
         self.0.lock().take_over(key, Fate::End)
     }
 
-    /// Ends a session of which another node has a better copy. A connecting client chooses between them itself.
-    pub(super) fn give_way(&self, key: &Key) {
+    /// Sends a session to the node that has a better copy, or else ends it. A connecting client chooses for itself.
+    pub(super) fn give_way(&self, key: &Key, better: Option<PeerId>) {
         let mut state = self.0.lock();
-        if state.holder(key).is_some_and(|holder| holder.connecting.is_none()) {
-            state.take_over(key, Fate::GiveWay);
+        let Some(holder) = state.holder(key).filter(|holder| holder.connecting.is_none()) else { return };
+        match better.filter(|_| holder.is_persistent) {
+            Some(node) => holder.ask(Request::Move(node)),
+            None => drop(state.take_over(key, Fate::GiveWay)),
         }
     }
 
-    pub(super) fn will_published(&self, key: &Key) {
-        if let Some(holder) = self.0.lock().holder(key).filter(|holder| holder.connecting.is_none()) {
-            holder.ask(Request::WillPublished);
+    /// See [`Request::Outdated`].
+    pub(super) fn outdate(&self, key: &Key) {
+        if let Some(holder) = self.0.lock().holder(key).filter(|holder| holder.connecting.is_none())
+            && holder.request.is_none()
+        {
+            holder.ask(Request::Outdated);
         }
     }
 
@@ -215,8 +211,8 @@ impl Registry {
         }
         match state.holder(key) {
             None => Whereabouts::Absent,
-            Some(Holder { connecting: Some(connecting), .. }) => {
-                if goes_first || connecting.has_session || connecting.arrived.is_some() {
+            Some(Holder { connecting: Some(connecting), arrived, .. }) => {
+                if goes_first || connecting.has_session || !arrived.is_empty() {
                     return Whereabouts::Coming;
                 }
                 connecting.is_contested = true;
@@ -290,7 +286,7 @@ impl Hold {
     pub(super) fn take_arrived(&self) -> Option<Box<Client>> {
         self.update(|holder| {
             let connecting = holder.connecting.as_mut()?;
-            connecting.arrived.take().inspect(|_| connecting.has_session = true)
+            holder.arrived.pop_front().inspect(|_| connecting.has_session = true)
         })
     }
 
@@ -304,20 +300,28 @@ impl Hold {
         }
     }
 
-    /// Gives the identifier up. Returns a session that has arrived for it.
-    pub(super) fn release(&self) -> Option<Box<Client>> {
-        let holders = &mut self.registry.0.lock().holders;
-        holders.get(&self.key).filter(|holder| holder.serial == self.serial)?;
-        holders.remove(&self.key)?.connecting?.arrived
+    /// Gives the identifier up. Returns the copies that have arrived for it.
+    pub(super) fn release(&self) -> VecDeque<Box<Client>> {
+        match self.registry.0.lock().holders.entry(self.key.clone()) {
+            Entry::Occupied(holder) if holder.get().serial == self.serial => holder.remove().arrived,
+            _ => VecDeque::new(),
+        }
     }
 
-    /// Ends the time of connecting. Returns a session that has arrived too late.
-    pub(super) fn set_connected(&self, client: &Client) -> Option<Box<Client>> {
+    /// Ends the time of connecting.
+    pub(super) fn set_connected(&self, client: &Client) {
+        self.set_session(client);
         self.update(|holder| {
-            (holder.is_connected, holder.is_persistent) = (true, client.is_persistent());
-            holder.permit = Some(client.session.permit().clone());
-            holder.connecting.take()?.arrived
-        })
+            holder.is_connected = true;
+            holder.connecting.take()
+        });
+    }
+
+    pub(super) fn set_session(&self, client: &Client) {
+        self.update(|holder| {
+            holder.is_persistent = client.is_persistent();
+            holder.permit.replace(client.session.permit().clone())
+        });
     }
 
     pub(super) fn set_disconnected(&self) {
@@ -327,15 +331,19 @@ impl Hold {
     /// Cancel safe. Must not be called again after it has returned a takeover.
     pub(super) async fn requested(&mut self) -> Request {
         loop {
+            let next = |holder: &mut Holder| {
+                holder.arrived.pop_front().map(Request::Merge).or_else(|| holder.request.take().map(|request| *request))
+            };
+            if let Some(request) = self.update(next) {
+                return request;
+            }
+
             tokio::select! {
                 biased;
                 takeover = &mut self.takeovers => {
                     return Request::Takeover(takeover.expect("only a takeover or dropping the hold removes its sender"));
                 }
                 () = self.changed.notified() => {}
-            }
-            if let Some(request) = self.update(|holder| holder.request.take()) {
-                return *request;
             }
         }
     }

@@ -55,7 +55,9 @@ impl Saver {
 
     /// A record with the status and the state, but without the stored messages.
     pub(super) fn head(&self, codec: &MqttCodec) -> Record {
-        Record::new(self.status.clone(), codec.state(self.status.link == Link::Connected, clock()))
+        let mut head = Record::new(self.status.clone(), codec.state(self.status.link == Link::Connected, clock()));
+        codec.save_history(&mut head);
+        head
     }
 
     /// Saves all of the session.

@@ -1,29 +1,27 @@
 //! The sessions of this node, from the end of a connection until they are resumed, move away or end.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
-use sinew_mqtt::MqttConfig;
-use sinew_mqtt::saved::{Link, Record, Table};
-use sinew_observe::Counter;
+use sinew_mqtt::saved::{Link, Rank, Record, Seen, Table};
+use sinew_mqtt::{Connect, MqttConfig};
+use sinew_observe::{Counter, wall_clock_ms};
 use sinew_wire::{PeerId, Refusal};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::backups::Backups;
-use super::claims::{Claim, Claims};
+use super::claims::Claims;
 use super::client::{Client, Due};
 use super::key::Key;
 use super::members::Members;
 use super::records::Records;
 use super::registry::{Fate, Hold, Registry, Request, Takeover};
 use super::send::Sender;
+use super::wills::Wills;
 use crate::context::Context;
 
-/// How long a will waits for the other nodes to say whether its client is connected there.
-const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A draining node offers a session to this many others before it leaves it in its file.
 const MAX_OFFERS: usize = 3;
 
@@ -32,6 +30,7 @@ pub(super) struct Counters {
     pub(super) evicted: Counter,
     pub(super) claims_timed_out: Counter,
     pub(super) moved: Counter,
+    pub(super) merged: Counter,
     pub(super) recovered: Counter,
     pub(super) not_restored: Counter,
     pub(super) save_failures: Counter,
@@ -49,8 +48,9 @@ pub(super) struct Sessions {
     pub(super) claims: Arc<Claims>,
     /// `None` on a standalone node.
     sender: Option<Arc<Sender>>,
-    /// The newest `max_clients` wills that this node has published for a failed node, with their sessions' `used_ms`.
-    pub(super) recovered_wills: Mutex<VecDeque<(Key, u64)>>,
+    pub(super) wills: Arc<Wills>,
+    /// Notified when another node may still have a copy of a session.
+    pub(super) has_copies: Notify,
     pub(super) counters: Counters,
     /// Cancelled soon after a drain has begun, when the sessions should move away.
     pub(super) leaving: CancellationToken,
@@ -63,7 +63,9 @@ pub(super) struct Sessions {
 impl Sessions {
     pub(super) fn new(context: &Arc<Context>, config: MqttConfig) -> Arc<Self> {
         let (members, counters) = (Arc::default(), Counters::default());
-        let claims = Arc::new(Claims::new(context.limits.node, &context.pubsub, &members));
+        let records = Arc::default();
+        let registry = Arc::default();
+        let claims = Arc::new(Claims::new(context.limits.node, &context.pubsub, &members, &records));
         let sender = context.gateway.services().mesh.map(|mesh| {
             let (claims, abort, moved) = (Arc::clone(&claims), context.abort.clone(), counters.moved.clone());
             Arc::new(Sender { mesh, claims, members: Arc::clone(&members), abort, moved, queues: Mutex::default() })
@@ -72,12 +74,13 @@ impl Sessions {
             context: Arc::clone(context),
             backups: Backups::new(&config.budget, context.limits.max_clients),
             config,
-            registry: Arc::default(),
-            records: Arc::default(),
+            wills: Wills::new(context, &claims, &members, &records, &registry),
+            registry,
+            records,
             members,
             claims,
             sender,
-            recovered_wills: Mutex::default(),
+            has_copies: Notify::new(),
             counters,
             leaving: CancellationToken::new(),
             quiet: CancellationToken::new(),
@@ -117,14 +120,85 @@ impl Sessions {
         }
     }
 
-    /// Keeps a session that has come from the file or from another node, unless a better one has its key.
+    /// Keeps a session that has come from the file or from another node, unless it has ended.
     pub(super) fn admit(self: &Arc<Self>, client: Box<Client>) {
-        let is_better = self.records.rank(client.saver.key()).is_none_or(|other| client.rank() >= other);
-        match self.registry.admit(client, is_better) {
-            Ok(Some((client, hold))) => _ = self.context.tasks.spawn(Arc::clone(self).keep(client, hold, None)),
-            Ok(None) => {}
-            Err(worse) => _ = self.context.tasks.spawn(worse.give_way()),
+        if self.has_ended(&client) {
+            self.context.tasks.spawn(client.give_way());
+        } else if let Some((client, hold)) = self.registry.admit(client) {
+            self.context.tasks.spawn(Arc::clone(self).keep(client, hold, None));
         }
+    }
+
+    pub(super) fn has_ended(&self, copy: &Client) -> bool {
+        copy.saver.status.used_ms < self.records.seen(copy.saver.key()).ended_ms
+    }
+
+    /// Applies what this node has learned of a key to its session.
+    pub(super) fn review(&self, key: &Key) {
+        let seen = self.records.seen(key);
+        let Some(Rank(used_ms, ..)) = self.records.rank(key) else { return };
+        if used_ms < seen.ended_ms {
+            self.registry.give_way(key, None);
+        } else if used_ms < seen.connected_ms.max(seen.will_ms) {
+            self.registry.outdate(key);
+        }
+    }
+
+    /// Returns the better of two offline copies, with the messages of both.
+    pub(super) fn merge(&self, first: Option<Box<Client>>, mut other: Box<Client>) -> Box<Client> {
+        let Some(mut better) = first else { return other };
+        if other.rank() > better.rank() {
+            std::mem::swap(&mut better, &mut other);
+        }
+
+        self.absorb(&mut better, other);
+        better
+    }
+
+    /// Ends `other`. Its messages go to `client`, unless it is an earlier session.
+    pub(super) fn absorb(&self, client: &mut Client, mut other: Box<Client>) {
+        let is_copy = !self.has_ended(&other)
+            && other.saver.status.used_ms >= client.saver.status.cleared_ms
+            && client.session.has_permissions_of(&other.session);
+
+        if is_copy && client.is_persistent() && other.is_persistent() {
+            client.merge(&mut other);
+            self.counters.merged.inc();
+            self.context.tasks.spawn(other.forget());
+        } else {
+            self.context.tasks.spawn(other.give_way());
+        }
+        client.save();
+    }
+
+    /// Gives a new connection its place after all that is known of its identifier.
+    pub(super) fn note_connection(&self, client: &mut Client, connect: &Connect) {
+        let key = client.key();
+        let status = &mut client.saver.status;
+        let seen = self.records.seen(&key).join(status.seen());
+        status.used_ms = seen.next(wall_clock_ms());
+        status.cleared_ms = if connect.clean_start { status.used_ms } else { seen.ended_ms };
+
+        if connect.client_id.is_empty() {
+            return;
+        }
+        match self.members.is_any_away() {
+            true => self.claims.tell(&key, status.seen()),
+            false => self.records.note(&key, status.seen()),
+        }
+    }
+
+    /// Ends a session. A will that was delayed is due now.
+    pub(super) async fn finish(&self, mut client: Box<Client>, hold: Option<&Hold>) {
+        Box::pin(self.wills.publish(&mut client, hold)).await;
+
+        // Only a session that was saved has a login, and copies. A recovered one may still be in use on its own node.
+        let status = &client.saver.status;
+        if !status.login.is_empty() {
+            let ended_ms = if client.is_recovered() { status.seen().connected_ms } else { Seen::after(status.used_ms) };
+            self.records.note(client.saver.key(), Seen { ended_ms, ..status.seen() });
+        }
+        client.finish().await;
     }
 
     /// Runs from the end of a connection. `request` is what has ended it, if anything.
@@ -136,35 +210,19 @@ impl Sessions {
         if let Some(Request::Takeover(Takeover { fate: Fate::GiveWay, .. })) = request {
             return client.give_way().await;
         }
-        // This node may have missed a takeover. Then the will would report a connected client as offline.
-        if client.codec.will_delay().is_some()
-            && (matches!(request, Some(Request::WillPublished)) || self.has_moved(&client.key()).await)
-        {
+        if matches!(request, Some(Request::Outdated)) {
             client.codec.discard_will();
         }
         if client.codec.will_delay().is_some_and(|delay| delay.is_zero()) {
-            client.publish_will().await;
+            Box::pin(self.wills.publish(&mut client, Some(&hold))).await;
         }
         if !client.is_persistent() {
-            return client.finish().await;
+            return self.finish(client, Some(&hold)).await;
         }
         client.await_results().await;
         client.saver.set_key(&client.key());
         client.set_link(Link::Offline);
         self.keep(client, hold, request).await;
-    }
-
-    /// Whether the client of a closed connection is connected to another node.
-    async fn has_moved(&self, key: &Key) -> bool {
-        let answers = self.claims.ask(Claim::Query, key, QUERY_TIMEOUT).await;
-        if answers.is_complete || self.registry.is_held(key) {
-            return answers.is_connected;
-        }
-        // The query timed out, and a takeover has removed the identifier from `registry`, so the client has probably
-        // moved. Ask once more, and assume a move if that query times out too: a wrong will could overwrite the client's
-        // retained "online" status.
-        let answers = self.claims.ask(Claim::Query, key, QUERY_TIMEOUT * 2).await;
-        answers.is_connected || !answers.is_complete
     }
 
     /// Keeps an offline session until it is resumed, moves away or ends. Handles `request` first.
@@ -187,25 +245,34 @@ impl Sessions {
                     }
                     () = self.quiet.cancelled(), if asked.is_none() => return self.stop(client).await,
                     due = client.stay_offline() => match due {
-                        Due::Will => Box::pin(self.publish_late_will(&mut client)).await,
-                        Due::End => return client.finish().await,
+                        Due::Will => {
+                            Box::pin(self.wills.publish(&mut client, Some(&hold))).await;
+                            client.save();
+                        }
+                        Due::End => break self.finish(client, Some(&hold)).await,
                     },
                 }
                 continue;
             };
             match (next, &self.sender) {
-                (Request::Takeover(takeover), _) => return release(client, takeover).await,
+                (Request::Takeover(takeover), _) => return self.release(client, takeover).await,
                 (Request::Move(to), Some(sender)) => match Box::pin(sender.send(client, to)).await {
-                    (moved, true) => return moved.forget().await,
+                    (moved, true) => break moved.forget().await,
                     (stays, false) => client = stays,
                 },
                 (Request::Move(_), None) => {}
-                (Request::WillPublished, _) => {
+                (Request::Outdated, _) => {
                     client.codec.discard_will();
                     client.save();
                 }
+                (Request::Merge(other), _) => {
+                    client = self.merge(Some(client), other);
+                    hold.set_session(&client);
+                }
             }
         }
+
+        hold.release().into_iter().for_each(|late| self.admit(late));
     }
 
     /// Picks a node for a session of this draining node. Chance spreads the sessions evenly.
@@ -217,21 +284,6 @@ impl Sessions {
         Some(heir)
     }
 
-    /// Publishes a will that was delayed, or that a failed node has left.
-    async fn publish_late_will(&self, client: &mut Client) {
-        if self.has_moved(&client.key()).await {
-            client.codec.discard_will();
-        } else if client.is_recovered() {
-            let mut wills = self.recovered_wills.lock();
-            if wills.len() >= self.context.limits.max_clients {
-                wills.pop_front();
-            }
-            wills.push_back((client.saver.key().clone(), client.saver.status.used_ms));
-        }
-        client.publish_will().await;
-        client.save();
-    }
-
     /// Leaves the session to the node's next start, or to the node that has its backup.
     async fn stop(&self, mut client: Box<Client>) {
         if self.context.metrics.peers.get() == 0 && !client.is_recovered() {
@@ -240,22 +292,22 @@ impl Sessions {
         client.store_rest();
         client.close().await;
     }
-}
 
-async fn release(mut client: Box<Client>, Takeover { fate, done }: Takeover) {
-    match fate {
-        Fate::Resume if client.is_persistent() => {
-            if let Err(unwanted) = done.send(client) {
-                unwanted.finish().await;
+    async fn release(&self, mut client: Box<Client>, Takeover { fate, done }: Takeover) {
+        match fate {
+            Fate::Resume if client.is_persistent() => {
+                if let Err(unwanted) = done.send(client) {
+                    self.finish(unwanted, None).await;
+                }
             }
-        }
-        Fate::GiveWay => client.give_way().await,
-        Fate::Resume | Fate::End => {
-            // The client has come back in time after the failure of its node.
-            if client.is_recovered() {
-                client.codec.discard_will();
+            Fate::GiveWay => client.give_way().await,
+            Fate::Resume | Fate::End => {
+                // The client has come back in time after the failure of its node.
+                if client.is_recovered() {
+                    client.codec.discard_will();
+                }
+                self.finish(client, None).await;
             }
-            client.finish().await;
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use sinew_mqtt::Connect;
 use sinew_wire::Refusal;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout_at};
 
 use super::claims::Claim;
 use super::client::Client;
@@ -37,6 +37,8 @@ pub(super) async fn take_over(
     if connect.client_id.is_empty() {
         return Ok((hold, here));
     }
+
+    sessions.records.note(&hold.key, sessions.backups.seen(&hold.key));
     let resumed = match connect.clean_start {
         true => end_elsewhere(sessions, &hold.key, connect).await,
         false => fetch(sessions, &hold, here).await?,
@@ -55,7 +57,7 @@ async fn end_elsewhere(sessions: &Sessions, key: &Key, connect: &Connect) -> Opt
     None
 }
 
-/// Returns the best of `here` and the session that another node has. A new session would replace that one, so this
+/// Merges `here` with the session that another node has. A new session would lack its subscriptions, so this
 /// returns `None` only when every node has said that it has none, or has failed.
 async fn fetch(
     sessions: &Arc<Sessions>,
@@ -64,31 +66,48 @@ async fn fetch(
 ) -> Result<Option<Box<Client>>, Refusal> {
     // Only a recovered session is likely to have a better copy.
     let limit = if here.as_ref().is_some_and(|client| !client.is_recovered()) { CLAIM_TIMEOUT } else { MOVE_TIMEOUT };
-    let search = timeout(limit, search(sessions, hold, here.is_none()));
-    let outcome = tokio::select! {
-        client = hold.arrived() => Ok(Some(client)),
-        searched = sessions.context.abort.run_until_cancelled(search) => match searched {
-            Some(Ok(result)) => result.map(|()| None),
-            _ => {
-                sessions.counters.claims_timed_out.inc();
-                Err(Refusal::Unavailable("the node that may have the session has not answered".to_owned()))
-            }
-        },
-    };
-    let arrived = match outcome {
-        Err(reason) if here.is_none() => {
-            hold.release().into_iter().for_each(|late| sessions.admit(late));
-            return Err(reason);
+    let until = Instant::now() + limit;
+
+    let mut best = here;
+    let searched = loop {
+        let search = timeout_at(until.into(), search(sessions, hold, is_stale(sessions, best.as_deref())));
+        let arrived = tokio::select! {
+            client = hold.arrived() => client,
+            searched = sessions.context.abort.run_until_cancelled(search) => match searched {
+                Some(Ok(result)) => break result,
+                _ => {
+                    sessions.counters.claims_timed_out.inc();
+                    break Err(Refusal::Unavailable("the node that may have the session has not answered".to_owned()));
+                }
+            },
+        };
+
+        // A node that has just returned may be the first to send its copy.
+        best = Some(sessions.merge(best, arrived));
+        if !is_stale(sessions, best.as_deref()) {
+            break Ok(());
         }
-        outcome => outcome.unwrap_or_default().or_else(|| hold.take_arrived()),
     };
-    let mut found: Vec<_> = arrived.into_iter().chain(here).collect();
-    found.sort_by_key(|client| client.rank());
-    let best = found.pop();
-    for worse in found {
-        worse.give_way().await;
+
+    while let Some(arrived) = hold.take_arrived() {
+        best = Some(sessions.merge(best, arrived));
     }
-    Ok(best)
+    if let Some(ended) = best.take_if(|client| sessions.has_ended(client)) {
+        ended.give_way().await;
+    }
+
+    match searched {
+        Err(reason) if best.is_none() => {
+            hold.release().into_iter().for_each(|late| sessions.admit(late));
+            Err(reason)
+        }
+        _ => Ok(best),
+    }
+}
+
+/// Whether the copy from the client's latest connection is still missing.
+fn is_stale(sessions: &Sessions, found: Option<&Client>) -> bool {
+    found.is_none_or(|client| client.saver.status.used_ms < sessions.records.seen(client.saver.key()).connected_ms)
 }
 
 /// Asks until no other node has the session. One that has it sends it to `hold`.

@@ -18,6 +18,7 @@ mod statistics;
 mod subscriptions;
 mod trace;
 mod warnings;
+mod will;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -49,6 +50,7 @@ use self::runs::Runs;
 pub(crate) use self::subscriptions::Patterns;
 use self::subscriptions::Subscriptions;
 use self::warnings::{Loss, Warnings};
+pub(crate) use self::will::UnstoredWill;
 use crate::context::Context;
 use crate::shared_payload::Payloads;
 

@@ -22,6 +22,9 @@ use crate::route::{Route, RouteNode};
 use crate::run::{Origin, Run, Slice};
 use crate::shard::ShardState;
 
+/// How far a will is dated back if it replaces no value, or deletes one: an hour, in microseconds.
+const WILL_AGE: u64 = 3_600 * 1_000_000;
+
 impl Hub {
     /// Retains the last message of a slice, as a persistent or a local value. Call [`Hub::bound_retained`] afterwards.
     pub(crate) fn retain(
@@ -43,10 +46,11 @@ impl Hub {
         let earliest = last.as_ref().map_or(0, |last| last.stamp().time.saturating_add(1));
         let mut value = Value::new(slice, Stamp { time: wall_clock().max(earliest), node }, now);
         // A will directly follows the value that it replaces. So it loses to whatever the client has published
-        // meanwhile on the other side of a partition. A deletion keeps its time, which says when to forget it.
+        // meanwhile on the other side of a partition. A deletion needs a recent time, which says when to forget it.
         let is_will = !from_sdk && client.is_some_and(ClientState::is_silent);
-        if is_will && replaces && !value.is_deletion() {
-            value = Value::new(slice, Stamp { time: earliest, node }, now);
+        if is_will {
+            let oldest = if replaces && !value.is_deletion() { 0 } else { wall_clock().saturating_sub(WILL_AGE) };
+            value = Value::new(slice, Stamp { time: earliest.max(oldest), node }, now);
         }
         if state.persistent.put(&value, last.as_ref(), Allowance::Limit) {
             state.retained.remove(value.key());

@@ -72,11 +72,13 @@ impl Account {
         self.bytes.load(Relaxed) == 0
     }
 
-    /// Only one task may wait.
     pub(crate) async fn emptied(self: Arc<Self>) {
         while self.bytes.load(Relaxed) > 0 {
             self.emptied.notified().await;
         }
+
+        // Another task may wait too.
+        self.emptied.notify_one();
     }
 }
 
@@ -232,6 +234,12 @@ impl Intake {
     pub fn acknowledges(&self, topic: &str) -> bool {
         let topics = self.topics.lock();
         topics.waits(topic).unwrap_or_else(|| topics.may_store(topic))
+    }
+
+    /// Whether a stream stores the topic through the intake, or may do so.
+    pub fn may_store(&self, topic: &str) -> bool {
+        let topics = self.topics.lock();
+        !sinew_topic::is_inbox(topic) && (topics.waits(topic).is_some() || topics.may_store(topic))
     }
 
     /// Whether more messages may wait for room. They get half of the queue, so that a full stream stops no other.

@@ -125,7 +125,8 @@ impl Caller {
         runtime.spawn(async move { timeout(CLEANUP_TIME, context.router.propose_until_applied(item)).await });
     }
 
-    async fn write(&self, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
+    /// Like [`Self::store`], for entries that the live subscribers already have. Cancel safe, but it may be executed.
+    pub async fn write(&self, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
         self.gate().operation(&operation)?;
 
         let item = |operation| Item::Unnumbered(self.peer, operation);

@@ -1,0 +1,98 @@
+"""A node returns with copies of sessions and with wills that are out of date."""
+
+import json
+import shutil
+
+from hosts import Host, bridged
+from mqtt_client import V3
+from nodes import wait_until
+
+
+def total(mesh, metric):
+    return sum(node.metric(f"sinew_mqtt_{metric}") for node in mesh)
+
+
+def leave_session(node, mqtt, id):
+    client = mqtt(node, V3, id, clean=False)
+    client.subscribe("cmd", 2)
+    client.disconnect()
+
+
+def texts(client):
+    return [message.payload.decode() for message in client.received()]
+
+
+def announce(node, mqtt, id, qos=1):
+    client = mqtt(node, V3, id, will={"topic": f"status/{id}", "payload": "offline", "retain": True})
+    client.publish(f"status/{id}", "online", qos, retain=True)
+    return client
+
+
+def history(node, id):
+    rows = map(json.loads, node.sinew("stream", "export", "status").stdout.splitlines())
+    return [row["payload"] for row in rows if row.get("topic") == f"status.{id}"]
+
+
+def test_after_a_partition_copies_merge_and_ended_sessions_and_late_wills_stay_away(nodes, mqtt):
+    with bridged():
+        mesh = staying, cut = Host(nodes), Host(nodes)
+        wait_until(lambda: all(node.metric("sinew_peers") == 1 for node in mesh), "the nodes have met")
+        staying.sinew("stream", "create", "status", "--replicas", "1")
+        for id in "late", "early", "ended", "renewed":
+            leave_session(cut, mqtt, id)
+        mqtt(cut).publish("cmd", "before", 2)
+        old = announce(cut, mqtt, "moves")
+        wait_until(lambda: staying.metric("sinew_mqtt_backup_sessions") == 5, "the sessions have a backup")
+
+        cut.cut_off(staying)
+        wait_until(lambda: total([staying], "sessions_recovered_total") == 5 and cut.metric("sinew_peers") == 0, "they are taken over")
+        new = announce(staying, mqtt, "moves")
+        old.crash()
+        announce(cut, mqtt, "dies", qos=0).crash()
+        for node in mesh:
+            mqtt(node).publish("cmd", "open", 2)
+        early = mqtt(staying, V3, "early", clean=False)
+        assert texts(early) == ["before", "open"]
+        for id in "ended", "renewed":
+            mqtt(staying, V3, id).disconnect()
+        leave_session(staying, mqtt, "renewed")
+
+        cut.heal(staying)
+        wait_until(lambda: total(mesh, "sessions_merged_total") >= 2 and total(mesh, "offline_sessions") == 2, "no copies are left")
+        assert texts(early) == ["open"]
+        assert texts(mqtt(staying, V3, "late", clean=False)) == ["before", "open", "open"]
+        assert texts(mqtt(cut, V3, "renewed", clean=False)) == []
+        assert not mqtt(cut, V3, "ended", clean=False).session_present
+
+        wait_until(lambda: history(staying, "dies") == ["online", "offline"], "the will of the absent client is stored")
+        wait_until(lambda: cut.metric("sinew_mqtt_wills_discarded_total") == 1, "the other will is discarded")
+        new.subscribe("status/moves")
+        assert (texts(new), history(staying, "moves")[-1]) == (["online"], "online")
+
+
+def test_an_end_outlasts_the_restart_of_the_node_that_knows_it(nodes, mqtt):
+    staying, returning = nodes.mesh(2)
+    leave_session(returning, mqtt, "device")
+    file = returning.directory / "mqtt-sessions"
+    wait_until(lambda: file.exists() and b"cmd" in file.read_bytes(), "the session is saved")
+    image = shutil.copy(file, nodes.home)
+    returning.stop()
+
+    mqtt(staying, V3, "device").disconnect()
+    staying.stop()
+    staying.start()
+    shutil.copy(image, file)
+    returning.start("--bootstrap", staying.ready["mesh"][0])
+    assert returning.metric("sinew_mqtt_sessions_recovered_total") == 1
+    wait_until(lambda: returning.metric("sinew_mqtt_offline_sessions") == 0, "the old copy has ended")
+    assert not mqtt(returning, V3, "device", clean=False).session_present
+
+
+def test_a_drain_stores_all_wills_on_a_shared_topic_once(nodes, mqtt):
+    node = nodes.node()
+    node.sinew("stream", "create", "status")
+    for number in range(20):
+        mqtt(node, will={"topic": "status/all", "payload": number})
+    node.stop()
+    node.start()
+    assert sorted(map(int, history(node, "all"))) == list(range(20))
