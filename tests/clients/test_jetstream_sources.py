@@ -160,18 +160,26 @@ async def test_an_origin_keeps_its_retention(js: JetStream, name: str) -> None:
         await js.update_stream(name=name, subjects=[f"{name}.>"], retention="interest")
 
 
-async def test_a_removed_copy_comes_back_from_a_backup_by_its_name(nodes: Nodes, jetstream: Connect) -> None:
+async def test_a_removed_copy_comes_back_from_a_backup_and_goes_on(nodes: Nodes, jetstream: Connect) -> None:
     node = nodes.node()
     js = await jetstream(node)
     await fill(js, "orders", "ab")
     await js.add_stream(name="work", sources=[source("orders", "orders.*", "work.$1")])
+    await js.add_stream(name="archive", mirror=source("orders"))
     await becomes(lambda: stored(js, "work"), 2)
+    await becomes(lambda: stored(js, "archive"), 2)
+    await js.delete_msg("orders", 1)
     sinew(nodes.home, "store", "backup", nodes.home / "backup", "--data-dir", nodes.home / "node0")
 
-    await js.delete_stream("work")
-    assert b"name it" in node.sinew("stream", "import", nodes.home / "backup", check=False).stdout
-    node.sinew("stream", "import", nodes.home / "backup", "work")
-    assert [(await js.get_msg("work", seq)).subject for seq in (1, 2)] == ["work.a", "work.b"]
+    for removed in ("work", "archive"), ("work", "archive", "orders"):
+        for name in removed:
+            await js.delete_stream(name)
+        for _ in range(2):
+            node.sinew("stream", "import", nodes.home / "backup")
+
+        await js.publish("orders.c")
+        for name, start in ("work", "work"), ("archive", "orders"):
+            assert [message.subject for message in await take(await puller(js, name), 3)] == [f"{start}.{topic}" for topic in "abc"]
 
 
 async def test_each_message_is_copied_once_through_crashes_of_the_leader(nodes: Nodes, jetstream: Connect) -> None:

@@ -43,7 +43,7 @@ pub(super) async fn copy(plan: &Plan<'_>, progress: impl Fn(u64), warn: impl Fn(
         if let Fate::Kept(role) = plan.fate(&message, began)?
             && !plan.is_known(&message, role)
         {
-            if !message.is_on(&topics_here) {
+            if !message.is_on(&topics_here) && !plan.restores_feed() {
                 // A stream that only has the same name may have other readers.
                 let topic = &message.label.topic;
                 ensure!(!message.is_on(&topics_there), "{} does not store {topic} here", plan.source.name());

@@ -3,6 +3,7 @@
 mod compare;
 mod copy;
 mod disk;
+mod feed;
 mod objects;
 mod plan;
 mod source;
@@ -34,6 +35,9 @@ use crate::output::Output;
 /// The first format of the log that takes imports.
 const IMPORT_FORMAT: u8 = 6;
 
+/// The first one that also takes former topics, schedules and the positions of sources.
+const WHOLE_FORMAT: u8 = 7;
+
 /// Whether the argument names files. A server may be given as a bare host, and a directory may have that name too.
 pub(super) fn is_meant(source: &str) -> bool {
     let has_slash = source.trim_end_matches('/').contains('/') && !source.contains("://") && !source.contains('@');
@@ -59,12 +63,16 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
         ensure!(!(1..IMPORT_FORMAT).contains(&status.format), Breach::Format);
         let log = u64::from_str_radix(&status.log, 16).context("the node knows no log; see `sinew store`")?;
 
+        let is_whole = !(1..WHOLE_FORMAT).contains(&status.format);
+        let is_named = !flags.names.is_empty();
+
         let mut partial = Vec::new();
         for source in &sources {
             let name = source.name();
             let imported = async {
-                check_copies(source, !flags.names.is_empty(), output)?;
-                import(client, source, log == archive.log(), output).await
+                ensure!(source.feed.is_none() || is_whole || is_named, feed::NAME_IT);
+                note_copies(client, source, output).await?;
+                import(Plan::open(client, source, log == archive.log(), is_whole).await?, is_named, output).await
             };
             match imported.await {
                 Ok(true) => continue,
@@ -131,7 +139,7 @@ fn select<'a>(archive: &'a Archive, names: &[String]) -> Result<Vec<Source<'a>>>
         [] => source.name() != DEAD_LETTERS || source.stream.messages > 0 || !source.consumers.is_empty(),
         _ => names.iter().any(|name| source.is_named(name)),
     });
-    Ok(sources)
+    Ok(feed::origins_first(sources))
 }
 
 fn show(source: &Source<'_>, output: Output) -> Result<()> {
@@ -156,35 +164,30 @@ fn stops_all(error: &anyhow::Error) -> bool {
     )
 }
 
-/// An import brings messages, but neither a stream's sources and transform nor how far they have got.
-fn check_copies(source: &Source<'_>, is_named: bool, output: Output) -> Result<()> {
-    let name = source.name();
-    let id = source.stream.id;
+/// A copy that runs here does not know that it has had the messages of its origin before.
+async fn note_copies(client: &Client, source: &Source<'_>, output: Output) -> Result<()> {
+    let copies: Vec<_> = source.archive.state(|state| {
+        let copies = state.streams().filter(|copy| state.origins(copy.id).contains(&Some(source.stream.id)));
+        copies.map(|copy| copy.config.name).collect()
+    })?;
 
-    if source.archive.state(|state| state.source_states(id).is_some())? {
-        // Its origins are imported too, so it would get their messages twice.
-        ensure!(is_named, "it has a mirror, sources or a transform; name it to import its messages without those");
-        output.say_always(format_args!("note: the mirror, sources or transform of {name} are not imported"));
-    }
-
-    let is_origin = source
-        .archive
-        .state(|state| state.fed_streams().iter().any(|copy| state.origins(*copy).contains(&Some(id))))?;
-    if is_origin {
-        output.say_always(format_args!(
-            "note: the mirrors and sources of {name} take the imported messages for new ones"
-        ));
+    for copy in copies {
+        if client.stream_details(&copy).await.is_ok() {
+            output
+                .say_always(format_args!("note: {copy} takes the imported messages of {} for new ones", source.name()));
+        }
     }
     Ok(())
 }
 
 /// Returns whether all of the stream is here now.
-async fn import(client: &Client, source: &Source<'_>, is_same_log: bool, output: Output) -> Result<bool> {
+async fn import(plan: Plan<'_>, is_named: bool, output: Output) -> Result<bool> {
+    let source = plan.source;
     let name = source.name();
-    let plan = Plan::open(client, source, is_same_log).await?;
 
     let bar = progress_bar(name, source.stream.last.0, output)?;
     let warn = |text: String| bar.suspend(|| output.say_always(format_args!("warning: {name}: {text}")));
+    feed::check(&plan, is_named, warn).await?;
     let copied = copy(&plan, |seq| bar.set_position(seq), warn).await?;
 
     bar.set_message(format!("{name}: comparing"));
@@ -198,6 +201,7 @@ async fn import(client: &Client, source: &Source<'_>, is_same_log: bool, output:
     };
     let compared = compare(&plan, conflict, |seq| bar.set_position(seq)).await?;
     add_schedules(&plan, warn).await?;
+    feed::resume(&plan, warn).await?;
     bar.finish_and_clear();
 
     report(name, &copied, &compared, output)?;

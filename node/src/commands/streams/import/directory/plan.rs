@@ -7,7 +7,7 @@ use sinew_wire::stream::{CopyInfo, ImportRole, Operation, StreamDefinition, Stre
 
 use super::objects::{Here, Objects};
 use super::source::Source;
-use crate::commands::streams::import::writer::{Message, execute, takes_whole_imports};
+use crate::commands::streams::import::writer::{Message, execute};
 
 pub(super) struct Plan<'a> {
     pub(super) client: &'a Client,
@@ -18,7 +18,7 @@ pub(super) struct Plan<'a> {
     pub(super) shared: u64,
     /// Whether they were ever the same stream, even without a message.
     pub(super) is_same: bool,
-    /// See [`takes_whole_imports`].
+    /// Whether the log's format takes former topics, schedules and the positions of sources.
     pub(super) is_whole: bool,
 }
 
@@ -31,18 +31,28 @@ pub(super) enum Fate {
 
 impl<'a> Plan<'a> {
     /// `is_same_log` holds for a backup of the realm's own store.
-    pub(super) async fn open(client: &'a Client, source: &'a Source<'a>, is_same_log: bool) -> Result<Self> {
+    pub(super) async fn open(
+        client: &'a Client,
+        source: &'a Source<'a>,
+        is_same_log: bool,
+        is_whole: bool,
+    ) -> Result<Self> {
         let target = match client.stream_details(source.name()).await {
-            Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => create(client, &source.stream).await?,
+            Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => create(client, source, is_whole).await?,
             found => found?,
         };
         let kind = source.stream.config.kind;
         ensure!(target.config.kind == kind, "it is a {kind} there, but a {} here", target.config.kind);
 
         let shared = if is_same_log { shared_through(client, source, &target).await? } else { None };
-        let is_whole = takes_whole_imports(client, source.name()).await?;
         let objects = Objects::read(client, source).await?;
         Ok(Self { client, source, target, objects, shared: shared.unwrap_or(0), is_same: shared.is_some(), is_whole })
+    }
+
+    /// Whether an import has created the stream with its mirror, sources or transform, and has yet to open it.
+    pub(super) fn restores_feed(&self) -> bool {
+        let rules = self.target.rules.as_ref().zip(self.source.stream.rules.as_ref());
+        self.source.feed.is_some() && rules.is_some_and(|(here, there)| here.importing && here.notes == there.notes)
     }
 
     /// Whether only the last message on this topic counts.
@@ -99,11 +109,20 @@ impl<'a> Plan<'a> {
     }
 }
 
-async fn create(client: &Client, original: &StreamDetails) -> Result<StreamDetails, StreamError> {
-    let config = original.config.clone();
-    let operation = match original.rules.clone() {
-        Some(rules) => Operation::Define(Box::new(StreamDefinition { config, rules, exists: false, next_seq: 0 })),
-        None => Operation::Create(config),
+async fn create(client: &Client, source: &Source<'_>, is_whole: bool) -> Result<StreamDetails, StreamError> {
+    let original = &source.stream;
+    let mut config = original.config.clone();
+    let operation = match (original.rules.clone(), source.feed.as_ref().filter(|_| is_whole)) {
+        (Some(mut rules), Some(fed)) => {
+            config.topics.clone_from(&fed.subjects);
+            rules.importing = true;
+            let definition = StreamDefinition { config, rules, exists: false, next_seq: 0 };
+            Operation::Declare(Box::new(definition), Box::new(fed.feed.clone()))
+        }
+        (Some(rules), None) => {
+            Operation::Define(Box::new(StreamDefinition { config, rules, exists: false, next_seq: 0 }))
+        }
+        (None, _) => Operation::Create(config),
     };
 
     execute(client, operation).await?;

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use bytes::Bytes;
 use sinew_replica::serve::Archive;
 use sinew_wire::entry::Entries;
-use sinew_wire::stream::{ConsumerDetails, CopyInfo, Fetch, List, Response, StreamDetails};
+use sinew_wire::stream::{ConsumerDetails, CopyInfo, Feed, Fetch, List, Response, StreamDetails};
 
 use crate::commands::streams::import::writer::Message;
 
@@ -15,6 +15,16 @@ pub(super) struct Source<'a> {
     pub(super) stream: StreamDetails,
     /// Each with its first unfinished message, in that order.
     pub(super) consumers: Vec<(u64, ConsumerDetails)>,
+    pub(super) feed: Option<Fed>,
+    /// For each of its sources, the id of the origin if that exists.
+    pub(super) origins: Vec<Option<u64>>,
+}
+
+pub(super) struct Fed {
+    pub(super) feed: Feed,
+    /// The topics that are published to the stream.
+    pub(super) subjects: Vec<String>,
+    pub(super) positions: Vec<u64>,
 }
 
 impl<'a> Source<'a> {
@@ -31,7 +41,10 @@ impl<'a> Source<'a> {
 
             let Some(last) = more else {
                 consumers.sort_by_key(|(first, _)| *first);
-                return Ok(Self { archive, stream: *stream, consumers });
+                let feed = archive.state(|state| state.feed_of(stream.id))?;
+                let feed = feed.map(|(feed, subjects, positions)| Fed { feed, subjects, positions });
+                let origins = archive.state(|state| state.origins(stream.id))?;
+                return Ok(Self { archive, stream: *stream, consumers, feed, origins });
             };
             after = last;
         }
