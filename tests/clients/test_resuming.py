@@ -20,7 +20,7 @@ def shown(rows):
 
 
 def over_http(node, path, start):
-    return shown(map(json.loads, curl(node, f"{path}?follow=false&from={start}").body.splitlines()))
+    return shown(map(json.loads, curl(node, f"{path}&from={start}").body.splitlines()))
 
 
 async def over_nats(js, subject, start):
@@ -37,7 +37,7 @@ async def over_nats(js, subject, start):
 
 async def assert_all_read(node, js, topic, start, expected):
     assert shown(await cli(node, "sub", topic, "--no-follow", "--from", start)) == expected
-    assert over_http(node, f"/sub/{topic}", start) == expected
+    assert over_http(node, f"/sub/{topic}?follow=false", start) == expected
     assert await over_nats(js, topic, start) == expected
 
 
@@ -71,10 +71,10 @@ async def test_a_watch_misses_no_replaced_value_but_a_deletion(mesh, js, name):
     for key in "abcc":
         await bucket.put(key, b"x")
     await bucket.delete("b")
-    assert over_http(mesh[0], f"/watch/{name}/**", 3) == await over_nats(js, f"$KV.{name}.>", 3) == [4, 5]
+    assert over_http(mesh[0], f"/watch/{name}/**?count=2", 3) == await over_nats(js, f"$KV.{name}.>", 3) == [4, 5]
 
     await js.purge_stream(f"KV_{name}", subject=f"$KV.{name}.b")
-    assert over_http(mesh[0], f"/watch/{name}/**", 3) == await over_nats(js, f"$KV.{name}.>", 3) == [GAP, 4]
+    assert over_http(mesh[0], f"/watch/{name}/**?count=1", 3) == await over_nats(js, f"$KV.{name}.>", 3) == [GAP, 4]
 
 
 async def test_a_position_beyond_the_end_is_noticed(mesh, js, name):
