@@ -147,6 +147,7 @@ async def test_the_copy_of_a_leaf_says_that_its_origin_is_lost(nodes, jetstream)
     hub.kill()
     js = await jetstream(leaf)
     wait_until(lambda: b"stale:" in leaf.sinew("kv", "get", "config/mode").stderr, "a get warns")
+    wait_until(lambda: b"stale:" in leaf.sinew("sub", "$kv.config.>", "--from=first", "--no-follow").stderr, "a replay warns")
     wait_until(lambda: warnings(leaf, "config") == {True}, "the readers are warned")
     [state] = await states(js, "KV_config")
     assert state["active"] > 1 and state["error"]

@@ -34,7 +34,8 @@ pub enum ReadEvent {
     /// The reader has reached the end of the stream for the first time.
     CaughtUp,
     /// No leader has been reachable for 2 s, so the stream may have messages that the reader does not get yet. This is
-    /// checked at the start, and then every 5 s. A copy that is stalled or far behind is stale too.
+    /// checked at the start, and then every 5 s. The later checks also find a copy that is stalled or far behind. At the
+    /// start, such a copy counts in [`Client::stale_reads`].
     Stale,
     /// The stream is up to date again, after [`ReadEvent::Stale`]. No message is skipped.
     Resumed,
@@ -138,8 +139,13 @@ impl Reader {
         has_resumed: bool,
     ) -> Result<Self, StreamError> {
         let request = next_request(&selected, &fetch);
-        let check = async { is_stale || check_copy(client.shared(), &fetch.stream).await };
-        let (is_stale, first) = futures::future::join(check, client.shared().ask(&request)).await;
+        // This gives no event yet: a program that reads an offline leaf may stop at the first one that is no message.
+        let check = async {
+            if !is_stale {
+                check_copy(client.shared(), &fetch.stream).await;
+            }
+        };
+        let ((), first) = futures::future::join(check, client.shared().ask(&request)).await;
         let mut reader = Self {
             is_stale,
             reported_stale: false,

@@ -43,16 +43,15 @@ pub(super) fn next_change(shared: &Arc<Shared>, stream: &str, is_stale: bool) ->
 }
 
 /// Asks once whether a stream is a copy that is out of date, and warns if so. The read itself reports any failure.
-pub(super) async fn check_copy(client: &Shared, stream: &str) -> bool {
-    let request @ Request::CopyHealth(_) = question(client, stream) else { return false };
+pub(super) async fn check_copy(client: &Shared, stream: &str) {
+    let request @ Request::CopyHealth(_) = question(client, stream) else { return };
     let Ok((Response::CopyHealth(Some(health)), _)) = client.ask_within(&request, LEADER_WAIT).await else {
-        return false;
+        return;
     };
-    let CopyHealth { is_to_hub: false, problem: Some(problem), .. } = health else { return false };
+    let CopyHealth { is_to_hub: false, problem: Some(problem), .. } = health else { return };
 
     client.state.lock().streams.stale_reads += 1;
     tracing::warn!(target: "sinew_client::stale", stream, problem, "a copy lags, so a result may be out of date");
-    true
 }
 
 fn question(client: &Shared, stream: &str) -> Request {

@@ -22,8 +22,8 @@ pub(crate) async fn with_client(
     let client = connect(common, name, Reconnect::default()).await?;
     tokio::spawn(report_events(client.events(), Output::new(common)));
     let result = close_on_error(std::slice::from_ref(&client), work(&client)).await;
-    if client.stale_reads() > 0 && !HAS_WARNED.load(Ordering::Relaxed) {
-        report_stale(true, Output::new(common));
+    if client.stale_reads() > 0 {
+        report_stale_once(Output::new(common));
     }
     result?;
 
@@ -36,6 +36,12 @@ pub(crate) fn configured(consumer: Consumer, flags: &Redelivery) -> Consumer {
     let consumer = flags.ack_wait.into_iter().fold(consumer, Consumer::ack_wait);
     let consumer = flags.order_by.clone().into_iter().fold(consumer, Consumer::order_by);
     flags.max_deliveries.into_iter().fold(consumer, Consumer::max_deliveries)
+}
+
+pub(crate) fn report_stale_once(output: Output) {
+    if !HAS_WARNED.load(Ordering::Relaxed) {
+        report_stale(true, output);
+    }
 }
 
 /// Warns even with `--quiet` or `--json`, because the output looks the same as that of a quiet stream.

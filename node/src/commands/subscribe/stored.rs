@@ -15,7 +15,7 @@ use crate::cli::{Subscribe, Until};
 use crate::commands::connect::CLOSE_TIMEOUT;
 use crate::commands::hints;
 use crate::commands::streams::receipts::no_stream;
-use crate::commands::streams::session::{configured, report_stale};
+use crate::commands::streams::session::{configured, report_stale, report_stale_once};
 use crate::exit::{Code, failure, usage};
 use crate::output::Output;
 use crate::stdout::{is_pipe, pipe_emptied};
@@ -35,6 +35,7 @@ pub(super) struct Stored {
     /// A consumer's pipe holds one message at a time. Its reader would otherwise take many into a buffer, and lose them
     /// when it ends.
     is_paced: bool,
+    began_stale: bool,
 }
 
 impl Stored {
@@ -70,7 +71,12 @@ impl Stored {
                 None => events(stream.read(start).await?, !flags.no_follow && flags.until.is_none(), flags.until),
             });
         }
-        Ok(Self { items, untaken: Vec::new(), is_paced: flags.consumer.is_some() && is_pipe() })
+        Ok(Self {
+            items,
+            untaken: Vec::new(),
+            is_paced: flags.consumer.is_some() && is_pipe(),
+            began_stale: client.stale_reads() > 0,
+        })
     }
 
     /// Prints until `--count` or the end. A message is acknowledged only after it was written, and read if
@@ -101,6 +107,10 @@ impl Stored {
             }
         }
         last_ack = self.flush(printer).await?.or(last_ack);
+        if self.began_stale {
+            report_stale_once(printer.output);
+        }
+
         result?;
         if let Some(confirmation) = last_ack {
             confirmation.await?;
