@@ -148,7 +148,7 @@ impl Drop for Stored {
 
 pub(crate) async fn export(reader: Reader, output: Output) -> Result<()> {
     let items = stream::select_all([events(reader, false, None)]);
-    Stored { items, untaken: Vec::new(), is_paced: false }.print(&mut Printer::json(output)).await
+    Stored { items, untaken: Vec::new(), is_paced: false, began_stale: false }.print(&mut Printer::json(output)).await
 }
 
 pub(crate) async fn print_json(message: &StoredMessage, output: Output) -> Result<()> {
