@@ -32,6 +32,11 @@ pub(crate) async fn with_client(
     Ok(Code::Ok)
 }
 
+/// For a command that reads a copy which it has itself kept from following its origin.
+pub(crate) fn expect_stale_reads() {
+    HAS_WARNED.store(true, Ordering::Relaxed);
+}
+
 pub(crate) fn configured(consumer: Consumer, flags: &Redelivery) -> Consumer {
     let consumer = flags.ack_wait.into_iter().fold(consumer, Consumer::ack_wait);
     let consumer = flags.order_by.clone().into_iter().fold(consumer, Consumer::order_by);

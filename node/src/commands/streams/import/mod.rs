@@ -23,7 +23,7 @@ use self::connection::Connection;
 use self::plan::{Plan, origins_first};
 use self::target::{STILL_WRITTEN, Target};
 use self::writer::progress_bar;
-use super::session::with_client;
+use super::session::{expect_stale_reads, with_client};
 use crate::cli::{Common, StreamImport};
 use crate::exit::Code;
 use crate::human;
@@ -123,6 +123,10 @@ async fn import(
         )?;
         return Ok(false);
     };
+    if !plan.origins.is_empty() {
+        expect_stale_reads();
+    }
+
     let bar = progress_bar(name, plan.last_seq, output)?;
     let copied = target.copy(source, plan.last_seq, |seq| bar.set_position(seq)).await?;
     let Some(finished) = finished else {

@@ -27,7 +27,7 @@ use self::plan::Plan;
 use self::source::Source;
 use super::writer::{Copied, progress_bar};
 use crate::cli::{Common, StreamImport};
-use crate::commands::streams::session::with_client;
+use crate::commands::streams::session::{expect_stale_reads, with_client};
 use crate::exit::{Code, usage};
 use crate::human;
 use crate::output::Output;
@@ -184,6 +184,9 @@ async fn note_copies(client: &Client, source: &Source<'_>, output: Output) -> Re
 async fn import(plan: Plan<'_>, is_named: bool, output: Output) -> Result<bool> {
     let source = plan.source;
     let name = source.name();
+    if plan.restores_feed() {
+        expect_stale_reads();
+    }
 
     let bar = progress_bar(name, source.stream.last.0, output)?;
     let warn = |text: String| bar.suspend(|| output.say_always(format_args!("warning: {name}: {text}")));
