@@ -9,11 +9,13 @@ import pytest
 from nats.js import api
 
 from jetstream_support import HOUR, becomes, cli, fill, finish, puller, stored, take
-from nodes import sinew
+from nodes import HERE, sinew
 from test_jetstream_import import old as old  # A fixture.
 
 LARGE = "--set=limits.max_message_bytes=4MiB"
 SETTINGS = {"allow_msg_ttl": True, "duplicate_window": HOUR}
+# A leaf must find its hub again after a kill.
+HUB = "tls://127.0.0.1:4976"
 STREAMS = ("data", "KV_keys")
 # Headers that say where a message has come from.
 ADDED = ("Nats-Stream-Source", "Sinew-Leaf-Time")
@@ -100,11 +102,11 @@ class Source(Mirror):
 class FromHub(Way):
     def leaf_of(self, hub, *arguments):
         sinew(hub.home, "key", "new", "--identity", hub.home / "leaf.id")
-        self.leaf = self.nodes.node("--uplink", hub.home / "leaf.id", "--hub", hub.url("tls"), *arguments)
+        self.leaf = self.nodes.node("--uplink", hub.home / "leaf.id", "--hub", HUB, *arguments)
         return self.leaf
 
     def start_nodes(self):
-        self.origin = self.nodes.node(LARGE)
+        self.origin = self.nodes.node(LARGE, listen=("nats", HUB))
         self.receiver = self.leaf_of(self.origin)
 
     async def declare(self, topics=("data.>",), direction="--from-hub"):
@@ -117,7 +119,7 @@ class FromHub(Way):
 
 class ToHub(FromHub):
     def start_nodes(self):
-        self.receiver = self.nodes.node()
+        self.receiver = self.nodes.node(listen=("nats", HUB))
         self.origin = self.leaf_of(self.receiver, LARGE)
 
     async def declare(self):
@@ -173,12 +175,9 @@ async def test_a_copy_is_faithful(kind, nodes, jetstream, old):
             return (await counts(js)).get(copy, 0) > count
 
         js = await way.here()
-        url = way.receiver.url("tls")
         with way.copying():
             await becomes(has_begun, True)
             way.receiver.kill()
-        # Its leaf must find it again.
-        way.receiver.command[way.receiver.command.index("--listen") + 1] = url if kind is ToHub else "tls://127.0.0.1:0"
         await asyncio.to_thread(way.receiver.start)
         await way.catch_up()
 
@@ -256,3 +255,15 @@ async def test_a_backup_brings_schedules_and_names_what_it_leaves_or_repeats(nod
     await cli(first, "queue", "unschedule", "jobs", "report")
     assert b"schedule report is left out" in first.sinew("stream", "import", backup).stderr
     assert await cli(first, "queue", "schedules", "jobs") == []
+
+
+async def test_the_imports_in_a_log_of_format_7_are_still_read(nodes, jetstream):
+    """That log has imported a former subject, a schedule, and a purged stream whose source had passed both."""
+    node = nodes.node()
+    await cli(node, "stream", "import", HERE / "data/imports-v7")
+    js = await jetstream(node)
+    assert (await js.get_msg("orders", 1)).subject == "former.a"
+    assert [row["name"] for row in await cli(node, "queue", "schedules", "orders")] == ["orders.once"]
+
+    await js.publish("orders.new")
+    assert [message.subject for message in await take(await puller(js, "work"), 1)] == ["orders.new"]
