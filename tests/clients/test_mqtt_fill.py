@@ -80,7 +80,8 @@ def test_a_crash_is_filled_from_the_subscription_on_and_ahead_of_newer_messages(
     store.sinew("stream", "create", "cmd")
     store.sinew("pub", "cmd.valve", "before", "--level=durable")
     node = nodes.node("--bootstrap", store.ready["mesh"][0])
-    wait_until(lambda: node.metric("sinew_peers") == 1, "the node has joined")
+    catalog = node.directory / "stored-topics.json"
+    wait_until(lambda: catalog.exists() and '"cmd"' in catalog.read_text(), "the node knows the stream")
 
     session(mqtt, node).subscribe("cmd/#")
     file = node.directory / "mqtt-sessions"

@@ -19,7 +19,7 @@ const MAX_ALIASES: usize = 64;
 /// The bytes of the Topic Alias property, plus one for each of the two lengths that it may extend.
 const ALIAS_BYTES: usize = 5;
 
-/// The arrival of a message that was saved: earlier than any other.
+/// The arrival of a message that was saved without one: earlier than any other.
 pub(crate) const RESTORED: u64 = 1;
 
 #[derive(Debug, Clone, Copy)]

@@ -72,6 +72,10 @@ impl Unmet {
         }
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.0.iter().flat_map(|(message, count)| std::iter::repeat_n(*message, *count))
+    }
+
     /// The oldest date of a message with this fingerprint.
     pub(super) fn find(&self, print: u64, dates: RangeInclusive<u64>) -> Option<u64> {
         self.0.range((print, *dates.start())..=(print, *dates.end())).next().map(|((_, date), _)| *date)

@@ -8,7 +8,6 @@ use super::fingerprints::{Recent, SKEW_MS, fingerprint, hash};
 use super::held::{Held, Live};
 use super::reading::{Lane, Reading, Takers};
 use super::store::Found;
-use crate::message::RESTORED;
 use crate::names;
 
 /// The shortest pause between two reads at the end of a stream, and the longest while a live message waits.
@@ -47,7 +46,7 @@ pub(crate) enum Step {
     Release(Live),
     /// Send one that was.
     Pass(Live),
-    /// Leave it to another member of its shared subscription.
+    /// Drop one that this session or another gets from the stream.
     Cede(Live),
     /// Send a stored message for these subscriptions, in place of its live copy.
     Fill(Found, Vec<u32>, Option<Live>),
@@ -134,16 +133,15 @@ impl Gap {
         let earliest = if page.is_whole { 0 } else { found.stored_ms.saturating_sub(SKEW_MS) };
         let near = found.stored_ms.saturating_add(SKEW_MS);
         if let Some(date) = reading.delivered.find(print, earliest..=if is_taken { u64::MAX } else { near }) {
-            // The last message that the client gets on a topic must be the newest.
-            let is_repeated = takers.is_exclusive && reading.rewound.contains(&hash(0, topic.as_bytes()));
+            // Another copy of the session may have brought it again. If that is only an equal one, it is read too.
             let is_read_anyway = self.is_fault && page.is_whole && takers.is_exclusive;
-            self.reading.as_mut()?.delivered.remove(print, date);
-
-            // Another copy of the session may have brought it again.
-            if let Some(place) = self.held.find(print, RESTORED).filter(|_| is_read_anyway) {
-                self.held.remove(place);
+            if let Some(place) = self.held.find(print, near.min(self.noticed_ms)).filter(|_| is_read_anyway) {
+                return self.held.remove(place).map(Step::Cede);
             }
 
+            // The last message that the client gets on a topic must be the newest.
+            let is_repeated = takers.is_exclusive && reading.rewound.contains(&hash(0, topic.as_bytes()));
+            self.reading.as_mut()?.delivered.remove(print, date);
             let found = self.pop_stored()?;
             return Some(if is_repeated { Step::Fill(found, takers.numbers, None) } else { Step::Skip });
         }
@@ -155,7 +153,9 @@ impl Gap {
         // Older live messages may have left the stream, or have been passed by the fill.
         let older = match place {
             Some(place) if !page.is_whole || !is_taken => self.held.first_on(&topic, place, u64::MAX),
-            None if is_taken && self.is_fault => self.held.first_on(&topic, usize::MAX, earliest),
+            None if is_taken && self.is_fault && !page.is_whole => {
+                self.held.first_on(&topic, usize::MAX, found.stored_ms)
+            }
             _ => None,
         };
         if let Some(place) = older {

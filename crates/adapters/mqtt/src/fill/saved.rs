@@ -24,11 +24,7 @@ impl Tracker {
 
         let newest = self.sent.messages.iter().skip(self.sent.messages.len().saturating_sub(MAX_SAVED));
         let safe = newest.filter(|(_, date)| in_flight_ms.is_none_or(|open| *date < open));
-        put_len(safe.clone().count(), out);
-        for (print, date) in safe {
-            out.put_u64(*print);
-            out.put_u64(*date);
-        }
+        put_sent(&safe.copied().collect::<Vec<_>>(), out);
 
         out.put_u8(self.gap.is_some().into());
         let Some(gap) = &self.gap else { return };
@@ -37,14 +33,20 @@ impl Tracker {
         out.put_u64(gap.owed);
         out.put_u8(gap.is_fault.into());
 
-        let lanes = gap.reading.iter().flat_map(|reading| &reading.lanes);
-        let begun = lanes.filter(|(_, lane)| in_flight_ms.is_none() && lane.reached_ms >= gap.from_ms);
-        put_len(begun.clone().count(), out);
-        for (name, lane) in begun {
+        let Some(reading) = gap.reading.as_ref().filter(|reading| in_flight_ms.is_none() && !reading.lanes.is_empty())
+        else {
+            return put_len(0, out);
+        };
+        put_len(reading.lanes.len(), out);
+        for (name, lane) in &reading.lanes {
             put_bytes(name.as_bytes(), out);
             out.put_u64(lane.cursor.stream_id);
             out.put_u64(lane.cursor.seq);
         }
+
+        // Some of them must be repeated once an older message was filled.
+        let count = if reading.rewound.is_empty() { MAX_SAVED } else { 0 };
+        put_sent(&reading.delivered.iter().take(count).collect::<Vec<_>>(), out);
     }
 
     /// Fills what another copy of the session lacks too.
@@ -89,9 +91,20 @@ impl Tracker {
             let name = get_text(input)?.to_owned();
             let cursor = Cursor { stream_id: input.try_get_u64()?, seq: input.try_get_u64()? };
             let reading: &mut Reading = gap.reading.get_or_insert_default();
-            reading.lanes.insert(name, Lane { cursor, reached_ms: gap.from_ms, ..Lane::default() });
+            reading.lanes.insert(name, Lane { cursor, ..Lane::default() });
+        }
+        if let Some(reading) = &mut gap.reading {
+            get_sent(input)?.into_iter().for_each(|(print, date)| reading.delivered.insert(print, date));
         }
         Ok(())
+    }
+}
+
+fn put_sent(messages: &[(u64, u64)], out: &mut BytesMut) {
+    put_len(messages.len(), out);
+    for (print, date) in messages {
+        out.put_u64(*print);
+        out.put_u64(*date);
     }
 }
 

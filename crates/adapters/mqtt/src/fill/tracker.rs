@@ -17,6 +17,8 @@ use crate::subscriptions::Subscriptions;
 /// How long after a fault its messages may still reach the store: they wait for an election, or for a new link.
 const AFTER_FAULT_MS: u64 = 15_000;
 const RETRY_MS: u64 = 2_000;
+/// A fault can keep the first stream from a node, so it counts if the node learns of one within this time.
+const LEARNING_MS: u64 = 60_000;
 
 /// A session saves what it has sent after the first time, and then at most once in the second.
 const SAVE_DELAY_MS: u64 = 1_000;
@@ -35,6 +37,8 @@ pub(crate) struct Tracker {
     pub(crate) gap: Option<Box<Gap>>,
     /// A fault was reported without a time.
     pub(crate) is_fault_due: bool,
+    /// When the last fault was noticed while the node knew no stream.
+    early_fault_ms: Option<u64>,
     /// When the last message that has left the node's queue arrived there.
     pub(crate) taken_ms: u64,
     /// Counts the messages that only a stream has had.
@@ -56,6 +60,7 @@ impl Tracker {
             recent: Recent::default(),
             gap: None,
             is_fault_due: false,
+            early_fault_ms: None,
             taken_ms: 0,
             filled: 0,
             changes: 0,
@@ -81,7 +86,15 @@ impl Tracker {
     /// Notes that messages have left the node's queue. Returns their arrival, or 0 if no stream could replace them.
     #[inline]
     pub(crate) fn take(&mut self, run: &Messages<'_>, is_filled: bool, session: &impl Session, now: Instant) -> u64 {
-        if !self.has_sources() || run.retained {
+        if self.view.sources.is_none()
+            && is_filled
+            && !run.retained
+            && let Some(gap) = &mut self.gap
+        {
+            // Whether its topic is stored is decided when it is sent.
+            gap.hold_from_ms = 0;
+            return RESTORED;
+        } else if !self.has_sources() || run.retained {
             return 0;
         }
 
@@ -110,6 +123,10 @@ impl Tracker {
             }
         }
         self.view = view;
+
+        if self.has_sources() && self.early_fault_ms.take().is_some_and(|at| date < at + LEARNING_MS) {
+            self.note_fault(now);
+        }
     }
 
     fn reading(&mut self) -> Option<&mut Reading> {
@@ -118,6 +135,10 @@ impl Tracker {
 
     /// Moves the position on. `open_ms` is the arrival of the oldest message that the client has not acknowledged.
     pub(crate) fn advance(&mut self, open_ms: u64, is_online: bool) {
+        if !self.has_sources() {
+            return;
+        }
+
         let mut limit = self.view.settled_ms.min(open_ms.saturating_sub(SKEW_MS));
         if let Some(gap) = &self.gap {
             limit = limit.min(gap.reached_ms());
@@ -128,7 +149,7 @@ impl Tracker {
         self.recent.forget_before(self.position_ms);
 
         let step = if is_online { IDLE_ONLINE_MS } else { IDLE_OFFLINE_MS };
-        if self.has_sources() && self.position_ms.abs_diff(self.saved_position_ms) >= step {
+        if self.position_ms.abs_diff(self.saved_position_ms) >= step {
             self.saved_position_ms = self.position_ms;
             self.changes += 1;
         }
@@ -137,12 +158,13 @@ impl Tracker {
     /// Any message since the position may be missing.
     pub(crate) fn note_fault(&mut self, now: Instant) {
         if self.view.sources.as_ref().is_some_and(|sources| sources.is_empty()) {
+            self.early_fault_ms = Some(self.date(now));
             return;
         }
 
         let date = self.date(now);
         // What is still in the node's queue may be newer than what that has dropped.
-        let hold_from_ms = self.taken_ms.max(RESTORED + 1);
+        let hold_from_ms = self.taken_ms;
         let gap =
             self.gap.get_or_insert_with(|| Box::new(Gap { from_ms: self.position_ms, hold_from_ms, ..Gap::default() }));
         if gap.from_ms > self.position_ms {

@@ -58,7 +58,7 @@ impl Outbound {
         now: Instant,
     ) {
         let is_held =
-            message.arrived_ms > 0 && self.tracker.as_ref().is_some_and(|it| it.must_hold(message.arrived_ms));
+            self.can_fill(message, session) && self.tracker.as_ref().is_some_and(|it| it.must_hold(message.arrived_ms));
         if !self.is_online || (self.backlog.is_empty() && (is_held || self.window_room() > 0)) {
             return self.offer(message, confirm, session, out, now);
         }

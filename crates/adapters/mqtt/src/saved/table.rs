@@ -13,7 +13,7 @@ use super::fields::{
 use super::past::Past;
 use super::record::{Record, Status};
 use crate::history::Mark;
-use crate::message::{Message, Stored};
+use crate::message::{Message, RESTORED, Stored};
 
 /// What an update lacks for a merge. It is in a note before the update.
 #[derive(Debug, Default)]
@@ -21,6 +21,8 @@ struct MergeNote {
     cleared_ms: u64,
     history: Bytes,
     marks: Vec<Mark>,
+    /// The arrival of each new message, by the store's clock.
+    arrivals: Vec<u64>,
 }
 
 impl MergeNote {
@@ -30,6 +32,7 @@ impl MergeNote {
         put_bytes(&self.history, &mut note);
         put_len(self.marks.len(), &mut note);
         self.marks.iter().for_each(|mark| mark.put(&mut note));
+        self.arrivals.iter().for_each(|date| note.put_u64(*date));
         put_note(MERGE_NOTE, &note, out);
     }
 
@@ -39,6 +42,7 @@ impl MergeNote {
             cleared_ms: input.try_get_u64()?,
             history: Bytes::copy_from_slice(get_bytes(input)?),
             marks: get_list(input, Mark::get)?,
+            arrivals: std::iter::from_fn(|| input.try_get_u64().ok()).collect(),
         })
     }
 }
@@ -120,7 +124,7 @@ impl Table {
     fn apply_update(
         &mut self,
         key: &[u8],
-        MergeNote { cleared_ms, history, marks }: MergeNote,
+        MergeNote { cleared_ms, history, marks, arrivals }: MergeNote,
         input: &mut &[u8],
         budget: &Arc<Budget>,
         clock: Clock,
@@ -138,11 +142,15 @@ impl Table {
             None => 0,
         };
         let mut marks = marks.into_iter();
+        let mut arrivals = arrivals.into_iter();
         let messages = get_list(input, |input| {
             let number = input.try_get_u64()?;
             let has_room = serial != 0 && budget.free() > budget.limit() / 2;
             let mark = marks.next().unwrap_or_default();
-            let copy = |message: &Message<'_>| has_room.then(|| Stored::new(&Message { mark, ..*message }, budget))?;
+            let arrived_ms = arrivals.next().unwrap_or(RESTORED);
+            let copy = |message: &Message<'_>| {
+                has_room.then(|| Stored::new(&Message { mark, arrived_ms, ..*message }, budget))?
+            };
             Ok((number, Message::get(input, clock, copy)?))
         })?;
         self.update(key, serial, |record| {
@@ -233,13 +241,14 @@ impl Follower {
 fn put_update(key: &[u8], record: &Record, sent: &mut Sent, enough: usize, clock: Clock, out: &mut BytesMut) {
     let has_head = sent.revision.replace(record.revision) != Some(record.revision);
     let history = if has_head { record.history.clone() } else { Bytes::new() };
-    let mut note = MergeNote { cleared_ms: record.status.cleared_ms, history, marks: Vec::new() };
+    let mut note = MergeNote { cleared_ms: record.status.cleared_ms, history, marks: Vec::new(), arrivals: Vec::new() };
 
     let mut messages = BytesMut::new();
     for (number, copy) in record.messages.range(record.messages.partition_point(|(number, _)| *number < sent.end)..) {
         messages.put_u64(*number);
         copy.message().put(clock, &mut messages);
         note.marks.push(copy.mark);
+        note.arrivals.push(copy.arrived_ms);
         sent.end = number.saturating_add(1);
         if out.len() + messages.len() >= enough {
             break;

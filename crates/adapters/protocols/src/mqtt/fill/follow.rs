@@ -63,7 +63,9 @@ async fn follow_sources(filler: &Filler, mut version: Option<u64>) {
             None => catalog.known().await,
         }
 
-        if std::mem::replace(&mut version, load_sources(filler)).is_none() {
+        let knew_none = version.is_none() || !may_have_streams(filler);
+        version = load_sources(filler);
+        if knew_none {
             filler.wake_sessions();
         }
     }
