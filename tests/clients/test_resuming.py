@@ -58,6 +58,7 @@ async def test_only_a_reader_that_resumes_before_a_removal_is_told(mesh, js, nam
 
     for start, expected in (2, [GAP, 3]), (3, [3]), ("first", [3]):
         await assert_all_read(mesh[0], js, f"{name}.a", start, expected)
+        assert ("lagged" in curl(mesh[0], f"/streams/{name}/messages?from={start}").json()) == (GAP in expected)
 
 
 async def test_a_reader_moves_past_other_topics(mesh, js, name):

@@ -45,7 +45,7 @@ async fn page(store: &StoreClient, asked: Asked, keys: String, current_only: boo
     fetch.from = fetch.from.max(info.first_seq);
     let keep = if current_only { |key: &StoredMessage| !key.run.label.deleted } else { |_: &StoredMessage| true };
     let is_stale = store.is_stale(&info).await;
-    let (rows, next) = forwards(store, fetch, shape, keep).await?;
+    let ((rows, next), _) = forwards(store, fetch, shape, keep).await?;
     Ok(listing(json!({ "keys": shown(rows), "next": next }), is_stale))
 }
 

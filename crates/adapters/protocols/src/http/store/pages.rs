@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::response::Response;
 use serde_json::{Value, json};
 use sinew_replica::serve::{Found, StoreClient, StoredMessage};
-use sinew_wire::stream::{Fetch, Rejection, Start, StreamInfo};
+use sinew_wire::stream::{Fetch, Rejection, Start, StreamInfo, check_position};
 use tokio::time::{Instant, timeout_at};
 
 use super::stale::listing;
@@ -91,26 +91,36 @@ pub(super) async fn messages(
     let info = store.find(&name).await?;
     let fetch = fetch(&info, filter, start.unwrap_or(Start::First));
     let is_stale = store.is_stale(&info).await;
-    let (rows, next) = match start {
+    let ((rows, next), has_gap) = match start {
         Some(_) => forwards(store, fetch, shape, |_| true).await?,
-        None => backwards(store, &fetch, before.unwrap_or(u64::MAX), shape).await?,
+        None => (backwards(store, &fetch, before.unwrap_or(u64::MAX), shape).await?, false),
     };
-    Ok(listing(json!({ "messages": shown(rows), "next": next }), is_stale))
+
+    let mut page = json!({ "messages": shown(rows), "next": next });
+    // A page beyond the end is no error, because a client may count on until it gets an empty one.
+    if let Some(Start::Seq(from)) = start
+        && (has_gap || matches!(check_position(&info, from), Err(Rejection::Conflict(_))))
+    {
+        page["lagged"] = true.into();
+    }
+    Ok(listing(page, is_stale))
 }
 
-/// The oldest messages from the start of `fetch` on.
+/// The oldest messages from the start of `fetch` on, and whether some from there on may have been removed.
 pub(super) async fn forwards(
     store: &StoreClient,
     mut fetch: Fetch,
     shape: Shape,
     keep: fn(&StoredMessage) -> bool,
-) -> Result<Rows, Rejection> {
+) -> Result<(Rows, bool), Rejection> {
+    let mut has_gap = false;
     let (mut rows, mut bytes, deadline) = (Vec::new(), 0, Instant::now() + SEARCH_TIME);
     loop {
         let Found { messages, page, .. } = store.fetch(&fetch).await?;
+        has_gap |= page.missed_on_resuming(&fetch.stream) != Ok(0);
         for message in messages.iter().filter(|message| keep(message)) {
             if rows.len() >= shape.limit || bytes >= PAGE_BYTES {
-                return Ok((rows, Some(message.seq)));
+                return Ok(((rows, Some(message.seq)), has_gap));
             }
             rows.push(shape.row(message));
             bytes += rows[rows.len() - 1].bytes;
@@ -118,9 +128,9 @@ pub(super) async fn forwards(
         // The replica that answers may be behind the one that reported the stream's end.
         let is_behind = page.next <= fetch.live_after;
         if page.at_end && !is_behind {
-            return Ok((rows, None));
+            return Ok(((rows, None), has_gap));
         } else if Instant::now() >= deadline && (!rows.is_empty() || !page.at_end) {
-            return Ok((rows, Some(page.next)));
+            return Ok(((rows, Some(page.next)), has_gap));
         }
         (fetch.from, fetch.wait) = (page.next, page.at_end);
     }
