@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
 use serde::Serialize;
@@ -18,6 +18,9 @@ const FULL: usize = 64 << 10;
 /// a slow one is looked after ever less often.
 const QUICK_TURNS: usize = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(16);
+
+/// An empty pipe takes this much without blocking.
+const PIPE_ROOM: usize = 4 << 10;
 
 /// Buffered standard output.
 #[derive(Debug)]
@@ -64,6 +67,16 @@ impl Stdout {
     /// Whether it is time to write.
     pub(crate) fn is_full(&self) -> bool {
         self.buffer.len() >= FULL
+    }
+
+    /// Writes a small buffer without the detour over another thread. Call it only after [`pipe_emptied`].
+    pub(crate) fn write_to_empty_pipe(&mut self) {
+        // After an error the bytes stay, and the next write reports it.
+        if self.buffer.len() <= PIPE_ROOM
+            && let Ok(written) = rustix::io::write(io::stdout(), &self.buffer)
+        {
+            self.buffer.advance(written);
+        }
     }
 
     /// Flushes the buffer. Cancel safe: the next call continues.

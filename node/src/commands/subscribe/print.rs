@@ -89,7 +89,7 @@ fn serialize_time<S: Serializer>(time: &Rfc3339Timestamp, serializer: S) -> Resu
 }
 
 pub(super) struct Printer {
-    out: Stdout,
+    pub(super) out: Stdout,
     pub(super) output: Output,
     style: Style,
     mqtt_topics: bool,

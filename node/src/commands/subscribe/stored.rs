@@ -101,6 +101,9 @@ impl Stored {
                 Some(Ok(Item::Delivered(message))) => {
                     printer.stored(&message, Some(message.deliveries()))?;
                     self.untaken.push(message);
+                    if self.is_paced {
+                        printer.out.write_to_empty_pipe();
+                    }
                 }
                 Some(Err(error)) => result = Err(error),
                 None => break,
