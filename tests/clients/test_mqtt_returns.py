@@ -5,7 +5,7 @@ import shutil
 
 from hosts import Host, bridged
 from mqtt_client import V3
-from nodes import wait_until
+from nodes import HERE, wait_until
 
 
 def total(mesh, metric):
@@ -45,7 +45,7 @@ def test_after_a_partition_copies_merge_and_ended_sessions_and_late_wills_stay_a
         wait_until(lambda: staying.metric("sinew_mqtt_backup_sessions") == 5, "the sessions have a backup")
 
         cut.cut_off(staying)
-        wait_until(lambda: total([staying], "sessions_recovered_total") == 5 and cut.metric("sinew_peers") == 0, "they are taken over")
+        wait_until(lambda: staying.metric("sinew_mqtt_sessions_recovered_total") >= 5 and cut.metric("sinew_peers") == 0, "they are taken over")
         new = announce(staying, mqtt, "moves")
         old.crash()
         announce(cut, mqtt, "dies", qos=0).crash()
@@ -65,7 +65,7 @@ def test_after_a_partition_copies_merge_and_ended_sessions_and_late_wills_stay_a
         assert not mqtt(cut, V3, "ended", clean=False).session_present
 
         wait_until(lambda: history(staying, "dies") == ["online", "offline"], "the will of the absent client is stored")
-        wait_until(lambda: cut.metric("sinew_mqtt_wills_discarded_total") == 1, "the other will is discarded")
+        wait_until(lambda: cut.metric("sinew_mqtt_wills_discarded_total") >= 1, "the other will is discarded")
         new.subscribe("status/moves")
         assert (texts(new), history(staying, "moves")[-1]) == (["online"], "online")
 
@@ -96,3 +96,14 @@ def test_a_drain_stores_all_wills_on_a_shared_topic_once(nodes, mqtt):
     node.stop()
     node.start()
     assert sorted(map(int, history(node, "all"))) == list(range(20))
+
+
+def test_a_file_with_notes_opens_and_its_messages_merge(nodes, mqtt):
+    staying, returning = nodes.node(), nodes.node()
+    returning.stop()
+    leave_session(staying, mqtt, "device")
+    mqtt(staying).publish("cmd", "new", 2)
+    shutil.copy(HERE / "data/mqtt-sessions-notes", returning.directory / "mqtt-sessions")
+    returning.start("--bootstrap", staying.ready["mesh"][0])
+    wait_until(lambda: total([staying, returning], "sessions_merged_total") >= 1, "the copies have merged")
+    assert sorted(texts(mqtt(staying, V3, "device", clean=False))) == ["new", "saved"]

@@ -39,7 +39,7 @@ const DRAIN_PATIENCE: Duration = Duration::from_secs(3);
 /// The wills that are being written. The others wait, without asking anybody.
 const MAX_WRITING: usize = 512;
 /// The memory of a waiting will besides its message.
-const TASK_BYTES: usize = 4 << 10;
+const TASK_BYTES: usize = 1 << 10;
 /// No message has this number, so the log answers with the right one. That needs no permission to read.
 const PROBE: u64 = u64::MAX;
 /// On a topic that many clients share, the condition might never hold. It is dropped after this many tries.
