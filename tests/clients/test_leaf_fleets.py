@@ -119,11 +119,13 @@ def test_a_leaf_has_the_keys_that_it_may_read_until_it_is_revoked(nodes: Nodes) 
     has_only("all.a", "anna.a", "anna.b")
     sinew(nodes.home, "role", "ship", "--subscribe=$kv.config.all.>", "--yes")
     has_only("all.a")
+    assert run(hub, f"sub $node.leaves.anna --last --count=1 {office}").strip() in ("up", "down")
 
     leaf.stop()
     wait_until(lambda: [row["state"] for row in roster(hub)] == ["offline"], "the leaf is offline")
     sinew(nodes.home, "revoke", "anna", "--yes")
     wait_until(lambda: not roster(hub), "the leaf is forgotten")
+    wait_until(lambda: not run(hub, f"sub $node.leaves.* --last --for=200ms {office}"), "its state is cleared")
 
 
 def test_a_leaf_with_room_for_one_object_gets_the_next(nodes: Nodes) -> None:
