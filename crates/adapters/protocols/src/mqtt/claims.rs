@@ -156,6 +156,9 @@ impl Claims {
             }
         };
         let is_complete = timeout(limit, asking).await.is_ok();
+        if !is_complete {
+            self.members.note_silence();
+        }
         Answers { is_complete, ..answers.borrow().clone() }
     }
 

@@ -17,12 +17,15 @@ const MERGES: &str = "mqtt.merges";
 
 /// A node that was cut off meets the others within this time of each other.
 pub(super) const MEETING: Duration = Duration::from_secs(3);
+/// A member that has not answered counts as away for this long.
+const SILENCE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct Members {
     /// Sorted by id.
     up: watch::Sender<Vec<PeerId>>,
-    is_any_away: AtomicBool,
+    has_failed: AtomicBool,
+    last_silence: Mutex<Option<Instant>>,
     last_met: Mutex<Option<Instant>>,
 }
 
@@ -37,20 +40,25 @@ impl Members {
         mesh.tagged(MERGES).iter().any(|member| member.peer == peer)
     }
 
-    /// Whether a member has failed or is cut off.
+    /// Notes that a member has not answered. One that only this node cannot reach may never count as failed.
+    pub(super) fn note_silence(&self) {
+        *self.last_silence.lock() = Some(Instant::now());
+    }
+
+    /// Whether a member has failed, is cut off or is silent.
     pub(super) fn is_any_away(&self) -> bool {
-        self.is_any_away.load(Relaxed)
+        self.has_failed.load(Relaxed) || self.last_silence.lock().is_some_and(|at| at.elapsed() < SILENCE)
     }
 
     /// Whether one member has just come up, and others may follow.
     pub(super) fn is_meeting(&self) -> bool {
-        self.is_any_away() && self.last_met.lock().is_some_and(|at| at.elapsed() < MEETING)
+        self.has_failed.load(Relaxed) && self.last_met.lock().is_some_and(|at| at.elapsed() < MEETING)
     }
 
     /// Reads the members from the mesh, and returns those that are new.
     pub(super) fn refresh(&self, mesh: &Mesh) -> Vec<PeerId> {
         let tagged = mesh.tagged(TAG);
-        let is_any_away = tagged.iter().any(|member| !member.up);
+        let has_failed = tagged.iter().any(|member| !member.up);
 
         let tagged = tagged.into_iter().filter(|member| member.up && member.value == VERSION);
         let (now, mut new) = (tagged.map(|member| member.peer).collect::<Vec<_>>(), Vec::new());
@@ -62,7 +70,7 @@ impl Members {
         if !new.is_empty() {
             *self.last_met.lock() = Some(Instant::now());
         }
-        self.is_any_away.store(is_any_away, Relaxed);
+        self.has_failed.store(has_failed, Relaxed);
         new
     }
 
