@@ -1,11 +1,12 @@
 """Persistent MQTT sessions get from a stream what a crash or a full queue has taken."""
 
 import json
+import shutil
 import time
 
 import realm_support
 from mqtt_client import V3, V5
-from nodes import sinew, wait_until
+from nodes import HERE, sinew, wait_until
 
 SMALL_QUEUE = "--set=mqtt.offline_messages=3"
 
@@ -92,6 +93,18 @@ def test_a_crash_is_filled_from_the_subscription_on_and_ahead_of_newer_messages(
     node.start()
     mqtt(node).publish("cmd/valve", "newer")
     assert session(mqtt, node).payloads(4) == ["on", "off", "on", "newer"]
+
+
+def test_a_saved_position_of_version_1_opens(nodes, mqtt):
+    """The file is from 2025. Its queue has dropped the first of four messages."""
+    node = nodes.node()
+    node.sinew("stream", "create", "cmd")
+    payloads = publish(mqtt(node), 4)
+    node.stop()
+
+    shutil.copy(HERE / "data/mqtt-positions-v1", node.directory / "mqtt-sessions")
+    node.start()
+    assert session(mqtt, node, version=V3).payloads(4) == payloads
 
 
 def test_a_shared_subscription_is_filled_once(nodes, mqtt):
