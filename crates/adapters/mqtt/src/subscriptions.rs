@@ -283,13 +283,16 @@ impl Subscriptions {
         self.options.values_mut().for_each(|options| options.since_ms = date);
     }
 
-    /// Takes the earlier dates from another copy of the session.
-    pub(crate) fn merge_dates(&mut self, other: &Self) {
+    /// Takes the earlier dates from another copy of the session. Returns whether that leaves more to fill.
+    pub(crate) fn merge_dates(&mut self, other: &Self) -> bool {
+        let mut has_grown = false;
         for (filter, _, theirs) in other.iter() {
             if let Some(ours) = self.numbers.get(filter).and_then(|number| self.options.get_mut(number)) {
+                has_grown |= ours.is_filled && theirs.since_ms < ours.since_ms;
                 ours.since_ms = ours.since_ms.min(theirs.since_ms);
             }
         }
+        has_grown
     }
 
     /// The store's clock has gone back to this date.

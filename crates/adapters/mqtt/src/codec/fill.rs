@@ -167,10 +167,16 @@ impl MqttCodec {
 
     /// Fills what another copy of the session lacks too.
     pub fn merge_position(&mut self, other: &Self, now: Instant) {
-        if let Some((ours, theirs)) = self.outbound.tracker.as_mut().zip(other.outbound.tracker.as_ref()) {
-            self.subscriptions.merge_dates(&other.subscriptions);
-            ours.merge(theirs, other.outbound.in_flight_ms(), &self.outbound.budget, now);
+        let open_ms = self.outbound.open_ms();
+        let Some((ours, theirs)) = self.outbound.tracker.as_mut().zip(other.outbound.tracker.as_ref()) else { return };
+
+        // The other position is as old as its node's absence. Ours holds, unless the copy has brought an older
+        // subscription, or an older message that the newer ones must follow.
+        let has_grown = self.subscriptions.merge_dates(&other.subscriptions);
+        if has_grown || open_ms < ours.position_ms {
+            ours.position_ms = ours.position_ms.min(theirs.position_ms);
         }
+        ours.merge(theirs, other.outbound.in_flight_ms(), &self.outbound.budget, now);
     }
 
     /// A session without a position starts with the present.

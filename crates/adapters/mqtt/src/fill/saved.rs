@@ -13,8 +13,8 @@ use super::store::Cursor;
 use super::tracker::Tracker;
 use crate::saved::fields::{Malformed, get_flag, get_list, get_text, put_bytes, put_len};
 
-/// Only the newest fingerprints are saved.
-const MAX_SAVED: usize = 256;
+/// Only the newest fingerprints are saved. If they do not reach back to the position, a fault repeats all since then.
+const MAX_SAVED: usize = 16_384;
 
 impl Tracker {
     /// `in_flight_ms` is the arrival of the oldest message in flight, for a session that does not save those.
@@ -49,12 +49,13 @@ impl Tracker {
         put_sent(&reading.delivered.iter().take(count).collect::<Vec<_>>(), out);
     }
 
-    /// Fills what another copy of the session lacks too.
+    /// Reads again from the position, without what another copy of the session has delivered.
     pub(crate) fn merge(&mut self, other: &Self, in_flight_ms: u64, budget: &Arc<Budget>, now: Instant) {
-        self.position_ms = self.position_ms.min(other.position_ms);
         self.changes += 1;
         self.note_fault(now);
         if let Some(gap) = &mut self.gap {
+            // The fingerprints from before the position are forgotten.
+            gap.from_ms = self.position_ms;
             gap.hold_from_ms = 0;
             gap.reading = None;
         }

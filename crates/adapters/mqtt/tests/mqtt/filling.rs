@@ -97,6 +97,13 @@ impl World {
         self.server.codec.restore(record, self.clock).unwrap();
     }
 
+    /// A node returns with this copy of the session.
+    fn merge(&mut self, record: &Record) {
+        let mut other = Self::new(1);
+        other.restore(record);
+        self.server.codec.merge_position(&other.server.codec, self.server.now);
+    }
+
     fn page(&self, read: &Read) -> Page {
         let start = self.stream.partition_point(|found| found.seq < read.cursor.seq || found.stored_ms < read.from_ms);
         let end = self.stream.len().min(start + 3);
@@ -191,6 +198,43 @@ fn a_crash_repeats_what_was_in_flight_and_not_what_was_acknowledged() {
     world.restore(&world.record());
     world.server.codec.report_gap();
     assert_eq!(world.finish(), [1, 2]);
+}
+
+#[test]
+fn a_crash_of_a_busy_session_repeats_nothing_that_was_saved() {
+    let mut world = World::new(1);
+    let published: Vec<u8> = (0..250).chain(0..100).collect();
+    published.iter().for_each(|payload| world.publish(*payload));
+    world.restore(&world.record());
+    world.server.codec.report_gap();
+    assert_eq!(world.finish(), published);
+}
+
+#[test]
+fn a_copy_that_returns_does_not_repeat_the_time_of_its_absence() {
+    // The gap of the crash is still open, or long closed.
+    for steps in [100, 1_000] {
+        let mut world = World::new(1);
+        world.publish(1);
+        world.run(290);
+        let stale = world.record();
+        world.lose(2);
+        world.run(steps);
+        world.merge(&stale);
+        assert_eq!(world.finish(), [1, 2]);
+    }
+}
+
+#[test]
+fn a_session_that_began_anew_is_filled_from_the_position_of_its_older_copy() {
+    let mut world = World::new(1);
+    let older = world.record();
+    world.server.codec = Server::connected(&connect_v3()).codec;
+    world.store(1);
+    world.run(1_000);
+    world.server.send(0x82, &[0, 1, 0, 1, b't', 1]);
+    world.merge(&older);
+    assert_eq!(world.finish(), [1]);
 }
 
 #[test]
