@@ -13,8 +13,9 @@ use crate::names;
 /// The shortest pause between two reads at the end of a stream, and the longest while a live message waits.
 const MIN_PAUSE_MS: u64 = 20;
 const MAX_PAUSE_MS: u64 = 1_000;
-/// A live message that is not in its stream this long after its arrival is sent anyway.
-const MAX_HOLD_MS: u64 = 5_000;
+/// How long after a fault its messages may still reach the store: they wait for an election, or for a new link. A live
+/// message that is not in its stream after this time is sent anyway.
+pub(super) const AFTER_FAULT_MS: u64 = 15_000;
 /// Beyond this many topics, a late message is not followed by the newer ones again.
 const MAX_REWOUND: usize = 65_536;
 
@@ -31,6 +32,8 @@ pub(crate) struct Gap {
     pub(super) owed: u64,
     /// When the last fault was noticed.
     pub(super) noticed_ms: u64,
+    /// When the store has last lost or found its leader.
+    pub(super) outage_ms: u64,
     /// When the gap was last noticed, or a live message came.
     pub(super) active_ms: u64,
     /// The store has failed, and is asked again at this date. Meanwhile nothing waits for it.
@@ -97,7 +100,8 @@ impl Gap {
         self.end_turn();
 
         let oldest = self.held.oldest_ms()?;
-        let is_absent = |lane: &Lane| lane.at_end && oldest + MAX_HOLD_MS <= lane.reached_ms;
+        let is_absent =
+            |lane: &Lane| lane.at_end && oldest.max(self.outage_ms).saturating_add(AFTER_FAULT_MS) <= lane.reached_ms;
         let is_overdue = self.reading.as_ref().is_some_and(|reading| reading.lanes.values().all(is_absent));
         if is_overdue || !self.is_holding() { self.held.remove(0).map(Step::Release) } else { None }
     }

@@ -50,6 +50,8 @@ pub struct View {
     pub clock: Clock,
     /// What was stored before this date has reached the node, or the node knows of a fault.
     pub settled_ms: u64,
+    /// When the node has last lost or found the leader.
+    pub outage_ms: u64,
 }
 
 /// The next message to read.

@@ -7,15 +7,15 @@ use sinew_core::Budget;
 use sinew_core::session::{Messages, Session};
 
 use super::fingerprints::{Recent, SKEW_MS, Sent};
-use super::gap::{Gap, Step};
+use super::gap::{AFTER_FAULT_MS, Gap, Step};
 use super::held::Live;
 use super::reading::{Reading, Turn};
 use super::store::{Page, Read, View};
 use crate::message::RESTORED;
 use crate::subscriptions::Subscriptions;
 
-/// How long after a fault its messages may still reach the store: they wait for an election, or for a new link.
-const AFTER_FAULT_MS: u64 = 15_000;
+/// An outage of the store that ends this long after a gap may have kept its messages back.
+const SAME_FAULT_MS: u64 = 60_000;
 const RETRY_MS: u64 = 2_000;
 /// A fault can keep the first stream from a node, so it counts if the node learns of one within this time.
 const LEARNING_MS: u64 = 60_000;
@@ -257,6 +257,14 @@ impl Tracker {
         }
 
         let date = self.date(now);
+        let outage_ms = self.view.outage_ms;
+        if let Some(gap) = self.gap.as_mut().filter(|gap| gap.is_fault && outage_ms <= date)
+            && outage_ms <= gap.until_ms.saturating_add(SAME_FAULT_MS)
+        {
+            gap.until_ms = gap.until_ms.max(outage_ms + AFTER_FAULT_MS);
+            gap.outage_ms = outage_ms;
+        }
+
         if self.save_at_ms.take_if(|at| *at <= date).is_some() {
             self.saved_ms = date;
             self.saved_position_ms = self.position_ms;

@@ -20,6 +20,7 @@ struct World {
     sources: Arc<Sources>,
     stream: Vec<Found>,
     has_store: bool,
+    outage_ms: u64,
     is_online: bool,
     got: Vec<u8>,
 }
@@ -30,8 +31,16 @@ impl World {
         let server = Server::connected(&connect_v3());
         let sources = Arc::new(Sources::new(vec![("s".to_owned(), vec!["t".parse().unwrap()])]));
         let clock = server.clock();
-        let mut world =
-            Self { server, clock, sources, stream: Vec::new(), has_store: true, is_online: true, got: Vec::new() };
+        let mut world = Self {
+            server,
+            clock,
+            sources,
+            stream: Vec::new(),
+            has_store: true,
+            outage_ms: 0,
+            is_online: true,
+            got: Vec::new(),
+        };
 
         world.run(1);
         world.store(255);
@@ -42,7 +51,8 @@ impl World {
 
     fn follow_store(&mut self) {
         let settled_ms = self.clock.date(self.server.now) - 30_000;
-        let view = View { sources: Some(Arc::clone(&self.sources)), clock: self.clock, settled_ms };
+        let view =
+            View { sources: Some(Arc::clone(&self.sources)), clock: self.clock, settled_ms, outage_ms: self.outage_ms };
         self.server.codec.follow_store(Arc::new(view), true, self.server.now);
     }
 
@@ -150,7 +160,9 @@ fn a_message_that_is_stored_late_still_comes_before_the_newer_ones() {
     let mut world = World::new(1);
     world.lose(1);
     world.deliver(3);
-    world.run(20);
+    world.run(100);
+    world.outage_ms = world.clock.date(world.server.now);
+    world.run(100);
     world.store(2);
     world.store(3);
     assert_eq!(world.finish(), [1, 2, 3]);
@@ -174,7 +186,7 @@ fn a_message_that_its_stream_refuses_is_delivered() {
     let mut world = World::new(1);
     world.lose(1);
     world.deliver(2);
-    world.run(70);
+    world.run(160);
     assert_eq!(world.got, [1, 2]);
 }
 

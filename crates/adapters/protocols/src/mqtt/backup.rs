@@ -94,7 +94,7 @@ async fn send_to(sessions: &Sessions, mesh: &Mesh, peer: PeerId, incarnation: u6
 /// Keeps the backup of a node, and recovers its sessions if it fails.
 pub(super) async fn keep_backup(sessions: &Arc<Sessions>, mesh: &Mesh, mut channel: Channel, incarnation: u64) {
     let (of, number, backups) = (channel.peer, rand::random(), &sessions.backups);
-    recover(sessions, mesh, of, || backups.start(of, incarnation, number));
+    recover(sessions, mesh, of, || backups.start(of, incarnation, number)).await;
     while let Ok(changes) = channel.receiver.recv(MAX_PIECE_BYTES).await {
         if changes.is_empty() {
             return drop(backups.take(of, number));
@@ -113,7 +113,7 @@ pub(super) async fn keep_backup(sessions: &Arc<Sessions>, mesh: &Mesh, mut chann
                 return drop(backups.take(of, number));
             }
         } else if has_majority(sessions, mesh, broken).await {
-            return recover(sessions, mesh, of, || backups.take(of, number));
+            return recover(sessions, mesh, of, || backups.take(of, number)).await;
         }
         sleep(RECHECK).await;
     }
@@ -131,13 +131,13 @@ async fn has_majority(sessions: &Sessions, mesh: &Mesh, broken: Instant) -> bool
 }
 
 /// Continues the sessions that `take` removes from the backup of a node.
-fn recover(sessions: &Arc<Sessions>, mesh: &Mesh, of: PeerId, take: impl FnOnce() -> Option<Table>) {
+async fn recover(sessions: &Arc<Sessions>, mesh: &Mesh, of: PeerId, take: impl FnOnce() -> Option<Table>) {
     // Otherwise a claim could find a session neither in the backup nor on this node.
     let _expected: Vec<_> = sessions.backups.keys(of).iter().map(|key| sessions.registry.expect(key)).collect();
     let Some(left) = take().filter(|left| left.iter().len() > 0 && !sessions.context.draining.is_cancelled()) else {
         return;
     };
     warn!(node = %of.short(), sessions = left.iter().len(), "taking over the MQTT sessions of a node that is gone");
-    sessions.restore_all(&left);
+    sessions.restore_all(&left).await;
     compare_with(sessions, mesh, sessions.members.list());
 }

@@ -24,6 +24,7 @@ use crate::context::Context;
 
 /// A draining node offers a session to this many others before it leaves it in its file.
 const MAX_OFFERS: usize = 3;
+const RESTORED_PER_TURN: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Counters {
@@ -95,8 +96,14 @@ impl Sessions {
         if self.context.draining.is_cancelled() { Err(Refusal::Draining) } else { Ok(client) }
     }
 
-    pub(super) fn restore_all(self: &Arc<Self>, table: &Table) {
-        table.iter().for_each(|(key, record)| self.restore(&Key(key.clone()), record));
+    /// Lets other tasks run in between. Otherwise a node that takes many sessions falls silent, and counts as failed too.
+    pub(super) async fn restore_all(self: &Arc<Self>, table: &Table) {
+        for (index, (key, record)) in table.iter().enumerate() {
+            self.restore(&Key(key.clone()), record);
+            if (index + 1).is_multiple_of(RESTORED_PER_TURN) {
+                tokio::task::yield_now().await;
+            }
+        }
     }
 
     /// Continues a session from the file or from a backup.

@@ -35,8 +35,12 @@ pub(crate) struct Filler {
 
 impl Filler {
     pub(crate) fn new(streams: Streams, pubsub: &PubSub, node: PeerId, budget: &Arc<Budget>) -> Arc<Self> {
-        let view =
-            View { sources: None, clock: Clock { now: Instant::now(), unix_ms: wall_clock_ms() }, settled_ms: 0 };
+        let view = View {
+            sources: None,
+            clock: Clock { now: Instant::now(), unix_ms: wall_clock_ms() },
+            settled_ms: 0,
+            outage_ms: 0,
+        };
         Arc::new(Self {
             reader: Reader::new(&streams, node, budget),
             shares: Shares::new(pubsub, node),

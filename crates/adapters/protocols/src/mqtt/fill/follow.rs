@@ -30,7 +30,12 @@ pub(in crate::mqtt) fn follow(filler: Arc<Filler>, mesh: Option<Mesh>) -> impl F
             let Some(mesh) = &mesh else { return };
             tokio::join!(follow_faults(&filler, mesh), filler.shares.listen());
         };
-        tokio::join!(follow_sources(&filler, version), follow_date(&filler, mesh.as_ref()), in_mesh);
+        tokio::join!(
+            follow_sources(&filler, version),
+            follow_date(&filler, mesh.as_ref()),
+            follow_outages(&filler),
+            in_mesh
+        );
     }
 }
 
@@ -79,6 +84,17 @@ async fn follow_faults(filler: &Filler, mesh: &Mesh) {
         if std::mem::replace(&mut known, mesh.faults()) != known && may_have_streams(filler) {
             filler.update(|_, faults| *faults += 1);
             filler.wake_sessions();
+        }
+    }
+}
+
+async fn follow_outages(filler: &Filler) {
+    let mut outage = filler.streams.outage();
+    let mut was_out = outage.borrow().is_some();
+    while outage.changed().await.is_ok() {
+        let is_out = outage.borrow().is_some();
+        if std::mem::replace(&mut was_out, is_out) != is_out {
+            filler.update(|view, _| view.outage_ms = view.clock.date(Instant::now()));
         }
     }
 }
