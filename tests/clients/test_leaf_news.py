@@ -3,6 +3,8 @@
 import asyncio
 import signal
 
+import pytest
+
 from jetstream_support import Connect
 from mqtt_client import Client
 from nodes import PATIENCE, Node, Nodes, sinew, wait_until
@@ -45,6 +47,28 @@ def test_a_spare_at_another_node_of_the_hub_stores_old_commands_and_publishes_on
     spare.sinew("stream", "create", "cmd", "--from-hub")
     assert machine.payloads(1) == ["new"]
     assert stored(spare, "cmd") == 3
+
+
+@pytest.mark.parametrize("is_declared_first", [False, True])
+def test_commands_that_the_hub_imports_from_a_backup_are_not_published_again(nodes: Nodes, is_declared_first: bool) -> None:
+    hub = nodes.node(listen=())
+    hub.sinew("stream", "create", "cmd")
+    leaf = leaf_of(nodes, hub)
+    machine = subscriber(leaf, "cmd/#")
+    leaf.sinew("stream", "create", "cmd", "--from-hub")
+    hub.sinew("pub", "cmd.dose", "old", "--count=20", "--level=durable")
+    assert machine.payloads(20) == ["old"] * 20
+
+    hub.sinew("store", "backup", nodes.home / "backup")
+    hub.sinew("stream", "rm", "cmd")
+    if is_declared_first:
+        wait_until(lambda: b"stalled" in leaf.sinew("stream", "info", "cmd").stdout, "the leaf misses the stream")
+        hub.sinew("stream", "create", "cmd")
+        wait_until(lambda: b"stalled" not in leaf.sinew("stream", "info", "cmd").stdout, "the leaf follows the empty one")
+
+    hub.sinew("stream", "import", nodes.home / "backup")
+    hub.sinew("pub", "cmd.dose", "new", "--level=durable")
+    assert machine.payloads(1) == ["new"]
 
 
 def test_former_topics_are_stored_in_the_named_stream_and_not_published(nodes: Nodes) -> None:

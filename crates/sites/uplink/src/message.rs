@@ -233,7 +233,7 @@ pub enum Ask {
 /// What release 0.1.4 has added to [`Follow`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FollowOptions {
-    /// The leaf does not know yet how far it had copied before a reset.
+    /// The leaf does not know yet where history ends: what it had before a reset, or the hub has imported.
     pub asks_for_passed: bool,
     /// If the leaf gets all present topics of the stream, it also takes the former ones.
     pub takes_former_topics: bool,

@@ -70,6 +70,19 @@ impl State {
         Ok(Appended { first_seq: stored.unwrap_or(0), messages: 1, duplicate: stored.is_none(), ..Appended::default() })
     }
 
+    /// The number up to which a stream has only the messages of a backup or another log.
+    pub(crate) fn imported_through(&self, stream: &Stream) -> u64 {
+        let imports = Fields::section(Section::Positions).text("$import").number(stream.index.owner);
+        let mut through = 0;
+        self.tables().scan(&imports, &imports.end(), &mut |_, value| {
+            // The row of a topic has no second number.
+            let [_, own] = Reader(value).numbers();
+            through = own;
+            own == 0
+        });
+        through
+    }
+
     /// Stores a message beside those of others, if its role allows that. Returns its number.
     fn merge(
         &mut self,

@@ -30,13 +30,15 @@ impl State {
         let born = stream.lineage.as_ref().map_or(0, |lineage| lineage.born);
         let key = Fields::of(Section::Passed, stream.index.owner).text(leaf);
         let known = self.common.tables.get(&key).map_or(0, |value| Reader(&value).number());
+        // A stream that an import has brought back is a new one, but its messages are not.
+        let imported = self.imported_through(stream);
 
         let seq = seq.max(known).min(stream.last_seq);
         if seq != known {
             self.common.tables.replace(&key, &Fields::default().number(seq));
         }
 
-        let position = Some(Position { born, stream_id, seq });
+        let position = Some(Position { born, stream_id, seq: seq.max(imported) });
         Ok(Response::Copied(Box::new(Copied { position, stored: Vec::new() })))
     }
 

@@ -45,19 +45,13 @@ pub(super) async fn follow(
 
     let seq = held.place.map_or(0, |_| resume.after);
     let step = CopyStep::Pass { stream: name.to_owned(), stream_id: source.info.stream.id, leaf: leaf.to_owned(), seq };
-    let passed = match options.asks_for_passed {
-        // Repeating a value does no harm, so a hub without a leader still serves these.
-        true if asked.starts_empty => pass(store, &step).await.ok(),
-        true => Some(pass(store, &step).await?),
-        false => None,
-    };
 
     // Only a copy with a position can tell what it misses.
     let at_once = asked.at_once || resume.is_restart || held.place.is_none() || !may_grow;
     // The page does not wait for the write. If it comes first, the next request brings a later position.
     let (page, epoch, entries) = tokio::select! {
         biased;
-        never = remember(store, &step), if passed.is_none() => match never {},
+        never = remember(store, &step) => match never {},
         found = read(store, &mut source, Some((asked, options)), resume, at_once, limit) => found?,
     };
 
@@ -65,10 +59,18 @@ pub(super) async fn follow(
     if !may_grow && page.runs.is_empty() {
         return Err(Rejection::Invalid(format!("{name} stores nothing that matches {}", topics.join(" "))));
     }
+
+    // After the read, because the page may be from an import that is still running.
+    let passed = match options.asks_for_passed && !page.runs.is_empty() {
+        // Repeating a value does no harm, so a hub without a leader still serves these.
+        true if asked.starts_empty => pass(store, &step).await.ok(),
+        true => Some(pass(store, &step).await?),
+        false => None,
+    };
     Ok(Some(((page, epoch, entries), passed.filter(|passed| *passed > resume.after))))
 }
 
-/// Returns the highest number that the leaf has ever had, or 0 before format 7 of the log.
+/// Returns the highest number that the leaf has ever had or an import has brought back, or 0 before format 7 of the log.
 async fn pass(store: &StoreClient, step: &CopyStep) -> Result<u64, Rejection> {
     match store.store_copy(step.clone(), Bytes::new()).await {
         Err(old) if old == Breach::Format.into() => Ok(0),

@@ -270,9 +270,14 @@ impl CopyTask {
             let held = if refills { Held::default() } else { asked.held.clone() };
             let request = Follow { messages, held, ..asked.clone() };
             let (mut page, epoch, mut entries) = self.read_in_hub(request, options, &mut passed).await?;
-            options.asks_for_passed = false;
+            if page.is_restart && !options.asks_for_passed {
+                // The hub's stream is another one now, and may start with history.
+                options.asks_for_passed = true;
+                continue;
+            }
 
             let is_history = passed.is_some_and(|passed| keep_history(&mut page, &mut entries, passed));
+            options.asks_for_passed &= is_history || page.runs.is_empty();
             self.update(|status| status.note_arrived(&page));
             let Page { next, missed, keep_last, .. } = page;
 
