@@ -7,6 +7,7 @@ from nats.js import api
 
 from jetstream_support import HOUR, becomes, cli, fill, puller, refused, request, stored, take
 from nodes import PATIENCE, sinew, wait_until
+from store_support import wait_for_finding
 
 SECOND = 10**9
 
@@ -134,6 +135,22 @@ async def test_a_mirror_and_its_own_mirror_say_that_the_origin_is_lost(js, mesh,
 
     await fill(js, name)
     wait_until(lambda: warnings(mesh[1], copies[1]) == {False}, "the warning ends")
+
+
+async def test_the_operator_is_warned_of_a_mirror_only_once_its_origin_is_lost(nodes, jetstream):
+    node = nodes.node()
+    js = await jetstream(node)
+    await fill(js, "orders", "a")
+    await declare(js, "archive", mirror={"name": "orders"})
+    await caught_up(js, "archive")
+    backup = nodes.home / "backup"
+    node.sinew("store", "backup", backup)
+    assert b"for new ones" not in node.sinew("stream", "import", backup, "orders").stderr
+
+    await js.delete_stream("orders")
+    wait_for_finding(node, "warning", "the copy archive is stalled")
+    assert b"for new ones" in node.sinew("stream", "import", backup, "orders").stderr
+    wait_until(lambda: 'sinew_stream_source_stalled{stream="archive"} 0' in node.admin("/metrics"), "the warning ends")
 
 
 async def test_the_copy_of_a_leaf_says_that_its_origin_is_lost(nodes, jetstream):

@@ -46,3 +46,15 @@ pub(super) fn full_streams(store: &Value, samples: &Samples<'_>) -> Option<Findi
     };
     Some(Finding::new("streams", State::Warning, format!("{subject} full: see `sinew stream ls`")))
 }
+
+/// Mirrors and streams with sources that copy nothing. Only a node with a replica knows them.
+pub(super) fn stalled_sources(samples: &Samples<'_>) -> Option<Finding> {
+    let mut stalled = samples.rows("sinew_stream_source_stalled", "stream").filter(|(_, value)| *value > 0.0);
+    let (first, _) = stalled.next()?;
+
+    let subject = match stalled.count() {
+        0 => format!("the copy {first} is"),
+        others => format!("the copies {first} and {others} more are"),
+    };
+    Some(Finding::new("sources", State::Warning, format!("{subject} stalled: see `sinew stream info {first}`")))
+}

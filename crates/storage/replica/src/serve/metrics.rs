@@ -105,7 +105,7 @@ pub(super) fn refuses(state: &State, stream: &StreamInfo) -> bool {
 type StreamGauge = fn(&State, &StreamInfo) -> u64;
 
 /// The name, the help and the value of each metric with the label `stream`.
-pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 8] = [
+pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 9] = [
     ("stream_bytes", "Size of a stream's messages", |_, stream| stream.bytes),
     ("stream_messages", "Messages in a stream", |_, stream| stream.messages),
     ("stream_replaced_bytes", "Size of the replaced objects that downloads may still read", |state, stream| {
@@ -120,6 +120,9 @@ pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 8] = [
     }),
     ("stream_source_missed", "Messages that a stream's origins removed before it copied them", |state, stream| {
         state.source_states(stream.id).iter().flatten().map(|source| source.missed).sum()
+    }),
+    ("stream_source_stalled", "1 if a stream's mirror or one of its sources is stalled", |state, stream| {
+        state.source_states(stream.id).iter().flatten().any(|source| source.problem.is_some()).into()
     }),
     ("stream_dead_letters", "Messages that a stream's consumers have given up", |state, stream| {
         state.consumers(&stream.config.name).map(|consumer| consumer.dead).sum()

@@ -71,8 +71,11 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
             let name = source.name();
             let imported = async {
                 ensure!(source.feed.is_none() || is_whole || is_named, feed::NAME_IT);
-                note_copies(client, source, output).await?;
-                import(Plan::open(client, source, log == archive.log(), is_whole).await?, is_named, output).await
+                let plan = Plan::open(client, source, log == archive.log(), is_whole).await?;
+                if !plan.is_same {
+                    note_copies(client, source, output).await?;
+                }
+                import(plan, is_named, output).await
             };
             match imported.await {
                 Ok(true) => continue,
