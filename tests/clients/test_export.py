@@ -33,6 +33,13 @@ def test_a_loader_that_ends_leaves_the_rows_that_it_has_not_read(node):
     assert sorted(map(int, rest)) == list(range(11, 51))
 
 
+def test_a_program_may_wait_for_the_end_before_it_reads(node):
+    node.sinew("pub", "sensors.late", "{{n}}", "--template", "--count=3", "--level=durable")
+    with node.running("sub", "sensors.late", "--consumer=late", "--count=3") as command:
+        assert command.wait(PATIENCE) == 0
+        assert command.stdout.read().split() == [b"1", b"2", b"3"]
+
+
 def test_csv_has_one_row_per_message_and_no_formula(node, mqtt):
     cells = {
         b"-21.5": ["-21.5", ""],

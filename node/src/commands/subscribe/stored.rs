@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
 use anyhow::Result;
 use futures::stream::{BoxStream, SelectAll};
@@ -20,6 +21,9 @@ use crate::exit::{Code, failure, usage};
 use crate::output::Output;
 use crate::stdout::{is_pipe, pipe_emptied};
 
+/// With `--count`, a reader that has not begun after this long is taken to wait for the end of the command.
+const FIRST_READ: Duration = Duration::from_secs(3);
+
 enum Item {
     Read(ReadEvent),
     Delivered(Delivery),
@@ -35,6 +39,8 @@ pub(super) struct Stored {
     /// A consumer's pipe holds one message at a time. Its reader would otherwise take many into a buffer, and lose them
     /// when it ends.
     is_paced: bool,
+    /// See [`FIRST_READ`].
+    may_read_at_end: bool,
     began_stale: bool,
 }
 
@@ -75,6 +81,7 @@ impl Stored {
             items,
             untaken: Vec::new(),
             is_paced: flags.consumer.is_some() && is_pipe(),
+            may_read_at_end: subscribe.count.is_some(),
             began_stale: client.stale_reads() > 0,
         })
     }
@@ -133,6 +140,14 @@ impl Stored {
 
     async fn flush(&mut self, printer: &mut Printer) -> io::Result<Option<Confirmation>> {
         printer.finish().await?;
+        if self.is_paced && self.may_read_at_end && !self.untaken.is_empty() {
+            self.is_paced = timeout(FIRST_READ, pipe_emptied()).await.is_ok();
+            self.may_read_at_end = false;
+            if !self.is_paced {
+                printer.output.say("nothing reads the pipe yet, so messages are acknowledged once they are written");
+            }
+        }
+
         if self.is_paced {
             pipe_emptied().await?;
         }
@@ -151,7 +166,9 @@ impl Drop for Stored {
 
 pub(crate) async fn export(reader: Reader, output: Output) -> Result<()> {
     let items = stream::select_all([events(reader, false, None)]);
-    Stored { items, untaken: Vec::new(), is_paced: false, began_stale: false }.print(&mut Printer::json(output)).await
+    Stored { items, untaken: Vec::new(), is_paced: false, may_read_at_end: false, began_stale: false }
+        .print(&mut Printer::json(output))
+        .await
 }
 
 pub(crate) async fn print_json(message: &StoredMessage, output: Output) -> Result<()> {
