@@ -2,10 +2,12 @@
 
 import json
 import shutil
+import signal
+import socket
 
 from hosts import Host, bridged
 from mqtt_client import V3
-from nodes import HERE, wait_until
+from nodes import HERE, PATIENCE, wait_until
 
 
 def total(mesh, metric):
@@ -107,3 +109,21 @@ def test_a_file_with_notes_opens_and_its_messages_merge(nodes, mqtt):
     returning.start("--bootstrap", staying.ready["mesh"][0])
     wait_until(lambda: total([staying, returning], "sessions_merged_total") >= 1, "the copies have merged")
     assert sorted(texts(mqtt(staying, V3, "device", clean=False))) == ["new", "saved"]
+
+
+def test_an_attempt_that_its_client_gives_up_leaves_no_will_and_keeps_the_session(nodes, mqtt):
+    staying, paused = nodes.mesh(2)
+    watcher = mqtt(staying)
+    watcher.subscribe("w")
+    leave_session(paused, mqtt, "d")
+    wait_until(lambda: staying.metric("sinew_mqtt_backup_sessions") == 1, "the session has a backup")
+    paused.process.send_signal(signal.SIGSTOP)
+
+    with socket.create_connection(("127.0.0.1", staying.port("mqtt")), PATIENCE) as attempt:
+        attempt.sendall(b"\x10\x13\0\x04MQTT\x04\x04\0\0\0\x01d\0\x01w\0\x01x")
+        wait_until(lambda: staying.metric('sinew_protocol_clients{protocol="mqtt"}') == 2, "the attempt waits")
+        attempt.shutdown(socket.SHUT_WR)
+        paused.process.send_signal(signal.SIGCONT)
+        assert attempt.recv(4) != b"\x20\x02\x01\0"
+
+    assert mqtt(staying, V3, "d", clean=False).session_present and texts(watcher) == []

@@ -225,14 +225,9 @@ impl MqttServer {
         connection.end_handshake();
 
         self.context.draining.run_until_cancelled(self.join_realm().cancelled()).await;
-        if (connect.will.is_some() || !connect.clean_start)
-            && self.sessions.members.count() > 0
-            && has_given_up(connection)
-        {
-            return Err(Refusal::Closed);
-        }
-
-        let taken = take_over(&self.sessions, Key::new(session.login(), &id), &connect).await;
+        let may_be_late = (connect.will.is_some() || !connect.clean_start) && self.sessions.members.count() > 0;
+        let is_abandoned = || may_be_late && has_given_up(connection);
+        let taken = take_over(&self.sessions, Key::new(session.login(), &id), &connect, is_abandoned).await;
         let (hold, mut resumed) = taken.inspect_err(|reason| connect.refuse(reason, &mut connection.output))?;
         if let Some(foreign) = resumed.take_if(|client| !client.session.has_permissions_of(&session)) {
             self.sessions.finish(foreign, None).await;
@@ -330,7 +325,7 @@ async fn read_connect(connection: &mut Connection) -> Result<Connect, Refusal> {
     }
 }
 
-/// Whether the client has closed the connection after its CONNECT. If this node was paused, the client is connected to
+/// Whether the client has closed the connection after its CONNECT. If this node was slow, the client is connected to
 /// another by now, and must not be taken over by its own earlier attempt.
 fn has_given_up(connection: &mut Connection) -> bool {
     connection.input.is_empty() && matches!(connection.fill().now_or_never(), Some(Err(_)))

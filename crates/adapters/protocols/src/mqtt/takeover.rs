@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_mqtt::Connect;
+use sinew_observe::wall_clock_ms;
 use sinew_wire::Refusal;
 use tokio::time::{sleep, timeout_at};
 
@@ -28,7 +29,14 @@ pub(super) async fn take_over(
     sessions: &Arc<Sessions>,
     key: Key,
     connect: &Connect,
+    mut is_abandoned: impl FnMut() -> bool,
 ) -> Result<(Hold, Option<Box<Client>>), Refusal> {
+    if is_abandoned() {
+        return Err(Refusal::Closed);
+    }
+
+    let started = Instant::now();
+    let started_ms = sessions.records.seen(&key).next(wall_clock_ms());
     let (hold, released) = sessions.registry.hold(key, if connect.clean_start { Fate::End } else { Fate::Resume });
     let here = match released {
         Some(released) => released.await.ok(),
@@ -43,6 +51,14 @@ pub(super) async fn take_over(
         true => end_elsewhere(sessions, &hold.key, connect).await,
         false => fetch(sessions, &hold, here).await?,
     };
+
+    // An attempt that the client has replaced meanwhile must not count as its latest connection, nor leave a will.
+    let is_overtaken = started.elapsed() > CLAIM_TIMEOUT && sessions.records.seen(&hold.key).connected_ms > started_ms;
+    if is_overtaken || is_abandoned() {
+        resumed.into_iter().chain(hold.release()).for_each(|client| sessions.admit(client));
+        return Err(Refusal::Unavailable("the client has left or connected elsewhere meanwhile".to_owned()));
+    }
+
     // The client is back, so the will in a backup is void.
     sessions.backups.remove(&hold.key, None);
     Ok((hold, resumed))
@@ -113,9 +129,15 @@ fn is_stale(sessions: &Sessions, found: Option<&Client>) -> bool {
 /// Asks until no other node has the session. One that has it sends it to `hold`.
 async fn search(sessions: &Arc<Sessions>, hold: &Hold, may_recover: bool) -> Result<(), Refusal> {
     let (node, mut claim, mut pause, mut was_absent) = (sessions.context.limits.node, Claim::Move, ASK_AGAIN, false);
+    let mut limit = CLAIM_TIMEOUT;
     while !hold.is_lost() {
         let started = Instant::now();
-        let answers = sessions.claims.ask(claim, &hold.key, MOVE_TIMEOUT).await;
+        let answers = sessions.claims.ask(claim, &hold.key, limit).await;
+        // A node that has restarted never got the question, and a busy one needs longer.
+        if !answers.is_complete {
+            limit += CLAIM_TIMEOUT;
+        }
+
         // A backup is older than the session, and counts only if the session's node is gone.
         let is_gone = |owner: &_| may_recover && *owner != node && !answers.from.contains(owner);
         let has_backup = sessions.backups.owner(&hold.key).filter(is_gone).is_some();
