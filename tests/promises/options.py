@@ -10,6 +10,7 @@ from suite.report import program
 
 from . import parts
 from .fleet.events import EVENTS as FLEET_EVENTS
+from .fleet.outages import OUTAGES
 from .setups import WORDS, Setup
 
 ABOUT = "Checks Sinew's promises on real nodes under faults. Exits with 1 if one is broken. Needs root."
@@ -43,12 +44,13 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="picks the set-up, the events and their victims (default: a new one)")
     parser.add_argument("--setup", type=some_of([word for pair in WORDS for word in pair]), default=[], help=f"overrides the seed's choices of {choices}")
     parser.add_argument("--seconds", type=float, default=180, help="no further event begins after this time (default 180)")
-    parser.add_argument("--events", type=some_of([*events, *days, *FLEET_EVENTS]), help=f"only these, each at least once; comma separated, of {', '.join(events)}")
+    parser.add_argument("--events", type=some_of([*events, *days, *FLEET_EVENTS, *OUTAGES]), help=f"only these, each at least once; comma separated, of {', '.join(events)}")
+    parser.add_argument("--every-event", action="store_true", help="go on after --seconds until each possible event has happened")
     parser.add_argument("--ordinary", action="store_true", help=f"no faults, and nothing may fail, with the events {', '.join(days)}")
     parser.add_argument("--tokens", type=int, metavar="SECS", help="with --ordinary: the SDK's clients log in with tokens that last this long")
-    parser.add_argument("--fleet", action="store_true", help=f"check a leaf and its hub instead, with the events {', '.join(FLEET_EVENTS)}")
+    parser.add_argument("--fleet", action="store_true", help=f"check a leaf and its hub instead, with the events {', '.join([*FLEET_EVENTS, *OUTAGES])}")
     parser.add_argument("--clients", type=some_of(clients), default=clients, help=f"only these; comma separated, of {', '.join(clients)}")
-    parser.add_argument("--nodes", type=int, choices=[1, 3, 5], default=3, help="each has a replica (default 3)")
+    parser.add_argument("--nodes", type=int, choices=[1, 3, 5], default=3, help="each has a replica; with --fleet, those of the hub (default 3)")
     parser.add_argument("--old", type=program, metavar="BINARY", help="the first nodes run this earlier release")
     parser.add_argument("--old-nodes", type=int, default=1, metavar="N", help="how many do (default 1)")
     parser.add_argument("--rate", type=float, default=1, help="messages per second of each publisher (default 1)")
@@ -59,7 +61,8 @@ def parse() -> argparse.Namespace:
     options.setup = Setup.pick(options.seed, options.setup + ["logins"] * bool(options.tokens))
     options.folder = "days" if options.ordinary else "events"
 
-    possible = list(FLEET_EVENTS) if options.fleet else [name for name in parts.names(options.folder) if is_possible(name, options)]
+    of_fleet = [*FLEET_EVENTS, *(OUTAGES if options.nodes > 1 else [])]
+    possible = of_fleet if options.fleet else [name for name in parts.names(options.folder) if is_possible(name, options)]
     if impossible := set(options.events or []) - set(possible):
         parser.error(f"the event {min(impossible)} needs more nodes, only new ones, logins, or another choice of --fleet and --ordinary")
     if options.ordinary and (options.fleet or options.old or options.nodes != 3):
@@ -75,6 +78,6 @@ def parse() -> argparse.Namespace:
     if os.geteuid() != 0:
         parser.error("needs root: it makes network namespaces and mounts disks")
 
-    options.least_events = len(options.events or [])
+    options.least_events = len(options.events or (possible if options.every_event else []))
     options.events = options.events or possible
     return options

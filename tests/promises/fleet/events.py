@@ -1,4 +1,4 @@
-"""What happens to either end. The node runs before and after each event."""
+"""What happens to either end as a whole. Its nodes run before and after each event."""
 
 import datetime
 import random
@@ -31,7 +31,10 @@ def replaced(site: Site, _: random.Random) -> None:
     site.drain()
     site.copy_disk(site.spares)
     site.wipe()
-    site.start().create_streams()
+
+    # Each node remembers that the others had the streams.
+    lost = ["--without", ",".join(node.name for node in site.nodes)] if len(site.nodes) > 1 else []
+    site.start().create_streams(*lost)
 
 
 def returns(site: Site, chance: random.Random) -> None:
@@ -46,11 +49,13 @@ def returns(site: Site, chance: random.Random) -> None:
 
 def restored(site: Site, chance: random.Random) -> None:
     site.drain()
-    site.load(chance.choice(site.backups), "store")
+    site.restore(chance.choice(site.backups))
 
     flags = chance.choice([[], ["--skip-ahead"]])
     site.tell(" ".join(["is recovered", *flags]))
-    site.start().must("store", "recover", "--force", *flags)
+    site.node.start()
+    site.must("store", "recover", "--force", *flags)
+    site.start().settle()
 
 
 def created_again(site: Site, chance: random.Random) -> None:
@@ -77,8 +82,8 @@ def another_clock(site: Site, chance: random.Random) -> int:
 def dates_by_its_clock(site: Site) -> bool:
     before = time.time()
     site.must("pub", "probe.a", "x", "--level=durable")
-    date = datetime.datetime.fromisoformat(site.rows("probe.a")[-1]["time"]).timestamp()
-    return before - 5 < date - site.offset < time.time() + 5
+    dates = [datetime.datetime.fromisoformat(row["time"]).timestamp() for row in site.rows("probe.a")]
+    return any(before - 5 < date - site.offset < time.time() + 5 for date in dates)
 
 
 def clock_steps(site: Site, chance: random.Random) -> None:

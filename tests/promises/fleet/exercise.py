@@ -1,6 +1,7 @@
 """Lets events happen to a leaf and its hub, and compares the two after every few."""
 
 import argparse
+import concurrent.futures
 import os
 import random
 import time
@@ -10,23 +11,26 @@ from suite.process import Failed, Run, say
 from ..checks.copies import faults
 from ..exercise import noting_failure, schedule
 from ..history import Comparison, Event, History, now
-from ..rig import shell
 from ..rig.cluster import panics
-from ..rig.disk import mount_memory
+from ..rig.disk import SIZE, mount_memory
 from ..rig.host import PATIENCE_SECS
+from ..rig.network import make_bridge
 from .events import EVENTS
-from .site import TOPICS, Hub, Leaf, sinew
+from .hub import Hub
+from .leaf import Leaf
+from .outages import OUTAGES
+from .site import TOPICS, sinew
 
 # These leave the disk as it is.
 HARMLESS = ("killed", "clock-steps", "clock-at-boot")
 
 
 class Fleet:
-    def __init__(self, run: Run, binary: object, history: History) -> None:
-        shell("ip", "link", "set", "lo", "up")
-        mount_memory(run, run.scratch / "disks/fleet")
+    def __init__(self, run: Run, binary: object, history: History, hub_nodes: int) -> None:
+        make_bridge()
+        mount_memory(run, run.scratch / "disks/fleet", SIZE * hub_nodes)
         self.history = history
-        self.hub = Hub(run, binary)
+        self.hub = Hub(run, binary, hub_nodes)
         self.leaf = Leaf(run, binary)
         # What the leaf may have deleted, and the hub has had no reason to lose.
         self.entrusted: set[str] = set()
@@ -35,8 +39,9 @@ class Fleet:
 
     def create(self, chance: random.Random) -> None:
         binary = self.hub.binary
-        sinew(binary, "realm", "new", "fleet", "--at=127.0.0.1", "--dir=secrets")
-        sinew(binary, "realm", "join", "secrets/join", "--data-dir", self.hub.directory)
+        sinew(binary, "realm", "new", "fleet", "--at", ",".join(node.network.ip for node in self.hub.nodes), "--dir=secrets")
+        for node in self.hub.nodes:
+            sinew(binary, "realm", "join", "secrets/join", "--data-dir", node.directory)
         self.hub.start().create_streams()
 
         sinew(binary, "grant", "leaf", "--publish=up.>", "--publish=$queue.jobs.>", "--subscribe=down.>", "--subscribe=$kv.config.>")
@@ -57,10 +62,35 @@ class Fleet:
         self.unsent = set() if self.leaf.is_online() else self.unsent | written
 
     def happen(self, name: str, chance: random.Random) -> None:
-        side, _, kind = name.partition("-")
-        site = self.hub if side == "hub" else self.leaf
+        if name in OUTAGES:
+            # The leaf must have a link to lose.
+            self.settle(chance)
+
         self.history.events.append(Event(name, now()))
         say(f"{now():6.1f} s  {name}")
+
+        if name in OUTAGES:
+            self.lose_hub_node(name, chance)
+        else:
+            self.change_site(name, chance)
+
+    def lose_hub_node(self, name: str, chance: random.Random) -> None:
+        victim = self.hub.pick_victim(chance)
+        delay = chance.uniform(0, 0.5)
+
+        # Both ends write meanwhile, so that the fault meets messages on their way.
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            writes = pool.map(self.write, [chance] * 3)
+            time.sleep(delay)
+            with OUTAGES[name](self.hub, victim):
+                list(writes)
+                self.settle(chance)
+
+        self.hub.settle()
+
+    def change_site(self, name: str, chance: random.Random) -> None:
+        side, _, kind = name.partition("-")
+        site = self.hub if side == "hub" else self.leaf
 
         if chance.random() < 0.4:
             self.leaf.set_online(False)
@@ -123,7 +153,7 @@ class Fleet:
 
 def exercise(run: Run, options: argparse.Namespace) -> History:
     history = History()
-    fleet = Fleet(run, os.path.abspath(options.sinew), history)
+    fleet = Fleet(run, os.path.abspath(options.sinew), history, options.nodes)
     # Keys are written to the working directory.
     os.chdir(run.scratch)
 

@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import time
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Self
 
 from suite.launcher import Node
 from suite.process import Failed, Run, say
@@ -18,6 +18,7 @@ from ..history import now
 from ..rig import shell
 from ..rig.clock import faked_by, set_clock
 from ..rig.host import PATIENCE_SECS
+from ..rig.network import Network
 
 TOPICS = {"log": "up.log", "brief": "up.brief", "jobs": "$queue.jobs.>", "orders": "down.orders"}
 # Of each kind. The oldest are forgotten.
@@ -25,14 +26,14 @@ MAX_DISKS = 4
 NUMBERS = itertools.count(1)
 
 
-def sinew(binary: object, *words: object, text: str = "") -> list[Any]:
-    command = [str(binary), *map(str, words), "--json"]
+def sinew(*words: object, text: str = "", may_fail: bool = False) -> list[Any]:
+    command = [*map(str, words), "--json"]
     try:
         done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=PATIENCE_SECS, check=False)
     except subprocess.TimeoutExpired as error:
         raise Failed(str(error)) from None
 
-    if done.returncode != 0:
+    if done.returncode != 0 and not may_fail:
         raise Failed(f"{' '.join(command[1:])}: {done.stderr.strip()}")
     return [json.loads(line) for line in done.stdout.splitlines() if line.startswith("{")]
 
@@ -51,37 +52,87 @@ class Disk:
     contents: Contents
 
 
-class Site(Node):
+class Machine(Node):
+    """A node with a network of its own, and the clock of its site."""
+
+    def __init__(self, run: Run, site: "Site", name: str, number: int) -> None:
+        self.network = Network(run, number)
+        socket = f"unix://{run.scratch}/{name}.sock"
+        self.client_flags = ["--server", socket, "--realm", site.realm]
+
+        flags = [f"--listen={socket}", "--name", name]
+        super().__init__(run, site.binary, site.directory / name, flags, [*self.network.inside, "env", *faked_by(site.clock)])
+
+    def status(self) -> dict[str, Any]:
+        # The exit code is 1 while a clock is wrong.
+        return next(iter(sinew(self.binary, "store", *self.client_flags, may_fail=True)), {})
+
+    def uplinks(self) -> list[Any]:
+        return sinew(*self.network.inside, self.binary, "uplinks", "--admin=127.0.0.1:4600")
+
+    def has_link(self) -> bool:
+        return any(link["state"] == "up" and link.get("node") == self.name for link in self.uplinks())
+
+
+class Site:
+    """Its nodes stop and start together, and a `Disk` has the files of all."""
+
     realm: str
-    port: int
     # By stream: the command that creates it.
     streams: dict[str, str]
     # In years. The two ends have none in common, or they would confirm each other's.
     wrong_clocks: tuple[int, ...]
 
-    def __init__(self, run: Run, binary: object, name: str) -> None:
-        self.server = f"unix://{run.scratch}/{name}.sock"
-        self.admin = f"--admin=127.0.0.1:{self.port + 200}"
-        self.clock = run.scratch / f"{name}.clock"
+    def __init__(self, run: Run, binary: object, name: str, addresses: dict[str, int]) -> None:
+        self.binary = binary
+        self.name = name
+        self.directory: pathlib.Path = run.scratch / "disks/fleet" / name
+        self.clock: pathlib.Path = run.scratch / f"{name}.clock"
         self.contents = Contents()
         self.images: list[Disk] = []
         self.backups: list[Disk] = []
         self.spares: list[Disk] = []
 
-        flags = [f"--listen={self.server}", f"--listen=quic://127.0.0.1:{self.port}", self.admin, "--name", name]
-        super().__init__(run, binary, run.scratch / "disks/fleet" / name, flags, ["env", *faked_by(self.clock)])
+        self.nodes = [Machine(run, self, node, number) for node, number in addresses.items()]
+        # The one that gets the commands.
+        self.node = self.nodes[0]
         self.offset = 0
         set_clock(self.clock, 0)
 
     def tell(self, text: str) -> None:
         say(f"{now():6.1f} s    {self.name} {text}")
 
-    def must(self, *words: object, text: str = "") -> list[Any]:
-        return sinew(self.binary, *words, "--server", self.server, "--realm", self.realm, "--timeout=60s", text=text)
+    def start(self) -> Self:
+        stopped = [node for node in self.nodes if not node.is_running()]
+        for node in stopped:
+            node.launch()
 
-    def create_streams(self) -> None:
-        for command in [*self.streams.values(), "stream create probe --keep-count=1"]:
+        for node in stopped:
+            node.wait_until_ready()
+        return self
+
+    def drain(self) -> None:
+        for node in self.nodes:
+            node.process.signal("SIGTERM")
+
+        for node in self.nodes:
+            node.process.end(PATIENCE_SECS)
+
+    def kill(self) -> None:
+        for node in self.nodes:
+            node.kill()
+
+    def settle(self) -> None:
+        """Waits until each node has a current replica. Commands then go to the leader."""
+
+    def must(self, *words: object, text: str = "") -> list[Any]:
+        return sinew(self.binary, *words, *self.node.client_flags, "--timeout=60s", text=text)
+
+    def create_streams(self, *flags: str) -> None:
+        self.must("stream", "create", "probe", "--keep-count=1", "--replicas", len(self.nodes), *flags)
+        for command in self.streams.values():
             self.must(*command.split())
+        self.settle()
 
     def rows(self, topic: str) -> list[Any]:
         return [row for row in self.must("sub", topic, "--from=first", "--no-follow") if "seq" in row]
@@ -112,79 +163,23 @@ class Site(Node):
         shell("cp", "-a", "--sparse=always", self.directory, self.add_disk(disks))
 
     def back_up(self) -> None:
-        sinew(self.binary, "store", "backup", self.add_disk(self.backups), "--data-dir", self.directory)
+        self.settle()
+        sinew(self.binary, "store", "backup", self.add_disk(self.backups), "--data-dir", self.node.directory)
 
-    def load(self, disk: Disk, part: str = "") -> None:
+    def restore(self, backup: Disk) -> None:
+        self.tell(f"gets {backup.path.name} on {self.node.name}")
+        for node in self.nodes:
+            shutil.rmtree(node.directory / "store")
+
+        shell("cp", "-a", "--sparse=always", backup.path / "store", self.node.directory / "store")
+        self.contents = copy.deepcopy(backup.contents)
+
+    def load(self, disk: Disk) -> None:
         self.tell(f"gets {disk.path.name}")
-        shutil.rmtree(self.directory / part)
-        shell("cp", "-a", "--sparse=always", disk.path / part, self.directory / part)
+        shutil.rmtree(self.directory)
+        shell("cp", "-a", "--sparse=always", disk.path, self.directory)
         self.contents = copy.deepcopy(disk.contents)
 
     def wipe(self) -> None:
         shutil.rmtree(self.directory)
         self.contents = Contents()
-
-
-class Hub(Site):
-    realm = "fleet"
-    port = 4400
-    wrong_clocks = (-4, 2, 20)
-
-    def __init__(self, run: Run, binary: object) -> None:
-        super().__init__(run, binary, "hub")
-        self.streams = {
-            "log": "stream create log --topics=up.log --keep=1d",
-            "brief": "stream create brief --topics=up.brief",
-            "jobs": "queue create jobs",
-            "orders": "stream create orders --topics=down.orders --keep=1d",
-            "config": "kv create config",
-        }
-
-    def wipe(self) -> None:
-        """It keeps its identity and the access list."""
-        shutil.rmtree(self.directory / "store")
-        self.contents = Contents()
-
-    def write(self, chance: random.Random) -> None:
-        self.store("orders", chance)
-
-        key = chance.choice("abcd")
-        self.contents.keys[key] = f"{key}-{next(NUMBERS)}"
-        self.must("kv", "put", f"config/{key}", self.contents.keys[key])
-
-
-class Leaf(Site):
-    realm = "default"
-    port = 5400
-    wrong_clocks = (-3, -1, 1, 10)
-    # Nothing listens there.
-    NO_HUB = "--hub=quic://127.0.0.1:4999"
-
-    def __init__(self, run: Run, binary: object) -> None:
-        super().__init__(run, binary, "leaf")
-        self.flags += ["--mesh=off", "--uplink", run.scratch / "leaf.id"]
-        self.streams = {
-            "log": "stream create log --topics=up.log --keep=1d --to-hub",
-            "brief": "stream create brief --topics=up.brief --keep-count=5 --to-hub",
-            "jobs": "queue create jobs --to-hub",
-            "orders": "stream create orders --topics=down.orders --keep=1d --from-hub",
-            "config": "kv create config --from-hub",
-        }
-
-    def write(self, chance: random.Random) -> list[str]:
-        """Returns what the leaf may delete once the hub has it."""
-        self.store("log", chance, "pub", TOPICS["log"], "--level=durable", *chance.choice([[], ["--ttl=12h"]]))
-        return self.store("brief", chance) + self.store("jobs", chance, "queue", "push", "jobs")
-
-    def is_online(self) -> bool:
-        return self.NO_HUB not in self.flags
-
-    def set_online(self, is_online: bool) -> None:
-        if is_online != self.is_online():
-            self.tell("goes online" if is_online else "goes offline")
-            self.drain()
-            self.flags = [flag for flag in self.flags if flag != self.NO_HUB] + [self.NO_HUB] * (not is_online)
-            self.start()
-
-    def copies(self) -> dict[str, Any]:
-        return {row["stream"]: row for link in sinew(self.binary, "uplinks", self.admin) for row in link["copies"]}

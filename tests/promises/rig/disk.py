@@ -18,9 +18,9 @@ WITHOUT_FLUSH = 2
 LOOP_DEVICE_MAJOR = 7
 
 
-def mount_memory(run: Run, path: pathlib.Path) -> None:
+def mount_memory(run: Run, path: pathlib.Path, size: int = SIZE) -> None:
     path.mkdir(parents=True)
-    shell("mount", "-t", "tmpfs", "-o", f"size={SIZE},mode=700", "tmpfs", path)
+    shell("mount", "-t", "tmpfs", "-o", f"size={size},mode=700", "tmpfs", path)
     run.stack.callback(shell, "umount", "--lazy", path)
 
 
