@@ -42,6 +42,7 @@ def happen(folder: str, name: str, cluster: Cluster, load: Load, chance: random.
 
     cluster.settle()
     load.wait_for_progress()
+    load.audit()
     event.recovered = now()
 
 
@@ -76,9 +77,11 @@ def exercise(run: Run, options: argparse.Namespace) -> History:
     with noting_failure(history):
         cluster.repair()
         load.stop_writers()
+        load.audit()
 
     with noting_failure(history):
         history.keys = cluster.read_keys()
+        history.statuses["stored"] = cluster.read_statuses()
         history.streams = cluster.read_everywhere()
         load.wait_for_readers()
 

@@ -86,6 +86,69 @@ class Reading:
     messages: list[Stored] = field(default_factory=list)
     # By sequence number: when it first came.
     arrivals: dict[int, float] = field(default_factory=dict)
+    # When it was told of a gap.
+    gaps: list[float] = field(default_factory=list)
+
+
+@dataclass
+class Trimmed:
+    """The sequence numbers that were acknowledged on a topic that keeps few messages, and those that its reader got."""
+
+    stored: list[int] = field(default_factory=list)
+    notices: list[Notice] = field(default_factory=list)
+
+
+class Delivery(NamedTuple):
+    publisher: str
+    number: int
+    at: float
+    via: str = ""
+    # MQTT's flag for a message whose PUBACK the node has not seen.
+    is_dup: bool = False
+
+    @property
+    def key(self) -> tuple[str, int]:
+        return self.publisher, self.number
+
+
+@dataclass
+class Session:
+    """A persistent MQTT session, with a subscription at QoS 1 to the topics of some publishers."""
+
+    publishers: list[str]
+    # When it sent its first SUBSCRIBE.
+    asked: float = math.inf
+    # Each SUBACK. It subscribes again only if a node has no session for it.
+    subscribed: list[float] = field(default_factory=list)
+    deliveries: list[Delivery] = field(default_factory=list)
+
+
+class Status(NamedTuple):
+    """The message "online" or the will "offline" of one of a device's connections, which count from 1."""
+
+    device: str
+    state: str
+    connection: int
+    at: float
+
+    @staticmethod
+    def of(topic: str, payload: str, at: float) -> "Status":
+        state, connection = payload.split()
+        return Status(topic.partition(".")[2], state, int(connection), at)
+
+
+class Value(NamedTuple):
+    """The last value of a client's topic, on one node or in the stream."""
+
+    client: str
+    place: str
+    at: float
+    expected: str
+    found: str
+
+    @property
+    def is_right(self) -> bool:
+        return self.found == self.expected
 
 
 @dataclass
@@ -243,6 +306,13 @@ class History:
     live_writes: list[Write] = field(default_factory=list)
     subscriptions: dict[str, Subscription] = field(default_factory=dict)
     readings: dict[str, Reading] = field(default_factory=dict)
+    trimmed: Trimmed = field(default_factory=Trimmed)
+    sessions: dict[str, Session] = field(default_factory=dict)
+    # In their order in the stream, or as the retained values of one node.
+    statuses: dict[str, list[Status]] = field(default_factory=dict)
+    # Only for tracing a will: the device, the number of its connection, the node's address and the time.
+    connections: list[tuple[str, int, str, float]] = field(default_factory=list)
+    values: list[Value] = field(default_factory=list)
     key_operations: list[KeyOperation] = field(default_factory=list)
     bank: Bank = field(default_factory=Bank)
     grants: list[Grant] = field(default_factory=list)
@@ -271,6 +341,17 @@ class History:
     def missing(self, outcome: Outcome) -> list[Write]:
         copies = self.copies()
         return [write for write in self.writes if write.outcome == outcome and not copies[write.key]]
+
+    def undelivered(self, session: Session) -> list[Write]:
+        """Other nodes learn of a subscription after its SUBACK. So each publisher counts from its first delivery, which the events wait for."""
+        first = {delivery.publisher: delivery.number for delivery in reversed(session.deliveries)}
+        lacking = self.copies().keys() - {delivery.key for delivery in session.deliveries}
+        writes = (write for write in self.writes if write.publisher in session.publishers and write.key in lacking)
+        return [write for write in writes if write.number >= first.get(write.publisher, 0)]
+
+    def current_event(self) -> Event | None:
+        """The fault or change that has not ended yet."""
+        return next((event for event in self.events[-1:] if event.ended == math.inf and event.name != "rest"), None)
 
     def event_at(self, at: float) -> Event | None:
         """An event also hits the messages that are on their way when it begins."""

@@ -1,6 +1,7 @@
 """All clients of a run."""
 
 import contextlib
+import time
 from collections.abc import Callable
 
 from suite.process import Failed, wait_until
@@ -43,6 +44,17 @@ class Load:
     def wait_for_progress(self) -> None:
         since = now()
         self.wait_for("progress", lambda client: client.progressed > since)
+
+    def audit(self) -> None:
+        """Records the clients' last values, once they are right or have had their time."""
+        end = now() + PATIENCE_SECS
+        for client in self.clients:
+            values = client.last_values()
+            while not all(value.is_right for value in values) and now() < end:
+                time.sleep(0.5)
+                values = client.last_values()
+
+            client.history.values += values
 
     def stop_writers(self) -> None:
         writers = [client for client in self.clients if not client.source]

@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 from typing import get_args
 
-from .checks import ordinary
+from .checks import ordinary, trimmed
 from .history import History, Operation, Violation, Write
 
 
@@ -40,14 +40,38 @@ def publishers(history: History) -> str:
 
 def other_clients(history: History) -> str:
     kinds = set(map(kind_of, history.successes)) - {kind_of(write.publisher) for write in history.writes}
+    kinds -= {*map(kind_of, history.sessions), *(kind_of(value.client) for value in history.values)}
 
     rows: list[Sequence[object]] = [["client", "received", "missed", "gaps", "errors"]]
     for kind in sorted(kinds):
         notices = [notice for name, one in history.subscriptions.items() if kind_of(name) == kind for notice in one.notices]
+        if kind == trimmed.READER:
+            notices = history.trimmed.notices
+
         received = sum(count for name, count in history.successes.items() if kind_of(name) == kind)
         missed = sum(notice.value for notice in notices if notice.kind == "missed")
         gaps = sum(notice.kind == "gap" for notice in notices)
         rows.append([kind, received, missed, gaps, sum(kind_of(error.client) == kind for error in history.errors)])
+
+    return table(rows)
+
+
+def sessions(history: History) -> str:
+    rows: list[Sequence[object]] = [["session", "received", "repeats", "missing", "subscribed"]]
+    for name, session in sorted(history.sessions.items()):
+        received = len({delivery.key for delivery in session.deliveries})
+        rows.append([name, received, len(session.deliveries) - received, len(history.undelivered(session)), len(session.subscribed)])
+
+    return table(rows)
+
+
+def last_values(history: History) -> str:
+    stored = collections.Counter((kind_of(status.device), status.state) for status in history.statuses.get("stored", []))
+
+    rows: list[Sequence[object]] = [["device", "values compared", "wrong", "stored online", "stored wills"]]
+    for kind in sorted({kind_of(value.client) for value in history.values}):
+        results = [value.is_right for value in history.values if kind_of(value.client) == kind]
+        rows.append([kind, len(results), results.count(False), stored[kind, "online"], stored[kind, "offline"]])
 
     return table(rows)
 
@@ -100,6 +124,10 @@ def text(history: History, violations: list[Violation]) -> str:
     if history.comparisons:
         rows = [[one.copy, len(one.owed), len(one.found), one.missed] for one in history.comparisons]
         tables.append(table([["copy", "owed", "found", "missed"], *rows]))
+    if history.sessions:
+        tables.append(sessions(history))
+    if history.values:
+        tables.append(last_values(history))
     if history.jobs.pushed:
         tables.append(job_queues(history))
     if history.is_ordinary:

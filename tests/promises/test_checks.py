@@ -3,7 +3,31 @@
 import unittest
 
 from .checks import judge, ordinary
-from .history import Bank, Call, Comparison, Error, Event, Execution, Grant, Health, History, Job, KeyOperation, Life, Notice, Reading, Stored, Subscription, Tick, Write
+from .history import (
+    Bank,
+    Call,
+    Comparison,
+    Delivery,
+    Error,
+    Event,
+    Execution,
+    Grant,
+    Health,
+    History,
+    Job,
+    KeyOperation,
+    Life,
+    Notice,
+    Reading,
+    Session,
+    Status,
+    Stored,
+    Subscription,
+    Tick,
+    Trimmed,
+    Value,
+    Write,
+)
 from .setups import Setup
 
 
@@ -14,6 +38,14 @@ def history_with(*stored: int) -> History:
         writes=[Write("p", number, 10 + number, "n1", 10.1 + number, "acknowledged") for number in range(3)],
         streams={"n1": [Stored(seq, "p", number) for seq, number in enumerate(stored, 1)]},
     )
+
+
+def session_with(*delivered: int, since: float = 1) -> History:
+    """All three messages are stored. A session got these at 20 s, after a kill."""
+    history = history_with(0, 1, 2)
+    history.events = [Event("kill", 15, 16, 17)]
+    history.sessions["s"] = Session(["p"], since, [since], [Delivery("p", number, 20) for number in delivered])
+    return history
 
 
 class Checks(unittest.TestCase):
@@ -137,6 +169,62 @@ class Checks(unittest.TestCase):
         history.streams["n2"] = history.stream[:2]
         history.readings["r"] = Reading(["p"], True, [history.stream[1], history.stream[0]])
         self.expect(history, "has another stream than the first node", "stored, but never delivered", "read twice or out of order")
+
+    def test_a_reader_of_a_whole_stream_is_told_of_no_gap(self) -> None:
+        history = history_with(0, 1, 2)
+        history.readings["r"] = Reading(["p"], True, history.stream, gaps=[11])
+        self.expect(history, "told of a gap, but nothing was removed")
+
+    def test_a_reader_is_told_of_each_gap(self) -> None:
+        def read(*seqs: int | None) -> History:
+            return History(trimmed=Trimmed([1, 2, 4, 5, 6], [Notice("message" if seq else "gap", seq or 0, 1) for seq in seqs]))
+
+        self.expect(read(2, 4, None, 6))
+        self.expect(read(1, 4), "resumed after removed messages without a notice")
+        self.expect(read(1, None, 4, 6), "resumed after removed messages without a notice")
+        self.expect(read(1, None, 1), "read twice or out of order")
+
+    def test_a_session_gets_what_was_stored_since_it_subscribed(self) -> None:
+        self.expect(session_with(0, 1, 2))
+        self.expect(session_with(0, 2), "stored, but never delivered")
+        self.expect(session_with(), *["stored, but never delivered"] * 3)
+        self.expect(session_with(1, 2, since=10.5))
+        self.expect(session_with(1, 2, 0, since=10.5), "delivered, but stored before the subscription")
+
+    def test_a_lost_session_excuses_no_loss(self) -> None:
+        history = session_with(0, 2)
+        history.sessions["s"].subscribed.append(11.5)
+        self.expect(history, "stored, but never delivered")
+
+    def test_a_session_keeps_the_order_unless_two_copies_merge(self) -> None:
+        history = session_with(0, 2, 1)
+        self.expect(history, "delivered after a later message of its topic")
+
+        history.sessions["s"].subscribed.append(11.5)
+        self.expect(history)
+
+    def test_only_a_fault_repeats_a_message_of_a_session(self) -> None:
+        history = session_with(0, 1, 0, 2)
+        self.expect(history)
+
+        history.events[0].name = "rest"
+        self.expect(history, "delivered twice without a fault")
+
+        history.sessions["s"].deliveries[2] = Delivery("p", 0, 20, is_dup=True)
+        self.expect(history)
+
+    def test_a_will_does_not_follow_a_later_connection(self) -> None:
+        def stored(*payloads: str) -> History:
+            other = Status.of("status.other", "online 9", 0)
+            return History(statuses={"stored": [other, *(Status.of("status.d", payload, 1) for payload in payloads)]})
+
+        self.expect(stored("online 1", "offline 1", "online 2", "offline 2"))
+        self.expect(stored("online 2", "online 1", "offline 1", "online 3"), "a will came after a later connection's message")
+
+    def test_a_connected_device_is_online(self) -> None:
+        self.expect(History(values=[Value("d", "stored", 1, "online", "online")]))
+        self.expect(History(values=[Value("d", "stored", 1, "online", "offline")]), "its last value is wrong")
+        self.expect(History(values=[Value("d", "retained on n1", 1, "online", "")]), "its last value is wrong")
 
     def test_a_subscriber_is_told_what_it_has_missed(self) -> None:
         def told(*notices: Notice) -> History:

@@ -21,6 +21,8 @@ def check(history: History) -> Iterator[Violation]:
             yield violation(name, "stored, but never delivered", message)
         for message in set(reading.messages) - wanted:
             yield violation(name, "delivered, but not stored", message)
+        for at in reading.gaps:
+            yield Violation(name, "told of a gap, but nothing was removed", at)
 
         for before, message in zip(reading.messages, reading.messages[1:], strict=False):
             if reading.once_in_order and message.seq <= before.seq:

@@ -8,7 +8,7 @@ import traceback
 from collections.abc import Iterator
 from typing import Literal
 
-from ..history import Error, Notice, Operation, Outcome, Reading, Stored, Subscription, Violation, Write, now
+from ..history import Error, Notice, Operation, Outcome, Reading, Stored, Subscription, Value, Violation, Write, now
 from ..rig.cluster import STREAM, Cluster
 from ..rig.host import PORTS, Host
 from ..rig.network import BRIDGE_IP
@@ -51,6 +51,7 @@ class Client(abc.ABC):
         self.hosts = [host] if self.stays else [host, *cluster.others(host)]
         # For a client that takes only one address.
         self.ip = BRIDGE_IP if self.history.is_ordinary else host.ip
+        self.route = itertools.cycle(self.hosts)
         self.deadline = self.usual_deadline if self.history.is_ordinary else DEADLINE_SECS
         self.rate = rate
 
@@ -71,6 +72,10 @@ class Client(abc.ABC):
         """Asked when the publishers have stopped and the stream was read."""
         return True
 
+    def last_values(self) -> list[Value]:
+        """What the nodes have as its last value. Asked after each event and at the end, from another thread."""
+        return []
+
     def run(self) -> None:
         while not self.stopping.wait(RETRY_SECS):
             try:
@@ -80,6 +85,11 @@ class Client(abc.ABC):
             except Exception:
                 self.history.failures.append(Violation(self.name, "the client has failed", now(), traceback.format_exc()))
                 return
+
+    def move_on(self) -> None:
+        """Takes the address of the next node, and at first that of its own. On ordinary days the balancer chooses."""
+        if not self.history.is_ordinary:
+            self.ip = next(self.route).ip
 
     def url(self, scheme: str) -> str:
         return f"{scheme}://{self.ip}:{PORTS[scheme]}"
@@ -175,7 +185,7 @@ class Reader(Client):
     roams = True
     most: int | None = 1
     once_in_order = False
-    interrupted = "read"
+    interrupted: Operation | None = "read"
 
     def prepare(self) -> None:
         self.topics = f"{STREAM}.{self.source}.*"

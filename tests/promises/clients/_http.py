@@ -4,7 +4,7 @@ import base64
 import contextlib
 import http.client
 
-from ..rig.host import PATIENCE_SECS, PORTS
+from ..rig.host import PATIENCE_SECS, PORTS, Host
 from . import Client
 
 TRANSIENT = (OSError, http.client.HTTPException)
@@ -29,3 +29,15 @@ def ask(client: Client, connection: http.client.HTTPConnection, method: str, pat
         client.note(f"{response.status} {text}", "read" if method == "GET" else "write")
 
     return response.status == 200
+
+
+def get(client: Client, host: Host, path: str) -> str:
+    """Empty unless that node answers with 200."""
+    connection = http.client.HTTPConnection(host.ip, PORTS["http"], timeout=PATIENCE_SECS)
+    with contextlib.suppress(*TRANSIENT), contextlib.closing(connection):
+        connection.request("GET", path, headers=login(client))
+        response = connection.getresponse()
+        if response.status == 200:
+            return response.read().decode()
+
+    return ""

@@ -1,7 +1,11 @@
 """What the MQTT clients share. Paho runs in the client's own thread, so that no new message overtakes those that it repeats."""
 
+from typing import Any
+
 from paho.mqtt import client as paho
 from paho.mqtt.enums import CallbackAPIVersion, MQTTProtocolVersion
+from paho.mqtt.packettypes import PacketTypes
+from paho.mqtt.properties import Properties
 from paho.mqtt.reasoncodes import ReasonCode
 
 from ..history import Write, now
@@ -11,6 +15,7 @@ from . import Client, Publisher
 KEEP_ALIVE_SECS = 10
 IN_FLIGHT = 8
 QUOTA_EXCEEDED = 0x97
+NEVER_EXPIRES = 0xFFFFFFFF
 
 
 def make(client: Client, version: MQTTProtocolVersion, clean_session: bool | None = None) -> paho.Client:
@@ -24,10 +29,25 @@ def turn(mqtt: paho.Client, secs: float = 1) -> None:
         raise ConnectionError(f"the MQTT connection has ended: {paho.error_string(code)}")
 
 
-def connect(client: Client, mqtt: paho.Client) -> None:
-    mqtt.connect(client.ip, keepalive=KEEP_ALIVE_SECS)
+def connect(client: Client, mqtt: paho.Client, **options: Any) -> None:
+    mqtt.connect(client.ip, keepalive=KEEP_ALIVE_SECS, **options)
     while not mqtt.is_connected():
         turn(mqtt)
+
+
+def resume(client: Client, mqtt: paho.Client) -> bool:
+    """Connects with a persistent session, and returns whether the node had it."""
+    present: list[bool] = []
+    mqtt.on_connect = lambda _client, _data, flags, *_: present.append(flags.session_present)
+
+    if mqtt.protocol == paho.MQTTv5:
+        properties = Properties(PacketTypes.CONNECT)
+        properties.SessionExpiryInterval = NEVER_EXPIRES
+        connect(client, mqtt, clean_start=False, properties=properties)
+    else:
+        connect(client, mqtt)
+
+    return present[-1]
 
 
 class Device(Publisher):

@@ -1,7 +1,8 @@
-"""The nodes of a run. The clients write to `STREAM`, `BUCKET` and `LOCKS`, and the events to the stream `probe`."""
+"""The nodes of a run. The clients write to `STREAM`, `STATUS`, `TRIMMED`, `BUCKET` and `LOCKS`, and the events to the stream `probe`."""
 
 import argparse
 import asyncio
+import datetime
 import pathlib
 import re
 import threading
@@ -11,7 +12,7 @@ from typing import Any
 import nats
 from suite.process import Failed, Process, Run, wait_until
 
-from ..history import History, Stored, Violation, now
+from ..history import History, Status, Stored, Violation, now
 from ..setups import Setup
 from . import shell
 from .balancer import start_balancer
@@ -23,6 +24,11 @@ STREAM = "load"
 TELLER_ACK_WAIT_SECS = 3
 BUCKET = "keys"
 LOCKS = "locks"
+# The stream of the devices with wills.
+STATUS = "status"
+# A stream that keeps only so many messages per topic.
+TRIMMED = "trimmed"
+TRIMMED_TO = 2
 # The default of ten minutes would leave no time for other events.
 HEAL_SOON = "--set=store.heal_after=10s"
 # A client may repeat an id for as long as a fault lasts.
@@ -66,6 +72,7 @@ class Cluster:
         self.workers: dict[int, Process] = {}
         # Those of `python-bank`.
         self.tellers: dict[int, Process] = {}
+        self.status_topics: list[str] = []
         make_bridge()
 
         old = options.old_nodes if options.old else 0
@@ -121,6 +128,10 @@ class Cluster:
             first.must("stream", "create", STREAM, f"--dedup={DEDUP_SECS}s")
         first.must("kv", "create", BUCKET, "--history", 10**9)
         first.must("kv", "create", LOCKS)
+        first.must("stream", "create", STATUS)
+        first.must("stream", "create", TRIMMED, "--keep-last", TRIMMED_TO)
+        # It stays, so the stream's first number does not show what is removed.
+        first.must("pub", f"{TRIMMED}.quiet", "x", "--level=durable")
         self.settle()
 
         # The invite names these hosts. One that is wiped and cut off cannot tell that it is not the realm's first.
@@ -200,6 +211,13 @@ class Cluster:
             streams[host.name] = [Stored.of(row["seq"], row["payload"]) for row in rows if (row["topic"], row["payload"]) != FILLER]
 
         return streams
+
+    def read_statuses(self) -> list[Status]:
+        def time_of(row: dict[str, Any]) -> float:
+            return datetime.datetime.fromisoformat(row["time"]).timestamp() - self.history.unix_start
+
+        rows = self.settle().must("sub", f"{STATUS}.>", "--from=first", "--no-follow") if self.status_topics else []
+        return [Status.of(row["topic"], row["payload"], time_of(row)) for row in rows if "seq" in row]
 
     def read_keys(self) -> dict[str, list[tuple[int, int]]]:
         leader = self.settle()

@@ -1,0 +1,41 @@
+"""A persistent MQTT session gets each message that was stored since it subscribed, in order per topic. Only a fault repeats one."""
+
+import math
+from collections.abc import Iterator
+
+from ..history import History, Session, Violation
+
+
+def wrong_deliveries(history: History, name: str, session: Session) -> Iterator[Violation]:
+    acknowledged = {write.key: write for write in history.writes if write.outcome == "acknowledged"}
+    first_event = min((event.began for event in history.events if event.name != "rest"), default=math.inf)
+    seen = set()
+    highest: dict[str, int] = {}
+
+    for delivery in session.deliveries:
+        if not (write := acknowledged.get(delivery.key)):
+            continue
+
+        # A node that cannot reach the session starts another. What the first one holds can only come when the two merge.
+        since = max((at for at in session.subscribed if at <= delivery.at), default=math.inf)
+
+        if write.key in seen:
+            if delivery.at < first_event and write.sends == 1 and not delivery.is_dup:
+                yield Violation(name, "delivered twice without a fault", delivery.at, write.payload)
+        elif write.answered < session.asked:
+            # At first, it may still have been on its way to the live subscribers.
+            if delivery.at > first_event:
+                yield Violation(name, "delivered, but stored before the subscription", delivery.at, write.payload)
+        elif write.sent > since and write.number < highest.get(write.publisher, 0):
+            yield Violation(name, "delivered after a later message of its topic", delivery.at, write.payload)
+
+        seen.add(write.key)
+        highest[write.publisher] = max(write.number, highest.get(write.publisher, 0))
+
+
+def check(history: History) -> Iterator[Violation]:
+    for name, session in history.sessions.items():
+        for write in history.undelivered(session):
+            yield Violation(name, "stored, but never delivered", write.sent, write.payload)
+
+        yield from wrong_deliveries(history, name, session)
