@@ -27,6 +27,25 @@ def test_an_emptied_node_starts_no_log_while_a_member_remembers_one(nodes: Nodes
     holder.sinew(*lock)
 
 
+def test_a_restored_backup_replaces_another_store_that_is_gone(nodes: Nodes) -> None:
+    earlier = nodes.node(listen=())
+    earlier.sinew("kv", "put", "config/a", "saved", "--timeout=20s")
+    earlier.sinew("store", "backup", nodes.home / "backup", "--timeout=20s")
+    earlier.stop()
+
+    restored, holder = nodes.mesh(2, "--set=store.replica=on-request", listen=())
+    holder.sinew("kv", "put", "config/a", "other", "--timeout=20s")
+    wait_until((restored.directory / "replicas.json").exists, "the replica is remembered")
+    restored.stop()
+    holder.stop()
+
+    shutil.copytree(nodes.home / "backup/store", restored.directory / "store", dirs_exist_ok=True)
+    restored.start()
+    restored.sinew("store", "recover", "--force", "--timeout=20s")
+    restored.sinew("kv", "put", "config/b", "new", "--timeout=20s")
+    assert restored.sinew("kv", "get", "config/a", "--timeout=20s").stdout.strip() == b"saved"
+
+
 def test_the_next_node_takes_the_place_of_a_dead_one_that_was_removed(nodes: Nodes) -> None:
     first, _, dead = nodes.mesh(3, listen=())
 

@@ -20,7 +20,7 @@ use tracing::{error, info, warn};
 use super::calls::{Call, call};
 use super::readiness::{CatchUp, Progress};
 use super::room::{FullDisk, new_copy_helps};
-use super::{copy, locate, place};
+use super::{copy, create, locate, place};
 use crate::consensus::applied::flush_bytes;
 use crate::consensus::core::Stop;
 use crate::consensus::files;
@@ -278,6 +278,7 @@ impl Supervisor {
     async fn recover(&mut self, mode: RecoveryMode) -> Result<Recovery> {
         let unreadable = || LogError::Refused(self.shared.fault().unwrap_or_else(|| LogError::NoLog.to_string()));
         let own = self.shared.log_id().ok_or_else(unreadable)?;
+        let is_restore = self.shared.has_backup();
         let generations = self.shared.other_replicas().into_iter().map(|(_, id)| id.generation);
         // On a node with a mesh, the new generation is at least the wall clock time. So if two such nodes recover
         // independently, the later recovery gets the higher generation.
@@ -298,6 +299,11 @@ impl Supervisor {
         let recovery = Recovery { node: self.shared.config.name.clone(), ..recovery? };
         if let Recovery { done: true, last_batch, lost, index, .. } = &recovery {
             warn!(last_batch, ?lost, ?index, "forced recovery: this node now has the only replica");
+
+            // The backup may be of another log than the realm's last one, whose nodes it would await for ever.
+            if is_restore && self.shared.verdict().beaten_by.is_some() {
+                create::forget(&self.shared, &["all".to_owned()]);
+            }
         }
         Ok(recovery)
     }
