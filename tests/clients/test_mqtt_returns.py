@@ -1,6 +1,7 @@
 """A node returns with copies of sessions and with wills that are out of date."""
 
 import json
+import select
 import shutil
 import signal
 import socket
@@ -123,7 +124,10 @@ def test_an_attempt_that_its_client_gives_up_leaves_no_will_and_keeps_the_sessio
         attempt.sendall(b"\x10\x13\0\x04MQTT\x04\x04\0\0\0\x01d\0\x01w\0\x01x")
         wait_until(lambda: staying.metric('sinew_protocol_clients{protocol="mqtt"}') == 2, "the attempt waits")
         attempt.shutdown(socket.SHUT_WR)
+        # If this test has stalled, the other node counts as failed, and the attempt has succeeded in time.
+        is_answered = bool(select.select([attempt], [], [], 0)[0])
         paused.process.send_signal(signal.SIGCONT)
-        assert attempt.recv(4) != b"\x20\x02\x01\0"
+        assert is_answered or attempt.recv(4) != b"\x20\x02\x01\0"
 
-    assert mqtt(staying, V3, "d", clean=False).session_present and texts(watcher) == []
+    assert mqtt(staying, V3, "d", clean=False).session_present
+    assert is_answered or texts(watcher) == []
