@@ -6,7 +6,7 @@ import signal
 import pytest
 
 from jetstream_support import Connect
-from mqtt_client import Client
+from mqtt_client import V3, Client
 from nodes import PATIENCE, Node, Nodes, sinew, wait_until
 
 
@@ -47,6 +47,30 @@ def test_a_spare_at_another_node_of_the_hub_stores_old_commands_and_publishes_on
     spare.sinew("stream", "create", "cmd", "--from-hub")
     assert machine.payloads(1) == ["new"]
     assert stored(spare, "cmd") == 3
+
+
+def test_a_session_at_a_spare_is_filled_without_history(nodes: Nodes) -> None:
+    hub = nodes.node(listen=())
+    hub.sinew("stream", "create", "cmd")
+    leaf = leaf_of(nodes, hub)
+    machine = subscriber(leaf, "cmd/#")
+    leaf.sinew("stream", "create", "cmd", "--from-hub")
+    for topic in ("cmd.dose", "cmd.other"):
+        hub.sinew("pub", topic, "old", "--level=durable")
+        assert machine.payloads(1) == ["old"]
+    leaf.stop()
+
+    spare = leaf_of(nodes, hub, "--set=mqtt.offline_messages=1")
+    spare.sinew("stream", "create", "local")
+    sleeper = Client(spare, V3, "sleeper", clean=False)
+    assert sleeper.subscribe("cmd/dose") == 1
+    sleeper.disconnect()
+    wait_until(lambda: spare.metric("sinew_mqtt_offline_sessions") == 1, "the session is offline")
+
+    spare.sinew("stream", "create", "cmd", "--from-hub")
+    hub.sinew("pub", "cmd.dose", "--lines", "--level=durable", input=b"a\nb\nc\n")
+    wait_until(lambda: stored(spare, "cmd") == 5, "all is copied")
+    assert Client(spare, V3, "sleeper", clean=False).payloads(3) == ["a", "b", "c"]
 
 
 @pytest.mark.parametrize("is_declared_first", [False, True])
