@@ -23,6 +23,8 @@ from ..rig.network import Network
 TOPICS = {"log": "up.log", "brief": "up.brief", "jobs": "$queue.jobs.>", "orders": "down.orders"}
 # Of each kind. The oldest are forgotten.
 MAX_DISKS = 4
+# A node takes an earlier date for a clock that was never set.
+FIRST_YEAR = 2025
 NUMBERS = itertools.count(1)
 
 
@@ -53,15 +55,18 @@ class Disk:
 
 
 class Machine(Node):
-    """A node with a network of its own, and the clock of its site."""
+    """A node with a network and a clock of its own."""
 
     def __init__(self, run: Run, site: "Site", name: str, number: int) -> None:
         self.network = Network(run, number)
+        self.clock = run.scratch / f"{name}.clock"
+        set_clock(self.clock, 0)
+
         socket = f"unix://{run.scratch}/{name}.sock"
         self.client_flags = ["--server", socket, "--realm", site.realm]
 
         flags = [f"--listen={socket}", "--name", name]
-        super().__init__(run, site.binary, site.directory / name, flags, [*self.network.inside, "env", *faked_by(site.clock)])
+        super().__init__(run, site.binary, site.directory / name, flags, [*self.network.inside, "env", *faked_by(self.clock)])
 
     def status(self) -> dict[str, Any]:
         # The exit code is 1 while a clock is wrong.
@@ -87,7 +92,6 @@ class Site:
         self.binary = binary
         self.name = name
         self.directory: pathlib.Path = run.scratch / "disks/fleet" / name
-        self.clock: pathlib.Path = run.scratch / f"{name}.clock"
         self.contents = Contents()
         self.images: list[Disk] = []
         self.backups: list[Disk] = []
@@ -96,8 +100,8 @@ class Site:
         self.nodes = [Machine(run, self, node, number) for node, number in addresses.items()]
         # The one that gets the commands.
         self.node = self.nodes[0]
+        # Of the majority of the clocks, which dates the messages.
         self.offset = 0
-        set_clock(self.clock, 0)
 
     def tell(self, text: str) -> None:
         say(f"{now():6.1f} s    {self.name} {text}")
@@ -147,9 +151,14 @@ class Site:
         return payloads
 
     def set_clock(self, offset: int) -> None:
-        self.offset = offset
-        self.tell(f"has its clock in {time.gmtime(time.time() + offset).tm_year}")
-        set_clock(self.clock, offset)
+        """Replicas that agree on a date confirm it, and what is too old then expires. So they share only a clock that was never set."""
+        year = time.gmtime(time.time() + offset).tm_year
+        nodes = self.nodes if year < FIRST_YEAR or not offset else [self.node]
+        self.offset = offset if nodes == self.nodes else 0
+
+        self.tell(f"has the year {year} on {', '.join(node.name for node in nodes)}")
+        for node in self.nodes:
+            set_clock(node.clock, offset if node in nodes else 0)
 
     def add_disk(self, disks: list[Disk]) -> pathlib.Path:
         if len(disks) > MAX_DISKS:
