@@ -37,11 +37,13 @@ pub(crate) struct Options {
     pub(crate) is_filled: bool,
     /// The store's date when the client first subscribed.
     pub(crate) since_ms: u64,
+    /// That date is only the node's guess.
+    is_guess: bool,
 }
 
 impl Options {
     const fn new(qos: Qos, flags: u8, id: Option<u32>) -> Self {
-        Self { qos, flags, id, is_wide: false, is_filled: false, since_ms: 0 }
+        Self { qos, flags, id, is_wide: false, is_filled: false, since_ms: 0, is_guess: false }
     }
 
     const fn has(self, flag: u8) -> bool {
@@ -72,6 +74,7 @@ pub(crate) struct Subscriptions {
     pub(crate) changes: u64,
     /// The store's date, for new subscriptions.
     pub(crate) date_ms: u64,
+    is_guess: bool,
     matched: Matched,
     paused: Option<Box<Progress>>,
     gives_reasons: bool,
@@ -188,9 +191,11 @@ impl Subscriptions {
         // A stream does not say which session has published a message, so a bridge would get its own back.
         let is_filled = options.qos == Qos::One && !options.has(NO_LOCAL) && filter.every.is_zero();
         let earlier = self.numbers.get(text).and_then(|number| self.options.get(number));
-        let since_ms = earlier.filter(|earlier| earlier.is_filled).map_or(self.date_ms, |earlier| earlier.since_ms);
+        let earlier = earlier.filter(|earlier| earlier.is_filled);
+        let since_ms = earlier.map_or(self.date_ms, |earlier| earlier.since_ms);
+        let is_guess = earlier.map_or(self.is_guess, |earlier| earlier.is_guess);
         let is_wide = filter.pattern.starts_with(['*', '>']);
-        self.options.insert(number, Options { is_wide, is_filled, since_ms, ..options });
+        self.options.insert(number, Options { is_wide, is_filled, since_ms, is_guess, ..options });
         self.changes += 1;
         // The replaced subscription ends last, so that no message falls between the two.
         if let Some(replaced) = self.numbers.insert(text.into(), number) {
@@ -289,15 +294,28 @@ impl Subscriptions {
         for (filter, _, theirs) in other.iter() {
             if let Some(ours) = self.numbers.get(filter).and_then(|number| self.options.get_mut(number)) {
                 has_grown |= ours.is_filled && theirs.since_ms < ours.since_ms;
+                ours.is_guess &= ours.since_ms <= theirs.since_ms;
                 ours.since_ms = ours.since_ms.min(theirs.since_ms);
             }
         }
         has_grown
     }
 
-    /// The store's clock has gone back to this date.
-    pub(crate) fn set_back(&mut self, date: u64) {
-        self.options.values_mut().for_each(|options| options.since_ms = options.since_ms.min(date));
+    /// Moves the dates with a clock that has jumped: the guessed ones, and all if the store's own has gone back.
+    pub(crate) fn shift_dates(&mut self, step_ms: i64) {
+        for options in self.options.values_mut() {
+            if options.is_guess || (!self.is_guess && step_ms < 0) {
+                options.since_ms = options.since_ms.saturating_add_signed(step_ms);
+            }
+        }
+        self.changes += 1;
+    }
+
+    /// Notes whether the date is only a guess from now on.
+    pub(crate) fn set_guess(&mut self, is_guess: bool) {
+        if std::mem::replace(&mut self.is_guess, is_guess) && !is_guess {
+            self.options.values_mut().for_each(|options| options.is_guess = false);
+        }
     }
 
     pub(crate) fn is_filled(&self, number: u32) -> bool {

@@ -202,10 +202,10 @@ impl Log {
         self.shared.time.lock().now
     }
 
-    /// The date that the leader would give a message now.
-    pub(crate) fn date(&self) -> u64 {
+    /// The date that the leader would give a message now, by one of the calendar's methods.
+    pub(crate) fn date(&self, date_of: fn(&sinew_stream::Calendar, u64) -> u64) -> u64 {
         let time = self.shared.time.lock();
-        time.calendar.date(time.now + time.read_at.map_or(0, |at| clock::since(at).as_millis() as u64))
+        date_of(&time.calendar, time.now + time.read_at.map_or(0, |at| clock::since(at).as_millis() as u64))
     }
 
     /// The hub's wall clock if this node has heard it, and otherwise its own.

@@ -85,6 +85,23 @@ pub struct Calendar {
 }
 
 impl Calendar {
+    /// Set in the `since_ms` of a fetch whose dates are [steady](Self::steady_date), in its answer too.
+    pub const STEADY: u64 = 1 << 63;
+
+    /// The date at a time if the clock had never been set again. Unlike the date, it has the order of the log.
+    pub fn steady_date(&self, time: u64) -> u64 {
+        self.eras.first().map_or(time, |era| era.date(time))
+    }
+
+    /// The time at which a fetch starts.
+    pub(crate) fn time_of_fetch(&self, since_ms: u64) -> u64 {
+        match since_ms & !Self::STEADY {
+            0 => 0,
+            date if date == since_ms => self.time(date),
+            steady => self.eras.first().map_or(steady, |era| era.time(steady)),
+        }
+    }
+
     /// The date at a time.
     pub fn date(&self, time: u64) -> u64 {
         let begun = self.eras.partition_point(|era| era.from <= time);

@@ -93,7 +93,7 @@ impl State {
         let stream = self.with_id_and_name(fetch.stream_id, &fetch.stream)?;
         let (filter, tables) = (Filter::new(&fetch.topics, fetch.filtered)?, &*self.common.tables);
         let first_live = fetch.live_after.saturating_add(1);
-        let since_ms = if fetch.since_ms > 0 { self.common.calendar.time(fetch.since_ms) } else { 0 };
+        let since_ms = self.common.calendar.time_of_fetch(fetch.since_ms);
         if since_ms > 0 {
             let since = stream.index.first_since(since_ms, page.next, tables);
             page.next = page.next.max(since.unwrap_or(stream.last_seq + 1).min(first_live));

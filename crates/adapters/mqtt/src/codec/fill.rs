@@ -28,14 +28,17 @@ impl MqttCodec {
     pub fn follow_store(&mut self, view: Arc<View>, is_drained: bool, now: Instant) {
         let open_ms = self.outbound.open_ms();
         let Some(tracker) = &mut self.outbound.tracker else {
+            self.subscriptions.set_guess(view.is_guess);
             self.outbound.tracker = Some(Tracker::new(view, now));
             return;
         };
 
-        let date = view.clock.date(now);
-        if date + SKEW_MS < tracker.date(now) {
-            self.subscriptions.set_back(date);
+        let step_ms = view.clock.date(now).wrapping_sub(tracker.date(now)) as i64;
+        if step_ms.unsigned_abs() > SKEW_MS {
+            self.subscriptions.shift_dates(step_ms);
         }
+        self.subscriptions.set_guess(view.is_guess);
+
         tracker.set_view(view, now);
         tracker.tick(now);
         tracker.advance(if is_drained { open_ms } else { open_ms.min(tracker.taken_ms) }, self.outbound.is_online);

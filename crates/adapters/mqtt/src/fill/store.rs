@@ -48,6 +48,8 @@ pub struct View {
     pub sources: Option<Arc<Sources>>,
     /// The store's date.
     pub clock: Clock,
+    /// No leader has told the date, so it is that of the node's own clock.
+    pub is_guess: bool,
     /// What was stored before this date has reached the node, or the node knows of a fault.
     pub settled_ms: u64,
     /// When the node has last lost or found the leader.

@@ -32,6 +32,8 @@ pub(crate) struct Tracker {
     view: Arc<View>,
     /// The client has acknowledged all that was stored for it before this date.
     pub(crate) position_ms: u64,
+    /// The date at which the session came to this node.
+    made_ms: u64,
     pub(super) sent: Sent,
     recent: Recent,
     pub(crate) gap: Option<Box<Gap>>,
@@ -56,6 +58,7 @@ impl Tracker {
         Box::new(Self {
             view,
             position_ms,
+            made_ms: position_ms,
             sent: Sent::default(),
             recent: Recent::default(),
             gap: None,
@@ -111,16 +114,24 @@ impl Tracker {
 
         // The clock may have been set back. What was saved by the old one would hide the next messages.
         let date = view.clock.date(now);
-        if date + SKEW_MS < self.date(now) {
+        let before = self.date(now);
+        if date + SKEW_MS < before {
+            // A restored position was right, whatever the node has guessed since.
+            if !self.view.is_guess || self.position_ms >= self.made_ms {
+                self.position_ms = self.position_ms.saturating_sub(before - date);
+            }
             self.position_ms = self.position_ms.min(date);
             self.changes += 1;
             if let Some(gap) = &mut self.gap {
-                gap.from_ms = gap.from_ms.min(date);
+                gap.from_ms = gap.from_ms.min(self.position_ms);
                 gap.until_ms = gap.until_ms.min(date + AFTER_FAULT_MS);
                 gap.noticed_ms = 0;
                 gap.retry_ms = None;
                 gap.reading = None;
             }
+        } else if let Some(gap) = self.gap.as_mut().filter(|_| before + SKEW_MS < date) {
+            // Late messages still need their time.
+            gap.until_ms = gap.until_ms.max(date + AFTER_FAULT_MS);
         }
         self.view = view;
 

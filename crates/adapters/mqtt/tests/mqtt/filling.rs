@@ -20,6 +20,8 @@ struct World {
     sources: Arc<Sources>,
     stream: Vec<Found>,
     has_store: bool,
+    /// How far the node's clock is off, while no leader has told it the date.
+    guess_ms: Option<i64>,
     outage_ms: u64,
     is_online: bool,
     got: Vec<u8>,
@@ -28,6 +30,10 @@ struct World {
 impl World {
     /// The stream has one message from before the subscription.
     fn new(qos: u8) -> Self {
+        Self::guessing(qos, None)
+    }
+
+    fn guessing(qos: u8, guess_ms: Option<i64>) -> Self {
         let server = Server::connected(&connect_v3());
         let sources = Arc::new(Sources::new(vec![("s".to_owned(), vec!["t".parse().unwrap()])]));
         let clock = server.clock();
@@ -37,6 +43,7 @@ impl World {
             sources,
             stream: Vec::new(),
             has_store: true,
+            guess_ms,
             outage_ms: 0,
             is_online: true,
             got: Vec::new(),
@@ -50,9 +57,12 @@ impl World {
     }
 
     fn follow_store(&mut self) {
-        let settled_ms = self.clock.date(self.server.now) - 30_000;
+        let is_guess = self.guess_ms.is_some();
+        let clock =
+            Clock { unix_ms: self.clock.unix_ms.saturating_add_signed(self.guess_ms.unwrap_or(0)), ..self.clock };
+        let settled_ms = if is_guess { 0 } else { clock.date(self.server.now) - 30_000 };
         let view =
-            View { sources: Some(Arc::clone(&self.sources)), clock: self.clock, settled_ms, outage_ms: self.outage_ms };
+            View { sources: Some(Arc::clone(&self.sources)), clock, is_guess, settled_ms, outage_ms: self.outage_ms };
         self.server.codec.follow_store(Arc::new(view), true, self.server.now);
     }
 
@@ -152,6 +162,21 @@ impl World {
         self.run(400);
         assert!(!self.server.codec.has_open_gap());
         self.got
+    }
+}
+
+#[test]
+fn a_subscription_starts_at_the_right_message_whatever_the_clock_of_its_node_showed() {
+    for guess_ms in [-60_000, 0, 60_000] {
+        let mut world = World::guessing(1, Some(guess_ms));
+        world.run(1);
+        world.store(1);
+        world.run(50);
+
+        world.guess_ms = None;
+        world.run(1);
+        world.lose(2);
+        assert_eq!(world.finish(), [1, 2], "{guess_ms}");
     }
 }
 

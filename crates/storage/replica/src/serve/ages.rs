@@ -1,5 +1,6 @@
 //! Asks the leader how old messages are. Their dates do not tell, because a clock may have been set since.
 
+use sinew_stream::Calendar;
 use sinew_wire::codec;
 use sinew_wire::stream::{Breach, Rejection, Response, StoredRun};
 
@@ -9,9 +10,10 @@ use super::expiry::expiry_of;
 use crate::host;
 
 impl Caller {
-    /// The date that a message would get now. A leader before 0.1.4 does not tell. Cancel safe.
-    pub async fn date(&self) -> Result<Option<u64>, Rejection> {
-        Ok(self.ages(0, &[]).await?.pop())
+    /// The date that a message would get now, and the bits to set in the `since_ms` of a fetch that goes by such dates.
+    /// They are steady if the log allows it. A leader before 0.1.4 does not tell. Cancel safe.
+    pub async fn date(&self) -> Result<Option<(u64, u64)>, Rejection> {
+        Ok(self.ages(0, &[]).await?.pop().map(|date| (date & !Calendar::STEADY, date & Calendar::STEADY)))
     }
 
     /// How many milliseconds a stored message with these headers may still be delivered to subscribers.

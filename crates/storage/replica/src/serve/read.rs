@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sinew_stream::{Piece, Selection, State};
+use sinew_stream::{Calendar, Piece, Selection, State};
 use sinew_wire::codec;
 use sinew_wire::stream::{CatalogPage, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, Start};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -103,7 +103,13 @@ impl Local {
         if !self.is_leading() {
             return Err(LogError::NotLeader.into());
         } else if stream_id == 0 {
-            return Ok(Answer::new(Response::Done, codec::encode(&vec![self.log.date()]).into()));
+            // Before format 7, a replica may not know steady dates.
+            let is_steady = self.state.read().has_leases();
+            let date = match is_steady {
+                true => self.log.date(Calendar::steady_date) | Calendar::STEADY,
+                false => self.log.date(Calendar::date),
+            };
+            return Ok(Answer::new(Response::Done, codec::encode(&vec![date]).into()));
         }
 
         let asked: Vec<(u64, u64)> = codec::decode(asked).map_err(|error| Rejection::Invalid(error.to_string()))?;
@@ -185,6 +191,10 @@ impl Local {
                 continue;
             }
             self.read_ahead.note_page_end(fetch.stream_id, page.next);
+            if fetch.since_ms & Calendar::STEADY != 0 {
+                return Ok(self.load_dated(selection, Calendar::steady_date).await?);
+            }
+
             if continues && !page.at_end {
                 self.start_read_ahead(&Fetch { from: page.next, ..fetch });
             }
@@ -216,7 +226,15 @@ impl Local {
     }
 
     /// Reads the selected messages from the log. Those that it no longer has count as missed.
-    pub(super) async fn load(&self, Selection { mut pieces, mut page, .. }: Selection) -> Result<Answer, LogError> {
+    pub(super) fn load(&self, selection: Selection) -> impl Future<Output = Result<Answer, LogError>> {
+        self.load_dated(selection, Calendar::date)
+    }
+
+    async fn load_dated(
+        &self,
+        Selection { mut pieces, mut page, .. }: Selection,
+        date_of: fn(&Calendar, u64) -> u64,
+    ) -> Result<Answer, LogError> {
         if pieces.is_empty() {
             return Ok(Response::Page(page).into());
         }
@@ -231,7 +249,7 @@ impl Local {
         for piece in &pieces {
             let block = piece.location().and_then(|_| blocks.next()).unwrap_or_default();
             let mut run = piece.extract(&block, &mut entries);
-            run.time_ms = calendar.date(run.time_ms);
+            run.time_ms = date_of(&calendar, run.time_ms);
             page.runs.push(run);
         }
         // A worker may get one message of a large run, and the outbox does not count spare capacity.

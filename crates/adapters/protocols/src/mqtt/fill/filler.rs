@@ -38,6 +38,7 @@ impl Filler {
         let view = View {
             sources: None,
             clock: Clock { now: Instant::now(), unix_ms: wall_clock_ms() },
+            is_guess: true,
             settled_ms: 0,
             outage_ms: 0,
         };

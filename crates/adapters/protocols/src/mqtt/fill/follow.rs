@@ -106,7 +106,7 @@ fn may_have_streams(filler: &Filler) -> bool {
 async fn follow_date(filler: &Filler, mesh: Option<&Mesh>) {
     let mut dates = VecDeque::new();
     for round in 1_u64.. {
-        if let Some(clock) = read_clock(filler).await {
+        if let Some((clock, is_guess)) = read_clock(filler).await {
             // A member without a link reports what it has dropped only when it has one again.
             if mesh.is_none_or(|mesh| mesh.unlinked().is_empty()) {
                 dates.push_back(clock.unix_ms);
@@ -116,6 +116,7 @@ async fn follow_date(filler: &Filler, mesh: Option<&Mesh>) {
             let settled_ms = if dates.len() > ROUNDS_TO_SETTLE { dates.pop_front() } else { None };
             filler.update(|view, _| {
                 view.clock = clock;
+                view.is_guess = is_guess;
                 view.settled_ms = settled_ms.unwrap_or(0);
             });
         }
@@ -127,8 +128,9 @@ async fn follow_date(filler: &Filler, mesh: Option<&Mesh>) {
     }
 }
 
-/// `None` without a leader. The node's own clock counts, as far as the leader's answer allows it.
-async fn read_clock(filler: &Filler) -> Option<Clock> {
+/// `None` without a leader. The node's own clock counts, as far as the leader's answer allows it. Also returns whether it
+/// is only a guess.
+async fn read_clock(filler: &Filler) -> Option<(Clock, bool)> {
     let asked = Instant::now();
     let told = match may_have_streams(filler) {
         true => timeout(ROUND, filler.reader.store.caller().date()).await.ok()?.ok()?,
@@ -136,11 +138,11 @@ async fn read_clock(filler: &Filler) -> Option<Clock> {
     };
 
     let now = Instant::now();
-    let Some(told) = told else { return Some(Clock { now, unix_ms: wall_clock_ms() }) };
+    let Some((told, _)) = told else { return Some((Clock { now, unix_ms: wall_clock_ms() }, true)) };
 
     // A slow answer says little, so it changes the last reading only as far as it must.
     let last = filler.state().0.clock;
     let date = last.date(now);
     let unix_ms = date.clamp(told, told.saturating_add(now.duration_since(asked).as_millis() as u64 + 1));
-    Some(Clock { now: last.now + Duration::from_millis(date - last.unix_ms), unix_ms })
+    Some((Clock { now: last.now + Duration::from_millis(date - last.unix_ms), unix_ms }, false))
 }

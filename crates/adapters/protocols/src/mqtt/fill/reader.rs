@@ -30,6 +30,8 @@ struct Head {
     info: StreamInfo,
     /// The stream has removed nothing that was stored after this date, but for holes.
     kept_ms: u64,
+    /// Makes a fetch go by the kind of dates that the leader tells.
+    date_bits: u64,
 }
 
 type SharedHead = Arc<tokio::sync::Mutex<Option<Arc<Head>>>>;
@@ -72,7 +74,7 @@ impl Reader {
         };
         if page.next.seq <= info.last_seq {
             let _turn = self.reads.acquire().await;
-            in_time(self.load(read, info, view, &mut page)).await?;
+            in_time(self.load(read, &head, view, &mut page)).await?;
         }
 
         page.at_end = page.next.seq > info.last_seq;
@@ -91,19 +93,24 @@ impl Reader {
         let asked = Instant::now();
         let info = self.store.find_current(stream).await?;
         let is_same = |head: &&Arc<Head>| (head.info.id, head.info.first_seq) == (info.id, info.first_seq);
+        let date_bits = match last.as_ref().filter(is_same) {
+            Some(head) if head.date_bits != 0 => head.date_bits,
+            _ => self.store.caller().date().await?.map_or(0, |(_, bits)| bits),
+        };
         let kept_ms = match last.as_ref().filter(is_same) {
             Some(head) if head.kept_ms < u64::MAX => head.kept_ms,
             _ if info.first_seq <= 1 => 0,
             _ => {
-                let (oldest, _) = self.store.fetch_runs(fetch_all(&info, info.first_seq)).await?;
+                let fetch = Fetch { since_ms: date_bits, ..fetch_all(&info, info.first_seq) };
+                let (oldest, _) = self.store.fetch_runs(fetch).await?;
                 oldest.runs.first().map_or(u64::MAX, |run| run.time_ms)
             }
         };
-        Ok(Arc::clone(last.insert(Arc::new(Head { asked, info, kept_ms }))))
+        Ok(Arc::clone(last.insert(Arc::new(Head { asked, info, kept_ms, date_bits }))))
     }
 
-    async fn load(&self, read: &Read, info: &StreamInfo, view: &View, page: &mut Page) -> Result<(), Rejection> {
-        let mut fetch = Fetch { since_ms: read.from_ms, ..fetch_all(info, page.next.seq) };
+    async fn load(&self, read: &Read, head: &Head, view: &View, page: &mut Page) -> Result<(), Rejection> {
+        let mut fetch = Fetch { since_ms: read.from_ms | head.date_bits, ..fetch_all(&head.info, page.next.seq) };
         if read.patterns.len() <= MAX_PATTERNS {
             fetch.topics = read.patterns.iter().map(ToString::to_string).collect();
             fetch.filtered = true;
