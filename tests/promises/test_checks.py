@@ -203,6 +203,17 @@ class Checks(unittest.TestCase):
         history.sessions["s"].subscribed.append(11.5)
         self.expect(history)
 
+    def test_only_a_publisher_that_moves_overtakes_and_the_newest_comes_again(self) -> None:
+        history = session_with(0, 2, 1, 2)
+        history.events[0].began = 11
+        self.expect(history, "delivered after a later message of its topic")
+
+        history.writes[1].node = None
+        self.expect(history)
+
+        history.sessions["s"].deliveries.pop()
+        self.expect(history, "delivered after a later message of its topic")
+
     def test_only_a_fault_repeats_a_message_of_a_session(self) -> None:
         history = session_with(0, 1, 0, 2)
         self.expect(history)

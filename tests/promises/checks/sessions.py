@@ -3,7 +3,13 @@
 import math
 from collections.abc import Iterator
 
-from ..history import History, Session, Violation
+from ..history import Delivery, History, Session, Violation, Write
+
+
+def is_made_good(history: History, write: Write, later: list[Delivery], newest: int) -> bool:
+    """A publisher that leaves a failed node can overtake its own message before the failure is known. The newest must then come again."""
+    has_moved = write.node is None and not history.is_ordinary and history.event_at(write.answered) is not None
+    return has_moved and any(delivery.key == (write.publisher, newest) for delivery in later)
 
 
 def wrong_deliveries(history: History, name: str, session: Session) -> Iterator[Violation]:
@@ -12,13 +18,14 @@ def wrong_deliveries(history: History, name: str, session: Session) -> Iterator[
     seen = set()
     highest: dict[str, int] = {}
 
-    for delivery in session.deliveries:
+    for index, delivery in enumerate(session.deliveries):
         if not (write := acknowledged.get(delivery.key)):
             continue
 
         # A node that cannot reach the session starts another. What the first one holds can only come when the two merge.
         since = max((at for at in session.subscribed if at <= delivery.at), default=math.inf)
 
+        newest = highest.get(write.publisher, 0)
         if write.key in seen:
             if delivery.at < first_event and write.sends == 1 and not delivery.is_dup:
                 yield Violation(name, "delivered twice without a fault", delivery.at, write.payload)
@@ -26,11 +33,11 @@ def wrong_deliveries(history: History, name: str, session: Session) -> Iterator[
             # At first, it may still have been on its way to the live subscribers.
             if delivery.at > first_event:
                 yield Violation(name, "delivered, but stored before the subscription", delivery.at, write.payload)
-        elif write.sent > since and write.number < highest.get(write.publisher, 0):
+        elif write.sent > since and write.number < newest and not is_made_good(history, write, session.deliveries[index:], newest):
             yield Violation(name, "delivered after a later message of its topic", delivery.at, write.payload)
 
         seen.add(write.key)
-        highest[write.publisher] = max(write.number, highest.get(write.publisher, 0))
+        highest[write.publisher] = max(write.number, newest)
 
 
 def check(history: History) -> Iterator[Violation]:
