@@ -214,6 +214,14 @@ class Checks(unittest.TestCase):
         history.sessions["s"].deliveries.pop()
         self.expect(history, "delivered after a later message of its topic")
 
+    def test_live_messages_overtake_only_after_ten_seconds_without_the_store(self) -> None:
+        history = session_with(0, 2, 1, 2)
+        self.expect(history, "delivered after a later message of its topic")
+
+        session = history.sessions["s"]
+        session.deliveries = [delivery._replace(at=30) for delivery in session.deliveries]
+        self.expect(history)
+
     def test_only_a_fault_repeats_a_message_of_a_session(self) -> None:
         history = session_with(0, 1, 0, 2)
         self.expect(history)

@@ -3,13 +3,26 @@
 import math
 from collections.abc import Iterator
 
-from ..history import Delivery, History, Session, Violation, Write
+from ..history import History, Session, Violation, Write
+
+# After this long without the store, a session lets live messages go on.
+STORE_PATIENCE = 10
 
 
-def is_made_good(history: History, write: Write, later: list[Delivery], newest: int) -> bool:
-    """A publisher that leaves a failed node can overtake its own message before the failure is known. The newest must then come again."""
-    has_moved = write.node is None and not history.is_ordinary and history.event_at(write.answered) is not None
-    return has_moved and any(delivery.key == (write.publisher, newest) for delivery in later)
+def may_be_overtaken(history: History, session: Session, write: Write) -> bool:
+    """Only if its publisher has left a node whose failure was not yet known, or if the store did not answer."""
+    if write.node is None and history.event_at(write.answered) is not None:
+        return True
+
+    at = min(other.at for other in session.deliveries if other.publisher == write.publisher and other.number > write.number)
+    stored = (other for other in history.writes if other.publisher == write.publisher and other.outcome == "acknowledged")
+    return not any(at - STORE_PATIENCE < other.answered <= at for other in stored)
+
+
+def is_made_good(history: History, session: Session, write: Write, index: int, newest: int) -> bool:
+    """After a message that was overtaken, the newest must come again."""
+    comes_again = any(delivery.key == (write.publisher, newest) for delivery in session.deliveries[index:])
+    return comes_again and not history.is_ordinary and may_be_overtaken(history, session, write)
 
 
 def wrong_deliveries(history: History, name: str, session: Session) -> Iterator[Violation]:
@@ -33,7 +46,7 @@ def wrong_deliveries(history: History, name: str, session: Session) -> Iterator[
             # At first, it may still have been on its way to the live subscribers.
             if delivery.at > first_event:
                 yield Violation(name, "delivered, but stored before the subscription", delivery.at, write.payload)
-        elif write.sent > since and write.number < newest and not is_made_good(history, write, session.deliveries[index:], newest):
+        elif write.sent > since and write.number < newest and not is_made_good(history, session, write, index, newest):
             yield Violation(name, "delivered after a later message of its topic", delivery.at, write.payload)
 
         seen.add(write.key)
