@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use sinew_replica::serve::WINDOW_FOR_SOURCES;
 use sinew_topic::{ADVISORY_PREFIX, OBJECT_PREFIX, Pattern, is_reserved, overlaps};
 use sinew_wire::stream::{
     self, Feed, MAX_PATTERNS, StreamDefinition, StreamDetails, StreamKind, StreamRules, WhenFull, check_name,
@@ -15,6 +14,11 @@ use super::json::{self, is_default, limit, or_unlimited};
 use super::names::{self, BUCKET_PREFIX};
 use super::source::{self, StreamSource, SubjectTransform};
 use super::time::{self, SECOND};
+
+/// Marks a window that also applies to sources. It is repeated here, because the formats build without the replica.
+const WINDOW_FOR_SOURCES: i64 = -1;
+#[cfg(feature = "server")]
+const _: () = assert!(WINDOW_FOR_SOURCES == sinew_replica::serve::WINDOW_FOR_SOURCES);
 
 const UNSUPPORTED: [&str; 5] =
     ["republish", "placement", "discard_new_per_subject", "template_owner", "allow_msg_counter"];
