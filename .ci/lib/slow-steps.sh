@@ -5,23 +5,23 @@
 # The slow steps, and the files whose faults only they would find. Paths are git pathspecs.
 declare -A covers=(
   ['system tests']='tests/system tests/harness Dockerfile docker-compose.yml crates/base/link/src crates/base/connection/src
-    crates/mesh/overlay/src crates/mesh/membership/src crates/mesh/peers/src crates/client/src crates/storage/store/src crates/storage/replica/src'
+    crates/mesh/overlay/src crates/mesh/membership/src crates/gateway/peers/src crates/client/src crates/storage/store/src crates/storage/replica/src'
   ['dashboard in a browser']='tests/browser examples/wall crates/monitoring crates/node/src/live
     crates/node/src/snapshots.rs'
   ['console in a browser']='tests/browser crates/monitoring/console/web crates/adapters/protocols/src/http crates/adapters/protocols/src/survey docs/guides/web.md'
-  ['login in a browser']='tests/browser examples/login crates/mesh/peers/src/access'
+  ['login in a browser']='tests/browser examples/login crates/gateway/peers/src/access'
   ['OpenAPI description']='.ci/http crates/adapters/protocols/src/http crates/adapters/protocols/src/survey'
   ['alerts fire and clear']='docs/operating/prometheus crates/monitoring/observe/src crates/node/src/metrics.rs crates/node/src/health'
   ['exits of Python programs']='.ci/wheel python/sinew python/src python/tests/test_process.py'
-  ['soak']='benches/soak benches/soak.rs benches/suite crates/messaging/pubsub/src crates/messaging/services/src crates/mesh/peers/src'
+  ['soak']='benches/soak benches/soak.rs benches/suite crates/messaging/pubsub/src crates/messaging/services/src crates/gateway/peers/src'
   ['benchmark with embedded nodes']='benches/compare benches/suite node/src/commands/bench crates/base/link/src/memory.rs'
   ['instructions of the hot paths']='benches/instructions benches/hot-paths crates/base/topic/src crates/base/wire/src crates/base/core/src
     crates/messaging/pubsub/src'
-  ['fuzz targets']="fuzz crates/mesh/peers/src/access/tokens/jwt.rs $(sed -n 's#.*path = "\.\./\(crates/[a-z/]*\)".*#\1#p' fuzz/Cargo.toml)"
-  ['access under faults']='.ci/access benches/suite crates/base/access/src crates/mesh/peers/src/access crates/node/src/access
+  ['fuzz targets']="fuzz crates/gateway/peers/src/access/tokens/jwt.rs $(sed -n 's#.*path = "\.\./\(crates/[a-z/]*\)".*#\1#p' fuzz/Cargo.toml)"
+  ['access under faults']='.ci/access benches/suite crates/base/access/src crates/gateway/peers/src/access crates/node/src/access
     node/src/operator'
   ['compatibility: older programs']='.ci/compatibility crates/client/src crates/node/src/lib.rs crates/node/src/config'
-  ['compatibility: older nodes']='.ci/compatibility .ci/mixed-versions .ci/mixed-leaves .ci/rolling-upgrade crates/base crates/mesh crates/storage
+  ['compatibility: older nodes']='.ci/compatibility .ci/mixed-versions .ci/mixed-leaves .ci/rolling-upgrade crates/base crates/mesh crates/gateway crates/storage
     crates/sites crates/node/src/retained'
   ['install: packages']='.ci/install packaging docs/operating/systemd'
   ['install: crates and git']='.ci/from-source *Cargo.toml README.md LICENSE-*'
