@@ -15,6 +15,8 @@ export CARGO_TERM_COLOR=never GIT_TERMINAL_PROMPT=0
 # CI checks that a release installs and works, not how fast it is, so it is built without optimisation.
 export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
 export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_STRIP=none
+# Packages too, so that they share their compiled crates with the installs from source.
+export PACKAGING_PROFILE=release
 export PATH=$repository/.ci/lib/unoptimised:${CARGO_HOME:-${HOME:-/root}/.cargo}/bin:$PATH
 export SINEW_CONTEXT=none # ignore the saved contexts of the user who runs this
 static_target=x86_64-unknown-linux-gnu
