@@ -339,19 +339,26 @@ async fn metrics_with_a_leaf(hub: &Node) -> Result<String> {
     ensure!(made.code == Some(0), "{}", made.stderr);
     leaf.metric_becomes(r#"sinew_uplinks{to="hub",state="up"}"#, |links| links == 1.0).await?;
     hub.metric_becomes(r#"sinew_uplinks{to="leaf",state="up"}"#, |links| links == 1.0).await?;
-    let copied = async {
+    let page = metrics_with(&leaf, "sinew_copy_stalled{").await?;
+    let hub_page = metrics_with(hub, "sinew_leaf_up{").await?;
+
+    // A link takes 30 s to get into this state.
+    let offline = page.replace(r#"state="up""#, r#"state="offline""#);
+    Ok([hub_page, page, offline].concat())
+}
+
+/// Waits for a page of metrics that has this series.
+async fn metrics_with(node: &Node, series: &str) -> Result<String> {
+    let found = async {
         loop {
-            let page = leaf.metrics().await?;
-            if page.contains("sinew_copy_stalled{") {
+            let page = node.metrics().await?;
+            if page.contains(series) {
                 return Ok::<_, anyhow::Error>(page);
             }
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
-    let page = sinew_tests::soon("the copy's metrics", copied).await??;
-    // A link takes 30 s to get into this state.
-    let offline = page.replace(r#"state="up""#, r#"state="offline""#);
-    Ok([hub.metrics().await?, page, offline].concat())
+    sinew_tests::soon(series, found).await?
 }
 
 #[tokio::test]
