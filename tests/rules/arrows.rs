@@ -32,6 +32,8 @@ const HOMES: &[(&str, &[&str])] = &[
     ("quinn-proto", &["sinew-link"]),
     ("rustls", &["sinew-link"]),
     ("tokio-rustls", &["sinew-link"]),
+    ("rustls-native-certs", &["sinew-link"]),
+    ("tungstenite", &["sinew-link"]),
     ("rcgen", &["sinew-link"]),
     ("libp2p-identity", &["sinew-link", "sinew-overlay"]),
     ("libp2p", &["sinew-overlay"]),

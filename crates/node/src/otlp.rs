@@ -196,7 +196,7 @@ fn exporter(endpoint: &str, handles: &Handles, refused: Refused) -> Result<SpanE
     let retries = RetryPolicy::recommended().with_max_retries(usize::MAX);
     let mut exporter = SpanExporter::builder()
         .with_http()
-        .with_http_client(Collector::new(REQUEST_TIMEOUT, refused))
+        .with_http_client(Collector::new(refused))
         .with_retry_policy(retries)
         .with_endpoint(url)
         .with_timeout(REQUEST_TIMEOUT)

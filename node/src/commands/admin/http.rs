@@ -3,39 +3,23 @@
 use std::io::ErrorKind;
 
 use anyhow::Context;
+use bytes::Bytes;
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Method, Request, Uri};
-use hyper_util::rt::TokioIo;
+use sinew_link::HttpConnection;
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 
 use super::server::Admin;
 use crate::commands::hints::Port;
 use crate::exit::{Code, failure};
-
-/// No body.
-type Nothing = http_body_util::Empty<bytes::Bytes>;
 
 /// A response. Dropping it closes the connection.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) status: u16,
     pub(super) body: Incoming,
-    /// Keeps the connection open.
-    _sender: http1::SendRequest<Nothing>,
-    _connection: Connection,
-}
-
-/// The task that reads and writes.
-#[derive(Debug)]
-struct Connection(JoinHandle<()>);
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+    _connection: HttpConnection,
 }
 
 /// Sends a request, with the token if there is one, and waits for the response headers.
@@ -49,21 +33,17 @@ pub(super) async fn ask(admin: &Admin, method: Method, path: &str) -> anyhow::Re
         let hint = if has_no_node { "; no node has its admin server there" } else { &hint };
         failure(Code::CannotConnect, format!("{error}{hint}"))
     })?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let connection = Connection(tokio::spawn(async move {
-        // Connection errors surface when the body is read.
-        let _ = connection.await;
-    }));
-    let answer = sender.send_request(request).await.with_context(|| format!("the answer is not HTTP{hint}"))?;
+    let mut connection = HttpConnection::over(Box::new(stream)).await?;
+    let answer = connection.send(request).await.with_context(|| format!("the answer is not HTTP{hint}"))?;
     let status = answer.status().as_u16();
-    Ok(Answer { status, body: answer.into_body(), _sender: sender, _connection: connection })
+    Ok(Answer { status, body: answer.into_body(), _connection: connection })
 }
 
-fn request(address: &str, method: Method, path: &str, admin: &Admin) -> anyhow::Result<Request<Nothing>> {
+fn request(address: &str, method: Method, path: &str, admin: &Admin) -> anyhow::Result<Request<Bytes>> {
     let uri: Uri = path.parse().with_context(|| path.to_owned())?;
     let usage = |words: &str| failure(Code::Usage, words);
     let host = HeaderValue::from_str(address).map_err(|_| usage("--admin is not HOST:PORT"))?;
-    let mut request = Request::builder().method(method).uri(uri).header(HOST, host).body(Nothing::new())?;
+    let mut request = Request::builder().method(method).uri(uri).header(HOST, host).body(Bytes::new())?;
     if let Some(token) = &admin.token {
         let bearer = HeaderValue::from_str(&format!("Bearer {}", token.as_str()));
         let mut bearer =

@@ -110,7 +110,7 @@ mod tests {
             let (status, json) = get(&admin, "/readyz", LIMIT).await.expect(answer);
             assert_eq!((status, json), (503, serde_json::json!({ "failing": [] })), "{answer}");
             let asked = served.await.expect("it has answered");
-            assert!(asked.starts_with("GET /readyz HTTP/1.1\r\n") && !asked.contains("authorization"), "{asked}");
+            assert!(asked.starts_with("GET /readyz HTTP/1.1\r\n") && !asked.contains("Authorization"), "{asked}");
         }
     }
 
@@ -138,7 +138,7 @@ mod tests {
             assert_eq!(code_of(&error), Code::Denied);
             assert!(format!("{error:#}").contains(words), "{error:#}");
             let asked = served.await.expect("it has answered");
-            assert_eq!(asked.contains("authorization: Bearer 0123456789abcdef\r\n"), token.is_some(), "{asked}");
+            assert_eq!(asked.contains("Authorization: Bearer 0123456789abcdef\r\n"), token.is_some(), "{asked}");
         }
         let foreign = "HTTP/1.1 403 Forbidden\r\ncontent-length: 26\r\n\r\n{\"error\":\"another host\"}  ";
         let (admin, _served) = answering(foreign, None).await;

@@ -4,16 +4,20 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::ext::ReasonPhrase;
+use hyper::{Request, Response, StatusCode, header};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, Error};
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 use tokio_rustls::{TlsConnector, TlsStream};
+use tungstenite::handshake::client::generate_key;
 
 use super::forward_proxy::ForwardProxy;
-use super::frame::{random_key, websocket_accept};
-use super::http::{Response, exchange};
-use super::stream::WebSocketStream;
+use super::http::HttpConnection;
+use super::stream::{WebSocketStream, websocket_accept};
 use super::trust;
 use crate::address::{WebAddress, authority};
 use crate::carrier::{ByteStream, Carrier};
@@ -50,9 +54,9 @@ type Opening<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> 
 /// It has no timeout. Dropping the future closes the connection.
 pub fn open_websocket(target: WebAddress<'_>, plane: Plane) -> Opening<'_> {
     Box::pin(async move {
-        let mut stream = connect_securely(target).await?;
-        upgrade(&mut stream, target, plane).await?;
-        Ok(Box::new(WebSocketStream::client(Box::new(stream))) as Box<dyn ByteStream>)
+        let stream = connect_securely(target).await?;
+        let stream = upgrade(stream, target, plane).await?;
+        Ok(Box::new(WebSocketStream::client(stream)) as Box<dyn ByteStream>)
     })
 }
 
@@ -99,13 +103,14 @@ async fn tunnel(proxy: &ForwardProxy, target: WebAddress<'_>) -> io::Result<Carr
         stream = secure(stream, &proxy.host).await?;
     }
 
-    let response = exchange(&mut stream, &proxy.request(target)).await?;
-    let remedy = match response.status {
-        200..=299 => return Ok(stream),
+    let mut connection = HttpConnection::over(Box::new(stream)).await?;
+    let response = connection.send(proxy.request(target)?).await?;
+    let remedy = match response.status().as_u16() {
+        200..=299 => return Ok(Carrier::nested(connection.upgrade(response).await?)),
         401 | 407 => "it needs a valid login, as in http://USER:PASSWORD@HOST:PORT",
         _ => "to go around it, add the host to NO_PROXY",
     };
-    Err(io::Error::other(format!("it answers {response}; {remedy}")))
+    Err(io::Error::other(format!("it answers {}; {remedy}", status_line(&response))))
 }
 
 async fn secure(stream: Carrier, host: &str) -> io::Result<Carrier> {
@@ -124,32 +129,53 @@ async fn secure(stream: Carrier, host: &str) -> io::Result<Carrier> {
     }
 }
 
-async fn upgrade(stream: &mut Carrier, target: WebAddress<'_>, plane: Plane) -> io::Result<()> {
-    let key = random_key();
-    let request = format!(
-        "GET {} HTTP/1.1\r\nHost: {}\r\nUser-Agent: sinew/{}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {key}\r\nSec-WebSocket-Protocol: {}\r\n\r\n",
-        target.path,
-        target.authority(),
-        env!("CARGO_PKG_VERSION"),
-        plane.subprotocol(),
-    );
+async fn upgrade(stream: Carrier, target: WebAddress<'_>, plane: Plane) -> io::Result<Box<dyn ByteStream>> {
+    let key = generate_key();
+    let request = Request::get(target.path)
+        .header(header::HOST, target.authority())
+        .header(header::CONNECTION, "Upgrade")
+        .header(header::UPGRADE, "websocket")
+        .header(header::SEC_WEBSOCKET_VERSION, "13")
+        .header(header::SEC_WEBSOCKET_KEY, &key)
+        .header(header::SEC_WEBSOCKET_PROTOCOL, plane.subprotocol())
+        .body(Bytes::new())
+        .map_err(io::Error::other)?;
 
-    let response = exchange(stream, &request).await?;
-    let is_accepted = response.status == 101
-        && response.header("sec-websocket-accept") == Some(websocket_accept(key.as_bytes()).as_str())
-        && response.header("sec-websocket-protocol") == Some(plane.subprotocol());
-    if is_accepted { Ok(()) } else { Err(io::Error::other(explain(&response))) }
+    let mut connection = HttpConnection::over(Box::new(stream)).await?;
+    let response = connection.send(request).await?;
+
+    let is_accepted = response.status() == StatusCode::SWITCHING_PROTOCOLS
+        && header_text(&response, "sec-websocket-accept") == Some(websocket_accept(key.as_bytes()))
+        && header_text(&response, "sec-websocket-protocol").as_deref() == Some(plane.subprotocol());
+    if is_accepted { connection.upgrade(response).await } else { Err(io::Error::other(explain(&response))) }
 }
 
-fn explain(response: &Response) -> String {
-    if let Some(refusal) = response.header(REFUSAL_HEADER) {
-        return refusal.to_owned();
+fn explain(response: &Response<Incoming>) -> String {
+    if let Some(refusal) = header_text(response, REFUSAL_HEADER) {
+        return refusal;
     }
 
-    match (response.status, response.header("location")) {
+    let status = status_line(response);
+    match (response.status().as_u16(), header_text(response, "location")) {
         (300..=399, Some(location)) => format!("it redirects to {location}: name that host and path"),
-        (502..=504, _) => format!("it answers {response}: the node behind it may be down"),
-        _ => format!("it answers {response}, but not as a node of 0.1.3 or later: check the path"),
+        (502..=504, _) => format!("it answers {status}: the node behind it may be down"),
+        _ => format!("it answers {status}, but not as a node of 0.1.3 or later: check the path"),
     }
+}
+
+/// A proxy may say in words of its own why it refuses.
+fn status_line(response: &Response<Incoming>) -> String {
+    match response.extensions().get::<ReasonPhrase>() {
+        Some(reason) => format!("{} {}", response.status().as_u16(), printable(reason.as_bytes())),
+        None => response.status().to_string(),
+    }
+}
+
+fn header_text(response: &Response<Incoming>, name: &str) -> Option<String> {
+    response.headers().get(name).map(|value| printable(value.as_bytes()))
+}
+
+/// These texts come from a stranger, and end up in logs and terminals.
+fn printable(text: &[u8]) -> String {
+    text.iter().filter(|byte| matches!(byte, b' '..=b'~')).take(200).copied().map(char::from).collect()
 }

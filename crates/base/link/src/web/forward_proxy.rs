@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use hyper::{Request, header};
 use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 
@@ -50,10 +52,13 @@ impl ForwardProxy {
     }
 
     /// Asks for a tunnel. The proxy resolves the name, which this host may be unable to do.
-    pub(super) fn request(&self, target: WebAddress<'_>) -> String {
+    pub(super) fn request(&self, target: WebAddress<'_>) -> io::Result<Request<Bytes>> {
         let target = authority(target.host, target.port);
-        let login = self.login.as_ref().map(|login| format!("Proxy-Authorization: Basic {login}\r\n"));
-        format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{}\r\n", login.unwrap_or_default())
+        let mut request = Request::connect(&target).header(header::HOST, &target);
+        if let Some(login) = &self.login {
+            request = request.header(header::PROXY_AUTHORIZATION, format!("Basic {login}"));
+        }
+        request.body(Bytes::new()).map_err(io::Error::other)
     }
 }
 

@@ -1,70 +1,75 @@
-//! One HTTP request, after which the connection carries another protocol.
+//! The HTTP/1.1 client, for proxies, WebSocket upgrades, the keys of identity providers, traces and the admin server.
 
-use std::{fmt, io};
+use std::error::Error as _;
+use std::io::{self, ErrorKind};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper::header::{HeaderValue, USER_AGENT};
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use tokio::task::JoinSet;
 
-use crate::carrier::Carrier;
+use crate::carrier::ByteStream;
 
-/// The most bytes and headers in the head of a response.
-const MAX_HEAD: usize = 16 << 10;
-const MAX_HEADERS: usize = 100;
+const AGENT: &str = concat!("sinew/", env!("CARGO_PKG_VERSION"));
 
+/// A connection to an HTTP server, for one request at a time. It follows no redirect and has no timeout.
+///
+/// Dropping it closes the stream, so keep it while you read a body.
 #[derive(Debug)]
-pub(super) struct Response {
-    pub(super) status: u16,
-    reason: String,
-    headers: Vec<(String, String)>,
+pub struct HttpConnection {
+    sender: http1::SendRequest<Full<Bytes>>,
+    /// The task that reads and writes. Its errors also reach the response or its body.
+    _driver: JoinSet<hyper::Result<()>>,
 }
 
-pub(super) async fn exchange(stream: &mut Carrier, request: &str) -> io::Result<Response> {
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
+impl HttpConnection {
+    /// Speaks HTTP on a stream, such as that of [`connect_to_web`](crate::connect_to_web).
+    pub async fn over(stream: Box<dyn ByteStream>) -> io::Result<Self> {
+        // Some proxies know header names only in their usual spelling.
+        let mut builder = http1::Builder::new();
+        builder.title_case_headers(true);
+        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(explain)?;
 
-    // Byte by byte, because what follows the head belongs to the next protocol.
-    let mut head = Vec::new();
-    while head.len() < MAX_HEAD {
-        let byte = stream.read_u8().await.map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => io::Error::other("it hung up without an HTTP response"),
-            _ => error,
-        })?;
-        head.push(byte);
-        if byte == b'\n'
-            && let Some(response) = Response::parse(&head)?
-        {
-            return Ok(response);
-        }
-    }
-    Err(io::Error::other(format!("the headers of its response exceed {MAX_HEAD} bytes")))
-}
-
-impl Response {
-    /// `None` if the head is incomplete.
-    fn parse(head: &[u8]) -> io::Result<Option<Self>> {
-        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-        let mut response = httparse::Response::new(&mut headers);
-        let parsed =
-            response.parse(head).map_err(|error| io::Error::other(format!("it does not speak HTTP: {error}")))?;
-
-        Ok(parsed.is_complete().then(|| Self {
-            status: response.code.unwrap_or_default(),
-            reason: printable(response.reason.unwrap_or_default().as_bytes()),
-            headers: response.headers.iter().map(|header| (header.name.to_owned(), printable(header.value))).collect(),
-        }))
+        Ok(Self { sender, _driver: drive(connection) })
     }
 
-    pub(super) fn header(&self, wanted: &str) -> Option<&str> {
-        self.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.as_str())
+    /// Sends a request, which needs a `Host` header, and waits for the head of the response. No status is an error.
+    ///
+    /// Dropping the future ends the connection.
+    pub async fn send(&mut self, mut request: Request<Bytes>) -> io::Result<Response<Incoming>> {
+        request.headers_mut().entry(USER_AGENT).or_insert_with(|| HeaderValue::from_static(AGENT));
+        self.sender.send_request(request.map(Full::new)).await.map_err(explain)
+    }
+
+    /// Whether the server takes another request. Call it after reading the last response, and before sending again.
+    pub async fn is_reusable(&mut self) -> bool {
+        self.sender.ready().await.is_ok()
+    }
+
+    /// The stream of the next protocol, after a response that has accepted an upgrade or a `CONNECT`.
+    pub(super) async fn upgrade(self, response: Response<Incoming>) -> io::Result<Box<dyn ByteStream>> {
+        let upgraded = hyper::upgrade::on(response).await.map_err(explain)?;
+        Ok(Box::new(TokioIo::new(upgraded)))
     }
 }
 
-impl fmt::Display for Response {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.status, self.reason)
-    }
+/// Not part of an `async fn`, so that hyper's client is compiled in this crate only.
+fn drive(connection: http1::Connection<TokioIo<Box<dyn ByteStream>>, Full<Bytes>>) -> JoinSet<hyper::Result<()>> {
+    let mut driver = JoinSet::new();
+    driver.spawn(connection.with_upgrades());
+    driver
 }
 
-/// These texts come from a stranger, and end up in logs and terminals.
-fn printable(text: &[u8]) -> String {
-    text.iter().filter(|byte| matches!(byte, b' '..=b'~')).take(200).copied().map(char::from).collect()
+/// hyper's own texts leave out the cause.
+fn explain(error: hyper::Error) -> io::Error {
+    match error.source().and_then(|cause| cause.downcast_ref::<io::Error>()) {
+        Some(cause) if cause.kind() != ErrorKind::UnexpectedEof => io::Error::new(cause.kind(), cause.to_string()),
+        _ if error.is_parse() => io::Error::other(format!("it does not speak HTTP: {error}")),
+        _ if error.is_user() => io::Error::other(error),
+        _ => io::Error::other("it hung up without an HTTP response"),
+    }
 }

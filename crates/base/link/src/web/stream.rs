@@ -1,17 +1,20 @@
 //! A WebSocket as a byte stream. Frame boundaries mean nothing to NATS, MQTT and Sinew.
 //!
-//! Payloads are passed on as they arrive, because nats.go sends up to 8 MiB in one frame.
+//! Payloads are passed on as they arrive, because nats.go sends up to 8 MiB in one frame. tungstenite's socket would
+//! collect each frame, so only its codec of headers is used.
 
-use std::io;
+use std::io::{self, Cursor};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tungstenite::handshake::derive_accept_key;
+use tungstenite::protocol::frame::FrameHeader;
+use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
-use super::frame::{Header, OpCode};
 use crate::carrier::ByteStream;
 
 /// Proxies close connections that are silent for a minute.
@@ -23,11 +26,13 @@ const MAX_FRAME: usize = 64 << 10;
 /// The largest payload of a ping, a pong or a close frame.
 const MAX_CONTROL: u64 = 125;
 
-/// The status of a normal close.
-const NORMAL: u16 = 1000;
-
 /// Bytes per read between two frames, and the largest output buffer that an idle connection keeps.
 const BUFFER: usize = 4 << 10;
+
+/// The `Sec-WebSocket-Accept` for a `Sec-WebSocket-Key`.
+pub fn websocket_accept(key: &[u8]) -> String {
+    derive_accept_key(key)
+}
 
 /// The payload of an open WebSocket. Writes need a flush.
 #[derive(Debug)]
@@ -76,9 +81,8 @@ impl WebSocketStream {
     }
 
     fn queue(&mut self, opcode: OpCode, payload: &[u8]) {
-        let header =
-            Header { is_final: true, opcode, mask: self.is_client.then(rand::random), len: payload.len() as u64 };
-        header.write(&mut self.output);
+        let header = FrameHeader { opcode, mask: self.is_client.then(rand::random), ..FrameHeader::default() };
+        header.format(payload.len() as u64, &mut (&mut self.output).writer()).expect("the buffer grows");
 
         let start = self.output.len();
         self.output.extend_from_slice(payload);
@@ -88,9 +92,9 @@ impl WebSocketStream {
     }
 
     /// Sends a ping or a pong, unless the peer is far behind with reading.
-    fn signal(&mut self, control: OpCode, payload: &[u8], cx: &mut Context<'_>) {
+    fn signal(&mut self, control: Control, payload: &[u8], cx: &mut Context<'_>) {
         if !self.has_sent_close && self.output.len() < 2 * MAX_FRAME {
-            self.queue(control, payload);
+            self.queue(OpCode::Control(control), payload);
             // The stream wakes only the task that has tried to write last, which must remain a waiting writer.
             if !self.is_writer_waiting {
                 // The next read reports a broken connection, and the next write sends what is left.
@@ -119,18 +123,23 @@ impl WebSocketStream {
 
     /// Handles a control frame or the header of a data frame. Returns `false` if `input` holds neither.
     fn next_frame(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        let Some((header, start)) = Header::parse(&self.input)? else { return Ok(false) };
-        let len = header.len;
+        let mut cursor = Cursor::new(&self.input[..]);
+        let Some((header, len)) = FrameHeader::parse(&mut cursor).map_err(io::Error::other)? else { return Ok(false) };
+        let start = cursor.position() as usize;
+
+        if header.rsv1 || header.rsv2 || header.rsv3 {
+            return Err(io::Error::other("a WebSocket frame uses an extension"));
+        }
         if header.mask.is_some() == self.is_client {
             return Err(io::Error::other("a WebSocket frame is masked wrongly"));
         }
         self.mask = header.mask.unwrap_or_default();
 
         match header.opcode {
-            OpCode::Text if !self.allows_text => {
+            OpCode::Data(Data::Text) if !self.allows_text => {
                 return Err(io::Error::other("this protocol needs binary frames"));
             }
-            OpCode::Continuation | OpCode::Text | OpCode::Binary => {
+            OpCode::Data(_) => {
                 self.input.advance(start);
                 self.unread = len;
             }
@@ -138,12 +147,12 @@ impl WebSocketStream {
                 return Err(io::Error::other("a WebSocket control frame is too long"));
             }
             _ if self.input.len() < start + len as usize => return Ok(false),
-            control => {
+            OpCode::Control(control) => {
                 let mut payload = self.input.split_to(start + len as usize).split_off(start);
                 apply_mask(&mut payload, &mut self.mask);
-                self.has_read_close = control == OpCode::Close;
-                if control == OpCode::Ping {
-                    self.signal(OpCode::Pong, &payload, cx);
+                self.has_read_close = control == Control::Close;
+                if control == Control::Ping {
+                    self.signal(Control::Pong, &payload, cx);
                 }
             }
         }
@@ -183,7 +192,7 @@ impl AsyncRead for WebSocketStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         while !this.is_client && this.pings.poll_tick(cx).is_ready() {
-            this.signal(OpCode::Ping, &[], cx);
+            this.signal(Control::Ping, &[], cx);
         }
         while this.unread == 0 {
             if this.has_read_close {
@@ -207,7 +216,7 @@ impl AsyncWrite for WebSocketStream {
         ready!(written)?;
 
         let frame = &bytes[..bytes.len().min(MAX_FRAME)];
-        self.queue(OpCode::Binary, frame);
+        self.queue(OpCode::Data(Data::Binary), frame);
         Poll::Ready(Ok(frame.len()))
     }
 
@@ -219,7 +228,7 @@ impl AsyncWrite for WebSocketStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !std::mem::replace(&mut self.has_sent_close, true) {
-            self.queue(OpCode::Close, &NORMAL.to_be_bytes());
+            self.queue(OpCode::Control(Control::Close), &u16::from(CloseCode::Normal).to_be_bytes());
         }
         self.poll_flush(cx)
     }

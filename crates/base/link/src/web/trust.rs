@@ -15,18 +15,9 @@ use tokio_rustls::{TlsConnector, TlsStream};
 use crate::carrier::{ByteStream, Carrier};
 use crate::server_tls::{certificates, private_key, unusable};
 
-/// Where Debian, Fedora, Red Hat, SUSE, and Alpine or macOS keep their authorities.
-const BUNDLES: [&str; 5] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 pub(super) const REMEDY: &str = "set SSL_CERT_FILE to a PEM file with the certificate or its authority";
 
-/// Reads the file anew, so that a change needs no restart. Blocks.
+/// Reads the certificates anew, so that a change needs no restart. Blocks.
 pub(super) fn client_config() -> io::Result<ClientConfig> {
     let mut config = load(None, None)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -55,16 +46,19 @@ impl ClientTls {
 fn load(authority: Option<&Path>, own: Option<(&Path, &Path)>) -> io::Result<ClientConfig> {
     let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()).map(PathBuf::from);
     let named = authority.map(Path::to_owned).or(named);
-    let path = named.or_else(|| BUNDLES.into_iter().map(PathBuf::from).find(|path| path.exists()));
-    let path = path.ok_or_else(|| io::Error::other(format!("this system trusts no certificate: {REMEDY}")))?;
+    // The bundle comes first: rustls-native-certs would also trust the files beside it, or only `SSL_CERT_DIR`.
+    let path = named.or_else(|| openssl_probe::probe().cert_file);
 
-    let listed = certificates(&path)?;
+    let listed = path.as_deref().map_or_else(system_store, certificates)?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(listed.iter().cloned());
 
     let provider = Arc::new(ring::default_provider());
     let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(&provider)).build();
-    let chains = chains.map_err(|error| unusable(&path, error))?;
+    let chains = chains.map_err(|error| match &path {
+        Some(path) => unusable(path, error),
+        None => io::Error::other(format!("this system trusts no certificate: {REMEDY}")),
+    })?;
 
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -74,6 +68,17 @@ fn load(authority: Option<&Path>, own: Option<(&Path, &Path)>) -> io::Result<Cli
 
     let Some((certificate, key)) = own else { return Ok(builder.with_no_client_auth()) };
     builder.with_client_auth_cert(certificates(certificate)?, private_key(key)?).map_err(|error| unusable(key, error))
+}
+
+/// The authorities of a system without a bundle, such as Windows or macOS. One that cannot be read is skipped.
+fn system_store() -> io::Result<Vec<CertificateDer<'static>>> {
+    let found = rustls_native_certs::load_native_certs();
+    match found.errors.first() {
+        Some(error) if found.certs.is_empty() => {
+            Err(io::Error::other(format!("cannot read this system's certificates: {error}; {REMEDY}")))
+        }
+        _ => Ok(found.certs),
+    }
 }
 
 /// The usual checks, with one exception. `openssl req -x509` marks a self-signed certificate as an authority, which

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
-use sinew_link::{Address, AddressError, Dialer, Identity, LinkConfig, WebSocketStream};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+use hyper::Request;
+use sinew_link::{Address, AddressError, Dialer, HttpConnection, Identity, LinkConfig, WebSocketStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::net::TcpListener;
 
 #[test]
@@ -119,5 +120,49 @@ async fn lengths_take_the_shortest_of_three_forms() {
         let mut masked = [header, &[0; 4], &payload, &frame(0x88, b"")].concat();
         masked[1] |= 0x80;
         assert_eq!(exchange(&masked, 3).await.0.unwrap(), payload);
+    }
+}
+
+#[tokio::test]
+async fn a_payload_is_passed_on_before_its_frame_is_complete() {
+    let start_of_8_mib = b"\x82\xff\0\0\0\0\0\x80\0\0\0\0\0\0a";
+    let (mut client, server) = duplex(64);
+    client.write_all(start_of_8_mib).await.unwrap();
+    drop(client);
+
+    assert_eq!(WebSocketStream::server(Box::new(server), false).read_u8().await.unwrap(), b'a');
+}
+
+async fn answer(server: &mut DuplexStream, response: &str) {
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(server.read_u8().await.unwrap());
+    }
+    server.write_all(response.as_bytes()).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_http_connection_is_reusable_until_the_server_ends_it() {
+    let (client, mut server) = duplex(1024);
+    let mut connection = HttpConnection::over(Box::new(client)).await.unwrap();
+
+    for wish in ["keep-alive", "keep-alive", "close"] {
+        let response = format!("HTTP/1.1 204 No Content\r\nConnection: {wish}\r\n\r\n");
+        let (response, ()) = tokio::join!(connection.send(Request::default()), answer(&mut server, &response));
+        assert_eq!(response.unwrap().status(), 204);
+        assert_eq!(connection.is_reusable().await, wish != "close");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_http_request_names_its_cause() {
+    for (response, cause) in [("", "hung up"), ("HTTP/1.1 200", "hung up"), ("SSH-2.0\r\n", "does not speak HTTP")] {
+        let (client, mut server) = duplex(1024);
+        let mut connection = HttpConnection::over(Box::new(client)).await.unwrap();
+
+        let serve = async move { answer(&mut server, response).await };
+        let (sent, ()) = tokio::join!(connection.send(Request::default()), serve);
+        let error = sent.unwrap_err().to_string();
+        assert!(error.contains(cause), "{response:?}: {error}");
     }
 }

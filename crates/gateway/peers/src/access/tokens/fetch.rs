@@ -2,13 +2,12 @@
 
 use std::io::{self, Error};
 
+use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
-use hyper::client::conn::http1;
 use hyper::{Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use sinew_access::{Keys, Provider, SecureUrl};
-use tokio_util::task::AbortOnDropHandle;
+use sinew_link::{HttpConnection, connect_to_web};
 
 use super::jwt::Key;
 
@@ -45,15 +44,13 @@ async fn get(url: &SecureUrl) -> io::Result<Value> {
     let request = Request::get(&url.path)
         .header(header::HOST, &url.authority)
         .header(header::ACCEPT, "application/json, application/jwk-set+json")
-        .header(header::USER_AGENT, concat!("sinew/", env!("CARGO_PKG_VERSION")))
-        .body(String::new())
+        .body(Bytes::new())
         .map_err(Error::other)?;
 
-    let stream = sinew_link::connect_to_web(&url.host, url.port, url.tls).await?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(Error::other)?;
-    let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+    let stream = connect_to_web(&url.host, url.port, url.tls).await?;
+    let mut connection = HttpConnection::over(stream).await?;
 
-    let response = sender.send_request(request).await.map_err(Error::other)?;
+    let response = connection.send(request).await?;
     if response.status() != StatusCode::OK {
         return Err(Error::other(format!("{}{} answers {}", url.authority, url.path, response.status())));
     }
