@@ -1,7 +1,7 @@
 //! The dependency arrows of `docs/internals/architecture.md`, asserted from the manifests.
 //!
 //! Imports go down only: a crate uses the layers below its own, never a
-//! neighbour on the same layer. Some outside
+//! neighbour on the same layer. The same holds between wings, the folders of `crates`. Some outside
 //! crates have one home, so that their types cannot leak through the house.
 //!
 //! Normal and build dependencies count. Development dependencies are exempt: a
@@ -21,6 +21,19 @@ const LAYERS: &[&[&str]] = &[
     &["sinew-node"],
     &["sinew", "sinew-examples", "sinew-tests", "sinew-benches"],
     &["sinew-python", "sinew-system-tests"],
+];
+
+/// The folders of `crates`, from the lowest. `client`, `ledger` and `node` hold one crate each.
+const WINGS: &[&[&str]] = &[
+    &["base"],
+    &["mesh", "monitoring"],
+    &["messaging"],
+    &["storage"],
+    &["gateway"],
+    &["adapters"],
+    &["sites"],
+    &["client"],
+    &["ledger", "node"],
 ];
 
 /// Crates of lower layers that only a node needs, and that would make the SDK heavy.
@@ -95,6 +108,8 @@ const IMPURE: &[&str] = &[
 /// A crate and the crates it depends on.
 struct Crate {
     name: String,
+    /// `None` outside of `crates`.
+    wing: Option<String>,
     uses: Vec<String>,
 }
 
@@ -141,6 +156,26 @@ fn broken_arrows(crates: &[Crate]) -> Vec<String> {
     wrong
 }
 
+/// The imports that leave a wing without going down, one line each.
+fn broken_wings(crates: &[Crate]) -> Vec<String> {
+    let mut wrong = Vec::new();
+    for package in crates {
+        let Some(wing) = package.wing.as_deref() else { continue };
+        let Some(level) = WINGS.iter().position(|wings| wings.contains(&wing)) else {
+            wrong.push(format!("the wing {wing} is missing from WINGS of tests/rules/arrows.rs"));
+            continue;
+        };
+
+        let below = WINGS[..level].concat();
+        for used in crates.iter().filter(|other| package.uses.contains(&other.name)) {
+            if !used.wing.as_deref().is_some_and(|other| other == wing || below.contains(&other)) {
+                wrong.push(format!("{} must not use {}, whose wing is not below {wing}", package.name, used.name));
+            }
+        }
+    }
+    wrong
+}
+
 /// The workspace as its manifests say. Without dependencies, so that nothing
 /// is resolved, downloaded or built.
 fn workspace() -> Vec<Crate> {
@@ -150,11 +185,14 @@ fn workspace() -> Vec<Crate> {
         .other_options(["--offline".to_owned()])
         .exec()
         .expect("cargo metadata reads the workspace");
+
+    let wings = metadata.workspace_root.join("crates");
     metadata
         .packages
         .into_iter()
         .map(|package| Crate {
             name: package.name.to_string(),
+            wing: package.manifest_path.strip_prefix(&wings).ok().and_then(|path| path.iter().next()).map(String::from),
             uses: package
                 .dependencies
                 .into_iter()
@@ -172,6 +210,29 @@ fn arrows_point_down() {
 }
 
 #[test]
+fn wings_point_one_way() {
+    let wrong = broken_wings(&workspace());
+    assert!(wrong.is_empty(), "\n{}\n", wrong.join("\n"));
+}
+
+#[test]
+fn a_crate_in_the_wrong_wing_is_named() {
+    let mut crates = workspace();
+    for (wing, complaint) in [
+        ("mesh", "sinew-peers must not use sinew-replica"),
+        ("mesh", "sinew-peers must not use sinew-observe"),
+        ("sites", "sinew-protocols must not use sinew-peers"),
+        ("attic", "the wing attic is missing"),
+    ] {
+        let peers = crates.iter_mut().find(|package| package.name == "sinew-peers").expect("the crate exists");
+        peers.wing = Some(wing.to_owned());
+
+        let wrong = broken_wings(&crates);
+        assert!(wrong.iter().any(|line| line.starts_with(complaint)), "{wing}: {wrong:?}");
+    }
+}
+
+#[test]
 fn every_listed_crate_exists() {
     let crates = workspace();
     let empty: Vec<_> =
@@ -182,7 +243,7 @@ fn every_listed_crate_exists() {
 #[test]
 fn wrong_arrows_are_named() {
     let refused = |name: &str, used: &str| {
-        let package = Crate { name: name.to_owned(), uses: vec![used.to_owned()] };
+        let package = Crate { name: name.to_owned(), wing: None, uses: vec![used.to_owned()] };
         !broken_arrows(&[package]).is_empty()
     };
     for (name, used) in [
