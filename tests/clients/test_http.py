@@ -91,6 +91,17 @@ def test_an_event_stream_reports_a_reconnect_and_a_drain(nodes):
     assert stream.returncode == 0
 
 
+def test_a_balancer_learns_only_whether_the_node_is_ready(nodes):
+    node = nodes.node()
+    foreign = "-H", "Host: balancer.example"
+    wait_until(lambda: curl(node, "/healthz", *foreign).body.strip() == b'{"status":"ok"}', "the node is ready")
+    assert curl(node, "/whoami", *foreign).status == 403
+    assert curl(node, "/healthz", "-X", "POST").status == 405
+
+    node.directory.rename(node.home / "gone")
+    wait_until(lambda: curl(node, "/healthz", "-X", "OPTIONS").status == 503, "the node misses its directory")
+
+
 def test_a_drain_answers_the_next_request_of_a_connection_in_use(nodes):
     node = nodes.node()
     connection = http.client.HTTPConnection("127.0.0.1", node.port("http"))

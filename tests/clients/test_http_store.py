@@ -134,6 +134,11 @@ def test_a_client_of_another_node_is_listed_and_disconnected(mesh, name):
     assert "operator" in json_lines(subscriber)[0]["reason"]
 
 
+def test_a_balancer_needs_no_login(secured):
+    wait_until(lambda: curl(secured, "/healthz").status == 200, "the node is ready")
+    assert curl(secured, "/whoami").status == 401
+
+
 def test_a_ticket_reads_one_url_until_its_login_ends(secured, name):
     own = login(secured, name, "--subscribe", ">", "--publish", ">")
     issued = curl(secured, "/ticket", "-d", f"/sub/{name}", *own).json()

@@ -121,8 +121,13 @@ impl Protocols {
         let Some(server) = self.server else { return (addresses, Vec::new()) };
         server.export(readings);
         let entrance = WebEntrance::new(handles.gateway.clone(), self.acceptor, handles.leaves.on_leaf(), handles.open);
-        let console =
-            Arc::new(Console { survey, entrance, viewers: handles.viewers.clone(), history: history_view(handles) });
+        let console = Arc::new(Console {
+            survey,
+            entrance,
+            viewers: handles.viewers.clone(),
+            history: history_view(handles),
+            health: handles.health.clone(),
+        });
         for (listener, address) in self.listeners.into_iter().zip(&addresses) {
             tasks.add_listener(&handles.health, address, server.serve(listener, Arc::clone(&console)));
         }

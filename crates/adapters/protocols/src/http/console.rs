@@ -1,6 +1,6 @@
 //! The parts of a node that only the HTTP listeners use.
 
-use sinew_observe::{View, Viewers};
+use sinew_observe::{Health, View, Viewers};
 use sinew_peers::WebEntrance;
 
 use crate::survey::Survey;
@@ -13,6 +13,8 @@ pub struct Console {
     pub viewers: Viewers,
     /// The traffic of the last 15 minutes.
     pub history: View,
+    /// This node's checks.
+    pub health: Health,
     /// Takes the WebSockets of SDK clients, leaves and nodes.
     pub entrance: WebEntrance,
 }

@@ -9,6 +9,7 @@ mod console;
 mod error;
 mod events;
 mod exchange;
+mod health;
 mod keep_alive;
 mod linger;
 mod login;
@@ -151,6 +152,7 @@ impl HttpServer {
         *client.expected.lock() = Some(self.keep_alive.expect_request());
         let mut response = match upgrade::plane(request.headers()) {
             Some(plane) => upgrade::to_sinew(client, request, plane),
+            None if request.uri().path() == health::PATH => health::respond(&client.console.health, request.method()),
             None => Arc::clone(&self).respond_to_web(client, request).await,
         };
 
