@@ -100,8 +100,11 @@ export async function jobsAndObjects({ page, realm }) {
   await page.getByLabel('State', { exact: true }).selectOption('blocked');
   await page.getByText('disk full').waitFor({ state: 'detached' });
   await page.getByRole('row', { name: /blocked ann 0/ }).waitFor();
+  await see(page, 'Unfinished jobs: 2.');
   await press(page, 'Cancel');
   await see(page, 'Nothing is blocked.');
+  await see(page, 'Unfinished jobs: 1.');
+  await page.getByRole('img', { name: 'The backlog over time' }).locator('canvas').waitFor();
 
   await realm.sinew(2, 'queue', 'schedule', 'thumbnails', 'sweep', 'all', '--cron', '0 3 29 2 *', '--time-zone', 'Asia/Tokyo');
   await page.getByRole('row', { name: /sweep 0 3 29 2 .*Tokyo/ }).waitFor();

@@ -2,7 +2,7 @@
 
 import { count, latency, short } from '../format.js';
 import { address } from '../pages.js';
-import { get, path, send } from './api.js';
+import { get, me, path, send } from './api.js';
 import { editor, headersOf, viewer } from './payload.js';
 import { badge, bar, card, detail, form, h, lacking, link, note, pager, poll, search, split, status, table } from './ui.js';
 
@@ -28,7 +28,8 @@ export function services(host, signal) {
     const { services: rows, next } = await get('/services', { q, after: !q && pages.start() }, signal);
     list.show(rows);
     pages.show(next);
-    if (rows.length === 0) return q ? 'No service fits these words. Try others.' : 'There is no service that you may call.';
+    const none = me.allowed ? 'There is no service that you may call.' : 'No service is running.';
+    if (rows.length === 0) return q ? 'No service fits these words. Try others.' : none;
   });
   const navigate = split(host, signal, card(bar(words), list.element, pages.element, outcome), service);
   return (names) => (list.choose(names[0]), navigate(names));

@@ -2,7 +2,8 @@
 
 import { bytes, count, duration } from '../format.js';
 import { address } from '../pages.js';
-import { get, may, path, send } from './api.js';
+import { get, may, me, path, send } from './api.js';
+import { backlog } from './backlog.js';
 import { jobs } from './jobs.js';
 import { messages } from './messages.js';
 import { OBJECT_STORE, objects } from './objects.js';
@@ -37,7 +38,7 @@ export const listing = (kind, open) => (host, signal) => {
       after = page.next;
     }
     list.show(rows.slice(0, MAX_ROWS));
-    return rows.length > MAX_ROWS ? `These are the first ${MAX_ROWS}.` : rows.length === 0 && `There is no ${kind} here that you may use.`;
+    return rows.length > MAX_ROWS ? `These are the first ${MAX_ROWS}.` : rows.length === 0 && whyEmpty(kind, filter.value.trim());
   });
   const [name, topics] = [h('input', { required: '' }), h('input', { placeholder: 'NAME.>' })];
   const create = async () => {
@@ -49,6 +50,12 @@ export const listing = (kind, open) => (host, signal) => {
   const navigate = split(host, signal, card(bar(filter), list.element, outcome, creation), open);
   return (names) => (list.choose(names[0]), navigate(names), void refresh());
 };
+
+/** @param {string} kind @param {string} filter */
+function whyEmpty(kind, filter) {
+  if (filter) return `No ${kind} fits.`;
+  return me.allowed ? `There is no ${kind} here that you may use.` : `There are no ${kind}s yet. Create one below.`;
+}
 
 /** @param {any} stream */
 function limits({ keep_ms: ms, keep_count: most, keep_bytes: size, keep_last: last, kind }) {
@@ -87,6 +94,7 @@ const stream = (page) => (pane, [name, consumer = page === 'queues' ? 'workers' 
   poll(signal, 2000, outcome, async () => consumers.show((await get(path('streams', name, 'consumers'), {}, signal)).consumers));
   const stored = messages(name, page === 'queues', signal);
   pane.append(summary(page, name, signal, consumers.element, outcome));
+  if (page === 'queues') pane.append(backlog(name, signal));
   if (consumer) pane.append(jobs(name, consumer, page === 'queues', signal));
   if (page === 'streams' && name.startsWith(OBJECT_STORE)) pane.append(objects(name, signal));
   pane.append(schedules(name, signal));

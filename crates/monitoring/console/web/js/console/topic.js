@@ -5,9 +5,9 @@ import { address } from '../pages.js';
 import { counted } from '../problems.js';
 import { get, matches, may, me, path, send } from './api.js';
 import { bytesOf, editor, viewer } from './payload.js';
+import { PLOT_POINTS, linePlot } from './plot.js';
 import { bar, button, card, detail, facts, field, fill, form, h, lacking, link, note, poll, report, status } from './ui.js';
 
-const PLOT_POINTS = 600;
 /** A larger payload is fetched less often, and only its start. */
 const [BYTES_PER_SECOND, MAX_BYTES] = [100_000, 4 << 20];
 
@@ -99,22 +99,12 @@ function numbersOf(text) {
 
 /** @param {AbortSignal} signal */
 function plot(signal) {
-  const [place, choice] = [h('div', { class: 'plot', role: 'img', 'aria-label': 'The values over time' }), h('select', { 'aria-label': 'The field to plot' })];
-  const element = h('div', { class: 'fields', hidden: '' }, bar(note('Sampled twice a second'), choice), place);
+  const line = linePlot('The values over time', signal);
+  const choice = h('select', { 'aria-label': 'The field to plot' });
+  const element = h('div', { class: 'fields', hidden: '' }, bar(note('Sampled twice a second'), choice), line.element);
   const points = [];
-  let chart;
-  const sized = () => ({ width: place.clientWidth, height: place.clientHeight });
-  const draw = () => {
-    const ink = (name) => () => getComputedStyle(place)[name];
-    const axis = { stroke: ink('color'), font: '11px system-ui, sans-serif', ticks: { show: false }, grid: { stroke: ink('borderTopColor'), width: 1 } };
-    const times = { ...axis, size: 24, space: 90, values: (_, at) => at.map((s) => new Date(s * 1000).toLocaleTimeString('en-GB')), incrs: [1, 2, 5, 15, 30, 60, 300, 900, 3600] };
-    const series = [{}, { stroke: ink('outlineColor'), width: 1.5, points: { show: false } }];
-    chart ??= new globalThis.uPlot({ ...sized(), legend: { show: false }, cursor: { show: false }, axes: [times, { ...axis, space: 22 }], series }, [[], []], place);
-    chart.setSize(sized());
-    chart.setData([points.map(([at]) => at), points.map(([, numbers]) => numbers.get(choice.value) ?? null)]);
-  };
+  const draw = () => line.draw(points.map(([at]) => at), points.map(([, numbers]) => numbers.get(choice.value) ?? null));
   choice.addEventListener('change', draw);
-  signal.addEventListener('abort', () => chart?.destroy());
   const add = (/** @type {number} */ ms, /** @type {string} */ text) => {
     const numbers = new Map(numbersOf(text).slice(0, 20));
     if (numbers.size === 0) return;

@@ -3,7 +3,7 @@
 import { count, rate } from '../format.js';
 import { address } from '../pages.js';
 import { counted } from '../problems.js';
-import { get } from './api.js';
+import { get, me } from './api.js';
 import { preview } from './payload.js';
 import { publishForm, topic } from './topic.js';
 import { badge, bar, button, card, folded, h, lacking, link, poll, search, split, status, table } from './ui.js';
@@ -103,7 +103,7 @@ export function topics(host, signal) {
       draw();
     }
     const { topics: total, full, missing } = levels.get('').page ?? { topics: 0, missing: [] };
-    const none = filter.value.trim() ? 'No topic fits.' : 'No topic that you may read has had a message lately.';
+    const none = filter.value.trim() ? 'No topic fits.' : `No topic ${me.allowed ? 'that you may read ' : ''}has had a message lately.`;
     return (total ? `${counted(total, 'topic')}.` : none) + (full ? ' There are more than the nodes can list.' : '') + lacking(missing);
   });
 
