@@ -38,5 +38,22 @@ fn line(row: &Value) -> [String; 8] {
         client.iter().filter_map(Value::as_str).filter(|text| text.contains("://")).collect::<Vec<_>>().join(" ");
     let interest = row["patterns"].as_u64().unwrap_or(0).to_string();
     let state = if row["blocked"].is_string() { "no-link".to_owned() } else { text("state") };
-    [text("node"), state, text("path"), rtt, text("region"), interest, client, node_name(row)]
+    let path = if io::stdout().is_terminal() { plain_path(&text("path")) } else { text("path") };
+    [text("node"), state, path, rtt, text("region"), interest, client, node_name(row)]
+}
+
+/// Links open on demand, so a connected node without one is healthy. People take the API's "none" for a fault.
+fn plain_path(path: &str) -> String {
+    path.strip_prefix("none, overlay ").map_or_else(|| path.to_owned(), |way| format!("idle ({way})"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_connected_node_without_a_link_is_idle() {
+        let paths = ["none, overlay direct", "none, overlay relayed", "none", "overlay direct"];
+        assert_eq!(paths.map(plain_path), ["idle (direct)", "idle (relayed)", "none", "overlay direct"]);
+    }
 }
