@@ -533,7 +533,7 @@ async def open_embedded(style: Style, options: NodeOptions) -> Client:
 
 @opens
 async def connect(servers: str | Sequence[str] | None = None, **options: Unpack[ConnectOptions]) -> Client:
-    """Connects to the first node that answers: `quic://host:port`, `tls://host:port`, `wss://host/path` or `unix:///path`.
+    """Connects to the first node that answers: `host:port` (QUIC), `tls://host:port`, `wss://host/path` or `unix:///path`.
 
     Without `servers` it does what the `sinew` command does: SINEW_SERVER, the saved context, the servers of the
     identity file, and then this host.

@@ -25,7 +25,7 @@ pub(crate) fn connect(
 ) -> PyResult<Operation> {
     let (servers, context, realm, identity) = destination;
     let invalid = |problem: String| Failure::new("InvalidArgument", problem);
-    let server = servers.iter().map(|url| url.parse()).collect::<Result<_, sinew_client::AddressError>>();
+    let server = servers.iter().map(|url| sinew_client::defaults::parse_server(url)).collect::<Result<_, _>>();
     let server = server.map_err(|error| invalid(error.to_string()))?;
     let builder = sinew::client_builder(Destination { server, context, realm, identity }, program).map_err(invalid)?;
     let (builder, reconnect) = configure((builder, Reconnect::default()), options, set)?;

@@ -122,6 +122,13 @@ def test_the_command_talks_to_python_and_has_its_exit_codes(hub):
     assert subprocess.run([sys.executable, "-m", "sinew", "call", "nobody"], capture_output=True).returncode == 4
 
 
+def test_a_host_with_a_port_is_an_address():
+    with sinew.blocking.embedded(listen=["quic://127.0.0.1:0"]) as host:
+        url = next(url for url in host.node.addresses if url.startswith("quic://"))
+        with sinew.blocking.connect(url.removeprefix("quic://")) as client:
+            assert client.connection.node == host.node.id
+
+
 def test_the_saved_context_is_used(hub, monkeypatch):
     monkeypatch.delenv("SINEW_SERVER")
     command("context", "add", "hub", "--server", hub.node.addresses[0])

@@ -18,9 +18,19 @@ const HEAD_START: Duration = Duration::from_millis(500);
 /// How long a link to a node's slower address is held back, while its best address may still answer.
 const SECOND_CHANCE: Duration = Duration::from_secs(1);
 
+/// Parses a URL, or `host:port` for QUIC. A single word is refused, because it is more often a mistake than a host.
+pub fn parse_server(text: &str) -> Result<Address, AddressError> {
+    text.trim().parse().or_else(|error| match &error {
+        AddressError::NoScheme(bare) if bare.contains(':') => {
+            format!("quic://{bare}").parse().map_err(|_| error.clone())
+        }
+        _ => Err(error),
+    })
+}
+
 /// Parses addresses that are separated by commas.
 pub(crate) fn parse_servers(text: &str) -> Result<Vec<Address>, AddressError> {
-    text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::parse).collect()
+    text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(parse_server).collect()
 }
 
 /// The servers of a client.
@@ -193,6 +203,16 @@ mod tests {
 
     fn order(servers: &Servers) -> Vec<String> {
         servers.list.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_host_with_a_port_means_quic() {
+        let urls = parse_servers("quic://node1:4400,quic://[::1]:7,tls://node2:1").expect("is valid");
+        assert_eq!(parse_servers("node1:4400, [::1]:7, tls://node2:1"), Ok(urls));
+
+        for text in ["node1", "tls:node1", "unix:/run/sinew.sock"] {
+            assert_eq!(parse_server(text), Err(AddressError::NoScheme(text.to_owned())));
+        }
     }
 
     #[test]

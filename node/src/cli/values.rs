@@ -2,7 +2,6 @@
 
 use std::str::FromStr;
 
-use sinew_link::{Address, AddressError};
 use sinew_topic::{NameError, Pattern, validate_topic};
 
 /// A topic, or the name of a procedure or service: the rules are the same.
@@ -43,16 +42,6 @@ pub(super) fn parse_short_header(text: &str) -> Result<(String, String), String>
 /// Ignores a space after a comma, and the carriage return of an environment file that was saved on Windows.
 pub(super) fn trimmed<T: FromStr>(text: &str) -> Result<T, T::Err> {
     text.trim().parse()
-}
-
-/// A URL, or `host:port` for QUIC.
-pub(super) fn parse_server(text: &str) -> Result<Address, AddressError> {
-    trimmed(text).or_else(|error| match &error {
-        AddressError::NoScheme(bare) if bare.contains(':') => {
-            format!("quic://{bare}").parse().map_err(|_| error.clone())
-        }
-        _ => Err(error),
-    })
 }
 
 /// A number as people write it: `20000`, `20_000`, `20k`, `1.5M`.

@@ -11,6 +11,7 @@ use sinew_link::{Address, DEFAULT_PORT};
 use self::contexts::{Contexts, NONE};
 pub use self::variables::Variables;
 use crate::error::messages::ConnectError;
+pub use crate::search::parse_server;
 use crate::search::parse_servers;
 
 /// What the environment and the saved context say.
