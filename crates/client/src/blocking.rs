@@ -34,7 +34,10 @@ use crate::{
     PublishError, Reply, Request, ServiceInstance, SubscribeError, SubscriptionBuilder,
 };
 
-/// Connects with the default settings. See [`Builder::connect_blocking`].
+/// Connects with the default settings.
+///
+/// # Errors
+/// Those of [`Builder::connect_blocking`].
 pub fn connect(servers: impl AsRef<str>) -> Result<Client, ConnectError> {
     crate::Client::builder().server(servers).connect_blocking()
 }
@@ -44,6 +47,9 @@ impl Builder {
     ///
     /// # Panics
     /// If called from an async task, or if the operating system cannot create the runtime or its thread.
+    ///
+    /// # Errors
+    /// Those of [`Builder::connect`].
     pub fn connect_blocking(self) -> Result<Client, ConnectError> {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().expect("cannot create a runtime");
@@ -109,17 +115,26 @@ impl Client {
         self.0.handle.block_on(pin!(future))
     }
 
-    /// Publishes a message. See [`crate::Client::publish`].
+    /// Publishes a message.
+    ///
+    /// # Errors
+    /// Those of [`crate::Client::publish`].
     pub fn publish(&self, topic: impl AsRef<str>, payload: impl AsRef<[u8]>) -> Result<(), PublishError> {
         self.wait(self.as_async().publish(topic.as_ref(), payload.as_ref()))
     }
 
-    /// Subscribes with the default options. See [`crate::Client::subscribe`].
+    /// Subscribes with the default options.
+    ///
+    /// # Errors
+    /// Those of [`crate::Client::subscribe`].
     pub fn subscribe(&self, pattern: impl AsRef<str>) -> Result<Subscription, SubscribeError> {
         self.subscribe_with(pattern, |options| options)
     }
 
     /// Subscribes with options: `client.subscribe_with("jobs", |options| options.queue_group("workers"))`.
+    ///
+    /// # Errors
+    /// Those of [`SubscriptionBuilder::subscribe`].
     pub fn subscribe_with(
         &self,
         pattern: impl AsRef<str>,
@@ -129,12 +144,18 @@ impl Client {
         Ok(Subscription { inner, client: self.clone() })
     }
 
-    /// Calls a procedure. See [`crate::Client::call`].
+    /// Calls a procedure.
+    ///
+    /// # Errors
+    /// Those of [`crate::Client::call`].
     pub fn call(&self, name: impl AsRef<str>, body: impl Into<Bytes>) -> Result<Reply, CallError> {
         self.wait(self.as_async().call(name.as_ref(), body.into()))
     }
 
-    /// Calls a procedure with a JSON argument and result. See [`crate::Client::call_typed`].
+    /// Calls a procedure with a JSON argument and result.
+    ///
+    /// # Errors
+    /// Those of [`crate::Client::call_typed`].
     pub fn call_typed<Req: Serialize + Sync + ?Sized, Res: DeserializeOwned>(
         &self,
         name: impl AsRef<str>,
@@ -147,6 +168,9 @@ impl Client {
     ///
     /// The handler runs on a pool of at most 64 threads per procedure. It may block, and may use this client. A running
     /// handler is not interrupted when its call is cancelled or times out; its result is discarded.
+    ///
+    /// # Errors
+    /// Those of [`crate::ServeBuilder::handler`].
     pub fn serve<R: IntoResponse>(
         &self,
         name: impl Into<String>,
@@ -168,17 +192,26 @@ impl Client {
         Ok(Serving { inner: self.wait(serving)?, client: self.clone() })
     }
 
-    /// Returns the instances of a service. See [`crate::Client::lookup`].
+    /// Returns the instances of a service.
+    ///
+    /// # Errors
+    /// Those of [`crate::Client::lookup`].
     pub fn lookup(&self, name: impl AsRef<str>) -> Result<Vec<ServiceInstance>, LookupError> {
         self.wait(self.as_async().lookup(name.as_ref()))
     }
 
-    /// Waits until the node has processed all published messages. See [`crate::Client::flush`].
+    /// Waits until the node has processed all published messages.
+    ///
+    /// # Errors
+    /// Those of [`crate::Client::flush`].
     pub fn flush(&self) -> Result<(), FlushError> {
         self.wait(self.as_async().flush())
     }
 
-    /// Flushes and closes the connection. See [`crate::Client::close`].
+    /// Flushes and closes the connection.
+    ///
+    /// # Errors
+    /// Those of [`crate::Client::close`].
     pub fn close(&self) -> Result<(), FlushError> {
         self.wait(self.as_async().close())
     }
@@ -214,12 +247,18 @@ impl Subscription {
         })
     }
 
-    /// Changes the interval. See [`crate::Subscription::set_every`].
+    /// Changes the interval.
+    ///
+    /// # Errors
+    /// Those of [`crate::Subscription::set_every`].
     pub fn set_every(&self, every: Duration) -> Result<(), SubscribeError> {
         self.inner.set_every(every)
     }
 
-    /// Unsubscribes gracefully. See [`crate::Subscription::stop`].
+    /// Unsubscribes gracefully.
+    ///
+    /// # Errors
+    /// Those of [`crate::Subscription::stop`].
     pub fn stop(&mut self) -> Result<(), SubscribeError> {
         self.client.wait(self.inner.stop())
     }
@@ -247,7 +286,10 @@ impl Serving {
         self.client.wait(self.inner.ended())
     }
 
-    /// Withdraws the procedure and waits for its open calls. See [`crate::Serving::stop`].
+    /// Withdraws the procedure and waits for its open calls.
+    ///
+    /// # Errors
+    /// Those of [`crate::Serving::stop`].
     pub fn stop(self) -> Result<(), AnnounceError> {
         self.client.wait(self.inner.stop())
     }

@@ -37,7 +37,10 @@ impl Messages {
         StreamExt::next(self).await
     }
 
-    /// Unsubscribes gracefully. See [`Subscription::stop`], also for the errors.
+    /// Unsubscribes gracefully. See [`Subscription::stop`].
+    ///
+    /// # Errors
+    /// Those of [`Subscription::stop`].
     pub async fn stop(&mut self) -> Result<(), SubscribeError> {
         self.subscription.stop().await
     }

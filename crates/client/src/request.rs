@@ -23,6 +23,9 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Errors
+    /// Those of [`CallBuilder::request`].
     pub async fn request(
         &self,
         name: impl AsRef<str> + Send,

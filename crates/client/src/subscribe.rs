@@ -24,7 +24,10 @@ const MAX_WINDOW: u64 = 8 << 20;
 
 impl Client {
     /// Subscribes with the defaults: see [`Client::subscription`] for options, and [`SubscriptionBuilder::subscribe`]
-    /// for errors and cancellation.
+    /// for cancellation.
+    ///
+    /// # Errors
+    /// Those of [`SubscriptionBuilder::subscribe`].
     #[doc(alias = "wildcard", alias = "subject")]
     pub async fn subscribe(&self, pattern: impl AsRef<str> + Send) -> Result<Subscription, SubscribeError> {
         self.subscription(pattern).subscribe().await

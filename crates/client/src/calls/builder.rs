@@ -64,7 +64,10 @@ impl Client {
     /// # }
     /// ```
     ///
-    /// See [`CallBuilder::send`] for waiting, errors and cancellation.
+    /// See [`CallBuilder::send`] for waiting and cancellation.
+    ///
+    /// # Errors
+    /// Those of [`CallBuilder::send`].
     #[doc(alias = "rpc")]
     pub async fn call(&self, name: impl AsRef<str> + Send, body: impl Into<Bytes> + Send) -> Result<Reply, CallError> {
         let name = name.as_ref();

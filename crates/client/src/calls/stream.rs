@@ -36,6 +36,9 @@ impl Answers {
     }
 
     /// Returns the next item, or `None` after the call has ended. Cancel safe.
+    ///
+    /// # Errors
+    /// The call has failed or timed out, which ends it.
     pub async fn next(&mut self) -> Option<Result<Bytes, CallError>> {
         StreamExt::next(self).await
     }
@@ -150,6 +153,9 @@ pub struct Gathered {
 
 impl Gathered {
     /// Returns the next answer, or `None` after the last. Cancel safe.
+    ///
+    /// # Errors
+    /// The whole call has failed, which ends it. The failure of one provider is in its answer.
     pub async fn next(&mut self) -> Option<Result<GatheredAnswer, CallError>> {
         StreamExt::next(self).await
     }

@@ -138,6 +138,9 @@ pub struct Exchange<'a> {
 
 impl Exchange<'_> {
     /// Returns the next answer, or `None` after the call has ended. Cancel safe.
+    ///
+    /// # Errors
+    /// The call has failed or timed out, which ends it.
     pub async fn next(&mut self) -> Option<Result<Bytes, CallError>> {
         StreamExt::next(self).await
     }

@@ -13,6 +13,9 @@ const LOOKUP: Duration = Duration::from_secs(5);
 
 impl Client {
     /// Calls [`Client::lookup_within`] with a deadline of 5 s.
+    ///
+    /// # Errors
+    /// Those of [`Client::lookup_within`].
     #[doc(alias = "discover")]
     pub async fn lookup(&self, name: impl AsRef<str> + Send) -> Result<Vec<ServiceInstance>, LookupError> {
         self.lookup_within(name, LOOKUP).await

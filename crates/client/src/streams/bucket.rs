@@ -19,7 +19,18 @@ use crate::publisher::plain_entry;
 
 /// A stream that keeps the last values of each key. A key has the form of a topic, such as `lamp.7`.
 ///
-/// All its requests fail if the key is invalid, the client lacks the permission, or the log does not answer in time.
+/// ```no_run
+/// # use sinew_client::{Client, streams::StreamError};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// let config = client.bucket("config").await?;
+/// config.put("lamp.7", "on").await?;
+///
+/// if let Some(entry) = config.get("lamp.7").await? {
+///     println!("the lamp is {}", String::from_utf8_lossy(&entry.value));
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Bucket {
     client: Client,
@@ -27,6 +38,20 @@ pub struct Bucket {
 }
 
 /// One revision of a key.
+///
+/// ```no_run
+/// # use sinew_client::streams::{Bucket, StreamError};
+/// # async fn example(config: Bucket) -> Result<(), StreamError> {
+/// for entry in config.history("lamp.7").await? {
+///     if entry.deleted {
+///         println!("{}: deleted", entry.revision);
+///     } else {
+///         println!("{}: {:?}", entry.revision, entry.value);
+///     }
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
@@ -73,16 +98,26 @@ impl Bucket {
     }
 
     /// The key's value. The result reflects every write that was acknowledged before this call, on any node.
+    ///
+    /// # Errors
+    /// The key is invalid, the bucket does not exist, the client may not read the key, or no leader answers in time.
     pub async fn get(&self, key: &str) -> Result<Option<Entry>, StreamError> {
         self.read_key(key, false).await
     }
 
     /// Like [`Bucket::get`], but possibly outdated. Works while any one replica is running.
+    ///
+    /// # Errors
+    /// Those of [`Bucket::get`], except that it needs no leader.
     pub async fn get_stale(&self, key: &str) -> Result<Option<Entry>, StreamError> {
         self.read_key(key, true).await
     }
 
     /// Sets the key's value when the result is awaited, and returns the new revision.
+    ///
+    /// # Errors
+    /// The key is invalid, the value is too large, the bucket is full or missing, the client may not write the key, or
+    /// [`Put::if_revision`] does not hold. After [`StreamError::Unknown`] the value may be stored.
     pub fn put(&self, key: &str, value: impl AsRef<[u8]>) -> Put {
         Put {
             bucket: self.clone(),
@@ -94,17 +129,27 @@ impl Bucket {
     }
 
     /// Deletes the key when the result is awaited. Its history is kept for another hour.
+    ///
+    /// # Errors
+    /// Those of [`Bucket::put`].
     pub fn delete(&self, key: &str) -> Put {
         Put { options: StoreOptions { delete: true, ..StoreOptions::default() }, ..self.put(key, []) }
     }
 
     /// Deletes the key and removes its history, when the result is awaited. Only the deletion remains, for watches. Needs
-    /// the permission `manage` for the bucket. After an error the key may be deleted and still have its history.
+    /// the permission `manage` for the bucket.
+    ///
+    /// # Errors
+    /// Those of [`Bucket::put`], or the permission is missing. The key may then be deleted and still have its history.
     pub fn purge(&self, key: &str) -> Put {
         Put { purges: true, ..self.delete(key) }
     }
 
     /// Yields the current values of the keys that match `pattern`, and then every change.
+    ///
+    /// # Errors
+    /// The pattern is invalid, the bucket does not exist, the client may not read the keys, or no replica answers in
+    /// time.
     pub async fn watch(&self, pattern: &str) -> Result<Watch, StreamError> {
         self.open(pattern, true, false).await
     }
@@ -112,6 +157,9 @@ impl Bucket {
     /// The current values of the keys that match `pattern`, sorted by key. `>` matches all keys.
     ///
     /// Without a leader they may be out of date, which counts in [`Client::stale_reads`].
+    ///
+    /// # Errors
+    /// Those of [`Bucket::watch`].
     #[doc(alias = "keys", alias = "list")]
     pub async fn entries(&self, pattern: &str) -> Result<Vec<Entry>, StreamError> {
         let changes = self.open(pattern, true, true).await?.until_caught_up().await?;
@@ -121,6 +169,9 @@ impl Bucket {
     }
 
     /// The stored revisions of a key, oldest first. The bucket's `keep_last` limits their number.
+    ///
+    /// # Errors
+    /// Those of [`Bucket::watch`].
     pub async fn history(&self, key: &str) -> Result<Vec<Entry>, StreamError> {
         self.open(key, false, true).await?.until_caught_up().await
     }
@@ -146,6 +197,20 @@ impl Bucket {
 }
 
 /// A change of a key that is not yet stored. Created by [`Bucket::put`], [`Bucket::delete`] and [`Bucket::purge`].
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use sinew_client::streams::{Bucket, StreamError};
+/// # async fn example(seats: Bucket) -> Result<(), StreamError> {
+/// // Reserves the seat for ten minutes, unless somebody has it.
+/// match seats.put("12a", "ann").if_revision(0).ttl(Duration::from_secs(600)).await {
+///     Ok(revision) => println!("reserved at revision {revision}"),
+///     Err(error) if error.current_revision().is_some() => println!("taken"),
+///     Err(error) => return Err(error),
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "does nothing until awaited"]
 pub struct Put {
     bucket: Bucket,
@@ -200,6 +265,19 @@ impl IntoFuture for Put {
 }
 
 /// What a [`Watch`] yields.
+///
+/// ```no_run
+/// # use sinew_client::streams::{StreamError, Watch, WatchEvent};
+/// # async fn example(mut watch: Watch) -> Result<(), StreamError> {
+/// match watch.next().await? {
+///     WatchEvent::Entry(entry) if entry.deleted => println!("{} is gone", entry.key),
+///     WatchEvent::Entry(entry) => println!("{} is {:?}", entry.key, entry.value),
+///     WatchEvent::CaughtUp => println!("only changes follow"),
+///     other => eprintln!("{other:?}"),
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WatchEvent {
@@ -216,11 +294,26 @@ pub enum WatchEvent {
 }
 
 /// The changes of some keys, in order. Created by [`Bucket::watch`].
+///
+/// ```no_run
+/// # use sinew_client::streams::{Bucket, StreamError, WatchEvent};
+/// # async fn example(config: Bucket) -> Result<(), StreamError> {
+/// let mut watch = config.watch("lamp.*").await?;
+/// loop {
+///     if let WatchEvent::Entry(entry) = watch.next().await? {
+///         println!("{} is {:?}", entry.key, entry.value);
+///     }
+/// }
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct Watch(Reader);
 
 impl Watch {
     /// Returns the next event, like [`Reader::next`]. Cancel safe.
+    ///
+    /// # Errors
+    /// The bucket was removed, the client has lost its permission, or the client is closed.
     pub async fn next(&mut self) -> Result<WatchEvent, StreamError> {
         Ok(match self.0.next().await? {
             ReadEvent::Message(message) => WatchEvent::Entry(Entry::of(&message)),

@@ -24,6 +24,17 @@ const BATCH: usize = 256;
 ///
 /// Its requests leave alone the letters that arrive meanwhile.
 /// After an error or a cancellation some letters may be done; repeat the request for the rest.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::StreamError};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// // Drops one letter, and gives the others another try.
+/// client.dead_letters("mail").only(7).discard().await?;
+/// let requeued = client.dead_letters("mail").requeue().await?;
+/// println!("{requeued} jobs are back");
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct DeadLetters {
     client: Client,
@@ -46,6 +57,9 @@ impl DeadLetters {
     }
 
     /// Removes the letters, and returns their number. This needs the permission `manage` for their queue or stream.
+    ///
+    /// # Errors
+    /// The name is invalid, the permission is missing, or no leader answers in time.
     #[doc(alias = "drop", alias = "purge")]
     pub async fn discard(&self) -> Result<u64, StreamError> {
         let Some((_, scope, numbers)) = self.find().await? else { return Ok(0) };
@@ -66,6 +80,10 @@ impl DeadLetters {
     /// Like [`DeadLetters::requeue`], but stores each letter again on its original topic, for all consumers.
     ///
     /// Within the stream's `dedup` time a letter is stored once, even if the request is repeated or made by two clients.
+    ///
+    /// # Errors
+    /// A permission is missing, a letter's stream is gone or full, or no leader answers in time. Letters that were not
+    /// stored again stay.
     pub async fn republish(&self) -> Result<u64, StreamError> {
         self.put_back(true).await
     }

@@ -10,6 +10,17 @@ use crate::error::messages::PublishError;
 pub(super) type Ticket = Shared<oneshot::Receiver<Result<Appended, StreamError>>>;
 
 /// Why a request to a stream, a bucket or a queue failed. Except after [`StreamError::Unknown`], nothing was changed.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::StreamError};
+/// # async fn example(client: Client) {
+/// match client.message("orders.new").payload("tea").durable().await {
+///     Ok(stored) => println!("stored as {}", stored.seq),
+///     Err(StreamError::Unknown(_)) => eprintln!("it may be stored"),
+///     Err(error) => eprintln!("not stored: {error}"),
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StreamError {
@@ -45,6 +56,19 @@ impl StreamError {
 }
 
 /// A write that was sent, but not answered in time.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::StreamError};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// let stored = match client.message("orders.new").payload("tea").durable().await {
+///     // Publishing again could store the order twice.
+///     Err(StreamError::Unknown(outcome)) => outcome.retry().await?,
+///     result => result?,
+/// };
+/// println!("stored as {}", stored.seq);
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct UnknownOutcome {
     reason: String,

@@ -15,6 +15,15 @@ use crate::clock::wait_for;
 type Cause = Box<dyn Error + Send + Sync>;
 
 /// One attempt at a job. Its [`Runner`](super::Runner) settles it by the handler's result.
+///
+/// ```no_run
+/// # use sinew_client::streams::{Attempt, JobError};
+/// async fn send_mail(job: Attempt) -> Result<(), JobError> {
+///     let address: String = job.json()?;
+///     println!("attempt {} for {address}", job.deliveries());
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Attempt {
     message: StoredMessage,
@@ -101,6 +110,17 @@ impl Deref for Attempt {
 }
 
 /// Why an attempt has failed. `?` makes one from any error or text, and the job is then retried with backoff.
+///
+/// ```no_run
+/// # use sinew_client::streams::{Attempt, JobError};
+/// async fn print_file(job: Attempt) -> Result<(), JobError> {
+///     // A malformed job will never work, but a missing file may still appear.
+///     let path: String = job.json().map_err(JobError::give_up)?;
+///     let text = tokio::fs::read_to_string(path).await?;
+///     println!("{text}");
+///     Ok(())
+/// }
+/// ```
 #[derive(Debug)]
 pub struct JobError {
     cause: Cause,

@@ -28,6 +28,21 @@ const RETRY: Duration = Duration::from_millis(100);
 ///
 /// Awaiting it waits until the lock is free, also through outages. Waiters get it in no particular order. It fails if the
 /// name is no valid key, or the client may not read and write that key. Cancel safe.
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use sinew_client::{Client, streams::StreamError};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// let locking = client.lock("backup").ttl(Duration::from_secs(10));
+/// let Some(lock) = locking.within(Duration::ZERO).await? else {
+///     println!("another backup is running");
+///     return Ok(());
+/// };
+/// // Make the backup.
+/// lock.release().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "does nothing until awaited"]
 pub struct Locking {
     client: Client,
@@ -90,6 +105,16 @@ impl IntoFuture for Locking {
 }
 
 /// Why a holder can no longer rely on its lock.
+///
+/// ```no_run
+/// # use sinew_client::streams::{Lock, LockLost};
+/// # async fn example(lock: Lock) {
+/// match lock.lost().await {
+///     LockLost::NotRenewed => eprintln!("stop now, before the lock expires"),
+///     reason => eprintln!("the lock is lost: {reason}"),
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockLost {
@@ -111,6 +136,20 @@ pub enum LockLost {
 type Standing = Result<Instant, LockLost>;
 
 /// A lock that renews itself. Dropping it releases it in the background.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::StreamError};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// # async fn migrate(_fence: u64) {}
+/// let lock = client.lock("migration").await?;
+/// tokio::select! {
+///     () = migrate(lock.fence()) => {}
+///     reason = lock.lost() => eprintln!("stopped, because {reason}"),
+/// }
+/// lock.release().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "dropping the lock releases it"]
 pub struct Lock {
     fence: u64,
@@ -127,6 +166,9 @@ impl Lock {
     }
 
     /// Fails if the lock is lost. It reads the clock, and asks no node.
+    ///
+    /// # Errors
+    /// The reason why it is lost.
     pub fn check(&self) -> Result<(), LockLost> {
         let until = self.standing.borrow().clone()?;
         if Instant::now() < until { Ok(()) } else { Err(LockLost::NotRenewed) }
@@ -141,7 +183,11 @@ impl Lock {
         }
     }
 
-    /// Frees the lock, unless somebody else has it by now. After an error it expires by itself.
+    /// Frees the lock, unless somebody else has it by now.
+    ///
+    /// # Errors
+    /// The store does not answer in time, or the client is closed or has lost its permission. The lock then expires by
+    /// itself.
     pub async fn release(self) -> Result<(), StreamError> {
         drop(self.release);
         self.keeper.await.unwrap_or(Err(StreamError::Closed))

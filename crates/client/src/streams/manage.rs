@@ -24,6 +24,15 @@ use crate::publisher::check_entry;
 const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The replicas that a stream needs. All streams of a realm share them.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::{Replicas, StreamError}};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// let nodes = client.replicate("orders", Replicas::at_least(5)).await?;
+/// println!("the replicas are on {}", nodes.join(", "));
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Replicas {
     count: u8,

@@ -14,6 +14,16 @@ use super::error::StreamError;
 use crate::received::{Message, Run, RunData};
 
 /// A message from a stream. It dereferences to a [`Message`], whose `seq` is its sequence number in the stream.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::StreamError};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// if let Some(order) = client.stream("orders").last().await? {
+///     println!("{} on {}, stored at {:?}", order.seq(), order.topic(), order.time());
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 pub struct StoredMessage {
     message: Message,

@@ -19,6 +19,9 @@
 //! [`Builder::stream_timeout`](crate::Builder::stream_timeout). Writes are still executed once, and in order. Readers
 //! and workers wait without a time limit.
 //!
+//! Besides the errors that it lists, a request fails with [`Rejection::Unavailable`] after that timeout, or with
+//! [`StreamError::Unknown`] if it may have been executed. On a closed client it fails with [`StreamError::Closed`].
+//!
 //! A write whose future is dropped may still be executed. All reads are cancel safe.
 
 mod bucket;

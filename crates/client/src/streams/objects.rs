@@ -41,6 +41,16 @@ const SLOW: Duration = Duration::from_secs(2);
 const RATE_PAUSE: Duration = Duration::from_secs(4);
 
 /// Describes a stored object.
+///
+/// ```no_run
+/// # use sinew_client::streams::{Objects, StreamError};
+/// # async fn example(files: Objects) -> Result<(), StreamError> {
+/// for object in files.list().await? {
+///     println!("{}: {} bytes, {}", object.name, object.size, object.digest);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -71,6 +81,20 @@ struct Former {
 }
 
 /// Why an object was not stored or read.
+///
+/// ```no_run
+/// # use sinew_client::streams::{ObjectError, Objects};
+/// # async fn example(files: Objects) -> Result<(), ObjectError> {
+/// let mut content = Vec::new();
+/// match files.get("plan.pdf", &mut content).await {
+///     Ok(Some(object)) => println!("read {} bytes", object.size),
+///     Ok(None) => println!("there is no plan"),
+///     Err(ObjectError::Incomplete(name)) => eprintln!("got only a part of {name}"),
+///     Err(error) => return Err(error),
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ObjectError {
@@ -88,6 +112,20 @@ pub enum ObjectError {
 /// An object store. Created by [`Client::objects`].
 ///
 /// Storing needs the permissions `publish` and `subscribe` for `$O.NAME.>`, and reading needs `subscribe`.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::ObjectError};
+/// # async fn example(client: Client) -> Result<(), ObjectError> {
+/// let files = client.objects("files").await?;
+/// files.put("plan.pdf", tokio::fs::File::open("plan.pdf").await?).await?;
+///
+/// let mut content = Vec::new();
+/// if files.get("plan.pdf", &mut content).await?.is_some() {
+///     println!("read {} bytes", content.len());
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Objects {
     client: Client,
@@ -154,6 +192,11 @@ impl Objects {
 
     /// Stores all of `input` under a name, in place of any other object. Readers see the old object until the new one is
     /// whole. If the future is dropped, or `input` pauses for a day, the store removes its chunks after that day.
+    ///
+    /// # Errors
+    /// [`ObjectError::Io`] if `input` fails, and [`ObjectError::Incomplete`] if chunks were removed during the upload.
+    /// [`ObjectError::Stream`] if a permission is missing, or the store is full or unavailable; the name then has
+    /// either the old object or the new one.
     pub async fn put(&self, name: &str, input: impl AsyncRead + Unpin + Send) -> Result<ObjectInfo, ObjectError> {
         let mut former = self.last_description(name).await?;
         let (nuid, options) =
@@ -273,6 +316,9 @@ impl Objects {
     }
 
     /// The description of an object, if there is one.
+    ///
+    /// # Errors
+    /// The object store does not exist, the client may not read it, or it does not answer in time.
     pub async fn info(&self, name: &str) -> Result<Option<ObjectInfo>, StreamError> {
         Ok(self.last_description(name).await?.description)
     }
@@ -280,6 +326,10 @@ impl Objects {
     /// Writes an object to `output`, and checks its digest. It follows a link that a NATS client has stored.
     ///
     /// If [`Objects::put`] replaces the object meanwhile, the download has an hour to end, unless the room is needed.
+    ///
+    /// # Errors
+    /// Those of [`Objects::info`], [`ObjectError::Io`] if `output` fails, and [`ObjectError::Incomplete`] if the size
+    /// or digest is wrong. Discard what was written to `output` then.
     pub async fn get(
         &self,
         name: &str,
@@ -317,6 +367,10 @@ impl Objects {
     }
 
     /// Removes an object, and ends the downloads of all its versions. Returns whether there was one.
+    ///
+    /// # Errors
+    /// Those of [`Objects::info`], or the client may not write. If the store has stopped answering, the object may be
+    /// gone.
     pub async fn delete(&self, name: &str) -> Result<bool, StreamError> {
         let mut former = self.last_description(name).await?;
         while let Some(info) = former.description.take() {
@@ -329,6 +383,9 @@ impl Objects {
     }
 
     /// All objects, sorted by name.
+    ///
+    /// # Errors
+    /// Those of [`Objects::info`].
     pub async fn list(&self) -> Result<Vec<ObjectInfo>, StreamError> {
         let mut reader = self.matching(self.topic("M", ">")).read(Start::Last).await?;
         let mut objects = std::collections::BTreeMap::new();

@@ -78,7 +78,11 @@ impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
         self.send_durable().await?.await
     }
 
-    /// Queues the message like [`Publisher::send_durable`], with the same errors.
+    /// Queues the message like [`Publisher::send_durable`].
+    ///
+    /// # Errors
+    /// The message is invalid, the client is closed, or there was no room within the timeout. The store's own errors
+    /// come with the receipt.
     pub async fn send_durable(&self) -> Result<Receipt, StreamError> {
         self.store(StoreOptions::of(self.options)?).await
     }

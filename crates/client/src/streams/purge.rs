@@ -16,6 +16,15 @@ use crate::client::Client;
 ///
 /// Awaiting it removes the messages, oldest first, and returns their number. It spares those that are stored meanwhile.
 /// It works in steps, so after an error or a cancellation some messages may be gone.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::StreamError};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// let removed = client.stream("orders").filter("orders.test.>").purge().keep_newest(10).await?;
+/// println!("removed {removed} messages");
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "does nothing until awaited"]
 pub struct Purge {
     client: Client,

@@ -13,6 +13,21 @@ use crate::client::Client;
 use crate::draft::Draft;
 
 /// A stream of jobs with one consumer. A job is deleted when a worker acknowledges it.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::StreamError};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// let mail = client.queue("mail").await?;
+/// mail.push("welcome Ann").await?;
+///
+/// let mut worker = mail.messages().await?;
+/// while let Some(job) = worker.next().await {
+///     println!("{}", String::from_utf8_lossy(job.payload()));
+///     job.ack().await?;
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Queue {
     pub(super) client: Client,
@@ -31,7 +46,10 @@ impl Client {
 }
 
 impl Queue {
-    /// Adds a job when the result is awaited. The errors are those of [`Draft::durable`].
+    /// Adds a job when the result is awaited.
+    ///
+    /// # Errors
+    /// Those of [`Draft::durable`].
     pub fn push(&self, payload: impl AsRef<[u8]>) -> Push {
         let draft = self.client.message(job_topic(&self.name, None)).payload(payload.as_ref().to_vec());
         Push { draft, delay_ms: 0 }
@@ -40,11 +58,17 @@ impl Queue {
     /// Removes a job that waits or runs, and returns whether there was one. This needs the permission `manage`.
     ///
     /// From format 7 of the log on, its id is free again, and its worker learns that it is lost.
+    ///
+    /// # Errors
+    /// The queue was removed, or the permission is missing. After [`StreamError::Unknown`] the job may be cancelled.
     pub async fn cancel(&self, seq: u64) -> Result<bool, StreamError> {
         Ok(self.client.stream(&self.name).purge().from_seq(seq).to_seq(seq).await? > 0)
     }
 
     /// Starts a worker, like [`Consumer::messages`].
+    ///
+    /// # Errors
+    /// The queue was removed, the client may not take its jobs, or the store does not answer in time.
     pub async fn messages(&self) -> Result<Worker, StreamError> {
         self.consumer().messages().await
     }
@@ -56,6 +80,16 @@ impl Queue {
 }
 
 /// A job that is not yet stored. Created by [`Queue::push`].
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use sinew_client::streams::{Queue, StreamError};
+/// # async fn example(mail: Queue) -> Result<(), StreamError> {
+/// let job = mail.push("remind Ann").id("reminder-7").delay(Duration::from_secs(3600)).await?;
+/// println!("job {} is due in an hour", job.seq);
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "does nothing until awaited"]
 #[derive(Debug)]
 pub struct Push {
@@ -89,6 +123,9 @@ impl Push {
     }
 
     /// Queues the job without waiting until it is stored, like [`Draft::send_durable`].
+    ///
+    /// # Errors
+    /// Those of [`Draft::send_durable`].
     pub async fn send(&self) -> Result<Receipt, StreamError> {
         self.draft.store(self.options()).await
     }

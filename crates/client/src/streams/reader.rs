@@ -23,6 +23,22 @@ const SELECT_NUMBERS: usize = 2_048;
 const QUICK_PAGE: Duration = Duration::from_millis(500);
 
 /// What a [`Reader`] yields.
+///
+/// ```no_run
+/// # use sinew_client::streams::{ReadEvent, Reader, StreamError};
+/// # async fn example(mut reader: Reader) -> Result<(), StreamError> {
+/// // Reads what is stored, and stops there.
+/// loop {
+///     match reader.next().await? {
+///         ReadEvent::Message(message) => println!("{:?}", message.payload()),
+///         ReadEvent::Lagged(missed) => eprintln!("missed {missed} messages"),
+///         ReadEvent::CaughtUp => break,
+///         other => eprintln!("{other:?}"),
+///     }
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum ReadEvent {
@@ -45,6 +61,18 @@ pub enum ReadEvent {
 ///
 /// It holds at most five pages of 256 KiB, or 17 if the store is far away. The rest stays on the node's disk,
 /// so a slow reader delays nobody.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::{ReadEvent, Start, StreamError}};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// let mut reader = client.stream("orders").read(Start::First).await?;
+/// loop {
+///     if let ReadEvent::Message(order) = reader.next().await? {
+///         println!("{}: {:?}", order.seq(), order.payload());
+///     }
+/// }
+/// # }
+/// ```
 pub struct Reader {
     client: Client,
     /// The messages to yield before those of `fetch`, ascending.

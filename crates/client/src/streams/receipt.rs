@@ -9,6 +9,17 @@ use sinew_wire::stream::Rejection;
 use super::error::{StreamError, Ticket, UnknownOutcome};
 
 /// A message is on the synced disks of a majority of the replicas.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::StreamError};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// let stored = client.message("orders.new").payload("tea").id("order-7").durable().await?;
+/// if stored.duplicate {
+///     println!("it was already stored as {}", stored.seq);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stored {
@@ -23,6 +34,23 @@ pub struct Stored {
 }
 
 /// A future that resolves when a message is stored. Dropping it does not recall the message.
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::StreamError};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// // Sending all before waiting lets them share writes to the disk.
+/// let orders = client.publisher("orders.new")?;
+/// let mut receipts = Vec::new();
+/// for order in ["tea", "milk", "bread"] {
+///     receipts.push(orders.send_durable(order).await?);
+/// }
+///
+/// for receipt in receipts {
+///     println!("stored as {}", receipt.await?.seq);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "only the receipt reports whether the message was stored"]
 pub struct Receipt {
     pub(super) ticket: Ticket,
@@ -53,6 +81,15 @@ impl Future for Receipt {
 
 /// Reports when an acknowledgement is stored. Awaiting it is optional. In an outage it fails with
 /// [`StreamError::Unknown`], and the client goes on sending it.
+///
+/// ```no_run
+/// # use sinew_client::streams::{Delivery, StreamError};
+/// # async fn example(first: Delivery, second: Delivery) -> Result<(), StreamError> {
+/// first.ack(); // is sent in the background
+/// second.ack().await?; // waits until it is stored
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct Confirmation(pub(super) Receipt);
 

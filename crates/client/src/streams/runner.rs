@@ -27,6 +27,21 @@ type Observer = Box<dyn FnMut(&Attempt, Option<&JobError>) + Send>;
 /// `Ok` finishes the job. An error or a panic is stored with it, and it is retried until the consumer's
 /// `max_deliveries`. The runner waits through outages. Each handler is a tokio task, and must not block its thread.
 /// It is cancelled if its job [is lost](Attempt::is_lost).
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use sinew_client::streams::{Attempt, JobError, Queue, StreamError};
+/// # async fn example(mail: Queue) -> Result<(), StreamError> {
+/// async fn send_mail(job: Attempt) -> Result<(), JobError> {
+///     println!("{}", std::str::from_utf8(job.payload())?);
+///     Ok(())
+/// }
+///
+/// let runner = mail.messages().await?.runner();
+/// runner.concurrency(8).time_limit(Duration::from_secs(60)).run(send_mail).await?;
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "does nothing until `run` is awaited"]
 pub struct Runner {
     worker: Worker,
@@ -88,6 +103,9 @@ impl Runner {
     }
 
     /// Like [`Runner::run_until`], until SIGTERM or Ctrl-C. From now on these signals no longer end the process.
+    ///
+    /// # Errors
+    /// Those of [`Runner::run_until`].
     pub async fn run<F>(self, handler: impl Fn(Attempt) -> F + Send + Sync + 'static) -> Result<(), StreamError>
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,

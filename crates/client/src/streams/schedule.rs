@@ -22,17 +22,27 @@ impl Queue {
     ///
     /// It replaces the schedule of this name. With the same timing its next tick stays, so a program may do this at
     /// each start. Payload and headers may have 48 KiB.
+    ///
+    /// # Errors
+    /// The timing is missing or invalid, the job is too large, a permission is missing, or the log awaits `sinew store
+    /// upgrade`. After [`StreamError::Unknown`] the schedule may be stored.
     pub fn schedule(&self, name: impl Into<String>, payload: impl AsRef<[u8]>) -> Scheduling {
         let draft = self.client.message(job_topic(&self.name, None)).payload(payload.as_ref().to_vec());
         Scheduling { queue: self.name.clone(), name: name.into(), draft, every: None, cron: None, time_zone: None }
     }
 
-    /// See [`Stream::schedules`].
+    /// All its schedules, sorted by name.
+    ///
+    /// # Errors
+    /// Those of [`Stream::schedules`].
     pub async fn schedules(&self) -> Result<Vec<ScheduleInfo>, StreamError> {
         self.client.stream(&self.name).schedules().await
     }
 
-    /// See [`Stream::unschedule`].
+    /// Removes a schedule, and returns whether it existed. The jobs that it has added stay.
+    ///
+    /// # Errors
+    /// Those of [`Stream::unschedule`].
     pub async fn unschedule(&self, name: &str) -> Result<bool, StreamError> {
         self.client.stream(&self.name).unschedule(name).await
     }
@@ -40,6 +50,10 @@ impl Queue {
 
 impl Stream {
     /// All its schedules, sorted by name. They include those of NATS clients. Its filter does not apply.
+    ///
+    /// # Errors
+    /// The stream does not exist, the client may not use it, the node is older than 0.1.4, or the store does not answer
+    /// in time.
     pub async fn schedules(&self) -> Result<Vec<ScheduleInfo>, StreamError> {
         // A schedule that is replaced meanwhile comes again on a later page.
         let mut found = BTreeMap::new();
@@ -57,6 +71,10 @@ impl Stream {
     }
 
     /// Removes a schedule, and returns whether it existed. What it has added stays.
+    ///
+    /// # Errors
+    /// The stream does not exist, or the client may not manage it. After [`StreamError::Unknown`] the schedule may be
+    /// removed.
     pub async fn unschedule(&self, name: &str) -> Result<bool, StreamError> {
         let operation = Operation::Schedule { stream: self.name.clone(), name: name.to_owned(), schedule: None };
         check_size(&operation)?;
@@ -72,6 +90,16 @@ impl Stream {
 }
 
 /// A schedule that is not yet stored. Created by [`Queue::schedule`].
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use sinew_client::streams::{Queue, StreamError};
+/// # async fn example(reports: Queue) -> Result<(), StreamError> {
+/// reports.schedule("refresh", "totals").every(Duration::from_secs(300)).await?;
+/// reports.schedule("nightly", "all").cron("30 4 * * *").time_zone("Europe/Berlin").await?;
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "does nothing until awaited"]
 #[derive(Debug)]
 pub struct Scheduling {

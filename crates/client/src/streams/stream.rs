@@ -12,7 +12,19 @@ use crate::client::Client;
 
 /// A stream, by name. Created by [`Client::stream`].
 ///
-/// All its requests fail if the stream does not exist, the client lacks the permission, or no replica answers in time.
+/// ```no_run
+/// # use sinew_client::{Client, streams::{StreamConfig, StreamError}};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// client.create_stream(StreamConfig::new("orders", ["orders.>"])).await?;
+/// client.message("orders.eu.new").payload("tea").durable().await?;
+///
+/// let european = client.stream("orders").filter("orders.eu.>");
+/// for row in european.topics().await? {
+///     println!("{}: {} messages", row.topic, row.messages);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Stream {
     pub(super) client: Client,
@@ -40,6 +52,9 @@ impl Stream {
     ///
     /// [`Start::Seq`] resumes: whatever was removed from there on is reported as `Lagged`, except for replaced values of a
     /// bucket. It fails with `Conflict` if the number lies beyond the next one, or if a restore has skipped it.
+    ///
+    /// # Errors
+    /// The stream does not exist, the client may not read its topics, or the store does not answer in time.
     #[doc(alias = "replay")]
     pub async fn read(&self, start: Start) -> Result<Reader, StreamError> {
         let info = self.client.stream_info(&self.name).await?;
@@ -59,16 +74,25 @@ impl Stream {
     }
 
     /// The message with this sequence number, if it is stored and matches the filter.
+    ///
+    /// # Errors
+    /// Those of [`Stream::info`], or the client may not read the topics.
     pub async fn get(&self, seq: u64) -> Result<Option<StoredMessage>, StreamError> {
         self.client.select(scope_of(&self.info().await?, &self.filter), Which::Numbers(vec![seq])).await
     }
 
     /// The newest message that matches the filter.
+    ///
+    /// # Errors
+    /// Those of [`Stream::get`].
     pub async fn last(&self) -> Result<Option<StoredMessage>, StreamError> {
         self.client.select(scope_of(&self.info().await?, &self.filter), Which::Last(u64::MAX)).await
     }
 
     /// The topics that match the filter and have messages, sorted. Counting takes time in proportion to the messages.
+    ///
+    /// # Errors
+    /// Those of [`Stream::get`].
     #[doc(alias = "subjects")]
     pub async fn topics(&self) -> Result<Vec<TopicInfo>, StreamError> {
         let (info, mut topics) = (self.info().await?, Vec::new());
@@ -77,6 +101,10 @@ impl Stream {
     }
 
     /// Removes the messages that match the filter when the result is awaited. Needs the permission `manage`.
+    ///
+    /// # Errors
+    /// The stream does not exist, the permission is missing, or the store does not answer in time. Some messages may be
+    /// gone even then.
     pub fn purge(&self) -> Purge {
         Purge::new(self.client.clone(), self.name.clone(), self.filter.clone())
     }
@@ -87,16 +115,26 @@ impl Stream {
     }
 
     /// Its settings and size.
+    ///
+    /// # Errors
+    /// The stream does not exist, the client may not use it, or no replica answers in time.
     pub async fn info(&self) -> Result<StreamInfo, StreamError> {
         self.client.stream_info(&self.name).await
     }
 
     /// Its consumers, sorted by name.
+    ///
+    /// # Errors
+    /// The stream does not exist, the client may not use it, or the store does not answer in time.
     pub async fn consumers(&self) -> Result<Vec<ConsumerInfo>, StreamError> {
         Ok(self.client.list_consumers(&self.name).await?.1)
     }
 
     /// Removes a consumer, and ends its workers. Needs the permission `manage`.
+    ///
+    /// # Errors
+    /// The stream or the consumer does not exist, it is a queue, or the permission is missing. After
+    /// [`StreamError::Unknown`] it may be removed.
     pub async fn remove_consumer(&self, name: &str) -> Result<(), StreamError> {
         self.client
             .shared()
@@ -105,6 +143,9 @@ impl Stream {
     }
 
     /// Removes the stream with all its messages and consumers. Needs the permission `manage`.
+    ///
+    /// # Errors
+    /// The stream does not exist, or the permission is missing. After [`StreamError::Unknown`] it may be removed.
     #[doc(alias = "delete")]
     pub async fn remove(&self) -> Result<(), StreamError> {
         self.client.shared().execute(Operation::Remove(self.name.clone())).await

@@ -49,6 +49,15 @@ pub struct Transaction {
 }
 
 /// Names a job for [`Transaction::finish`]. It is made from a reference to a [`Delivery`] or an [`Attempt`].
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::{Bucket, Delivery, StreamError}};
+/// # async fn example(client: Client, orders: Bucket, job: Delivery) -> Result<(), StreamError> {
+/// // `finish` converts the reference.
+/// client.transaction().put(orders.put("7", "paid")).finish(&job).commit().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 pub struct JobRef {
     consumer: ConsumerRef,

@@ -27,6 +27,19 @@ const PREFETCH_TIME: Duration = Duration::from_millis(50);
 const MAX_PREFETCH: u32 = 4_096;
 
 /// Names a consumer, with settings for it. Created by [`Stream::consumer`](crate::streams::Stream::consumer).
+///
+/// ```no_run
+/// # use sinew_client::{Client, streams::{OrderBy, Start, StreamError}};
+/// # async fn example(client: Client) -> Result<(), StreamError> {
+/// let billing = client.stream("orders").consumer("billing");
+/// let mut worker = billing.start(Start::New).order_by(OrderBy::Topic).messages().await?;
+/// while let Some(order) = worker.next().await {
+///     println!("billing order {}", order.seq());
+///     order.ack();
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "does nothing until `messages` is called"]
 #[derive(Clone)]
 pub struct Consumer {
@@ -130,7 +143,10 @@ impl Consumer {
         Ok(self.list(state, limit).await?.jobs)
     }
 
-    /// The stored setting of [`Consumer::order_by`]. The errors are those of [`Consumer::jobs`].
+    /// The stored setting of [`Consumer::order_by`].
+    ///
+    /// # Errors
+    /// Those of [`Consumer::jobs`].
     pub async fn order(&self) -> Result<OrderBy, StreamError> {
         Ok(self.list(Some(JobState::Running), 0).await?.order)
     }
@@ -182,6 +198,22 @@ struct Resolved {
 }
 
 /// Receives a share of a consumer's messages, each at least once. Dropping it returns the unread ones.
+///
+/// ```no_run
+/// # use sinew_client::streams::{Queue, StreamError};
+/// # async fn example(mail: Queue) -> Result<(), StreamError> {
+/// let mut worker = mail.messages().await?;
+/// while let Some(job) = worker.next().await {
+///     println!("{:?}", job.payload());
+///     job.ack();
+/// }
+///
+/// if let Some(reason) = worker.end_reason() {
+///     eprintln!("the worker has ended: {reason}");
+/// }
+/// # Ok(())
+/// # }
+/// ```
 pub struct Worker {
     pub(super) consumer: Consumer,
     request: Option<Pulling>,
@@ -301,6 +333,18 @@ impl Drop for Worker {
 }
 
 /// A message that a worker has to acknowledge. Dropping it counts as a failed delivery, so the message comes again.
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use sinew_client::streams::{Delivery, StreamError};
+/// # async fn example(job: Delivery) -> Result<(), StreamError> {
+/// match tokio::fs::write(format!("job-{}", job.seq()), job.payload()).await {
+///     Ok(()) => job.ack().await?,
+///     Err(error) => job.fail(&error.to_string(), Some(Duration::from_secs(10))).await?,
+/// }
+/// # Ok(())
+/// # }
+/// ```
 pub struct Delivery {
     message: StoredMessage,
     pub(super) lease: Arc<Lease>,

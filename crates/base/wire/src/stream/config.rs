@@ -42,6 +42,15 @@ pub(super) fn is_wide(name: &str, patterns: &[String]) -> bool {
 }
 
 /// What a stream is used as.
+///
+/// ```no_run
+/// # use sinew_wire::stream::{StreamInfo, StreamKind};
+/// # fn example(streams: Vec<StreamInfo>) {
+/// for queue in streams.iter().filter(|info| info.config.kind == StreamKind::Queue) {
+///     println!("{} has {} jobs", queue.config.name, queue.messages);
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -65,6 +74,14 @@ impl fmt::Display for StreamKind {
 }
 
 /// What a stream does at its limit of messages or bytes.
+///
+/// ```no_run
+/// # use sinew_wire::stream::{StreamConfig, WhenFull};
+/// // Publishers get an error, and no order is removed.
+/// let mut config = StreamConfig::new("orders", ["orders.>"]);
+/// config.keep_count = Some(1_000_000);
+/// config.full = WhenFull::Refuse;
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -76,6 +93,14 @@ pub enum WhenFull {
 }
 
 /// The settings of a stream.
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use sinew_wire::stream::StreamConfig;
+/// let mut config = StreamConfig::new("orders", ["orders.>"]);
+/// config.keep = Some(Duration::from_secs(7 * 24 * 3600));
+/// config.keep_bytes = Some(10 << 30);
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StreamConfig {
@@ -131,6 +156,14 @@ impl StreamConfig {
 }
 
 /// Where a reader or a new consumer starts.
+///
+/// ```no_run
+/// # use sinew_wire::stream::Start;
+/// # fn example(last_processed: Option<u64>) {
+/// // Goes on where an earlier run has stopped.
+/// let start = last_processed.map_or(Start::First, |seq| Start::Seq(seq + 1));
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Start {
@@ -147,6 +180,14 @@ pub enum Start {
 }
 
 /// The settings of a consumer.
+///
+/// ```no_run
+/// # use sinew_wire::stream::{ConsumerConfig, ConsumerInfo};
+/// # fn example(consumer: ConsumerInfo) {
+/// let ConsumerConfig { name, ack_wait, max_deliveries, .. } = consumer.config;
+/// println!("{name} allows {max_deliveries} attempts of {ack_wait:?}");
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ConsumerConfig {

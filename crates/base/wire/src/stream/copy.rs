@@ -9,6 +9,12 @@ use crate::PeerId;
 pub const HISTORY_PUBLISHER: PeerId = PeerId::from_public_key(*b"sinew: history copied from a hub");
 
 /// Which way a leaf's stream is copied.
+///
+/// ```no_run
+/// # use sinew_wire::stream::CopyDirection;
+/// // For `Client::copy_stream` on a leaf that reports readings and receives its settings.
+/// let copies = [("readings", CopyDirection::ToHub), ("settings", CopyDirection::FromHub)];
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]

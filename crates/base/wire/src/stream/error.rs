@@ -5,6 +5,17 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// Why a request to a stream was not executed.
+///
+/// ```no_run
+/// # use sinew_wire::stream::Rejection;
+/// # fn example(rejection: Rejection) {
+/// match rejection {
+///     Rejection::WrongRevision { current, .. } => eprintln!("read revision {current} first"),
+///     Rejection::Unavailable(reason) => eprintln!("try again later: {reason}"),
+///     other => eprintln!("{other}"),
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Rejection {
@@ -103,6 +114,15 @@ impl Rejection {
 }
 
 /// The fixed limits of a log.
+///
+/// ```no_run
+/// # use sinew_wire::stream::{Rejection, StreamLimit};
+/// # fn example(rejection: Rejection) {
+/// if let Rejection::Limit { limit: StreamLimit::Consumers, allowed } = rejection {
+///     eprintln!("remove some of the {allowed} consumers");
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum StreamLimit {

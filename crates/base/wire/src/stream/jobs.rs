@@ -51,6 +51,12 @@ pub fn job_key(topic: &str) -> Option<&str> {
 /// What the messages have in common that a consumer delivers one after the other.
 ///
 /// As text it is `none`, `topic` (or `key`), or positions such as `2,3`.
+///
+/// ```no_run
+/// # use sinew_wire::stream::OrderBy;
+/// // `orders.ann.paid` waits for `orders.ann.new`, but not for `orders.bob.new`.
+/// let by_customer = OrderBy::Tokens(vec![2]);
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum OrderBy {
@@ -91,6 +97,14 @@ impl fmt::Display for OrderBy {
 }
 
 /// Where an unfinished message is.
+///
+/// ```no_run
+/// # use sinew_wire::stream::{JobInfo, JobState};
+/// # fn example(jobs: Vec<JobInfo>) {
+/// let blocked = jobs.iter().filter(|job| job.state == JobState::Blocked).count();
+/// println!("{blocked} jobs wait for an earlier one");
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum JobState {
@@ -130,6 +144,15 @@ impl FromStr for JobState {
 }
 
 /// A message that a consumer has not finished.
+///
+/// ```no_run
+/// # use sinew_wire::stream::JobInfo;
+/// # fn example(job: JobInfo) {
+/// if let Some(error) = &job.error {
+///     println!("job {}, after {} attempts: {error}", job.seq, job.attempts);
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobInfo {

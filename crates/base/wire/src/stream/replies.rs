@@ -8,6 +8,14 @@ use serde::{Deserialize, Serialize};
 /// Which requests of NATS clients a stream answers with JetStream's acknowledgement.
 ///
 /// A JetStream publish and a request to a subscriber look the same. The stream stores both in any case.
+///
+/// ```no_run
+/// # use sinew_wire::stream::Replies;
+/// # fn example(has_responders: bool) {
+/// // For `Client::set_replies`. A stream that only records requests must not answer them.
+/// let replies = if has_responders { Replies::Never } else { Replies::Always };
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]

@@ -132,6 +132,15 @@ pub struct CopyHealth {
 }
 
 /// The stored messages of one topic.
+///
+/// ```no_run
+/// # use sinew_wire::stream::TopicInfo;
+/// # fn example(topics: Vec<TopicInfo>) {
+/// if let Some(busiest) = topics.iter().max_by_key(|row| row.messages) {
+///     println!("{} has {} messages", busiest.topic, busiest.messages);
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TopicInfo {
@@ -256,6 +265,15 @@ pub struct Page {
 }
 
 /// A stream's settings and size.
+///
+/// ```no_run
+/// # use sinew_wire::stream::StreamInfo;
+/// # fn example(info: StreamInfo) {
+/// if let Some(limit) = info.config.keep_bytes {
+///     println!("{} uses {} of {limit} bytes", info.config.name, info.bytes);
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StreamInfo {
@@ -304,6 +322,15 @@ impl CopyInfo {
 }
 
 /// A consumer's settings and progress.
+///
+/// ```no_run
+/// # use sinew_wire::stream::ConsumerInfo;
+/// # fn example(consumers: Vec<ConsumerInfo>) {
+/// for consumer in consumers.iter().filter(|consumer| consumer.pending > 1_000) {
+///     println!("{} is {} messages behind", consumer.config.name, consumer.pending);
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ConsumerInfo {

@@ -101,6 +101,15 @@ pub struct SchedulePut {
 }
 
 /// A schedule of a queue or a stream.
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use sinew_wire::stream::ScheduleInfo;
+/// # fn example(schedule: ScheduleInfo) {
+/// let due = std::time::UNIX_EPOCH + Duration::from_millis(schedule.next_ms);
+/// println!("{} is due at {due:?}", schedule.name);
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ScheduleInfo {
