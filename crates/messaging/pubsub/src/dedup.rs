@@ -1,10 +1,10 @@
 //! De-duplication by message id.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
-use hashbrown::HashMap;
+use hashbrown::{DefaultHashBuilder, HashTable};
 
 use crate::run::Slice;
 
@@ -19,11 +19,23 @@ use crate::run::Slice;
 /// All shards share one table, so that even a single topic can use the full capacity.
 #[derive(Debug)]
 pub(crate) struct Dedup {
-    /// Each id, with the number of the node that it came from.
-    seen: HashMap<Arc<[u8]>, u64>,
-    order: VecDeque<(Instant, Arc<[u8]>)>,
+    /// The positions in `order`, each plus `forgotten`.
+    seen: HashTable<u64>,
+    order: VecDeque<Seen>,
+    forgotten: u64,
+    hasher: DefaultHashBuilder,
     capacity: usize,
     window: Duration,
+}
+
+#[derive(Debug)]
+struct Seen {
+    key: Box<[u8]>,
+    /// With it, neither forgetting an id nor growing the table has to read the key.
+    hash: u64,
+    /// The number of the node that it came from.
+    via: u64,
+    at: Instant,
 }
 
 impl Dedup {
@@ -31,7 +43,14 @@ impl Dedup {
     pub(crate) const HERE: u64 = 0;
 
     pub(crate) fn new(capacity: usize, window: Duration) -> Self {
-        Self { seen: HashMap::new(), order: VecDeque::new(), capacity: capacity.max(1), window }
+        Self {
+            seen: HashTable::new(),
+            order: VecDeque::new(),
+            forgotten: 0,
+            hasher: DefaultHashBuilder::default(),
+            capacity: capacity.max(1),
+            window,
+        }
     }
 
     /// Returns the parts of a run that are not duplicates, and the number of duplicates. `via` is the number of the
@@ -57,28 +76,33 @@ impl Dedup {
         self.forget_expired(now);
         // Topics contain no zero byte, so the key is unambiguous.
         let key = [topic.as_bytes(), &[0], id].concat();
-        if let Some(before) = self.seen.get(key.as_slice()) {
-            return via != Self::HERE && via == *before;
+        let hash = self.hasher.hash_one(&key);
+        let mut similar = self.seen.iter_hash(hash).map(|number| &self.order[(number - self.forgotten) as usize]);
+        if let Some(before) = similar.find(|seen| seen.hash == hash && *seen.key == *key) {
+            return via != Self::HERE && via == before.via;
         }
+
         if self.order.len() >= self.capacity {
             self.forget_oldest();
         }
-        let key = Arc::<[u8]>::from(key);
-        self.order.push_back((now, Arc::clone(&key)));
-        self.seen.insert(key, via);
+        let number = self.forgotten + self.order.len() as u64;
+        self.order.push_back(Seen { key: key.into(), hash, via, at: now });
+        self.seen.insert_unique(hash, number, |number| self.order[(number - self.forgotten) as usize].hash);
         true
     }
 
     fn forget_expired(&mut self, now: Instant) {
-        while self.order.front().is_some_and(|(at, _)| now.saturating_duration_since(*at) >= self.window) {
+        while self.order.front().is_some_and(|seen| now.saturating_duration_since(seen.at) >= self.window) {
             self.forget_oldest();
         }
     }
 
     fn forget_oldest(&mut self) {
-        if let Some((_, key)) = self.order.pop_front() {
-            self.seen.remove(&key);
+        let Some(oldest) = self.order.pop_front() else { return };
+        if let Ok(entry) = self.seen.find_entry(oldest.hash, |number| *number == self.forgotten) {
+            entry.remove();
         }
+        self.forgotten += 1;
     }
 }
 

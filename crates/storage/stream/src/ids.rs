@@ -17,11 +17,11 @@ pub(crate) struct Ids {
 }
 
 fn id_key(owner: u64, id: &[u8]) -> Fields {
-    Fields::of(Section::Ids, owner).bytes(id)
+    Fields::build(|key| key.put_section(Section::Ids).put_numbers([owner]).put_bytes(id))
 }
 
 fn expiry_key(position: [u64; 3]) -> Fields {
-    Fields::section(Section::IdExpiries).numbers(position)
+    Fields::build(|key| key.put_section(Section::IdExpiries).put_numbers(position))
 }
 
 impl Ids {
@@ -37,7 +37,7 @@ impl Ids {
 
     /// The id must be absent.
     pub(crate) fn insert(&mut self, position @ [expires, owner, seq]: [u64; 3], id: &[u8], tables: &mut dyn Tables) {
-        tables.insert(&id_key(owner, id), &Fields::default().numbers([seq, expires]));
+        tables.insert(&id_key(owner, id), Fields::default().put_numbers([seq, expires]));
         tables.replace(&expiry_key(position), id);
         self.floor = if self.len == 0 { position } else { self.floor.min(position) };
         self.len += 1;

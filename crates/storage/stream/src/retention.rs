@@ -8,7 +8,7 @@ use crate::cause::Cause;
 use crate::common::Common;
 use crate::consumer::millis;
 use crate::run::{Location, Run, Span};
-use crate::stream::{Key, Stream};
+use crate::stream::Stream;
 
 /// A deleted key keeps its marker and its history for this long.
 const MARKER_TTL_MS: u64 = 3_600_000;
@@ -58,23 +58,11 @@ impl Stream {
             return first;
         }
         let steps = common.steps(span.messages as usize + EXTRA_STEPS);
-        if let Some(key) = self.insert(run, common) {
+        if let Some(key) = self.insert_unsaved(run, common) {
             self.trim_key(&label.topic, key, &mut { steps }, common);
         }
         self.trim_to_size(steps, common);
         first
-    }
-
-    /// Returns whether the key is within its limit now.
-    fn trim_key(&mut self, topic: &str, mut key: Key, steps: &mut usize, common: &mut Common) -> bool {
-        while let Some(keep) = self.config.keep_last.filter(|keep| key.messages > *keep) {
-            let Some(left) = steps.checked_sub(1) else { return false };
-            *steps = left;
-            let removed = self.retire(key.oldest, key.messages - keep, common);
-            let is_over = removed.is_some_and(|removed| key.messages - removed > keep);
-            key = is_over.then(|| self.key(topic, &*common.tables)).flatten().unwrap_or_default();
-        }
-        true
     }
 
     /// Goes on applying a new `keep_last`, topic by topic.
@@ -84,7 +72,7 @@ impl Stream {
         {
             let topic = self.index.topic_after(done, &*common.tables);
             if let Some(topic) = &topic
-                && let Some(key) = self.key(topic, &*common.tables).and_then(|key| self.save_key(topic, key, common))
+                && let Some(key) = self.key(topic, &*common.tables)
                 && !self.trim_key(topic, key, &mut steps, common)
             {
                 return;

@@ -1,5 +1,7 @@
 //! One stream: its index, keys and consumers, kept consistent as messages are added and removed.
 
+use std::sync::Arc;
+
 use sinew_topic::Pattern;
 use sinew_wire::stream::{
     CopyDirection, CopyState, Lineage, MAX_PATTERNS, Rejection, Replies, Source, Start, StreamConfig, StreamInfo,
@@ -197,10 +199,14 @@ impl Stream {
         self.config.keep_last.and(self.keys).unwrap_or(0)
     }
 
+    fn key_name(&self, topic: &str) -> Fields {
+        Fields::build(|name| name.put_section(Section::Keys).put_numbers([self.index.owner]).put_text(topic))
+    }
+
     /// Finds nothing in a stream that never had `keep_last`.
     pub(crate) fn key(&self, topic: &str, tables: &dyn Tables) -> Option<Key> {
         self.keys?;
-        if let Some(value) = tables.get(&Fields::of(Section::Keys, self.index.owner).text(topic)) {
+        if let Some(value) = tables.get(&self.key_name(topic)) {
             let [messages, runs, oldest, newest] = Reader(&value).numbers();
             return Some(Key { messages, runs, oldest, newest, is_stored: true });
         }
@@ -213,10 +219,10 @@ impl Stream {
         (key.runs > 0).then_some(key)
     }
 
-    /// Returns the key as it is stored now.
-    pub(crate) fn save_key(&mut self, topic: &str, key: Key, common: &mut Common) -> Option<Key> {
-        let (name, counted) = (Fields::of(Section::Keys, self.index.owner).text(topic), self.counted_keys());
-        let value = Fields::default().numbers([key.messages, key.runs, key.oldest, key.newest]);
+    pub(crate) fn save_key(&mut self, topic: &str, key: Key, common: &mut Common) {
+        let counted = self.counted_keys();
+        let name = self.key_name(topic);
+        let value = Fields::build(|value| value.put_numbers([key.messages, key.runs, key.oldest, key.newest]));
         match (key.runs > 0, key.is_stored) {
             (true, true) => common.tables.replace(&name, &value),
             (true, false) => common.tables.insert(&name, &value),
@@ -225,7 +231,6 @@ impl Stream {
         }
         self.keys = self.keys.map(|keys| keys + u64::from(key.runs > 0) - u64::from(key.is_stored));
         common.keys = common.keys + self.counted_keys() - counted;
-        (key.runs > 0).then_some(Key { is_stored: true, ..key })
     }
 
     /// The run that ends with the current value of a key.
@@ -239,12 +244,20 @@ impl Stream {
         self.config.keep_last.is_some() && !run.label.deleted && newest() == Some(run.last)
     }
 
-    /// Adds a run to the index, without telling the consumers. Returns its key.
-    pub(crate) fn insert(&mut self, run: Run, common: &mut Common) -> Option<Key> {
-        let key = self.keys.and_then(|_| {
+    /// Adds a run to the index, without telling the consumers.
+    pub(crate) fn insert(&mut self, run: Run, common: &mut Common) {
+        let label = Arc::clone(&run.label);
+        if let Some(key) = self.insert_unsaved(run, common) {
+            self.save_key(&label.topic, key, common);
+        }
+    }
+
+    /// Like [`Stream::insert`], but the caller must save the key.
+    pub(crate) fn insert_unsaved(&mut self, run: Run, common: &mut Common) -> Option<Key> {
+        let key = self.keys.map(|_| {
             let mut key = self.key(&run.label.topic, &*common.tables).unwrap_or_default();
             key.add(run.last, run.messages());
-            self.save_key(&run.label.topic, key, common)
+            key
         });
         if let Some(expires) = run.expires() {
             self.expiries.insert((expires, run.last), &mut *common.tables);
@@ -259,12 +272,22 @@ impl Stream {
 
     /// Removes and returns up to `messages` from the front of a stored run, without telling the consumers.
     fn cut(&mut self, run: &Run, messages: u64, common: &mut Common) -> Run {
-        let (topic, tables) = (&run.label.topic, &mut *common.tables);
-        let key = self.key(topic, tables);
+        let mut key = self.key(&run.label.topic, &*common.tables);
+        let removed = self.cut_unsaved(run, messages, key.as_mut(), common);
+        if let Some(key) = key {
+            self.save_key(&run.label.topic, key, common);
+        }
+        removed
+    }
+
+    /// Like [`Stream::cut`], but the caller must save the key.
+    fn cut_unsaved(&mut self, run: &Run, messages: u64, key: Option<&mut Key>, common: &mut Common) -> Run {
+        let topic = &run.label.topic;
+        let tables = &mut *common.tables;
         let removed = self.index.remove(run, messages, tables);
         // Everything identifies a run by its last sequence number, so its entries stay until the whole run is removed.
         let is_gone = removed.last == run.last;
-        if self.config.kind != StreamKind::Bucket || key.is_none_or(|key| key.newest == removed.last) {
+        if self.config.kind != StreamKind::Bucket || key.as_ref().is_none_or(|key| key.newest == removed.last) {
             self.last_gap = self.last_gap.max(removed.last);
         }
         if let Some(timetable) = self.timetable.as_mut().filter(|_| self.config.kind != StreamKind::Queue)
@@ -276,7 +299,7 @@ impl Stream {
         if let Some(expires) = run.expires().filter(|_| is_gone) {
             self.expiries.remove((expires, run.last), tables);
         }
-        if let Some(mut key) = key {
+        if let Some(key) = key {
             (key.messages, key.runs) = (key.messages - removed.messages(), key.runs - u64::from(is_gone));
             if is_gone && key.oldest == run.last {
                 key.oldest =
@@ -284,7 +307,6 @@ impl Stream {
             } else if is_gone && key.newest == run.last {
                 key.newest = self.index.last_on(topic, run.last, tables).unwrap_or(key.oldest);
             }
-            self.save_key(topic, key, common);
         }
         removed
     }
@@ -299,16 +321,20 @@ impl Stream {
     /// Removes and returns up to `messages` from the front of a stored run.
     pub(crate) fn remove(&mut self, run: &Run, messages: u64, common: &mut Common) -> Run {
         let removed = self.cut(run, messages, common);
+        self.note_removed(&removed, common);
+        removed
+    }
+
+    fn note_removed(&mut self, removed: &Run, common: &mut Common) {
         self.consumers.edit_matching(&removed.label.topic, |consumer| {
-            consumer.on_removed(&removed, common);
+            consumer.on_removed(removed, common);
             if let Some(given_up) = consumer.given_up().filter(|_| self.ruled.is_some()) {
                 given_up.remove(removed.first(), removed.last, &mut *common.tables);
             }
         });
 
-        let was_last = || self.index.next_on(&run.label.topic, 0, &*common.tables).is_none();
-        common.replaced.note_removed(self.id, &removed, was_last);
-        removed
+        let was_last = || self.index.next_on(&removed.label.topic, 0, &*common.tables).is_none();
+        common.replaced.note_removed(self.id, removed, was_last);
     }
 
     pub(crate) fn forget_given_up(&self, first: u64, last: u64, common: &mut Common) {
@@ -324,6 +350,25 @@ impl Stream {
         let messages = removed.messages();
         common.remember(self.id, removed, self.last_seq);
         Some(messages)
+    }
+
+    /// Retires the oldest messages of a key while it has too many, and saves it. Returns whether the steps sufficed.
+    pub(crate) fn trim_key(&mut self, topic: &str, mut key: Key, steps: &mut usize, common: &mut Common) -> bool {
+        let keep = self.config.keep_last.unwrap_or(u64::MAX);
+        while key.messages > keep && *steps > 0 {
+            *steps -= 1;
+            let Some(oldest) = self.index.get(key.oldest, &*common.tables) else {
+                self.save_key(topic, key, common);
+                return true;
+            };
+
+            let removed = self.cut_unsaved(&oldest, key.messages - keep, Some(&mut key), common);
+            self.note_removed(&removed, common);
+            common.remember(self.id, removed, self.last_seq);
+        }
+
+        self.save_key(topic, key, common);
+        key.messages <= keep
     }
 
     /// Removes the values of a key from before `run`, one of which would otherwise become the current one. Returns

@@ -77,8 +77,9 @@ struct Slot {
 }
 
 /// The first bytes of a key after the prefix. It sorts as the key does, but keys may share it.
-fn head(rest: &[u8]) -> u32 {
-    u32::from_be_bytes(std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0)))
+pub(super) fn head(rest: &[u8]) -> u32 {
+    let padded = || std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
+    u32::from_be_bytes(rest.first_chunk().copied().unwrap_or_else(padded))
 }
 
 impl Block {

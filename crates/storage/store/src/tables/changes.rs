@@ -3,6 +3,8 @@
 //! Storing a run adds three keys, of which two follow those of the run before. A `BTreeMap` would search for each from
 //! its root and allocate its value, and that would be most of a replica's work on messages with many topics.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use super::block::Entry;
 use super::sheet::Sheet;
 
@@ -16,6 +18,12 @@ fn head_of(key: &[u8]) -> Head {
     words.map(u64::from_be_bytes)
 }
 
+/// `a <= b` without a branch, which a search would mispredict at every other step.
+fn is_at_most(a: &Head, b: &Head) -> bool {
+    let high = |head: &Head| (u128::from(head[0]) << 64) | u128::from(head[1]);
+    (high(a) < high(b)) | ((high(a) == high(b)) & (a[2] <= b[2]))
+}
+
 /// The changes whose keys have the same first byte.
 #[derive(Debug, Default)]
 struct Group {
@@ -23,20 +31,36 @@ struct Group {
     /// In the order of their keys. None is empty, and the first also has the keys below its floor. With the head of
     /// its floor, a search passes a sheet without a miss in the processor's cache.
     sheets: Vec<(Head, Box<Sheet>)>,
-    /// The sheet that was changed last.
-    latest: usize,
+    /// The sheet that was found last. Most changes follow another one there, or a read of their key.
+    latest: AtomicUsize,
 }
 
 impl Group {
+    /// The group must have a sheet.
     fn sheet_of(&self, key: &[u8]) -> usize {
         let head = head_of(key);
-        let reaches =
-            |(its_head, sheet): &(Head, Box<Sheet>)| its_head.cmp(&head).then_with(|| sheet.floor[..].cmp(key)).is_le();
-        if self.sheets.get(self.latest).is_some_and(reaches) && !self.sheets.get(self.latest + 1).is_some_and(reaches) {
-            return self.latest;
+        let reaches = |(its_head, sheet): &(Head, Box<Sheet>)| match *its_head == head {
+            true => sheet.floor.as_slice() <= key,
+            false => is_at_most(its_head, &head),
+        };
+
+        let latest = self.latest.load(Ordering::Relaxed);
+        let is_reached = |at: usize| self.sheets.get(at).is_some_and(|sheet| at == 0 || reaches(sheet));
+        if is_reached(latest) && !is_reached(latest + 1) {
+            return latest;
         }
 
-        self.sheets.get(1..).unwrap_or_default().partition_point(reaches)
+        // The oldest runs are removed in turn with the storing of new ones.
+        let last = self.sheets.len() - 1;
+        let found = if is_reached(last) {
+            last
+        } else if is_reached(1) {
+            self.sheets[1..].partition_point(reaches)
+        } else {
+            0
+        };
+        self.latest.store(found, Ordering::Relaxed);
+        found
     }
 
     /// Returns the sheet's weight.
@@ -67,8 +91,6 @@ impl Changes {
         }
 
         let at = group.sheet_of(key);
-        group.latest = at;
-
         let (_, sheet) = &mut group.sheets[at];
         self.bytes -= sheet.weight();
         sheet.set(key, value, is_new);
@@ -89,7 +111,9 @@ impl Changes {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<Entry<'_>> {
-        self.starting_at(key).next().filter(|(found, _)| *found == key)
+        let group = self.groups.get(self.group_of(key).ok()?).filter(|group| !group.sheets.is_empty())?;
+        let (_, sheet) = &group.sheets[group.sheet_of(key)];
+        sheet.search(key).ok().map(|position| sheet.entry(position))
     }
 
     /// The entry with the greatest key below this one.

@@ -1,8 +1,10 @@
 //! Some changes with neighbouring keys, in one buffer. So a change needs no allocation of its own.
 
+use std::cmp::Ordering;
+
 use smallvec::SmallVec;
 
-use super::block::Entry;
+use super::block::{Entry, head};
 
 /// A sheet is split at either limit.
 const MAX_SLOTS: usize = 64;
@@ -39,6 +41,10 @@ pub(super) struct Sheet {
     pub(super) floor: SmallVec<[u8; 40]>,
     /// Sorted by key.
     slots: Vec<Slot>,
+    /// What all keys start with.
+    prefix: SmallVec<[u8; 32]>,
+    /// The [`head`] of each slot's key. Reading the key itself would miss the processor's cache.
+    heads: SmallVec<[u32; MAX_SLOTS]>,
     data: Vec<u8>,
     /// The bytes of `data` that belong to no slot any more.
     unused: usize,
@@ -55,7 +61,8 @@ impl Sheet {
 
     /// The memory that it takes.
     pub(super) fn weight(&self) -> usize {
-        size_of::<Self>() + self.floor.len() + self.data.capacity() + self.slots.capacity() * size_of::<Slot>()
+        let keys = self.floor.len() + self.prefix.len();
+        size_of::<Self>() + keys + self.data.capacity() + self.slots.capacity() * size_of::<Slot>()
     }
 
     pub(super) fn entry(&self, position: usize) -> Entry<'_> {
@@ -66,21 +73,51 @@ impl Sheet {
 
     /// The position of a key, or else where it belongs.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        self.slots.binary_search_by(|slot| slot.key(&self.data).cmp(key))
+        let Some(head) = key.strip_prefix(self.prefix.as_slice()).map(head) else {
+            return Err(if key < self.prefix.as_slice() { 0 } else { self.len() });
+        };
+
+        let heads = self.heads.as_slice();
+        let end = heads.partition_point(|other| *other <= head);
+        let Some(last) = end.checked_sub(1).filter(|last| heads[*last] == head) else { return Err(end) };
+
+        // The runs of one topic share their head, and a new one follows them all.
+        match self.slots[last].key(&self.data).cmp(key) {
+            Ordering::Less => Err(end),
+            Ordering::Equal => Ok(last),
+            Ordering::Greater => {
+                let start = heads[..last].partition_point(|other| *other < head);
+                let found = self.slots[start..last].binary_search_by(|slot| slot.key(&self.data).cmp(key));
+                found.map(|at| start + at).map_err(|at| start + at)
+            }
+        }
     }
 
-    fn belongs_at(&self, position: usize, key: &[u8]) -> bool {
-        self.slots.get(position.wrapping_sub(1)).is_some_and(|slot| slot.key(&self.data) < key)
-            && self.slots.get(position).is_none_or(|slot| key < slot.key(&self.data))
+    /// Makes the prefix as long as it can be. The sheet must have a key.
+    fn renew_heads(&mut self) {
+        let first = self.slots[0].key(&self.data);
+        let last = self.slots[self.len() - 1].key(&self.data);
+        let shared = first.iter().zip(last).take_while(|(a, b)| a == b).count();
+        if shared == self.prefix.len() && self.heads.len() == self.len() {
+            return;
+        }
+
+        self.prefix = SmallVec::from_slice(&first[..shared]);
+        self.heads.clear();
+        self.heads.extend(self.slots.iter().map(|slot| head(&slot.key(&self.data)[shared..])));
     }
 
     pub(super) fn set(&mut self, key: &[u8], value: Option<&[u8]>, is_new: bool) {
-        let found = if self.ascends && self.belongs_at(self.next, key) { Err(self.next) } else { self.search(key) };
-        match found {
+        match self.search(key) {
             Ok(position) => self.replace(position, key, value),
             Err(position) => {
                 let slot = self.append(key, value, is_new);
                 self.slots.insert(position, slot);
+                match key.strip_prefix(self.prefix.as_slice()) {
+                    Some(rest) if self.len() > 1 => self.heads.insert(position, head(rest)),
+                    _ => self.renew_heads(),
+                }
+
                 self.ascends = position == self.next;
                 self.next = position + 1;
             }
@@ -89,8 +126,14 @@ impl Sheet {
 
     fn replace(&mut self, position: usize, key: &[u8], value: Option<&[u8]>) {
         let old = self.slots[position];
+        if let Some(value) = value.filter(|value| old.has_value && value.len() == usize::from(old.value_len)) {
+            self.data[old.start as usize + key.len()..][..value.len()].copy_from_slice(value);
+            return;
+        }
+
         if value.is_none() && old.is_new {
             self.slots.remove(position);
+            self.heads.remove(position);
             self.next -= usize::from(position < self.next);
         } else {
             self.slots[position] = self.append(key, value, old.is_new);
@@ -136,8 +179,14 @@ impl Sheet {
             self.repack(used + used / 16);
         }
 
+        self.heads.truncate(cut);
+        self.renew_heads();
+
         let floor = SmallVec::from_slice(slots[0].key(&data));
-        Self { floor, slots, data, unused: 0, next: self.next.saturating_sub(cut), ascends: self.ascends }
+        let next = self.next.saturating_sub(cut);
+        let mut later = Self { floor, slots, data, next, ascends: self.ascends, ..Self::default() };
+        later.renew_heads();
+        later
     }
 }
 

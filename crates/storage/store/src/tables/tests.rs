@@ -178,3 +178,33 @@ fn a_block_ranks_keys_that_differ_late_or_only_in_zeros() {
         }
     }
 }
+
+#[test]
+fn changes_in_memory_order_keys_that_differ_late_or_only_in_zeros() {
+    for seed in 0..10 {
+        let mut random = SmallRng::seed_from_u64(seed);
+        let tables = Tables::default();
+        let mut model = Model::new();
+
+        for step in 0..10_000_u32 {
+            let mut key = vec![1_u8; [0, 10, 20, 45][random.random_range(0..4_usize)]];
+            key.extend((0..random.random_range(0..9)).map(|_| random.random_range(0..2_u8)));
+            assert_eq!(tables.get(&key).unwrap().as_ref(), model.get(&key), "seed {seed}");
+
+            let value = vec![step as u8; random.random_range(0..3)];
+            if random.random_bool(if step % 5_000 < 2_000 { 0.1 } else { 0.95 }) {
+                if model.remove(&key).is_some() {
+                    tables.remove(&key);
+                }
+            } else if model.insert(key.clone(), value.clone()).is_some() {
+                tables.replace(&key, &value);
+            } else {
+                tables.insert(&key, &value);
+            }
+
+            if step % 500 == 499 {
+                assert!(contents(&tables, &[], &[255]).unwrap() == model, "seed {seed}");
+            }
+        }
+    }
+}
