@@ -93,6 +93,14 @@ struct Outbox {
     pulls: usize,
 }
 
+/// Where a page of consumers has ended. Clients ask for the next by its offset, and the log finds it by a name.
+#[derive(Debug)]
+pub(crate) struct PageEnd {
+    pub(crate) stream_id: u64,
+    pub(crate) offset: usize,
+    pub(crate) name: String,
+}
+
 /// What the tasks of one connection share.
 #[derive(Debug)]
 pub(crate) struct Port {
@@ -111,6 +119,7 @@ pub(crate) struct Port {
     pub(crate) reconfigured: watch::Sender<()>,
     /// The answers to requests for flow control, by their token.
     pub(crate) flows: Mutex<HashMap<u64, Weak<Notify>>>,
+    pub(crate) page_end: Mutex<Option<Box<PageEnd>>>,
     /// The consumers whose messages the client has got.
     known: Mutex<HashMap<ConsumerName, Option<Arc<ConsumerRef>>>>,
     /// The readers that the client has used, by stream id and name, each with the token of its removal.
@@ -128,6 +137,7 @@ impl Port {
             queue: queue.map(Arc::downgrade),
             key: queue.and_then(|queue| queue.client().queue_key()),
             budget,
+            page_end: Mutex::default(),
             outbox,
             filled,
             emptied,

@@ -282,13 +282,13 @@ impl Client {
         only(self.list_streams(named(name)).await?, name)
     }
 
-    pub(super) async fn list_consumers(&self, stream: &str) -> Result<(StreamInfo, Vec<ConsumerInfo>), StreamError> {
+    pub(super) async fn list_consumers(&self, stream: &str) -> Result<Vec<ConsumerInfo>, StreamError> {
         let (mut all, mut after) = (Vec::new(), String::new());
         loop {
             let (response, _) = self.shared().ask(&Request::Consumers { stream: stream.to_owned(), after }).await?;
-            let Response::Consumers(info, page, more) = response else { return Err(StreamError::Protocol) };
+            let Response::Consumers(_, page, more) = response else { return Err(StreamError::Protocol) };
             all.extend(page);
-            let Some(last) = more else { return Ok((*info, all)) };
+            let Some(last) = more else { return Ok(all) };
             after = last;
         }
     }

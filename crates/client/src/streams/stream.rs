@@ -127,7 +127,7 @@ impl Stream {
     /// # Errors
     /// The stream does not exist, the client may not use it, or the store does not answer in time.
     pub async fn consumers(&self) -> Result<Vec<ConsumerInfo>, StreamError> {
-        Ok(self.client.list_consumers(&self.name).await?.1)
+        self.client.list_consumers(&self.name).await
     }
 
     /// Removes a consumer, and ends its workers. Needs the permission `manage`.

@@ -169,7 +169,9 @@ impl Consumer {
     }
 
     async fn resolve(&self) -> Result<Resolved, StreamError> {
-        let (stream, consumers) = self.client.list_consumers(&self.stream).await?;
+        let (response, _) = self.client.shared().ask(&Request::one_consumer(&self.stream, &self.name)).await?;
+        let Response::Consumers(stream, consumers, _) = response else { return Err(StreamError::Protocol) };
+
         let existing = consumers.into_iter().find(|consumer| consumer.config.name == self.name);
         let max_deliveries = existing.as_ref().map_or_else(
             || ConsumerConfig::new(self.name.as_str()).max_deliveries,

@@ -24,15 +24,11 @@ impl Handles {
     fn storage(&self) -> Option<Storage> {
         let (status, stored) = (self.log.status()?, self.gateway.services().streams?);
         let mut streams: Vec<_> = stored.streams().into_iter().map(stream).collect();
-        let mut consumers = Vec::new();
-        for Stream { name, .. } in &streams {
-            consumers.extend(stored.consumers(name).into_iter().map(|info| consumer(name, info)));
-        }
         // Viewers count the dead letters by their stream.
         streams.sort_by_key(|stream| Reverse((stream.name == DEAD_LETTERS, stream.bytes)));
         streams.truncate(Inventory::MAX_ROWS);
-        consumers.sort_by_key(|consumer| Reverse(consumer.lag));
-        consumers.truncate(Inventory::MAX_ROWS);
+
+        let consumers = stored.furthest_behind(Inventory::MAX_ROWS).into_iter().map(consumer).collect();
         Some(Storage {
             term: status.term,
             leading: self.log.view().borrow().leading,
@@ -83,8 +79,8 @@ fn stream(StreamInfo { config, messages, bytes, consumers, .. }: StreamInfo) -> 
     Stream { name: config.name, kind: config.kind.to_string(), messages, bytes, consumers: consumers.into() }
 }
 
-fn consumer(stream: &str, ConsumerInfo { config, pending, retrying, dead, .. }: ConsumerInfo) -> Consumer {
-    Consumer { stream: stream.to_owned(), name: config.name, lag: pending, retrying, dead }
+fn consumer((stream, ConsumerInfo { config, pending, retrying, dead, .. }): (String, ConsumerInfo)) -> Consumer {
+    Consumer { stream, name: config.name, lag: pending, retrying, dead }
 }
 
 fn replica(ReplicaStatus { node, name, role, up, behind, free_bytes, full, .. }: ReplicaStatus) -> Replica {

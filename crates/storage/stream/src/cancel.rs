@@ -51,7 +51,7 @@ impl Stream {
         filter: &Filter,
         tables: &mut dyn Tables,
     ) -> Option<Run> {
-        let with_requeued = self.consumers.values().filter(|consumer| consumer.requeued.is_some());
+        let with_requeued = self.consumers.unusual().filter(|consumer| consumer.requeued.is_some());
         let names: Vec<_> = with_requeued.map(|consumer| consumer.config.name.clone()).collect();
 
         let mut last = None;

@@ -111,11 +111,19 @@ impl Consumer {
 
     pub(crate) fn info(&self) -> ConsumerInfo {
         let mut info = ConsumerInfo::new(self.config.clone());
-        info.pending = self.progress.backlog + self.open.len();
+        info.pending = self.pending();
         info.in_progress = self.open.leased.len() as u64;
         info.retrying = self.open.waiting() - self.open.blocked;
         (info.dead, info.missed) = (self.progress.dead, self.progress.missed);
         info
+    }
+
+    pub(crate) fn pending(&self) -> u64 {
+        self.progress.backlog + self.open.len()
+    }
+
+    pub(crate) fn pushes(&self) -> bool {
+        self.tally.as_ref().is_some_and(|tally| tally.rules.push.is_some())
     }
 
     pub(crate) fn order(&self) -> OrderBy {

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Index};
 use std::sync::Arc;
 
-use sinew_topic::PatternTrie;
+use sinew_topic::{Pattern, PatternTrie, overlaps};
 use smallvec::SmallVec;
 
 use crate::consumer::{Consumer, Progress};
+use crate::overlap::SortedFilters;
 use crate::run::Run;
 use crate::tables::Tables;
 
@@ -23,6 +24,8 @@ struct Slot {
     paused_until: Option<u64>,
     /// Whether it is in `edited`.
     is_edited: bool,
+    /// Whether it is in `unusual`.
+    is_unusual: bool,
 }
 
 /// A consumer without a backlog moves past the messages that it does not want. That is done only when it is next
@@ -34,12 +37,17 @@ pub(crate) struct Consumers {
     names: BTreeMap<Arc<str>, Id>,
     /// Made for the first filter, because most streams have none.
     filters: Option<Box<PatternTrie<Id>>>,
+    sorted_filters: SortedFilters,
     unfiltered: BTreeSet<Id>,
+    /// How many count against the quota of each login.
+    logins: BTreeMap<String, u64>,
+    /// See [`Self::unusual`].
+    unusual: BTreeMap<Arc<str>, Id>,
     /// By the time of the log.
     timers: BTreeSet<(u64, Id)>,
     /// By date.
     pauses: BTreeSet<(u64, Id)>,
-    /// Those whose entries in `timers` and `pauses` may be out of date.
+    /// Those whose entries in `unusual`, `timers` and `pauses` may be out of date.
     edited: Vec<Id>,
     /// Those that the current batch has edited or removed.
     changed: Vec<Arc<str>>,
@@ -87,6 +95,35 @@ impl Consumers {
     /// Those that want this topic, in no particular order.
     pub(crate) fn matching<'a>(&'a self, topic: &str) -> impl Iterator<Item = &'a Consumer> + use<'a> {
         self.ids_for(topic).into_iter().map(|id| &self.slot(id).consumer)
+    }
+
+    /// Those that push, have given up a message or have a requeued one, sorted by name.
+    pub(crate) fn unusual(&self) -> impl Iterator<Item = &Consumer> {
+        let slots = self.unusual.values().chain(&self.edited).filter_map(|id| self.slots[*id].as_deref());
+        let mut slots: Vec<_> = slots.filter(|slot| is_unusual(&slot.consumer)).collect();
+        slots.sort_by(|a, b| a.name.cmp(&b.name));
+        slots.dedup_by(|a, b| a.name == b.name);
+        slots.into_iter().map(|slot| &slot.consumer)
+    }
+
+    /// Whether one with another name wants a topic of this pattern.
+    pub(crate) fn another_wants(&self, name: &str, pattern: &Pattern) -> bool {
+        let is_another = |id: Id| &*self.slot(id).name != name;
+        let wants = |id: Id| self.slot(id).consumer.filter.iter().any(|other| overlaps(other, pattern));
+        self.unfiltered.iter().any(|id| is_another(*id))
+            || self.sorted_filters.any_near(pattern, &|id| is_another(id) && wants(id))
+    }
+
+    pub(crate) fn count_of(&self, login: &str) -> u64 {
+        self.logins.get(login).copied().unwrap_or(0)
+    }
+
+    /// Counts a consumer against a login's quota, unless it has a login.
+    pub(crate) fn assign(&mut self, name: &str, login: String) {
+        if let Some(consumer) = self.get_mut(name).filter(|consumer| consumer.login.is_none()) {
+            consumer.login = Some(login.clone());
+            *self.logins.entry(login).or_default() += 1;
+        }
     }
 
     pub(crate) fn edit_matching(&mut self, topic: &str, mut edit: impl FnMut(&mut Consumer)) {
@@ -140,12 +177,17 @@ impl Consumers {
         }
         for pattern in &consumer.filter {
             self.filters.get_or_insert_default().insert(pattern, id);
+            self.sorted_filters.insert(pattern, id);
+        }
+        if let Some(login) = &consumer.login {
+            *self.logins.entry(login.clone()).or_default() += 1;
         }
 
         consumer.seen_runs = self.stored_runs;
         self.names.insert(Arc::clone(&name), id);
         self.edited.push(id);
-        self.slots[id] = Some(Box::new(Slot { name, consumer, due: None, paused_until: None, is_edited: true }));
+        self.slots[id] =
+            Some(Box::new(Slot { name, consumer, due: None, paused_until: None, is_edited: true, is_unusual: false }));
     }
 
     pub(crate) fn remove(&mut self, name: &str) -> Option<Consumer> {
@@ -154,9 +196,17 @@ impl Consumers {
         slot.consumer.progress = self.progress(&slot.consumer);
 
         self.unfiltered.remove(&id);
-        if let Some(filters) = &mut self.filters {
-            slot.consumer.filter.iter().for_each(|pattern| _ = filters.remove(pattern, &id));
+        for pattern in &slot.consumer.filter {
+            self.filters.get_or_insert_default().remove(pattern, &id);
+            self.sorted_filters.remove(pattern, id);
         }
+        if let Some(login) = &slot.consumer.login
+            && let Some((login, count @ 2..)) = self.logins.remove_entry(login)
+        {
+            self.logins.insert(login, count - 1);
+        }
+
+        self.unusual.remove(name);
         relist(&mut self.timers, id, &mut slot.due, None);
         relist(&mut self.pauses, id, &mut slot.paused_until, None);
 
@@ -171,6 +221,14 @@ impl Consumers {
             let Some(slot) = self.slots[id].as_deref_mut() else { continue };
             relist(&mut self.timers, id, &mut slot.due, slot.consumer.next_due(tables));
             relist(&mut self.pauses, id, &mut slot.paused_until, slot.consumer.paused_until());
+
+            let was_unusual = std::mem::replace(&mut slot.is_unusual, is_unusual(&slot.consumer));
+            if slot.is_unusual && !was_unusual {
+                self.unusual.insert(Arc::clone(&slot.name), id);
+            } else if was_unusual && !slot.is_unusual {
+                self.unusual.remove(&slot.name);
+            }
+
             slot.is_edited = false;
             self.changed.push(Arc::clone(&slot.name));
         }
@@ -239,6 +297,10 @@ impl Index<&String> for Consumers {
     fn index(&self, name: &String) -> &Consumer {
         self.get(name).expect("the caller has looked the consumer up")
     }
+}
+
+fn is_unusual(consumer: &Consumer) -> bool {
+    consumer.pushes() || consumer.progress.dead > 0 || consumer.requeued.is_some()
 }
 
 fn relist(list: &mut BTreeSet<(u64, Id)>, id: Id, listed: &mut Option<u64>, new: Option<u64>) {

@@ -123,7 +123,7 @@ impl State {
         if !self.consumer(named)?.tally.as_ref().is_some_and(|tally| tally.rules.ephemeral) {
             return Err(Rejection::Denied(format!("the consumer {} is not ephemeral", named.name)));
         }
-        self.drop_consumer(named.stream_id, &named.name);
+        self.drop_consumers(named.stream_id, &[&named.name]);
         Ok(())
     }
 }

@@ -74,9 +74,10 @@ impl State {
         page_of_rows(self.catalog_rows().filter(|row| !matches!(row, CatalogRow::Replies { .. })).skip(offset))
     }
 
-    fn catalog_rows(&self) -> impl Iterator<Item = CatalogRow> {
+    /// All rows of the catalog.
+    pub fn catalog_rows(&self) -> impl Iterator<Item = CatalogRow> {
         self.streams.values().flat_map(|stream| {
-            let pushes = stream.consumers.values().filter_map(|consumer| {
+            let pushes = stream.consumers.unusual().filter_map(|consumer| {
                 let (to, id) = (consumer.tally.as_ref()?.rules.push.clone()?, consumer.open.owner);
                 Some(CatalogRow::Push {
                     stream: stream.config.name.clone(),

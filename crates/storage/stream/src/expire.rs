@@ -38,7 +38,10 @@ impl State {
                 self.move_to_dead_letters(id, &consumer, &seqs);
             }
             self.delete_jobs(id, &done);
-            idle.iter().for_each(|consumer| self.drop_consumer(id, consumer));
+
+            // After an outage all fall idle at once, and each removal searches for the messages that nobody needs.
+            let together = if self.common.has_fast_filters { usize::MAX } else { 1 };
+            idle.chunks(together).for_each(|names| self.drop_consumers(id, names));
         }
     }
 

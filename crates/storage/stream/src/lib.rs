@@ -52,6 +52,7 @@ mod objects;
 mod open;
 mod order;
 mod outbox;
+mod overlap;
 mod pairs;
 mod passed;
 mod plain;

@@ -47,19 +47,17 @@ impl State {
     }
 
     pub(crate) fn assign(&mut self, gain: Gain, login: String) {
-        let holder = match gain {
+        match gain {
             Gain::Stream(name) => {
-                let stream = self.names.get(&name).and_then(|id| self.streams.get_mut(id));
-                stream.map(|stream| &mut stream.login)
+                if let Some(stream) = self.names.get(&name).and_then(|id| self.streams.get_mut(id)) {
+                    stream.login = Some(login);
+                }
             }
             Gain::Consumer { stream_id, name } => {
-                let consumer = self.streams.get_mut(&stream_id).and_then(|stream| stream.consumers.get_mut(&name));
-                consumer.map(|consumer| &mut consumer.login)
+                if let Some(stream) = self.streams.get_mut(&stream_id) {
+                    stream.consumers.assign(&name, login);
+                }
             }
-        };
-
-        if let Some(holder) = holder {
-            *holder = Some(login);
         }
     }
 
@@ -87,9 +85,8 @@ impl State {
             return Ok(None);
         }
 
-        let all = self.streams.values().flat_map(|stream| stream.consumers.values());
-        let own = all.filter(|consumer| consumer.login.as_ref() == Some(&account.login));
-        Quota::Consumers.admit(account.consumers, || own.count() as u64 + 1)?;
+        let own = self.streams.values().map(|stream| stream.consumers.count_of(&account.login));
+        Quota::Consumers.admit(account.consumers, || own.sum::<u64>() + 1)?;
         Ok(Some(Gain::Consumer { stream_id: named.stream_id, name: named.name.clone() }))
     }
 }

@@ -1,9 +1,12 @@
 //! Answers the requests that change nothing.
 
+use std::cmp::Reverse;
 use std::ops::Bound;
 
 use sinew_topic::overlaps;
-use sinew_wire::stream::{ConsumerInfo, Counts, Fetch, List, PAGE_BYTES, Page, Rejection, Response, StreamInfo};
+use sinew_wire::stream::{
+    ConsumerInfo, Counts, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, StreamInfo,
+};
 
 use crate::common::MAX_SCAN;
 use crate::consumer::Consumer;
@@ -42,6 +45,23 @@ impl State {
         self.named(stream).into_iter().flat_map(|stream| stream.consumers.values().map(Consumer::info))
     }
 
+    /// Up to `max` consumers with the names of their streams, those with the most pending messages first.
+    pub fn furthest_behind(&self, max: usize) -> Vec<(String, ConsumerInfo)> {
+        let mut all = Vec::new();
+        for (stream, id) in &self.names {
+            all.extend(self.streams[id].consumers.values().map(|consumer| (consumer.pending(), stream, consumer)));
+        }
+
+        all.sort_by_key(|(pending, ..)| Reverse(*pending));
+        all.into_iter().take(max).map(|(_, stream, consumer)| (stream.clone(), consumer.info())).collect()
+    }
+
+    /// The number of messages that the consumers of a stream have given up.
+    pub fn dead_count(&self, stream_id: u64) -> u64 {
+        let consumers = self.streams.get(&stream_id).into_iter().flat_map(|stream| stream.consumers.unusual());
+        consumers.map(|consumer| consumer.progress.dead).sum()
+    }
+
     /// One page of the streams.
     pub fn list(&self, list: &List) -> Result<Response, Rejection> {
         if let Some(bucket) = list.name.as_deref().and_then(|name| self.former_copy(name)) {
@@ -66,7 +86,8 @@ impl State {
     /// One page of a stream's consumers.
     pub fn list_consumers(&self, stream: &str, last: &str) -> Result<Response, Rejection> {
         let stream = self.named(stream)?;
-        let consumers = stream.consumers.range(after(last)).map(Consumer::info);
+        let wanted = if Request::is_for_one_consumer(last) { 1 } else { usize::MAX };
+        let consumers = stream.consumers.range(after(last)).take(wanted).map(Consumer::info);
         let (consumers, more) = page_of(consumers, |info| (&info.config.name, size_of_texts(&info.config.filter)));
         Ok(Response::Consumers(Box::new(stream.info()), consumers, more))
     }

@@ -1,6 +1,6 @@
 //! Applies a stream's rules: what it refuses, and what it removes within its limits.
 
-use sinew_topic::{Pattern, overlaps};
+use sinew_topic::Pattern;
 use sinew_wire::entry::Entries;
 use sinew_wire::stream::{Breach, Put, Rejection, Retention, Rollup, StreamKind};
 
@@ -97,13 +97,11 @@ impl Stream {
     /// Checks a new or changed consumer.
     pub(crate) fn check_consumer(&self, name: &str, patterns: &[Pattern]) -> Result<(), Rejection> {
         let Some(rules) = self.rules() else { return Ok(()) };
-        let mut others = self.consumers.values().filter(|other| other.config.name != name);
-        let shares =
-            |filter: &[Pattern]| filter.is_empty() || filter.iter().any(|a| patterns.iter().any(|b| overlaps(a, b)));
         let count = self.consumers.len() - usize::from(self.consumers.contains_key(name));
         unless(rules.max_consumers.is_some_and(|max| count >= max as usize), Breach::Consumers)?;
         unless(
-            rules.retention == Retention::WorkQueue && others.any(|other| shares(&other.filter)),
+            rules.retention == Retention::WorkQueue
+                && patterns.iter().any(|pattern| self.consumers.another_wants(name, pattern)),
             Breach::SharedTopics,
         )
     }

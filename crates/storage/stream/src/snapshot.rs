@@ -242,7 +242,11 @@ impl State {
             TIMETABLE => stream?.timetable = Some(decode(record)?),
             TERM => self.common.term = decode(record)?,
             STREAM_LOGIN => stream?.login = Some(decode(record)?),
-            CONSUMER_LOGIN => last_added(stream?)?.login = Some(decode(record)?),
+            CONSUMER_LOGIN => {
+                let stream = stream?;
+                let name = last_added(stream)?.config.name.clone();
+                stream.consumers.assign(&name, decode(record)?);
+            }
             STREAM_RULES => stream?.ruled = Some(decode(record)?),
             CHORE => stream?.ruled.as_mut()?.chores.push_back(decode(record)?),
             TALLY => last_added(stream?)?.tally = Some(decode(record)?),

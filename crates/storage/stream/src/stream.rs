@@ -339,7 +339,7 @@ impl Stream {
 
     pub(crate) fn forget_given_up(&self, first: u64, last: u64, common: &mut Common) {
         if self.ruled.is_some() {
-            let all = self.consumers.values().filter_map(Consumer::given_up);
+            let all = self.consumers.unusual().filter_map(Consumer::given_up);
             all.for_each(|given_up| given_up.remove(first, last, &mut *common.tables));
         }
     }

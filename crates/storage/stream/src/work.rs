@@ -136,16 +136,19 @@ impl State {
         }
         let id =
             stream.consumers.get(name).map(|_| stream.id).ok_or_else(|| Rejection::NoSuchConsumer(name.to_owned()))?;
-        self.drop_consumer(id, name);
+        self.drop_consumers(id, &[name]);
         Ok(())
     }
 
-    pub(crate) fn drop_consumer(&mut self, stream_id: u64, name: &str) {
+    pub(crate) fn drop_consumers(&mut self, stream_id: u64, names: &[impl AsRef<str>]) {
+        for name in names {
+            let Some(consumer) = self.edit(stream_id).0.consumers.remove(name.as_ref()) else { continue };
+            self.topics_changed |= consumer.pushes();
+            self.discard_tables(&consumer);
+        }
+
         let (stream, common) = self.edit(stream_id);
-        let Some(consumer) = stream.consumers.remove(name) else { return };
         stream.drop_unneeded(common);
-        self.topics_changed |= consumer.tally.as_ref().is_some_and(|tally| tally.rules.push.is_some());
-        self.discard_tables(&consumer);
     }
 
     pub(crate) fn pull(&mut self, pull: &Pull) -> Result<Selection, Rejection> {

@@ -2,10 +2,11 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use sinew_wire::stream::{ConsumerDetails, StreamDetails};
 
 use crate::format::error::ApiError;
 use crate::log::Log;
-use crate::port::Port;
+use crate::port::{PageEnd, Port};
 use crate::shared::Shared;
 
 pub(super) type Answer = Result<Value, ApiError>;
@@ -65,6 +66,33 @@ impl Listing {
             self.rows.push(row());
         }
         self.total += 1;
+    }
+
+    /// Adds the consumers that the log has, as the first rows. It reads no further than this page goes.
+    pub(super) async fn add_consumers(
+        &mut self,
+        call: &Call<'_>,
+        stream: &StreamDetails,
+        row: impl Fn(&ConsumerDetails) -> Value,
+    ) -> Result<(), ApiError> {
+        let previous = call.port.page_end.lock().take_if(|end| end.stream_id == stream.id && end.offset == self.offset);
+        self.total = previous.as_ref().map_or(0, |end| end.offset);
+
+        let mut next = Some(previous.map(|end| end.name).unwrap_or_default());
+        while let Some(after) = next {
+            let (consumers, more) = call.log.store.consumer_page(&stream.config.name, after).await?;
+            for consumer in consumers {
+                self.add(|| row(&consumer));
+                if self.rows.len() == self.limit {
+                    let end = PageEnd { stream_id: stream.id, offset: self.total, name: consumer.config.name };
+                    *call.port.page_end.lock() = Some(Box::new(end));
+                    self.total = self.total.max(stream.consumers as usize);
+                    return Ok(());
+                }
+            }
+            next = more;
+        }
+        Ok(())
     }
 
     pub(super) fn finish(self, field: &str) -> Value {

@@ -327,11 +327,11 @@ pub(super) async fn info(call: &Call<'_>, alias: &str, name: &str) -> Answer {
 pub(super) async fn list(call: &Call<'_>, alias: &str, names_only: bool) -> Answer {
     let (ListRequest { offset, .. }, stream) = (json::parse(call.payload)?, call.log.stream(alias).await?);
     let mut listing = Listing::new(offset, names_only);
-    let add = |consumer: ConsumerDetails| match names_only {
-        true => listing.add(|| consumer.config.name.into()),
-        false => listing.add(|| describe(call, alias, stream.id, &ConsumerConfig::of(&consumer), &consumer)),
+    let row = |consumer: &ConsumerDetails| match names_only {
+        true => Value::from(consumer.config.name.as_str()),
+        false => describe(call, alias, stream.id, &ConsumerConfig::of(consumer), consumer),
     };
-    call.log.store.each_consumer(&stream.config.name, add).await?;
+    listing.add_consumers(call, &stream, row).await?;
 
     let deadline = Instant::now() + COUNTING;
     for reader in call.shared.consumers.readers_of(stream.id) {

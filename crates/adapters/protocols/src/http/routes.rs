@@ -123,7 +123,8 @@ pub(super) static ROUTES: &[Route] = {
         DELETE "/streams/{stream}", Store(RemoveStream), "", Done, "Remove it with its messages";
         GET "/streams/{stream}/messages", Store(ListMessages), "from before limit match preview", Page,
             "Read a page of messages";
-        GET "/streams/{stream}/consumers", Store(ListConsumers), "", Consumers, "List the consumers";
+        GET "/streams/{stream}/consumers", Store(ListConsumers), "after limit", Consumers,
+            "List the consumers; without limit, all of them";
         DELETE "/streams/{stream}/consumers/{consumer}", Store(RemoveConsumer), "", Done, "Remove a consumer";
         GET "/streams/{stream}/schedules", Store(ListSchedules), "after limit", Schedules, "List the schedules";
         DELETE "/streams/{stream}/schedules/{schedule}", Store(RemoveSchedule), "", Done, "Remove a schedule";

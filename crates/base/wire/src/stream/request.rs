@@ -118,7 +118,25 @@ pub enum Request {
     },
 }
 
+/// This many of the highest character are longer than any name.
+const NAME_PADDING: usize = 64;
+
 impl Request {
+    /// Asks for a page of [`Self::Consumers`] that starts with this one, if it exists. Every release can answer that.
+    pub fn one_consumer(stream: &str, name: &str) -> Self {
+        // No valid name sorts between this text and `name`.
+        let mut after: String = name.chars().take(255).collect();
+        let lower = after.pop().and_then(|last| ('\0'..last).next_back());
+        after.extend(lower);
+        after.extend([char::MAX; NAME_PADDING]);
+        Self::Consumers { stream: stream.to_owned(), after }
+    }
+
+    /// Whether this `after` comes from [`Self::one_consumer`], so that one row is enough.
+    pub fn is_for_one_consumer(after: &str) -> bool {
+        after.chars().rev().take(NAME_PADDING).eq([char::MAX; NAME_PADDING])
+    }
+
     /// Asks whether the node reaches the store's leader. It is an empty page of a listing, so nodes of every release
     /// answer it, and for every login. From 0.1.4 on they wait only a second for the leader.
     pub fn probe() -> Self {

@@ -97,22 +97,14 @@ async fn details(consumer: &ConsumerRef, router: &Router) -> Result<ConsumerDeta
     found.pop().ok_or_else(|| Rejection::NoSuchConsumer(name.clone()))
 }
 
-/// Reads the listing, because a replica of 0.1.1 cannot be asked for one consumer.
 async fn settings(consumer: &ConsumerRef, router: &Router) -> Result<Option<(StreamKind, ConsumerConfig)>, Rejection> {
-    let mut next = Some(String::new());
-    while let Some(after) = next {
-        let request = Request::Consumers { stream: consumer.stream.clone(), after };
-        let Response::Consumers(stream, consumers, more) = read(router, request).await? else {
-            return Err(interrupted());
-        };
+    let request = Request::one_consumer(&consumer.stream, &consumer.name);
+    let Response::Consumers(stream, consumers, _) = read(router, request).await? else {
+        return Err(interrupted());
+    };
 
-        if let Some(old) = consumers.into_iter().find(|old| old.config.name == consumer.name) {
-            return Ok(Some((stream.config.kind, old.config)));
-        }
-        next = more;
-    }
-
-    Ok(None)
+    let old = consumers.into_iter().find(|old| old.config.name == consumer.name);
+    Ok(old.map(|old| (stream.config.kind, old.config)))
 }
 
 const fn idle_limit(rules: &ConsumerRules) -> u64 {

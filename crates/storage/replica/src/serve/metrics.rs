@@ -78,14 +78,8 @@ impl StreamMetrics {
 }
 
 pub(super) fn consumer_lag(state: &State) -> Vec<([String; 2], u64)> {
-    let mut rows = Vec::new();
-    for stream in state.streams().filter(|stream| stream.consumers > 0) {
-        let name = stream.config.name;
-        rows.extend(state.consumers(&name).map(|consumer| ([name.clone(), consumer.config.name], consumer.pending)));
-    }
-    rows.sort_by_key(|(_, pending)| std::cmp::Reverse(*pending));
-    rows.truncate(MAX_SERIES);
-    rows
+    let rows = state.furthest_behind(MAX_SERIES).into_iter();
+    rows.map(|(stream, consumer)| ([stream, consumer.config.name], consumer.pending)).collect()
 }
 
 /// Whether a stream would refuse another message of its average size.
@@ -125,7 +119,7 @@ pub(super) const STREAM_GAUGES: [(&str, &str, StreamGauge); 9] = [
         state.source_states(stream.id).iter().flatten().any(|source| source.problem.is_some()).into()
     }),
     ("stream_dead_letters", "Messages that a stream's consumers have given up", |state, stream| {
-        state.consumers(&stream.config.name).map(|consumer| consumer.dead).sum()
+        state.dead_count(stream.id)
     }),
 ];
 

@@ -183,9 +183,9 @@ impl Streams {
         self.local().state.read().streams().collect()
     }
 
-    /// The consumers of one of [`Streams::streams`], sorted by name.
-    pub fn consumers(&self, stream: &str) -> Vec<ConsumerInfo> {
-        self.local().state.read().consumers(stream).collect()
+    /// Up to `max` consumers of [`Streams::streams`] with their streams' names, those with the highest lag first.
+    pub fn furthest_behind(&self, max: usize) -> Vec<(String, ConsumerInfo)> {
+        self.local().state.read().furthest_behind(max)
     }
 
     /// Registers the metrics.

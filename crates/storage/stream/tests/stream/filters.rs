@@ -3,9 +3,12 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use sinew_stream::{FILTERS_FORMAT, Item, RULES_FORMAT};
-use sinew_topic::Pattern;
-use sinew_wire::stream::{Fetch, Operation, Response, StreamConfig, Verdict};
+use sinew_topic::{Pattern, overlaps};
+use sinew_wire::stream::{
+    Breach, ConsumerRules, Fetch, Operation, Request, Response, Retention, Start, StreamConfig, StreamRules, Verdict,
+};
 
+use crate::ruled::{consume, with_rules};
 use crate::support::{CLIENT, TestLog, entries, fetch, on};
 
 fn stream(format: u8) -> TestLog {
@@ -105,4 +108,61 @@ fn consumers_and_readers_get_what_a_scan_finds() {
             assert_eq!(info.pending, (expected.len() - total) as u64, "seed {seed}");
         }
     }
+}
+
+#[test]
+fn a_work_queue_refuses_exactly_the_filters_that_overlap() {
+    const TOKENS: [&str; 7] = ["a", "a-", "a0", "!", "b", "*", ">"];
+
+    let mut random = StdRng::seed_from_u64(1);
+    let mut log = with_rules(StreamRules { retention: Retention::WorkQueue, ..StreamRules::default() });
+    let mut filters: Vec<Option<Pattern>> = vec![None; 12];
+
+    for _ in 0..3_000 {
+        let mut tokens = vec!["s"];
+        tokens.extend((0..random.random_range(0..3)).map(|_| TOKENS[random.random_range(0..6_usize)]));
+        tokens.push(TOKENS[random.random_range(0..7_usize)]);
+        let new = Pattern::parse(&tokens.join(".")).unwrap();
+
+        let which = random.random_range(0..filters.len());
+        let old = filters[which].take();
+        let is_shared = filters.iter().flatten().any(|other| overlaps(other, &new));
+
+        log.consumer.name = which.to_string();
+        log.consumer.topics = vec![new.as_str().to_owned()];
+        let response = consume(&mut log, Start::First, ConsumerRules::default(), old.as_ref().map(Pattern::as_str));
+        assert_eq!(response, if is_shared { Response::Rejected(Breach::SharedTopics.into()) } else { Response::Done });
+        filters[which] = if is_shared { old } else { Some(new) };
+    }
+}
+
+#[test]
+fn one_consumer_is_found_without_listing_the_others() {
+    let highest = format!("a{}", char::MAX.to_string().repeat(63));
+    let names = ["!", "a", "a!", "a0", "az", &highest, "b", "é", "\u{D7FF}", "\u{E000}"];
+    let mut log = stream(FILTERS_FORMAT);
+    names.iter().for_each(|name| join(&mut log, name, &["s.a"]));
+
+    for name in names {
+        let Request::Consumers { stream, after } = Request::one_consumer("s", name) else { panic!() };
+        let Ok(Response::Consumers(_, page, _)) = log.state.list_consumers(&stream, &after) else { panic!() };
+        assert_eq!(page.iter().map(|found| found.config.name.as_str()).collect::<Vec<_>>(), [name]);
+    }
+}
+
+#[test]
+fn consumers_that_fall_idle_together_release_only_their_own_messages() {
+    let mut log = with_rules(StreamRules { retention: Retention::Interest, ..StreamRules::default() });
+    log.state.switch_format(FILTERS_FORMAT);
+    for device in 0..100 {
+        log.consumer.name = device.to_string();
+        log.consumer.topics = vec![format!("s.{device}")];
+        let rules = ConsumerRules { idle_ms: if device == 7 { 0 } else { 5_000 }, ..ConsumerRules::default() };
+        assert_eq!(consume(&mut log, Start::First, rules, None), Response::Done);
+        log.append(on(&format!("s.{device}")), "", &[""]);
+    }
+
+    log.wait(5_000);
+    let left = log.state.streams().find(|stream| stream.config.name == "s").unwrap();
+    assert_eq!((left.consumers, left.messages, left.first_seq), (1, 1, 8));
 }

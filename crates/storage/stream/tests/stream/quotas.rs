@@ -36,4 +36,7 @@ fn the_logins_of_format_6_are_still_read_and_written() {
     assert_eq!(create(&mut log, "anna", "a"), [None; 2], "they exist");
     assert_eq!(create(&mut log, "anna", "b"), [Some(Quota::Streams), Some(Quota::Consumers)]);
     assert_eq!(create(&mut log, "ben", "b"), [None; 2]);
+
+    log.execute(Operation::RemoveConsumer { stream: "s".to_owned(), name: "a".to_owned() }, &[]);
+    assert_eq!(create(&mut log, "anna", "c"), [Some(Quota::Streams), None]);
 }

@@ -54,10 +54,10 @@ pub(super) async fn take(
         parameters.refuse(&["from"], "a queue always starts with its first job")?;
     }
 
-    let (info, consumers) = match store.consumers(&stream).await {
+    let (info, known) = match store.consumer_info(&stream, name).await {
         Err(Rejection::NoLog | Rejection::NoSuchStream(_)) if !named => {
             store.ensure(&StreamConfig::queue(&stream)).await?;
-            store.consumers(&stream).await?
+            store.consumer_info(&stream, name).await?
         }
         found => found?,
     };
@@ -67,8 +67,7 @@ pub(super) async fn take(
             info.config.kind
         )));
     }
-    let known = consumers.iter().find(|consumer| consumer.config.name == name);
-    let consumer = reference(info, name, known);
+    let consumer = reference(info, name, known.as_ref());
     let is_as_asked = known.is_some_and(|ConsumerInfo { config, .. }| {
         ack_wait.is_none_or(|wait| wait == config.ack_wait) && max_deliveries.is_none_or(|n| n == config.max_deliveries)
     });
@@ -147,9 +146,8 @@ impl<'a> JobReceipt<'a> {
     }
 
     pub(super) async fn consumer(self, store: &StoreClient) -> Result<ConsumerRef, Rejection> {
-        let (info, consumers) = store.consumers(self.stream).await?;
-        let known = consumers.iter().find(|consumer| consumer.config.name == self.name);
-        Ok(ConsumerRef { stream_id: self.stream_id, ..reference(info, self.name, known) })
+        let (info, known) = store.consumer_info(self.stream, self.name).await?;
+        Ok(ConsumerRef { stream_id: self.stream_id, ..reference(info, self.name, known.as_ref()) })
     }
 }
 
@@ -215,8 +213,8 @@ pub(super) async fn list(
     let max = parameters.limit()? as u32;
     let name = parameters.text("consumer").unwrap_or(QUEUE_CONSUMER);
 
-    let (info, consumers) = store.consumers(&stream).await?;
-    let consumer = reference(info, name, consumers.iter().find(|consumer| consumer.config.name == name));
+    let (info, known) = store.consumer_info(&stream, name).await?;
+    let consumer = reference(info, name, known.as_ref());
     let query = JobQuery { consumer, state, from, max };
 
     let deadline = Instant::now() + SEARCH_TIME;

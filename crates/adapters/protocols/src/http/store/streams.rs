@@ -62,8 +62,13 @@ pub(super) async fn remove(store: &StoreClient, asked: Asked) -> Result<Response
 }
 
 pub(super) async fn consumers(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
-    let (_, consumers) = store.consumers(&asked.name).await?;
-    Ok(ok(&json!({ "consumers": consumers.iter().map(consumer).collect::<Value>() })))
+    let after = asked.parameters.text("after").unwrap_or_default();
+    // Programs written for 0.1.3 know no pages, and expect all.
+    let limit = if asked.parameters.text("limit").is_some() { asked.parameters.limit()? } else { usize::MAX };
+
+    let consumers = store.consumers(&asked.name, after, limit.saturating_add(1)).await?;
+    let next = (consumers.len() > limit).then(|| &consumers[limit - 1].config.name);
+    Ok(ok(&json!({ "consumers": consumers.iter().take(limit).map(consumer).collect::<Value>(), "next": next })))
 }
 
 pub(super) async fn remove_consumer(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {

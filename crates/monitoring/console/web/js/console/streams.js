@@ -12,6 +12,7 @@ import { schedules } from './schedules.js';
 import { bar, button, card, detail, facts, field, fill, folded, form, h, link, poll, report, search, split, status, table } from './ui.js';
 
 const MAX_ROWS = 500;
+const MAX_CONSUMERS = 1000;
 
 /** @typedef {(pane: HTMLElement, names: string[], signal: AbortSignal) => void} Open */
 
@@ -91,7 +92,11 @@ const stream = (page) => (pane, [name, consumer = page === 'queues' ? 'workers' 
     ],
     (row) => row.name,
   );
-  poll(signal, 2000, outcome, async () => consumers.show((await get(path('streams', name, 'consumers'), {}, signal)).consumers));
+  poll(signal, 2000, outcome, async () => {
+    const first = await get(path('streams', name, 'consumers'), { limit: MAX_CONSUMERS }, signal);
+    consumers.show(first.consumers);
+    return first.next !== null && `These are the first ${MAX_CONSUMERS} consumers.`;
+  });
   const stored = messages(name, page === 'queues', signal);
   pane.append(summary(page, name, signal, consumers.element, outcome));
   if (page === 'queues') pane.append(backlog(name, signal));

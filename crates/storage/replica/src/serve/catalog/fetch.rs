@@ -115,15 +115,8 @@ pub(super) async fn of_member(log: &Log, node: PeerId) -> Result<Contents> {
 }
 
 pub(super) fn of_replica(local: &Local) -> Contents {
-    let state = local.state.read();
-    let mut rows = Vec::new();
-    loop {
-        let page = state.catalog(rows.len());
-        rows.extend(page.rows);
-        if !page.has_more {
-            return Contents::new(Knowledge::Own, rows);
-        }
-    }
+    let rows = local.state.read().catalog_rows().collect();
+    Contents::new(Knowledge::Own, rows)
 }
 
 fn lost() -> Rejection {

@@ -122,19 +122,31 @@ impl StoreClient {
         }
     }
 
-    /// A stream and all its consumers.
-    pub async fn consumers(&self, stream: &str) -> Result<(StreamInfo, Vec<ConsumerInfo>), Rejection> {
-        let mut described = None;
+    /// Up to `max` consumers whose names sort after `after`.
+    pub async fn consumers(&self, stream: &str, after: &str, max: usize) -> Result<Vec<ConsumerInfo>, Rejection> {
         let mut all = Vec::new();
-        let page = |response| {
-            let Response::Consumers(info, consumers, next) = response else { return Err(unexpected()) };
-            described = Some(*info);
-            all.extend(consumers);
-            Ok(next)
-        };
+        let mut next = Some(after.to_owned());
+        while let Some(after) = next.filter(|_| all.len() < max) {
+            let (response, _) = self.ask(Request::Consumers { stream: stream.to_owned(), after }).await?;
+            let Response::Consumers(_, page, more) = response else { return Err(unexpected()) };
+            all.extend(page);
+            next = more;
+        }
 
-        self.pages(|after| Request::Consumers { stream: stream.to_owned(), after }, page).await?;
-        Ok((described.ok_or_else(unexpected)?, all))
+        all.truncate(max);
+        Ok(all)
+    }
+
+    /// Like [`Self::consumer`], without the rules.
+    pub async fn consumer_info(
+        &self,
+        stream: &str,
+        name: &str,
+    ) -> Result<(StreamInfo, Option<ConsumerInfo>), Rejection> {
+        match self.ask(Request::one_consumer(stream, name)).await?.0 {
+            Response::Consumers(stream, page, _) => Ok((*stream, page.into_iter().find(|it| it.config.name == name))),
+            _ => Err(unexpected()),
+        }
     }
 
     /// A stream without its count of topics, and its consumer of this name if it has one.
@@ -159,14 +171,16 @@ impl StoreClient {
         }
     }
 
-    /// Visits the consumers of a stream, with their rules.
-    pub async fn each_consumer(&self, stream: &str, mut visit: impl FnMut(ConsumerDetails)) -> Result<(), Rejection> {
-        let page = |response| {
-            let Response::ConsumerDetails(_, consumers, next) = response else { return Err(unexpected()) };
-            consumers.into_iter().for_each(&mut visit);
-            Ok(next)
-        };
-        self.pages(|after| Request::ConsumerDetails { stream: stream.to_owned(), name: None, after }, page).await
+    /// One page of a stream's consumers with their rules, and the name to go on after.
+    pub async fn consumer_page(
+        &self,
+        stream: &str,
+        after: String,
+    ) -> Result<(Vec<ConsumerDetails>, Option<String>), Rejection> {
+        match self.ask(Request::ConsumerDetails { stream: stream.to_owned(), name: None, after }).await?.0 {
+            Response::ConsumerDetails(_, consumers, next) => Ok((consumers, next)),
+            _ => Err(unexpected()),
+        }
     }
 
     /// Visits the topics of the messages up to `through`. One topic may come several times in a row, each time with a
