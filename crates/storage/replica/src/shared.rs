@@ -244,6 +244,8 @@ pub(crate) struct Shared {
     pub(crate) finished: AtomicBool,
     /// The messages that were deleted by number up to this batch have left the files.
     pub(crate) erased_through: AtomicU64,
+    /// The size of the last state file that this node has written.
+    pub(crate) state_bytes: AtomicU64,
     /// Damage in the log files that the replica has found since it last started.
     pub(crate) damage: Mutex<Option<String>>,
     pub(crate) stop: CancellationToken,
@@ -284,6 +286,7 @@ impl Shared {
             draining: AtomicBool::new(false),
             finished: AtomicBool::new(false),
             erased_through: AtomicU64::new(0),
+            state_bytes: AtomicU64::new(0),
             damage: Mutex::default(),
             stop: CancellationToken::new(),
             counters: Counters::default(),

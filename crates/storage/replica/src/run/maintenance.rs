@@ -127,6 +127,7 @@ impl Maintenance {
         };
         let Some(checkpoint) = self.unsaved.lock().take_if(is_due) else { return Ok(()) };
         self.state_bytes = self.eraser.complete(checkpoint).save(store, &*self.application, &mut self.compaction)?;
+        self.shared.state_bytes.store(self.state_bytes, Ordering::Relaxed);
         self.saved_at = clock::now();
         self.shared.counters.checkpoints.inc();
         Ok(())

@@ -32,6 +32,8 @@ const CLOSE_UNUSED_TICKS: u64 = 250;
 /// A delete frees space only once its file is sealed, so files are also sealed by age.
 const SEAL_MS: u64 = 30_000;
 const SEAL_WHEN_FULL_MS: u64 = 1_000;
+/// Each seal costs a state file, which grows with the consumers. A large one makes the seals by age rarer.
+const STATE_BYTES_PER_MS: u64 = 256;
 const CLOCK_WARNING_MS: u64 = 60_000;
 
 pub(super) struct Task {
@@ -264,7 +266,8 @@ impl Task {
         let is_due = if full {
             age >= SEAL_WHEN_FULL_MS
         } else {
-            age >= SEAL_MS && store.bytes() + self.running.tables.sizes().stored_bytes > store.directory().file_bytes
+            let pause = SEAL_MS.max(self.shared.state_bytes.load(Ordering::Relaxed) / STATE_BYTES_PER_MS);
+            age >= pause && store.bytes() + self.running.tables.sizes().stored_bytes > store.directory().file_bytes
         };
         if is_due && applied > self.sealed.1 {
             self.sealed = (now, applied);
