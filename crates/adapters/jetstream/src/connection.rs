@@ -393,7 +393,7 @@ impl Connection {
                 self.shared.errors.inc();
                 self.port.log.refused(&format!("batch {:?} without a commit", batch.id), &incomplete());
             }
-            () = active.writes.changed(), if active.requests.len() < MAX_REQUESTS => {}
+            () = active.writes.changed(&self.port), if active.requests.len() < MAX_REQUESTS => {}
         }
         while active.requests.try_join_next().is_some() {}
         while active.requests.len() < MAX_REQUESTS

@@ -126,6 +126,8 @@ pub(crate) struct Port {
     readers: Mutex<HashMap<(u64, String), CancellationToken>>,
     /// The inboxes that have been told of the shutdown. Beyond [`MAX_KNOWN`], further ones may be told repeatedly.
     dismissed: Mutex<HashSet<Topic>>,
+    /// A consumer whose next pull needs no write to the log.
+    leased_ahead: Mutex<Option<ConsumerName>>,
     pub(crate) closed: CancellationToken,
 }
 
@@ -147,7 +149,18 @@ impl Port {
             known,
             readers: Mutex::default(),
             dismissed: Mutex::default(),
+            leased_ahead: Mutex::default(),
             closed,
+        }
+    }
+
+    pub(crate) fn is_leased_ahead(&self, name: &ConsumerName) -> bool {
+        self.leased_ahead.lock().as_ref() == Some(name)
+    }
+
+    pub(crate) fn set_leased_ahead(&self, name: &ConsumerName, is_ahead: bool) {
+        if self.is_leased_ahead(name) != is_ahead {
+            *self.leased_ahead.lock() = is_ahead.then(|| name.clone());
         }
     }
 

@@ -2,9 +2,11 @@
 
 use std::fmt::Write;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use serde_json::json;
+use sinew_connection::sleep_until;
 use sinew_replica::serve::{ANY_WORKER, Writer};
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{Append, ConsumerRef, Operation, Put, Rejection, Response, Verdict};
@@ -23,6 +25,9 @@ const RUN_BYTES: usize = 64 << 10;
 
 /// The most ranges in one acknowledgement.
 const MAX_RANGES: usize = 1_024;
+
+/// While pulls need no write, acknowledgements that nobody waits for are gathered this long, and share one.
+const GATHER_TIME: Duration = Duration::from_millis(2);
 
 #[derive(Debug)]
 pub(crate) struct Request {
@@ -44,9 +49,17 @@ pub(crate) struct Acks {
     reason: Option<String>,
     /// Those who wait to know that they are stored.
     pub(crate) inboxes: Vec<Inbox>,
+    since: Instant,
 }
 
 impl Acks {
+    fn may_wait(&self, port: &Port) -> bool {
+        self.verdict == Verdict::Done
+            && self.inboxes.is_empty()
+            && port.is_leased_ahead(&self.name)
+            && self.since.elapsed() < GATHER_TIME
+    }
+
     pub(crate) fn operation(&self, consumer: ConsumerRef) -> Operation {
         let verdict = self.verdict;
         match (self.reason.clone(), &self.ranges[..]) {
@@ -136,8 +149,13 @@ impl Writes {
     }
 
     /// Waits until [`Writes::pop`] may have work. Cancel safe.
-    pub(crate) async fn changed(&mut self) {
-        self.writer.changed().await;
+    pub(crate) async fn changed(&mut self, port: &Port) {
+        let due = self.acks.as_ref().map(|acks| acks.since + GATHER_TIME);
+        tokio::select! {
+            biased;
+            () = self.writer.changed() => {}
+            () = sleep_until(due) => self.send_all(port),
+        }
     }
 
     pub(crate) async fn close(self) {
@@ -249,6 +267,7 @@ impl Writes {
             ranges: Vec::new(),
             reason,
             inboxes: Vec::new(),
+            since: Instant::now(),
         });
         match acks.ranges.last_mut() {
             Some((_, last)) if last.checked_add(1) == Some(seq) => *last = seq,
@@ -259,13 +278,20 @@ impl Writes {
 
     /// The request comes back from [`Writes::pop`] after the earlier writes.
     pub(crate) fn defer(&mut self, port: &Port, request: Request) {
-        self.flush(port);
+        self.send_all(port);
         let (held, tag) = (request.payload.clone(), self.queued(Tag::Request(request)));
         self.writer.mark(tag, held);
     }
 
-    /// Sends what was gathered.
+    /// Sends what was gathered, except for acknowledgements that may wait for [`Writes::changed`].
     pub(crate) fn flush(&mut self, port: &Port) {
+        if !self.acks.as_ref().is_some_and(|acks| acks.may_wait(port)) {
+            self.queue(port);
+        }
+        self.writer.send();
+    }
+
+    fn send_all(&mut self, port: &Port) {
         self.queue(port);
         self.writer.send();
     }

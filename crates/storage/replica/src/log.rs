@@ -277,6 +277,11 @@ impl Log {
         self.shared.draining.load(Ordering::Relaxed)
     }
 
+    /// Whether the local replica is the only one, and its node does not drain.
+    pub(crate) fn stays_alone(&self) -> bool {
+        !self.is_draining() && self.shared.overview.lock().members.replicas.len() == 1
+    }
+
     /// Stops the replica, and waits until its files are closed. Cancel safe.
     pub async fn stop(&self) {
         self.shared.stop.cancel();

@@ -128,6 +128,11 @@ impl State {
                 Ok(selection) => return Outcome::Leased(selection),
                 Err(rejection) => Response::Rejected(rejection),
             },
+            Item::LeaseAhead(ahead) => match self.lease_ahead(&ahead) {
+                Ok(selection) => return Outcome::Leased(selection),
+                Err(rejection) => Response::Rejected(rejection),
+            },
+            Item::Recall(ahead) => self.recall(&ahead).map_or_else(Response::Rejected, |()| Response::Done),
             Item::Tick(tick) => self.tick(&tick, block).map_or_else(Response::Rejected, |()| Response::Done),
             Item::Clock(reading) => {
                 self.note_clock(reading);

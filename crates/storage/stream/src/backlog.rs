@@ -40,7 +40,12 @@ impl Consumer {
     }
 
     /// The runs from `seq` on that it has to look at.
-    fn candidates<'a>(&'a self, index: &'a Index, seq: u64, common: &'a Common) -> impl Iterator<Item = Run> {
+    pub(crate) fn candidates<'a>(
+        &'a self,
+        index: &'a Index,
+        seq: u64,
+        common: &'a Common,
+    ) -> impl Iterator<Item = Run> {
         let patterns = if self.skips(common) { self.filter.as_slice() } else { &[] };
         seek(patterns, index, seq, &*common.tables)
     }

@@ -130,7 +130,7 @@ impl State {
 
 impl Consumer {
     /// Forgets the open messages that a new filter excludes, and counts again what follows the last delivery.
-    fn apply_filter(&mut self, index: &Index, last_seq: u64, common: &mut Common) {
+    pub(crate) fn apply_filter(&mut self, index: &Index, last_seq: u64, common: &mut Common) {
         let mut next = self.tally.as_ref().map_or(self.progress.next, |tally| tally.delivered.seq + 1);
         let mut all = self.open.between(0, u64::MAX, &*common.tables);
         // More messages may be blocked than that lists.

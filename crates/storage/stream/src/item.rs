@@ -8,7 +8,7 @@
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
-use sinew_wire::stream::{Append, Operation, Pull, Sequence, Series};
+use sinew_wire::stream::{Append, Mark, Operation, Pull, Sequence, Series};
 use sinew_wire::{DecodeError, Features, PeerId};
 
 use crate::calendar::ClockReading;
@@ -79,6 +79,23 @@ pub enum Item {
     },
     /// The leader moves a schedule on, and stores the item's entry if it has one. It needs format 7 of the log.
     Tick(Box<Tick>),
+    /// The leader leases messages before their worker asks for them. It needs format 7 of the log.
+    LeaseAhead(Box<Ahead>),
+    /// The leader takes back those that the worker has not got. It needs format 7 of the log.
+    Recall(Box<Ahead>),
+}
+
+/// The messages that are leased ahead for one worker. This is a stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ahead {
+    /// It leases them. The worker's own pulls have other numbers.
+    pub pull: Pull,
+    /// Where the consumer's backlog began before that.
+    pub from: u64,
+    /// The consumer's last delivery that a worker has got.
+    pub sent: Mark,
+    /// The leased messages after that.
+    pub left: u64,
 }
 
 /// It applies only while its schedule has this number and this date, and so at most once. This is a stored format.
@@ -147,7 +164,7 @@ impl Item {
                 Some(operation)
             }
             Self::Pull(_) | Self::Closed(_) | Self::Copy(..) | Self::Plain { .. } | Self::Clock(_) => None,
-            Self::Series { .. } | Self::Tick(_) => None,
+            Self::Series { .. } | Self::Tick(_) | Self::LeaseAhead(_) | Self::Recall(_) => None,
         }
     }
 
@@ -170,6 +187,7 @@ impl Item {
         match self {
             Self::Series { .. } => Features::STREAM_SERIES,
             Self::Tick(_) => Features::SCHEDULES,
+            Self::LeaseAhead(_) | Self::Recall(_) => Features::LEASES,
             Self::Charged { .. } => Features::RIGHTS,
             // Both came with format 7, and a leader that lacks either answers that the format is too old.
             Self::Copy(_, step) if matches!(**step, CopyStep::Pass { .. }) => Features::LEASES,

@@ -61,7 +61,7 @@ impl Consumer {
         self.tally.as_ref().map_or(&[][..], |tally| &tally.rules.backoff_ms)
     }
 
-    fn timeout(&self, deliveries: u32) -> u64 {
+    pub(crate) fn timeout(&self, deliveries: u32) -> u64 {
         if !self.needs_acks() {
             return HAND_OVER_MS;
         }

@@ -12,6 +12,7 @@
 #![warn(missing_docs)]
 
 mod ages;
+mod ahead;
 mod append;
 mod apply;
 mod backlog;
@@ -88,6 +89,7 @@ mod trash;
 mod whole_snapshot;
 mod work;
 
+pub use ahead::AHEAD_MS;
 pub use apply::{Effects, Outcome};
 pub use calendar::{Calendar, ClockReading, FIRST_DATE, PLAUSIBLE_PAUSE_MS, SHORT_PAUSE_MS, Witness};
 pub use common::{
@@ -99,7 +101,7 @@ pub use copy_step::{CopyPage, CopyStep, CopyTarget, SourcePage, starts_empty};
 pub use declare::OPEN_PREFIXES;
 pub use fed::{Route, Routes, parse_all};
 pub use incarnation::{incarnation, last_restored};
-pub use item::{Account, ClientId, FormatError, Item, PlainRun, Tick};
+pub use item::{Account, Ahead, ClientId, FormatError, Item, PlainRun, Tick};
 pub use leaf_time::{LEAF_TIME_HEADER, has_leaf_time};
 pub use leases::ANY_WORKER;
 pub use marker::encode_expiry_headers;

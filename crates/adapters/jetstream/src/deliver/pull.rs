@@ -231,6 +231,7 @@ impl Puller<'_> {
                 }
             };
             self.forget_unheard();
+            self.port.set_leased_ahead(&self.about.name, taken.is_leased_ahead());
             let (port, now, has_more) = (self.port, Instant::now(), taken.has_more());
             let (queue, tell) = (&mut *self.queue, &mut tell(port, self.about.last));
             let mut batch = Batch::new(port, &self.consumers.copies, &self.about.origin);

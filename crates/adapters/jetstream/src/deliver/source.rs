@@ -36,6 +36,11 @@ pub(crate) enum Taken {
 }
 
 impl Taken {
+    /// Whether the messages after these are leased already.
+    pub(crate) const fn is_leased_ahead(&self) -> bool {
+        matches!(self, Self::Leased(_, Counts { has_more: true, .. }))
+    }
+
     /// Whether it has messages, and others follow them.
     pub(crate) const fn has_more(&self) -> bool {
         match self {

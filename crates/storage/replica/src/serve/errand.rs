@@ -1,6 +1,7 @@
 //! A request on its way to a replica, and the path back for its response.
 
 use bytes::Bytes;
+use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 use sinew_stream::Item;
 use sinew_wire::stream::{ConsumerRef, Counts, List, Operation, Pull, Rejection, Request, Response};
@@ -182,6 +183,15 @@ impl Reply {
                 answer = work => self.send(answer.unwrap_or_else(Answer::from)),
             }
         });
+    }
+
+    /// Like [`Reply::spawn`], but the work gets a task only if it has to wait.
+    pub(super) fn run(self, work: impl Future<Output = Result<Answer, Rejection>> + Send + 'static) {
+        let mut work = Box::pin(work);
+        match work.as_mut().now_or_never() {
+            Some(answer) => self.send(answer.unwrap_or_else(Answer::from)),
+            None => self.spawn(work),
+        }
     }
 
     fn finish(&mut self, answer: Answer) {

@@ -8,16 +8,17 @@ use futures::future::join_all;
 use serde::Serialize;
 use sinew_pubsub::PubSub;
 use sinew_stream::{Item, Outcome, State};
-use sinew_wire::stream::{self, Breach, Operation, Rejection, Request, Response};
+use sinew_wire::stream::{self, Breach, ConsumerRef, Operation, Rejection, Request, Response};
 use sinew_wire::{Features, MAX_PAYLOAD};
 
+use super::ahead::shown_by;
 use super::capture::{Capture, Settle};
 use super::catalog::Catalog;
 use super::errand::{Answer, Errand, Reply, answer_queue};
 use super::large;
 use super::local::Local;
 use super::open_changes::Seen;
-use super::pull::Pulls;
+use super::pull::{Asker, Pulls};
 use super::schedules;
 use crate::channel::Channel;
 
@@ -44,7 +45,7 @@ pub(super) fn channel_message(id: u64, head: &impl Serialize, entries: &[u8]) ->
 #[derive(Debug)]
 pub(super) struct Executor {
     pub(super) local: Arc<Local>,
-    pulls: Arc<Pulls>,
+    pub(super) pulls: Arc<Pulls>,
     pub(super) capture: Capture,
     pub(super) catalog: Arc<Catalog>,
     pubsub: PubSub,
@@ -80,7 +81,7 @@ impl Executor {
     }
 
     /// Never waits. Writes enter the log in the order of these calls.
-    pub(super) fn execute(self: &Arc<Self>, errand: Errand, entries: &[u8], reply: Reply) {
+    pub(super) fn execute(self: &Arc<Self>, errand: Errand, entries: &[u8], asker: Asker, reply: Reply) {
         // The client's node has checked the permissions only for the name. Before format 6 the state cannot refuse this,
         // because replicas of 0.1.2 would apply it.
         if let Some(consumer) = errand.consumer()
@@ -95,7 +96,7 @@ impl Executor {
                 let pages = Arc::clone(&self.local).fetch_pages(fetch, pages, reply.interim());
                 return reply.spawn(pages);
             }
-            Errand::Read(request) => return reply.spawn(Arc::clone(&self.local).read(request)),
+            Errand::Read(request) => return reply.spawn(self.read(request)),
             Errand::Catalog { known, offset } => {
                 return reply.spawn(Arc::clone(&self.local).catalog(known, offset, State::catalog));
             }
@@ -110,7 +111,12 @@ impl Executor {
             }
             Errand::Vitals { stream, consumers } => return reply.send(self.local.vitals(&stream, &consumers)),
             Errand::Propose(Item::Pull(pull)) => return reply.spawn(self.pulls.open(&self.local, pull).serve()),
-            Errand::Take(pull, wait_ms) => return reply.spawn(self.pulls.open(&self.local, pull).take(wait_ms)),
+            Errand::Take(pull, wait_ms) => return reply.run(self.pulls.open(&self.local, pull).take(wait_ms, asker)),
+            Errand::Propose(ref item @ Item::Unnumbered(_, Operation::Return { ref consumer, .. }))
+                if self.pulls.ahead.has(consumer) =>
+            {
+                return self.give_back(consumer.clone(), item.clone(), reply);
+            }
             Errand::Propose(item) => (item, None),
             Errand::ProposeIf(item, seen) => (item, Some(seen)),
         };
@@ -167,6 +173,29 @@ impl Executor {
         self.local.propose_for(&item, entries, reply);
     }
 
+    fn read(&self, request: Request) -> impl Future<Output = Result<Answer, Rejection>> + use<> {
+        let local = Arc::clone(&self.local);
+        let ahead = Arc::clone(&self.pulls.ahead);
+        async move {
+            let mut _recalled = None;
+            if let Some((stream, name)) = shown_by(&request) {
+                let is_shown = |it: &ConsumerRef| it.stream == stream && name.is_none_or(|name| it.name == name);
+                _recalled = Some(ahead.recall(is_shown).await);
+            }
+            local.read(request).await
+        }
+    }
+
+    /// Only the last deliveries can be undone without a trace, so those that are leased ahead go first.
+    fn give_back(&self, consumer: ConsumerRef, item: Item, reply: Reply) {
+        let local = Arc::clone(&self.local);
+        let ahead = Arc::clone(&self.pulls.ahead);
+        tokio::spawn(async move {
+            let _recalled = ahead.recall(|leased| *leased == consumer).await;
+            local.propose_for(&item, &[], reply);
+        });
+    }
+
     fn is_in_format(&self, item: &Item) -> bool {
         let state = &self.local.state;
         match item.needs() {
@@ -216,7 +245,9 @@ impl Executor {
                         let page = Arc::clone(&self.local).catalog(known, offset, State::catalog_without_replies);
                         Reply::new(id, &answers).spawn(page);
                     }
-                    Ok((id, errand, entries)) => self.execute(errand, entries, Reply::new(id, &answers)),
+                    Ok((id, errand, entries)) => {
+                        self.execute(errand, entries, Asker::OtherNode, Reply::new(id, &answers))
+                    }
                     Err(error) => {
                         return tracing::warn!(peer = %peer.short(), %error, "invalid stream request from a node");
                     }

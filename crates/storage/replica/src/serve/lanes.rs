@@ -54,6 +54,7 @@ pub(super) fn turn_of(item: &Item) -> Turn {
         Item::Copy(peer, _) => Source::Caller(*peer).lane(),
         Item::Plain { writer, .. } => Source::Client(writer.peer, writer.instance).lane(),
         Item::Pull(pull) => Source::Worker(pull.worker).lane(),
+        Item::LeaseAhead(ahead) | Item::Recall(ahead) => Source::Worker(ahead.pull.worker).lane(),
         Item::Tick(tick) => Source::Schedules(tick.stream_id).lane(),
         // The leader adds it to a batch directly.
         Item::Clock(_) => Lane(0),
@@ -65,6 +66,7 @@ pub(super) fn entries_of(item: &Item) -> usize {
     let length = |first: u64, last: u64| last.saturating_sub(first).saturating_add(1);
     let entries = match (item, item.operation()) {
         (Item::Pull(pull), _) => pull.max.into(),
+        (Item::LeaseAhead(ahead) | Item::Recall(ahead), _) => ahead.pull.max.into(),
         (Item::Copy(_, step), _) => step.run_count().max(1) as u64,
         (Item::Plain { runs, .. }, _) => {
             runs.iter().map(|run| index_entries(&run.topic, run.any_id, run.messages)).sum()

@@ -27,6 +27,8 @@ pub(super) struct StreamMetrics {
     pub(super) stored: Counter,
     pub(super) deferred: Counter,
     pub(super) ticks_refused: Counter,
+    pub(super) leased_ahead: Counter,
+    pub(super) recalled: Counter,
     pub(super) losses: Arc<Losses>,
     pub(super) failures: Arc<Failures>,
     /// The patterns of all streams, as far as this node knows them.
@@ -52,13 +54,18 @@ impl StreamMetrics {
     }
 
     pub(super) fn export(&self, readings: &Readings) {
-        let Self { durable, stored, deferred, ticks_refused, losses, failures, .. } = self.clone();
+        let Self { durable, stored, deferred, ticks_refused, leased_ahead, recalled, losses, failures, .. } =
+            self.clone();
         readings.histogram("durable", "Time from a durable publish to its acknowledgement", durable);
         readings.counter("stored", "Messages that this replica has applied to streams", move || stored.get());
         let help = "Stream requests that clients had to repeat because a queue was full";
         readings.counter("stream_requests_deferred", help, move || deferred.get());
         let help = "Attempts to store the message of a due schedule that were refused";
         readings.counter("schedule_ticks_refused", help, move || ticks_refused.get());
+
+        let help = "Messages that were leased before their worker asked for them";
+        readings.counter("leased_ahead", help, move || leased_ahead.get());
+        readings.counter("recalled", "Messages that were leased ahead and taken back", move || recalled.get());
 
         let help = "For how long writes of this node's clients have been failing or waiting; 0 if none do";
         readings.gauge("store_failing_seconds", help, move || failures.duration(clock::now()).as_secs());

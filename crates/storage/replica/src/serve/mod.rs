@@ -10,6 +10,7 @@
 
 mod advisories;
 mod ages;
+mod ahead;
 mod archive;
 mod authorize;
 mod backup;

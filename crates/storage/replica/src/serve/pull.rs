@@ -10,17 +10,26 @@ use sinew_wire::stream::{ConsumerRef, Counts, Page, Pull, Rejection, Response};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::ahead::{Key, Leases, key};
 use super::errand::Answer;
 use super::local::{Local, POLL_TIME};
 use crate::error::LogError;
 use crate::host::HashMap;
 
-/// A stream's id and a consumer's name.
-type Key = (u64, Arc<str>);
+/// Where an errand comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Asker {
+    ThisNode,
+    /// Its answer may get lost. Only a pull that is in the log gets the same messages when it is repeated.
+    OtherNode,
+}
 
 /// The open pulls.
 #[derive(Debug, Default)]
-pub(super) struct Pulls(Mutex<HashMap<Key, Arc<Group>>>);
+pub(super) struct Pulls {
+    groups: Mutex<HashMap<Key, Arc<Group>>>,
+    pub(super) ahead: Arc<Leases>,
+}
 
 /// The open pulls of one consumer.
 #[derive(Debug, Default)]
@@ -33,14 +42,10 @@ struct Group {
     waiting: Mutex<HashMap<u64, CancellationToken>>,
 }
 
-fn key(consumer: &ConsumerRef) -> Key {
-    (consumer.stream_id, consumer.name.as_str().into())
-}
-
 impl Pulls {
     /// Registers a pull, in place of any earlier one of the same worker.
     pub(super) fn open(self: &Arc<Self>, local: &Arc<Local>, pull: Pull) -> OpenPull {
-        let group = Arc::clone(self.0.lock().entry(key(&pull.consumer)).or_default());
+        let group = Arc::clone(self.groups.lock().entry(key(&pull.consumer)).or_default());
         let cancelled = CancellationToken::new();
         if let Some(earlier) = group.waiting.lock().insert(pull.worker, cancelled.clone()) {
             earlier.cancel();
@@ -50,7 +55,7 @@ impl Pulls {
 
     /// After this, the worker's waiting pull is not proposed.
     pub(super) fn cancel(&self, consumer: &ConsumerRef, worker: u64) {
-        if let Some(group) = self.0.lock().get(&key(consumer))
+        if let Some(group) = self.groups.lock().get(&key(consumer))
             && let Some(waiting) = group.waiting.lock().remove(&worker)
         {
             waiting.cancel();
@@ -76,15 +81,33 @@ impl OpenPull {
     }
 
     /// Like [`OpenPull::serve`], with counts. A pull of no messages only ends its worker's earlier one.
-    pub(super) async fn take(self, wait_ms: u32) -> Result<Answer, Rejection> {
+    pub(super) async fn take(self, wait_ms: u32, asker: Asker) -> Result<Answer, Rejection> {
         if self.pull.max == 0 {
             return Ok(Response::Counted(Page::default(), Counts::default()).into());
         }
+
+        let pulls = Arc::clone(&self.pulls);
+        let local = Arc::clone(&self.local);
+        let pull = self.pull.clone();
         let (answer, counts) = self.lease(POLL_TIME.min(Duration::from_millis(wait_ms.into()))).await?;
+
+        if asker == Asker::ThisNode
+            && let Some(plan) = pulls.ahead.plan(&local, &pull, counts.messages)
+        {
+            // Under this lock, each other pull is either open or will find what is leased ahead.
+            let groups = pulls.groups.lock();
+            if !groups.contains_key(&key(&pull.consumer)) {
+                pulls.ahead.start(&local, plan);
+            }
+        }
         Ok(answer.counted(counts))
     }
 
     async fn lease(mut self, wait: Duration) -> Result<(Answer, Counts), Rejection> {
+        if let Some(selection @ Selection { counts, .. }) = self.pulls.ahead.take(&self.local, &self.pull).await {
+            return Ok((self.local.load(selection).await?, counts));
+        }
+
         let (nothing, cancelled) =
             ((Response::Page(Page::default()).into(), Counts::default()), self.cancelled.clone());
         match timeout(wait, cancelled.run_until_cancelled(self.reserve())).await {
@@ -147,7 +170,7 @@ impl OpenPull {
 impl Drop for OpenPull {
     fn drop(&mut self) {
         self.stop_waiting(|| ());
-        let mut groups = self.pulls.0.lock();
+        let mut groups = self.pulls.groups.lock();
         let Some(group) = self.group.take() else { return };
         group.reserved.fetch_sub(self.reserved, Ordering::Relaxed);
         // The other reference is the table's.

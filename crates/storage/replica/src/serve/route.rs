@@ -17,6 +17,7 @@ use super::errand::{Answer, Errand, Reply, WRONG_NODE};
 use super::execute::{Executor, INTERIM, MAX_CHANNEL_ERRANDS, channel_message};
 use super::large;
 use super::local::Local;
+use super::pull::Asker;
 use super::read::may_be_stale;
 use crate::channel::Channel;
 use crate::error::LogError;
@@ -92,7 +93,7 @@ impl Router {
             | Errand::Vitals { .. } => (local.has_replica(), Target::Leader),
         };
         if is_here {
-            self.executor.execute(errand, &entries, reply);
+            self.executor.execute(errand, &entries, Asker::ThisNode, reply);
         } else if let Err(full) = self.remote[target as usize].try_send((errand, entries, reply)) {
             defer(local, full.into_inner().2);
         }

@@ -107,8 +107,10 @@ impl Streams {
     }
 
     /// Takes no more plain publishes from older nodes, and waits until those that are queued are stored.
+    /// Also recalls what is leased ahead.
     pub async fn store_queued(&self) {
-        self.context.router.executor.capture.finish().await;
+        let executor = &self.context.router.executor;
+        tokio::join!(executor.capture.finish(), executor.pulls.ahead.recall(|_| true));
     }
 
     /// What the log applies its batches to. Needs a tokio runtime.
@@ -195,6 +197,8 @@ impl Streams {
         readings.gauge("store_waiting_bytes", "Memory of the plain publishes that wait to be stored", move || {
             context.upgrade().map_or(0, |context| context.pubsub.intake().bytes() as u64)
         });
+        let ahead = Arc::clone(&self.context.router.executor.pulls.ahead);
+        readings.gauge("pull_streaks", "Consumers whose quick pulls are counted", move || ahead.streaks() as u64);
         let catalog = Arc::downgrade(self.catalog());
         readings.gauge(
             "store_topics_unknown",

@@ -1,5 +1,6 @@
 //! Tests of the state machine, through its encoded items.
 
+mod ahead;
 mod calendar;
 mod copies;
 mod decoders;

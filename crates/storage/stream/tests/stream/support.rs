@@ -97,7 +97,7 @@ impl TestLog {
         effects.outcomes.pop().map(|(_, outcome)| outcome)
     }
 
-    fn apply(&mut self, item: &Item, entries: &[u8]) -> Outcome {
+    pub(crate) fn apply(&mut self, item: &Item, entries: &[u8]) -> Outcome {
         let mut batch = BytesMut::new();
         item.encode(7, entries, &mut batch);
         self.commit(batch).unwrap()
