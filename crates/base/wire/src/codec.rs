@@ -7,6 +7,9 @@
 //! [`decode`]. Integers have a fixed size and are little endian, and an enum is encoded by its variant's index.
 
 use bincode::config::{Configuration, Fixint, LittleEndian};
+use bincode::de::read::{Reader, SliceReader};
+use bincode::de::{BorrowDecode, Decoder, DecoderImpl};
+use bincode::serde::BorrowCompat;
 use bytes::{BufMut, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,10 +19,9 @@ use crate::{DecodeError, Limit, MAX_CONTROL};
 /// Maximum input of [`decode`]: 512 KiB. Callers apply their own, tighter limits to untrusted input.
 pub const MAX_BYTES: usize = 512 << 10;
 
-/// `LIMIT` bounds the sum of all length fields in a value, and is checked before allocation.
-const fn config<const LIMIT: usize>() -> Configuration<LittleEndian, Fixint, bincode::config::Limit<LIMIT>> {
-    bincode::config::standard().with_fixed_int_encoding().with_limit::<LIMIT>()
-}
+/// The limit bounds the sum of all length fields in a value, and is checked before allocation.
+const CONFIG: Configuration<LittleEndian, Fixint, bincode::config::Limit<MAX_BYTES>> =
+    bincode::config::standard().with_fixed_int_encoding().with_limit();
 
 /// Encodes a value.
 ///
@@ -42,7 +44,7 @@ pub(crate) fn encode_into<T: Serialize>(value: &T, out: &mut BytesMut) {
 }
 
 fn write<T: Serialize>(value: &T, out: &mut impl std::io::Write) -> usize {
-    bincode::serde::encode_into_std_write(value, out, config::<MAX_BYTES>())
+    bincode::serde::encode_into_std_write(value, out, CONFIG)
         .expect("bincode supports our types, and writing to memory cannot fail")
 }
 
@@ -51,28 +53,35 @@ fn write<T: Serialize>(value: &T, out: &mut impl std::io::Write) -> usize {
 /// Fails on more than [`MAX_BYTES`], on malformed input and on trailing bytes. Before any allocation, length fields are
 /// checked against the input size, rounded up to 16 KiB, 64 KiB or 512 KiB.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    const MIDDLE: usize = 64 << 10;
-    if bytes.len() <= MAX_CONTROL {
-        decode_within::<T, MAX_CONTROL>(bytes)
-    } else if bytes.len() <= MIDDLE {
-        decode_within::<T, MIDDLE>(bytes)
-    } else if bytes.len() <= MAX_BYTES {
-        decode_within::<T, MAX_BYTES>(bytes)
-    } else {
-        Err(DecodeError::too_large(Limit::FrameBytes, bytes.len(), MAX_BYTES))
-    }
+    let limit = [MAX_CONTROL, 64 << 10, MAX_BYTES].into_iter().find(|limit| bytes.len() <= *limit);
+    let limit = limit.ok_or_else(|| DecodeError::too_large(Limit::FrameBytes, bytes.len(), MAX_BYTES))?;
+
+    decode_within(bytes, limit)
 }
 
 /// Decodes the body of a control or mesh frame.
 pub(crate) fn decode_control<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
-    decode_within::<T, MAX_CONTROL>(body)
+    decode_within(body, MAX_CONTROL)
 }
 
-fn decode_within<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let (value, read) =
-        bincode::serde::decode_from_slice(bytes, config::<LIMIT>()).map_err(|e| DecodeError::Control(e.to_string()))?;
-    match bytes.len() - read {
+fn decode_within<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, DecodeError> {
+    // bincode's limit is part of the decoder's type, so each limit would compile all of `T`'s decoding again. Using up
+    // the difference has the same effect.
+    let mut decoder = DecoderImpl::new(SliceReader::new(bytes), CONFIG, ());
+    decoder.claim_bytes_read(MAX_BYTES - limit).map_err(malformed)?;
+
+    let BorrowCompat(value) = BorrowCompat::<T>::borrow_decode(&mut decoder).map_err(malformed)?;
+    match count_rest(decoder.reader()) {
         0 => Ok(value),
         extra => Err(DecodeError::Trailing(extra)),
     }
+}
+
+/// The reader does not tell its length.
+fn count_rest(reader: &mut SliceReader<'_>) -> usize {
+    (1..=usize::MAX).take_while(|len| reader.peek_read(*len).is_some()).count()
+}
+
+fn malformed(error: bincode::error::DecodeError) -> DecodeError {
+    DecodeError::Control(error.to_string())
 }

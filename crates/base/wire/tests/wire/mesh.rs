@@ -102,3 +102,18 @@ fn size_bombs() {
     let text = "a".repeat(codec::MAX_BYTES - 8);
     assert_eq!(codec::decode::<String>(&codec::encode(&text)), Ok(text));
 }
+
+#[test]
+fn the_limit_on_lengths_follows_the_size_of_the_input() {
+    let is_over_limit = |len: usize, input: usize| {
+        let mut bytes = (len as u64).to_le_bytes().to_vec();
+        bytes.resize(input, b'a');
+        codec::decode::<String>(&bytes).is_err_and(|error| error.to_string().contains("LimitExceeded"))
+    };
+
+    for limit in [MAX_CONTROL, 64 << 10, codec::MAX_BYTES] {
+        // The length field counts too.
+        assert!(!is_over_limit(limit - 8, limit), "{limit}");
+        assert!(is_over_limit(limit - 7, limit), "{limit}");
+    }
+}
