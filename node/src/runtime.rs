@@ -1,12 +1,18 @@
 //! Sets up the process for a command.
 
 use anyhow::Context;
+use futures::future::LocalBoxFuture;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::exit::Code;
 
 /// Runs a client command on one thread: handing work between threads would cost more than it saves.
 pub(crate) fn block_on(work: impl Future<Output = anyhow::Result<Code>>) -> anyhow::Result<Code> {
+    block_on_boxed(Box::pin(work))
+}
+
+/// Not generic, or tokio's schedulers would be compiled again for each command.
+fn block_on_boxed(work: LocalBoxFuture<'_, anyhow::Result<Code>>) -> anyhow::Result<Code> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("can't start the runtime")?;
     let ended = runtime.block_on(work);

@@ -22,11 +22,13 @@ impl Budget {
     }
 
     /// Bytes reserved now.
+    #[inline]
     pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
 
     /// Bytes not reserved now.
+    #[inline]
     pub fn free(&self) -> usize {
         self.limit.saturating_sub(self.used())
     }

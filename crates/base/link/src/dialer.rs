@@ -1,5 +1,6 @@
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,12 +57,12 @@ impl Dialer {
     /// Tries all IP addresses of a host name, 250 ms apart and each for at most [`LinkConfig::handshake_timeout`].
     /// Dropping the future cancels the dial.
     pub async fn dial(&self, address: &Address) -> Result<Link, DialError> {
-        self.dial_any(address, None).await
+        self.dial_boxed(address, None).await
     }
 
     /// Opens a link to `peer`. If a different peer answers, the dial fails before this side authenticates itself.
     pub async fn dial_peer(&self, address: &Address, peer: PeerId) -> Result<Link, DialError> {
-        self.dial_any(address, Some(peer)).await
+        self.dial_boxed(address, Some(peer)).await
     }
 
     /// Opens a link to a peer with several addresses, some of which may be unreachable.
@@ -80,6 +81,15 @@ impl Dialer {
     ) -> Result<Link, Option<DialError>> {
         let dials: Vec<_> = addresses.iter().map(|address| self.dial_peer(address, peer)).collect();
         race(dials, stagger).await.map_err(|mut errors| errors.pop())
+    }
+
+    /// Boxed so that it is compiled here, and not again in every crate that awaits it.
+    fn dial_boxed<'a>(
+        &'a self,
+        address: &'a Address,
+        expected: Option<PeerId>,
+    ) -> Pin<Box<dyn Future<Output = Result<Link, DialError>> + Send + 'a>> {
+        Box::pin(self.dial_any(address, expected))
     }
 
     async fn dial_any(&self, address: &Address, expected: Option<PeerId>) -> Result<Link, DialError> {

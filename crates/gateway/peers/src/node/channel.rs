@@ -1,5 +1,6 @@
 //! Channels between members: links outside the pool, each for one named purpose.
 
+use futures::future::BoxFuture;
 use sinew_connection::{Channel, End, Greeting};
 use sinew_wire::{Features, Hello, PeerId, Refusal};
 use tokio::time::timeout;
@@ -22,17 +23,24 @@ pub enum ChannelError {
     Unreachable(String),
 }
 
-pub(crate) async fn open(context: &Context, peer: PeerId, name: &str) -> Result<Channel, ChannelError> {
-    let (member, config) = (context.members.get(&peer).ok_or(ChannelError::NotMember)?, &context.config);
-    if !Features(member.record.load().info.features).contains(Features::CHANNELS) {
-        return Err(ChannelError::Unsupported);
-    }
-    let link = timeout(config.dial_timeout, Box::pin(connect(context, &member, Goal::Any))).await;
-    let link = link.unwrap_or_else(|_| Err("no answer".to_owned())).map_err(ChannelError::Unreachable)?;
-    let greeting = Greeting::new(link, config.handshake_timeout);
-    Channel::open(greeting, &config.realm, name, member.gone.child_token()).await.map_err(|end| match end {
-        End::Goodbye(Refusal::Unavailable(_)) => ChannelError::Unsupported,
-        end => ChannelError::Unreachable(end.to_string()),
+pub(crate) fn open<'a>(
+    context: &'a Context,
+    peer: PeerId,
+    name: &'a str,
+) -> BoxFuture<'a, Result<Channel, ChannelError>> {
+    // Boxed so that it is compiled here, and not again in every crate that awaits it.
+    Box::pin(async move {
+        let (member, config) = (context.members.get(&peer).ok_or(ChannelError::NotMember)?, &context.config);
+        if !Features(member.record.load().info.features).contains(Features::CHANNELS) {
+            return Err(ChannelError::Unsupported);
+        }
+        let link = timeout(config.dial_timeout, Box::pin(connect(context, &member, Goal::Any))).await;
+        let link = link.unwrap_or_else(|_| Err("no answer".to_owned())).map_err(ChannelError::Unreachable)?;
+        let greeting = Greeting::new(link, config.handshake_timeout);
+        Channel::open(greeting, &config.realm, name, member.gone.child_token()).await.map_err(|end| match end {
+            End::Goodbye(Refusal::Unavailable(_)) => ChannelError::Unsupported,
+            end => ChannelError::Unreachable(end.to_string()),
+        })
     })
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use rand::RngExt;
 use sinew_overlay::{DhtError, RequestError};
@@ -74,22 +75,25 @@ impl DiscoveryState {
     }
 
     /// Fetches a service from other nodes after a cache miss. A `limit` of zero means the default timeout.
-    pub(crate) async fn fetch_remote(
-        self: &Arc<Self>,
-        name: &str,
+    pub(crate) fn fetch_remote<'a>(
+        self: &'a Arc<Self>,
+        name: &'a str,
         is_local: bool,
         scope: Scope,
         limit: Duration,
-    ) -> FetchOutcome {
-        let limit = if limit.is_zero() { self.config.lookup_timeout } else { limit }.min(self.config.fetch_timeout);
-        let begun = Instant::now();
-        let (outcome, joined) = self.join(name, is_local, scope, limit).await;
-        let left = limit.saturating_sub(begun.elapsed());
-        // The shared fetch began earlier and may have used up its time, so try once more.
-        if joined && !left.is_zero() && matches!(outcome, FetchOutcome::TimedOut | FetchOutcome::Refused(_)) {
-            return self.join(name, is_local, scope, left).await.0;
-        }
-        outcome
+    ) -> BoxFuture<'a, FetchOutcome> {
+        // Boxed so that it is compiled here, and not again in every crate that awaits it.
+        Box::pin(async move {
+            let limit = if limit.is_zero() { self.config.lookup_timeout } else { limit }.min(self.config.fetch_timeout);
+            let begun = Instant::now();
+            let (outcome, joined) = self.join(name, is_local, scope, limit).await;
+            let left = limit.saturating_sub(begun.elapsed());
+            // The shared fetch began earlier and may have used up its time, so try once more.
+            if joined && !left.is_zero() && matches!(outcome, FetchOutcome::TimedOut | FetchOutcome::Refused(_)) {
+                return self.join(name, is_local, scope, left).await.0;
+            }
+            outcome
+        })
     }
 
     /// Waits for the running fetch of a name, or starts one. Also returns whether one was already running.

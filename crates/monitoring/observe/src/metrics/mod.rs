@@ -207,6 +207,7 @@ impl Metrics {
 impl Deref for Metrics {
     type Target = Handles;
 
+    #[inline]
     fn deref(&self) -> &Handles {
         &self.0
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use sinew_wire::{Features, PeerId};
 use tokio::time::timeout;
 use tracing::debug;
@@ -16,19 +17,26 @@ use crate::network::{LogId, Purpose};
 use crate::run::links;
 use crate::shared::{Command, Local, Phase, REQUEST_TIMEOUT, Shared};
 
-pub(crate) async fn serve(shared: Arc<Shared>, application: Arc<dyn Application>, mut channel: Channel) {
-    let result = match timeout(REQUEST_TIMEOUT, channel.receive_json()).await {
-        Ok(Ok(Purpose::Application)) => return application.accept(channel),
-        Ok(Ok(Purpose::Raft { id, run })) => links::receive(&shared, channel, id, run).await,
-        Ok(Ok(Purpose::Copy(id))) => copy::serve(&shared, channel, id).await,
-        Ok(Ok(Purpose::Backup)) => crate::backup::serve(&shared, channel).await,
-        Ok(Ok(Purpose::Calls)) => answer_calls(&shared, channel).await,
-        Ok(Err(error)) => Err(error),
-        Err(elapsed) => Err(LogError::unavailable(elapsed)),
-    };
-    if let Err(error) = result {
-        debug!(%error, "a link of the log has ended");
-    }
+pub(crate) fn serve(
+    shared: Arc<Shared>,
+    application: Arc<dyn Application>,
+    mut channel: Channel,
+) -> BoxFuture<'static, ()> {
+    // Boxed so that it is compiled here, and not with the node's start-up, which is optimised for size.
+    Box::pin(async move {
+        let result = match timeout(REQUEST_TIMEOUT, channel.receive_json()).await {
+            Ok(Ok(Purpose::Application)) => return application.accept(channel),
+            Ok(Ok(Purpose::Raft { id, run })) => links::receive(&shared, channel, id, run).await,
+            Ok(Ok(Purpose::Copy(id))) => copy::serve(&shared, channel, id).await,
+            Ok(Ok(Purpose::Backup)) => crate::backup::serve(&shared, channel).await,
+            Ok(Ok(Purpose::Calls)) => answer_calls(&shared, channel).await,
+            Ok(Err(error)) => Err(error),
+            Err(elapsed) => Err(LogError::unavailable(elapsed)),
+        };
+        if let Err(error) = result {
+            debug!(%error, "a link of the log has ended");
+        }
+    })
 }
 
 async fn answer_calls(shared: &Shared, mut channel: Channel) -> Result<()> {

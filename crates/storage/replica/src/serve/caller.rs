@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use sinew_access::Permit;
 use sinew_connection::clock;
 use sinew_stream::Item;
@@ -129,17 +130,22 @@ impl Caller {
     pub async fn write(&self, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
         self.gate().operation(&operation)?;
 
-        let item = |operation| Item::Unnumbered(self.peer, operation);
         let answer = if lookups::is_needed(self.gate(), &operation) {
-            // Boxed, so that an append does not pay for its size.
-            Box::pin(lookups::propose(self.gate(), operation, &self.context.router, item)).await?
+            self.propose_checked(operation).await?
         } else {
-            self.send(Errand::Propose(quotas::charged(&self.permit, item(operation))), entries).await
+            let item = Item::Unnumbered(self.peer, operation);
+            self.send(Errand::Propose(quotas::charged(&self.permit, item)), entries).await
         };
 
         quotas::note_response(&self.permit, &answer.response);
         self.context.local.metrics.failures.note_response(&answer.response);
         accepted(answer.response)
+    }
+
+    /// Boxed, so that an append does not pay for its size, and other crates do not compile it again.
+    fn propose_checked(&self, operation: Operation) -> BoxFuture<'_, Result<Answer, Rejection>> {
+        let item = move |operation| Item::Unnumbered(self.peer, operation);
+        Box::pin(lookups::propose(self.gate(), operation, &self.context.router, item))
     }
 
     async fn send(&self, errand: Errand, entries: Bytes) -> Answer {

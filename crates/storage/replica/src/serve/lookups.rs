@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use sinew_access::{Operation as Row, Permit, Target};
 use sinew_stream::Item;
 use sinew_wire::stream::{Operation, Rejection, Response};
@@ -50,17 +51,20 @@ pub(super) async fn propose(
 }
 
 /// Anyone may ask for as many replicas as the store has, but only an operator fixes or raises their number.
-pub(super) async fn prepare(
-    context: &Context,
-    permit: &Permit,
+pub(super) fn prepare<'a>(
+    context: &'a Context,
+    permit: &'a Permit,
     asked: u8,
-    without: &[String],
-) -> Result<Answer, Rejection> {
-    let is_operator = Gate::new(permit).allows(Row::Store, Target::REALM);
-    let nodes = context.local.log.ensure(if is_operator { asked } else { 0 }, without).await?;
+    without: &'a [String],
+) -> BoxFuture<'a, Result<Answer, Rejection>> {
+    // Boxed so that it is compiled here, and not again in every crate that awaits it.
+    Box::pin(async move {
+        let is_operator = Gate::new(permit).allows(Row::Store, Target::REALM);
+        let nodes = context.local.log.ensure(if is_operator { asked } else { 0 }, without).await?;
 
-    if asked > 1 && nodes.len() < usize::from(asked) {
-        permit.authorize(Row::Store, Target::REALM)?;
-    }
-    Ok(Response::Replicas(nodes).into())
+        if asked > 1 && nodes.len() < usize::from(asked) {
+            permit.authorize(Row::Store, Target::REALM)?;
+        }
+        Ok(Response::Replicas(nodes).into())
+    })
 }
