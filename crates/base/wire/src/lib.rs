@@ -30,12 +30,14 @@ mod cursor;
 pub mod deliver;
 pub mod entry;
 mod error;
+mod features;
 pub mod find;
 pub mod forward;
 mod frame;
 mod frame_limits;
 #[cfg(test)]
 mod golden;
+mod handshake;
 mod headers;
 mod label;
 mod limit;
@@ -45,29 +47,33 @@ pub mod pack;
 mod peer;
 mod procedure;
 pub mod publish;
+mod publish_result;
 mod quota;
 mod refusal;
 pub mod retained;
 pub mod round_trip;
 mod service;
 pub mod stream;
+mod subscribe;
 mod trace;
 
-pub use control::{
-    Control, Features, Goodbye, Hello, Policy, PublishResult, RefusedRun, Role, SecretLogin, Subscribe, Welcome,
-};
+pub use control::Control;
 pub use error::DecodeError;
+pub use features::Features;
 pub use frame::{Frame, FrameHeader, FrameKind, HEADER_LEN, encode_control};
 pub use frame_limits::FrameLimits;
+pub use handshake::{Goodbye, Hello, Role, SecretLogin, Welcome};
 pub use headers::{HeaderIter, Headers, encode_call_header, encode_header};
 pub use label::{check_group, check_name, check_realm, check_region};
 pub use limit::Limit;
 pub use mesh::{MeshControl, encode_mesh};
 pub use peer::{ParsePeerIdError, PeerId};
 pub use procedure::{CachePolicy, Procedure, ProviderHealth, Serve};
+pub use publish_result::{PublishResult, RefusedRun};
 pub use quota::{OverQuota, Quota};
 pub use refusal::Refusal;
 pub use service::{Announce, LookupOutcome, ServiceInstance, ServiceSummaryRow};
+pub use subscribe::{Policy, Subscribe};
 pub use trace::{TRACEPARENT, TraceContext};
 
 /// Version of the protocol this crate speaks, sent in [`Hello`] and [`Welcome`].
