@@ -211,6 +211,21 @@ async def test_a_burst_on_many_subjects_keeps_its_subjects_and_its_order(mesh, c
     assert [message.data for message in await received(one, 3)] == [b"7", b"407", b"807"]
 
 
+async def test_each_request_of_a_burst_on_many_subjects_is_answered_or_has_no_responders(mesh, connect, name):
+    asker, *workers = [await connect(node) for node in mesh]
+    for node, worker in zip(mesh[1:], workers):
+        await worker.subscribe(f"{name}.heard.*", "workers", cb=upper)
+        await settle(node, worker)
+
+    subjects = [f"{name}.{'unheard' if number % 300 in (0, 2, 3) else 'heard'}.{number}" for number in range(600)]
+    requests = [asker.request(subject, subject.encode().ljust(300), PATIENCE) for subject in subjects]
+    for subject, answer in zip(subjects, await asyncio.gather(*requests, return_exceptions=True)):
+        if ".unheard." in subject:
+            assert isinstance(answer, nats.errors.NoRespondersError)
+        else:
+            assert answer.data.strip() == subject.upper().encode()
+
+
 async def test_unusual_subjects_and_an_own_reply_to_header_cross_nodes(mesh, connect, name):
     publisher, subscriber = await connect(mesh[0]), await connect(mesh[1])
     subjects = [f"{name}.cre*", f"{name}.a->b", f"${name}.a"]

@@ -33,7 +33,7 @@ pub(crate) enum HeaderSupport {
 /// Appends the headers of an `HPUB` in Sinew's encoding. The error is for the client.
 pub(crate) fn decode(block: &[u8], out: &mut BytesMut) -> Result<(), String> {
     let block = block.strip_prefix(VERSION).ok_or("the headers do not start with NATS/1.0")?;
-    let mut lines = block.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let mut lines = lines(block.trim_ascii_end());
     let mut add = |key: &str, value: &[u8]| encode_header(key, value, out).map_err(|error| error.to_string());
     if let Some(status) = lines.next().filter(|status| !status.is_empty()) {
         add(STATUS, status)?;
@@ -44,6 +44,16 @@ pub(crate) fn decode(block: &[u8], out: &mut BytesMut) -> Result<(), String> {
         add(if key == REPLY_TO { OWN_REPLY_TO } else { key }, line[colon + 1..].trim_ascii())?;
     }
     Ok(())
+}
+
+/// The lines of a block, without white space at their ends.
+fn lines(block: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut start = 0;
+    memchr::memchr_iter(b'\n', block).chain([block.len()]).map(move |end| {
+        let line = &block[start..end];
+        start = end + 1;
+        line.trim_ascii()
+    })
 }
 
 /// Replaces `block` with the NATS form of `headers`, or with nothing if none is visible. Returns the reply subject.
@@ -140,6 +150,12 @@ pub fn header_text<'a>(key: &str, value: &'a [u8]) -> Option<Cow<'a, str>> {
 
 /// Replaces control characters with spaces. Also repairs UTF-8, because async-nats disconnects on anything else.
 fn one_line(value: &[u8]) -> Cow<'_, str> {
+    // Without an early exit, the compiler checks many bytes at once.
+    let is_printable = value.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    if is_printable && let Ok(text) = std::str::from_utf8(value) {
+        return text.into();
+    }
+
     let text = String::from_utf8_lossy(value);
     let is_unsafe = |character: char| character.is_control() && character != '\t';
     if text.contains(is_unsafe) { text.replace(is_unsafe, " ").into() } else { text }

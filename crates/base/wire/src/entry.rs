@@ -13,7 +13,7 @@ use crate::{DecodeError, Headers, Limit, MAX_RUN_MESSAGES};
 /// Bytes in front of the variable part of an entry.
 pub const FIXED_LEN: usize = 8;
 
-/// The most entry bytes of a run with [a topic for each message](crate::Features::MIXED_RUNS).
+/// The most entry bytes that a client may send in a run with [a topic for each message](crate::Features::MIXED_RUNS).
 pub const MAX_MIXED_BYTES: usize = 64 << 10;
 
 /// Size limits of one message.
@@ -65,12 +65,12 @@ impl Entry<'_> {
         FIXED_LEN + self.id.len() + self.headers.len() + self.payload.len()
     }
 
-    /// Whether it should join a run of `run_bytes` on other topics. A node takes a mixed run with ids or headers apart,
-    /// and may have to copy any other, which costs a large message more than a run of its own.
+    /// Whether it should join a run of `run_bytes` on other topics. A node may have to copy a mixed run, which
+    /// costs a large message more than a run of its own. An id is looked up for each message anyway.
     #[inline]
     pub const fn mixes_with(&self, run_bytes: usize) -> bool {
-        let is_small = self.payload.len() <= MAX_MIXED_BYTES / 16;
-        is_small && self.id.is_empty() && self.headers.is_empty() && run_bytes + self.encoded_len() <= MAX_MIXED_BYTES
+        let is_small = self.headers.len() + self.payload.len() <= MAX_MIXED_BYTES / 16;
+        is_small && self.id.is_empty() && run_bytes + self.encoded_len() <= MAX_MIXED_BYTES
     }
 
     /// Appends the record to `out`. The caller must have checked the lengths of the id and the headers.

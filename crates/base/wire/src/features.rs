@@ -117,6 +117,9 @@ impl Features {
     /// Mixed runs: the topic field of a publish, deliver or forward frame may list a topic for each message.
     pub const MIXED_RUNS: Self = Self(1 << 32);
 
+    /// A node that accepts a mixed run in any forward frame that asks for no result, and of any size.
+    pub const MIXED_FORWARDS: Self = Self(1 << 59);
+
     /// A node that serves its copy of the catalog of streams, and says so if it has none.
     pub const CATALOG: Self = Self(1 << 33);
 
@@ -177,6 +180,7 @@ impl Features {
         .with(Self::PLAIN_WRITES)
         .with(Self::PASSED_ON)
         .with(Self::MIXED_RUNS)
+        .with(Self::MIXED_FORWARDS)
         .with(Self::MISSED_BY)
         .with(Self::RESUMED_CALLS)
         .with(Self::MARKERS)

@@ -1,6 +1,6 @@
 use std::ops::Range;
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 
 use crate::{DecodeError, Limit, MAX_HEADERS, MAX_SMALL_HEADERS};
 
@@ -124,9 +124,9 @@ fn encode_within(key: &str, value: &[u8], max: usize, out: &mut BytesMut) -> Res
         .ok()
         .filter(|_| total <= max)
         .ok_or_else(|| DecodeError::too_large(Limit::HeaderBytes, total, max))?;
-    out.put_u8(key_len);
-    out.put_u16_le(value_len);
-    out.put_slice(key.as_bytes());
-    out.put_slice(value);
+    let [lo, hi] = value_len.to_le_bytes();
+    out.extend_from_slice(&[key_len, lo, hi]);
+    out.extend_from_slice(key.as_bytes());
+    out.extend_from_slice(value);
     Ok(())
 }

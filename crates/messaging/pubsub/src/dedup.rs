@@ -59,7 +59,7 @@ impl Dedup {
         let mut fresh: Vec<Slice> = Vec::new();
         let mut duplicates = 0;
         for (single, entry) in whole.singles() {
-            if !entry.id.is_empty() && !self.is_new(whole.run().topic.as_str(), entry.id, via, now) {
+            if !entry.id.is_empty() && !self.is_new(single.first_topic(), entry.id, via, now) {
                 duplicates += 1;
                 continue;
             }

@@ -101,9 +101,13 @@ impl Delivery {
         self.blocked.iter().find_map(Blocked::slice)
     }
 
-    /// The most messages of a blocked mixed run that one subscriber has yet to take.
-    pub(crate) fn mixed_left(&self) -> Option<usize> {
-        self.blocked.iter().filter_map(Blocked::slice).filter(|slice| slice.is_mixed()).map(Slice::messages).max()
+    /// The messages of a blocked mixed run that the queue groups and the slowest other subscriber have yet to take.
+    pub(crate) fn mixed_left(&self) -> usize {
+        let left = |part: &Blocked| part.slice().filter(|slice| slice.is_mixed()).map_or(0, Slice::messages);
+        let is_share = |part: &&Blocked| matches!(part, Blocked::Share(..));
+
+        let shares: usize = self.blocked.iter().filter(is_share).map(left).sum();
+        shares + self.blocked.iter().filter(|part| !is_share(part)).map(left).max().unwrap_or(0)
     }
 
     /// Blocks the publisher after the current run, if it is too far ahead of the store.
@@ -317,9 +321,23 @@ impl Delivery {
         }
     }
 
-    /// Retries a share with the current route, because the group's members may have changed.
-    fn retry_share(&mut self, name: &str, share: Slice, give_up: bool) {
-        let route = self.hub.route(&share.run().topic);
+    /// Retries a share with the current route of each topic, because the group's members may have changed.
+    fn retry_share(&mut self, name: &Arc<str>, share: Slice, give_up: bool) {
+        let mut next = Some(share);
+        while let Some(rest) = next {
+            if rest.is_mixed() && self.busy.contains(&Target::Group(Arc::clone(name))) {
+                return self.blocked.push(Blocked::Share(Arc::clone(name), rest));
+            }
+
+            let messages = rest.on_first_topic();
+            let (part, after) = rest.split(messages);
+            next = after;
+            self.retry_on_topic(name, part, give_up);
+        }
+    }
+
+    fn retry_on_topic(&mut self, name: &str, share: Slice, give_up: bool) {
+        let route = self.hub.route(&share.to_topic());
         match route.group(name) {
             Some(group) if give_up => {
                 let Some(rest) = group.fill(share, GroupNode::fill) else { return };
@@ -357,7 +375,9 @@ impl Delivery {
                 Blocked::Store(_) => {}
                 Blocked::Remote(remote, item) => remote.miss(&item, reason),
                 Blocked::Share(name, share) => {
-                    miss_share(&self.hub, &self.hub.route(&share.run().topic), &name, &share, reason)
+                    for part in share.split_topics() {
+                        miss_share(&self.hub, &self.hub.route(&part.to_topic()), &name, &part, reason);
+                    }
                 }
                 Blocked::Worker(worker, job) => {
                     for subscription in job.route.worker(worker) {

@@ -90,7 +90,12 @@ impl Hub {
     /// Queues a share with members that have room. If all are full, one member's policy applies. If the group has no
     /// members, the share is dropped for `reason`.
     fn give_to_group(&self, name: &str, share: Slice, reason: DropReason) {
-        let route = self.route(&share.run().topic);
+        // Its topics may no longer have the same members.
+        share.split_topics().for_each(|part| self.give_on_topic(name, part, reason));
+    }
+
+    fn give_on_topic(&self, name: &str, share: Slice, reason: DropReason) {
+        let route = self.route(&share.to_topic());
         let Some(group) = route.group(name) else { return self.drop_share(&route, name, &share, reason) };
         let Some(rest) = group.fill(share, GroupNode::fill) else { return };
         match group.choose(&rest) {

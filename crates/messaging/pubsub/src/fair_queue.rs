@@ -96,8 +96,7 @@ impl FairQueue {
         let Forwarded { slice, to, .. } = item;
         let wrap = |slice: Slice| Forwarded::new(slice, Arc::clone(&to));
 
-        for part in slice.split_topics() {
-            let mut part = if part.is_mixed() { part.copied(budget) } else { part };
+        for mut part in slice.unmixed(budget) {
             let earlier = part.messages() - 1;
             if earlier > 0 && !part.run().any_headers {
                 replaced(wrap(part.split_front(earlier)));

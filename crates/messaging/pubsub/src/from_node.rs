@@ -165,7 +165,7 @@ impl Inbound {
             first_seq: header.first_seq,
             ttl_ms: header.ttl_ms,
         };
-        let is_plain = header.flags.without(Flags::PACKED) == Flags::DIRECT && header.groups.is_empty();
+        let is_plain = wants(header.flags).is_none();
         // The other node may allow its clients larger payloads than this one does.
         let limits = EntryLimits { payload: MAX_LARGE_PAYLOAD, ..hub.shared.forwarding.limits.entry };
         let mut run =

@@ -286,9 +286,9 @@ impl Remote {
             }
             if item.slice.is_expired(now) {
                 self.drop_locked(state, &item, DropReason::Expired);
-            } else if item.slice.is_mixed() && !link.features.contains(Features::MIXED_RUNS) {
-                for part in item.slice.split_topics() {
-                    let part = Forwarded::new(part.copied(&self.shared.budget), Arc::clone(&item.to));
+            } else if item.slice.is_mixed() && !item.may_list_topics(link.features) {
+                for part in item.slice.unmixed(&self.shared.budget) {
+                    let part = Forwarded::new(part, Arc::clone(&item.to));
                     self.send_adapted(state, part, link.features, now);
                 }
             } else if item.slice.is_requests() || oversized::is_any(&item.slice, link.features, &self.shared) {

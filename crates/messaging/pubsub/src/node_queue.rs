@@ -25,6 +25,15 @@ pub(crate) struct Forwarded {
 }
 
 impl Forwarded {
+    /// Whether a node with `features` accepts it as a mixed run. 0.1.3 does only if it is for direct subscriptions
+    /// alone, has no other flag, and is no larger than a client may send it.
+    pub(crate) fn may_list_topics(&self, features: Features) -> bool {
+        let slice = &self.slice;
+        let is_direct = self.to.direct > 0 && self.to.groups.as_groups().is_empty();
+        let is_plain = is_direct && !(slice.is_foreign() || slice.is_stored() || slice.is_requests());
+        features.contains(Features::MIXED_RUNS) && (is_plain || features.contains(Features::MIXED_FORWARDS))
+    }
+
     pub(crate) const fn new(slice: Slice, to: Arc<Recipients>) -> Self {
         Self { slice, to, serial: 0 }
     }

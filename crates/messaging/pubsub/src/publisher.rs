@@ -2,6 +2,7 @@
 
 mod access;
 mod admit;
+mod dispatch;
 mod lag;
 mod mixed;
 mod quotas;
@@ -17,24 +18,21 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_core::Reservation;
-use sinew_observe::DropReason;
 use sinew_topic::{NameError, Topic};
+use sinew_wire::Refusal;
 use sinew_wire::entry::Summary;
-use sinew_wire::{Refusal, RefusedRun};
 use tokio::sync::Notify;
 
 use crate::client::ClientState;
 use crate::config::RunLimits;
-use crate::confirm::{Ack, Outcome, ResultSink, Wants};
-use crate::dedup::Dedup;
-use crate::delivery::{Delivery, miss_all};
+use crate::confirm::{Ack, Wants};
+use crate::delivery::Delivery;
 use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
 use crate::route::{Audience, Part, Route};
 use crate::run::{Block, Origin, Run, Slice};
 use crate::stored::intake::Account;
 use crate::stored::wait::Patience;
-use crate::trace::TracedRun;
 use crate::verdict::LastVerdict;
 
 /// A run with its publish options.
@@ -112,21 +110,6 @@ enum Waiting {
     /// Entry bytes of dropped runs. Their credit must return in order.
     Credit(u64),
     Barrier(u64),
-}
-
-/// The parts of a run that are delivered. The usual case needs no allocation.
-enum Parts {
-    Whole([Slice; 1]),
-    Split(Vec<Slice>),
-}
-
-impl Parts {
-    fn slices(&mut self) -> &mut [Slice] {
-        match self {
-            Self::Whole(whole) => whole,
-            Self::Split(parts) => parts,
-        }
-    }
 }
 
 /// A submitted run that has not been routed yet.
@@ -248,7 +231,7 @@ impl Publisher {
         } else {
             // The run is dropped now. Only its credit has to wait.
             let bytes = work.bytes();
-            self.by_topic(work).into_iter().for_each(|work| self.dispatch(work, now));
+            self.by_topic(work).into_iter().for_each(|work| self.dispatch(work, &[], now));
             match self.waiting.back_mut() {
                 Some(Waiting::Credit(before)) => *before += bytes,
                 _ => self.waiting.push_back(Waiting::Credit(bytes)),
@@ -293,14 +276,14 @@ impl Publisher {
     #[inline]
     fn process(&mut self, work: PendingRun, now: Instant) {
         if work.run.topics.is_some() {
-            debug_assert!(work.wants.is_none() && !work.retain, "a mixed run has no options");
+            debug_assert!(work.wants.is_none() && !work.retain && self.part.is_none(), "a mixed run has no options");
             let (slice, _) = self.slice_of(work.run, &work.audience);
             return self.process_mixed(slice, work.audience, now);
         }
 
         let bytes = work.bytes();
         let deadline = (work.wants == Some(Wants::Confirmed)).then_some(work.deadline);
-        self.dispatch(work, now);
+        self.dispatch(work, &[], now);
         self.note_dispatched(bytes, deadline, now);
     }
 
@@ -312,150 +295,6 @@ impl Publisher {
             self.block_deadline = deadline.or_else(|| now.checked_add(self.hub.shared.config.block_timeout));
         } else {
             self.processed += bytes;
-        }
-    }
-
-    /// Checks, routes and delivers a run with one topic.
-    fn dispatch(&mut self, mut work: PendingRun, now: Instant) {
-        let mut reply_route = None;
-        if !self.is_cleared(&work.run.topic) {
-            match self.authorize(&work.run.topic, work.retain, work.run.messages.into()) {
-                Ok(Some((node, address))) => {
-                    (reply_route, work.run.topic) = (self.reply_route(node, &address), address)
-                }
-                Ok(None) => {}
-                Err(reason) => return self.deny(&work, reason),
-            }
-        }
-        let not_retained = match self.check_quotas(&mut work) {
-            Ok(not_retained) => not_retained,
-            Err(over) => return self.deny(&work, over.into()),
-        };
-        let PendingRun { mut run, wants, deadline, retain, require_subscribers, audience, token } = work;
-        let (messages, received, any_headers) = (run.messages, run.received, run.any_headers);
-        let has_memory = run.memory.is_some();
-        let ack = wants.and_then(|wants| self.open_ack(wants, &run, token, deadline));
-        let refused = wants.is_some() && ack.is_none();
-        if refused && matches!(self.sender, Sender::Client(_)) {
-            // `open_ack` has sent the refusal.
-            return self.cut(run.first_seq);
-        }
-        if let Some((ack, refusal)) = ack.as_ref().zip(not_retained) {
-            ack.note_refusal(refusal);
-        }
-        run.ack.clone_from(&ack);
-        let is_traced =
-            run.any_headers && matches!(self.sender, Sender::Client(_)) && self.hub.shared.metrics.spans.wanted();
-        let traced = is_traced.then(|| TracedRun::new(&run));
-        let mut whole = None;
-        let (route, mut parts, duplicates) = if (run.any_id || retain) && reply_route.is_none() {
-            let (slice, via) = self.slice_of(run, &audience);
-            whole = Some(slice.clone());
-            let (route, slices, duplicates) = self.admit(slice, via, retain, require_subscribers, now);
-            self.hub.shared.metrics.duplicates.inc_by(u64::from(duplicates));
-            (route, Parts::Split(slices), duplicates)
-        } else {
-            let route = reply_route.unwrap_or_else(|| self.find_route(&run.topic, Some(now)));
-            (route, Parts::Whole([self.slice_of(run, &audience).0]), 0)
-        };
-        if matches!(audience, Audience::Realm) && !sinew_topic::is_internal(route.topic.as_str()) {
-            self.hub.note_published(&route, now);
-        }
-        let route = self.without_echo(route);
-        if let Some(stored) = &route.stored
-            && !(require_subscribers && route.matched() == 0)
-        {
-            let whole = whole.unwrap_or_else(|| parts.slices()[0].clone());
-            self.store(stored, whole, parts.slices());
-        }
-        if any_headers
-            && !route.remotes.is_empty()
-            && let Some(marked) = self.mark_requests(parts.slices())
-        {
-            parts = Parts::Split(marked);
-        }
-        let slices = &*parts.slices();
-        let due = u64::from(messages - duplicates) * audience.matched(&route);
-        match &self.sender {
-            // The node's own messages are not counted.
-            Sender::Client(_) if !self.is_node_itself => {
-                route.count_published(u64::from(messages));
-                self.hub.sightings.note(slices, now);
-                self.hub.shared.metrics.published.inc_by(u64::from(messages));
-            }
-            // Too many results are pending: deliver the run, but report its outcome as unknown.
-            Sender::Node(remote) if refused => {
-                Arc::clone(remote).send_result(token, Outcome { matched: due, delivered: 0, dropped: 0, unknown: due });
-            }
-            _ => {}
-        }
-        if let Some(ack) = &ack {
-            if require_subscribers && route.matched() == 0 {
-                ack.refuse(RefusedRun::NoSubscribers);
-            } else {
-                ack.begin(due, duplicates);
-            }
-        }
-        let reached = if has_memory {
-            self.delivery.deliver_all(&route, slices, &audience)
-        } else {
-            slices.iter().for_each(|slice| miss_all(&self.hub, &route, slice, &audience, DropReason::QueueMemory));
-            0
-        };
-        self.report(&route, messages, reached, received, has_memory, ack.as_ref());
-        if let Some(traced) = traced {
-            traced.published(&self.hub.shared.metrics.spans, route.matched(), reached, has_memory);
-        }
-        if let Sender::Node(remote) = &self.sender
-            && route.should_ask(remote)
-        {
-            self.hub.ask_to_thin(&route, remote);
-        }
-        self.last_route = Some(route);
-        // Most reports are complete by now.
-        if let Some(ack) = ack.filter(|ack| !ack.is_settled()) {
-            self.watch(ack);
-        }
-    }
-
-    /// The whole run, and the number of the node that it came from.
-    #[inline]
-    fn slice_of(&self, run: Run, audience: &Audience) -> (Slice, u64) {
-        match &self.sender {
-            Sender::Client(_) => (Slice::whole(Arc::new(run)), Dedup::HERE),
-            Sender::Node(remote) => (Slice::foreign(Arc::new(run), audience.is_passed_on()), remote.number),
-        }
-    }
-
-    #[inline]
-    fn without_echo(&self, route: Arc<Route>) -> Arc<Route> {
-        let Sender::Client(client) = &self.sender else { return route };
-        match &self.part {
-            None => route.without_echo(client).unwrap_or(route),
-            Some(part) => self.narrowed(route, part, client),
-        }
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn narrowed(&self, route: Arc<Route>, part: &Part, client: &Arc<ClientState>) -> Arc<Route> {
-        let only = route.only(part, client, || self.matching(&route.topic));
-        only.or_else(|| route.without_echo(client)).unwrap_or(route)
-    }
-
-    /// The caller puts the route back into `last_route`.
-    #[inline]
-    fn find_route(&mut self, topic: &Topic, now: Option<Instant>) -> Arc<Route> {
-        match self.last_route.take() {
-            Some(route) if route.topic.is(topic) && route.is_current() => {
-                self.hub.route_cache.hits.inc();
-                route
-            }
-            _ => {
-                let (route, was_slow) = self.hub.look_up(topic, now);
-                self.searched |= was_slow;
-                route
-            }
         }
     }
 }

@@ -6,14 +6,17 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use sinew_core::Budget;
 use sinew_core::request::{ROUTE_PREFIX, route_to};
 use sinew_core::session::REPLY_TO;
+use sinew_core::{Batch, Budget};
 use sinew_topic::{Topic, validate_topic};
 use sinew_wire::entry::{Entries, Entry};
 use sinew_wire::{Headers, PeerId, encode_header};
 
 use crate::run::Slice;
+
+/// Room for the reply address of a common client library.
+const USUAL_BYTES: usize = 128;
 
 /// Splits `_R.NODE.address` into the node's tag and the address.
 pub(crate) fn parse(topic: &Topic) -> Option<(u64, Topic)> {
@@ -40,15 +43,23 @@ pub(crate) fn without_route(address: &str) -> &str {
 /// Copies requests, with this node's prefix before each reply address that has room for it.
 pub(crate) fn with_prefix(requests: &Slice, node: PeerId, max_headers: usize, budget: &Arc<Budget>) -> Slice {
     let prefix = route_to(node);
-    requests.with_entries(readdress(requests.block(), max_headers, |address| [&prefix, address].concat()), budget)
+    let growth = requests.messages() * prefix.len();
+    let entries = readdress(requests.block(), growth, max_headers, |old, new| new.extend([prefix.as_str(), old]));
+    requests.with_entries(entries, budget)
 }
 
-/// Copies entries, and changes each reply address whose new form is valid and has room.
-pub(crate) fn readdress(block: &[u8], max_headers: usize, change: impl Fn(&str) -> String) -> Bytes {
-    let (mut entries, mut headers) = (BytesMut::with_capacity(block.len() + 32), BytesMut::new());
+/// Copies entries, and changes each reply address whose new form is valid and has room. `change` writes that form, and
+/// `growth` is the number of bytes that it is expected to add in all.
+pub(crate) fn readdress(block: &[u8], growth: usize, max_headers: usize, change: impl Fn(&str, &mut String)) -> Bytes {
+    let mut entries = BytesMut::with_capacity(block.len() + growth);
+    let mut headers = BytesMut::with_capacity(USUAL_BYTES);
+    let mut new = String::with_capacity(USUAL_BYTES);
+
     for (_, entry) in Entries::new(block) {
         let old = address(&entry).unwrap_or_default();
-        let new = change(old);
+        new.clear();
+        change(old, &mut new);
+
         headers.clear();
         let copy = |(key, value)| {
             encode_header(key, if key == REPLY_TO { new.as_bytes() } else { value }, &mut headers).is_ok()

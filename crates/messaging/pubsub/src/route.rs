@@ -43,15 +43,6 @@ impl Deref for Route {
     }
 }
 
-impl Route {
-    pub(crate) fn count_published(&self, messages: u64) {
-        self.counts.published.fetch_add(messages, Ordering::Relaxed);
-        if self.matched() == 0 {
-            self.counts.unheard.fetch_add(messages, Ordering::Relaxed);
-        }
-    }
-}
-
 /// Everything about a topic that its plan depends on, within one generation of its shard.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PlanKey {
@@ -68,8 +59,6 @@ pub(crate) struct PlanKey {
 pub(crate) struct Plan {
     /// Set if all topics with this key may share the plan.
     pub(crate) key: Option<PlanKey>,
-    /// Whether its subscribers can get mixed runs. Queue groups and streams look at a run's topic again later.
-    pub(crate) takes_mixed: bool,
     /// The generation counter of the shard, and its value when the plan was built.
     shard: Arc<AtomicU64>,
     generation: u64,
@@ -115,6 +104,16 @@ pub(crate) struct TopicCounts {
     pub(crate) unheard: AtomicU64,
     /// Messages skipped because of an interval, summed over all subscriptions and nodes.
     pub(crate) thinned: AtomicU64,
+}
+
+impl TopicCounts {
+    #[inline]
+    pub(crate) fn add(&self, messages: u32, is_heard: bool) {
+        self.published.fetch_add(messages.into(), Ordering::Relaxed);
+        if !is_heard {
+            self.unheard.fetch_add(messages.into(), Ordering::Relaxed);
+        }
+    }
 }
 
 /// The subscribers that the shard's trie has found for a topic.
@@ -204,8 +203,6 @@ impl Plan {
         let starts =
             (0..=workers as u32).map(|worker| direct.partition_point(|s| s.worker < Some(worker))).collect::<Vec<_>>();
         let blocking = starts[0];
-        let takes_mixed =
-            by_group.is_empty() && matched.stored.is_none() && direct.iter().all(|local| local.takes_mixed());
         let generation = shard.load(Ordering::Acquire);
         let group =
             |(name, (members, remotes))| Group::new(name, members, remotes).with_first_turn((topic, generation));
@@ -213,7 +210,6 @@ impl Plan {
         let absent = (!absent.is_empty()).then(|| SuspendedMatches::new(absent));
         Self {
             key: None,
-            takes_mixed,
             shard,
             generation,
             direct,

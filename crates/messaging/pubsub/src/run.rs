@@ -290,21 +290,27 @@ impl Slice {
 
     /// Splits into single messages, each with its entry.
     pub(crate) fn singles(&self) -> impl Iterator<Item = (Self, entry::Entry<'_>)> {
-        entry::Entries::new(self.block()).enumerate().map(|(i, (offset, entry))| {
-            let start = self.start + offset as u32;
-            let end = start + entry.encoded_len() as u32;
-            (Self { run: Arc::clone(&self.run), start, end, first: self.first + i as u32, messages: 1 }, entry)
-        })
+        let entries = entry::Entries::new(self.block()).enumerate();
+        entries.map(|(index, (offset, entry))| (self.single(index, offset, &entry), entry))
+    }
+
+    fn single(&self, index: usize, offset: usize, entry: &entry::Entry<'_>) -> Self {
+        let start = self.start + offset as u32;
+        let end = start + entry.encoded_len() as u32;
+        Self { run: Arc::clone(&self.run), start, end, first: self.first + index as u32, messages: 1 }
     }
 
     /// Splits wherever the result of `test` changes. Returns each part with its result.
-    pub(crate) fn split_by<T: Eq>(&self, mut test: impl FnMut(&entry::Entry<'_>) -> T) -> Vec<(Self, T)> {
+    pub(crate) fn split_by<'a, T: Eq>(&'a self, mut test: impl FnMut(&entry::Entry<'a>) -> T) -> Vec<(Self, T)> {
         let mut parts: Vec<(Self, T)> = Vec::new();
-        for (single, entry) in self.singles() {
+        for (index, (offset, entry)) in entry::Entries::new(self.block()).enumerate() {
             let result = test(&entry);
             match parts.last_mut() {
-                Some((part, same)) if *same == result => _ = part.join(single),
-                _ => parts.push((single, result)),
+                Some((part, same)) if *same == result => {
+                    part.end += entry.encoded_len() as u32;
+                    part.messages += 1;
+                }
+                _ => parts.push((self.single(index, offset, &entry), result)),
             }
         }
         parts
@@ -321,26 +327,36 @@ impl Slice {
         }
     }
 
-    /// Copies the messages into a new run, which is mixed only if their topics differ.
-    pub(crate) fn to_run(&self, budget: &Arc<Budget>) -> Run {
-        self.run_of(Bytes::copy_from_slice(self.block()), budget)
+    /// A run of just these messages, copied unless they are a whole mixed run. `topic` is that of the first.
+    pub(crate) fn into_run(mut self, topic: Topic, budget: &Arc<Budget>) -> Run {
+        if self.messages == self.run.messages && self.on_first_topic() < self.messages() {
+            match Arc::try_unwrap(self.run) {
+                Ok(run) => return run,
+                Err(shared) => self.run = shared,
+            }
+        }
+
+        let mut run = self.run_of(topic, Bytes::copy_from_slice(self.block()), budget);
+        run.memory.take_if(|_| self.run.memory.is_none());
+        run
     }
 
-    /// The whole of [such a run](Self::to_run).
+    /// Copies the messages into a new run, which is mixed only if their topics differ.
     pub(crate) fn copied(&self, budget: &Arc<Budget>) -> Self {
-        Self { first: self.first & Self::MARKS, ..Self::whole(Arc::new(self.to_run(budget))) }
+        let run = self.run_of(self.to_topic(), Bytes::copy_from_slice(self.block()), budget);
+        Self { first: self.first & Self::MARKS, ..Self::whole(Arc::new(run)) }
     }
 
     /// The same messages, with reply addresses that were rewritten in `entries`.
     pub(crate) fn with_entries(&self, entries: Bytes, budget: &Arc<Budget>) -> Self {
         let marks = self.first & Self::MARKS & !Self::REQUESTS;
-        Self { first: marks, ..Self::whole(Arc::new(self.run_of(entries, budget))) }
+        Self { first: marks, ..Self::whole(Arc::new(self.run_of(self.to_topic(), entries, budget))) }
     }
 
-    fn run_of(&self, entries: Bytes, budget: &Arc<Budget>) -> Run {
+    fn run_of(&self, topic: Topic, entries: Bytes, budget: &Arc<Budget>) -> Run {
         let run = &self.run;
         let mut copy = Run {
-            topic: run.topics.as_ref().map_or_else(|| run.topic.clone(), |list| list.topic(self.indices().start)),
+            topic,
             topics: None,
             origin: Arc::clone(&run.origin),
             packed: None,

@@ -77,13 +77,13 @@ impl SessionQueue {
         self.take(Limits { messages: max_messages, bytes: max_bytes }, false, now)
     }
 
-    /// As [`SessionQueue::pop`], but the messages may have [several topics](Slice::stretches).
+    /// As [`SessionQueue::pop`], but the messages may have [several topics](Slice::topics).
     pub fn pop_mixed(&self, max_messages: usize, max_bytes: usize, now: Instant) -> Option<Queued> {
         self.take(Limits { messages: max_messages, bytes: max_bytes }, true, now)
     }
 
-    fn take(&self, max: Limits, takes_mixed: bool, now: Instant) -> Option<Queued> {
-        let mut item = self.queue.pop(max, takes_mixed, &self.client.permit, now)?;
+    fn take(&self, max: Limits, reads_lists: bool, now: Instant) -> Option<Queued> {
+        let mut item = self.queue.pop(max, reads_lists, &self.client.permit, now)?;
         if let Queued::Messages { slice, confirm, .. } = &mut item {
             *confirm = self.client.token_for(slice, now);
             let (metrics, messages) = (&self.pubsub.0.shared.metrics, slice.messages() as u64);

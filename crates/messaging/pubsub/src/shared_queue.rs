@@ -212,15 +212,15 @@ impl SharedQueue {
         self.after_push(state);
     }
 
-    /// Takes the next item, with one topic unless the reader `takes_mixed`. The caller sets the confirmation token.
-    pub(crate) fn pop(&self, max: Limits, takes_mixed: bool, permit: &Permit, now: Instant) -> Option<Queued> {
+    /// Takes the next item, with one topic unless the reader `reads_lists`. The caller sets the confirmation token.
+    pub(crate) fn pop(&self, max: Limits, reads_lists: bool, permit: &Permit, now: Instant) -> Option<Queued> {
         if let Some(result) = self.results.lock().pop_front() {
             return Some(Queued::Published(result));
         }
         let mut state = self.state.lock();
         let queued = (state.queue.messages(), state.replays.len());
         self.is_searching.store(false, Relaxed);
-        let item = self.next(&mut state, max, takes_mixed, permit, now);
+        let item = self.next(&mut state, max, reads_lists, permit, now);
         state.backlog.scheduled = item.is_some();
         if (state.queue.messages(), state.replays.len()) != queued {
             state.last_taken = Some(now);
@@ -241,7 +241,7 @@ impl SharedQueue {
         item
     }
 
-    fn next(&self, state: &mut State, max: Limits, takes_mixed: bool, permit: &Permit, now: Instant) -> Option<Queued> {
+    fn next(&self, state: &mut State, max: Limits, reads_lists: bool, permit: &Permit, now: Instant) -> Option<Queued> {
         loop {
             if let Some((subscription, missed)) = state.gaps.unreported.pop_first() {
                 return Some(Queued::Gap { subscription, missed });
@@ -261,7 +261,7 @@ impl SharedQueue {
                 self.next_retained(state, now)?
             } else {
                 let front = &front?.slice;
-                let messages = if takes_mixed { max.messages } else { max.messages.min(front.on_first_topic()) };
+                let messages = if reads_lists { max.messages } else { max.messages.min(front.on_first_topic()) };
                 let bytes = match front.messages() > messages {
                     true => max.bytes.min(sinew_wire::entry::prefix_len(front.block(), messages)),
                     false => max.bytes,
@@ -272,7 +272,7 @@ impl SharedQueue {
                 });
                 state.queue.pop(verdict.map_or(bytes, |(_, bytes)| bytes))?
             };
-            if !takes_mixed && item.slice.is_mixed() {
+            if !reads_lists && item.slice.is_mixed() {
                 item.slice = item.slice.copied(&self.shared.budget);
             }
 
@@ -301,18 +301,26 @@ impl SharedQueue {
     pub(crate) fn topics(&self, feed: &Arc<Feed>) -> HashSet<Topic> {
         let state = self.state.lock();
         let own = state.queue.iter().filter(|item| Arc::ptr_eq(&item.feed, feed));
-        own.map(|item| item.slice.run().topic.clone()).collect()
+        own.flat_map(|item| item.slice.clone().split_topics()).map(|part| part.to_topic()).collect()
     }
 
     /// Removes the queued shares of a member of a queue group, on the topics that are `wanted`.
-    pub(crate) fn take_back(&self, feed: &Arc<Feed>, wanted: impl Fn(&Topic) -> bool) -> Vec<Slice> {
+    pub(crate) fn take_back(&self, feed: &Arc<Feed>, wanted: impl Fn(&str) -> bool) -> Vec<Slice> {
         let mut state = self.state.lock();
         let (limits, mut left) = (state.queue.limits(), Vec::new());
         state.queue.set_limits(Limits { messages: usize::MAX, bytes: usize::MAX });
         for item in state.queue.drain() {
-            match Arc::ptr_eq(&item.feed, feed) && wanted(&item.slice.run().topic) {
-                true => left.push(item.slice.requeued()),
-                false => _ = state.queue.push_or_return(item),
+            if !Arc::ptr_eq(&item.feed, feed) {
+                _ = state.queue.push_or_return(item);
+                continue;
+            }
+            for slice in item.slice.split_topics() {
+                match wanted(slice.first_topic()) {
+                    true => left.push(slice.requeued()),
+                    false => {
+                        _ = state.queue.push_or_return(Item { slice, feed: Arc::clone(feed), serial: item.serial })
+                    }
+                }
             }
         }
         state.queue.set_limits(limits);

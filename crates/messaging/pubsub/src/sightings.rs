@@ -83,20 +83,20 @@ pub(crate) fn is_listed(topic: &Topic) -> bool {
 }
 
 impl Sightings {
-    pub(crate) fn is_on(&self) -> bool {
-        self.is_on.load(Relaxed)
-    }
-
     #[inline]
     pub(crate) fn note(&self, slices: &[Slice], now: Instant) {
         if self.is_on.load(Relaxed) {
-            slices.iter().for_each(|slice| self.note_slice(slice, now));
+            self.note_topics(slices, now);
         }
     }
 
     #[inline(never)]
+    fn note_topics(&self, slices: &[Slice], now: Instant) {
+        slices.iter().cloned().flat_map(Slice::split_topics).for_each(|part| self.note_slice(&part, now));
+    }
+
     fn note_slice(&self, slice: &Slice, now: Instant) {
-        self.change(&slice.run().topic, |sighting| {
+        self.change(&slice.to_topic(), |sighting| {
             let before = sighting.bytes();
             let limit = if sighting.is_looked_at { 2 * MAX_BYTES } else { MAX_BYTES };
             let buffer = sighting.last.take().map(|last| last.entry).unwrap_or_default();

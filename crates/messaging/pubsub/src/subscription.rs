@@ -153,12 +153,9 @@ impl Subscription {
         self.spec.kind(self.feed.is_some())
     }
 
-    /// Whether it can get mixed runs. A leaf could, but would keep its own copy of each message.
-    pub(crate) fn takes_mixed(&self) -> bool {
-        match self.feed {
-            Some(_) => self.client.far_number() == 0,
-            None => self.client.features.contains(Features::MIXED_RUNS) && self.spec.policy != Policy::Latest,
-        }
+    /// Whether it holds messages for each topic apart, as a leaf's backlog does.
+    pub(crate) fn keeps_by_topic(&self) -> bool {
+        self.spec.policy == Policy::Latest || !self.every().is_zero() || self.client.far_number() != 0
     }
 
     /// Its [`Load`] as a member of a queue group.
@@ -249,10 +246,10 @@ impl Subscription {
         if self.spec.policy != Policy::Latest {
             let rest = queue.push(slice, dropped);
             debug_assert!(rest.is_ok(), "only Policy::Block returns a rest");
-        } else if slice.run().any_headers {
+        } else if slice.run().any_headers || slice.is_mixed() {
             for (single, entry) in slice.singles() {
                 let key = Headers::decode(entry.headers).ok().and_then(|headers| headers.get("key"));
-                let key = (single.run().topic.clone(), Box::from(key.unwrap_or_default()));
+                let key = (single.to_topic(), Box::from(key.unwrap_or_default()));
                 queue.push_latest(key, single.unpinned(&shared.budget), &mut dropped);
             }
         } else {
@@ -484,8 +481,9 @@ impl Source for Subscription {
                 continue;
             }
             oldest.get_or_insert(slice.run().received);
-            sent += match oversized::is_any(&slice, self.client.features, &self.shared) {
-                true => self.write_small(&mut state, &slice, now, batch),
+            let must_split = slice.is_mixed() && !self.client.features.contains(Features::MIXED_RUNS);
+            sent += match must_split || oversized::is_any(&slice, self.client.features, &self.shared) {
+                true => self.write_adapted(&mut state, &slice, now, batch),
                 false => self.write_slice(&mut state, slice, now, batch),
             };
         }

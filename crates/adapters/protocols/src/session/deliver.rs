@@ -117,9 +117,9 @@ impl ClientSession {
         // An instance is random, so the sums of two publishers are far apart.
         let mut next = slice.run().origin.instance.wrapping_add(slice.first_seq());
 
-        // Only messages without a queue group and without a confirmation are mixed.
+        // Messages with a confirmation are never mixed. A subscription that declines one declines all that follow.
         let mut declined = 0;
-        for (topic, count, entries) in slice.stretches() {
+        for (topic, count, entries) in slice.topics() {
             let origin = if retained { 0 } else { next };
             next = next.wrapping_add(count as u64);
 

@@ -116,6 +116,10 @@ impl Requests {
             }
         };
         let is_served = is_served || (!has_subscribers && may_call && !self.context.discovery.is_directory_whole());
+        if is_served || (!has_subscribers && self.report_no_responders) {
+            runs.flush_mixed(now);
+        }
+
         // Without the permission and without subscribers, the call's refusal is the most useful reply.
         if is_served && published.is_ok() && (may_call || !has_subscribers) {
             self.call(name, request, reply_to, has_subscribers, runs);

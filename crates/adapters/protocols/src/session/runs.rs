@@ -113,7 +113,7 @@ impl Runs {
                 topic.as_str().as_bytes() == name && *open == options && !self.publisher.counts_replies(topic)
             });
         let fits = self.entries.len() + entry.encoded_len() <= MAX_RUN_BYTES && self.is_stored == IS_STORED;
-        if !(fits && (continues || (!IS_STORED && self.mix(name, options, &entry)))) {
+        if !(fits && (continues || self.mix(name, options, &entry))) {
             self.flush(now);
             self.is_stored = IS_STORED;
             self.open = Some((self.allowed_topic(name)?, options));
@@ -128,8 +128,7 @@ impl Runs {
     /// Adds a message's topic to those of the open run, if they can be mixed.
     fn mix(&mut self, name: &[u8], options: PublishOptions, entry: &Entry<'_>) -> bool {
         let Some((first, open)) = &self.open else { return false };
-        let is_plain = !(options.report || options.retain || self.summary.any_headers || self.summary.any_id);
-        if !is_plain || *open != options || !entry.mixes_with(self.entries.len()) {
+        if options.report || options.retain || *open != options || !entry.mixes_with(self.entries.len()) {
             return false;
         }
 
@@ -165,9 +164,19 @@ impl Runs {
             && topic.is_some_and(|topic| self.publisher.is_only_forwarded(&topic))
     }
 
-    /// Whether anyone in the realm subscribes to the topic of the open run.
+    /// Whether anyone in the realm subscribes to the topic of the message that was just appended.
     pub(super) fn has_subscribers(&mut self) -> bool {
-        self.open.as_ref().is_some_and(|(topic, _)| self.publisher.has_subscribers(topic))
+        match &self.mixed {
+            Some(list) => self.publisher.has_subscribers(&list.topic(self.summary.messages - 1)),
+            None => self.open.as_ref().is_some_and(|(topic, _)| self.publisher.has_subscribers(topic)),
+        }
+    }
+
+    /// Submits a mixed run, so that what a request sets off does not overtake the earlier messages on other topics.
+    pub(super) fn flush_mixed(&mut self, now: Instant) {
+        if self.mixed.is_some() {
+            self.flush(now);
+        }
     }
 
     /// Whether the client may publish on a topic, but nobody in the realm subscribes to it.

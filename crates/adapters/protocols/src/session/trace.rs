@@ -13,6 +13,9 @@ use sinew_wire::{Headers, Refusal};
 use super::ClientSession;
 use super::warnings::Loss;
 
+/// The header with the subject for the report.
+const DESTINATION: &str = "Nats-Trace-Dest";
+
 /// A report lists at most this many subscribers.
 const MAX_LISTED: u64 = 1_000;
 
@@ -34,10 +37,13 @@ impl<'a> Trace<'a> {
             return None;
         }
 
+        // Most messages end here, which is cheaper than reading their keys as text.
+        let headers = Headers::decode(headers).ok().filter(|headers| headers.get(DESTINATION).is_some())?;
+
         let mut trace = Self::default();
-        for (key, value) in Headers::decode(headers).ok()? {
+        for (key, value) in headers {
             match key {
-                "Nats-Trace-Dest" => trace.report_to = str::from_utf8(value).ok(),
+                DESTINATION => trace.report_to = str::from_utf8(value).ok(),
                 "Nats-Trace-Only" => trace.is_probe = matches!(&*value.to_ascii_lowercase(), b"1" | b"true" | b"on"),
                 _ => {}
             }

@@ -151,8 +151,8 @@ impl<B: Batch + Send + 'static> Throttle<B> {
         if !slice.is_mixed() {
             return self.for_each_sample_of_topic(slice, &mut visit);
         }
-        for part in slice.clone().split_topics() {
-            self.for_each_sample_of_topic(&part.copied(&self.shared.budget), &mut visit);
+        for part in slice.clone().unmixed(&self.shared.budget) {
+            self.for_each_sample_of_topic(&part, &mut visit);
         }
     }
 

@@ -179,9 +179,9 @@ impl FarSide {
             self.replies = Pattern::parse(&format!("{prefix}>")).ok().and_then(subscribe).map(|all| (prefix, all));
         }
         let prefix = self.replies.as_ref().map_or("", |(prefix, _)| prefix);
-        reply::readdress(entries, MAX_HEADERS, |address| match Self::is_reply_address(address) {
-            true => format!("{prefix}{address}"),
-            false => reply::without_route(address).to_owned(),
+        reply::readdress(entries, prefix.len(), MAX_HEADERS, |address, new| match Self::is_reply_address(address) {
+            true => new.extend([prefix, address]),
+            false => new.push_str(reply::without_route(address)),
         })
     }
 

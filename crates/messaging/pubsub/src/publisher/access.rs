@@ -36,9 +36,15 @@ impl Publisher {
                 (client.permit.is_unrestricted() && !matches!(topic.as_str().as_bytes(), [b'$' | b'_', ..]))
                     || self.allowed.covers(topic, client.permit.generation())
             }
-            // The publisher's node has checked the topic, but it may not know of a revocation yet.
-            Sender::Node(_) => !self.hub.shared.access.get().is_some_and(|access| access.is_revoked(self.origin.peer)),
+            Sender::Node(_) => !self.is_revoked(),
         }
+    }
+
+    /// The node of a forwarded run has checked its topics, but it may not know of a revocation yet.
+    #[inline]
+    pub(super) fn is_revoked(&self) -> bool {
+        matches!(self.sender, Sender::Node(_))
+            && self.hub.shared.access.get().is_some_and(|access| access.is_revoked(self.origin.peer))
     }
 
     /// Checks a topic that is not cleared. For a reply address, checks and returns the address behind the prefix.

@@ -1,21 +1,19 @@
-//! Mixed runs, in which each message has its own topic.
+//! Cuts mixed runs, in which each message has its own topic, into stretches for [`Publisher::dispatch`].
 //!
-//! Each topic is checked, routed and counted. Consecutive messages with the same plan then stay together, so that
-//! memory, queues, wake-ups and frames are paid for once. Any others go the usual way, as a run for each topic.
+//! Consecutive messages with the same plan stay together, so that memory, queues, wake-ups and frames are paid for once.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use sinew_access::Verb;
 use sinew_core::Batch;
-use sinew_observe::DropReason;
 use sinew_topic::TopicList;
 use sinew_wire::entry::MAX_MIXED_BYTES;
 use sinew_wire::{Features, Refusal};
 
+use super::dispatch::Routed;
 use super::{PendingRun, Publisher, Sender, Waiting};
 use crate::config::RunLimits;
-use crate::delivery::miss_all;
 use crate::route::{Audience, Route};
 use crate::run::{Block, Run, Slice};
 use crate::time_slice::TimeSlice;
@@ -33,7 +31,7 @@ struct Effort {
 
 impl Publisher {
     /// As [`Publisher::read`], with the topic field of a frame. That may be a list if the frame `is_plain`: it asks for
-    /// no result, retains nothing, and names no queue group.
+    /// no result and retains nothing.
     ///
     /// # Errors
     ///
@@ -48,8 +46,13 @@ impl Publisher {
         now: Instant,
     ) -> Result<Run, Refusal> {
         let may_be_mixed = is_plain
-            && block.entries_len as usize <= MAX_MIXED_BYTES
-            && !matches!(&self.sender, Sender::Client(client) if !client.features.contains(Features::MIXED_RUNS));
+            && match &self.sender {
+                Sender::Client(client) => {
+                    client.features.contains(Features::MIXED_RUNS) && block.entries_len as usize <= MAX_MIXED_BYTES
+                }
+                // Its reply addresses may have grown.
+                Sender::Node(_) => true,
+            };
         if may_be_mixed && let Some(list) = TopicList::parse(topics, block.messages as usize) {
             let mut run = self.read(list.topic(0), block, limits, now)?;
             run.set_topics(Box::new(list));
@@ -72,7 +75,8 @@ impl Publisher {
     /// Processes messages until a part is blocked. The rest then waits ahead of everything else.
     #[inline(never)]
     pub(super) fn process_mixed(&mut self, slice: Slice, audience: Audience, now: Instant) {
-        let may_stay_mixed = self.may_stay_mixed(slice.run());
+        let mut routed = Vec::with_capacity(slice.messages());
+        let mut ahead = None;
         let mut effort = Effort::default();
         let mut next = Some(slice);
         self.searched = false;
@@ -86,14 +90,22 @@ impl Publisher {
                 break;
             }
 
-            let together = if may_stay_mixed { self.route_front(&rest, &mut effort, now) } else { None };
-            let messages = together.as_ref().map_or_else(|| rest.on_first_topic(), |(_, messages)| *messages);
-            let (part, after) = rest.split(messages);
+            routed.clear();
+            self.route_stretch(&rest, &mut routed, &mut ahead, &mut effort, now);
+
+            // A topic that is not allowed outright goes alone, to be denied or counted as a reply.
+            let (topic, messages) = match routed.first() {
+                Some(first) => (first.route.topic.clone(), routed.iter().map(|topic| topic.messages as usize).sum()),
+                None => (rest.to_topic(), rest.on_first_topic()),
+            };
+            let (stretch, after) = rest.split(messages);
             next = after;
-            match together {
-                Some((route, _)) => self.deliver_together(&route, part, &audience, now),
-                None => self.process(self.separately(&part, &audience), now),
-            }
+
+            // In a run of its own, so that a slow subscriber does not keep the messages for others in memory.
+            let work = PendingRun::plain(stretch.into_run(topic, &self.hub.shared.budget), &audience);
+            let bytes = work.bytes();
+            self.dispatch(work, &routed, now);
+            self.note_dispatched(bytes, None, now);
         }
         self.searched = true;
     }
@@ -103,28 +115,13 @@ impl Publisher {
         if work.run.topics.is_none() {
             return vec![work];
         }
-        Slice::whole(Arc::new(work.run)).split_topics().map(|part| self.separately(&part, &work.audience)).collect()
+        Slice::whole(Arc::new(work.run)).split_topics().map(|part| self.separately(part, &work.audience)).collect()
     }
 
     /// The messages of a mixed slice that have one topic, as an ordinary run.
-    pub(super) fn separately(&self, part: &Slice, audience: &Audience) -> PendingRun {
-        let mut run = part.to_run(&self.hub.shared.budget);
-        run.memory.take_if(|_| part.run().memory.is_none());
-
-        let deadline = run.received;
-        let audience = audience.clone();
-        PendingRun { run, wants: None, deadline, retain: false, require_subscribers: false, audience, token: 0 }
-    }
-
-    /// Whether the run needs none of the steps that [`Publisher::dispatch`] has beyond those in this file.
-    fn may_stay_mixed(&self, run: &Run) -> bool {
-        let is_ordinary_sender = match &self.sender {
-            Sender::Client(client) => {
-                (client.queue.is_some() || client.permit.rate().is_none()) && !self.hub.sightings.is_on()
-            }
-            Sender::Node(_) => self.is_cleared(&run.topic),
-        };
-        is_ordinary_sender && self.part.is_none() && run.memory.is_some() && !run.any_headers && !run.any_id
+    pub(super) fn separately(&self, part: Slice, audience: &Audience) -> PendingRun {
+        let topic = part.to_topic();
+        PendingRun::plain(part.into_run(topic, &self.hub.shared.budget), audience)
     }
 
     fn must_pause(&mut self, effort: &mut Effort) -> bool {
@@ -137,68 +134,49 @@ impl Publisher {
         effort.used >= MAX_SLICES && !matches!(&self.sender, Sender::Client(client) if client.queue.is_some())
     }
 
-    /// Counts the leading messages that can stay together as published. Returns the route of the first, and their number.
-    fn route_front(&mut self, slice: &Slice, effort: &mut Effort, now: Instant) -> Option<(Arc<Route>, usize)> {
-        let list = slice.run().topics.as_deref()?;
+    /// Routes the leading topics that are allowed and have the same plan. The route that ends the stretch is left in
+    /// `ahead`, for the next one.
+    fn route_stretch(
+        &mut self,
+        slice: &Slice,
+        routed: &mut Vec<Routed>,
+        ahead: &mut Option<Arc<Route>>,
+        effort: &mut Effort,
+        now: Instant,
+    ) {
+        let mut known = ahead.take().filter(|route| route.is_current());
+        let Some(list) = slice.run().topics.as_deref().filter(|_| !self.is_revoked()) else { return };
         let mut indices = slice.indices();
-        let mut first: Option<Arc<Route>> = None;
 
         while !indices.is_empty() && self.may_mix(list.name(indices.start)) {
-            // The route that has ended the previous part is at hand.
-            let name = list.name(indices.start);
-            let known = self.last_route.take_if(|route| first.is_none() && route.topic.as_str() == name);
-            let route = known.filter(|route| route.is_current()).unwrap_or_else(|| {
+            let route = known.take().unwrap_or_else(|| {
+                let name = list.name(indices.start);
                 let (route, was_slow) = self.hub.look_up_name(name, &|| list.topic(indices.start), Some(now));
                 self.searched |= was_slow;
                 route
             });
 
-            let joins =
-                first.as_ref().map_or_else(|| self.stays_mixed(&route), |first| Arc::ptr_eq(&first.plan, &route.plan));
-            if joins {
-                let messages = list.repeats(indices.clone());
-                self.count_topic(&route, messages as u32, now);
-                indices.start += messages;
-                first.get_or_insert_with(|| Arc::clone(&route));
+            let has_other_plan = routed.first().is_some_and(|first| !Arc::ptr_eq(&first.route.plan, &route.plan));
+            if has_other_plan || (routed.len() == 1 && route.is_kept_by_topic()) {
+                *ahead = Some(route);
+                return;
             }
 
-            self.last_route = Some(route);
-            if !joins || self.must_pause(effort) {
-                break;
+            let messages = list.repeats(indices.clone());
+            indices.start += messages;
+            routed.push(Routed { route, messages: messages as u32 });
+            if self.must_pause(effort) {
+                return;
             }
         }
-        Some((first?, slice.messages() - indices.len()))
     }
+}
 
-    fn stays_mixed(&self, route: &Route) -> bool {
-        route.takes_mixed
-            && !route.is_thinned()
-            && !matches!(&self.sender, Sender::Client(client) if route.has_echo(client))
-    }
-
-    fn count_topic(&self, route: &Route, messages: u32, now: Instant) {
-        if matches!(self.sender, Sender::Client(_)) {
-            self.hub.note_published(route, now);
-            route.count_published(messages.into());
-            self.report(route, messages, route.remotes.len(), now, true, None);
-        }
-    }
-
-    fn deliver_together(&mut self, route: &Arc<Route>, part: Slice, audience: &Audience, now: Instant) {
-        let bytes = part.bytes() as u64;
-        let messages = part.messages();
-
-        // A slow subscriber must not keep the messages for others in memory.
-        let part = if messages < part.run().messages as usize { part.copied(&self.hub.shared.budget) } else { part };
-        if part.run().memory.is_some() {
-            self.delivery.deliver_all(route, &[part], audience);
-        } else {
-            miss_all(&self.hub, route, &part, audience, DropReason::QueueMemory);
-        }
-
-        if matches!(self.sender, Sender::Client(_)) {
-            self.hub.shared.metrics.published.inc_by(messages as u64);
-        }
-        self.note_dispatched(bytes, None, now);
+impl PendingRun {
+    #[inline]
+    fn plain(run: Run, audience: &Audience) -> Self {
+        let deadline = run.received;
+        let audience = audience.clone();
+        Self { run, wants: None, deadline, retain: false, require_subscribers: false, audience, token: 0 }
     }
 }

@@ -78,18 +78,30 @@ impl Publisher {
 
     /// Marks the requests whose replies this client waits for. Returns `None` for a client of Sinew's own protocol,
     /// whose headers are never changed.
-    pub(super) fn mark_requests(&self, slices: &[Slice]) -> Option<Vec<Slice>> {
+    pub(super) fn mark_requests<'a>(&self, slices: &'a [Slice]) -> Option<Vec<Slice>> {
         let Sender::Client(client) = &self.sender else { return None };
         client.queue.as_ref()?;
         let is_subscribed = |topic: Topic| self.hub.route(&topic).direct.iter().any(|s| Arc::ptr_eq(&s.client, client));
         let is_here =
             |topic: Topic| self.matching(&topic).local.iter().any(|local| inbox::is_inbox_subscription(local));
-        let is_own = |address: &str| match sinew_topic::inbox(address) {
+
+        // The requests of a client mostly name one inbox.
+        let mut local_inbox = None;
+        let mut is_own = |address: &'a str| match sinew_topic::inbox(address) {
+            Some(inbox) if local_inbox == Some(inbox) || !self.hub.inboxes.is_elsewhere(inbox) => {
+                local_inbox = Some(inbox);
+                true
+            }
             // A client may have the reply sent to the inbox of a third one.
-            Some(inbox) => !self.hub.inboxes.is_elsewhere(inbox) || Topic::parse(address).is_ok_and(is_here),
+            Some(_) => Topic::parse(address).is_ok_and(is_here),
             None => !address.starts_with(ROUTE_PREFIX) && Topic::parse(address).is_ok_and(is_subscribed),
         };
-        let parts = slices.iter().flat_map(|slice| slice.split_by(|entry| reply::address(entry).is_some_and(is_own)));
-        Some(parts.map(|(part, is_own)| if is_own { part.into_requests() } else { part }).collect())
+
+        let mut marked = Vec::with_capacity(slices.len());
+        for slice in slices {
+            let parts = slice.split_by(|entry| reply::address(entry).is_some_and(&mut is_own));
+            marked.extend(parts.into_iter().map(|(part, is_own)| if is_own { part.into_requests() } else { part }));
+        }
+        Some(marked)
     }
 }

@@ -13,22 +13,22 @@ use crate::route::Route;
 use crate::run::Run;
 
 impl Publisher {
-    /// Emits the live event for a client's run. At level acked the event waits for the result.
+    /// Whether somebody wants live events for its runs.
     #[inline]
+    pub(super) fn is_watched(&self) -> bool {
+        self.hub.shared.metrics.events.wanted() && matches!(self.sender, Sender::Client(_)) && !self.is_node_itself
+    }
+
+    /// Emits the live event for a client's run. At level acked the event waits for the result.
     pub(super) fn report(
         &self,
+        published: PublishEvent,
         route: &Route,
-        messages: u32,
-        nodes: usize,
         received: Instant,
         has_memory: bool,
         ack: Option<&Arc<Ack>>,
     ) {
         let events = &self.hub.shared.metrics.events;
-        if !events.wanted() || !matches!(self.sender, Sender::Client(_)) || self.is_node_itself {
-            return;
-        }
-        let published = PublishEvent { topic: route.topic.clone(), messages, nodes };
         match ack.filter(|ack| ack.wants == Wants::Confirmed) {
             Some(ack) => ack.report_to(PendingEvent { events: events.clone(), published, received }),
             None if route.matched() == 0 => published.emit(events, live::Outcome::Unheard, None),

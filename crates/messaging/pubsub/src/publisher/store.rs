@@ -73,6 +73,9 @@ impl Publisher {
         let account = self.account();
         let intake = &self.hub.intake;
 
+        // The store takes one topic at a time. A run with a result has only one.
+        let parts = fresh.iter().flat_map(|slice| slice.clone().unmixed(&self.hub.shared.budget));
+
         // The SDK's report at level fire says only that a message is queued. Other protocols have no second answer.
         let waits = |wants| {
             stored.acknowledge == Acknowledge::WhenStored && (wants == Wants::Confirmed || refusals == Refusals::All)
@@ -83,9 +86,9 @@ impl Publisher {
                 // Duplicates go too, since their first copy may not be stored. The stream knows their ids.
                 intake.push(whole, &account, Some(self.patience), stored.is_guess);
             }
-            _ if stored.is_guess => fresh.iter().for_each(|slice| _ = intake.push(slice.clone(), &account, None, true)),
+            _ if stored.is_guess => parts.for_each(|part| _ = intake.push(part, &account, None, true)),
             ack => {
-                let lost = fresh.iter().map(|slice| intake.push(slice.clone(), &account, None, false)).sum();
+                let lost = parts.map(|part| intake.push(part, &account, None, false)).sum();
                 let mut queued = StoreWait::new(lost, deliveries, Patience::Deadline, Refusals::None);
                 queued.settle(0, lost, Fate::Lost(Loss::QueueFull));
                 if let Some(ack) = ack {

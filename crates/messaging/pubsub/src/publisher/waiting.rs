@@ -129,7 +129,7 @@ impl Drop for Publisher {
             let runs = match waiting {
                 Waiting::Run(work) => self.by_topic(work),
                 Waiting::Rest(rest, audience) => {
-                    rest.split_topics().map(|part| self.separately(&part, &audience)).collect()
+                    rest.split_topics().map(|part| self.separately(part, &audience)).collect()
                 }
                 Waiting::Credit(_) | Waiting::Barrier(_) => continue,
             };

@@ -23,7 +23,7 @@ impl Route {
     }
 
     /// Whether it does.
-    pub(crate) fn has_echo(&self, client: &Arc<ClientState>) -> bool {
+    fn has_echo(&self, client: &Arc<ClientState>) -> bool {
         self.with_echo.as_ref().is_some_and(|matched| matched.local.iter().any(|local| is_echo(local, client)))
     }
 

@@ -17,9 +17,10 @@ impl Route {
         local.chain(remote).chain(all).min().unwrap_or(Interval::PAUSED)
     }
 
-    /// Whether any subscriber has an interval now. The skipped messages are counted by topic.
-    pub(crate) fn is_thinned(&self) -> bool {
-        self.direct.iter().any(|subscription| !subscription.every().is_zero())
+    /// Whether a subscriber keeps messages by topic. Each of those would make its own copies of a mixed run, and what
+    /// an interval skips would be counted for the first topic. So the run is better cut once for all.
+    pub(crate) fn is_kept_by_topic(&self) -> bool {
+        self.direct.iter().any(|subscription| subscription.keeps_by_topic())
             || self.remotes.iter().any(|node| node.direct.as_ref().is_some_and(|to| node.remote.thins(to)))
     }
 

@@ -1,9 +1,10 @@
 //! The topics of a slice. Everything here also works for a run with one topic.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use sinew_core::Batch;
-use sinew_topic::TopicList;
+use sinew_core::{Batch, Budget};
+use sinew_topic::{Topic, TopicList};
 use sinew_wire::entry;
 
 use super::{Run, Slice};
@@ -47,14 +48,19 @@ impl Slice {
         self.run.topics.as_ref().map_or(self.run.topic.as_str(), |list| list.name(self.indices().start))
     }
 
+    /// A copy of that topic.
+    pub(crate) fn to_topic(&self) -> Topic {
+        self.run.topics.as_ref().map_or_else(|| self.run.topic.clone(), |list| list.topic(self.indices().start))
+    }
+
     /// How many messages come before the topic changes.
     pub(crate) fn on_first_topic(&self) -> usize {
         self.run.topics.as_ref().map_or(self.messages as usize, |list| list.repeats(self.indices()))
     }
 
-    /// Each stretch of messages with one topic: that topic, their number, and their entries.
+    /// For the consecutive messages on each topic: that topic, their number, and their entries.
     #[inline]
-    pub fn stretches(&self) -> impl Iterator<Item = (&str, usize, &[u8])> {
+    pub fn topics(&self) -> impl Iterator<Item = (&str, usize, &[u8])> {
         let mut indices = self.indices();
         let mut rest = self.block();
         std::iter::from_fn(move || {
@@ -72,7 +78,7 @@ impl Slice {
         })
     }
 
-    /// The same stretches, as slices of this run.
+    /// The same parts, as slices of this run.
     pub(crate) fn split_topics(self) -> impl Iterator<Item = Self> {
         let mut next = Some(self);
         std::iter::from_fn(move || {
@@ -83,10 +89,15 @@ impl Slice {
         })
     }
 
+    /// The same parts, each in a run with one topic, for a destination that knows no others. Only a mixed run is copied.
+    pub(crate) fn unmixed(self, budget: &Arc<Budget>) -> impl Iterator<Item = Self> {
+        self.split_topics().map(move |part| if part.is_mixed() { part.copied(budget) } else { part })
+    }
+
     /// Whether the first topic `is_allowed`, and the bytes of the leading messages for which the answer is the same. The
     /// search stops at about `max_bytes`.
     pub(crate) fn first_verdict(&self, max_bytes: usize, is_allowed: impl Fn(&str) -> bool) -> (bool, usize) {
-        let mut verdicts = self.stretches().map(|(name, _, entries)| (is_allowed(name), entries.len()));
+        let mut verdicts = self.topics().map(|(name, _, entries)| (is_allowed(name), entries.len()));
         let (first, mut bytes) = verdicts.next().unwrap_or_default();
         while bytes < max_bytes
             && let Some((_, more)) = verdicts.next().filter(|(verdict, _)| *verdict == first)

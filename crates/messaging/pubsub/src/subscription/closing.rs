@@ -87,11 +87,7 @@ impl Subscription {
         let mut state = self.state.lock();
         let State { queue, untaken, .. } = &mut *state;
         let unconfirmed = untaken.iter_mut().flat_map(|untaken| untaken.unconfirmed()).map(|sent| &sent.slice);
-        let mut topics = HashSet::new();
-        for slice in queue.iter().chain(unconfirmed) {
-            topics.get_or_insert_with(&slice.run().topic, Topic::clone);
-        }
-        topics
+        queue.iter().chain(unconfirmed).cloned().flat_map(Slice::split_topics).map(|part| part.to_topic()).collect()
     }
 
     /// For a silent member: removes and returns its queued and its unconfirmed messages on `topics`.
@@ -117,8 +113,8 @@ impl Subscription {
         if self.spec.policy != Policy::Latest {
             // Everything that is put back must fit. The next push restores the limit.
             queue.set_byte_limit(usize::MAX);
-            for slice in queue.drain() {
-                match topics.contains(&slice.run().topic) {
+            for slice in queue.drain().flat_map(Slice::split_topics) {
+                match topics.contains(slice.first_topic()) {
                     true => left.push(slice.requeued()),
                     false => _ = queue.push_or_return(slice),
                 }

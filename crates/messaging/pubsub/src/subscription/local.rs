@@ -39,7 +39,7 @@ impl Subscription {
             if slice.is_expired(now) {
                 self.drop_queued(&mut state.missed, slice, DropReason::Expired);
             } else {
-                out.push(slice);
+                out.extend(slice.unmixed(&self.shared.budget));
             }
         }
         let missed = state.missed.take_unreported();

@@ -69,16 +69,18 @@ impl Subscription {
         self.after_push(state);
     }
 
-    /// As [`Self::write_slice`], but reports the messages that are too large for the client as missed.
+    /// As [`Self::write_slice`], for an older client: one topic at a time, and messages that are too large as missed.
     #[cold]
-    pub(super) fn write_small(&self, state: &mut State, slice: &Slice, now: Instant, batch: &mut WriteBatch) -> u64 {
+    pub(super) fn write_adapted(&self, state: &mut State, slice: &Slice, now: Instant, batch: &mut WriteBatch) -> u64 {
         let mut sent = 0;
         for (part, reason) in oversized::split(slice, self.client.features, &self.shared) {
             if let Some(reason) = reason {
                 self.drop_queued(&mut state.missed, part, reason);
                 self.write_missed(state, batch);
             } else {
-                sent += self.write_slice(state, part, now, batch);
+                for part in part.unmixed(&self.shared.budget) {
+                    sent += self.write_slice(state, part, now, batch);
+                }
             }
         }
         sent

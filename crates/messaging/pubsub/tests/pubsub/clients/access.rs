@@ -126,6 +126,24 @@ async fn each_topic_of_a_mixed_run_needs_the_permission_also_after_a_wait() {
 }
 
 #[tokio::test]
+async fn each_request_of_a_mixed_run_allows_its_own_reply() {
+    let service = service();
+    let hall =
+        Hall::new(&service, r#"publish = ["a.open"], subscribe = ["ask.*"], replies = { max = 1, seconds = 600 }"#);
+    let (queue, mut responder) = session_as(&service, hall.permit.clone(), 100);
+    responder.subscribe(1, "ask.*");
+    let mut asker = service.client_with(2, Features::OURS);
+    asker.subscribe(1, "a.*");
+
+    let headers = ["a.1", "a.2"].map(|to| ("reply-to", to.to_owned())).to_vec();
+    asker.publish_mixed_with(&["ask.1", "ask.2"], &Options { headers, ..Options::default() });
+    assert!(queue.pop_mixed(usize::MAX, usize::MAX, Instant::now()).is_some());
+
+    responder.publish_mixed(&["a.open", "a.1", "a.3", "a.2", "a.1", "a.open"]);
+    assert_eq!(received(&asker), ["a.open", "a.1", "a.2", "a.open"]);
+}
+
+#[tokio::test]
 async fn a_deny_filters_a_mixed_run_also_in_a_queue() {
     let service = service();
     let hall = Hall::new(&service, ALL);
@@ -140,7 +158,7 @@ async fn a_deny_filters_a_mixed_run_also_in_a_queue() {
 
     let mut topics = Vec::new();
     while let Some(Queued::Messages { slice, .. }) = queue.pop_mixed(usize::MAX, usize::MAX, Instant::now()) {
-        topics.extend(slice.stretches().map(|(topic, ..)| topic.to_owned()));
+        topics.extend(slice.topics().map(|(topic, ..)| topic.to_owned()));
     }
     assert_eq!(topics, ["a.open"; 6]);
     assert_eq!(received(&hall.client), ["a.open"; 6]);

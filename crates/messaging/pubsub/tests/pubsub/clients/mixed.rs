@@ -59,7 +59,9 @@ async fn a_mixed_run_has_the_effect_of_its_single_messages() {
         outcome(Features::OURS, |client, topics| topics.iter().for_each(|topic| client.publish(topic, &[topic])));
     assert!(singles.len() > 150, "{singles:?}");
 
-    for link in [Features::OURS, Features::OURS.without(Features::MIXED_RUNS)] {
+    for link in
+        [Features::default(), Features::MIXED_FORWARDS, Features::MIXED_RUNS].map(|lacks| Features::OURS.without(lacks))
+    {
         assert_eq!(outcome(link, Client::publish_mixed), singles);
     }
 }

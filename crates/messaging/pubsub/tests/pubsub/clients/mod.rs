@@ -9,6 +9,7 @@ mod repair;
 mod replies;
 mod retained;
 mod shared_queue;
+mod stretches;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

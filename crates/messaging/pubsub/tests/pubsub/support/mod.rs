@@ -142,8 +142,12 @@ impl Client {
 
     /// Publishes one mixed run. Each payload is its message's topic.
     pub(crate) fn publish_mixed(&mut self, topics: &[&str]) {
+        self.publish_mixed_with(topics, &Options::default());
+    }
+
+    pub(crate) fn publish_mixed_with(&mut self, topics: &[&str], options: &Options) {
         let now = Instant::now();
-        let mut run = self.run(topics[0], topics, &Options::default(), now);
+        let mut run = self.run(topics[0], topics, options, now);
         run.set_topics(Box::new(TopicList::parse(&topics.join(" "), topics.len()).expect("a valid list")));
 
         let submission =
@@ -198,7 +202,7 @@ impl Client {
         while self.state.outgoing().collect(now, &mut batch, 256 << 10) == Next::Write {
             batch.chunks.iter().for_each(|chunk| bytes.extend_from_slice(chunk));
         }
-        decode(&bytes)
+        decode(&bytes, self.state.features())
     }
 
     /// The payloads of one subscription, in order.
@@ -211,7 +215,7 @@ impl Client {
     }
 }
 
-fn decode(mut bytes: &[u8]) -> Vec<Seen> {
+fn decode(mut bytes: &[u8], features: Features) -> Vec<Seen> {
     let mut seen = Vec::new();
     while let Some((header, rest)) = bytes.split_first_chunk::<HEADER_LEN>() {
         let header =
@@ -221,6 +225,7 @@ fn decode(mut bytes: &[u8]) -> Vec<Seen> {
             FrameKind::Deliver => {
                 let (header, block) = DeliverHeader::decode(body).expect("a run");
                 let list = TopicList::parse(header.topic, header.messages as usize);
+                assert!(list.is_none() || features.contains(Features::MIXED_RUNS), "{header:?}");
                 assert!(list.is_some() || Topic::parse(header.topic).is_ok(), "{header:?}");
                 let messages = Entries::new(block).enumerate().map(|(i, (_, entry))| Seen::Message {
                     subscription: header.subscription,
