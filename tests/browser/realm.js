@@ -42,6 +42,6 @@ export async function securedRealm(mesh) {
   }
   await fetch(`${http(3)}/sub/alarms.**`, { headers: { authorization: `Bearer ${siren.token}` } });
   const call = (i) => fetch(`${http(i)}/req/labels.print`, { method: 'POST', headers: { authorization: `Bearer ${ops.token}` } });
-  setInterval(() => [2, 3].forEach((i) => call(i).then((reply) => reply.text(), () => {})), 500).unref();
-  return { admin: mesh.page(1), http, api, sinew, passwords: { ops: ops.secret, siren: siren.secret } };
+  const startCalls = () => setInterval(() => [2, 3].forEach((i) => call(i).then((reply) => reply.text(), () => {})), 500).unref();
+  return { admin: mesh.page(1), http, api, sinew, startCalls, passwords: { ops: ops.secret, siren: siren.secret } };
 }

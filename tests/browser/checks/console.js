@@ -58,8 +58,10 @@ export async function payloads({ page }) {
   assert.equal(await page.locator('b').count(), 0);
 }
 
-export async function failingProvider({ page }) {
+export async function failingProvider({ page, realm }) {
   await open(page, 'Overview');
+  // Not earlier: a failing provider gets ever fewer calls, until the alarm ends.
+  realm.startCalls();
   await page.getByRole('link', { name: /Service labels\.print fails/ }).click();
   await page.locator('.pane tr', { hasText: 'host-3' }).getByText('failing').waitFor();
   await page.locator('.pane tr', { hasText: 'host-2' }).getByText('ok', { exact: true }).waitFor();
