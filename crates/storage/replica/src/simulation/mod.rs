@@ -2,6 +2,7 @@
 //!
 //! `docs/internals/simulation.md` has the rules, and the environment variables that choose and show runs.
 
+mod ahead;
 mod clients;
 mod dice;
 mod events;
