@@ -1,13 +1,13 @@
 //! Several nodes that know of each other.
 
 use std::net::Ipv4Addr;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use serde_json::Value;
 
+use crate::place::own_address;
 use crate::{Launch, Node, Place};
 
 /// How often the members are looked at while a test waits for them.
@@ -23,18 +23,9 @@ pub struct Site {
 }
 
 impl Site {
-    /// Loopback addresses that no other test has: all of 127.0.0.0/8 is this host, so that every node can have the
-    /// ports it has in real life, and keep them when it starts again.
+    /// Loopback addresses that no other test has.
     pub fn loopback(count: usize) -> Vec<Self> {
-        static USED: AtomicU32 = AtomicU32::new(0);
-        // Each process has 16 rows of 250 addresses. None is in 127.0.0.0/16, which everything else uses.
-        let process = std::process::id();
-        let site = |_| {
-            let number = USED.fetch_add(1, Ordering::Relaxed);
-            assert!(number < 16 * 250, "one test program uses too many addresses");
-            let octets = [127, 1 + process / 16 % 254, process % 16 * 16 + number / 250, 1 + number % 250];
-            Self { place: Place::Host, address: Ipv4Addr::from(octets.map(|octet| octet as u8)) }
-        };
+        let site = |_| Self { place: Place::Host, address: own_address() };
         (0..count).map(site).collect()
     }
 

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
+use crate::place::own_address;
 use crate::{PATIENCE, Place, binary, signal, soon};
 
 /// How often a page is asked for while a test waits for something in it.
@@ -35,13 +36,14 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// A node on loopback that takes its ports from the system, and these flags.
+    /// A node on a loopback address of its own, with these flags.
     pub fn new(flags: &[&str]) -> Result<Self> {
+        let ip = own_address();
         Ok(Self {
             place: Place::Host,
             data: tempfile::tempdir()?,
-            listen: vec!["quic://127.0.0.1:0".to_owned(), "tls://127.0.0.1:0".to_owned()],
-            admin: "127.0.0.1:0".to_owned(),
+            listen: vec![format!("quic://{ip}:4400"), format!("tls://{ip}:4400")],
+            admin: format!("{ip}:4600"),
             flags: flags.iter().map(|&flag| flag.to_owned()).collect(),
         })
     }
@@ -101,9 +103,8 @@ impl Node {
 
     /// Kills the node without warning and starts another on the same ports and data.
     pub async fn kill_and_restart(self, flags: &[&str]) -> Result<Self> {
-        let listen = vec![self.url("quic"), self.url("tls")];
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
-        Launch { listen, flags, ..self.kill().await? }.start().await
+        Launch { flags, ..self.kill().await? }.start().await
     }
 
     /// Sends SIGTERM and waits for the end. Returns the exit code.

@@ -1,11 +1,12 @@
 //! Where a process runs: on this host, or in a network namespace of its own.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -14,6 +15,19 @@ use tokio::process::Command;
 
 /// How long a connection to an admin server may take. A server that is there answers at once.
 const CONNECT: Duration = Duration::from_secs(5);
+
+/// A loopback address that no other test has: all of 127.0.0.0/8 is this host, so that every node can have the ports it
+/// has in real life, and keep them when it starts again. Another test could meanwhile get a port that the system chose.
+pub(crate) fn own_address() -> Ipv4Addr {
+    static USED: AtomicU32 = AtomicU32::new(0);
+    let number = USED.fetch_add(1, Ordering::Relaxed);
+    assert!(number < 16 * 250, "one test program uses too many addresses");
+
+    // Each process has 16 rows of 250 addresses. None is in 127.0.0.0/16, which everything else uses.
+    let process = std::process::id();
+    let octets = [127, 1 + process / 16 % 254, process % 16 * 16 + number / 250, 1 + number % 250];
+    Ipv4Addr::from(octets.map(|octet| octet as u8))
+}
 
 /// Where a process of a test runs.
 #[derive(Debug, Clone, Default)]
