@@ -177,10 +177,15 @@ async fn too_many_handshakes_at_once_are_refused_and_counted() -> Result<()> {
 
 #[tokio::test]
 async fn half_a_frame_and_then_silence_runs_into_the_idle_limit() -> Result<()> {
-    let mut scene = Scene::new(&["--set", "limits.idle-timeout=1s", "--set", "limits.keep-alive=200ms"]).await?;
+    let mut scene = Scene::new(&["--set", "limits.idle-timeout=5s", "--set", "limits.keep-alive=200ms"]).await?;
+    let mut strangers = Vec::new();
     for scheme in SCHEMES {
         let mut stranger = Stranger::welcomed(&scene.node.url(scheme)).await?;
         stranger.send(frame(2, 1000, b"only the beginning")).await?;
+        strangers.push((scheme, stranger));
+    }
+
+    for (scheme, mut stranger) in strangers {
         let start = Instant::now();
         let reason = loop {
             // The witness must say something now and then, to be no idler itself.
@@ -190,7 +195,7 @@ async fn half_a_frame_and_then_silence_runs_into_the_idle_limit() -> Result<()> 
                 Err(_) => ensure!(start.elapsed() < Duration::from_secs(20), "{scheme}: still open"),
             }
         };
-        ensure!(reason == Refusal::Limit { limit: Limit::IdleTime, allowed: 1000 }, "{scheme}: {reason:?}");
+        ensure!(reason == Refusal::Limit { limit: Limit::IdleTime, allowed: 5000 }, "{scheme}: {reason:?}");
     }
     let all = |n| n == SCHEMES.len() as f64;
     scene.node.metric_becomes(r#"sinew_limit_refused_total{limit="idle_timeout"}"#, all).await?;

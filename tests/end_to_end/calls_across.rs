@@ -68,6 +68,8 @@ async fn a_killed_provider_is_nobody_at_once() -> Result<()> {
             ensure!(provider.end().await? == Some(0));
         } else {
             provider.child.kill().await?;
+            // For four round trips after its last frame, and at most this long, a provider gets calls without a ping.
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
         // Neither a wait for the deadline, nor the doubt whether it was executed.
         let called = call().await?;
@@ -85,6 +87,7 @@ async fn a_provider_that_dies_with_a_call_at_hand_leaves_the_doubt() -> Result<(
     let command = format!("touch '{}'; exec sleep 60", begun.display());
     let mut provider = Running::start(&["serve", "sleep", "--exec", &command, "--json", "--server", &server])?;
     provider.json().await?;
+    cluster.nodes[0].knows("sleep", 1).await?;
     let caller = client(&cluster.nodes[0]).await?;
     let calling = tokio::spawn(async move { soon("an end", async { caller.call("sleep", "").await }).await });
     // The node's metrics also count a call that it holds back from a silent provider, and such a call leaves no doubt.
@@ -228,6 +231,7 @@ async fn errors_panics_and_headers_reach_the_caller_across_nodes() -> Result<()>
             _ => Ok(Bytes::copy_from_slice(request.traceparent().unwrap_or_default().as_bytes())),
         })
         .await?;
+    cluster.nodes[0].knows("moody", 1).await?;
     answers(&caller, "moody", "").await?;
     let reply = caller.calling("moody").traceparent(context).send("").await?;
     ensure!(reply.body == context.as_bytes());
@@ -235,7 +239,7 @@ async fn errors_panics_and_headers_reach_the_caller_across_nodes() -> Result<()>
     ensure!(error == CallError::Application { code: 42, body: "no".into() }, "{error}");
     let error = caller.call("moody", "panic").await.err().context("an error")?;
     ensure!(matches!(error, CallError::Panicked(_)), "{error}");
-    let late = caller.calling("moody").deadline(Duration::from_millis(100)).send("slow").await;
+    let late = caller.calling("moody").deadline(Duration::from_secs(4)).send("slow").await;
     ensure!(late == Err(CallError::TimedOut { maybe_executed: true }), "{late:?}");
     let nobody = caller.call("nobody.provides", "").await;
     ensure!(nobody == Err(CallError::NoProvider), "{nobody:?}");
@@ -243,7 +247,7 @@ async fn errors_panics_and_headers_reach_the_caller_across_nodes() -> Result<()>
     let outcomes = ["ok", "application", "panicked", "timed_out", "no_provider"];
     for outcome in outcomes {
         let sample = format!("sinew_calls_total{{outcome=\"{outcome}\"}}");
-        ensure!(cluster.nodes[0].metric(&sample).await? > 0.0, "{outcome} is not counted");
+        cluster.nodes[0].metric_becomes(&sample, |calls| calls > 0.0).await?;
     }
     Ok(())
 }

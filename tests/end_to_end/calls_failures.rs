@@ -148,7 +148,8 @@ async fn tasks_among_kills(idempotent: bool) -> Result<Vec<CallError>> {
         clients.push(sinew_client::connect(cluster.nodes[0].url("quic")).await?);
     }
     for number in 0..CLIENTS * TASKS {
-        let call = clients[number % CLIENTS].calling(manner.name()).deadline(Duration::from_secs(60));
+        // The node refuses a call that it expects to be late, and one slow answer counts for the whole queue.
+        let call = clients[number % CLIENTS].calling(manner.name()).deadline(Duration::from_secs(300));
         calls.spawn(async move { (number, call.send(number.to_string()).await) });
     }
     for n in 0..TASK_KILLS {

@@ -15,8 +15,8 @@ async fn a_full_queue_turns_readiness_red_by_its_name_until_it_is_drained() -> R
     for number in 0..STOPPED {
         let topic = format!("t.{number}");
         let arguments = ["bench", "sub", &topic, "--count", "60000", "--server", &server, "--json", "--quiet"];
-        let listening = Running::start(&[&arguments[..], &["--policy", "drop-oldest"]].concat())?;
-        node.metric_becomes("sinew_subscriptions", |now| now >= (number + 1) as f64).await?;
+        let mut listening = Running::start(&[&arguments[..], &["--policy", "drop-oldest"]].concat())?;
+        listening.ready().await?;
         signal(listening.pid(), Signal::STOP)?;
         stopped.push((topic, listening));
     }

@@ -180,8 +180,8 @@ async fn a_subscriber_that_has_stopped_is_shown_as_slow() -> Result<()> {
     let server = node.server();
     let stopped =
         ["bench", "sub", "t.slow", "--count", "90000", "--server", &server, "--policy", "drop-oldest", "--quiet"];
-    let listening = Running::start(&stopped)?;
-    node.metric_becomes("sinew_subscriptions", |n| n == 1.0).await?;
+    let mut listening = Running::start(&stopped)?;
+    listening.ready().await?;
     let mut viewer = Viewer::open(&node).await?;
     let frame = viewer.sees("the node", |frame| row(frame, node.id()).is_some()).await?;
     ensure!(row(&frame, node.id()).is_some_and(|row| row["slow"] == serde_json::json!([])), "{frame:#}");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use sinew_client::{Client, ConnectError, Event};
-use sinew_tests::{Node, PATIENCE, soon};
+use sinew_tests::{CORES, Node, PATIENCE, soon};
 use tokio::task::JoinSet;
 
 /// On a busy machine, 64 handshakes at once can take longer than the default allows.
@@ -30,6 +30,7 @@ async fn connect(server: &str, count: usize) -> Result<Vec<Client>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn client_10_001_is_refused_by_name_while_10_000_stay_served() -> Result<()> {
+    let _cores = CORES.lock().await;
     rlimit::increase_nofile_limit(30_000)?;
     let node = Node::start(&PATIENT).await?;
     let server = node.url("unix");
@@ -58,6 +59,7 @@ async fn client_10_001_is_refused_by_name_while_10_000_stay_served() -> Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_clients_come_back_with_their_subscriptions() -> Result<()> {
+    let _cores = CORES.lock().await;
     rlimit::increase_nofile_limit(10_000)?;
     let node = Node::start(&PATIENT).await?;
     let server = node.url("quic");

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use sinew_link::Identity;
 use sinew_overlay::{Event, Overlay, OverlayConfig, Purpose, SendError, Started};
 use sinew_tests::stranger::{Said, Stranger, hello};
-use sinew_tests::{Cluster, Flow, Node, Site, soon};
+use sinew_tests::{CORES, Cluster, Flow, Node, Site, soon};
 use sinew_wire::{Announce, Control, Hello, Limit, Refusal, Role};
 
 /// What a node may grow by, whatever is thrown at it.
@@ -59,6 +59,7 @@ fn nonsense(number: u64) -> Bytes {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hundred_thousand_bogus_messages_are_refused_and_cost_nothing() -> Result<()> {
+    let _cores = CORES.lock().await;
     let (sites, cluster) = pair().await?;
     let [first, second] = &cluster.nodes[..] else { bail!("two nodes") };
     let flow = Flow::start(first, second, "beside", 5_000, 500, "fire").await?;
@@ -150,7 +151,7 @@ async fn a_hundred_thousand_announcements_of_one_client_meet_the_quota() -> Resu
     let (mut granted, mut refused) = (0, 0);
     for first in (0..ANNOUNCEMENTS).step_by(AT_ONCE as usize) {
         for lease in first..first + AT_ONCE {
-            greedy.control(&Control::Announce(announcement(lease, 60_000))).await?;
+            greedy.control(&Control::Announce(announcement(lease, 3_600_000))).await?;
         }
         for _ in 0..AT_ONCE {
             match answer(&mut greedy).await? {

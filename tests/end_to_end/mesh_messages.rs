@@ -6,25 +6,23 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use sinew_tests::{
-    Cluster, Flow, Listener, Place, Running, Server, Site, aim, binary, matches, publish, read_peers, sinew, soon,
+    CORES, Cluster, Flow, Listener, Place, Running, Server, Site, aim, binary, matches, publish, read_peers, sinew,
+    soon,
 };
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::sync::Mutex;
 
 const NODES: usize = 5;
 
 /// How long after the last ready line a message from any node must reach any other.
 const JOINED: Duration = Duration::from_secs(2);
 
-/// Held by the tests that keep the cores busy, so that only one of them runs at a time.
-static CORES: Mutex<()> = Mutex::const_new(());
-
 /// A message from each of these to each.
 async fn messages_go_everywhere(servers: &[impl Server], topic: &str) -> Result<()> {
     let starting = servers.iter().map(|server| Listener::start(server, topic, &[]));
     let listeners = futures::future::try_join_all(starting).await?;
     let numbers: Vec<_> = (0..servers.len()).map(|number| number.to_string()).collect();
-    let publishing = servers.iter().zip(&numbers).map(|(server, number)| publish(server, topic, number, &[]));
+    let publishing =
+        servers.iter().zip(&numbers).map(|(server, number)| publish(server, topic, number, &["--timeout", "30s"]));
     for (i, report) in futures::future::try_join_all(publishing).await?.iter().enumerate() {
         ensure!(report["matched"] == servers.len(), "node {i}: {report}");
     }

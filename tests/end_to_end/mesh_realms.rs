@@ -33,6 +33,7 @@ async fn nothing_crosses_from_one_realm_to_another() -> Result<()> {
     ensure!(report["matched"] == 1, "{report}");
     red.hears("its own", |all| all.len() == 1).await?;
     blue.hears("its own", |all| all.len() == 1).await?;
+    red2.knows("red.service", 1).await?;
     let services = svc(red2, "red", "ls").await?;
     ensure!(services.contains("red.service"), "{services}");
 

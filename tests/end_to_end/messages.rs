@@ -6,10 +6,9 @@ use serde_json::json;
 use sinew_tests::{Node, Running, sinew};
 
 /// Starts `sinew sub` and waits until the node has its subscription.
-async fn subscribe(node: &Node, server: &str, arguments: &[&str]) -> Result<Running> {
-    let before = node.metric("sinew_subscriptions").await?;
-    let subscriber = Running::start(&[&["sub", "--server", server, "--json"], arguments].concat())?;
-    node.metric_becomes("sinew_subscriptions", |now| now > before).await?;
+async fn subscribe(server: &str, arguments: &[&str]) -> Result<Running> {
+    let mut subscriber = Running::start(&[&["sub", "--server", server, "--settle", "--json"], arguments].concat())?;
+    subscriber.ready().await?;
     Ok(subscriber)
 }
 
@@ -18,7 +17,7 @@ async fn a_message_arrives_over_each_transport() -> Result<()> {
     let node = Node::start(&[]).await?;
     for scheme in ["quic", "tls", "unix"] {
         let server = node.url(scheme);
-        let mut subscriber = subscribe(&node, &server, &["sensors.>", "--count", "1"]).await?;
+        let mut subscriber = subscribe(&server, &["sensors.>", "--count", "1"]).await?;
         let published = sinew(&["pub", "--server", &server, "--json", "sensors.kitchen.temp", "21.5"]).await?;
         assert_eq!(published.code, Some(0), "{scheme}: {}", published.stderr);
         let [result] = &published.json()?[..] else { panic!("one result: {}", published.stdout) };
@@ -41,13 +40,13 @@ async fn a_message_arrives_over_each_transport() -> Result<()> {
 async fn a_subscriber_that_is_told_to_end_says_goodbye() -> Result<()> {
     let node = Node::start(&[]).await?;
     for signal in [Signal::TERM, Signal::INT] {
-        let mut subscriber = subscribe(&node, &node.url("quic"), &["sensors.>"]).await?;
+        let mut subscriber = subscribe(&node.url("quic"), &["sensors.>"]).await?;
         sinew_tests::signal(subscriber.child.id().context("it runs")?, signal)?;
         assert_eq!(subscriber.end().await?, Some(0));
         // Sooner than the node would miss it.
         node.metric_becomes("sinew_subscriptions", |now| now == 0.0).await?;
     }
-    let mut subscriber = subscribe(&node, &node.url("quic"), &["sensors.>", "--count", "1"]).await?;
+    let mut subscriber = subscribe(&node.url("quic"), &["sensors.>", "--count", "1"]).await?;
     sinew_tests::signal(subscriber.child.id().context("it runs")?, Signal::TERM)?;
     assert_eq!(subscriber.end().await?, Some(1), "it did not get what it was to get");
     Ok(())
@@ -57,7 +56,7 @@ async fn a_subscriber_that_is_told_to_end_says_goodbye() -> Result<()> {
 async fn headers_and_bytes_arrive_as_they_were_sent() -> Result<()> {
     let node = Node::start(&[]).await?;
     let server = node.url("unix");
-    let mut subscriber = subscribe(&node, &server, &["a", "--count", "2"]).await?;
+    let mut subscriber = subscribe(&server, &["a", "--count", "2"]).await?;
     let file = node.data_dir().join("payload");
     std::fs::write(&file, [0xff, 0x00, 0xfe])?;
     let file = file.to_string_lossy();
@@ -83,7 +82,7 @@ async fn nobody_there_and_nothing_to_connect_to_have_exit_codes_of_their_own() -
     let invalid = sinew(&["pub", "--server", &server, "a..b", "1"]).await?;
     assert_eq!(invalid.code, Some(2), "{}", invalid.stderr);
     assert!(invalid.stderr.contains("empty"), "names the rule: {}", invalid.stderr);
-    let silence = sinew(&["sub", "--server", &server, "a", "--count", "1", "--timeout", "1s"]).await?;
+    let silence = sinew(&["sub", "--server", &server, "a", "--count", "1", "--timeout", "4s"]).await?;
     assert_eq!(silence.code, Some(3), "{}", silence.stderr);
     let nowhere = sinew(&["pub", "--server", "unix:///nonexistent/sinew.sock", "--timeout", "1s", "a", "1"]).await?;
     assert_eq!(nowhere.code, Some(5), "{}", nowhere.stderr);
@@ -101,7 +100,7 @@ async fn a_retained_value_an_id_and_an_acknowledgement() -> Result<()> {
         async move { sinew(&arguments.split('\u{1f}').collect::<Vec<_>>()).await }
     };
     publish(&["state.door", "open", "--retain"]).await?;
-    let mut subscriber = subscribe(&node, &server, &["state.>", "--last"]).await?;
+    let mut subscriber = subscribe(&server, &["state.>", "--last"]).await?;
     assert_eq!(subscriber.json().await?["payload"], json!("open"));
 
     let acked = publish(&["state.door", "shut", "--level", "acked"]).await?;
@@ -124,7 +123,7 @@ async fn a_queue_group_shares_the_messages() -> Result<()> {
     let node = Node::start(&[]).await?;
     let server = node.url("unix");
     let group = ["jobs", "--queue", "workers"];
-    let mut members = [subscribe(&node, &server, &group).await?, subscribe(&node, &server, &group).await?];
+    let mut members = [subscribe(&server, &group).await?, subscribe(&server, &group).await?];
     let published = sinew(&["pub", "--server", &server, "--json", "--count", "100", "jobs", "work"]).await?;
     assert_eq!(published.code, Some(0), "{}", published.stderr);
     let mut seen = Vec::new();

@@ -91,8 +91,8 @@ async fn clients_of_a_stopped_node_move_on() -> Result<()> {
 async fn a_subscriber_of_the_command_line_moves_on_though_it_only_listens() -> Result<()> {
     let (from, to) = (Node::start(&[]).await?, Node::start(&[]).await?);
     let servers = format!("{},{}", from.url("quic"), to.url("quic"));
-    let mut subscriber = Running::start(&["sub", "a", "--server", &servers, "--json"])?;
-    from.metric_becomes("sinew_subscriptions", |n| n >= 1.0).await?;
+    let mut subscriber = Running::start(&["sub", "a", "--server", &servers, "--settle", "--json"])?;
+    subscriber.ready().await?;
     from.kill().await?;
     to.metric_becomes("sinew_subscriptions", |n| n >= 1.0).await?;
     sinew_client::connect(to.url("unix")).await?.publish("a", "there").await?;

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
-use sinew_tests::{Node, Running, signal, sinew};
+use sinew_tests::{CORES, Node, Running, signal, sinew};
 
 /// Starts `sinew bench sub` on a topic and waits until all its subscriptions are in place.
 async fn listen(server: &str, topic: &str, count: u64, flags: &[&str]) -> Result<Running> {
@@ -29,6 +29,7 @@ fn number(report: &Value, key: &str) -> Result<u64> {
 
 #[tokio::test]
 async fn a_stopped_subscriber_learns_the_exact_gap_and_the_others_lose_nothing() -> Result<()> {
+    let _cores = CORES.lock().await;
     let node = Node::start(&[]).await?;
     let server = node.url("unix");
     let sent = 80_000;
@@ -85,6 +86,7 @@ async fn level_acked_slows_the_publisher_down_and_loses_nothing() -> Result<()> 
 
 #[tokio::test]
 async fn level_fire_drops_counted_and_stays_within_the_budget() -> Result<()> {
+    let _cores = CORES.lock().await;
     let budget = 16 << 20;
     let node = Node::start(&["--set", "limits.queue-memory=16MiB"]).await?;
     let server = node.url("unix");

@@ -42,6 +42,11 @@ async fn holds(node: &Node, expected: &[&str]) -> Result<()> {
     Ok(())
 }
 
+/// Waits until the node's own replica has a message. One that is catching up passes reads to the leader.
+async fn has_applied_one(node: &Node) -> Result<()> {
+    node.metric_becomes(r#"sinew_stream_messages{stream="orders"}"#, |messages| messages == 1.0).await.map(drop)
+}
+
 async fn status_when(node: &Node, wanted: impl Fn(&Value) -> bool) -> Result<Value> {
     let mut status = Value::Null;
     let polling = async {
@@ -129,6 +134,7 @@ async fn two_have_more(old: &Path) -> Result<[Launch; 3]> {
     create(&nodes[0], 3).await?;
     roles(&nodes[0], THREE).await?;
     publish(&nodes[0], "early").await?;
+    try_join_all(nodes.iter().map(has_applied_one)).await?;
     holds(&nodes[2], &["early"]).await?;
     let absent = nodes.remove(2).leave().await?.1;
     let second = nodes.remove(1).leave().await?.1;
@@ -308,6 +314,7 @@ async fn a_read_replica_takes_over_and_the_old_leader_returns_as_a_new_replica()
     create(&first, 3).await?;
     roles(&second, &["leader", "spare"]).await?;
     publish(&first, "before").await?;
+    has_applied_one(&second).await?;
     holds(&second, &["before"]).await?;
     let lost = first.kill().await?;
     holds(&second, &["before"]).await?;

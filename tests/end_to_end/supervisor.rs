@@ -82,7 +82,9 @@ async fn a_drain_takes_no_longer_than_it_may_whatever_hangs() -> Result<()> {
     signal(slow.pid(), Signal::STOP)?;
     let call = ["call", "stuck", "x", "--deadline", "60s", "--timeout", "60s", "--server", &server];
     let _calling = Running::start(&call)?;
-    let _flood = Running::start(&["pub", "flood", "x", "--count", "100000000", "--server", &server])?;
+    // Large enough to fill the queue long before the node gives up the stopped clients.
+    let payload = "x".repeat(1_000);
+    let _flood = Running::start(&["pub", "flood", &payload, "--count", "100000000", "--server", &server])?;
     node.metric_becomes("sinew_calls_now{count=\"open\"}", |open| open > 0.0).await?;
     node.metric_becomes("sinew_forwarded_total", |forwarded| forwarded > 0.0).await?;
     signal(other.pid(), Signal::STOP)?;

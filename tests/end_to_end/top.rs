@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use sinew_tests::{Cluster, Finished, Launch, Node, Running, Terminal, signal, sinew, soon};
+use sinew_tests::{Cluster, Finished, Launch, Listener, Node, Running, Terminal, publish, signal, sinew, soon};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpSocket};
 
@@ -30,6 +30,13 @@ fn short(id: &str) -> &str {
 #[tokio::test]
 async fn one_look_has_the_nodes_and_the_rates_of_the_realm() -> Result<()> {
     let cluster = Cluster::joined(3, &["--name", "lab"]).await?;
+
+    // A look takes one second, which on a busy machine is too short to open the links for the reports.
+    let _listener = Listener::start(&cluster.nodes[0], "link", &[]).await?;
+    for node in &cluster.nodes[1..] {
+        publish(node, "link", "x", &["--level", "acked", "--timeout", "30s"]).await?;
+    }
+
     let server = cluster.nodes[1].url("unix");
     let mut subscriber =
         Running::start(&["sub", "load.t", "--settle", "--server", &cluster.nodes[2].url("unix"), "-q"])?;
@@ -106,8 +113,7 @@ async fn the_terminal_is_given_back_however_it_ends() -> Result<()> {
 
 #[tokio::test]
 async fn it_connects_again_and_keys_work_meanwhile() -> Result<()> {
-    let launch = Launch { admin: "127.0.0.1:0".to_owned(), ..Launch::new(&[])? };
-    let node = launch.start().await?;
+    let node = Node::start(&[]).await?;
     let asked = admin(&node)?;
     let mut top = Terminal::start(&["top", "--admin", &asked])?;
     top.shows("one node", |screen| screen.contains("1/1 up") && screen.contains("  live")).await?;
@@ -117,7 +123,7 @@ async fn it_connects_again_and_keys_work_meanwhile() -> Result<()> {
     top.shows("the help", |screen| screen.contains("sort by the next column")).await?;
     top.press("x6")?;
     top.shows("the queues", |screen| screen.contains("QUEUE") && screen.contains("CAPACITY")).await?;
-    let _node = Launch { admin: asked, ..launch }.start().await?;
+    let _node = launch.start().await?;
     top.shows("frames again", |screen| screen.contains("  live")).await?;
     top.press("/memory\r")?;
     top.shows("a filter", |screen| screen.contains("filter: memory") && !screen.contains("delivery_jobs")).await?;
@@ -177,7 +183,8 @@ async fn other_hosts_need_the_token_and_every_command_sends_it() -> Result<()> {
     let token = "a-token-of-the-tests";
     let node = open(&["--admin-token", token]).await?;
     let asked = from_elsewhere(&node).await?;
-    let commands: [&[&str]; 4] = [&["peers"], &["topics"], &["top", "--once"], &["check", "--window", "50ms"]];
+    let check = ["check", "--window", "50ms", "--cpu-wait-warning", "1000"];
+    let commands: [&[&str]; 4] = [&["peers"], &["topics"], &["top", "--once"], &check];
     let wrong = ["--admin-token", "another-token-of-the-tests"];
     for command in commands {
         let run = async |more: &[&str]| sinew(&[command, &["--admin", &asked], more].concat()).await;

@@ -138,7 +138,7 @@ impl Listener {
     /// Subscribes at a node and waits until all nodes know of it.
     pub async fn start(node: &impl Server, pattern: &str, flags: &[&str]) -> Result<Self> {
         let server = node.server();
-        let arguments = ["sub", pattern, "--server", &server, "--settle", "--json"];
+        let arguments = ["sub", pattern, "--server", &server, "--settle", "--timeout", "30s", "--json"];
         let mut running = Running::start(&[&arguments, flags].concat())?;
         running.ready().await?;
         let pid = running.pid();

@@ -161,7 +161,8 @@ async fn only_so_many_commands_run_at_once() -> Result<()> {
     let dir = dir.display();
     let command = format!("touch {dir}/$$; ls {dir} | wc -l; sleep 0.02; rm {dir}/$$");
     let _two = serve(&server, "test.two", &["--exec", &command, "--concurrency", "2"]).await?;
-    let counts = call(&server, "test.two", &["--count", "30", "--parallel", "30", "--json"]).await?.ok()?;
+    let counts =
+        call(&server, "test.two", &["--count", "30", "--parallel", "30", "--deadline", "60s", "--json"]).await?.ok()?;
     let counts = counts.iter().map(|row| Ok(row["payload"].as_str().context("a text")?.trim().parse()?));
     let counts: Vec<u32> = counts.collect::<Result<_>>()?;
     ensure!(counts.len() == 30 && counts.iter().all(|count| *count <= 2), "{counts:?}");

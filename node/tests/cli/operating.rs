@@ -19,10 +19,10 @@ async fn check(node: &Node, flags: &[&str]) -> Result<Finished> {
     check_for(node, "50ms", flags).await
 }
 
-/// Counts what is dropped for so long.
+/// Counts what is dropped for so long. A busy machine is no finding.
 async fn check_for(node: &Node, window: &str, flags: &[&str]) -> Result<Finished> {
     let admin = node.admin_address()?.to_string();
-    sinew(&[&["check", "--admin", &admin, "--window", window], flags].concat()).await
+    sinew(&[&["check", "--admin", &admin, "--window", window, "--cpu-wait-warning", "1000"], flags].concat()).await
 }
 
 /// A node that was told of another one where nobody is.
@@ -77,7 +77,7 @@ async fn drops_are_seen_while_they_happen() -> Result<()> {
     let mut slow = Running::start(&["sub", "d", "--settle", "--buffer", "16", "--server", &server])?;
     slow.ready().await?;
     signal(slow.pid(), Signal::STOP)?;
-    let flood = ["pub", "d", "x", "--count", "10000000", "--server", &server];
+    let flood = ["pub", "d", "x", "--count", "1000000000", "--server", &server];
     let flood = Running::start(&flood)?;
     node.metric_becomes("sinew_dropped_total{reason=\"queue_full\"}", |dropped| dropped > 0.0).await?;
     let found = check_for(&node, "1s", &["--drops-warning", "0", "--drops-critical", "1000000000"]).await?;

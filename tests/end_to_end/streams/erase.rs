@@ -8,10 +8,10 @@ use sinew_client::Client;
 use sinew_tests::Node;
 
 use super::failures::replicated;
-use super::support::{connect, orders, take};
+use super::support::{connect, orders, store, take};
 
 const ERASING: &str = r#"sinew_store_now{count="erasing"}"#;
-const APPLIED: &str = r#"sinew_store_now{count="applied"}"#;
+const MESSAGES: &str = r#"sinew_stream_messages{stream="orders"}"#;
 const PAYLOAD: &str = "the leaked password";
 const HEADER: &str = "the leaked token";
 
@@ -84,14 +84,18 @@ async fn every_replica_erases_and_one_that_was_away_too() -> Result<()> {
     let mut nodes = replicated(3).await?;
     let client = connect(&nodes[0]).await?;
     let seq = leak(&client).await?;
-    assert_neighbours(&nodes[2], seq).await?;
+    // A read would prove nothing: a replica that is catching up passes it to the leader.
+    nodes[2].metric_becomes(MESSAGES, |own| own == (seq + 1) as f64).await?;
     let away = nodes.remove(2).kill().await?;
     assert_eq!(found(away.data.path())?, [true; 2]);
     delete(&client, seq).await?;
-    let applied = nodes[0].metric(APPLIED).await?;
+
+    // A replica that has more messages than ever before has applied the deletion.
+    store(&client, "orders.new", "later").await?;
+    let messages = store(&client, "orders.new", "later").await? - 1;
     nodes.push(away.start().await?);
     for node in &nodes {
-        node.metric_becomes(APPLIED, |own| own >= applied).await?;
+        node.metric_becomes(MESSAGES, |own| own == messages as f64).await?;
         assert_erased(node, seq).await?;
         assert_neighbours(node, seq).await?;
     }
