@@ -157,12 +157,12 @@ fn consumers_that_fall_idle_together_release_only_their_own_messages() {
     for device in 0..100 {
         log.consumer.name = device.to_string();
         log.consumer.topics = vec![format!("s.{device}")];
-        let rules = ConsumerRules { idle_ms: if device == 7 { 0 } else { 5_000 }, ..ConsumerRules::default() };
+        let rules = ConsumerRules { idle_ms: if device == 7 { 0 } else { 3_000 }, ..ConsumerRules::default() };
         assert_eq!(consume(&mut log, Start::First, rules, None), Response::Done);
         log.append(on(&format!("s.{device}")), "", &[""]);
     }
 
-    log.wait(5_000);
+    log.wait(4_000);
     let left = log.state.streams().find(|stream| stream.config.name == "s").unwrap();
     assert_eq!((left.consumers, left.messages, left.first_seq), (1, 1, 8));
 }
