@@ -190,6 +190,12 @@ impl Streams {
         self.local().state.read().furthest_behind(max)
     }
 
+    /// The leased messages of a stream. Unlike a request, it recalls none.
+    #[cfg(test)]
+    pub(crate) fn leased(&self, stream: &str) -> u64 {
+        self.local().state.read().consumers(stream).map(|consumer| consumer.in_progress).sum()
+    }
+
     /// Registers the metrics.
     pub fn export(&self, readings: &Readings) {
         self.local().metrics.export(readings);

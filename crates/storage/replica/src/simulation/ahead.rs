@@ -71,7 +71,7 @@ fn start(world: &mut World) {
 }
 
 fn leased(world: &World) -> u64 {
-    world.on(0, |node| node.streams.consumers("s")[0].in_progress)
+    world.on(0, |node| node.streams.leased("s"))
 }
 
 fn assert_another_worker_gets(world: &World, consumer: ConsumerRef, seq: u64) {
