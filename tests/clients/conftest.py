@@ -5,6 +5,7 @@ import uuid
 
 import pytest
 
+from hosts import isolate
 from mqtt_client import Client
 from nodes import Nodes
 
@@ -15,6 +16,8 @@ def pytest_configure():
     with open("/proc/net/route") as routes:
         if len(routes.readlines()) > 1:
             raise pytest.UsageError("these tests need an isolated network: start them with tests/clients/run")
+    # Each worker has all ports to itself, also those that a node still dials after its peer has ended.
+    isolate()
 
 
 @pytest.fixture(scope="module")

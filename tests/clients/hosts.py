@@ -15,17 +15,22 @@ def ip(commands: str, *prefix: str) -> None:
     subprocess.run([*prefix, "ip", "-batch", "-"], input=commands + "\n", text=True, check=True)
 
 
+def isolate() -> None:
+    """Puts this thread, and all that it starts from now on, into a new network with only a loopback device."""
+    assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0
+    ip("link set lo up")
+
+
 @contextlib.contextmanager
 def bridged() -> Iterator[None]:
     """Puts this thread into a new network with a bridge, so that other tests see no further interface."""
-    libc = ctypes.CDLL(None)
     with Path("/proc/thread-self/ns/net").open() as former:
-        assert libc.unshare(CLONE_NEWNET) == 0
+        isolate()
         try:
-            ip("link set lo up\nlink add lan address 02:00:00:00:01:00 type bridge\naddr add 10.9.0.100/24 dev lan\nlink set lan up")
+            ip("link add lan address 02:00:00:00:01:00 type bridge\naddr add 10.9.0.100/24 dev lan\nlink set lan up")
             yield
         finally:
-            assert libc.setns(former.fileno(), CLONE_NEWNET) == 0
+            assert ctypes.CDLL(None).setns(former.fileno(), CLONE_NEWNET) == 0
 
 
 class Host(Node):

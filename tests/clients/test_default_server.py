@@ -1,4 +1,4 @@
-"""A command without a server reaches the node on its host. No other test may use the default port."""
+"""A command without a server reaches the node on its host."""
 
 import contextlib
 import socket
