@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import signal
 import subprocess
 import time
 import urllib.parse
@@ -22,6 +23,12 @@ def wait_until(condition, what):
         assert time.monotonic() < deadline, f"timed out waiting until {what}"
         time.sleep(0.02)
     return value
+
+
+def pause(process):
+    """Returns when all threads have stopped. They run on until one of them has been scheduled to take the signal."""
+    process.send_signal(signal.SIGSTOP)
+    assert os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT).si_code == os.CLD_STOPPED
 
 
 def environment(home):
@@ -67,6 +74,12 @@ class Node:
         self.process.kill()
         self.process.wait()
         self.process.stdout.close()
+
+    def pause(self):
+        pause(self.process)
+
+    def resume(self):
+        self.process.send_signal(signal.SIGCONT)
 
     def url(self, scheme):
         """The URL of the first listener with this scheme."""

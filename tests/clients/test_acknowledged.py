@@ -3,7 +3,6 @@
 import http.client
 import json
 import shutil
-import signal
 import socket
 import struct
 
@@ -61,7 +60,7 @@ def node(request, nodes):
 def test_a_node_that_starts_without_a_leader_delivers_at_once_and_acknowledges_later(nodes, mqtt, version):
     store, edge = store_and_edge(nodes)
     edge.stop()
-    store.process.send_signal(signal.SIGSTOP)
+    store.pause()
     edge.start()
 
     device = mqtt(edge, version)
@@ -73,7 +72,7 @@ def test_a_node_that_starts_without_a_leader_delivers_at_once_and_acknowledges_l
     assert device.answers.empty()
     wait_until(lambda: b"writes have been failing" in check(edge), "the check says so")
 
-    store.process.send_signal(signal.SIGCONT)
+    store.resume()
     assert device.answer()[1].value == 0
     assert post(edge, "meters.1", "three") == 200
     assert payloads(edge) == ["one", "two", "three"]
@@ -82,14 +81,14 @@ def test_a_node_that_starts_without_a_leader_delivers_at_once_and_acknowledges_l
 async def test_a_node_that_starts_without_a_leader_stores_no_jetstream_publish_without_its_id(nodes, jetstream):
     store, edge = store_and_edge(nodes)
     edge.stop()
-    store.process.send_signal(signal.SIGSTOP)
+    store.pause()
     edge.start()
 
     js = await jetstream(edge)
     with pytest.raises(TimeoutError):
         await js.publish("meters.1", b"one", headers={"Nats-Msg-Id": "1"}, timeout=0.3)
 
-    store.process.send_signal(signal.SIGCONT)
+    store.resume()
     assert post(edge, "meters.1?timeout=30s", "two") == 200
     await js.publish("meters.1", b"one", headers={"Nats-Msg-Id": "1"})
     assert sorted(payloads(edge)) == ["one", "two"]
@@ -170,7 +169,7 @@ def test_a_repeated_message_of_qos_2_waits_for_the_first_and_is_stored_once(node
     watcher = mqtt(edge)
     watcher.subscribe("meters/#")
     device = mqtt(edge, V3, "device", clean=False)
-    store.process.send_signal(signal.SIGSTOP)
+    store.pause()
     device.paho.publish("meters/1", "once", qos=2)
     assert watcher.payloads(1) == ["once"]
 
@@ -178,7 +177,7 @@ def test_a_repeated_message_of_qos_2_waits_for_the_first_and_is_stored_once(node
     assert post(edge, "meters.2?timeout=300ms", "later") == 504
     assert device.answers.empty()
 
-    store.process.send_signal(signal.SIGCONT)
+    store.resume()
     device.answer()
     assert post(edge, "meters.2", "last") == 200
     assert payloads(edge) == ["once", "later", "last"]
@@ -253,7 +252,7 @@ def test_at_the_bound_a_device_is_disconnected_without_an_acknowledgement(nodes)
         device.sendall(b"\x10\x0c\0\4MQTT\4\2\0\0\0\0")
         assert device.recv(4) == b"\x20\2\0\0"
         wait_until_saved(edge, "meters.>")
-        store.process.send_signal(signal.SIGSTOP)
+        store.pause()
 
         try:
             for id in range(1, 1_200):

@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import signal
 from collections.abc import Iterator
 
 from nodes import Node, Nodes, wait_until
@@ -46,7 +45,7 @@ def test_the_first_sticky_call_of_each_node_goes_to_the_same_provider(nodes: Nod
 
 def test_a_silent_node_is_a_failed_answer(nodes: Nodes) -> None:
     with providers(nodes, 3) as mesh:
-        mesh[2].process.send_signal(signal.SIGSTOP)
+        mesh[2].pause()
         done = mesh[0].sinew("call", "who", "--strategy=all", check=False)
         assert done.stdout, done
         assert done.returncode != 0 or counted(mesh[0]) == 2, done
@@ -54,11 +53,11 @@ def test_a_silent_node_is_a_failed_answer(nodes: Nodes) -> None:
 
 def test_a_lost_node_is_a_failed_answer_until_it_is_back(nodes: Nodes) -> None:
     with providers(nodes, 2) as mesh:
-        mesh[1].process.send_signal(signal.SIGSTOP)
+        mesh[1].pause()
         wait_until(lambda: counted(mesh[0]) == 1, "the node is lost")
         assert not reaches_all(mesh[0], 2)
 
-        mesh[1].process.send_signal(signal.SIGCONT)
+        mesh[1].resume()
         wait_until(lambda: reaches_all(mesh[0], 2), "all answer")
 
         mesh[1].stop()

@@ -3,7 +3,6 @@
 import json
 import os
 import shutil
-import signal
 
 from nodes import HERE, PATIENCE, sinew, wait_until
 from realm_support import Login, start
@@ -92,7 +91,7 @@ def test_a_replica_that_is_behind_or_alone_gives_no_current_backup(nodes):
     first.sinew("pub", "orders.new", "x", "--level=durable", "--timeout=20s")
     assert b"behind its leader" in first.sinew("store", "backup", nodes.home / "a", "--data-dir", behind.directory).stderr
 
-    second.process.send_signal(signal.SIGSTOP)
+    second.pause()
     assert first.sinew("store", "backup", nodes.home / "b", check=False).returncode > 0
     assert not (nodes.home / "b").exists()
 

@@ -1,7 +1,6 @@
 """A node that does not know the stored topics acknowledges nothing, and delivers all the same."""
 
 import shutil
-import signal
 
 import pytest
 from nats.js.errors import NoStreamResponseError
@@ -19,7 +18,7 @@ async def test_a_new_node_waits_for_its_address_to_join(nodes, mqtt, jetstream, 
     seed = nodes.node()
     if has_store:
         seed.sinew("stream", "create", "meters")
-    seed.process.send_signal(signal.SIGSTOP)
+    seed.pause()
     new = nodes.node("--bootstrap", seed.ready["mesh"][0])
 
     device = mqtt(new, V3)
@@ -32,7 +31,7 @@ async def test_a_new_node_waits_for_its_address_to_join(nodes, mqtt, jetstream, 
         await (await jetstream(new)).publish("meters.2", b"refused")
     wait_until(lambda: b"has met nobody at" in check(new), "the check says why")
 
-    seed.process.send_signal(signal.SIGCONT)
+    seed.resume()
     assert post(new, "meters.1?timeout=25s", "last") == 200
     assert new.metric(UNKNOWN) == new.metric("sinew_not_stored_total") == 0
     if has_store:

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import realm_support
-from nodes import PATIENCE, SINEW, environment, sinew, wait_until
+from nodes import PATIENCE, SINEW, environment, pause, sinew, wait_until
 
 
 class Route:
@@ -107,7 +107,7 @@ def test_the_answer_to_a_refused_upload_arrives_before_the_reset(mesh, route):
             client.sendall(bytes(1 << 20))
 
     # The provider finds the answer and the reset together.
-    way.provider.send_signal(signal.SIGSTOP)
+    pause(way.provider)
     server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     server.sendall(b"too large")
     server.close()

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import signal
 import urllib.request
 from collections.abc import Callable
 
@@ -23,7 +22,7 @@ async def test_a_node_that_joins_late_says_what_was_missed(nodes: Nodes, mqtt: C
     quiet = await connection.subscribe("quiet")
     await flush(connection)
 
-    seed.process.send_signal(signal.SIGSTOP)
+    seed.pause()
     joiner = nodes.node("--bootstrap", seed.ready["mesh"][0])
     joiner.sinew("pub", "news", "lost")
     with joiner.running("serve", "who", "--echo"):
@@ -32,7 +31,7 @@ async def test_a_node_that_joins_late_says_what_was_missed(nodes: Nodes, mqtt: C
         assert done.returncode != 0, done
         assert b"has not joined" in done.stderr, done
 
-    seed.process.send_signal(signal.SIGCONT)
+    seed.resume()
     with events:
         assert json.loads(next(line for line in events if line.strip())) == {"event": "lagged"}
 
@@ -48,7 +47,7 @@ def test_a_node_that_restarts_during_a_partition_reports_a_gap(nodes: Nodes) -> 
     seed, publisher = nodes.mesh(2)
     with urllib.request.urlopen(seed.url("http") + "/sub/news", timeout=PATIENCE) as events:
         seed.settle()
-        seed.process.send_signal(signal.SIGSTOP)
+        seed.pause()
         wait_until(lambda: publisher.metric("sinew_peers") == 0, "the seed is lost")
         checked = publisher.sinew("check", "--admin", publisher.ready["admin"], "--window=10ms", check=False)
         assert b"cut off" in checked.stdout or b"but alone" in checked.stdout, checked
@@ -56,5 +55,5 @@ def test_a_node_that_restarts_during_a_partition_reports_a_gap(nodes: Nodes) -> 
         publisher.sinew("pub", "news", "lost", check=False)
         publisher.stop()
         publisher.start()
-        seed.process.send_signal(signal.SIGCONT)
+        seed.resume()
         assert json.loads(wait_until(lambda: events.readline().strip(), "an event comes")) == {"event": "lagged"}

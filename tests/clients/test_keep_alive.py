@@ -1,7 +1,6 @@
 """An MQTT client times out only if it is silent, not if the node leaves its pings unread."""
 
 import contextlib
-import signal
 import socket
 import time
 
@@ -23,11 +22,11 @@ def test_a_stalled_node_closes_only_the_silent_clients(nodes):
     node = nodes.node()
     with contextlib.ExitStack() as stack:
         silent, *pinging = (connect(stack, node) for _ in range(20))
-        node.process.send_signal(signal.SIGSTOP)
+        node.pause()
         time.sleep(PAUSE)
         for client in pinging:
             client.sendall(PINGREQ)
-        node.process.send_signal(signal.SIGCONT)
+        node.resume()
         assert [client.recv(2) for client in pinging] == [PINGRESP] * len(pinging)
         assert silent.recv(2) == b""
 

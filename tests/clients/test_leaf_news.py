@@ -1,7 +1,6 @@
 """What counts as news at a site, and what a hub and its leaves say about each other."""
 
 import asyncio
-import signal
 
 import pytest
 
@@ -180,7 +179,7 @@ def test_every_node_of_a_hub_says_whether_a_leaf_is_up(nodes: Nodes) -> None:
 def test_a_silent_leaf_was_last_seen_when_it_last_spoke(nodes: Nodes) -> None:
     hub = nodes.node(listen=())
     leaf = leaf_of(nodes, hub)
-    leaf.process.send_signal(signal.SIGSTOP)
+    leaf.pause()
     wait_until(lambda: hub.api("uplinks")[0]["last_seen_seconds"] >= 2, "the silence shows")
 
     leaf.kill()

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import signal
 import socket
 import subprocess
 import urllib.error
@@ -118,7 +117,7 @@ def test_connections_that_wait_in_a_minority_are_closed_and_lose_nothing(nodes, 
         nats.sendall(b'CONNECT {"verbose":false}\r\nSUB _INBOX.a 1\r\nPING\r\n')
         assert b"PONG\r\n" in answers
         for node in others:
-            node.process.send_signal(signal.SIGSTOP)
+            node.pause()
 
         device.paho.publish("meters/a", "mqtt", qos=1)
         nats.sendall(b"PUB meters.a 4\r\nnats\r\nPUB meters.a _INBOX.a 0\r\n\r\n")
@@ -131,7 +130,7 @@ def test_connections_that_wait_in_a_minority_are_closed_and_lose_nothing(nodes, 
     wait_until(lambda: passes(alone, "/readyz") and not passes(alone, "/readyz?store"), "only the store is missed")
 
     for node in others:
-        node.process.send_signal(signal.SIGCONT)
+        node.resume()
     wait_until(lambda: {"mqtt", "nats"} <= set(stored(alone)), "the accepted messages are stored")
     assert mqtt(alone, V3, id="device", clean=False).session_present
 

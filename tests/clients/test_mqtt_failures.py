@@ -3,7 +3,6 @@
 import json
 import os
 import shutil
-import signal
 import subprocess
 import threading
 import time
@@ -281,9 +280,9 @@ def test_a_client_whose_will_was_published_by_mistake_is_made_to_reconnect(nodes
     watcher, client = mqtt(staying), mqtt(paused, id="device", will=WILL, SessionExpiryInterval=600)
     watcher.subscribe("state")
     wait_until(lambda: staying.metric("sinew_mqtt_backup_sessions") == 1, "the session has a backup")
-    paused.process.send_signal(signal.SIGSTOP)
+    paused.pause()
     assert watcher.payloads(1) == ["offline"]
-    paused.process.send_signal(signal.SIGCONT)
+    paused.resume()
     client.closed()
     resume(paused, mqtt).publish("state", "online", retain=True)
     assert watcher.payloads(1) == ["online"]
@@ -296,12 +295,12 @@ def test_a_node_that_is_cut_off_from_most_others_publishes_no_wills(nodes, mqtt)
     clients = [mqtt(node, id=f"device{index}", will=WILL) for index, node in enumerate(others)]
     wait_until(lambda: alone.metric("sinew_mqtt_backup_sessions") == 1, "a session has its backup there")
     for node in others:
-        node.process.send_signal(signal.SIGSTOP)
+        node.pause()
     wait_until(lambda: alone.metric("sinew_peers") == 0, "the others count as failed")
     time.sleep(3)
     assert alone.metric("sinew_mqtt_sessions_recovered_total") == 0
     for node in others:
-        node.process.send_signal(signal.SIGCONT)
+        node.resume()
     assert [client.publish("other") for client in clients] == [0, 0] and watcher.received() == []
 
 

@@ -3,7 +3,6 @@
 import json
 import select
 import shutil
-import signal
 import socket
 
 from hosts import Host, bridged
@@ -118,7 +117,7 @@ def test_an_attempt_that_its_client_gives_up_leaves_no_will_and_keeps_the_sessio
     watcher.subscribe("w")
     leave_session(paused, mqtt, "d")
     wait_until(lambda: staying.metric("sinew_mqtt_backup_sessions") == 1, "the session has a backup")
-    paused.process.send_signal(signal.SIGSTOP)
+    paused.pause()
 
     with socket.create_connection(("127.0.0.1", staying.port("mqtt")), PATIENCE) as attempt:
         attempt.sendall(b"\x10\x13\0\x04MQTT\x04\x04\0\0\0\x01d\0\x01w\0\x01x")
@@ -126,7 +125,7 @@ def test_an_attempt_that_its_client_gives_up_leaves_no_will_and_keeps_the_sessio
         attempt.shutdown(socket.SHUT_WR)
         # If this test has stalled, the other node counts as failed, and the attempt has succeeded in time.
         is_answered = bool(select.select([attempt], [], [], 0)[0])
-        paused.process.send_signal(signal.SIGCONT)
+        paused.resume()
         assert is_answered or attempt.recv(4) != b"\x20\x02\x01\0"
 
     assert mqtt(staying, V3, "d", clean=False).session_present

@@ -1,7 +1,6 @@
 """Wills, takeovers, persistent sessions and the drain."""
 
 import itertools
-import signal
 import time
 
 import paho.mqtt.client as paho
@@ -47,10 +46,10 @@ def test_a_late_takeover_does_not_mark_a_connected_client_as_offline(nodes, mqtt
     old = mqtt(paused, id="device", will=will)
     old.publish("state", "online before", retain=True)
     wait_until(lambda: staying.metric("sinew_retained_persistent_values") == 1, "the value is replicated")
-    paused.process.send_signal(signal.SIGSTOP)
+    paused.pause()
     new = mqtt(staying, id="device", will=will)
     new.publish("state", "online", qos=0, retain=True)
-    paused.process.send_signal(signal.SIGCONT)
+    paused.resume()
     old.paho.disconnect(paho.ReasonCode(paho.PacketTypes.DISCONNECT, identifier=0x04))
     wait_until(lambda: paused.metric('sinew_protocol_clients{protocol="mqtt"}') == 0, "the old session has ended")
     new.subscribe("state")
@@ -123,11 +122,11 @@ def test_messages_for_a_session_on_an_unreachable_node_are_counted_and_reported(
     client.subscribe("t")
     client.disconnect()
     paused.settle()
-    paused.process.send_signal(signal.SIGSTOP)
+    paused.pause()
     wait_until(lambda: [peer["state"] for peer in staying.api("peers")] == ["down"], "the node counts as failed")
     assert [publisher.publish("t", "lost") for _ in range(3)] == [0] * 3
     wait_until(lambda: staying.metric("sinew_dropped_total") >= 3, "the drops are counted")
-    paused.process.send_signal(signal.SIGCONT)
+    paused.resume()
     client = mqtt(paused, id="kept", clean=False)
     wait_until(lambda: any(row["missed"] == 3 for row in paused.api("clients")), "the node has learned of the drops")
     client.publish("t", "next")

@@ -2,7 +2,6 @@
 
 import json
 import os
-import signal
 import urllib.request
 
 import nats
@@ -33,7 +32,7 @@ def test_an_open_event_stream_gets_the_next_message_or_a_notice(nodes):
             got.append(event.get("payload") or event["event"])
     assert set(got) - {"lagged"} == {"done"}
 
-    there.process.send_signal(signal.SIGSTOP)
+    there.pause()
     with open_events(here, "late") as events:
         # A node that is known to be down is not waited for.
         is_down = here.metric("sinew_peers") == 0

@@ -9,7 +9,6 @@ import http.client
 import itertools
 import os
 import shutil
-import signal
 import time
 import urllib.error
 
@@ -173,12 +172,12 @@ def test_the_copy_is_dropped_if_the_old_node_returns_first(nodes, three):
 
     third.stop()
     wait_until((new.directory / "store/0").exists, "the copy begins")
-    new.process.send_signal(signal.SIGSTOP)
+    new.pause()
     assert first.metric(REPLACEMENTS) == 1
     third.start()
     wait_for_voters(*three)
 
-    new.process.send_signal(signal.SIGCONT)
+    new.resume()
     wait_until(lambda: not any((new.directory / "store").iterdir()), "the copy is deleted")
     ready(new)
 

@@ -7,7 +7,7 @@ import time
 
 import pytest
 from hosts import Host, bridged
-from nodes import PATIENCE, SINEW, environment, wait_until
+from nodes import PATIENCE, SINEW, environment, pause, wait_until
 
 IMPATIENT = "--set=limits.provider_silence=500ms"
 
@@ -63,7 +63,7 @@ def test_a_paused_provider_keeps_its_call_and_gets_no_new_one(nodes):
     node = nodes.node(IMPATIENT, listen=())
     with open_call(node, node) as (provider, call), node.running("serve", "slow", "--echo") as other:
         other.stdout.readline()
-        provider.send_signal(signal.SIGSTOP)
+        pause(provider)
         wait_until(lambda: "a provider is silent" in node.log.read_text(), "the silence is noticed")
         for _ in range(4):
             assert node.sinew("call", "slow", "new", "--strategy=round-robin").stdout.strip() == b"new"
@@ -78,7 +78,7 @@ def test_a_paused_provider_keeps_its_call_and_gets_no_new_one(nodes):
 def test_an_idempotent_call_moves_on(nodes, silent):
     near, far = nodes.mesh(2, IMPATIENT, listen=())
     with open_call(near, far, "--idempotent") as (provider, call), near.running("serve", "slow", "--echo"):
-        (provider if silent == "provider" else far.process).send_signal(signal.SIGSTOP)
+        pause(provider if silent == "provider" else far.process)
         assert answer(call) == b"x"
 
 

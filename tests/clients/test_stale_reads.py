@@ -1,7 +1,6 @@
 """Without a leader, every read says that it may be old, or fails."""
 
 import json
-import signal
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -40,9 +39,14 @@ def warnings(node):
         return {*pool.map(of_command, COMMANDS), *pool.map(of_page, PAGES)}
 
 
-def send(nodes, number):
+def pause_all(nodes):
     for node in nodes:
-        node.process.send_signal(number)
+        node.pause()
+
+
+def resume_all(nodes):
+    for node in nodes:
+        node.resume()
 
 
 @pytest.fixture
@@ -56,13 +60,13 @@ def replicas(nodes):
 def test_reads_warn_while_no_leader_confirms_them(replicas):
     alone, *others = replicas
     with get(alone, "/watch/config/**", Accept="text/event-stream") as events:
-        send(others, signal.SIGSTOP)
+        pause_all(others)
         assert warnings(alone) == {1}
         assert b"event: stale\n" in events
         with get(alone, "/watch/config/**?count=1") as lines:
             assert (lines.headers["Sinew-Stale"], json.load(lines)["value"]) == ("true", "old")
 
-        send(others, signal.SIGCONT)
+        resume_all(others)
         assert b"event: resumed\n" in events
     wait_until(lambda: warnings(alone) == {0}, "nothing warns")
 
@@ -73,7 +77,7 @@ async def test_only_a_leader_says_that_a_stream_is_missing(replicas, connect):
     bucket = await (await connect(alone)).jetstream(timeout=PATIENCE).key_value("config")
     assert await bucket.keys() == ["mode"]
 
-    send(others, signal.SIGSTOP)
+    pause_all(others)
     assert b"unavailable" in alone.sinew("stream", "info", "orders", "--timeout=2s", check=False).stderr
     for asked in (js.stream_info("orders"), js.streams_info(), js.get_msg("KV_config", 1, direct=True)):
         with pytest.raises((NoAnswer, ServiceUnavailableError)):
@@ -86,10 +90,10 @@ async def test_only_a_leader_says_that_a_stream_is_missing(replicas, connect):
 
 def test_the_first_use_of_a_bucket_waits_for_the_leader(replicas):
     alone, *others = replicas
-    send(others, signal.SIGSTOP)
+    pause_all(others)
     with alone.running("kv", "put", "new/key", "1", "--timeout=60s") as put:
         # By the end of these, the put has asked the replica too.
         for _ in range(2):
             assert b"stale:" in alone.sinew("stream", "ls").stderr
-        send(others, signal.SIGCONT)
+        resume_all(others)
         assert put.wait(PATIENCE) == 0, put.stderr.read()
