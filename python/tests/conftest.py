@@ -80,6 +80,12 @@ def command(*arguments):
     return done.stdout
 
 
+def pause(process):
+    """Returns when all threads have stopped."""
+    process.send_signal(signal.SIGSTOP)
+    os.waitpid(process.pid, os.WUNTRACED)
+
+
 def wait_until(condition):
     deadline = time.monotonic() + PATIENCE
     while not condition():

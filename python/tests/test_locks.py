@@ -5,7 +5,7 @@ from collections.abc import Callable
 from subprocess import Popen
 
 import pytest
-from conftest import PATIENCE, program, wait_until
+from conftest import PATIENCE, pause, program, wait_until
 
 import sinew
 from sinew.blocking import Client
@@ -49,7 +49,7 @@ def test_a_holder_without_answers_gives_up(start: Start, tmp_path: pathlib.Path)
     node = start(*program(f"sinew.blocking.embedded(data_dir='state', listen='{url}').wait_closed()"))
     with sinew.blocking.connect(url, wait=True) as client:
         lock = client.lock("a", ttl=2)
-        node.send_signal(signal.SIGSTOP)
+        pause(node)
         assert "renewed" in lock.lost()
 
         node.send_signal(signal.SIGCONT)

@@ -8,7 +8,7 @@ import re
 import signal
 
 import pytest
-from conftest import output, wait_until
+from conftest import output, pause, wait_until
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 EXAMPLES = REPOSITORY / "examples/python"
@@ -81,7 +81,7 @@ def test_the_bank_books_each_transfer_once_while_workers_are_paused_and_killed(h
     output(start(bank, "order", "50"))
     paused = start(bank, "work")
     assert paused.stdout.readline()
-    paused.send_signal(signal.SIGSTOP)
+    pause(paused)
 
     output(start(bank, "order", "50"))
     killed = start(bank, "work")

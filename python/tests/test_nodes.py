@@ -2,13 +2,12 @@
 
 import contextlib
 import json
-import os
 import signal
 import subprocess
 import sys
 
 import pytest
-from conftest import command, output, program, wait_until
+from conftest import command, output, pause, program, wait_until
 
 import sinew
 
@@ -192,8 +191,7 @@ def test_closing_without_a_node_fails_only_if_messages_may_be_lost(start, tmp_pa
     url = f"unix://{tmp_path}/s"
     node = start(*program(f"sinew.blocking.embedded(listen='{url}').wait_closed()"))
     idle, busy = (sinew.blocking.connect(url, wait=True, close_timeout=0.1) for _ in range(2))
-    node.send_signal(signal.SIGSTOP)
-    os.waitpid(node.pid, os.WUNTRACED)
+    pause(node)
     busy.publish("a")
     node.kill()
     wait_until(lambda: idle.connection is busy.connection is None)

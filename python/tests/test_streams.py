@@ -6,7 +6,7 @@ import signal
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from conftest import program, wait_until
+from conftest import pause, program, wait_until
 
 import sinew
 
@@ -131,8 +131,7 @@ def test_an_unanswered_write_is_stored_once(start, tmp_path):
     node = start(*program(f"sinew.blocking.embedded(data_dir='state', listen='{url}').wait_closed()"))
     with sinew.blocking.connect(url, wait=True) as patient, sinew.blocking.connect(url, stream_timeout=0.3) as hasty:
         patient.stream("a").create()
-        node.send_signal(signal.SIGSTOP)
-        os.waitpid(node.pid, os.WUNTRACED)
+        pause(node)
         with pytest.raises(sinew.UnknownOutcome) as raised:
             hasty.publish_durable("a.b")
         node.send_signal(signal.SIGCONT)

@@ -1,5 +1,7 @@
 """A blocking wrapper around paho-mqtt."""
 
+import contextlib
+import os
 import queue
 import socket
 
@@ -90,5 +92,10 @@ class Client:
         self.closed()
 
     def disconnect(self):
-        self.paho.disconnect()
-        self.closed()
+        """Returns when the node has closed the connection too. Paho does not wait for that."""
+        with socket.socket(fileno=os.dup(self.paho.socket().fileno())) as connection, contextlib.suppress(ConnectionResetError):
+            self.paho.disconnect()
+            self.closed()
+            connection.settimeout(PATIENCE)
+            while connection.recv(1 << 16):
+                pass

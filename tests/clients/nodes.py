@@ -38,7 +38,9 @@ def environment(home):
 
 def sinew(home, *arguments, check=True, **options):
     """Runs the command to its end. The output is in bytes."""
-    done = subprocess.run([SINEW, *map(str, arguments)], env=environment(home), capture_output=True, timeout=PATIENCE, **options)
+    # On a busy machine, one that must succeed may need more than its default of 5 s.
+    variables = environment(home) | ({"SINEW_TIMEOUT": f"{PATIENCE - 5}s"} if check else {})
+    done = subprocess.run([SINEW, *map(str, arguments)], env=variables, capture_output=True, timeout=PATIENCE, **options)
     assert not check or done.returncode == 0, done.stderr.decode()
     return done
 

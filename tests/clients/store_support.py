@@ -18,6 +18,10 @@ def wait_for_voters(*voters: Node) -> None:
 
     wait_until(lambda: rows() == {(node.ready["node"], True) for node in voters}, "the replicas vote")
 
+    # The rows show the new votes while a majority of the old ones is still needed, and before the followers know of them.
+    spare = (len(voters) - 1) // 2
+    wait_until(lambda: all(node.metric('sinew_store_now{count="may_fail"}') >= spare for node in voters), "any replica may fail")
+
 
 def wait_for_finding(node: Node, state: str, text: str) -> None:
     def is_found() -> bool:

@@ -10,6 +10,7 @@ import pytest
 
 from mqtt_client import V3, V5
 from nodes import HERE, PATIENCE, wait_until
+from store_support import wait_for_voters
 
 QUOTA_EXCEEDED = 0x97
 UNSPECIFIED_ERROR = 0x80
@@ -186,6 +187,7 @@ def test_a_repeated_message_of_qos_2_waits_for_the_first_and_is_stored_once(node
 def test_a_new_node_acknowledges_nothing_while_the_store_has_no_leader(nodes):
     first, *others = nodes.mesh(3)
     first.sinew("stream", "create", "meters", "--replicas", 3)
+    wait_for_voters(first, *others)
     for node in others:
         node.process.kill()
     wait_until(lambda: first.metric("sinew_peers") == 0, "the others count as lost")
@@ -200,6 +202,7 @@ def test_a_new_node_acknowledges_nothing_while_the_store_has_no_leader(nodes):
 def test_a_new_node_learns_the_stored_topics_from_a_node_without_a_replica(nodes, mqtt, end):
     store = nodes.node()
     edge = nodes.node("--bootstrap", store.ready["mesh"][0], "--set", "store.replica=never")
+    wait_until(lambda: store.metric("sinew_peers") == edge.metric("sinew_peers") == 1, "they have met")
     edge.settle()
     store.sinew("stream", "create", "first")
     # The store ends before the edge has asked it again.

@@ -1,10 +1,14 @@
 """A backup has all that was acknowledged before it, or says that it may not."""
 
+import contextlib
 import json
 import os
+import select
 import shutil
+import socket
+import subprocess
 
-from nodes import HERE, PATIENCE, sinew, wait_until
+from nodes import HERE, PATIENCE, SINEW, environment, sinew, wait_until
 from realm_support import Login, start
 from store_support import wait_for_voters
 
@@ -35,6 +39,7 @@ def test_a_backup_under_load_through_any_node_restores_all_that_was_acknowledged
     mesh[0].sinew("stream", "create", "orders")
     content = fill(mesh[0])
 
+    backups = []
     with mesh[0].running("pub", "orders.new", "x", "--level=durable", "--count=1000000", "--rate=200"):
         for number, node in enumerate(mesh):
             before = wait_until(lambda: exported(mesh[0], "orders"), "the load has begun")
@@ -42,12 +47,20 @@ def test_a_backup_under_load_through_any_node_restores_all_that_was_acknowledged
             backup = nodes.home / f"backup{number}"
             assert not json.loads(node.sinew("store", "backup", backup, "--json").stdout)["stale"]
             assert os.listdir(backup / "store") == ["0"]
+            backups.append((backup, before))
 
-            restored = restore(nodes, backup)
-            assert exported(restored, "orders")[: len(before)] == before
-            assert int(restored.sinew("kv", "get", "config/last").stdout) == number
-            is_same = restored.sinew("object", "get", "files/large").stdout == content
-            assert is_same
+    for number, (backup, before) in enumerate(backups):
+        restored = restore(nodes, backup)
+        assert exported(restored, "orders")[: len(before)] == before
+        assert int(restored.sinew("kv", "get", "config/last").stdout) == number
+        is_same = restored.sinew("object", "get", "files/large").stdout == content
+        assert is_same
+
+
+def relay(ends):
+    """Passes on a little of what two sockets have for each other."""
+    for source in select.select(ends, [], [], 0)[0]:
+        ends[source is ends[0]].sendall(source.recv(1 << 16))
 
 
 def test_an_interrupted_backup_leaves_nothing(nodes):
@@ -55,13 +68,26 @@ def test_an_interrupted_backup_leaves_nothing(nodes):
     fill(node)
     backup = nodes.home / "backup"
 
-    for interrupt in (lambda command: command.terminate(), lambda _: node.kill()):
+    def terminate(command):
+        command.terminate()
+        wait_until(lambda: not os.listdir(backup / "store"), "the signal has ended it")
+
+    for interrupt in (terminate, lambda _: node.kill()):
         wait_until(lambda: node.metric("sinew_store_backups") == 0, "no backup holds the files")
-        with node.running("store", "backup", backup) as command:
-            wait_until(lambda: list(backup.glob("store/*")), "it has begun")
-            interrupt(command)
+        with contextlib.ExitStack() as stack:
+            # The test carries the bytes, so the backup cannot finish behind its back.
+            listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+            listener.settimeout(PATIENCE)
+            line = [SINEW, "store", "backup", backup, f"--server=tls://127.0.0.1:{listener.getsockname()[1]}"]
+            command = stack.enter_context(subprocess.Popen(line, env=environment(nodes.home), stderr=subprocess.PIPE))
+            stack.callback(command.kill)
+            with listener.accept()[0] as near, socket.create_connection(("127.0.0.1", node.port("tls")), PATIENCE) as far:
+                listener.close()
+                wait_until(lambda: relay([near, far]) or list(backup.glob("store/*")), "it has begun")
+                interrupt(command)
             assert command.wait(PATIENCE) > 0
-            assert b"no backup was made" in command.stderr.read()
+            complaint = command.stderr.read()
+            assert b"no backup was made" in complaint and (b"interrupted" in complaint) == (interrupt is terminate), complaint
         assert os.listdir(backup / "store") == []
 
 
@@ -85,7 +111,7 @@ def test_a_local_backup_asks_its_own_node_and_needs_none(nodes):
 
 def test_a_replica_that_is_behind_or_alone_gives_no_current_backup(nodes):
     first, second, behind = nodes.mesh(3, listen=())
-    first.sinew("stream", "create", "orders")
+    first.sinew("stream", "create", "orders", "--replicas=3")
     wait_for_voters(first, second, behind)
     behind.stop()
     first.sinew("pub", "orders.new", "x", "--level=durable", "--timeout=20s")

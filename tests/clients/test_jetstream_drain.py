@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 from nats.js import api
 
-from jetstream_support import HOUR, Connect, Mesh, becomes, cli, fill, numbers, stored, take
+from jetstream_support import HOUR, Connect, Mesh, fill, numbers, stored, take
 from nodes import PATIENCE, Nodes
+from store_support import wait_for_voters
 
 
 @pytest.fixture
@@ -16,11 +17,7 @@ async def replicas(nodes: Nodes, jetstream: Connect) -> Mesh:
     """Three nodes that all vote, with the stream `s`."""
     mesh: Mesh = nodes.mesh(3)
     await fill(await jetstream(mesh[0]), "s", num_replicas=3)
-
-    async def followers() -> int:
-        return json.dumps(await cli(mesh[0], "store")).count('"follower"')
-
-    await becomes(followers, 2)
+    await asyncio.to_thread(wait_for_voters, *mesh)
     return mesh
 
 

@@ -9,6 +9,7 @@ from nats.js.errors import KeyNotFoundError
 
 from jetstream_support import HOUR, Connect, JetStream, Mesh, becomes, cli, fill, finish, puller, stored, take
 from nodes import PATIENCE, Nodes
+from store_support import wait_for_voters
 
 
 async def test_a_new_stream_acknowledges_at_once_on_every_node(mesh: Mesh, jetstream: Connect, name: str) -> None:
@@ -88,13 +89,9 @@ async def test_everything_survives_a_crash(nodes: Nodes, jetstream: Connect, con
 
 
 async def test_a_client_of_a_follower_does_not_notice_the_death_of_the_leader(nodes: Nodes, jetstream: Connect) -> None:
-    async def voters() -> int:
-        [store] = await cli(mesh[0], "store", check=False)
-        return sum(replica["role"] in ("leader", "follower") for replica in store["replicas"])
-
     mesh = nodes.mesh(3)
     await fill(await jetstream(mesh[0]), "orders", "aa", num_replicas=3)
-    await becomes(voters, 3)
+    await asyncio.to_thread(wait_for_voters, *mesh)
     roles = {replica["node"]: replica["role"] for replica in (await cli(mesh[0], "store", check=False))[0]["replicas"]}
     leader, follower, _ = sorted(mesh, key=lambda node: roles[node.ready["node"]] != "leader")
     js = await jetstream(follower)

@@ -11,6 +11,7 @@ from nats.js.errors import NoStreamResponseError
 
 from jetstream_support import Connect, JetStream, Mesh, becomes, cli, fill, finish, has_nothing, puller, refused, request, stored, take
 from nodes import PATIENCE, Nodes, sinew
+from store_support import wait_for_voters
 
 
 def source(origin: str, src: str = "", dest: str = "") -> api.StreamSource:
@@ -196,6 +197,7 @@ async def test_each_message_is_copied_once_through_crashes_of_the_leader(nodes: 
     await js.add_stream(name="mirror", mirror=source("orders"))
     await js.add_stream(name="all", sources=[source("mirror", ">", "all.>")])
     for first in (0, 300):
+        await asyncio.to_thread(wait_for_voters, *mesh)
         await becomes(is_whole, True)
         known = await roles()
         leader, follower, _ = sorted(mesh, key=lambda node: known[node.ready["node"]] != "leader")
@@ -203,7 +205,7 @@ async def test_each_message_is_copied_once_through_crashes_of_the_leader(nodes: 
         acks = [asyncio.create_task(js.publish(f"orders.{n % 7}", b"%5000d" % n)) for n in range(first, first + 300)]
         await acks[150]
         leader.kill()
-        await asyncio.gather(asyncio.to_thread(leader.start), *acks)
+        await asyncio.gather(asyncio.to_thread(leader.start, "--bootstrap", follower.ready["mesh"][0]), *acks)
 
     await js.publish("orders.end", b"600")
     assert [int(message.data) for message in await take(await puller(js, "all"), 601)] == list(range(601))

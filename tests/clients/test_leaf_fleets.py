@@ -9,6 +9,7 @@ import pytest
 
 import realm_support
 from jetstream_support import Connect, refused
+from nats_support import flush
 from nodes import HERE, PATIENCE, Node, Nodes, sinew, wait_until
 from store_support import wait_for_finding, wait_for_voters
 
@@ -217,7 +218,7 @@ async def test_the_hub_answers_jetstream_publishes_and_no_other_requests(nodes: 
     client = await connect(leaf)
     js = client.jetstream(timeout=PATIENCE)
     heard = await client.subscribe("log.heard")
-    await client.flush()
+    await flush(client)
     hub.settle()
     leaf.settle()
 
@@ -230,7 +231,7 @@ async def test_the_hub_answers_jetstream_publishes_and_no_other_requests(nodes: 
     # Neither is acknowledged: the leaf has a responder for the first, and the second is the SDK's.
     replies = await client.subscribe(client.new_inbox())
     await client.publish("log.heard", b"question", reply=replies.subject)
-    await client.flush()
+    await flush(client)
     assert leaf.sinew("req", "log.a", "?", "--timeout=500ms", check=False).returncode != 0
     await js.publish("log.a")
     assert replies.pending_msgs == 0

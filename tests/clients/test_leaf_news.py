@@ -179,6 +179,7 @@ def test_every_node_of_a_hub_says_whether_a_leaf_is_up(nodes: Nodes) -> None:
 def test_a_silent_leaf_was_last_seen_when_it_last_spoke(nodes: Nodes) -> None:
     hub = nodes.node(listen=())
     leaf = leaf_of(nodes, hub)
+    wait_until(lambda: [row["state"] for row in hub.api("uplinks")] == ["up"], "the hub lists the leaf")
     leaf.pause()
     wait_until(lambda: hub.api("uplinks")[0]["last_seen_seconds"] >= 2, "the silence shows")
 

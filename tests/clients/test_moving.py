@@ -10,6 +10,7 @@ import pytest
 
 from hosts import Host, bridged
 from mqtt_client import V3
+from nats_support import flush
 from nats_support import serve as serve
 from nodes import PATIENCE, SINEW, environment, sinew, wait_until
 from store_support import wait_for_voters
@@ -78,7 +79,7 @@ def test_clients_of_a_node_that_is_cut_off_keep_their_lock_and_their_job(nodes, 
         sinew(home, "pub", "meters.a", "during", "--level=durable", "--timeout=25s", addresses)
         wait_until(lambda: alone.metric("sinew_clients") == 0, "both have moved")
         wait_until(lambda: not passes(alone, "/readyz?store"), "balancers avoid the node")
-        assert all(passes(node, "/readyz?store") for node in hosts)
+        wait_until(lambda: all(passes(node, "/readyz?store") for node in hosts), "they use the others")
         sinew(home, "store", "backup", home / "backup", "--timeout=25s", addresses)
 
         # The old node must not give the job back when it reaches the store again.
@@ -160,7 +161,7 @@ async def test_drains_in_the_hub_cost_a_leaf_no_message_and_no_call(nodes, conne
     senders = {"up": await connect(leaf), "down": await connect(office)}
     readers = {"up": await senders["down"].subscribe("up.n"), "down": await senders["up"].subscribe("down.n")}
     for client in senders.values():
-        await client.flush()
+        await flush(client)
     office.settle()
     leaf.settle("--realm=site")
 
@@ -188,7 +189,7 @@ async def test_drains_in_the_hub_cost_a_leaf_no_message_and_no_call(nodes, conne
             assert (await senders[way].request(f"{way}.echo", b"hello", PATIENCE)).data == b"hello"
 
     await asyncio.gather(draining, *map(publish, senders), *map(call, senders))
-    assert leaf.metric('sinew_uplink_events_total{count="moved"}') == 2
+    wait_until(lambda: leaf.metric('sinew_uplink_events_total{count="moved"}') == 2, "both moves are counted")
 
 
 def test_a_leaf_keeps_its_messages_while_the_only_hub_node_restarts(nodes, mqtt):

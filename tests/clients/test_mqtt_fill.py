@@ -116,6 +116,7 @@ def test_a_shared_subscription_is_filled_once(nodes, mqtt):
 
     members = [session(mqtt, node, id) for id in "ab"]
     wait_until(lambda: node.metric("sinew_mqtt_filled_messages_total") > 0, "the fill has begun")
+    wait_until(lambda: sum(member.messages.qsize() for member in members) >= len(payloads), "the messages arrive")
     wait_until(lambda: node.metric("sinew_mqtt_open_gaps") == 0, "the gaps are filled")
     got = [message.payload.decode() for member in members for message in member.received()]
     assert sorted(got, key=int) == payloads

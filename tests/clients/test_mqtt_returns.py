@@ -61,8 +61,9 @@ def test_after_a_partition_copies_merge_and_ended_sessions_and_late_wills_stay_a
 
         cut.heal(staying)
         wait_until(lambda: total(mesh, "sessions_merged_total") >= 2 and total(mesh, "offline_sessions") == 2, "no copies are left")
-        assert texts(early) == ["open"]
-        assert texts(mqtt(staying, V3, "late", clean=False)) == ["before", "open", "open"]
+        assert early.payloads(1) + texts(early) == ["open"]
+        late = mqtt(staying, V3, "late", clean=False)
+        assert late.payloads(3) + texts(late) == ["before", "open", "open"]
         assert texts(mqtt(cut, V3, "renewed", clean=False)) == []
         assert not mqtt(cut, V3, "ended", clean=False).session_present
 
@@ -85,7 +86,7 @@ def test_an_end_outlasts_the_restart_of_the_node_that_knows_it(nodes, mqtt):
     staying.start()
     shutil.copy(image, file)
     returning.start("--bootstrap", staying.ready["mesh"][0])
-    assert returning.metric("sinew_mqtt_sessions_recovered_total") == 1
+    wait_until(lambda: returning.metric("sinew_mqtt_sessions_recovered_total") == 1, "the old copy is loaded")
     wait_until(lambda: returning.metric("sinew_mqtt_offline_sessions") == 0, "the old copy has ended")
     assert not mqtt(returning, V3, "device", clean=False).session_present
 

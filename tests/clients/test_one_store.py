@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from nodes import Nodes, sinew, wait_until
-from store_support import wait_for_finding
+from store_support import wait_for_finding, wait_for_voters
 
 
 @pytest.mark.parametrize("lost", [".", "store"])
@@ -47,14 +47,14 @@ def test_a_restored_backup_replaces_another_store_that_is_gone(nodes: Nodes) -> 
 
 
 def test_the_next_node_takes_the_place_of_a_dead_one_that_was_removed(nodes: Nodes) -> None:
-    first, _, dead = nodes.mesh(3, listen=())
+    first, second, dead = nodes.mesh(3, listen=())
 
     def voters(up: bool) -> list[str]:
         status = json.loads(first.sinew("store", "--json", check=False).stdout or "{}")
         return [row["node"] for row in status.get("replicas", []) if row["up"] == up and row["role"] in ("leader", "follower")]
 
     first.sinew("stream", "create", "orders", "--replicas=3", "--timeout=20s")
-    wait_until(lambda: len(voters(up=True)) == 3, "three replicas vote")
+    wait_for_voters(first, second, dead)
     dead.kill()
     wait_until(lambda: voters(up=False) == [dead.ready["node"]], "the replica is down")
 

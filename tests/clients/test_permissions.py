@@ -110,12 +110,21 @@ STREAMS = (f"t-{number}" for number in itertools.count())
 
 
 @pytest.fixture(scope="module")
-def admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Login]:
+def shared_admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Login]:
     with Nodes(tmp_path_factory.mktemp("realm")) as nodes:
         login = Login(start(nodes, 4491), "admin", "--everything")
         with login.node.running("serve", "t.echo", login.identity):
             wait_until(lambda: is_served(login.node, "t.echo"), "the service runs")
             yield login
+
+
+@pytest.fixture
+def admin(shared_admin: Login) -> Iterator[Login]:
+    """Removes the test's streams. With hundreds, a busy node needs longer to index a new one than its creation waits."""
+    yield shared_admin
+    for stream in shared_admin.ok("GET /streams")["streams"]:
+        if stream["name"].startswith("t-"):
+            shared_admin.ok(f"DELETE /streams/{stream['name']}")
 
 
 def is_served(node: Node, name: str) -> bool:

@@ -19,7 +19,8 @@ async def test_a_full_directory_hides_no_service(nodes, connect):
     with contextlib.ExitStack() as stack:
         for number, node in enumerate(others):
             for name in (f"own.{number}", "shared"):
-                stack.enter_context(node.running("serve", name, "--exec", f"echo {number}"))
+                assert stack.enter_context(node.running("serve", name, "--exec", f"echo {number}")).stdout.readline()
+            node.settle()
         wait_until(lambda: discovery(first, "directory_refused") >= 3, "the directory is full")
 
         client = await connect(first)

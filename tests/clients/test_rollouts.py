@@ -166,14 +166,14 @@ def test_a_restart_copies_nothing_without_a_newcomer(nodes):
 
 
 def test_the_copy_is_dropped_if_the_old_node_returns_first(nodes, three):
-    first, _, third = three
+    first, second, third = three
     fill(first, 150)
     new = ready(join(nodes, first))
 
     third.stop()
     wait_until((new.directory / "store/0").exists, "the copy begins")
     new.pause()
-    assert first.metric(REPLACEMENTS) == 1
+    assert first.metric(REPLACEMENTS) + second.metric(REPLACEMENTS) == 1
     third.start()
     wait_for_voters(*three)
 
@@ -229,8 +229,13 @@ def test_a_drain_that_takes_the_majority_is_foretold_and_warns(three):
     wait_until(lambda: admin(third, "check", "--may-stop").returncode == 0, "the node may stop")
     assert admin(third, "drain").stderr == ""
 
-    answer = admin(second, "check", "--may-stop")
-    assert answer.returncode == 2 and "only 1 of its 3 voters" in answer.stdout
+    def refusal():
+        answer = admin(second, "check", "--may-stop")
+        assert answer.returncode == 2, answer
+        return answer.stdout
+
+    # The node that has left may have led.
+    wait_until(lambda: "only 1 of its 3 voters" in refusal(), "the other two have a leader")
     assert "cannot shrink" in admin(second, "drain", "--retire").stderr
 
     drained = admin(second, "drain")

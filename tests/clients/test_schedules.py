@@ -102,7 +102,7 @@ def test_a_schedule_does_only_what_its_login_may(nodes):
     assert app.http("GET /streams/q/schedules")[0] == 403
     assert [login.http("DELETE /streams/q/schedules/a")[0] for login in (app, keeper, keeper)] == [403, 204, 404]
 
-    hourly = {"Nats-Schedule": "@hourly", "Nats-Schedule-Target": "s.own.t"}
+    hourly = {"Nats-Schedule": "@every 1h", "Nats-Schedule-Target": "s.own.t"}
     with Client(node.port("nats"), admin.token) as client:
         client.api("STREAM.CREATE.s", name="s", subjects=["s.>"], allow_msg_schedules=True)
         client.request("s.other", headers=hourly)

@@ -48,7 +48,7 @@ def test_a_call_outlives_a_partition_in_which_its_reply_is_sent(nodes):
 
             assert answer(call) == b"first"
             assert (nodes.home / "runs").read_text() == "\n"
-            assert near.metric('sinew_mesh_total{count="calls_resumed"}') > 0
+            wait_until(lambda: near.metric('sinew_mesh_total{count="calls_resumed"}') > 0, "the call is counted")
 
 
 def test_a_call_ends_when_the_node_of_its_provider_is_killed(nodes):
@@ -56,11 +56,11 @@ def test_a_call_ends_when_the_node_of_its_provider_is_killed(nodes):
     with open_call(near, far) as (_, call):
         far.kill()
         assert call.wait(PATIENCE) != 0
-        assert near.metric('sinew_calls_total{outcome="unknown"}') == 1
+        wait_until(lambda: near.metric('sinew_calls_total{outcome="unknown"}') == 1, "the call is counted")
 
 
 def test_a_paused_provider_keeps_its_call_and_gets_no_new_one(nodes):
-    node = nodes.node(IMPATIENT, listen=())
+    node = nodes.node(listen=())
     with open_call(node, node) as (provider, call), node.running("serve", "slow", "--echo") as other:
         other.stdout.readline()
         pause(provider)
@@ -77,7 +77,8 @@ def test_a_paused_provider_keeps_its_call_and_gets_no_new_one(nodes):
 @pytest.mark.parametrize("silent", ["provider", "node"])
 def test_an_idempotent_call_moves_on(nodes, silent):
     near, far = nodes.mesh(2, IMPATIENT, listen=())
-    with open_call(near, far, "--idempotent") as (provider, call), near.running("serve", "slow", "--echo"):
+    with open_call(near, far, "--idempotent") as (provider, call), near.running("serve", "slow", "--echo") as other:
+        other.stdout.readline()
         pause(provider if silent == "provider" else far.process)
         assert answer(call) == b"x"
 

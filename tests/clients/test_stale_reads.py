@@ -53,6 +53,7 @@ def resume_all(nodes):
 def replicas(nodes):
     mesh = nodes.mesh(3)
     mesh[0].sinew("kv", "put", "config/mode", "old", "--timeout=20s")
+    mesh[0].sinew("store", "want", 3)
     wait_for_voters(*mesh)
     return mesh
 
