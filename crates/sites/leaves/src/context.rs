@@ -48,9 +48,13 @@ impl Context {
 
     /// Waits until the other nodes know this one's subscriptions and services.
     pub(crate) async fn settle(&self) {
-        if let Some(mesh) = &self.services.mesh {
-            mesh.settle(SETTLE_TIME).await;
-        }
+        self.try_settle().await;
+    }
+
+    /// As [`Context::settle`]. Returns whether all of them have confirmed it in time.
+    pub(crate) async fn try_settle(&self) -> bool {
+        let Some(mesh) = &self.services.mesh else { return true };
+        mesh.settle(SETTLE_TIME).await.missing == 0
     }
 
     pub(crate) fn set_standing(&self, standing: Option<Standing>) {

@@ -155,7 +155,9 @@ impl Hub {
         }
         if let Some(interest) = succession.and_then(|succession| succession.interest) {
             session.prepare(interest);
-            Box::pin(self.board.context.settle()).await;
+            if !Box::pin(self.board.context.try_settle()).await {
+                session.start_early();
+            }
         }
 
         let entry = self.welcome(&mut session, *visit, 0);

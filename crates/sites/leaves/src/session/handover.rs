@@ -44,6 +44,11 @@ impl Session {
         self.finish();
     }
 
+    /// Takes over although some nodes may not send the leaf's messages here yet. The leaf could not tell.
+    pub(crate) fn start_early(&mut self) {
+        self.outflow.miss_some();
+    }
+
     /// Makes the publishers look the same in all sessions of the leaf's process.
     pub(crate) const fn set_process(&mut self, process: u64) {
         self.outflow.seed = process;
