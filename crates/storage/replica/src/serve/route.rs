@@ -27,6 +27,9 @@ use crate::host::HashMap;
 /// that nothing was stored.
 const CONNECT_WAIT: Duration = Duration::from_millis(100);
 
+/// How long the first errands wait for the catalog, which the same leader is about to send.
+const CATALOG_WAIT: Duration = Duration::from_secs(1);
+
 /// A node without a replica asks for the leader again when an errand has been open for one to two of these periods.
 const OVERDUE: Duration = Duration::from_millis(400);
 /// How long the former leader may still answer the writes that have no number, and so cannot be repeated.
@@ -140,7 +143,10 @@ impl Forwarder {
             };
             wait = if matches!(connected, Err(LogError::Unavailable(_))) { Duration::ZERO } else { CONNECT_WAIT };
             match connected {
-                Ok(channel) => self.forward(first, channel).await,
+                Ok(channel) => {
+                    self.wait_for_catalog().await;
+                    self.forward(first, channel).await;
+                }
                 Err(error) => {
                     let queued = first.into_iter().chain(std::iter::from_fn(|| self.errands.try_recv().ok()));
                     queued
@@ -174,6 +180,14 @@ impl Forwarder {
             biased;
             channel = connect => channel,
             () = decline => Err(LogError::NotLeader),
+        }
+    }
+
+    /// A node learns the streams before its clients use the store. The store's node may stop as soon as they are done
+    /// with it, and this one would then hold the acknowledgements of all topics.
+    async fn wait_for_catalog(&self) {
+        if self.target == Target::Leader && !self.local.has_replica() {
+            let _errands_do_not_need_it = tokio::time::timeout(CATALOG_WAIT, self.catalog.streams_named()).await;
         }
     }
 

@@ -3,6 +3,7 @@
 //! `docs/internals/simulation.md` has the rules, and the environment variables that choose and show runs.
 
 mod ahead;
+mod catalog;
 mod clients;
 mod dice;
 mod events;

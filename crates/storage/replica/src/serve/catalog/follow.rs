@@ -76,7 +76,8 @@ impl Follower {
             let has_replica = local.has_replica();
             let refreshed = match has_replica {
                 true => self.confirm_replica().await.map(|()| None),
-                false => self.ask_leader(remote, asked > 0).await,
+                // The router waits for the first answer, so that one takes a channel of its own.
+                false => self.ask_leader(remote, asked > 0 && self.catalog.has_streams()).await,
             };
 
             remote = refreshed.clone().ok().flatten();

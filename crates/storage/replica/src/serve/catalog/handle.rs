@@ -105,6 +105,16 @@ impl Catalog {
         let _never_closed = self.state.subscribe().wait_for(|state| state.doubt.is_none()).await.is_ok();
     }
 
+    pub(super) fn has_streams(&self) -> bool {
+        self.state.borrow().contents.knowledge.has_streams()
+    }
+
+    /// Waits until a replica or a member has named the streams, even if there are none. Cancel safe.
+    pub(in crate::serve) async fn streams_named(&self) {
+        let mut state = self.state.subscribe();
+        let _never_closed = state.wait_for(|state| state.contents.knowledge.has_streams()).await.is_ok();
+    }
+
     /// Whether a store may be on a node that this one has yet to meet. Other doubts last until the first stream is
     /// created, which begins with learning that there is none.
     pub(in crate::serve) fn awaits_members(&self) -> bool {
