@@ -68,7 +68,8 @@ async fn a_node_that_joined_with_an_expiring_invite_warns_until_it_is_confirmed(
     node.metric_becomes(UNCONFIRMED, |until| until > 0.0).await?;
     // A node gets the list before it is a member, and a change waits only for members.
     plant.nodes[0].metric_becomes("sinew_peers", |peers| peers == 1.0).await?;
-    user.expect(&format!("sinew check --realm plant --server {}", node.url("unix")), 1, "sinew realm confirm").await?;
+    // A new member is unready until it has asked for the store.
+    user.until(&format!("sinew check --realm plant --server {}", node.url("unix")), 1, "sinew realm confirm").await?;
     user.ok("sinew realm confirm").await?;
     node.metric_becomes(UNCONFIRMED, |until| until == 0.0).await.map(drop)
 }
