@@ -106,7 +106,18 @@ impl SessionQueue {
 
     /// The numbers of this client's subscriptions that match a topic.
     pub fn matching(&self, topic: &sinew_topic::Topic) -> Vec<u32> {
-        self.pubsub.0.find(topic).route.of_client(&self.client).flat_map(|own| own.numbers()).copied().collect()
+        let hub = &self.pubsub.0;
+
+        // The route of an inbox is not cached, and a single subscriber needs none.
+        if sinew_topic::is_inbox(topic.as_str())
+            && let [only] = hub.shards[hub.shard_index(topic.as_str())].matching(topic).local.as_slice()
+            && Arc::ptr_eq(&only.client, &self.client)
+            && !only.is_suspended()
+        {
+            return only.numbers().to_vec();
+        }
+
+        hub.find(topic).route.of_client(&self.client).flat_map(|own| own.numbers()).copied().collect()
     }
 
     /// Returns popped messages of an ended subscription. They go to another member of its queue group, if there is
