@@ -13,6 +13,7 @@ pub(crate) enum Bug {
     PlainPublishGivenUp,
     BackupCountsAsNoStore,
     NewNodeAcknowledgesAtOnce,
+    RequestOvertakesCatalog,
     #[cfg(test)]
     LostTailTakenForTornWrite,
 }

@@ -19,6 +19,7 @@ use super::large;
 use super::local::Local;
 use super::pull::Asker;
 use super::read::may_be_stale;
+use crate::bugs::Bug;
 use crate::channel::Channel;
 use crate::error::LogError;
 use crate::host::HashMap;
@@ -186,7 +187,7 @@ impl Forwarder {
     /// A node learns the streams before its clients use the store. The store's node may stop as soon as they are done
     /// with it, and this one would then hold the acknowledgements of all topics.
     async fn wait_for_catalog(&self) {
-        if self.target == Target::Leader && !self.local.has_replica() {
+        if self.target == Target::Leader && !self.local.has_replica() && !Bug::RequestOvertakesCatalog.is_planted() {
             let _errands_do_not_need_it = tokio::time::timeout(CATALOG_WAIT, self.catalog.streams_named()).await;
         }
     }
