@@ -90,6 +90,20 @@ def test_a_renewed_certificate_is_used_without_a_restart(nodes, certificate):
     wait_until(lambda: ssl.get_server_certificate(("127.0.0.1", node.port("https"))) == renewed, "the new certificate is in use")
 
 
+def test_the_check_reports_an_expired_certificate_until_it_is_renewed(nodes, certificate):
+    served = nodes.home / "served.pem"
+    subprocess.run(["openssl", "x509", "-in", certificate[0], "-signkey", certificate[1], "-days", "0", "-out", served], check=True)
+    node = nodes.node(f"--set=tls.certificate={served}", f"--set=tls.key={certificate[1]}", listen=("https",))
+
+    def is_reported():
+        checked = node.sinew("check", "--admin", node.ready["admin"], "--window=10ms", check=False)
+        return checked.returncode == 2 and b"tls.certificate has expired" in checked.stdout
+
+    wait_until(is_reported, "the check reports the certificate")
+    shutil.copy(certificate[0], served)
+    wait_until(lambda: not is_reported(), "the renewal is seen without a client")
+
+
 def test_http_logs_in_with_basic_or_bearer(node, certificate, name):
     login = grant(node, name, "--secret", "--publish", name, "--subscribe", name)
     basic = ("-u", f"{name}:{login['secret']}")

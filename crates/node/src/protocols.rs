@@ -24,6 +24,7 @@ use crate::{Settings, StartError, StorageError, component_config};
 pub(crate) struct ProtocolListeners {
     listeners: Vec<Listener>,
     acceptor: WebAcceptor,
+    tls: Option<TlsConfig>,
     config: ServerConfig,
     offline: OfflineLimits,
     suback_reasons: bool,
@@ -32,8 +33,9 @@ pub(crate) struct ProtocolListeners {
 
 impl ProtocolListeners {
     pub(crate) async fn bind(settings: &Settings, identity: &Identity) -> Result<Self, StartError> {
-        let (tls, all) = (load_tls(settings).await.map_err(StartError::Certificate)?, &settings.protocol_listeners);
-        if tls.is_some() && !all.iter().any(ListenAddress::is_tls) {
+        let all = &settings.protocol_listeners;
+        let mut tls = load_tls(settings).await.map_err(StartError::Certificate)?;
+        if !all.iter().any(ListenAddress::is_tls) && tls.take().is_some() {
             warn!("tls.certificate is unused: it needs a nats+tls://, mqtts:// or https:// listener, not tls://");
         }
         let mut listeners = Vec::new();
@@ -64,7 +66,15 @@ impl ProtocolListeners {
         };
         let mqtt_payload = component_config::bytes(settings.mqtt_payload());
         let acceptor = WebAcceptor::new(identity, component_config::link(settings)).map_err(StartError::Certificate)?;
-        Ok(Self { listeners, acceptor, config, offline, mqtt_payload, suback_reasons: settings.mqtt_suback_reasons })
+        Ok(Self {
+            listeners,
+            acceptor,
+            tls,
+            config,
+            offline,
+            mqtt_payload,
+            suback_reasons: settings.mqtt_suback_reasons,
+        })
     }
 
     /// Where a browser finds the console: at an advertised address, or else at a listener.
@@ -81,9 +91,9 @@ impl ProtocolListeners {
         realm: &Realm,
         budget: &Arc<Budget>,
     ) -> Result<Protocols, StorageError> {
-        let Self { listeners, acceptor, config, offline, mqtt_payload, suback_reasons } = self;
+        let Self { listeners, acceptor, tls, config, offline, mqtt_payload, suback_reasons } = self;
         if listeners.is_empty() {
-            return Ok(Protocols { listeners, acceptor, server: None });
+            return Ok(Protocols { listeners, acceptor, tls, server: None });
         }
         let mut message = gateway.config().message;
         message.payload = mqtt_payload;
@@ -94,7 +104,7 @@ impl ProtocolListeners {
             let opened = server.open_sessions(data_dir).await;
             opened.map_err(|SessionFileError { path, source }| StorageError::Sessions { path, source })?;
         }
-        Ok(Protocols { listeners, acceptor, server: Some(server) })
+        Ok(Protocols { listeners, acceptor, tls, server: Some(server) })
     }
 }
 
@@ -103,6 +113,7 @@ impl ProtocolListeners {
 pub(crate) struct Protocols {
     listeners: Vec<Listener>,
     acceptor: WebAcceptor,
+    tls: Option<TlsConfig>,
     pub(crate) server: Option<Server>,
 }
 
@@ -118,6 +129,12 @@ impl Protocols {
         // A node without these listeners answers the consoles of the others.
         let survey = Survey::start(&handles.gateway, handles.node, handles.name.clone());
         survey.export(readings);
+
+        let tls = self.tls;
+        let help = "When tls.certificate expires, in seconds since 1970, or 0 if no listener uses it";
+        readings
+            .gauge("tls_certificate_until", help, move || tls.as_ref().and_then(TlsConfig::valid_until).unwrap_or(0));
+
         let Some(server) = self.server else { return (addresses, Vec::new()) };
         server.export(readings);
         let entrance = WebEntrance::new(handles.gateway.clone(), self.acceptor, handles.leaves.on_leaf(), handles.open);

@@ -1,4 +1,4 @@
-//! Reads the names in a client's TLS certificate.
+//! Reads the names and the expiry of a TLS certificate.
 
 use std::fmt::Write;
 use std::time::SystemTime;
@@ -115,6 +115,10 @@ pub(crate) fn names(der: &[u8], fields: &[CertificateField]) -> Names {
     let names = fields.iter().filter_map(|field| field.read(&certificate)).flatten().collect();
     let until = certificate.validity().not_after.timestamp().try_into().unwrap_or(0);
     Names { names, until: Some(Timestamp::from_unix(until)) }
+}
+
+pub(crate) fn valid_until(der: &[u8]) -> Option<Timestamp> {
+    names(der, &[]).until
 }
 
 /// The library's own text escapes nothing, so a common name with a comma could pass for another subject.

@@ -38,6 +38,11 @@ pub struct TlsConfig {
 }
 
 impl TlsConfig {
+    /// When the node's certificate expires, in seconds since 1970.
+    pub fn valid_until(&self) -> Option<u64> {
+        Some(certificate::valid_until(&self.server.certificate())?.unix())
+    }
+
     fn for_port(&self, port: u16) -> Self {
         match &self.only_on {
             Some((ports, server)) if !ports.contains(&port) => {

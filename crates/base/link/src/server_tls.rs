@@ -12,6 +12,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tracing::{info, warn};
 
@@ -37,9 +39,15 @@ const NEEDS_VERSION_3: &str = "It must have X.509 version 3, which `openssl x509
 /// Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ServerTls {
-    config: Arc<parking_lot::Mutex<Arc<ServerConfig>>>,
+    loaded: Arc<parking_lot::Mutex<Loaded>>,
     /// Locked during a check, so that a slow disk delays only one handshake.
     files: Arc<tokio::sync::Mutex<Files>>,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    config: Arc<ServerConfig>,
+    certificate: Vec<u8>,
 }
 
 #[derive(Debug)]
@@ -61,29 +69,44 @@ impl ServerTls {
         let (certificate, key, client_ca) = (certificate.to_owned(), key.to_owned(), client_ca.map(Path::to_owned));
         let mut files = Files { certificate, key, client_ca, hashes: Vec::new(), checked: Instant::now() };
         files.check();
-        Ok(Self { config: Arc::new(files.load()?.into()), files: Arc::new(files.into()) })
+        Ok(Self { loaded: Arc::new(files.load()?.into()), files: Arc::new(files.into()) })
     }
 
     /// Runs the handshake. It has no timeout of its own. Also returns the client's verified certificate in DER, if
     /// clients need one.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(Box<dyn ByteStream>, Option<Vec<u8>>)> {
-        let due =
-            Arc::clone(&self.files).try_lock_owned().ok().filter(|files| files.checked.elapsed() >= CHECK_INTERVAL);
-        if let Some(mut files) = due {
-            let tls = self.clone();
-            tokio::task::spawn_blocking(move || tls.renew(&mut files)).await?;
+        if let Some(renewal) = self.start_renewal() {
+            renewal.await?;
         }
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.config.lock()));
+        let acceptor = TlsAcceptor::from(Arc::clone(&self.loaded.lock().config));
         let stream = acceptor.accept(stream).await?;
 
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|own| own.to_vec());
         Ok((Box::new(stream), certificate))
     }
 
+    /// The server's certificate in DER. It also starts a check of the files, so that a later call shows a renewal even
+    /// if no client connects.
+    pub fn certificate(&self) -> Vec<u8> {
+        self.start_renewal();
+        self.loaded.lock().certificate.clone()
+    }
+
+    fn start_renewal(&self) -> Option<JoinHandle<()>> {
+        let runtime = Handle::try_current().ok()?;
+        let mut files = Arc::clone(&self.files).try_lock_owned().ok()?;
+        if files.checked.elapsed() < CHECK_INTERVAL {
+            return None;
+        }
+
+        let tls = self.clone();
+        Some(runtime.spawn_blocking(move || tls.renew(&mut files)))
+    }
+
     fn renew(&self, files: &mut Files) {
         match files.check().then(|| files.load()) {
-            Some(Ok(config)) => {
-                *self.config.lock() = config;
+            Some(Ok(loaded)) => {
+                *self.loaded.lock() = loaded;
                 info!(certificate = %files.certificate.display(), "TLS files reloaded");
             }
             Some(Err(error)) => warn!(%error, "the TLS files have changed, but the previous ones stay in use"),
@@ -102,7 +125,7 @@ impl Files {
         std::mem::replace(&mut self.hashes, hashes) != self.hashes
     }
 
-    fn load(&self) -> io::Result<Arc<ServerConfig>> {
+    fn load(&self) -> io::Result<Loaded> {
         let Self { certificate, key, client_ca, .. } = self;
         let provider = Arc::new(ring::default_provider());
         let verifier = match client_ca {
@@ -117,6 +140,7 @@ impl Files {
             None => WebPkiClientVerifier::no_client_auth(),
         };
         let chain = certificates(certificate)?;
+        let own = chain[0].to_vec();
         let secret = private_key(key)?;
         provider.key_provider.load_private_key(secret.clone_key()).map_err(|_| unusable(key, KEY_TYPES))?;
         let mut config = ServerConfig::builder_with_provider(provider)
@@ -142,7 +166,7 @@ impl Files {
             config.send_tls13_tickets = 0;
         }
 
-        Ok(Arc::new(config))
+        Ok(Loaded { config: Arc::new(config), certificate: own })
     }
 }
 

@@ -92,6 +92,7 @@ pub(super) async fn look(check: &Check, admin: &Admin, limit: Duration) -> anyho
     findings.extend(writes::damaged_files(&after, &node));
     findings.extend(tables(&after));
     findings.extend(invite(&after, SystemTime::now()));
+    findings.extend(certificate(&after, SystemTime::now()));
     findings.extend(links(check, &pool));
     findings.extend(blocked(&after));
     findings.extend(paths::relayed(&members, &node));
@@ -196,6 +197,15 @@ fn invite(samples: &Samples<'_>, now: SystemTime) -> Option<Finding> {
         false => (State::Warning, "clients will refuse this node when its invite expires"),
     };
     Some(Finding::new("invite", state, format!("{what}: run `sinew realm confirm`")))
+}
+
+/// There is no warning ahead, because some certificates last only hours.
+fn certificate(samples: &Samples<'_>, now: SystemTime) -> Option<Finding> {
+    let until = samples.value("sinew_tls_certificate_until").filter(|until| *until > 0.0)?;
+    let has_expired = now.duration_since(UNIX_EPOCH).is_ok_and(|now| now.as_secs_f64() > until);
+    let detail = "TLS clients refuse this node, because tls.certificate has expired: renew that file";
+
+    has_expired.then(|| Finding::new("certificate", State::Critical, detail))
 }
 
 fn peers(check: &Check, samples: &Samples<'_>) -> Finding {
