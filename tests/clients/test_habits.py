@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from nats_support import curl
 from nodes import SINEW, environment, sinew, wait_until
 
 
@@ -35,6 +36,35 @@ def test_mistyped_patterns_and_stream_names_get_advice(nodes):
 
     refused = node.sinew("sub", "plant", "--from", "first", check=False)
     assert refused.returncode == 4 and b"whose topics are 'spBv1//0.>'" in refused.stderr
+
+
+def test_a_mistyped_pattern_gets_advice_over_http_and_in_a_refusal(nodes):
+    node = nodes.node(listen=("http",))
+    created = curl(node, "/streams/hall?topics=hall/%23", "-X", "PUT")
+    assert "'hall.>'" in json.loads(created.body)["warning"]
+
+    refused = node.sinew("sub", "yard/#", "--from", "first", check=False)
+    assert b"'yard.>'" in refused.stderr and b"stream create" not in refused.stderr
+
+
+def test_a_listener_that_cannot_be_opened_names_the_next_step(nodes):
+    port = nodes.node(listen=("quic",)).port("quic")
+    up = ["up", "--data-dir", nodes.home / "second", "--admin=off", "--mesh=off", "--listen"]
+    assert b"its own --listen" in sinew(nodes.home, *up, f"quic://127.0.0.1:{port}", check=False).stderr
+    assert b"mqtt://" in sinew(nodes.home, *up, f"127.0.0.1:{port}", check=False).stderr
+
+
+def test_doctor_tries_the_listeners_of_other_protocols(nodes):
+    node = nodes.node(listen=("mqtt",))
+    url = node.url("mqtt")
+
+    def detail():
+        printed = sinew(nodes.home, "doctor", "--json", "--admin", node.ready["admin"], "--listen", url, check=False).stdout
+        return next(line["detail"] for line in map(json.loads, printed.splitlines()) if url in line["detail"])
+
+    assert "answered" in detail()
+    node.stop()
+    assert "refused" in detail()
 
 
 def test_doctor_shows_the_findings_of_check(nodes):

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use sinew_client::Client;
-use sinew_node::{ADMIN_PORT, DEFAULT_PORT, MESH_PORT};
+use sinew_node::{ADMIN_PORT, DEFAULT_PORT, MESH_PORT, StartError};
 
 use crate::output::Output;
 
@@ -84,6 +84,21 @@ impl Port {
         (found != self)
             .then(|| format!("port {tried} is {other} unless configured otherwise, and port {right} is {duty}"))
     }
+}
+
+/// Adds the next step if a port is taken.
+pub(super) fn of_start(error: StartError) -> anyhow::Error {
+    let advice = match error {
+        StartError::Admin { .. } | StartError::Listen(_) | StartError::Mesh(_) => {
+            "if that is a node, stop it, or give this one its own --listen, --mesh and --admin"
+        }
+        StartError::Protocol { .. } => "stop that one, or name another port with --listen",
+        _ => return error.into(),
+    };
+
+    // The overlay's error is only a text.
+    let text = error.to_string();
+    if text.contains(" in use") { anyhow::anyhow!("{text}; {advice}") } else { error.into() }
 }
 
 /// A topic that nobody listens to.

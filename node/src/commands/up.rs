@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::config;
 use super::signals::{Signals, ignore_hangup};
+use super::{config, hints};
 use crate::cli::{Common, Up};
 use crate::exit::Code;
 use crate::logging;
@@ -114,7 +114,7 @@ async fn start(config: &Settings, count: u16, nodes: &mut Vec<Node>, output: Out
         if let Some(first) = nodes.first() {
             config.mesh.bootstrap.extend(first.mesh_addresses());
         }
-        nodes.push(Node::start_with(config).await?);
+        nodes.push(Node::start_with(config).await.map_err(hints::of_start)?);
     }
     if timeout(JOIN_TIMEOUT, met(nodes)).await.is_err() {
         warn!("not all nodes have found each other yet");

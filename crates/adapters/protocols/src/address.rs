@@ -85,6 +85,11 @@ impl ListenAddress {
         self.port
     }
 
+    /// The only network interface on which it accepts connections.
+    pub fn interface(&self) -> Option<&str> {
+        self.interface.as_deref()
+    }
+
     /// The same address with another port.
     #[must_use]
     pub fn with_port(&self, port: u16) -> Self {

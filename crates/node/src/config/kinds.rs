@@ -234,6 +234,11 @@ fn parse_ports(texts: &[String]) -> Result<Vec<u16>, String> {
 }
 
 fn parse_listeners(texts: &[String]) -> Result<Option<Vec<Address>>, String> {
+    if let Some(text) = split(texts).find(|text| matches!(text.parse::<Address>(), Err(AddressError::NoScheme(_)))) {
+        let schemes = "quic://, tls:// or unix://, and for other clients nats://, mqtt:// or http://";
+        return Err(format!("{:?} has no scheme: begin it with {schemes}", short_address(text)?));
+    }
+
     let is_unknown = |text: &str| matches!(text.parse::<Address>(), Err(AddressError::UnknownScheme(_)));
     parse_addresses(texts).map(Some).map_err(|problem| match split(texts).any(is_unknown) {
         true => format!("{problem}; for other clients nats, nats+tls, mqtt, mqtts, http or https"),

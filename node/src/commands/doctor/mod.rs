@@ -18,7 +18,7 @@ use futures::future::join_all;
 use serde_json::Value;
 use sinew_client::defaults::contexts::Token;
 use sinew_link::LinkConfig;
-use sinew_node::{ADMIN_TOKEN_NAME, Address, Config};
+use sinew_node::{ADMIN_TOKEN_NAME, Address, Config, ListenAddress, Settings};
 use tokio::net::UnixStream;
 
 use self::peer::texts;
@@ -40,7 +40,7 @@ pub(crate) async fn run(
     matches: &ArgMatches,
     output: Output,
 ) -> anyhow::Result<Code> {
-    let config = config::load(&doctor.node, matches)?.config;
+    let config = config::load(&doctor.node, matches)?.settings();
     // The default must not override the realm of an identity file.
     if doctor.saved.is_none() && config.realm != Config::default().realm {
         common.realm = Some(config.realm.clone());
@@ -57,7 +57,7 @@ pub(crate) async fn run(
     Ok(Code::Ok)
 }
 
-async fn examine(doctor: &Doctor, config: &Config, common: &Common) -> Vec<Line> {
+async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Line> {
     let limit = common.timeout();
     // With --server and no --admin, ask that node for its admin address.
     let named = doctor.saved.is_some() || (doctor.node.admin.is_none() && !common.named_servers().is_empty());
@@ -96,6 +96,9 @@ async fn examine(doctor: &Doctor, config: &Config, common: &Common) -> Vec<Line>
         None => config.mesh.listeners(),
     };
     lines.extend(join_all(clients.iter().map(|address| listener("listener", address, limit))).await);
+    if !named {
+        lines.extend(join_all(config.protocol_listeners.iter().map(|address| protocol_listener(address, limit))).await);
+    }
     let mesh: Vec<_> = mesh.iter().filter_map(|text| of_multiaddress(text)).collect();
     lines.extend(join_all(mesh.iter().map(|address| mesh_listener(address, !named && node.is_some(), limit))).await);
     if let Some(node) = &node {
@@ -180,6 +183,20 @@ async fn listener(check: &'static str, address: &Address, limit: Duration) -> Li
         Address::Quic { host, port } if check != "listener" => format!("quic {host} port {port}"),
         _ => address.to_string(),
     };
+    probed(check, &shown, address, limit).await
+}
+
+/// A listener for NATS, MQTT or HTTP.
+async fn protocol_listener(address: &ListenAddress, limit: Duration) -> Line {
+    if address.port() == 0 || address.interface().is_some() {
+        return Line::unknown("listener", format!("{address}: the configuration does not say where to reach it"));
+    }
+
+    let tcp = Address::Tls { host: address.host().to_owned(), port: address.port() };
+    probed("listener", &address.to_string(), &tcp, limit).await
+}
+
+async fn probed(check: &'static str, shown: &str, address: &Address, limit: Duration) -> Line {
     match probe(address, limit).await {
         Ok(took) => Line::passed(check, format!("{shown} answered within {:.1} ms", took.as_secs_f64() * 1e3)),
         Err(error) => Line::failed(

@@ -6,6 +6,7 @@ use futures::{Stream, StreamExt, stream};
 use serde::Serialize;
 use sinew_client::streams::{Receipt, Rejection, Stored, StreamError};
 
+use crate::commands::hints;
 use crate::exit::{Code, failure};
 use crate::output::Output;
 
@@ -87,6 +88,10 @@ pub(crate) async fn report(
 }
 
 pub(crate) fn no_stream(pattern: &str) -> anyhow::Error {
+    if let Some(hint) = hints::of_levels(pattern) {
+        return failure(Code::NobodyThere, format!("no stream stores {hint}"));
+    }
+
     let advice = match sinew_topic::is_reserved(pattern) {
         true => "see `sinew stream ls`".to_owned(),
         false => format!("create one with `sinew stream create NAME --topics '{pattern}'`"),

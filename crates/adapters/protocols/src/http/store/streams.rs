@@ -134,7 +134,7 @@ fn millis(duration: Duration) -> u64 {
 
 fn stream(info: &StreamInfo) -> Value {
     let config = &info.config;
-    json!({
+    let mut described = json!({
         "name": config.name,
         "kind": config.kind,
         "topics": config.topics,
@@ -149,7 +149,12 @@ fn stream(info: &StreamInfo) -> Value {
         "first_seq": info.first_seq,
         "last_seq": info.last_seq,
         "consumers": info.consumers,
-    })
+    });
+
+    if let Some(meant) = config.topics.iter().find_map(|pattern| sinew_topic::from_mqtt_syntax(pattern)) {
+        described["warning"] = format!("a pattern is written as for MQTT: did you mean '{meant}'?").into();
+    }
+    described
 }
 
 fn consumer(info: &ConsumerInfo) -> Value {
