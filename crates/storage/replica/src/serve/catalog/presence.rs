@@ -73,8 +73,8 @@ impl Doubt {
     /// The cause and its cure. `silent` are the addresses to join at which nobody answers.
     pub(super) fn explain(&self, silent: &[String]) -> String {
         match self {
-            Self::StoreSeen => "the realm has a store, and no member knows its streams \
-                (start its nodes, or finish a restore with `sinew store recover`)"
+            Self::StoreSeen => "the realm has a store, and no member has named its streams yet \
+                (if its nodes are down, start them, or finish a restore with `sinew store recover`)"
                 .to_owned(),
             Self::StoreExpected => "`store.expected` is set, and no member knows the streams \
                 (start the store's nodes, or create the first stream)"
