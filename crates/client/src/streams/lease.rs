@@ -135,18 +135,14 @@ impl Lease {
         let mut held = self.held.lock();
         let seqs: Vec<_> = std::iter::from_fn(|| held.unread.pop()).map(|message| message.seq()).collect();
         if !seqs.is_empty() {
-            held.returned = Some(self.undo(seqs));
+            let operation = Operation::Return { consumer: self.consumer.clone(), worker: self.worker, seqs };
+            held.returned = Some(self.write(operation));
         }
     }
 
     /// The outcome of [`Lease::give_back`], if that has returned any messages since the last pull.
     pub(super) fn take_returned(&self) -> Option<Receipt> {
         self.held.lock().returned.take()
-    }
-
-    /// Undoes the deliveries of these messages.
-    pub(super) fn undo(&self, seqs: Vec<u64>) -> Receipt {
-        self.write(Operation::Return { consumer: self.consumer.clone(), worker: self.worker, seqs })
     }
 
     /// It needs no room, because the node limits the messages that a worker holds.

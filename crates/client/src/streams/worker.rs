@@ -399,7 +399,12 @@ impl Delivery {
     /// Gives back a message that was not begun. This delivery does not count.
     pub fn release(mut self) -> Confirmation {
         self.settled = true;
-        Confirmation(self.lease.undo(vec![self.seq()]))
+        Confirmation(self.lease.write(Operation::Undo {
+            consumer: self.lease.consumer.clone(),
+            worker: self.lease.worker,
+            seq: self.seq(),
+            attempt: self.deliveries(),
+        }))
     }
 
     /// Restarts the message's timeout. The result is [`Rejection::Lost`] if the message was delivered again, cancelled,

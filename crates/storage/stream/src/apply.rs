@@ -247,6 +247,7 @@ impl State {
             }
             Operation::Renew { .. }
             | Operation::Report { .. }
+            | Operation::Undo { .. }
             | Operation::Disconnect { .. }
             | Operation::Requeue { .. }
                 if !self.has_leases() =>
@@ -259,6 +260,7 @@ impl State {
             Operation::Report { consumer, worker, attempt, verdict, ranges, error } => {
                 self.report(&consumer, Holder { worker, attempt }, verdict, ranges, &error)
             }
+            Operation::Undo { consumer, worker, seq, attempt } => self.undo(&consumer, Holder { worker, attempt }, seq),
             Operation::Disconnect { consumer, worker, instance, last_write } => {
                 let has_gone_on = self.clients.last_write(&ClientId { peer, instance }) > last_write;
                 if has_gone_on { Ok(()) } else { self.release(&consumer, worker, true) }

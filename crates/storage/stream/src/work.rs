@@ -258,6 +258,13 @@ impl State {
         Ok(())
     }
 
+    /// Like [`Self::take_back`], unless the message has been delivered again since.
+    pub(crate) fn undo(&mut self, named: &ConsumerRef, from: Holder, seq: u64) -> Result<(), Rejection> {
+        let lease = self.consumer(named)?.open.leased.get(&seq);
+        let is_latest = lease.is_some_and(|open| open.deliveries == from.attempt);
+        if is_latest { self.take_back(named, from.worker, &[seq]) } else { Ok(()) }
+    }
+
     /// Makes messages ready again, as if the worker had never got them.
     pub(crate) fn take_back(&mut self, named: &ConsumerRef, from: u64, seqs: &[u64]) -> Result<(), Rejection> {
         let (consumer, common) = self.consumer_mut(named)?;

@@ -24,6 +24,9 @@ impl Operation {
                 }
                 _ => Self::Ack { consumer: consumer.clone(), worker, verdict, ranges: ranges.clone() },
             },
+            Self::Undo { ref consumer, worker, seq, .. } => {
+                Self::Return { consumer: consumer.clone(), worker, seqs: vec![seq] }
+            }
             Self::Disconnect { ref consumer, worker, .. } => {
                 Self::Release { consumer: consumer.clone(), worker, failed: true }
             }
@@ -52,7 +55,7 @@ impl Operation {
             Self::Ack { verdict, .. } | Self::Fail { verdict, .. } | Self::Report { verdict, .. } => {
                 *verdict != Verdict::Progress
             }
-            Self::Return { .. } => true,
+            Self::Return { .. } | Self::Undo { .. } => true,
             _ => false,
         }
     }

@@ -468,6 +468,17 @@ pub enum Operation {
         /// What it gets.
         state: Box<ImportedState>,
     },
+    /// Like [`Operation::Return`], but does not touch a later delivery to the same worker. It needs format 7 of the log.
+    Undo {
+        /// The message's consumer.
+        consumer: ConsumerRef,
+        /// The worker that received it.
+        worker: u64,
+        /// Its sequence number.
+        seq: u64,
+        /// Its count of deliveries at that time.
+        attempt: u32,
+    },
 }
 
 impl Operation {
@@ -496,9 +507,11 @@ impl Operation {
             Self::ImportState { .. } => Features::IMPORTS,
             Self::Import(_) | Self::Declare(..) | Self::Pause(..) => Features::PLAIN_WRITES,
             Self::Fail { .. } | Self::Order(..) => Features::STREAM_JOBS,
-            Self::Renew { .. } | Self::Report { .. } | Self::Disconnect { .. } | Self::Requeue { .. } => {
-                Features::LEASES
-            }
+            Self::Renew { .. }
+            | Self::Report { .. }
+            | Self::Undo { .. }
+            | Self::Disconnect { .. }
+            | Self::Requeue { .. } => Features::LEASES,
             Self::Schedule { .. } | Self::PutSchedule(..) => Features::SCHEDULES,
             _ if self.needs_rules() => Features::STREAM_RULES,
             Self::Purge(_) => Features::STREAM_TOPICS,
@@ -526,6 +539,7 @@ impl Operation {
             | Self::Return { .. }
             | Self::Renew { .. }
             | Self::Report { .. }
+            | Self::Undo { .. }
             | Self::Disconnect { .. }
             | Self::Requeue { .. }
             | Self::Fail { .. }

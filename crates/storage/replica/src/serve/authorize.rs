@@ -120,6 +120,7 @@ impl<'a> Gate<'a> {
             | Operation::Fail { consumer, .. }
             | Operation::Renew { consumer, .. }
             | Operation::Report { consumer, .. }
+            | Operation::Undo { consumer, .. }
             | Operation::Disconnect { consumer, .. }
             | Operation::Release { consumer, .. }
             | Operation::Return { consumer, .. } => self.on_consumer(Row::Ack, consumer),

@@ -65,6 +65,7 @@ impl Errand {
                 | Operation::Fail { consumer, .. }
                 | Operation::Renew { consumer, .. }
                 | Operation::Report { consumer, .. }
+                | Operation::Undo { consumer, .. }
                 | Operation::Disconnect { consumer, .. }
                 | Operation::Dismiss(consumer)
                 | Operation::Ack { consumer, .. }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use sinew_stream::{Item, LEASES_FORMAT, MemoryTables, State, Tables};
 use sinew_wire::codec;
 use sinew_wire::stream::{
-    Breach, ConsumerRules, JETSTREAM_WORKERS, JobState, Operation, OrderBy, Rejection, Response, Retention, Sequence,
-    Start, StreamConfig, StreamRules, Verdict,
+    Breach, ConsumerRef, ConsumerRules, JETSTREAM_WORKERS, JobState, Operation, OrderBy, Rejection, Response,
+    Retention, Sequence, Start, StreamConfig, StreamRules, Verdict,
 };
 
 use crate::formats::stored;
@@ -96,6 +96,37 @@ fn a_renewal_or_a_retry_counts_until_the_next_delivery() {
     log.pull(1, 3, 1);
     retry(&mut log, 1, 0);
     assert_eq!([renew(&mut log, 1, 1), renew(&mut log, 1, 2)], [None, Some(30_000)]);
+}
+
+#[test]
+fn giving_back_an_earlier_delivery_leaves_the_later_one() {
+    let undo = |log: &mut TestLog, attempt| {
+        log.execute(Operation::Undo { consumer: log.consumer.clone(), worker: 1, seq: 1, attempt }, &[]);
+    };
+    let mut log = held(9);
+    retry(&mut log, 1, 500);
+    log.wait(500);
+    log.pull(1, 2, 1);
+
+    undo(&mut log, 1);
+    assert_eq!(running(&log), [1]);
+
+    undo(&mut log, 2);
+    assert!(running(&log).is_empty());
+}
+
+/// These bytes are those of the first version, and must never change.
+#[test]
+fn an_undone_delivery_keeps_its_format() {
+    let stored = [
+        &b"\x1e\0\0\0"[..],
+        b"\x01\0\0\0\0\0\0\0s\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0c\0\0\0\0\0\0\0\0",
+        b"\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0",
+    ];
+    let consumer = ConsumerRef { stream: "s".to_owned(), stream_id: 1, name: "c".to_owned(), topics: Vec::new() };
+
+    let operation: Operation = codec::decode(&stored.concat()).unwrap();
+    assert_eq!(operation, Operation::Undo { consumer, worker: 2, seq: 3, attempt: 4 });
 }
 
 #[test]
