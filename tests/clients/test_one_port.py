@@ -124,6 +124,42 @@ def test_a_realm_forms_through_nginx_and_nobody_there_is_local(nodes: Nodes) -> 
         wait_until(lambda: json.loads(other.sinew("peers", "--json", "--realm=plant").stdout)["path"] == "tls", "the path is direct")
 
 
+@pytest.fixture
+def far_host() -> Iterator[str]:
+    """An address of this test's network that is not loopback."""
+    address = "192.0.2.7"
+    subprocess.run(["ip", "address", "add", address, "dev", "lo"], check=True)
+    yield address
+    subprocess.run(["ip", "address", "delete", f"{address}/32", "dev", "lo"], check=True)
+
+
+def status_through_nginx(nodes: Nodes, source: str, path: str, *arguments: str) -> int:
+    options = ["-4", "-s", "-o", os.devnull, "-w", "%{http_code}", "--cacert", nodes.home / "cert", "--interface", source]
+    command = ["curl", *options, *arguments, URL.replace("wss", "https") + path]
+    return int(subprocess.run(command, env=environment(nodes.home), capture_output=True, timeout=PATIENCE).stdout)
+
+
+def test_another_host_gets_nothing_through_nginx_from_a_node_without_a_list(nodes: Nodes, far_host: str) -> None:
+    websocket = ["-HConnection: upgrade", "-HUpgrade: websocket", "-HSec-WebSocket-Version: 13", f"-HSec-WebSocket-Key: {'A' * 22}=="]
+    with nginx(nodes.node(listen=("http",))):
+        assert status_through_nginx(nodes, "127.0.0.1", "streams") == 200
+        assert status_through_nginx(nodes, far_host, "streams") == 403
+        assert status_through_nginx(nodes, far_host, "streams", "-HSinew-Client-Address: 127.0.0.1") == 403
+        assert status_through_nginx(nodes, far_host, "", *websocket) == 403
+
+
+def test_another_host_needs_a_login_through_nginx(nodes: Nodes, far_host: str) -> None:
+    sinew(nodes.home, "realm", "new", "plant", "--at", URL, "--dir", nodes.home / "realm")
+    with nginx(nodes.node(f"--set=join_file={nodes.home}/realm/join", listen=("http",))):
+        sinew(nodes.home, "role", "local", "--everything", "--yes")
+        granted = sinew(nodes.home, "grant", "anna", "--everything", "--secret", "--yes", "--json")
+        login = "anna:" + json.loads(granted.stdout)["secret"]
+
+        assert status_through_nginx(nodes, "127.0.0.1", "streams") == 200
+        assert status_through_nginx(nodes, far_host, "streams") == 401
+        assert status_through_nginx(nodes, far_host, "streams", "--user", login) == 200
+
+
 def test_a_leaf_and_a_node_pass_a_proxy(nodes: Nodes, variables: dict[str, str], proxy: str) -> None:
     variables["HTTPS_PROXY"] = f"http://anna:p%40ss@{proxy}"
     hub = nodes.node("--open", listen=("http",))

@@ -49,9 +49,14 @@ impl WebEntrance {
         Self { gateway, acceptor, on_leaf, limiter, is_open }
     }
 
+    /// Whether the node may serve other hosts. Otherwise it relies on listening on loopback only.
+    pub fn is_public(&self) -> bool {
+        self.is_open || self.gateway.has_access_list()
+    }
+
     /// Decides on a request, before it is answered.
     pub fn admit(&self, plane: Plane, remote: SocketAddr) -> Result<WebPass, WebRefusal> {
-        if !self.is_open && !self.gateway.has_access_list() {
+        if !self.is_public() {
             return Err(WebRefusal::Unprotected);
         }
         if plane == Plane::Overlay && self.gateway.services().mesh.is_none() {

@@ -94,8 +94,9 @@ impl Api {
     ) -> Result<Response, HttpError> {
         asked.read_parameters(action, &client.context).await?;
 
-        let (Console { survey, viewers, history, .. }, context, remote) =
-            (&*client.console, &client.context, client.remote);
+        let Console { survey, viewers, history, .. } = &*client.console;
+        let context = &client.context;
+        let remote = client.remote_of(asked.request.headers());
         let (permit, session) = (&login.session.permit().clone(), &mut login.session);
         let is_admin = matches!(
             action,

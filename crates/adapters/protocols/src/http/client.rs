@@ -1,5 +1,6 @@
 //! The client of one HTTP connection. Its requests share a session, so a password is checked only once.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -16,6 +17,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::console::Console;
 use super::error::HttpError;
+use super::proxied;
 use crate::certificate::Names;
 use crate::connection::Remote;
 use crate::context::Context;
@@ -38,6 +40,8 @@ pub(super) struct HttpClient {
 pub(super) struct Login {
     pub(super) credentials: Credentials,
     pub(super) session: ClientSession,
+    /// A proxy sends the requests of many clients over one connection.
+    address: SocketAddr,
     dismissed: Fuse<BoxFuture<'static, ()>>,
 }
 
@@ -60,20 +64,26 @@ impl HttpClient {
         }
     }
 
+    /// Where a request comes from.
+    pub(super) fn remote_of(&self, headers: &HeaderMap) -> Remote {
+        proxied::client(self.remote, headers).unwrap_or(self.remote)
+    }
+
     pub(super) fn credentials(&self, headers: &HeaderMap) -> Result<Credentials, HttpError> {
         self.certified.clone().map_or_else(|| credentials(headers), |names| Ok(Credentials::Certificate(names)))
     }
 
     /// Takes the session of the previous request if its login is the same and still valid, or opens a new one.
     pub(super) async fn log_in(&self, credentials: Credentials, headers: &HeaderMap) -> Result<Box<Login>, HttpError> {
+        let remote = self.remote_of(headers);
         let idle = self.idle.lock().take();
-        let idle = idle.filter(|login| !login.session.dismissed().is_cancelled());
+        let idle = idle.filter(|login| login.address == remote.address && !login.session.dismissed().is_cancelled());
         if let Some(login) = idle.filter(|login| login.credentials == credentials && login.session.is_admitted()) {
             return Ok(login);
         }
         let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()?.split(' ').next());
         let name = agent.unwrap_or_default().to_owned();
-        let hello = Hello { protocol: "http", name, credentials: credentials.clone(), remote: self.remote };
+        let hello = Hello { protocol: "http", name, credentials: credentials.clone(), remote };
         let mut session = ClientSession::open(&self.context, hello).await.map_err(|refusal| match refusal {
             Refusal::Denied(reason) => HttpError(StatusCode::UNAUTHORIZED, reason),
             refusal => refusal.into(),
@@ -83,14 +93,15 @@ impl HttpClient {
         session.ended(&End::Goodbye(Refusal::Closed));
         self.pending.lock().take();
         let dismissed = session.dismissed().cancelled_owned().boxed().fuse();
-        Ok(Box::new(Login { credentials, session, dismissed }))
+        Ok(Box::new(Login { credentials, session, address: remote.address, dismissed }))
     }
 
     /// Whether a request has no login, and the access list admits nobody without one.
     pub(super) fn lacks_login(&self, headers: &HeaderMap) -> bool {
+        let remote = self.remote_of(headers);
         !headers.contains_key(header::AUTHORIZATION)
             && self.certified.is_none()
-            && self.context.gateway.login_required(self.remote.address, self.remote.local.port(), self.remote.tls)
+            && self.context.gateway.login_required(remote.address, remote.local.port(), remote.tls)
     }
 
     /// Keeps the session for the next request.

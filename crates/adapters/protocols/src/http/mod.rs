@@ -17,6 +17,7 @@ mod message;
 mod openapi;
 pub(crate) mod origin;
 mod parameters;
+mod proxied;
 mod realm_tickets;
 mod routes;
 mod services;
@@ -179,7 +180,14 @@ impl HttpServer {
     /// Answers a request that may come from a browser.
     async fn respond_to_web(self: Arc<Self>, client: &HttpClient, request: Request) -> Response {
         let file = file(&request);
-        match (self.origins.check(request.headers(), file.is_some()), file) {
+        let is_proxied = proxied::client(client.remote, request.headers()).is_some();
+        let checked = if is_proxied && !client.console.entrance.is_public() {
+            Err(proxied::UNPROTECTED.to_owned())
+        } else {
+            self.origins.check(request.headers(), file.is_some())
+        };
+
+        match (checked, file) {
             (Ok(()), Some(file)) => (cors_headers(request.headers()), file).into_response(),
             (Ok(()), None) => (cors_headers(request.headers()), self.route(client, request).await).into_response(),
             (Err(reason), _) => {
@@ -205,7 +213,7 @@ impl HttpServer {
     fn upgrade(self: Arc<Self>, client: &HttpClient, request: Request) -> Result<Response, HttpError> {
         let mqtt = ["mqtt", "mqttv3.1"].into_iter().find(|name| upgrade::offers(request.headers(), name));
         let protocol = if mqtt.is_some() { Protocol::Mqtt } else { Protocol::Nats };
-        let remote = Remote { websocket: true, ..client.remote };
+        let remote = Remote { websocket: true, ..client.remote_of(request.headers()) };
         let pending = client.pending.lock().take();
         let certified = client.certified.clone();
 
