@@ -102,3 +102,18 @@ def test_stored_data_comes_along_into_a_realm_as_join_says(nodes):
     owner = ("--server", node.url("unix"), "--realm", "plant")
     sinew(nodes.home, *restore[1:], *owner)
     assert sinew(nodes.home, "kv", "get", "config/lamp", *owner).stdout.strip() == b"on"
+
+
+def test_the_nodes_of_a_local_mesh_leave_the_realm_with_their_directory(nodes):
+    node = nodes.node("--nodes=2", listen=())
+    node.stop()
+
+    secrets = nodes.home / "secrets"
+    sinew(nodes.home, "realm", "new", "plant", "--at", "127.0.0.1", "--dir", secrets)
+    sinew(nodes.home, "realm", "join", secrets / "join", "--data-dir", node.directory)
+    node.start()
+    node.stop()
+
+    sinew(nodes.home, "realm", "leave", "--yes", "--data-dir", node.directory)
+    node.start()
+    node.sinew("pub", "a", "b")

@@ -70,12 +70,15 @@ pub(super) fn leave(host: &HostFlags, invocation: &Invocation) -> Result<Code> {
     Ok(Code::Ok)
 }
 
-/// The nodes of `up --nodes` share the directory's invite, and each keeps a copy of the list.
+/// The nodes of `up --nodes` each keep a copy of the directory's invite, and of the list.
 fn leave_with_local_mesh(dir: &Path) -> io::Result<bool> {
+    // A damaged invite must not keep anybody from leaving.
+    let realm = sinew_node::access::joined(dir).ok().flatten();
     let mut left = false;
     for node in (0..u16::MAX).map(|index| dir.join(format!("node-{index}"))).take_while(|node| node.exists()) {
-        // One with an invite of its own is a separate node.
-        if sinew_node::access::joined(&node)?.is_none() {
+        // One of another realm is a separate node.
+        let own = sinew_node::access::joined(&node)?;
+        if own.is_none() || own == realm {
             left |= sinew_node::access::leave(&node)?;
         }
     }
