@@ -117,3 +117,9 @@ def test_the_nodes_of_a_local_mesh_leave_the_realm_with_their_directory(nodes):
     sinew(nodes.home, "realm", "leave", "--yes", "--data-dir", node.directory)
     node.start()
     node.sinew("pub", "a", "b")
+
+
+def test_a_script_is_told_that_its_pipe_is_not_published(nodes):
+    node = nodes.node(listen=())
+    assert b"pass '-'" in node.sinew("pub", "a", input=b"lost").stderr
+    assert not node.sinew("pub", "a", stdin=subprocess.DEVNULL).stderr
