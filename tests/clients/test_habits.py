@@ -58,13 +58,13 @@ def test_doctor_tries_the_listeners_of_other_protocols(nodes):
     node = nodes.node(listen=("mqtt",))
     url = node.url("mqtt")
 
-    def detail():
-        printed = sinew(nodes.home, "doctor", "--json", "--admin", node.ready["admin"], "--listen", url, check=False).stdout
+    def detail(*flags):
+        printed = sinew(nodes.home, "doctor", "--json", "--admin", node.ready["admin"], *flags, check=False).stdout
         return next(line["detail"] for line in map(json.loads, printed.splitlines()) if url in line["detail"])
 
     assert "answered" in detail()
     node.stop()
-    assert "refused" in detail()
+    assert "refused" in detail("--listen", url)
 
 
 def test_doctor_shows_the_findings_of_check(nodes):

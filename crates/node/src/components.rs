@@ -11,7 +11,7 @@ use sinew_observe::{
     wall_clock_ms,
 };
 use sinew_peers::{AccessService, Gateway, Services};
-use sinew_protocols::{ListenAddress, Server};
+use sinew_protocols::Server;
 use sinew_pubsub::PubSub;
 use sinew_replica::serve::Streams;
 use sinew_wire::PeerId;
@@ -53,7 +53,6 @@ impl Monitoring {
 pub(crate) struct Components {
     pub(crate) handles: Arc<Handles>,
     pub(crate) protocol_server: Option<Server>,
-    pub(crate) protocol_addresses: Vec<ListenAddress>,
     pub(crate) protocol_routes: Vec<Route>,
     pub(crate) retained: RetainedValues,
     pub(crate) access: AccessService,
@@ -111,6 +110,7 @@ impl Components {
             region: config.mesh.region.clone(),
             open: config.open,
             addresses,
+            protocol_addresses: protocols.addresses(),
             console,
             epoch: wall_clock_ms(),
             started: Instant::now(),
@@ -130,8 +130,8 @@ impl Components {
         });
         crate::metrics::register(&handles, readings, config.mesh.pool_max as u64);
         let protocol_server = protocols.server.clone();
-        let (protocol_addresses, protocol_routes) = protocols.serve(&handles, readings, tasks);
-        Ok(Self { handles, protocol_server, protocol_addresses, protocol_routes, retained, access, log_guard })
+        let protocol_routes = protocols.serve(&handles, readings, tasks);
+        Ok(Self { handles, protocol_server, protocol_routes, retained, access, log_guard })
     }
 }
 

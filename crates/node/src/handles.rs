@@ -6,6 +6,7 @@ use sinew_leaves::Leaves;
 use sinew_link::Address;
 use sinew_observe::{Health, Metrics, Queues, UsageMeter, Viewers};
 use sinew_peers::{AccessStatus, Gateway};
+use sinew_protocols::ListenAddress;
 use sinew_pubsub::PubSub;
 use sinew_replica::Log;
 use sinew_replica::serve::Streams;
@@ -22,6 +23,8 @@ pub(crate) struct Handles {
     pub(crate) region: String,
     pub(crate) open: bool,
     pub(crate) addresses: Vec<Address>,
+    /// Those for NATS, MQTT and HTTP.
+    pub(crate) protocol_addresses: Vec<ListenAddress>,
     /// The URL of the console, if the node serves HTTP.
     pub(crate) console: Option<String>,
     /// When the node started: milliseconds since 1970.

@@ -42,7 +42,6 @@ pub struct Node {
     peer: PeerId,
     handles: Arc<Handles>,
     protocol_server: Option<Server>,
-    protocol_addresses: Vec<ListenAddress>,
     drain_timeout: Duration,
     serving: Check,
     admin: Option<Admin>,
@@ -92,7 +91,7 @@ impl Node {
         let serving = monitoring.health.check("serving", Scope::Ready);
         let admin_listener = bind_admin(config.admin).await?;
         let admin_address = admin_listener.as_ref().map(|(address, _)| *address);
-        let Components { handles, protocol_server, protocol_addresses, protocol_routes, retained, access, log_guard } =
+        let Components { handles, protocol_server, protocol_routes, retained, access, log_guard } =
             Components::start(&config, &storage.identity, access, admin_address, &mut monitoring).await?;
 
         let Monitoring { registry, health, readings, mut tasks, .. } = monitoring;
@@ -123,7 +122,6 @@ impl Node {
             peer,
             handles,
             protocol_server,
-            protocol_addresses,
             drain_timeout: config.drain_timeout,
             serving,
             admin,
@@ -167,7 +165,7 @@ impl Node {
 
     /// Where NATS, MQTT and HTTP clients connect, with the real ports.
     pub fn protocol_addresses(&self) -> &[ListenAddress] {
-        &self.protocol_addresses
+        &self.handles.protocol_addresses
     }
 
     /// The mesh multiaddresses, with the node's id and the bound ports. Empty for a standalone node.

@@ -118,14 +118,13 @@ pub(crate) struct Protocols {
 }
 
 impl Protocols {
-    /// Starts accepting. Returns the addresses, with the real ports, and the routes for the admin server.
-    pub(crate) fn serve(
-        self,
-        handles: &Arc<Handles>,
-        readings: &Readings,
-        tasks: &mut Tasks,
-    ) -> (Vec<ListenAddress>, Vec<Route>) {
-        let addresses: Vec<_> = self.listeners.iter().map(|listener| listener.address().clone()).collect();
+    /// With the real ports.
+    pub(crate) fn addresses(&self) -> Vec<ListenAddress> {
+        self.listeners.iter().map(|listener| listener.address().clone()).collect()
+    }
+
+    /// Starts accepting. Returns the routes for the admin server.
+    pub(crate) fn serve(self, handles: &Arc<Handles>, readings: &Readings, tasks: &mut Tasks) -> Vec<Route> {
         // A node without these listeners answers the consoles of the others.
         let survey = Survey::start(&handles.gateway, handles.node, handles.name.clone());
         survey.export(readings);
@@ -135,7 +134,7 @@ impl Protocols {
         readings
             .gauge("tls_certificate_until", help, move || tls.as_ref().and_then(TlsConfig::valid_until).unwrap_or(0));
 
-        let Some(server) = self.server else { return (addresses, Vec::new()) };
+        let Some(server) = self.server else { return Vec::new() };
         server.export(readings);
         let entrance = WebEntrance::new(handles.gateway.clone(), self.acceptor, handles.leaves.on_leaf(), handles.open);
         let console = Arc::new(Console {
@@ -145,10 +144,10 @@ impl Protocols {
             history: history_view(handles),
             health: handles.health.clone(),
         });
-        for (listener, address) in self.listeners.into_iter().zip(&addresses) {
+        for (listener, address) in self.listeners.into_iter().zip(&handles.protocol_addresses) {
             tasks.add_listener(&handles.health, address, server.serve(listener, Arc::clone(&console)));
         }
-        (addresses, server.admin_routes())
+        server.admin_routes()
     }
 }
 

@@ -57,6 +57,7 @@ fn node(handles: &Handles) -> Value {
             "denied": handles.access.denied(),
         },
         "client": handles.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "protocols": handles.protocol_addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "console": handles.console,
         "mesh": handles.realm.others.as_ref().map(overlay),
         "uptime_seconds": handles.started.elapsed().as_secs(),

@@ -97,7 +97,12 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
     };
     lines.extend(join_all(clients.iter().map(|address| listener("listener", address, limit))).await);
     if !named {
-        lines.extend(join_all(config.protocol_listeners.iter().map(|address| protocol_listener(address, limit))).await);
+        // A node of 0.1.3 does not name them.
+        let protocols = match node.as_ref().map(|node| &node.status["protocols"]).filter(|list| list.is_array()) {
+            Some(list) => texts(list).filter_map(|text| text.parse().ok()).collect(),
+            None => config.protocol_listeners.clone(),
+        };
+        lines.extend(join_all(protocols.iter().map(|address| protocol_listener(address, limit))).await);
     }
     let mesh: Vec<_> = mesh.iter().filter_map(|text| of_multiaddress(text)).collect();
     lines.extend(join_all(mesh.iter().map(|address| mesh_listener(address, !named && node.is_some(), limit))).await);
