@@ -123,3 +123,14 @@ def test_a_script_is_told_that_its_pipe_is_not_published(nodes):
     node = nodes.node(listen=())
     assert b"pass '-'" in node.sinew("pub", "a", input=b"lost").stderr
     assert not node.sinew("pub", "a", stdin=subprocess.DEVNULL).stderr
+
+
+def test_a_second_node_starts_as_its_refusal_says(nodes):
+    first = nodes.node(listen=())
+    refused = sinew(nodes.home, "up", "--data-dir", first.directory, check=False, text=True)
+    advice = refused.stderr.splitlines()[-1].split()
+
+    with subprocess.Popen([SINEW, *advice[1:]], cwd=nodes.home, env=environment(nodes.home), stdout=subprocess.PIPE) as second:
+        ready = second.stdout.readline()
+        second.kill()
+    assert b"http://127.0.0.1:4710" in ready

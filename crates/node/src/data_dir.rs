@@ -27,8 +27,7 @@ pub enum StorageError {
         r#source: io::Error,
     },
     /// Another node uses the data directory.
-    #[error("data directory {}: another node is using it; stop that one with `sinew drain`. `sinew up --nodes 2` runs two; \
-         a separate one needs its own --data-dir, --listen, --mesh and --admin", path.display())]
+    #[error("data directory {}: another node is using it; stop that one with `sinew drain`", path.display())]
     InUse {
         /// The directory.
         path: PathBuf,

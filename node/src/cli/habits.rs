@@ -15,7 +15,7 @@ const HABITS: [(&str, &[&str], &str); 9] = [
     ("stream", &["add", "new"], "`sinew stream create NAME` creates a stream"),
     ("stream", &["view", "read", "tail"], "`sinew stream export NAME` prints a stream's messages"),
     ("kv", &["add", "new"], "`sinew kv create NAME` creates a bucket"),
-    ("queue", &["pop", "pull", "take"], "`sinew queue work NAME` takes jobs"),
+    ("queue", &["pop", "pull", "take"], "`sinew queue work NAME --exec COMMAND` takes jobs"),
 ];
 
 /// Replaces clap's suggestion, which goes only by spelling.

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use sinew_client::Client;
-use sinew_node::{ADMIN_PORT, DEFAULT_PORT, MESH_PORT, StartError};
+use sinew_node::{ADMIN_PORT, DEFAULT_PORT, MESH_PORT, StartError, StorageError};
 
+use crate::cli::KeyPath;
 use crate::output::Output;
 
 /// How long a command may wait for the store, only to give a hint.
@@ -15,6 +16,10 @@ pub(super) const LOOKUP: Duration = Duration::from_millis(500);
 /// The arguments that take patterns, and whether those outlast the command. The access list checks its own.
 const PATTERN_ARGUMENTS: [(&str, bool); 5] =
     [("topics", true), ("send", true), ("receive", true), ("patterns", false), ("pattern", false)];
+
+/// It shares no port with a node that has the defaults.
+const SECOND_NODE: &str = "sinew up --data-dir second --listen quic://127.0.0.1:4410,tls://127.0.0.1:4410,\
+    http://127.0.0.1:4710 --mesh 127.0.0.1:4510 --admin 127.0.0.1:4610";
 
 /// Warns of mistyped patterns on the command line. A lasting one fails without a sign, so scripts are told too.
 pub(super) fn check_patterns(mut matches: &ArgMatches, output: Output) {
@@ -30,6 +35,12 @@ pub(super) fn check_patterns(mut matches: &ArgMatches, output: Output) {
             Some(hint) => output.hint(hint),
             None => {}
         }
+    }
+
+    // A slash alone is common in keys.
+    let keys = matches.try_get_one::<KeyPath>("keys").ok().flatten().filter(|keys| keys.key.contains(['#', '+']));
+    if let Some(hint) = keys.and_then(|keys| of_levels(&keys.key)) {
+        output.hint(hint);
     }
 }
 
@@ -86,9 +97,12 @@ impl Port {
     }
 }
 
-/// Adds the next step if a port is taken.
+/// Adds the next step if a port or the data directory is taken.
 pub(super) fn of_start(error: StartError) -> anyhow::Error {
     let advice = match error {
+        StartError::Storage(StorageError::InUse { .. }) => {
+            return anyhow::anyhow!("{error}, or start a separate one:\n  {SECOND_NODE}");
+        }
         StartError::Admin { .. } | StartError::Listen(_) | StartError::Mesh(_) => {
             "if that is a node, stop it, or give this one its own --listen, --mesh and --admin"
         }

@@ -140,7 +140,9 @@ fn next_steps(first: &Node, config: &Settings, count: u16) -> Vec<String> {
 
     lines.push(match &config.data_dir {
         Some(dir) if count == 1 => format!("  data     {}", dir.display()),
-        Some(dir) => format!("  data     {}, apart from that of a single node", dir.join("node-*").display()),
+        Some(dir) => {
+            format!("  data     {} (separate from the data of a plain `sinew up`)", dir.join("node-*").display())
+        }
         None => "  data     none is kept".to_owned(),
     });
 
