@@ -57,9 +57,10 @@ def test_a_listener_that_cannot_be_opened_names_the_next_step(nodes):
 def test_doctor_tries_the_listeners_of_other_protocols(nodes):
     node = nodes.node(listen=("mqtt",))
     url = node.url("mqtt")
+    admin = node.ready["admin"].removeprefix("http://")
 
     def detail(*flags):
-        printed = sinew(nodes.home, "doctor", "--json", "--admin", node.ready["admin"], *flags, check=False).stdout
+        printed = sinew(nodes.home, "doctor", "--json", "--admin", admin, *flags, check=False).stdout
         return next(line["detail"] for line in map(json.loads, printed.splitlines()) if url in line["detail"])
 
     assert "answered" in detail()
