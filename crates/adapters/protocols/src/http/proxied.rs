@@ -15,7 +15,7 @@ pub(super) const UNPROTECTED: &str =
 /// The client on another host that a local proxy names. The header can only take rights away.
 pub(super) fn client(proxy: Remote, headers: &HeaderMap) -> Option<Remote> {
     let named = headers.get(HEADER).filter(|_| is_loopback(proxy.address.ip()))?;
-    let ip = named.to_str().ok().and_then(|text| text.parse().ok()).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    let ip = named.to_str().ok().and_then(|text| text.parse().ok()).unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
 
     // Encryption is the proxy's job, so logins work as on loopback.
     (!is_loopback(ip)).then_some(Remote { address: SocketAddr::new(ip, 0), tls: true, ..proxy })
