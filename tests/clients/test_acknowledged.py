@@ -42,7 +42,8 @@ def store_and_edge(nodes, *flags):
     """The only replica, and a node without one that knows the stream."""
     store, edge = nodes.mesh(2)
     store.sinew("stream", "create", "meters", *flags)
-    wait_until_saved(edge, "meters.>")
+    # The pattern alone may be saved first, and JetStream needs the stream's row.
+    wait_until_saved(edge, '"topics":["meters.>"]')
     return store, edge
 
 
