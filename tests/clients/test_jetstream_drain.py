@@ -50,6 +50,22 @@ async def test_readers_go_on_without_a_gap_or_a_repeat(replicas: Mesh, jetstream
     assert (await watch.updates(PATIENCE) or await watch.updates(PATIENCE)).value == b"after"
 
 
+async def test_readers_move_beside_more_consumers_than_older_logs_leave_room_for(replicas: Mesh, jetstream: Connect) -> None:
+    writer = await jetstream(replicas[1])
+    for start in range(0, 950, 50):
+        names = [f"c{number}" for number in range(start, start + 50)]
+        await asyncio.gather(*(writer.add_consumer("s", durable_name=name, filter_subject=f"s.{name}") for name in names))
+
+    js = await jetstream(replicas[0], allow_reconnect=True, reconnect_time_wait=0.1)
+    ordered = await js.subscribe("s.>", ordered_consumer=True, idle_heartbeat=HOUR)
+    plain = await js.subscribe("s.>", config=api.ConsumerConfig(ack_policy=api.AckPolicy.NONE))
+    await asyncio.to_thread(replicas[0].stop)
+    await writer.publish("s.a")
+
+    for subscription in ordered, plain:
+        assert numbers([await subscription.next_msg(PATIENCE)]) == [1]
+
+
 async def test_a_publish_that_crosses_the_goodbye_is_answered_on_the_next_node(replicas: Mesh, connect: Connect) -> None:
     publish = b"PUB s.a _INBOX.mine 0\r\n\r\n"
     reader, writer = await asyncio.open_connection("127.0.0.1", replicas[0].port("nats"))
