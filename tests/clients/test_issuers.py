@@ -207,6 +207,8 @@ def test_a_password_goes_only_to_a_pinned_node(node: Node) -> None:
 
     assert publish(f"fred:{login['secret']}", "--pin", realm) == publish(login["token"], "--pin", node.ready["node"]) == 0
     assert publish("fred:wrong", "--pin", realm) == publish(login["token"], "--pin", realm, topic="users.anna.a") == 6
+    refused = node.sinew("pub", "users.fred.a", "x", "--realm=plant", "--login", "fred:wrong", "--pin", realm, check=False)
+    assert b"sinew grant NAME --secret" in refused.stderr
 
     # The node would count each wrong password that it gets.
     denied = node.metric("sinew_access_denied_total")

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use sinew_client::defaults::contexts::Token;
-use sinew_client::defaults::parse_server;
 use sinew_node::{Address, parse_duration};
 
-use super::values::trimmed;
+use super::values::{parse_server, trimmed};
 
 /// Flags of every command.
 #[derive(Debug, Default, Args)]

@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use sinew_link::AddressError;
+use sinew_node::{Address, DEFAULT_PORT};
 use sinew_topic::{NameError, Pattern, validate_topic};
 
 /// A topic, or the name of a procedure or service: the rules are the same.
@@ -17,6 +19,30 @@ pub(super) fn parse_pattern(text: &str) -> Result<String, String> {
         }
         _ => error.to_string(),
     })
+}
+
+/// `--server`. For a bare host, or an address of other clients, the error suggests the right one.
+pub(super) fn parse_server(text: &str) -> Result<Address, String> {
+    sinew_client::defaults::parse_server(text).map_err(|error| match meant_server(text.trim(), &error) {
+        Some(meant) => format!("{error}; did you mean {meant}?"),
+        None => error.to_string(),
+    })
+}
+
+fn meant_server(text: &str, error: &AddressError) -> Option<Address> {
+    let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
+    let meant = match error {
+        AddressError::UnknownScheme(scheme) if scheme == "https" => format!("wss://{rest}"),
+        AddressError::NoScheme(_) if text.starts_with('/') => format!("unix://{text}"),
+        AddressError::NoScheme(_) | AddressError::UnknownScheme(_) => format!("quic://{}", rest.trim_end_matches('/')),
+        _ => return None,
+    };
+
+    // A port that was typed belongs to the other protocol.
+    match meant.parse().ok()? {
+        Address::Quic { host, .. } => Some(Address::Quic { host, port: DEFAULT_PORT }),
+        other => Some(other),
+    }
 }
 
 pub(super) fn parse_pair(text: &str) -> Result<(String, String), String> {

@@ -64,6 +64,9 @@ fn explained(error: ConnectError, common: &Common) -> anyhow::Error {
             let cause = sinew_access::Refusal::cause_in(&text);
             return failure(Code::Denied, format!("{cause}; add --identity with a file from `sinew grant`"));
         }
+        _ if error.to_string().contains(&sinew_access::Refusal::WrongLogin.to_string()) => {
+            Some("the operator makes or replaces a password with `sinew grant NAME --secret`".to_owned())
+        }
         (ConnectError::Refused { .. }, _) => None,
         _ => common.servers().iter().find_map(port),
     };

@@ -129,6 +129,32 @@ async fn the_port_that_serves_it_is_named() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_wrong_kind_of_address_gets_a_suggestion() -> Result<()> {
+    for (typed, meant) in [
+        ("localhost", "quic://localhost:4400"),
+        ("nats://localhost:4222", "quic://localhost:4400"),
+        ("http://[::1]:4700/", "quic://[::1]:4400"),
+        ("https://localhost/mesh", "wss://localhost/mesh"),
+        ("/run/sinew/sinew.sock", "unix:///run/sinew/sinew.sock"),
+    ] {
+        let said = refused(&["pub", "a", "1", "--server", typed]).await?;
+        ensure!(said.contains(&format!("did you mean {meant}?")), "{typed}: {said}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_durable_publish_to_the_name_of_a_stream_names_its_topics() -> Result<()> {
+    let node = Node::start(&[]).await?;
+    let server = node.url("unix");
+    sinew(&["stream", "create", "chat", "--topics", "rooms.>", "--server", &server]).await?;
+
+    let run = sinew(&["pub", "chat", "hello", "--level", "durable", "--server", &server]).await?;
+    ensure!(run.code == Some(4) && run.stderr.contains("whose topics are 'rooms.>'"), "{:?}: {}", run.code, run.stderr);
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_doctor_looks_at_the_node_that_is_named() -> Result<()> {
     let node = Node::start(&[]).await?;
     let run = sinew(&["doctor", "--json", "--server", &node.url("quic")]).await?;

@@ -27,7 +27,7 @@ use self::report::{Line, Verdict};
 use super::admin::{self, Admin};
 use super::{config, healthcheck};
 use crate::cli::{AdminFlags, Common, Doctor};
-use crate::exit::{Code, code_of};
+use crate::exit::{Code, code_of, words};
 use crate::human::node_name;
 use crate::output::Output;
 
@@ -161,6 +161,9 @@ async fn ask(admin: &Admin, limit: Duration, lines: &mut Vec<Line>) -> Option<No
 fn unanswered(error: &anyhow::Error) -> Line {
     let (what, mend) = match code_of(error) {
         Code::Denied => ("access denied", "run this with the configuration and as the user of the node"),
+        _ if words(error).contains("certificate") => {
+            ("no secure connection", "mend the certificate as the error says, or name the admin server with --admin")
+        }
         _ => ("no node answers", "start it with `sinew up`, or name its admin server with --admin"),
     };
     Line::failed("node", format!("{what}: {error:#}"), mend)

@@ -63,6 +63,7 @@ pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
             "one address that leads to a node that is up is enough: mesh.bootstrap, the same realm, \
              port 4500 open there",
         ),
+        (1, _) => Line::passed("discovery", format!("1 other node is connected; configured: {methods}")),
         _ => Line::passed("discovery", format!("{peers} other nodes are connected; configured: {methods}")),
     };
     std::iter::once(found).chain(bootstrap.iter().map(|row| bootstrap_line(row, peers))).collect()

@@ -294,8 +294,15 @@ impl Job {
 
     async fn store(&self, client: &Client, payloads: Payloads, output: Output) -> anyhow::Result<Code> {
         let sent = self.drafts(client, payloads)?.then(async |draft| Ok(draft?.send_durable().await?));
-        receipts::report(sent.inspect(|_| self.step()), ("topic", &self.publish.topic), output).await?;
-        Ok(Code::Ok)
+        let topic = &self.publish.topic;
+        let stored = receipts::report(sent.inspect(|_| self.step()), ("topic", topic), output).await;
+
+        if stored.as_ref().is_err_and(|error| code_of(error) == Code::NobodyThere)
+            && let Ok(Some(hint)) = timeout(hints::LOOKUP, hints::of_stream_name(client, topic)).await
+        {
+            return Err(failure(Code::NobodyThere, format!("no stream stores {topic}: {hint}")));
+        }
+        stored.map(|()| Code::Ok)
     }
 
     /// Publishes without waiting for reports.
