@@ -1,9 +1,11 @@
 """Starts processes and reads their resource use."""
 
 import contextlib
+import itertools
 import json
 import os
 import pathlib
+import random
 import re
 import resource
 import shutil
@@ -15,6 +17,8 @@ import tempfile
 import time
 
 READY_SECS = 15
+# Below the ephemeral ports, and in an order of this process's own.
+PORTS = itertools.cycle(random.sample(range(20_000, 32_000), 12_000))
 # A saved default context would change the realm or identity of the clients.
 os.environ["SINEW_CONTEXT"] = "none"
 
@@ -186,10 +190,13 @@ def core_secs(*columns):
     return sum(int(cpu[column]) for column in columns) / os.sysconf("SC_CLK_TCK")
 
 
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+def free_port() -> int:
+    """One that the kernel gives to no other socket before its server listens."""
+    for port in itertools.islice(PORTS, 1_000):
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            return port
+    raise Failed("found no free port")
 
 
 def allow_many_files():
