@@ -140,6 +140,8 @@ class Nodes:
     def __exit__(self, *_):
         for node in self.started:
             node.kill()
+            # pytest shows this if the test has failed. Its later runs delete the files.
+            print(f"--- {node.log}", *node.log.read_text().splitlines()[-30:], sep="\n")
         for node in self.started:
             assert "panicked" not in node.log.read_text(), node.log.read_text()
 
@@ -151,7 +153,12 @@ class Nodes:
         """Starts `size` nodes and waits until each knows the others and their internal subscriptions."""
         first = self.node(*arguments, **options)
         mesh = [first] + [self.node(*arguments, "--bootstrap", first.ready["mesh"][0], **options) for _ in range(size - 1)]
-        wait_until(lambda: all(node.metric("sinew_peers") == size - 1 for node in mesh), "the mesh is complete")
+        try:
+            wait_until(lambda: all(node.metric("sinew_peers") == size - 1 for node in mesh), "the mesh is complete")
+        except AssertionError:
+            for node in mesh:
+                print(node.api("node"), node.api("peers"), sep="\n")
+            raise
         for node in mesh:
             node.settle()
         return mesh
