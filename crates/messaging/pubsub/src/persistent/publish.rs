@@ -17,7 +17,7 @@ use crate::hub::Hub;
 use crate::node::Remote;
 use crate::node_queue::Forwarded;
 use crate::reach::Recipients;
-use crate::retained::value::{Value, wall_clock};
+use crate::retained::value::{Value, time_after, wall_clock};
 use crate::route::{Route, RouteNode};
 use crate::run::{Origin, Run, Slice};
 use crate::shard::ShardState;
@@ -43,12 +43,12 @@ impl Hub {
         let Some(&node) = self.shared.node.get().filter(|_| is_persistent) else {
             return state.retained.keep(slice, has_login, now);
         };
-        let earliest = last.as_ref().map_or(0, |last| last.stamp().time.saturating_add(1));
-        let mut value = Value::new(slice, Stamp { time: wall_clock().max(earliest), node }, now);
+        let mut value = Value::new(slice, Stamp { time: time_after(last.as_ref()), node }, now);
         // A will directly follows the value that it replaces. So it loses to whatever the client has published
         // meanwhile on the other side of a partition. A deletion needs a recent time, which says when to forget it.
         let is_will = !from_sdk && client.is_some_and(ClientState::is_silent);
         if is_will {
+            let earliest = last.as_ref().map_or(0, |last| last.stamp().time.saturating_add(1));
             let oldest = if replaces && !value.is_deletion() { 0 } else { wall_clock().saturating_sub(WILL_AGE) };
             value = Value::new(slice, Stamp { time: earliest.max(oldest), node }, now);
         }

@@ -18,6 +18,12 @@ pub(crate) fn wall_clock() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as u64)
 }
 
+/// The time of an update that replaces `last`. If a clock is or was ahead, the microsecond between them stays free for
+/// a will that replaces `last` on another node, and must lose.
+pub(crate) fn time_after(last: Option<&Value>) -> u64 {
+    wall_clock().max(last.map_or(0, |last| last.stamp().time.saturating_add(2)))
+}
+
 /// An expiry time that is off by up to this many microseconds stays as it is, so that equal values remain equal.
 const DRIFT: u64 = 2_000_000;
 

@@ -35,3 +35,38 @@ async fn a_repaired_value_arrives_if_any_overlapping_subscription_asked_for_it()
     repair_with(PUBLISHER, "a", "value")(&service);
     assert_eq!(drain(&queue), ["value[1, 2]"]);
 }
+
+#[tokio::test]
+async fn a_will_loses_to_an_update_on_another_node_after_a_clock_was_ahead() {
+    let values = |service: &Service| service.hub.retained_since(&sinew_pubsub::RetainedMark::default()).next();
+    let publish = |service: &Service, payload: &str, is_will: bool| {
+        let (_queue, mut client) = session(service, 1);
+        client.set_silent(is_will);
+        client.publish_with("status", &[payload], Options { retain: true, ..Options::default() });
+        values(service).expect("a value")
+    };
+    let node = |id: u8| {
+        let service = service();
+        service.hub.set_node(PeerId::from_public_key([id; 32]));
+        service
+    };
+
+    // A record starts with its time.
+    let mut ahead = publish(&node(1), "online 1", false).to_vec();
+    ahead[..8].copy_from_slice(&(u64::MAX / 2).to_le_bytes());
+
+    for ids in [[2, 3], [3, 2]] {
+        let [left, joined] = ids.map(node);
+        left.hub.repair_retained(&ahead, Instant::now()).expect("valid");
+        joined.hub.repair_retained(&ahead, Instant::now()).expect("valid");
+
+        let will = publish(&left, "offline 1", true);
+        let update = publish(&joined, "online 2", false);
+        left.hub.repair_retained(&update, Instant::now()).expect("valid");
+        joined.hub.repair_retained(&will, Instant::now()).expect("valid");
+
+        for service in [left, joined] {
+            assert!(values(&service).expect("a value").ends_with(b"online 2"), "{ids:?}");
+        }
+    }
+}
