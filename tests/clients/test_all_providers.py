@@ -4,7 +4,11 @@ import contextlib
 import json
 from collections.abc import Iterator
 
-from nodes import Node, Nodes, wait_until
+import pytest
+
+from nodes import Node, Nodes, sinew, wait_until
+
+NOT_FOUND = 4
 
 
 def counted(node: Node) -> int:
@@ -62,6 +66,22 @@ def test_a_lost_node_is_a_failed_answer_until_it_is_back(nodes: Nodes) -> None:
 
         mesh[1].stop()
         wait_until(lambda: reaches_all(mesh[0], 1), "a node that has drained is not missed")
+
+
+@pytest.mark.parametrize(("hosts", "is_complete"), [("127.0.0.1:4496", True), ("127.0.0.1:4496,127.0.0.1:4495", False)])
+def test_a_silent_host_of_the_invite_is_a_failed_answer(nodes: Nodes, hosts: str, is_complete: bool) -> None:
+    sinew(nodes.home, "realm", "new", "home", "--at", hosts, "--dir", nodes.home / "realm")
+    node = nodes.node(f"--set=join_file={nodes.home}/realm/join", listen=("quic://127.0.0.1:4496",))
+    sinew(nodes.home, "grant", "app", "--everything", cwd=nodes.home)
+    login = f"--identity={nodes.home}/app.id"
+
+    with node.running("serve", "who", "--exec", "echo 0", login):
+        wait_until(lambda: node.sinew("call", "who", login, check=False).returncode == 0, "the provider answers")
+        # Until then the node is still joining, which is a failed answer too.
+        wait_until(lambda: node.sinew("call", "nobody", login, check=False).returncode == NOT_FOUND, "the node has found itself")
+
+        done = node.sinew("call", "who", "--strategy=all", login, check=False)
+        assert done.stdout and (done.returncode == 0) == is_complete, done
 
 
 def test_a_call_to_all_that_times_out_may_have_been_executed(nodes: Nodes) -> None:

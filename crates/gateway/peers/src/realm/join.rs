@@ -82,13 +82,14 @@ async fn run(
 ) {
     // Only then is it known whether the invite names other hosts.
     context.config.access.started.cancelled().await;
-    progress.send_replace(Some(Instant::now()));
+    let begun = Instant::now();
+    progress.send_replace(Some(begun));
 
     let meet = async {
         while is_searching(&context) || discovery.is_catching_up() {
             sleep(SHORT_PAUSE).await;
         }
-        discovery.set_unseen(context.peer, None);
+        discovery.set_unseen(context.peer, why_alone(&context, begun));
 
         while context.members.len() < context.config.remembered.len() || discovery.is_catching_up() {
             sleep(SHORT_PAUSE).await;
@@ -109,10 +110,28 @@ async fn run(
     drop(progress);
 
     let mut members = context.members.watchers.subscribe();
-    while is_searching(&context) {
+    while let Some(why) = why_alone(&context, begun) {
+        discovery.set_unseen(context.peer, Some(why));
         let _unchanged = timeout(LONG_PAUSE, members.changed()).await;
     }
+
+    // The first member has yet to name the others.
+    let _endless = timeout(CATCH_UP_TIMEOUT, catch_up(&context)).await;
     discovery.set_unseen(context.peer, None);
+}
+
+/// Why this node stands for others that it has not met. `None` if it has a member, or expects none.
+fn why_alone(context: &Context, begun: Instant) -> Option<Unseen> {
+    // Read first, because a host that answers passes from here to `is_searching`.
+    let has_silent_hosts = !context.config.access.invite_hosts().silent.is_empty();
+    if is_searching(context) {
+        return Some(Unseen::Joining);
+    }
+
+    // A host of the invite may be cut off from the other hosts. But those may also be its own addresses behind a NAT.
+    let until = begun + UNKNOWN_TIME;
+    let may_be_cut_off = has_silent_hosts && context.members.len() == 0 && Instant::now() < until;
+    may_be_cut_off.then(|| Unseen::Away { services: BTreeSet::new(), unknown_until: Some(until) })
 }
 
 async fn give_up(context: &Context) {
