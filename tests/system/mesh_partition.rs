@@ -151,22 +151,19 @@ async fn a_one_way_cut_costs_nobody_else_anything_and_heals() -> Result<()> {
     ];
     let listener = Listener::start(&nodes[1], "over-the-cut", &[]).await?;
     network.cut(&sites[0], &sites[1])?;
+    let effort = Effort::begin(nodes).await?;
     let _chatter = chatter(&nodes[0], "over-the-cut", 100)?;
     for flow in flows {
         flow.whole().await?;
     }
+    effort.was_bounded("one-way cut", nodes).await?;
     network.heal(&sites)?;
     let healed = Instant::now();
     cluster.join().await?;
     listener.hears_more("over-the-cut").await?;
     within(CONVERGED, "messages go over the mended way", healed.elapsed())?;
     listener.gaps()?;
-
-    // Again without the flows, which alone use up most of the limit on a slow machine.
-    network.cut(&sites[0], &sites[1])?;
-    let effort = Effort::begin(nodes).await?;
-    rest(Duration::from_secs(20)).await;
-    effort.was_bounded("one-way cut", nodes).await
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
