@@ -2,11 +2,12 @@
 
 import json
 import shutil
+import subprocess
 import time
 
 import realm_support
 from mqtt_client import V3, V5
-from nodes import HERE, sinew, wait_until
+from nodes import HERE, SINEW, environment, sinew, wait_until
 
 SMALL_QUEUE = "--set=mqtt.offline_messages=3"
 
@@ -93,6 +94,40 @@ def test_a_crash_is_filled_from_the_subscription_on_and_ahead_of_newer_messages(
     node.start()
     mqtt(node).publish("cmd/valve", "newer")
     assert session(mqtt, node).payloads(4) == ["on", "off", "on", "newer"]
+
+
+def test_a_stalled_node_does_not_leave_a_device_on_an_old_command(nodes, mqtt):
+    store = nodes.node()
+    store.sinew("stream", "create", "cmd")
+    stalled = nodes.node("--bootstrap", store.ready["mesh"][0])
+    device, watcher = session(mqtt, store), mqtt(store)
+    for client in device, watcher:
+        client.subscribe("cmd/#")
+    wait_until(lambda: stalled.metric("sinew_peers") == store.metric("sinew_peers") == 1, "the nodes have met")
+    store.settle()
+
+    command = [SINEW, "pub", "cmd.valve", "--lines", "--level=durable", "--timeout=25s", f"--server={stalled.url('tls')},{store.url('tls')}"]
+    with subprocess.Popen(command, env=environment(nodes.home), stdin=subprocess.PIPE, bufsize=0) as publisher:
+        publisher.stdin.write(b"first\n")
+        assert device.payloads(1) == watcher.payloads(1) == ["first"]
+
+        # The node passes the write on, and stalls before it gets the answer.
+        store.pause()
+        publisher.stdin.write(b"old\n")
+        time.sleep(0.2)
+        stalled.pause()
+        store.resume()
+
+        publisher.stdin.write(b"new\n")
+        got = list(iter(lambda: device.next().payload, b"new"))
+        stalled.resume()
+    assert publisher.returncode == 0
+
+    # On a slow machine, the node counts as failed in time, and the session gets them in order.
+    if got != [b"old"]:
+        assert device.payloads(2) == ["old", "new"]
+    stalled.stop()
+    assert [message.payload for message in watcher.received()] in ([b"new"], [b"old", b"new"])
 
 
 def test_a_saved_position_of_version_1_opens(nodes, mqtt):

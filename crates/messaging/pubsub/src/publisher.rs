@@ -4,6 +4,7 @@ mod access;
 mod admit;
 mod dispatch;
 mod lag;
+mod losses;
 mod mixed;
 mod quotas;
 mod requests;

@@ -64,6 +64,8 @@ reasons! {
         HeadersTooLarge = "headers_too_large",
         /// The payload is larger than a client, or a node of an older version, accepts.
         PayloadTooLarge = "payload_too_large",
+        /// This node has stalled with a stored message, and its publisher has sent newer ones through another.
+        Overtaken = "overtaken",
     }
 }
 

@@ -23,6 +23,8 @@ pub(crate) struct Client {
     pub(crate) expires: u64,
     /// By the number of the write, ascending. The last write's response is always kept.
     responses: VecDeque<(u64, Kept)>,
+    /// The session through which it has last stored a message. No rule may depend on it: a snapshot can lose it.
+    session: Option<u64>,
 }
 
 /// A response in a quarter of the memory, if it is one of the usual ones.
@@ -49,6 +51,12 @@ impl Client {
     }
 
     pub(crate) fn push(&mut self, number: u64, response: &Response) {
+        match response {
+            Response::Appended(appended) => self.session = Some(appended.session),
+            Response::Committed(committed) => self.session = Some(committed.session),
+            _ => {}
+        }
+
         let kept = match response {
             Response::Done => Kept::Done,
             Response::Appended(appended) => Kept::Appended(*appended),
@@ -87,6 +95,10 @@ impl Clients {
     /// The number of its last executed write, or 0.
     pub(crate) fn last_write(&self, id: &ClientId) -> u64 {
         self.known.get(id).and_then(|client| client.responses.back()).map_or(0, |(number, _)| *number)
+    }
+
+    pub(crate) fn last_session(&self, id: &ClientId) -> Option<u64> {
+        self.known.get(id)?.session
     }
 
     pub(crate) fn record(&mut self, id: ClientId, sequence: Sequence, response: &Response, now: u64) {

@@ -171,6 +171,11 @@ impl State {
         if self.has_limit(limit) { limit.admit(self.used(limit)) } else { Ok(()) }
     }
 
+    /// The session through which a client has last stored a message, if this replica knows it.
+    pub fn last_session(&self, client: &ClientId) -> Option<u64> {
+        self.clients.last_session(client)
+    }
+
     /// The response to a write that must not be executed.
     pub(crate) fn intercept(&self, client: &ClientId, sequence: Sequence) -> Option<Response> {
         let max_open = if self.has_plain_writes() { Series::OPEN_WRITES } else { StreamLimit::OpenWrites.allowed() };

@@ -85,7 +85,7 @@ impl Remote {
         state.missed.add(topic, messages, to);
     }
 
-    /// Passes on that another realm has dropped messages for a listener on the node.
+    /// Passes on that a listener on the node has missed messages that this one never had, such as those of another realm.
     pub(crate) fn missed_beyond(self: &Arc<Self>, listener: Listener, messages: Option<u64>) {
         let known = self.no_recipients().known;
         let mut state = self.state.lock();

@@ -1,5 +1,7 @@
 //! The writes of an uplink, which copies streams between two realms.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use sinew_stream::{CopyStep, Item};
 use sinew_wire::MAX_STORED_PAYLOAD;
@@ -19,7 +21,10 @@ impl Caller {
         let runs = self.checked(step.runs(), entries.clone())?;
         let errand = Errand::Propose(Item::Copy(self.peer, Box::new(step)));
         let response = accepted(self.context.router.ask(errand, entries).await.response)?;
-        if let Response::Copied(copied) = &response
+        if response == Response::Interrupted && self.peer != HISTORY_PUBLISHER {
+            let topics: BTreeSet<_> = runs.iter().map(|(append, ..)| append.topic.as_str()).collect();
+            Republisher::new(&self.context.pubsub, self.peer).report_gaps(topics);
+        } else if let Response::Copied(copied) = &response
             && self.peer != HISTORY_PUBLISHER
         {
             let mut republisher = Republisher::new(&self.context.pubsub, self.peer);

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::FutureExt;
 use serde::{Deserialize, Serialize};
-use sinew_stream::Item;
+use sinew_stream::{ClientId, Item};
 use sinew_wire::stream::{ConsumerRef, Counts, List, Operation, Pull, Rejection, Request, Response};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -50,6 +50,8 @@ pub(super) enum Errand {
     },
     /// A change of a stream that is allowed only while the stream has these settings.
     ProposeIf(Item, Box<Seen>),
+    /// The entries of its answer are [`sinew_stream::State::last_session`].
+    LastSession(ClientId),
 }
 
 impl Errand {
@@ -77,6 +79,7 @@ impl Errand {
             | Self::ProposeIf(..)
             | Self::Catalog { .. }
             | Self::Ages { .. }
+            | Self::LastSession(_)
             | Self::Sources { .. }
             | Self::Subjects(_)
             | Self::KnownTopics { .. }

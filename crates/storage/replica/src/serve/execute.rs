@@ -101,6 +101,7 @@ impl Executor {
                 return reply.spawn(Arc::clone(&self.local).catalog(known, offset, State::catalog));
             }
             Errand::Subjects(list) => return reply.spawn(Arc::clone(&self.local).subjects(list)),
+            Errand::LastSession(client) => return reply.spawn(Arc::clone(&self.local).last_session(client)),
             Errand::KnownTopics { after } => return reply.send(self.catalog.page_of_patterns(&after)),
             Errand::KnownRows { offset } => return reply.send(self.catalog.page_of_rows(offset)),
             Errand::Sources { stream_id } => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sinew_stream::{Calendar, Piece, Selection, State};
+use sinew_stream::{Calendar, ClientId, Piece, Selection, State};
 use sinew_wire::codec;
 use sinew_wire::stream::{CatalogPage, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, Start};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -91,6 +91,13 @@ impl Local {
         self.check_replica()?;
         self.log.read_index().await?;
         self.checked(|state| state.subjects(&list)).map(Answer::from)
+    }
+
+    pub(super) async fn last_session(self: Arc<Self>, client: ClientId) -> Result<Answer, Rejection> {
+        self.check_replica()?;
+        self.log.read_index().await?;
+        let session = self.state.read().last_session(&client);
+        Ok(Answer::new(Response::Done, codec::encode(&session).into()))
     }
 
     pub(super) fn source_states(&self, stream_id: u64) -> Result<Answer, Rejection> {

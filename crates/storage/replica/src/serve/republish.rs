@@ -1,26 +1,72 @@
 //! Passes a client's stored messages to the ordinary subscribers of their topics.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, OptionFuture};
+use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_connection::{clock, sleep_until};
-use sinew_pubsub::{ClientState, Origin, PubSub, Publisher, Submission};
+use sinew_observe::DropReason;
+use sinew_pubsub::{ClientState, Origin, PubSub, Publisher, Run, Submission};
 use sinew_wire::entry::{self, Entries, Summary};
 use sinew_wire::stream::{Append, Appended, DURABLE_INSTANCE, Operation, Response};
 use sinew_wire::{Features, PeerId};
+use tracing::{debug, info};
 
 use super::expiry::expiry_of;
 
-#[derive(Debug)]
-pub(super) struct Republisher(Publisher);
+pub(super) struct Republisher {
+    publisher: Publisher,
+    hold: Option<Hold>,
+}
+
+/// Runs that wait to learn whether newer ones have overtaken them. They count in the node's queue memory.
+struct Hold {
+    runs: Vec<Run>,
+    /// In a mutex only so that the owner is `Sync`.
+    is_overtaken: Mutex<BoxFuture<'static, bool>>,
+}
+
+impl fmt::Debug for Republisher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Republisher").field(&self.publisher).finish()
+    }
+}
 
 impl Republisher {
     pub(super) fn new(pubsub: &PubSub, peer: PeerId) -> Self {
         // The permission was checked before the messages were stored.
         let client = ClientState::new(Features::default(), Permit::unrestricted());
-        Self(pubsub.publisher(Arc::new(Origin { peer, instance: DURABLE_INSTANCE }), client))
+        let publisher = pubsub.publisher(Arc::new(Origin { peer, instance: DURABLE_INSTANCE }), client);
+        Self { publisher, hold: None }
+    }
+
+    /// Keeps the next runs back until `is_overtaken` is known. If it is true, subscribers are told that they have missed them.
+    pub(super) fn hold_until(&mut self, is_overtaken: impl Future<Output = bool> + Send + 'static) {
+        self.hold.get_or_insert_with(|| Hold { runs: Vec::new(), is_overtaken: Mutex::new(Box::pin(is_overtaken)) });
+    }
+
+    fn release(&mut self, is_overtaken: bool) {
+        let Some(Hold { runs, .. }) = self.hold.take() else { return };
+        if !is_overtaken {
+            return runs.into_iter().for_each(|run| self.submit(run, clock::now()));
+        }
+
+        let messages: u64 = runs.iter().map(|run| u64::from(run.messages)).sum();
+        let client = self.publisher.origin().peer.short();
+        info!(%client, messages, "live subscribers miss stored messages, because their publisher has sent newer ones through another node");
+        runs.into_iter().for_each(|run| self.publisher.discard(run, DropReason::Overtaken));
+    }
+
+    /// Tells subscribers that messages may have been stored which they will not get. Persistent sessions then read the stream.
+    pub(super) fn report_gaps<'a>(&self, topics: impl IntoIterator<Item = &'a str>) {
+        for topic in topics.into_iter().filter_map(|name| self.publisher.topic(name).ok()) {
+            debug!(%topic, "the outcome of a write is unknown, so live subscribers may miss it");
+            self.publisher.report_gap(&topic);
+        }
     }
 
     /// Publishes the stored part of a run, under its sequence numbers in the stream.
@@ -32,14 +78,21 @@ impl Republisher {
         summary: Summary,
         now: Instant,
     ) {
-        let Ok(topic) = self.0.topic(&append.topic) else { return };
+        let Ok(topic) = self.publisher.topic(&append.topic) else { return };
         let messages = summary.messages.min(stored.messages as usize);
         if messages < summary.messages {
             entries.truncate(entry::prefix_len(&entries, messages));
         }
         let ttl_ms = u32::try_from(append.ttl_ms).unwrap_or(0);
-        let run = self.0.run(topic, entries, Summary { messages, ..summary }, stored.first_seq, ttl_ms, now);
-        self.0.submit(
+        let run = self.publisher.run(topic, entries, Summary { messages, ..summary }, stored.first_seq, ttl_ms, now);
+        match &mut self.hold {
+            Some(hold) if run.memory.is_some() => hold.runs.push(run),
+            _ => self.submit(run, now),
+        }
+    }
+
+    fn submit(&mut self, run: Run, now: Instant) {
+        self.publisher.submit(
             Submission { run, wants: None, deadline: Duration::ZERO, retain: false, require_subscribers: false },
             now,
         );
@@ -97,25 +150,40 @@ impl Republisher {
                 }
                 stored.messages.into()
             }
+            (_, Response::Interrupted) => {
+                self.report_gaps(topics_of(operation));
+                0
+            }
             _ => 0,
         }
     }
 
-    /// Whether a subscriber with policy `block` is full. Later runs then queue up, within the node's queue memory.
+    /// Whether runs are held, or a subscriber with policy `block` is full. Later runs then queue up, within the node's queue memory.
     pub(super) fn is_blocked(&self) -> bool {
-        self.0.is_blocked()
+        self.hold.is_some() || self.publisher.is_blocked()
     }
 
     /// Waits until a blocked run may continue, and continues it. Cancel safe.
     pub(super) async fn advance(&mut self) {
-        let woken = self.0.woken();
+        let woken = self.publisher.woken();
+        let is_overtaken = OptionFuture::from(self.hold.as_mut().map(|hold| hold.is_overtaken.get_mut()));
         tokio::select! {
+            Some(is_overtaken) = is_overtaken => self.release(is_overtaken),
             () = woken.notified() => {}
-            () = sleep_until(self.0.deadline()) => {}
+            () = sleep_until(self.publisher.deadline()) => {}
         }
-        self.0.advance(clock::now());
+        self.publisher.advance(clock::now());
         tokio::task::yield_now().await;
     }
+}
+
+/// The topics on which live subscribers get the messages of a write.
+pub(super) fn topics_of(operation: &Operation) -> impl Iterator<Item = &str> {
+    let parts = match operation {
+        Operation::Commit(transaction) => &transaction.parts[..],
+        _ => &[],
+    };
+    parts.iter().map(|part| &part.append).chain(operation.append()).map(|append| append.topic.as_str())
 }
 
 const fn summary_of(append: &Append) -> Summary {

@@ -94,6 +94,7 @@ impl Router {
             | Errand::Catalog { .. }
             | Errand::Sources { .. }
             | Errand::Subjects(_)
+            | Errand::LastSession(_)
             | Errand::Vitals { .. } => (local.has_replica(), Target::Leader),
         };
         if is_here {
@@ -118,6 +119,7 @@ fn needed_by(errand: &Errand) -> Features {
         Errand::Ages { .. }
         | Errand::Sources { .. }
         | Errand::Subjects(_)
+        | Errand::LastSession(_)
         | Errand::KnownTopics { .. }
         | Errand::Vitals { .. } => Features::PLAIN_WRITES,
         Errand::KnownRows { .. } => Features::CATALOG,

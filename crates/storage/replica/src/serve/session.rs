@@ -19,8 +19,10 @@ use super::backup::OpenBackup;
 use super::caller::Caller;
 use super::client::{AppendError, StoreClient};
 use super::context::{CLEANUP_TIME, Context, REQUEST_OVERHEAD};
+use super::doubts::Doubts;
 use super::errand::{Answer, Errand, Reply, answer_queue};
 use super::large;
+use super::late::{LATE, has_moved_on};
 use super::lookups;
 use super::outbox::Outbox;
 use super::probe::probe;
@@ -104,6 +106,7 @@ impl StreamSession {
             permit,
             outbox: outbox.clone(),
             republisher: Republisher::new(&context.pubsub, client.peer),
+            doubts: Doubts::default(),
             answers,
             answered,
             open: HashMap::default(),
@@ -232,6 +235,7 @@ struct Task {
     permit: Permit,
     outbox: Outbox,
     republisher: Republisher,
+    doubts: Doubts,
     answers: mpsc::Sender<(u64, Answer)>,
     answered: mpsc::Receiver<(u64, Answer)>,
     /// By the number of the errand, because a client could reuse its ids.
@@ -382,26 +386,37 @@ impl Task {
         }
 
         let now = clock::now();
+        let took = now.saturating_duration_since(open.received);
         let mut stored = 0;
         match &open.request {
-            Request::Write(_, operation) => {
+            Request::Write(sequence, operation) => {
+                self.doubts.note(sequence.number, operation, &answer.response);
                 let run = open.summaries.first().map(|summary| (open.entries.clone(), *summary));
-                stored = self.finish_write(operation, answer.response, run, now);
+                stored = self.finish_write(operation, answer.response, run, took, now);
             }
             Request::Series(series) => {
                 let responses = answer.response.for_each_of(series.writes.len());
-                for (((operation, at), response), summary) in series.parts().zip(responses).zip(&open.summaries) {
+                let parts = series.parts().zip(responses).zip(&open.summaries);
+                for (index, (((operation, at), response), summary)) in (0..).zip(parts) {
+                    self.doubts.note(series.first.number.saturating_add(index), operation, &response);
                     // A subscriber's queue counts only the run, so that must not keep the whole series in memory.
                     let run = (Bytes::copy_from_slice(&open.entries[at]), *summary);
-                    stored += self.finish_write(operation, response, Some(run), now);
+                    stored += self.finish_write(operation, response, Some(run), took, now);
                 }
             }
             _ => {}
         }
 
         if stored > 0 {
-            self.context.local.metrics.durable.observe(now.saturating_duration_since(open.received), stored);
+            self.context.local.metrics.durable.observe(took, stored);
         }
+        if self.doubts.is_full() {
+            self.report_doubts();
+        }
+    }
+
+    fn report_doubts(&mut self) {
+        self.republisher.report_gaps(self.doubts.take().iter().map(String::as_str));
     }
 
     /// Returns the number of messages that the write has stored.
@@ -410,6 +425,7 @@ impl Task {
         operation: &Operation,
         response: Response,
         run: Option<(Bytes, Summary)>,
+        took: Duration,
         now: Instant,
     ) -> u64 {
         self.context.local.metrics.failures.note_response(&response);
@@ -420,6 +436,7 @@ impl Task {
             (Operation::Commit(_), Response::Committed(committed), Some((entries, _)))
                 if committed.session == self.session =>
             {
+                self.hold_if_late(took);
                 self.republisher.publish_write(operation, &Response::Committed(committed), entries, now)
             }
             (
@@ -429,6 +446,7 @@ impl Task {
             ) => {
                 let is_import = matches!(operation, Operation::Put(_, put) if put.original.is_some());
                 if stored.session == self.session && !stored.duplicate && !is_import {
+                    self.hold_if_late(took);
                     self.republisher.publish(append, stored, entries, summary, now);
                 }
                 stored.messages.into()
@@ -438,6 +456,13 @@ impl Task {
                 0
             }
             _ => 0,
+        }
+    }
+
+    /// Only after a message that this session has stored. Before, the log would name the client's previous session.
+    fn hold_if_late(&mut self, took: Duration) {
+        if took >= LATE {
+            self.republisher.hold_until(has_moved_on(Arc::clone(&self.context), self.client, self.session));
         }
     }
 
@@ -490,6 +515,8 @@ impl Task {
         {
             self.answer(errand, answer);
         }
+        self.report_doubts();
+
         self.answered.close();
         // The queued pages hold read slots.
         while self.answered.try_recv().is_ok() {}
@@ -501,10 +528,13 @@ impl Task {
         let items = endings.map(|ending| Item::Unnumbered(self.client.peer, ending));
         let items: Vec<_> = items.chain((closed && self.has_written).then_some(Item::Closed(self.client))).collect();
         let router = &self.context.router;
-        futures::future::join_all(items.into_iter().map(|item| router.propose_until_applied(item))).await;
-        while self.republisher.is_blocked() {
-            self.republisher.advance().await;
-        }
+        let endings = futures::future::join_all(items.into_iter().map(|item| router.propose_until_applied(item)));
+        let messages = async {
+            while self.republisher.is_blocked() {
+                self.republisher.advance().await;
+            }
+        };
+        tokio::join!(endings, messages);
     }
 }
 

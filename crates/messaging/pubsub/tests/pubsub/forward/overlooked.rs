@@ -8,13 +8,16 @@ use sinew_wire::{Control, Features};
 use crate::support::mesh::Mesh;
 use crate::support::{Client, Seen};
 
-/// Ends the partition, and returns each `Lagged` as the subscription's number and the count.
 fn gaps_after_healing(mesh: &mut Mesh, client: &Client) -> Vec<(u32, u64)> {
     mesh.share_interest();
     mesh.back(0, 1);
     mesh.now = mesh.now.max(Instant::now());
     mesh.join();
+    gaps(client)
+}
 
+/// Each `Lagged` as the subscription's number and the count.
+fn gaps(client: &Client) -> Vec<(u32, u64)> {
     let gap = |seen| match seen {
         Seen::Control(Control::Lagged { subscription, missed }) => Some((subscription, missed)),
         _ => None,
@@ -87,4 +90,24 @@ async fn an_older_node_gets_no_frame_that_it_does_not_know() {
 
     assert_eq!(gaps_after_healing(&mut mesh, &client), []);
     assert!(mesh.remote(0, 1).is_idle());
+}
+
+#[tokio::test]
+async fn a_gap_on_a_topic_reaches_its_subscribers_on_all_nodes_and_one_member_of_each_group() {
+    let mut mesh = Mesh::new(2);
+    let near = mesh.nodes[0].service.client_with(1, Features::UNCOUNTED_GAPS);
+    let far = mesh.nodes[1].service.client_with(2, Features::UNCOUNTED_GAPS);
+    for client in [&near, &far] {
+        client.subscribe(1, "a.*");
+        client.subscribe(2, "a.quiet");
+        client.subscribe_with(3, "a.b", |spec| spec.group = Some("both".into()));
+    }
+    far.subscribe_with(4, "a.b", |spec| spec.group = Some("far".into()));
+    mesh.join();
+
+    near.publisher.report_gap(&near.publisher.topic("a.b").unwrap());
+    mesh.join();
+
+    assert_eq!(gaps(&near), [(1, 0), (3, 0)]);
+    assert_eq!(gaps(&far), [(1, 0), (4, 0)]);
 }
