@@ -180,9 +180,11 @@ impl Gap {
         }
         if live.is_none() {
             self.owed = self.owed.saturating_sub(1);
-            if self.is_fault && reading.rewound.len() < MAX_REWOUND {
-                reading.rewound.insert(hash(0, topic.as_bytes()));
-            }
+        }
+
+        // A live copy may have come late too.
+        if self.is_fault && reading.rewound.len() < MAX_REWOUND {
+            reading.rewound.insert(hash(0, topic.as_bytes()));
         }
         Some(Step::Fill(found, takers.numbers, live))
     }

@@ -207,6 +207,17 @@ fn without_the_store_live_messages_flow_and_the_newest_comes_last_again() {
 }
 
 #[test]
+fn a_live_message_that_a_fault_has_delayed_is_followed_by_the_newest_again() {
+    let mut world = World::new(1);
+    world.store(1);
+    world.publish(2);
+    world.server.codec.report_gap();
+    world.server.codec.next_read(world.server.now);
+    world.deliver(1);
+    assert_eq!(world.finish(), [2, 1, 2]);
+}
+
+#[test]
 fn a_message_that_its_stream_refuses_is_delivered() {
     let mut world = World::new(1);
     world.lose(1);
