@@ -275,6 +275,22 @@ def test_a_client_gets_its_stored_messages_from_the_backup_before_the_crash_is_n
         wait_until(lambda: all(node.metric("sinew_peers") == 2 for node in mesh), "the mesh is complete")
 
 
+def test_a_session_survives_the_crash_of_the_node_that_it_has_just_moved_to(nodes, mqtt):
+    old, new = nodes.mesh(2)
+    leave_session(old, mqtt)
+
+    # The backup of a busy node is sent in intervals.
+    leave = mqtt(new, V5, "busy", clean=False, SessionExpiryInterval=600)
+    leave.subscribe("load")
+    leave.disconnect()
+    with new.running("pub", "load", "x", "--header=mqtt-qos=1", "--count=1000000", "--rate=500"):
+        wait_until(lambda: new.metric("sinew_published_total") > 50 and old.metric("sinew_mqtt_backup_sessions") == 1, "the node is busy")
+        resume(new, mqtt)
+        new.kill()
+
+    resume(old, mqtt)
+
+
 def test_a_client_whose_will_was_published_by_mistake_is_made_to_reconnect(nodes, mqtt):
     staying, paused = nodes.mesh(2)
     watcher, client = mqtt(staying), mqtt(paused, id="device", will=WILL, SessionExpiryInterval=600)

@@ -2,16 +2,23 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use sinew_peers::{AskError, Exchange, Mesh};
 use sinew_wire::Refusal;
-use tracing::warn;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
 
 use super::channel;
 use super::key::Key;
+use super::records::Place;
 use super::send::{FLUSH_TIMEOUT, MAX_BATCH};
 use super::sessions::Sessions;
 use crate::session::Taken;
+
+/// How long the other node keeps the sessions while they have no backup. The next batch waits that long too.
+const BACKUP_TIMEOUT: Duration = Duration::from_millis(500);
+const RECHECK: Duration = Duration::from_millis(1);
 
 /// Ends with an error when the other node closes the channel.
 pub(super) async fn receive_sessions(
@@ -50,6 +57,8 @@ async fn receive_batch(sessions: &Arc<Sessions>, mesh: &Mesh, channel: &mut Exch
     for (key, messages) in channel::receive_list::<(Vec<u8>, Taken)>(channel).await? {
         clients.get_mut(&key[..]).ok_or_else(|| AskError::unusable("messages of an unknown session"))?.2.push(messages);
     }
+
+    let mut admitted = Vec::new();
     for (key, (mut client, _expected, taken)) in clients {
         client
             .restore(records.get(&key).ok_or_else(|| AskError::unusable("a session is missing"))?.1)
@@ -59,7 +68,25 @@ async fn receive_batch(sessions: &Arc<Sessions>, mesh: &Mesh, channel: &mut Exch
             client.codec.report_gap();
         }
         sessions.backups.remove(&Key(key), None);
+        admitted.extend((!sessions.has_ended(&client)).then(|| client.saver.key().clone()));
         sessions.admit(client);
     }
+
+    // After the answer the other node forgets the sessions, and a crash of this one must not lose them.
+    if timeout(BACKUP_TIMEOUT, await_backup(sessions, admitted)).await.is_err() {
+        debug!("MQTT sessions have moved here, and may have no backup yet");
+    }
     channel::send_list::<()>(channel, &[]).await
+}
+
+async fn await_backup(sessions: &Sessions, mut keys: Vec<Key>) {
+    // A session that a connecting client waits for is saved by that client's task.
+    while !keys.is_empty() {
+        sleep(RECHECK).await;
+        keys.retain(|key| sessions.records.rank(key).is_none());
+    }
+
+    // The backup node does not acknowledge changes, but the question follows them on the link.
+    sessions.records.caught_up(Place::Backup).await;
+    sessions.claims.flush(FLUSH_TIMEOUT).await;
 }

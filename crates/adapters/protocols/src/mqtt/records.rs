@@ -35,6 +35,8 @@ pub(super) enum Place {
 pub(super) struct Records {
     state: Mutex<State>,
     changed: [Notify; 2],
+    /// Signals when a copy has been given all changes.
+    caught_up: [Notify; 2],
     process: OnceLock<Process>,
     /// Has a token for each session that may still change its record.
     pub(super) writers: TaskTracker,
@@ -186,7 +188,19 @@ impl Records {
         if state.has_past_for(place) {
             state.table.past.changes(&mut state.past_written, changes.len() + enough, clock(), &mut changes);
         }
-        (!changes.is_empty()).then(|| changes.freeze())
+        if changes.is_empty() {
+            self.caught_up[place as usize].notify_waiters();
+            return None;
+        }
+        Some(changes.freeze())
+    }
+
+    /// Waits until the copy has been given all changes so far. Cancel safe.
+    pub(super) async fn caught_up(&self, place: Place) {
+        let caught_up = self.caught_up[place as usize].notified();
+        if !self.state.lock().is_current(place) {
+            caught_up.await;
+        }
     }
 
     /// Waits until the copy lacks something. Cancel safe.

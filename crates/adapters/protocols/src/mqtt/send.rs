@@ -8,7 +8,7 @@
 //! waits for what is still on its way
 //! ── all messages, and which of them ─► skips those in its own queues
 //!    were queued meanwhile
-//! ◄─ done ─────────────────────────────
+//! ◄─ done ───────────────────────────── once its backup has them
 //! ```
 
 use std::collections::HashMap;
