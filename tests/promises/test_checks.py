@@ -214,6 +214,11 @@ class Checks(unittest.TestCase):
         history.sessions["s"].deliveries.pop()
         self.expect(history, "delivered after a later message of its topic")
 
+    def test_only_a_message_that_raced_the_subscription_may_follow_its_first_ones(self) -> None:
+        self.expect(session_with(1, 2, 0, 2, since=9.95))
+        self.expect(session_with(1, 2, 0, since=9.95), "delivered after a later message of its topic")
+        self.expect(session_with(1, 2, 0, 2, since=9.8), "delivered after a later message of its topic")
+
     def test_live_messages_overtake_only_after_ten_seconds_without_the_store(self) -> None:
         history = session_with(0, 2, 1, 2)
         self.expect(history, "delivered after a later message of its topic")

@@ -8,10 +8,18 @@ from ..history import History, Session, Violation, Write
 # After this long without the store, a session lets live messages go on.
 STORE_PATIENCE = 10
 
+# Seconds until other nodes know a new subscription.
+SUBSCRIPTION_DELAY = 0.1
+
+
+def raced_the_subscription(session: Session, write: Write) -> bool:
+    """It then misses the session live, and comes only if a later fault makes the session read the stream."""
+    return write.sent < session.subscribed[0] + SUBSCRIPTION_DELAY
+
 
 def may_be_overtaken(history: History, session: Session, write: Write) -> bool:
-    """Only if its publisher has left a node whose failure was not yet known, or if the store did not answer."""
-    if write.node is None and history.event_at(write.answered) is not None:
+    """Only if its publisher has left a node whose failure was not yet known, its node did not know the subscription yet, or the store did not answer."""
+    if raced_the_subscription(session, write) or (write.node is None and history.event_at(write.answered) is not None):
         return True
 
     at = min(other.at for other in session.deliveries if other.publisher == write.publisher and other.number > write.number)
