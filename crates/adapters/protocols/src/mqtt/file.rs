@@ -101,9 +101,12 @@ pub(super) async fn write(data_dir: PathBuf, records: Arc<Records>, closed: Canc
         }
         let (now, is_last) = (Instant::now(), closed.is_cancelled());
         if std::mem::take(&mut is_due) {
-            let syncs = is_last || *sync_at.get_or_insert(now + SYNC) <= now;
+            let waiting = records.take_syncs();
+            let syncs = is_last || !waiting.is_empty() || *sync_at.get_or_insert(now + SYNC) <= now;
             sync_at.take_if(|_| syncs);
             let Ok((returned, result)) = spawn_blocking(move || journal.write(syncs)).await else { return };
+            drop(waiting);
+
             (journal, is_due) = (returned, result.is_err());
             if let Err(error) = result {
                 failures.inc();

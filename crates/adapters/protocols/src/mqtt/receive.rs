@@ -16,8 +16,8 @@ use super::send::{FLUSH_TIMEOUT, MAX_BATCH};
 use super::sessions::Sessions;
 use crate::session::Taken;
 
-/// How long the other node keeps the sessions while they have no backup. The next batch waits that long too.
-const BACKUP_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the other node keeps the sessions while this one has them only in memory. The next batch waits that long too.
+const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
 const RECHECK: Duration = Duration::from_millis(1);
 
 /// Ends with an error when the other node closes the channel.
@@ -72,21 +72,30 @@ async fn receive_batch(sessions: &Arc<Sessions>, mesh: &Mesh, channel: &mut Exch
         sessions.admit(client);
     }
 
-    // After the answer the other node forgets the sessions, and a crash of this one must not lose them.
-    if timeout(BACKUP_TIMEOUT, await_backup(sessions, admitted)).await.is_err() {
-        debug!("MQTT sessions have moved here, and may have no backup yet");
+    // After the answer the other node forgets the sessions, and neither a crash nor a power cut may lose them.
+    if timeout(SAVE_TIMEOUT, await_saved(sessions, admitted)).await.is_err() {
+        debug!("MQTT sessions have moved here, and may not be saved yet");
     }
     channel::send_list::<()>(channel, &[]).await
 }
 
-async fn await_backup(sessions: &Sessions, mut keys: Vec<Key>) {
+async fn await_saved(sessions: &Sessions, mut keys: Vec<Key>) {
+    let is_backlog = keys.len() >= MAX_BATCH;
+
     // A session that a connecting client waits for is saved by that client's task.
     while !keys.is_empty() {
         sleep(RECHECK).await;
         keys.retain(|key| sessions.records.rank(key).is_none());
     }
 
+    let synced = sessions.records.sync();
+
     // The backup node does not acknowledge changes, but the question follows them on the link.
     sessions.records.caught_up(Place::Backup).await;
     sessions.claims.flush(FLUSH_TIMEOUT).await;
+
+    // A slow disk must not make the drain of a large fleet time out.
+    if !is_backlog {
+        synced.await;
+    }
 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use sinew_mqtt::Process;
 use sinew_mqtt::saved::{Clock, Follower, Past, Rank, Record, Seen, Table};
 use sinew_observe::wall_clock_ms;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio_util::task::TaskTracker;
 
 use super::key::Key;
@@ -50,12 +50,17 @@ struct State {
     is_shared: bool,
     /// How much of the past the file has.
     past_written: u64,
+    /// Those who wait for a sync of the file: at most one for each node that sends sessions here.
+    syncs: Vec<oneshot::Sender<()>>,
 }
 
 impl State {
     fn is_current(&self, place: Place) -> bool {
         let lacks_past = self.has_past_for(place) && self.table.past.has_changes(self.past_written);
-        self.followers[place as usize].as_ref().is_none_or(|follower| follower.is_current() && !lacks_past)
+        let lacks_sync = matches!(place, Place::File) && !self.syncs.is_empty();
+        self.followers[place as usize]
+            .as_ref()
+            .is_none_or(|follower| follower.is_current() && !lacks_past && !lacks_sync)
     }
 
     const fn has_past_for(&self, place: Place) -> bool {
@@ -203,7 +208,24 @@ impl Records {
         }
     }
 
-    /// Waits until the copy lacks something. Cancel safe.
+    /// Asks for a sync of the file at once. The future ends when that has been tried, or if there is no file.
+    pub(super) fn sync(&self) -> impl Future<Output = ()> + use<> {
+        let (done, tried) = oneshot::channel();
+        let mut state = self.state.lock();
+        if state.followers[Place::File as usize].is_some() {
+            state.syncs.retain(|earlier| !earlier.is_closed());
+            state.syncs.push(done);
+            self.changed[Place::File as usize].notify_one();
+        }
+        async move { _ = tried.await }
+    }
+
+    /// The calls of [`Self::sync`] so far. Drop them after the sync.
+    pub(super) fn take_syncs(&self) -> Vec<oneshot::Sender<()>> {
+        std::mem::take(&mut self.state.lock().syncs)
+    }
+
+    /// Waits until the copy lacks something, which may be a sync. Cancel safe.
     pub(super) async fn changed(&self, place: Place) {
         while self.state.lock().is_current(place) {
             self.changed[place as usize].notified().await;

@@ -8,7 +8,7 @@
 //! waits for what is still on its way
 //! ── all messages, and which of them ─► skips those in its own queues
 //!    were queued meanwhile
-//! ◄─ done ───────────────────────────── once its backup has them
+//! ◄─ done ───────────────────────────── once its backup and its disk have them
 //! ```
 
 use std::collections::HashMap;
