@@ -227,6 +227,18 @@ class Checks(unittest.TestCase):
         session.deliveries = [delivery._replace(at=30) for delivery in session.deliveries]
         self.expect(history)
 
+    def test_only_release_0_1_3_gives_up_a_plain_publish_and_only_after_15_seconds(self) -> None:
+        history = history_with(0, 2)
+        history.writes[1].outcome = "taken"
+        history.events = [Event("partition", 10, 30, 32)]
+        self.expect(history, "taken by a node that did not crash, but not stored")
+
+        history.impatient = ["p"]
+        self.expect(history)
+
+        history.events = [Event("partition", 10, 20, 22)]
+        self.expect(history, "taken by a node that did not crash, but not stored")
+
     def test_only_a_fault_repeats_a_message_of_a_session(self) -> None:
         history = session_with(0, 1, 0, 2)
         self.expect(history)

@@ -5,6 +5,9 @@ from collections.abc import Iterator
 from ..history import History, Violation
 from ._dropped import dropped
 
+# Seconds after which 0.1.3 gives up a plain NATS publish.
+OLD_PATIENCE = 15
+
 # In these the store has room, and no node stops while it lacks a majority, except by a crash.
 MILD_EVENTS = {
     *("kill", "pause", "drain", "rolling-restart", "crash-at-fsync", "slow-disk", "hanging-disk", "lost-for-good", "returns-empty", "rest"),
@@ -15,5 +18,8 @@ MILD_EVENTS = {
 def check(history: History) -> Iterator[Violation]:
     for write in dropped(history):
         event = history.event_at(write.answered)
+        if write.publisher in history.impatient and event is not None and event.recovered - write.sent > OLD_PATIENCE:
+            continue
+
         if history.is_ordinary or event is None or event.name in MILD_EVENTS:
             yield write.violation("taken by a node that did not crash, but not stored")

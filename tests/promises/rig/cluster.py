@@ -88,6 +88,8 @@ class Cluster:
 
         # Releases before 0.1.3 all call themselves 0.1.0.
         history.old_nodes = [host.name for host in self.hosts[:old] if " 0.1.0" in shell(host.binary, "--version")]
+        if self.setup.made_by_nats:
+            history.impatient = [f"nats.{host.name}" for host in self.hosts[:old] if " 0.1.3" in shell(host.binary, "--version")]
         self.realm = Realm(run, options.sinew, [host.ip for host in self.hosts]) if self.setup.logins else None
         for host in self.machines:
             self.configure(host)
