@@ -33,7 +33,7 @@ const CATALOG_WAIT: Duration = Duration::from_secs(1);
 
 /// A node without a replica asks for the leader again when an errand has been open for one to two of these periods.
 const OVERDUE: Duration = Duration::from_millis(400);
-/// How long the former leader may still answer the writes that have no number, and so cannot be repeated.
+/// How long the former leader may still answer the writes that have no number. A repeat would not tell what they stored.
 const LAST_ANSWERS: Duration = Duration::from_millis(300);
 
 type Queued = (Errand, Bytes, Reply);
@@ -258,8 +258,10 @@ impl Forwarder {
                 if self.target == Target::Leader && !may_wait {
                     prompt.lock().insert(id);
                 }
-                if matches!(errand, Errand::Propose(Item::Unnumbered(..)) | Errand::ProposeIf(Item::Unnumbered(..), _))
-                {
+                if matches!(
+                    errand,
+                    Errand::Propose(Item::Unnumbered(..) | Item::Copy(..)) | Errand::ProposeIf(Item::Unnumbered(..), _)
+                ) {
                     unnumbered.lock().insert(id);
                 }
                 tx.send(channel_message(id, &errand, &entries)).await.ok()?;
