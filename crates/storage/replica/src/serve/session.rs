@@ -462,7 +462,7 @@ impl Task {
     /// Only after a message that this session has stored. Before, the log would name the client's previous session.
     fn hold_if_late(&mut self, took: Duration) {
         if took >= LATE {
-            self.republisher.hold_until(has_moved_on(Arc::clone(&self.context), self.client, self.session));
+            self.republisher.hold_until(has_moved_on(self.caller(), self.client, self.session));
         }
     }
 

@@ -84,7 +84,11 @@ impl StoreClient {
     }
 
     /// `wait` is how long a working replica may hold the request.
-    pub(super) async fn repeat<F: Future<Output = Answer>>(&self, wait: Duration, once: impl Fn() -> F) -> Answer {
+    pub(in crate::serve) async fn repeat<F: Future<Output = Answer>>(
+        &self,
+        wait: Duration,
+        once: impl Fn() -> F,
+    ) -> Answer {
         let deadline = Instant::now() + self.deadline + wait;
         let mut first_failure = None;
         let mut problem = None;
