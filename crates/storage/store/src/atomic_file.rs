@@ -1,10 +1,40 @@
 //! Replaces a file so that a crash leaves either its old or its new content: write, sync, rename, sync the directory.
 //!
-//! This is for the small files beside the log. A path must have only one writer at a time.
+//! This is for the small files beside the log. A path must have only one writer at a time. [`replace`] ensures that
+//! within a process.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+
+use parking_lot::{Condvar, Mutex};
+
+/// The paths that are being replaced, at most one per thread.
+static BUSY: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+static FREED: Condvar = Condvar::new();
+
+/// The right to replace a path.
+///
+/// A write that has begun outlives its task. So an embedded node that restarts can meet a write of its predecessor.
+struct Turn<'a>(&'a Path);
+
+impl<'a> Turn<'a> {
+    fn take(path: &'a Path) -> Self {
+        let mut busy = BUSY.lock();
+        while !busy.insert(path.to_owned()) {
+            FREED.wait(&mut busy);
+        }
+        Self(path)
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        BUSY.lock().remove(self.0);
+        FREED.notify_all();
+    }
+}
 
 /// Where the next content of `path` is written before it replaces the file.
 pub fn staged(path: &Path) -> PathBuf {
@@ -36,8 +66,10 @@ pub fn commit(path: &Path) -> io::Result<()> {
     fs::rename(staged(path), path)
 }
 
-/// Stages and commits a file, and syncs its directory.
+/// Stages and commits a file, and syncs its directory. Waits for another thread that is replacing the same path.
 pub fn replace<T>(path: &Path, write: impl FnOnce(&mut File) -> io::Result<T>) -> io::Result<T> {
+    let _turn = Turn::take(path);
+
     // A partial file would keep a full disk full.
     let written = stage(path, write).inspect_err(|_| _ = fs::remove_file(staged(path)))?;
     commit(path)?;
@@ -58,6 +90,9 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::io::Write;
+    use std::sync::mpsc;
+    use std::thread;
+    use std::time::Duration;
 
     use super::*;
 
@@ -70,6 +105,33 @@ mod tests {
             .unwrap_err();
         assert_eq!(fs::read(&path).unwrap(), b"old");
         assert!(!staged(&path).exists());
+    }
+
+    #[test]
+    fn a_write_waits_for_the_one_that_is_running() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("state");
+        let (begun, has_begun) = mpsc::channel();
+        let (ended, has_ended) = mpsc::channel();
+
+        thread::scope(|scope| {
+            let path = &path;
+            scope.spawn(move || {
+                has_begun.recv().unwrap();
+                replace(path, |file| file.write_all(b"second")).unwrap();
+                let _first_has_gone_on = ended.send(());
+            });
+
+            let slowly = |file: &mut File| {
+                begun.send(()).unwrap();
+                replace(&directory.path().join("other"), |file| file.write_all(b"does not wait"))?;
+                let _second_waits = has_ended.recv_timeout(Duration::from_millis(200));
+                file.write_all(b"first")
+            };
+            replace(path, slowly).unwrap();
+        });
+
+        assert_eq!(fs::read(&path).unwrap(), b"second");
     }
 
     #[cfg(unix)]
