@@ -111,8 +111,8 @@ mod tests {
     fn a_write_waits_for_the_one_that_is_running() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state");
-        let (begun, has_begun) = mpsc::channel();
-        let (ended, has_ended) = mpsc::channel();
+        let (begun, has_begun) = mpsc::sync_channel(1);
+        let (ended, has_ended) = mpsc::sync_channel(1);
 
         thread::scope(|scope| {
             let path = &path;
