@@ -1,5 +1,6 @@
 """Fixtures for all client tests."""
 
+import shutil
 import subprocess
 import uuid
 
@@ -28,10 +29,16 @@ def mesh(tmp_path_factory):
 
 
 @pytest.fixture
-def nodes(tmp_path_factory):
+def nodes(tmp_path_factory, request):
     """Starts nodes that belong to one test: `nodes.node(...)`, `nodes.mesh(3, ...)`."""
+    failures = request.session.testsfailed
     with Nodes(tmp_path_factory.mktemp("own")) as nodes:
         yield nodes
+
+    # Each replica allocates 72 MiB at once, and pytest would keep them all until the end of the run.
+    if request.session.testsfailed == failures:
+        for node in nodes.started:
+            shutil.rmtree(node.directory / "store", ignore_errors=True)
 
 
 @pytest.fixture
