@@ -68,7 +68,7 @@ impl FarSide {
         let last =
             hub.shards[hub.shard_index(record.topic)].state.lock().persistent.values.get(record.topic.as_bytes());
         let earliest = last.as_ref().map_or(0, |last| last.stamp().time.saturating_add(1));
-        let time = if always_wins { time_after(last.as_ref()) } else { record.stamp.time };
+        let time = if always_wins { time_after(last.as_ref(), now) } else { record.stamp.time };
         let value = Value::from_record(&Record { stamp: Stamp { time, node }, publisher: self.key, ..*record }, now);
         let is_same = match last.filter(|last| !last.is_deletion()) {
             Some(last) => (last.record().entry, last.record().expires) == (record.entry, record.expires),

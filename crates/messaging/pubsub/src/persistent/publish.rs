@@ -43,7 +43,7 @@ impl Hub {
         let Some(&node) = self.shared.node.get().filter(|_| is_persistent) else {
             return state.retained.keep(slice, has_login, now);
         };
-        let mut value = Value::new(slice, Stamp { time: time_after(last.as_ref()), node }, now);
+        let mut value = Value::new(slice, Stamp { time: time_after(last.as_ref(), now), node }, now);
         // A will directly follows the value that it replaces. So it loses to whatever the client has published
         // meanwhile on the other side of a partition. A deletion needs a recent time, which says when to forget it.
         let is_will = !from_sdk && client.is_some_and(ClientState::is_silent);

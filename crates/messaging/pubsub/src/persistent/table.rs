@@ -114,8 +114,9 @@ impl Table {
     /// Stores a value or a deletion in place of `last`, the topic's last update. Returns `false`, and keeps the old
     /// value, if there is no room.
     pub(super) fn put(&mut self, value: &Value, last: Option<&Value>, allowance: Allowance) -> bool {
+        let value = last.map_or_else(|| value.clone(), |last| value.after(last));
         if value.is_deletion() {
-            self.delete(value, value.stamp());
+            self.delete(&value, value.stamp());
             return true;
         }
         let (old, all) = (last.filter(|last| !last.is_deletion()).map(Value::entry_bytes), &self.all);
@@ -129,7 +130,7 @@ impl Table {
             }
             return false;
         }
-        self.replace(value.clone());
+        self.replace(value);
         true
     }
 

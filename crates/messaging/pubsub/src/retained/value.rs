@@ -18,10 +18,17 @@ pub(crate) fn wall_clock() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as u64)
 }
 
-/// The time of an update that replaces `last`. If a clock is or was ahead, the microsecond between them stays free for
-/// a will that replaces `last` on another node, and must lose.
-pub(crate) fn time_after(last: Option<&Value>) -> u64 {
-    wall_clock().max(last.map_or(0, |last| last.stamp().time.saturating_add(2)))
+/// The time of an update that replaces `last`.
+///
+/// If a clock is or was ahead, the time goes on from that of `last` at half speed. So the later of two concurrent updates
+/// still wins, and the wall clock catches up. One microsecond stays free for a will that replaces `last` on another
+/// node, and must lose.
+pub(crate) fn time_after(last: Option<&Value>, now: Instant) -> u64 {
+    let after = |last: &Value| {
+        let elapsed = now.saturating_duration_since(last.stamped).as_micros() as u64;
+        last.stamp().time.saturating_add(2 + elapsed / 2)
+    };
+    wall_clock().max(last.map_or(0, after))
 }
 
 /// An expiry time that is off by up to this many microseconds stays as it is, so that equal values remain equal.
@@ -33,11 +40,20 @@ pub(crate) fn redated(expires: u64, left: Duration) -> u64 {
     if date.abs_diff(expires) > DRIFT { date } else { expires }
 }
 
+const FOREVER: u64 = u64::MAX;
+
+fn life_ns(from: Instant, expires: Option<Instant>) -> u64 {
+    expires.and_then(|at| at.saturating_duration_since(from).as_nanos().try_into().ok()).unwrap_or(FOREVER)
+}
+
 /// A value, or the deletion of one. Its topic is valid.
 #[derive(Debug, Clone)]
 pub(crate) struct Value {
     encoded: Arc<[u8]>,
-    expires: Option<Instant>,
+    /// When the time of its stamp was the present, for [`time_after`]: at the latest when this node got it.
+    stamped: Instant,
+    /// The nanoseconds from then until it expires, or [`FOREVER`]. An `Instant` would take twice the room.
+    life_ns: u64,
     /// Orders the updates of the table that holds it.
     pub(crate) serial: u64,
 }
@@ -49,25 +65,37 @@ impl Value {
         let Origin { peer: publisher, instance } = *run.origin;
         let expires = run.expires.map_or(0, |at| wall_clock() + at.saturating_duration_since(now).as_micros() as u64);
         let (topic, entry, seq) = (run.topic.as_str(), last.block(), last.first_seq());
-        Self::encode(&Record { stamp, publisher, instance, seq, expires, topic, entry }, run.expires)
+        Self::encode(&Record { stamp, publisher, instance, seq, expires, topic, entry }, run.expires, now)
     }
 
     /// The caller has checked the topic.
     pub(crate) fn from_record(record: &Record<'_>, now: Instant) -> Self {
         let left = (record.expires > 0).then(|| Duration::from_micros(record.expires.saturating_sub(wall_clock())));
-        Self::encode(record, left.and_then(|left| now.checked_add(left)))
+        Self::encode(record, left.and_then(|left| now.checked_add(left)), now)
     }
 
     /// A deletion of this value's topic.
     pub(crate) fn deletion(&self, stamp: Stamp) -> Self {
         let (topic, entry) = (self.topic(), &[0; entry::FIXED_LEN]);
-        Self::encode(&Record { stamp, publisher: stamp.node, instance: 0, seq: 0, expires: 0, topic, entry }, None)
+        let record = Record { stamp, publisher: stamp.node, instance: 0, seq: 0, expires: 0, topic, entry };
+        Self::encode(&record, None, self.stamped)
     }
 
-    fn encode(record: &Record<'_>, expires: Option<Instant>) -> Self {
+    fn encode(record: &Record<'_>, expires: Option<Instant>, stamped: Instant) -> Self {
         let mut encoded = BytesMut::with_capacity(retained::FIXED_LEN + record.topic.len() + record.entry.len());
         record.encode(&mut encoded);
-        Self { encoded: Arc::from(&encoded[..]), expires, serial: 0 }
+        Self { encoded: Arc::from(&encoded[..]), stamped, life_ns: life_ns(stamped, expires), serial: 0 }
+    }
+
+    /// This value as the successor of `last`. A stamp that is dated back, like a will's, must not set back [`time_after`].
+    pub(crate) fn after(&self, last: &Self) -> Self {
+        let step = Duration::from_micros(self.stamp().time.saturating_sub(last.stamp().time));
+        let stamped = last.stamped.checked_add(step * 2).map_or(self.stamped, |reached| reached.min(self.stamped));
+        Self { stamped, life_ns: life_ns(stamped, self.expires()), ..self.clone() }
+    }
+
+    fn expires(&self) -> Option<Instant> {
+        (self.life_ns != FOREVER).then(|| self.stamped + Duration::from_nanos(self.life_ns))
     }
 
     pub(crate) fn encoded(&self) -> &[u8] {
@@ -120,11 +148,11 @@ impl Value {
     }
 
     pub(crate) fn time_left(&self, now: Instant) -> Option<Duration> {
-        self.expires.map(|at| at.saturating_duration_since(now))
+        self.expires().map(|at| at.saturating_duration_since(now))
     }
 
     pub(crate) fn is_expired(&self, now: Instant) -> bool {
-        self.expires.is_some_and(|at| at <= now)
+        self.expires().is_some_and(|at| at <= now)
     }
 
     /// The message for a subscriber. It shares the value's bytes, but may outlive it, and so reserves queue memory
@@ -138,6 +166,6 @@ impl Value {
         let run = Run::new(topic, &Arc::new(Origin { peer: publisher, instance }), entries, summary, seq, now);
         let bytes = entry.len() + Run::OVERHEAD;
         let memory = (bytes <= budget.free() / 2).then(|| budget.try_reserve(bytes)).flatten();
-        Slice::whole(Arc::new(Run { retained: true, expires: self.expires, memory, ..run }))
+        Slice::whole(Arc::new(Run { retained: true, expires: self.expires(), memory, ..run }))
     }
 }

@@ -70,3 +70,38 @@ async fn a_will_loses_to_an_update_on_another_node_after_a_clock_was_ahead() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_latest_update_of_a_partition_wins_after_a_clock_was_ahead() {
+    let start = Instant::now();
+    let value = |service: &Service| service.hub.retained_since(&sinew_pubsub::RetainedMark::default()).next().unwrap();
+    let publish = |service: &Service, payload: &str, second: u64| {
+        let (_queue, mut client) = session(service, 1);
+        client.set_silent(payload.starts_with("offline"));
+        let options = Options { retain: true, ..Options::default() };
+        client.publish_at("status", &[payload], options, start + Duration::from_secs(second));
+    };
+    let [first, busy, quiet] = [1, 2, 3].map(|id| {
+        let service = service();
+        service.hub.set_node(PeerId::from_public_key([id; 32]));
+        service
+    });
+
+    // A record starts with its time.
+    publish(&first, "online 1", 0);
+    let mut ahead = value(&first).to_vec();
+    ahead[..8].copy_from_slice(&(u64::MAX / 2).to_le_bytes());
+    busy.hub.repair_retained(&ahead, start).expect("valid");
+    quiet.hub.repair_retained(&ahead, start).expect("valid");
+
+    publish(&busy, "online 2", 100);
+    publish(&busy, "online 3", 101);
+    publish(&quiet, "offline 1", 102);
+    publish(&quiet, "online 4", 103);
+
+    let healed = start + Duration::from_secs(104);
+    quiet.hub.repair_retained(&value(&busy), healed).expect("valid");
+    busy.hub.repair_retained(&value(&quiet), healed).expect("valid");
+    assert!(value(&busy).ends_with(b"online 4"));
+    assert!(value(&quiet).ends_with(b"online 4"));
+}

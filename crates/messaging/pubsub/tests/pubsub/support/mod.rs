@@ -128,7 +128,10 @@ impl Client {
     }
 
     pub(crate) fn publish_with(&mut self, topic: &str, payloads: &[&str], options: Options) {
-        let now = Instant::now();
+        self.publish_at(topic, payloads, options, Instant::now());
+    }
+
+    pub(crate) fn publish_at(&mut self, topic: &str, payloads: &[&str], options: Options, now: Instant) {
         let run = self.run(topic, payloads, &options, now);
         let submission = Submission {
             run,
