@@ -3,7 +3,7 @@
 import contextlib
 import ctypes
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from nodes import SINEW, Node, Nodes
@@ -36,7 +36,7 @@ def bridged() -> Iterator[None]:
 class Host(Node):
     """A node at the bridge, which joins the first one. Its namespace ends with its process."""
 
-    def __init__(self, nodes: Nodes, *arguments: str) -> None:
+    def __init__(self, nodes: Nodes, *arguments: str, prefix: Sequence[str] = ()) -> None:
         number = len(nodes.started) + 1
         self.address = f"10.9.0.{number}"
         self.home = nodes.home
@@ -50,7 +50,7 @@ class Host(Node):
             ip(f"link add v{number} type veth peer name eth0 netns {holder.pid}\nlink set v{number} master lan up")
             ip(f"link set lo up\naddr add {self.address}/24 dev eth0\nlink set eth0 up", *inside)
 
-            self.command = [*inside, SINEW, "up", "--json", "--open", "--data-dir", self.directory, "--admin", f"{self.address}:4600"]
+            self.command = [*inside, *prefix, SINEW, "up", "--json", "--open", "--data-dir", self.directory, "--admin", f"{self.address}:4600"]
             self.command += [f"--listen={scheme}://{self.address}:0" for scheme in ("tls", "nats", "mqtt")]
             self.command += ["--mesh", f"/ip4/{self.address}/tcp/4500", *arguments]
             self.command += ["--bootstrap", "/ip4/10.9.0.1/tcp/4500"] if number > 1 else []

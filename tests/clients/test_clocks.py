@@ -1,25 +1,31 @@
-"""A wrong clock expires nothing, and a long pause counts once it is confirmed."""
+"""A wrong clock expires nothing and reorders nothing, and a long pause counts once it is confirmed."""
 
 import glob
 import json
+import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from hosts import Host, bridged
+from mqtt_client import V3, Client
 from nodes import Node, Nodes, sinew, wait_until
 from store_support import status, wait_for_finding, wait_for_voters
 
 
-def restart(node: Node, clock: str | Path, *arguments: str) -> None:
+def faked(clock: str | Path) -> list[str]:
+    """What a command needs before it to have this clock."""
     libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
     assert libraries, "install the package faketime"
     source = [f"FAKETIME={clock}"] if isinstance(clock, str) else [f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_CACHE_DURATION=1"]
-    faked = [f"LD_PRELOAD={libraries[0]}", *source, "FAKETIME_DONT_FAKE_MONOTONIC=1", "FAKETIME_FORCE_MONOTONIC_FIX=0", "NO_FAKE_STAT=1"]
+    return ["env", f"LD_PRELOAD={libraries[0]}", *source, "FAKETIME_DONT_FAKE_MONOTONIC=1", "FAKETIME_FORCE_MONOTONIC_FIX=0", "NO_FAKE_STAT=1"]
 
+
+def restart(node: Node, clock: str | Path, *arguments: str) -> None:
     if node.process.poll() is None:
         node.stop()
-    node.command = ["env", *faked, *node.command[node.command.index("up") - 1 :]]
+    node.command = [*faked(clock), *node.command[node.command.index("up") - 1 :]]
     node.start(*arguments)
 
 
@@ -158,6 +164,74 @@ def test_a_retained_value_survives_a_crash_after_the_clock_was_set(nodes: Nodes)
     node.process.wait()
     restart(node, clock)
     wait_until(lambda: retained(node) == [b"shut"], "the value is back")
+
+
+def set_clock(node: Node, clock: Path, offset: str) -> None:
+    jumps = node.metric("sinew_clock_jumps_total")
+    clock.write_text(offset)
+    wait_until(lambda: node.metric("sinew_clock_jumps_total") > jumps, "the clock is set")
+
+
+@pytest.mark.parametrize("joins_later", [False, True])
+def test_the_latest_connection_of_a_partition_stays_after_a_clock_was_ahead(nodes: Nodes, mqtt: Any, joins_later: bool) -> None:
+    def announce(node: Node, number: int) -> Client:
+        device: Client = mqtt(node, V3, "device", will={"topic": "state/device", "payload": f"offline-{number}", "retain": True})
+        device.publish("state/device", f"online-{number}", retain=True)
+        return device
+
+    def join() -> Host:
+        host = Host(nodes)
+        wait_until(lambda: first.metric("sinew_peers") == host.metric("sinew_peers") == 1, "the nodes have met")
+        return host
+
+    clock = nodes.home / "clock"
+    clock.write_text("+0")
+    with bridged():
+        first = Host(nodes, prefix=faked(clock))
+        second = None if joins_later else join()
+        set_clock(first, clock, "+1h")
+        device = announce(first, 1)
+        set_clock(first, clock, "+0")
+
+        second = second or join()
+        wait_until(lambda: second.metric("sinew_mqtt_backup_sessions") == 1, "the session has a backup")
+        device.publish("state/device", "ready", retain=True)
+        wait_until(lambda: retained(second) == [b"ready"], "both have the value")
+
+        first.cut_off(second)
+        wait_until(lambda: first.metric("sinew_peers") == second.metric("sinew_peers") == 0, "they are apart")
+        for number in 2, 3, 4:
+            earlier = announce(first, number)
+        time.sleep(1)
+        latest = announce(second, 5)
+
+        first.heal(second)
+        wait_until(lambda: not (earlier.disconnects.empty() and latest.disconnects.empty()), "one connection is left")
+        assert latest.disconnects.empty()
+        wait_until(lambda: retained(first) == retained(second) == [b"online-5"], "the device is online")
+
+
+def test_a_client_stays_on_a_new_node_that_then_meets_its_session_from_the_future(nodes: Nodes, mqtt: Any) -> None:
+    old = nodes.node()
+    restart(old, "+1h")
+    neighbour = nodes.node("--bootstrap", old.ready["mesh"][0])
+    wait_until(lambda: old.metric("sinew_peers") == 1, "the nodes have met")
+    mqtt(old, V3, "device", clean=False).subscribe("cmd")
+    wait_until(lambda: b"cmd" in b"".join(file.read_bytes() for file in old.directory.glob("mqtt-sessions")), "the session is saved")
+    wait_until(lambda: neighbour.metric("sinew_mqtt_backup_sessions") == 1, "the session has a backup")
+
+    old.kill()
+    wait_until(lambda: neighbour.metric("sinew_mqtt_offline_sessions") == 1, "the session is recovered")
+    mqtt(neighbour).publish("cmd", "queued")
+    neighbour.pause()
+    new = nodes.node("--bootstrap", neighbour.ready["mesh"][0])
+    device = mqtt(new, V3, "device", clean=False)
+    device.subscribe("cmd")
+
+    neighbour.resume()
+    wait_until(lambda: not (device.messages.empty() and device.disconnects.empty()), "the copies have met")
+    assert device.disconnects.empty()
+    assert device.payloads(1) == ["queued"]
 
 
 def test_a_large_run_has_room_for_the_time_of_its_leaf(nodes: Nodes) -> None:

@@ -77,19 +77,40 @@ struct Entry {
     key: Bytes,
     seen: Seen,
     until: Instant,
+    /// When this process learned of the latest connection.
+    learned: Instant,
 }
 
 impl Past {
     /// What is remembered of a key.
     pub fn get(&self, key: &[u8], now: Instant) -> Option<Seen> {
-        self.entries.get(self.serials.get(key)?).filter(|entry| now < entry.until).map(|entry| entry.seen)
+        self.entry(key, now).map(|entry| entry.seen)
+    }
+
+    /// The latest connection began at least this long ago, whatever its date says.
+    pub fn age(&self, key: &[u8], now: Instant) -> Duration {
+        self.entry(key, now).map_or(Duration::ZERO, |entry| now.saturating_duration_since(entry.learned))
+    }
+
+    fn entry(&self, key: &[u8], now: Instant) -> Option<&Entry> {
+        self.entries.get(self.serials.get(key)?).filter(|entry| now < entry.until)
     }
 
     /// Adds to what is remembered.
     pub fn note(&mut self, key: &Bytes, seen: Seen, now: Instant) {
         let known = self.get(key, now).unwrap_or_default();
         if known.join(seen) != known {
-            self.insert(Entry { key: key.clone(), seen: known.join(seen), until: now + LIFE }, now);
+            let earlier = self.entry(key, now).filter(|_| seen.connected_ms <= known.connected_ms);
+            let learned = earlier.map_or(now, |entry| entry.learned);
+            self.insert(Entry { key: key.clone(), seen: known.join(seen), until: now + LIFE, learned }, now);
+        }
+    }
+
+    /// Sets the age of the latest connection, which may have been noted late.
+    pub fn set_began(&mut self, key: &[u8], connected_ms: u64, began: Instant) {
+        let entry = self.serials.get(key).and_then(|serial| self.entries.get_mut(serial));
+        if let Some(entry) = entry.filter(|entry| entry.seen.connected_ms == connected_ms) {
+            entry.learned = began;
         }
     }
 
@@ -140,7 +161,7 @@ impl Past {
     pub(super) fn apply(&mut self, mut note: &[u8], clock: Clock) -> Result<(), Malformed> {
         let until = clock.get(&mut note)?.ok_or(Malformed)?.min(clock.now + LIFE);
         let (key, seen) = Seen::get(note)?;
-        self.insert(Entry { key, seen, until }, clock.now);
+        self.insert(Entry { key, seen, until, learned: clock.now }, clock.now);
         Ok(())
     }
 }

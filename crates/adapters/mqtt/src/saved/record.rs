@@ -110,6 +110,19 @@ impl Status {
         Rank(self.used_ms, self.link == Link::Connected, Reverse(self.recovered_ms))
     }
 
+    /// Gives the last connection a later date, which is an even number.
+    pub fn redate(&mut self, date: u64) {
+        let connected_ms = self.seen().connected_ms;
+        if date <= connected_ms {
+            return;
+        }
+
+        self.used_ms = date | (self.used_ms & 1);
+        if self.cleared_ms == connected_ms {
+            self.cleared_ms = date;
+        }
+    }
+
     /// What it says about other copies.
     pub const fn seen(&self) -> Seen {
         Seen { ended_ms: self.cleared_ms, ..Seen::connection(self.used_ms) }

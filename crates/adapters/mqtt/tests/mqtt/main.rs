@@ -1,6 +1,7 @@
 //! The codec at the level of bytes. `tests/clients` runs real clients against real nodes.
 
 mod connecting;
+mod dating;
 mod delivering;
 mod exercise;
 mod filling;

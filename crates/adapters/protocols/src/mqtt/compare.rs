@@ -3,14 +3,18 @@
 //! Both nodes send the ranks of all their sessions, and what they remember of the other's keys. The worse copy of a
 //! session then moves to the better one, which merges the two.
 //!
+//! A date in the future does not say which connection was later. Then their ages decide, and the younger gets a new date.
+//!
 //! Release 0.1.3 merges nothing, and prefers a connected copy to a later one. With it, the worse copy just ends.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sinew_mqtt::saved::{Rank, Seen};
+use sinew_observe::wall_clock_ms;
 use sinew_peers::{AskError, Effort, Exchange, Mesh};
 use sinew_wire::PeerId;
 use tokio::sync::Semaphore;
@@ -28,6 +32,9 @@ const EFFORT: Effort = Effort { attempts: 5, deadline: Duration::from_secs(600) 
 
 /// The shortest and the longest pause before the nodes compare again.
 const AGAIN: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(120)];
+
+/// The other nodes may learn of a connection this long before its CONNACK.
+const TELLING: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Item {
@@ -48,6 +55,8 @@ enum Item {
         connected_ms: u64,
         ended_ms: u64,
         will_ms: u64,
+        /// The latest connection began at least this long ago. 0 unless its date lies in the future.
+        age_ms: u64,
     },
 }
 
@@ -69,9 +78,17 @@ fn wills(sessions: &Sessions) -> Vec<Item> {
 fn news_for(sessions: &Sessions, theirs: &[Item]) -> Vec<Item> {
     let news = theirs.iter().filter_map(|item| {
         let Item::Session { key, used_ms, .. } = item else { return None };
-        let Seen { connected_ms, ended_ms, will_ms } = sessions.records.seen(&Key(key.clone().into()));
-        let is_news = connected_ms.max(ended_ms).max(will_ms) > *used_ms;
-        is_news.then(|| Item::Seen { key: key.clone(), connected_ms, ended_ms, will_ms })
+        let key = Key(key.clone().into());
+        let Seen { connected_ms, ended_ms, will_ms } = sessions.records.seen(&key);
+
+        // Both sides of a partition count on from the same date in the future.
+        let is_future = connected_ms > wall_clock_ms();
+        let may_be_another = is_future && connected_ms == Seen::connection(*used_ms).connected_ms;
+        let is_news = may_be_another || connected_ms.max(ended_ms).max(will_ms) > *used_ms;
+        is_news.then(|| {
+            let age_ms = if is_future { sessions.records.age(&key).as_millis() as u64 } else { 0 };
+            Item::Seen { key: key.0.to_vec(), connected_ms, ended_ms, will_ms, age_ms }
+        })
     });
     news.collect()
 }
@@ -119,7 +136,7 @@ async fn ask(sessions: &Sessions, mesh: &Mesh, peer: PeerId) -> Result<(), AskEr
 
     let theirs: Vec<Item> = channel::receive_list(&mut channel).await?;
     let news = news_for(sessions, &theirs);
-    apply(sessions, peer, theirs, merges);
+    apply(sessions, peer, theirs, merges, &mut HashSet::new());
 
     if merges {
         channel::send_list(&mut channel, &news).await?;
@@ -134,22 +151,27 @@ pub(super) async fn answer(sessions: &Sessions, mut channel: Exchange, merges: b
     ours.extend(ranks(sessions));
     channel::send_list(&mut channel, &ours).await?;
 
+    let mut redated = HashSet::new();
     if merges {
         let news = channel::receive_list(&mut channel).await?;
-        apply(sessions, channel.peer(), news, merges);
+        apply(sessions, channel.peer(), news, merges, &mut redated);
         channel::send_list::<()>(&mut channel, &[]).await?;
     }
 
-    apply(sessions, channel.peer(), theirs, merges);
+    apply(sessions, channel.peer(), theirs, merges, &mut redated);
     channel.finish().await;
     Ok(())
 }
 
-fn apply(sessions: &Sessions, peer: PeerId, theirs: Vec<Item>, merges: bool) {
+/// The sessions in `redated` are waiting for their new date, and are left to the next comparison.
+fn apply(sessions: &Sessions, peer: PeerId, theirs: Vec<Item>, merges: bool, redated: &mut HashSet<Key>) {
     for item in theirs {
         match item {
             Item::Session { key, is_connected, used_ms, recovered_ms } => {
-                choose(sessions, &Key(key.into()), peer, Rank(used_ms, is_connected, Reverse(recovered_ms)), merges);
+                let key = Key(key.into());
+                if !redated.contains(&key) {
+                    choose(sessions, &key, peer, Rank(used_ms, is_connected, Reverse(recovered_ms)), merges);
+                }
             }
             Item::Will { key, used_ms } => {
                 let key = Key(key.into());
@@ -157,13 +179,35 @@ fn apply(sessions: &Sessions, peer: PeerId, theirs: Vec<Item>, merges: bool) {
                     sessions.registry.outdate(&key);
                 }
             }
-            Item::Seen { key, connected_ms, ended_ms, will_ms } => {
+            Item::Seen { key, connected_ms, ended_ms, will_ms, age_ms } => {
                 let key = Key(key.into());
-                sessions.records.note(&key, Seen { connected_ms, ended_ms, will_ms });
-                sessions.review(&key);
+                let seen = Seen { connected_ms, ended_ms, will_ms };
+                sessions.records.note(&key, seen);
+
+                if redate(sessions, &key, seen, Duration::from_millis(age_ms)) {
+                    redated.insert(key);
+                } else {
+                    sessions.review(&key);
+                }
             }
         }
     }
+}
+
+/// Dates this node's connection after that of another node, if it is younger and only a wrong clock has put it first.
+///
+/// Both nodes must find the other's date in the future. A node that was frozen has a clock and ages that are behind.
+fn redate(sessions: &Sessions, key: &Key, theirs: Seen, age: Duration) -> bool {
+    let Some(Rank(used_ms, ..)) = sessions.records.rank(key) else { return false };
+    let date = Seen::after(theirs.connected_ms.max(theirs.ended_ms));
+    if theirs.connected_ms <= wall_clock_ms() || used_ms >= date {
+        return false;
+    }
+
+    // With the same date it may be the same connection, timed by a clock that runs faster while it is corrected.
+    let may_be_ours = theirs.connected_ms == Seen::connection(used_ms).connected_ms;
+    let age = if may_be_ours { (age - age / 10).saturating_sub(TELLING) } else { age };
+    sessions.registry.redate(key, age, date)
 }
 
 /// Gives up this node's copy of a session, if that of `peer` is better.

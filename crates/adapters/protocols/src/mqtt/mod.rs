@@ -192,6 +192,10 @@ impl MqttServer {
                     self.sessions.absorb(&mut client, other);
                     continue;
                 }
+                Request::Redate { date, connected_at } => {
+                    self.sessions.redate(&mut client, date, connected_at);
+                    continue;
+                }
                 // A client announces that it is online when it connects.
                 Request::Outdated => {
                     Refusal::Unavailable("other nodes took the connection for lost: connect again".to_owned())

@@ -1,7 +1,7 @@
 //! The records of this node's sessions, and what the file and the backup node still lack of them.
 
 use std::sync::OnceLock;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -91,6 +91,17 @@ impl Records {
         table.get(&key.0).map_or(past, |(_, record)| past.join(record.status.seen()))
     }
 
+    /// See [`Past::age`].
+    pub(super) fn age(&self, key: &Key) -> Duration {
+        let now = Instant::now();
+        let table = &self.state.lock().table;
+
+        // The record may be of a later connection than the past knows.
+        let noted_ms = table.past.get(&key.0, now).unwrap_or_default().connected_ms;
+        let is_noted = table.get(&key.0).is_none_or(|(_, record)| record.status.seen().connected_ms <= noted_ms);
+        if is_noted { table.past.age(&key.0, now) } else { Duration::ZERO }
+    }
+
     pub(super) fn note(&self, key: &Key, seen: Seen) {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -98,6 +109,11 @@ impl Records {
             state.table.past.note(&key.0, seen, now);
             self.changed[Place::File as usize].notify_one();
         }
+    }
+
+    /// See [`Past::set_began`].
+    pub(super) fn set_began(&self, key: &Key, connected_ms: u64, began: Instant) {
+        self.state.lock().table.past.set_began(&key.0, connected_ms, began);
     }
 
     /// Makes even a lone node remember the connections after this one.

@@ -3,6 +3,7 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_access::Permit;
@@ -42,6 +43,11 @@ pub(super) enum Request {
     Move(PeerId),
     /// Another node has published the will, or has had a later connection.
     Outdated,
+    /// The last connection needs this date, to follow an earlier one whose date lies in the future.
+    Redate {
+        date: u64,
+        connected_at: Instant,
+    },
     /// Another copy of the session has arrived.
     Merge(Box<Client>),
 }
@@ -82,6 +88,8 @@ struct Holder {
     connecting: Option<Connecting>,
     /// From the CONNACK to the end of the connection.
     is_connected: bool,
+    /// The time of the CONNACK, if this process has sent it.
+    connected_at: Option<Instant>,
     is_persistent: bool,
     /// That of the session, from the CONNACK on.
     permit: Option<Permit>,
@@ -131,6 +139,7 @@ impl State {
             arrived: VecDeque::new(),
             connecting,
             is_connected: false,
+            connected_at: None,
             is_persistent: false,
             permit: None,
         };
@@ -200,6 +209,21 @@ impl Registry {
         {
             holder.ask(Request::Outdated);
         }
+    }
+
+    /// Asks for a [`Request::Redate`] if the client has connected here less than `age` ago. Returns whether it has.
+    pub(super) fn redate(&self, key: &Key, age: Duration, date: u64) -> bool {
+        let mut state = self.0.lock();
+        let Some(holder) = state.holder(key) else { return false };
+        let Some(connected_at) = holder.connected_at.filter(|at| at.elapsed() < age) else { return false };
+
+        match holder.request.as_deref() {
+            // The client's next connection gets a new date anyway.
+            Some(Request::Move(_) | Request::Outdated) => {}
+            Some(Request::Redate { date: asked, .. }) if *asked >= date => {}
+            _ => holder.ask(Request::Redate { date, connected_at }),
+        }
+        true
     }
 
     /// Starts moving a persistent session to the node `to`. If a client is connecting to both nodes and there is no
@@ -313,6 +337,7 @@ impl Hold {
         self.set_session(client);
         self.update(|holder| {
             holder.is_connected = true;
+            holder.connected_at = Some(Instant::now());
             holder.connecting.take()
         });
     }

@@ -1,6 +1,7 @@
 //! The sessions of this node, from the end of a connection until they are resumed, move away or end.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use sinew_mqtt::saved::{Link, Rank, Record, Seen, Table};
@@ -132,6 +133,10 @@ impl Sessions {
         if self.has_ended(&client) {
             self.context.tasks.spawn(client.give_way());
         } else if let Some((client, hold)) = self.registry.admit(client) {
+            // Only the age can order a connection whose date lies in the future, and it counts from the note.
+            if client.saver.status.used_ms > wall_clock_ms() {
+                self.records.note(client.saver.key(), Seen::connection(client.saver.status.used_ms));
+            }
             self.context.tasks.spawn(Arc::clone(self).keep(client, hold, None));
         }
     }
@@ -149,6 +154,19 @@ impl Sessions {
         } else if used_ms < seen.connected_ms.max(seen.will_ms) {
             self.registry.outdate(key);
         }
+    }
+
+    /// See [`Request::Redate`].
+    pub(super) fn redate(&self, client: &mut Client, date: u64, connected_at: Instant) {
+        client.saver.status.redate(date);
+        client.save();
+
+        let key = client.saver.key();
+        debug!(client = &*key.client_id(), "dated an MQTT connection after an earlier one: a clock was ahead");
+        self.records.note(key, client.saver.status.seen());
+        self.records.set_began(key, date, connected_at);
+        self.review(key);
+        self.has_copies.notify_one();
     }
 
     /// Returns the better of two offline copies, with the messages of both.
@@ -272,6 +290,7 @@ impl Sessions {
                     client.codec.discard_will();
                     client.save();
                 }
+                (Request::Redate { date, connected_at }, _) => self.redate(&mut client, date, connected_at),
                 (Request::Merge(other), _) => {
                     client = self.merge(Some(client), other);
                     hold.set_session(&client);

@@ -172,6 +172,13 @@ impl Wills {
         self.records.seen(key).connected_ms > used_ms
     }
 
+    /// A date after the client's connections so far, even if a clock was ahead and they lie in the future. It goes on at
+    /// half speed there, so that the wall clock catches up.
+    fn present_ms(&self, key: &Key) -> u64 {
+        let elapsed_ms = self.records.age(key).as_millis() as u64;
+        wall_clock_ms().max(self.records.seen(key).connected_ms.saturating_add(elapsed_ms / 2))
+    }
+
     /// Stores a will after the `earlier` messages of its client, or counts its loss.
     async fn store(
         self: Arc<Self>,
@@ -224,7 +231,7 @@ impl Wills {
         let mut has_failed = false;
         loop {
             let is_probe = last == Some(PROBE);
-            let asked_ms = wall_clock_ms();
+            let asked_ms = self.present_ms(key);
             if self.has_later_connection(key, used_ms)
                 || (!is_probe && self.ask_patiently(key, used_ms, || true).await == Verdict::Back)
             {
