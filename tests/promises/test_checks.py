@@ -219,6 +219,15 @@ class Checks(unittest.TestCase):
         self.expect(session_with(1, 2, 0, since=9.95), "delivered after a later message of its topic")
         self.expect(session_with(1, 2, 0, 2, since=9.8), "delivered after a later message of its topic")
 
+        history = session_with(0, 2, 1, 2, since=9.95)
+        history.writes[1].sent = 10.01
+        self.expect(history, "delivered after a later message of its topic")
+
+        history = session_with(1, 2, 0, 2, since=9.95)
+        history.events = [Event("kill", 25, 26, 27)]
+        history.sessions["s"].deliveries[3] = Delivery("p", 2, 26)
+        self.expect(history, "delivered after a later message of its topic")
+
     def test_live_messages_overtake_only_after_ten_seconds_without_the_store(self) -> None:
         history = session_with(0, 2, 1, 2)
         self.expect(history, "delivered after a later message of its topic")
@@ -234,6 +243,9 @@ class Checks(unittest.TestCase):
         self.expect(history, "taken by a node that did not crash, but not stored")
 
         history.impatient = ["p"]
+        self.expect(history, "taken by a node that did not crash, but not stored")
+
+        history.writes[2].answered = 31
         self.expect(history)
 
         history.events = [Event("partition", 10, 20, 22)]

@@ -12,14 +12,18 @@ STORE_PATIENCE = 10
 SUBSCRIPTION_DELAY = 0.1
 
 
-def raced_the_subscription(session: Session, write: Write) -> bool:
+def raced_the_subscription(history: History, session: Session, write: Write) -> bool:
     """It then misses the session live, and comes only if a later fault makes the session read the stream."""
-    return write.sent < session.subscribed[0] + SUBSCRIPTION_DELAY
+    deliveries = [delivery for delivery in session.deliveries if delivery.publisher == write.publisher]
+    filled = next(delivery.at for delivery in deliveries if delivery.number == write.number)
+    follows_a_fault = any(event.began <= filled for event in history.events if event.name != "rest")
+
+    return write.sent < session.subscribed[0] + SUBSCRIPTION_DELAY and write.number < deliveries[0].number and follows_a_fault
 
 
 def may_be_overtaken(history: History, session: Session, write: Write) -> bool:
     """Only if its publisher has left a node whose failure was not yet known, its node did not know the subscription yet, or the store did not answer."""
-    if raced_the_subscription(session, write) or (write.node is None and history.event_at(write.answered) is not None):
+    if raced_the_subscription(history, session, write) or (write.node is None and history.event_at(write.answered) is not None):
         return True
 
     at = min(other.at for other in session.deliveries if other.publisher == write.publisher and other.number > write.number)
