@@ -190,15 +190,26 @@ fn workspace() -> Vec<Crate> {
     metadata
         .packages
         .into_iter()
-        .map(|package| Crate {
-            name: package.name.to_string(),
-            wing: package.manifest_path.strip_prefix(&wings).ok().and_then(|path| path.iter().next()).map(String::from),
-            uses: package
-                .dependencies
-                .into_iter()
-                .filter(|dependency| dependency.kind != DependencyKind::Development)
-                .map(|dependency| dependency.name)
-                .collect(),
+        .map(|package| {
+            // The feature `dev` only sets the features of these dependencies. No code uses them.
+            let unused = package.features.get("dev").cloned().unwrap_or_default();
+
+            Crate {
+                name: package.name.to_string(),
+                wing: package
+                    .manifest_path
+                    .strip_prefix(&wings)
+                    .ok()
+                    .and_then(|path| path.iter().next())
+                    .map(String::from),
+                uses: package
+                    .dependencies
+                    .into_iter()
+                    .filter(|dependency| dependency.kind != DependencyKind::Development)
+                    .filter(|dependency| !unused.contains(&format!("dep:{}", dependency.name)))
+                    .map(|dependency| dependency.name)
+                    .collect(),
+            }
         })
         .collect()
 }

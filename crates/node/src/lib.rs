@@ -54,6 +54,7 @@ mod live;
 mod memory;
 mod metrics;
 mod node;
+mod optimisation;
 #[cfg(feature = "otlp")]
 mod otlp;
 mod processors;
@@ -75,6 +76,8 @@ pub use error::StartError;
 #[doc(hidden)]
 pub use live::LiveProbe;
 pub use node::{Drained, Node};
+#[doc(hidden)]
+pub use optimisation::IS_UNOPTIMISED;
 pub use sinew_link::{Address, DEFAULT_PORT};
 pub use sinew_observe::count_lost_log_line;
 pub use sinew_protocols::{HTTP_PORT, ListenAddress, ListenAddressError};

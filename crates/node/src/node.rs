@@ -22,6 +22,7 @@ use crate::drain::{DrainBudget, Step};
 use crate::handles::Handles;
 use crate::health::{HealthMonitor, Tasks};
 use crate::live::{Live, LiveProbe};
+use crate::optimisation::warn_if_unoptimised;
 #[cfg(feature = "otlp")]
 use crate::otlp::Otlp;
 use crate::retained::RetainedValues;
@@ -84,6 +85,7 @@ impl Node {
 
     async fn assemble(config: Settings) -> Result<Self, StartError> {
         config.validate()?;
+        warn_if_unoptimised();
         log_memory(&config);
         let (storage, (access, config)) = open_storage(config).await?;
         let peer = storage.identity.peer_id();

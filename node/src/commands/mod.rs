@@ -43,7 +43,7 @@ mod uplinks;
 use clap::ArgMatches;
 
 use self::bench::embedded::with_node;
-use crate::cli::{Bench, Cli, Command};
+use crate::cli::{Bench, Cli, Command, Common};
 use crate::exit::Code;
 use crate::logging;
 use crate::output::Output;
@@ -59,6 +59,18 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches, output: Output) -> anyhow::Res
     if !matches!(command, Command::Up(_)) {
         logging::client(&common)?;
     }
+
+    let is_benchmark = matches!(command, Command::Bench(_));
+    let result = dispatch(command, common, matches, output);
+
+    // The warning comes after the figures, because scripts wait for `ready` as the first line on stderr.
+    if is_benchmark {
+        bench::warn_if_unoptimised(output);
+    }
+    result
+}
+
+fn dispatch(command: Command, common: Common, matches: &ArgMatches, output: Output) -> anyhow::Result<Code> {
     match command {
         Command::Up(up) => up::run(&up, &common, matches, output),
         Command::Completions { shell } => about::completions(shell),

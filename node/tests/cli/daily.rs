@@ -185,9 +185,29 @@ async fn a_normal_run_logs_no_warning_and_a_former_log_target_works() -> Result<
     User::of(&node).await?.ok("pub t x").await?;
     assert_eq!(node.terminate().await?, Some(0));
     let log = std::fs::read_to_string(file.path())?;
-    // Small UDP buffers are a property of the host, and worth their warning.
-    let warned = log.lines().any(|line| !line.contains("INFO") && !line.contains("rmem_max"));
+    // Small UDP buffers are a property of the host, and worth their warning. The next test is about the other warning.
+    let expected = ["INFO", "rmem_max", UNOPTIMISED];
+    let warned = log.lines().any(|line| !expected.iter().any(|text| line.contains(text)));
     ensure!(log.contains("sinew pub") && !warned, "{log}");
+    Ok(())
+}
+
+const UNOPTIMISED: &str = "built without optimisation";
+
+#[tokio::test]
+async fn an_unoptimised_build_warns_in_its_log_and_after_a_benchmark() -> Result<()> {
+    // The checks that name a binary name an optimised one.
+    let warnings = usize::from(sinew_node::IS_UNOPTIMISED && std::env::var_os("SINEW_BINARY").is_none());
+
+    let file = tempfile::NamedTempFile::new()?;
+    let node = Launch::new(&[])?.start_with_log(file.reopen()?.into()).await?;
+    let bench = User::of(&node).await?.run("bench pub t --count 1 --quiet").await?;
+    ensure!(bench.code == Some(0) && bench.stderr.matches(UNOPTIMISED).count() == warnings, "{bench:?}");
+    serde_json::from_str::<serde_json::Value>(&bench.stdout).context("the result is still only JSON")?;
+
+    assert_eq!(node.terminate().await?, Some(0));
+    let log = std::fs::read_to_string(file.path())?;
+    assert_eq!(log.matches(UNOPTIMISED).count(), warnings, "{log}");
     Ok(())
 }
 

@@ -29,6 +29,8 @@ mod notice;
 mod outage;
 mod proposals;
 mod run;
+#[cfg(test)]
+mod seeds;
 mod seen;
 pub mod serve;
 mod shared;

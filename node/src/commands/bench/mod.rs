@@ -19,11 +19,22 @@ use sinew_client::{Client, Reconnect};
 
 use super::connect::{connect, connect_beside};
 use crate::cli::Common;
+use crate::output::Output;
 use crate::runtime::raise_file_limit;
 
 /// Connections that are opened together and, over QUIC, share a UDP socket. With a socket each, socket buffers would
 /// dominate the measurement; with one for all, packet loss in bursts of replies would.
 const PER_SOCKET: usize = 64;
+
+/// Warns even with `--quiet`, because the figures of an unoptimised build are misleading.
+pub(super) fn warn_if_unoptimised(output: Output) {
+    if sinew_node::IS_UNOPTIMISED {
+        output.say_always(
+            "warning: this sinew was built without optimisation, so it is several times slower than it can be; \
+             to measure, install it with `cargo install --locked --path node`",
+        );
+    }
+}
 
 /// Opens `n` connections. They never reconnect, because that would distort the result.
 async fn connections(common: &Common, n: u32, name: &'static str) -> anyhow::Result<Vec<Client>> {

@@ -10,6 +10,7 @@ mod logins;
 mod operations;
 mod placeholders;
 mod properties;
+mod refusals;
 mod simulation;
 mod spreading;
 mod support;

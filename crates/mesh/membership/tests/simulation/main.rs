@@ -37,7 +37,9 @@ fn run(test: &str, seeds: impl Iterator<Item = u64>, scenario: impl Fn(u64) -> S
 
 /// A quarter of the seeds for small realms: four tests, so that they run side by side.
 fn small(test: &str, quarter: u64) {
-    let most = number("SINEW_SEED").map_or(0, |seed| seed + 1).max(number("SINEW_SEEDS").unwrap_or(1_000));
+    // The build of `cargo test` is not optimised, so only `.ci/run` asks for all seeds.
+    let default = if std::env::var_os("SINEW_ALL_SEEDS").is_some() { 1_000 } else { 100 };
+    let most = number("SINEW_SEED").map_or(0, |seed| seed + 1).max(number("SINEW_SEEDS").unwrap_or(default));
     run(test, (0..most).filter(|seed| seed % 4 == quarter), Scenario::small);
 }
 

@@ -90,7 +90,8 @@ fn number(variable: &str) -> Option<u64> {
 
 fn seeds() -> Range<u64> {
     let Ok(text) = env::var("SINEW_SEEDS") else {
-        return 0..number("SINEW_SECONDS").map_or(EVENTS.len() as u64, |_| u64::MAX);
+        let count = crate::seeds::count(8, EVENTS.len() as u64);
+        return 0..number("SINEW_SECONDS").map_or(count, |_| u64::MAX);
     };
 
     let parse = |text: &str| text.parse::<u64>().expect("SINEW_SEEDS is FROM..TO, or one seed");

@@ -16,7 +16,7 @@ use self::world::World;
 use crate::bugs::{Bug, PLANTED};
 
 fn seeds() -> Range<u64> {
-    let text = std::env::var("SINEW_SEEDS").unwrap_or_else(|_| "0..100".to_owned());
+    let Ok(text) = std::env::var("SINEW_SEEDS") else { return 0..crate::seeds::count(10, 100) };
     let (from, to) = text.split_once("..").expect("SINEW_SEEDS is FROM..TO");
     from.parse().expect("a number")..to.parse().expect("a number")
 }
@@ -51,7 +51,7 @@ fn no_fault_loses_or_changes_a_committed_batch() {
 
 #[test]
 fn three_of_five_replicas_elect_a_leader_within_one_and_a_half_seconds() {
-    for seed in 0..1_000 {
+    for seed in 0..crate::seeds::count(50, 1_000) {
         let millis = faults::failover_ms(World::new(seed));
         assert!(millis <= 1_500, "seed {seed}: the election took {millis} ms");
     }
