@@ -17,12 +17,34 @@ export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_LTO=off CARGO_PRO
 export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_STRIP=none
 # Packages too, so that they share their compiled crates with the installs from source.
 export PACKAGING_PROFILE=release
-export PATH=$repository/.ci/lib/unoptimised:${CARGO_HOME:-${HOME:-/root}/.cargo}/bin:$PATH
+export PATH=$repository/.ci/lib/unoptimised:$CARGO_TARGET_DIR/conda/bin:${CARGO_HOME:-${HOME:-/root}/.cargo}/bin:$PATH
 export SINEW_CONTEXT=none # ignore the saved contexts of the user who runs this
 static_target=x86_64-unknown-linux-gnu
-# The commits of 0.1.0, 0.1.1 and 0.1.2, and that of 0.1.3.
-older_releases=(c45bf61 ef1b4b9 b4de42d5)
-last_release=32a112e0
+# The commits of 0.1.0 to 0.1.3, and that of 0.1.4.
+older_releases=(c45bf61 ef1b4b9 b4de42d5 32a112e0)
+last_release=991584fe
+# The directory with the programs of the checked build.
+checked=$CARGO_TARGET_DIR/checked/debug
+
+# cargo_into DIR ARGUMENT...: runs cargo with the dependencies that the tests have compiled, but puts the programs into DIR.
+# Otherwise they would replace the programs that the tests are running.
+cargo_into() {
+  CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$1 cargo "${@:2}"
+}
+
+# Builds everything that the checks at real rates run; see checked.toml. Selecting the workspace and a test gives the
+# dependencies the features that they have in the tests. .ci/run builds it once, and then sets SINEW_CI_IS_BUILT.
+build_checked() {
+  [ -z "${SINEW_CI_IS_BUILT:-}" ] || return 0
+  mkdir -p "$checked"
+  cargo_into "${checked%/debug}" build --config "$repository/.ci/lib/checked.toml" --workspace --features sinew-system-tests/root \
+    --lib --bin sinew --test system --bench soak --message-format json-render-diagnostics >"$checked/built.json"
+}
+
+# executable_in FILE NAME: prints the path of the test or benchmark of this name, from cargo's messages in the file.
+executable_in() {
+  sed -n "s/.*\"name\":\"$2\".*\"executable\":\"\([^\"]*\)\".*/\1/p" "$1" | grep .
+}
 
 # like_release COMMAND...: runs it with the target and the flags of packaging/release, so that cargo reuses its dependencies.
 # An empty RUSTFLAGS overrides the flags of .cargo/config.toml, which are for the tests.
@@ -57,6 +79,17 @@ tool() {
   command -v "${1%@*}" >/dev/null || env -u CARGO_TARGET_DIR cargo install --locked --quiet "$1"
 }
 
+# conda_tool NAME@VERSION: installs the program from conda-forge unless it is installed. Fails without micromamba.
+conda_tool() {
+  local name=${1%@*} prefix=$CARGO_TARGET_DIR/conda/$1
+  if command -v "$name" >/dev/null; then return; fi
+
+  command -v micromamba >/dev/null &&
+    micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge "${1/@/=}" &&
+    mkdir -p "$CARGO_TARGET_DIR/conda/bin" &&
+    ln -sf "$prefix/bin/$name" "$CARGO_TARGET_DIR/conda/bin"
+}
+
 # Starts a private Docker daemon if none is running. Call it in a subshell: the daemon ends with that shell.
 need_dockerd() {
   command -v docker >/dev/null && command -v dockerd >/dev/null || apt_install docker.io
@@ -72,6 +105,16 @@ need_dockerd() {
 # need_commit COMMIT
 need_commit() {
   git -C "$repository" cat-file -e "$1^{commit}" || fail "this clone lacks the commit $1; run: git fetch --unshallow"
+}
+
+# with_release SCRIPT COMMIT: runs the script with that release's binary and today's.
+with_release() {
+  local released
+  build_checked
+  released=$("$repository/.ci/compatibility" binaries "$2")
+
+  echo "--- $1 with $2"
+  "$1" "$released" "$checked/sinew" </dev/null
 }
 
 # commit_work_tree DIR: makes a repository of the work tree, so that installs from git test uncommitted changes too.

@@ -1,8 +1,10 @@
-# shellcheck shell=bash disable=SC2154 # `mode` is set by .ci/run
-# Decides which slow steps of .ci/run are due. When one passes, a hash of the files that it covers is kept in the build
-# directory. The step is due unless that hash is there and still matches. So no branch, file time or clone's path matters.
+# shellcheck shell=bash disable=SC2154 # `mode`, `product` and `scratch` are set by the script that includes this one
+# Decides which steps of .ci/run are due. When a step passes, two hashes are kept in the build directory:
+#
+# - The narrow hash is that of the files whose faults only this step would find. A slow step is skipped while it matches.
+# - The wide hash is that of all files that can change the step's result. With --release, any step is skipped while it matches.
 
-# The slow steps, and the files whose faults only they would find. Paths are git pathspecs.
+# The slow steps, and the files of their narrow hashes. Paths are git pathspecs.
 declare -A covers=(
   ['system tests']='tests/system tests/harness Dockerfile docker-compose.yml crates/base/link/src crates/base/connection/src
     crates/mesh/overlay/src crates/mesh/membership/src crates/gateway/peers/src crates/client/src crates/storage/store/src crates/storage/replica/src'
@@ -17,46 +19,50 @@ declare -A covers=(
   ['benchmark with embedded nodes']='benches/compare benches/suite node/src/commands/bench crates/base/link/src/memory.rs'
   ['instructions of the hot paths']='benches/instructions benches/hot-paths crates/base/topic/src crates/base/wire/src crates/base/core/src
     crates/messaging/pubsub/src'
-  ['fuzz targets']="fuzz crates/gateway/peers/src/access/tokens/jwt.rs $(sed -n 's#.*path = "\.\./\(crates/[a-z/]*\)".*#\1#p' fuzz/Cargo.toml)"
   ['access under faults']='.ci/access benches/suite crates/base/access/src crates/gateway/peers/src/access crates/node/src/access
     node/src/operator'
-  ['compatibility: older programs']='.ci/compatibility crates/client/src crates/node/src/lib.rs crates/node/src/config'
-  ['compatibility: older nodes']='.ci/compatibility .ci/mixed-versions .ci/mixed-leaves .ci/rolling-upgrade crates/base crates/mesh crates/gateway crates/storage
-    crates/sites crates/node/src/retained'
-  ['install: packages']='.ci/install packaging docs/operating/systemd'
-  ['install: crates and git']='.ci/from-source *Cargo.toml README.md LICENSE-*'
-  ['install: pip from source']='.ci/wheel packaging/wheel packaging/notices packaging/protobuf-build python/pyproject.toml *Cargo.toml'
+  ['promises']="$product $checker"
+  ['ordinary days']="$product $checker"
+  ['compatibility: API']="$product .ci/compatibility"
+  ['compatibility: programs']="$product .ci/compatibility tests/compatibility"
+  ['compatibility: command line']="$product .ci/compatibility"
+  ['compatibility: HTTP']="$product .ci/compatibility tests/clients/requirements.txt"
+  ['compatibility: mixed versions']="$product .ci/compatibility .ci/mixed-* benches/suite"
+  ['compatibility: stored data']="$product .ci/compatibility .ci/rolling-upgrade"
 )
 covered_by_all='.cargo .ci/run .ci/lib Cargo.toml Cargo.lock'
 passes=$CARGO_TARGET_DIR/passed
 
-# hash_of PATHSPECS: of the compiler's version and of the names and contents of these files, uncommitted ones too. Fails
-# if a pathspec matches nothing, so that a renamed file cannot drop out unnoticed.
-hash_of() {
-  local paths
-  read -r -d '' -a paths <<<"$1" || true
-  git ls-files -z --cached --others --exclude-standard --error-unmatch -- "${paths[@]}" >"$scratch/covered" &&
-    { rustc --version && LC_ALL=C sort -zu "$scratch/covered" | xargs -0 sha256sum; } | sha256sum
-}
-
 # Taken before the first step, so that a file that is edited during the run does not count as checked.
-declare -A hashes
+declare -A narrow_hashes wide_hashes
+hash_of_all=$(hash_of .) || hash_of_all=''
+hash_of_product=$(hash_of "$product") || hash_of_product=''
 for name in "${!covers[@]}"; do
-  hashes[$name]=$(hash_of "${covers[$name]} $covered_by_all") || hashes[$name]=''
+  narrow_hashes[$name]=$(hash_of "${covers[$name]} $covered_by_all") || narrow_hashes[$name]=''
+  wide_hashes[$name]=${narrow_hashes[$name]:+${hash_of_product:+${narrow_hashes[$name]} $hash_of_product}}
 done
 
+# has_passed NAME KIND HASH
+has_passed() {
+  [ -n "$3" ] && [ "$(cat "$passes/$1/$2" 2>/dev/null)" = "$3" ]
+}
+
 is_due() {
-  [ "$mode" = all ] || [ -z "${hashes[$1]:-}" ] || [ "$(cat "$passes/$1" 2>/dev/null)" != "${hashes[$1]}" ]
+  case $mode in
+    all) true ;;
+    release) ! has_passed "$1" wide "${wide_hashes[$1]-$hash_of_all}" ;;
+    *) ! has_passed "$1" narrow "${narrow_hashes[$1]:-}" ;;
+  esac
 }
 
 forget_pass() {
-  rm -f "$passes/$1"
+  rm -rf "${passes:?}/$1"
 }
 
 record_pass() {
-  [ -n "${hashes[$1]:-}" ] || return 0
-  mkdir -p "$passes"
-  echo "${hashes[$1]}" >"$passes/$1"
+  mkdir -p "$passes/$1"
+  echo "${narrow_hashes[$1]:-}" >"$passes/$1/narrow"
+  echo "${wide_hashes[$1]-$hash_of_all}" >"$passes/$1/wide"
 }
 
 list_slow_steps() {

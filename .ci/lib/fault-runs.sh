@@ -1,0 +1,26 @@
+# shellcheck shell=bash disable=SC2154 # `last_release` is set by common.sh
+# Reads and runs the lines of the file fault-runs.
+
+fault_runs_file=.ci/lib/fault-runs
+
+# Prints the names of all runs.
+fault_runs() {
+  awk '!/^#/ && NF { print $1 }' $fault_runs_file
+}
+
+# fault_run NAME: prints the seed and the options of this run. Fails if there is no such run.
+fault_run() {
+  awk -v name="$1" '$1 == name { $1 = ""; print substr($0, 2) }' $fault_runs_file | grep .
+}
+
+# run_checker SEED OPTIONS
+run_checker() {
+  local options released
+  read -r -a options <<<"$2"
+
+  if [[ $2 == *LAST_RELEASE* ]]; then
+    released=$(.ci/compatibility binaries "$last_release")
+    options=("${options[@]/#LAST_RELEASE/$released}")
+  fi
+  .ci/promises --seed "$1" "${options[@]}"
+}
