@@ -2,7 +2,8 @@
 # Decides which steps of .ci/run are due. When a step passes, two hashes are kept in the build directory:
 #
 # - The narrow hash is that of the files whose faults only this step would find. A slow step is skipped while it matches.
-# - The wide hash is that of all files that can change the step's result. With --release, any step is skipped while it matches.
+# - The wide hash is that of all files, except that a slow step leaves out the pages that it does not cover. With
+#   --release, any step is skipped while it matches.
 
 # The slow steps, and the files of their narrow hashes. Paths are git pathspecs.
 declare -A covers=(
@@ -30,16 +31,16 @@ declare -A covers=(
   ['compatibility: mixed versions']="$product .ci/compatibility .ci/mixed-* benches/suite"
   ['compatibility: stored data']="$product .ci/compatibility .ci/rolling-upgrade"
 )
-covered_by_all='.cargo .ci/run .ci/lib Cargo.toml Cargo.lock'
+covered_by_all='.cargo .ci/run .ci/lib :!.ci/lib/fault-runs Cargo.toml Cargo.lock'
 passes=$CARGO_TARGET_DIR/passed
 
 # Taken before the first step, so that a file that is edited during the run does not count as checked.
 declare -A narrow_hashes wide_hashes
 hash_of_all=$(hash_of .) || hash_of_all=''
-hash_of_product=$(hash_of "$product") || hash_of_product=''
+hash_of_code=$(hash_of '. :!*.md :!docs/images :!.ci/lib/fault-runs') || hash_of_code=''
 for name in "${!covers[@]}"; do
   narrow_hashes[$name]=$(hash_of "${covers[$name]} $covered_by_all") || narrow_hashes[$name]=''
-  wide_hashes[$name]=${narrow_hashes[$name]:+${hash_of_product:+${narrow_hashes[$name]} $hash_of_product}}
+  wide_hashes[$name]=${narrow_hashes[$name]:+${hash_of_code:+${narrow_hashes[$name]} $hash_of_code}}
 done
 
 # has_passed NAME KIND HASH

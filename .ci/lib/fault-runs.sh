@@ -10,7 +10,7 @@ fault_runs() {
 
 # fault_run NAME: prints the seed and the options of this run. Fails if there is no such run.
 fault_run() {
-  awk -v name="$1" '$1 == name { $1 = ""; print substr($0, 2) }' $fault_runs_file | grep .
+  awk -v name="$1" '!/^#/ && NF && $1 == name { $1 = ""; print substr($0, 2) }' $fault_runs_file | grep .
 }
 
 # run_checker SEED OPTIONS

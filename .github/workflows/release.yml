@@ -74,6 +74,8 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
+          # GitHub would rename a file with a tilde, which the Debian package of a pre-release has.
+          for file in dist/*~*; do [ ! -e "$file" ] || mv "$file" "${file//\~/.}"; done
           (cd dist && sha256sum sinew* >SHA256SUMS)
           awk -v version="${GITHUB_REF_NAME#v}" '/^## / { inside = $2 == version; next } inside' CHANGELOG.md >notes.md
 
