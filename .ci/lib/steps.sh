@@ -37,14 +37,15 @@ prepare() {
   set +e
   # Without the braces tee is a child of the step, and a `wait` in the step never returns.
   {
-    {
+    # In a subshell, `time` does not count the lanes that end meanwhile.
+    (
       time {
         (
           set -e
           "$@"
         ) 2>&1
       }
-    } 2>"$scratch/$name.cpu"
+    ) 2>"$scratch/$name.cpu"
   } > >(tee "$logs/$name")
   status=$?
   set -e
