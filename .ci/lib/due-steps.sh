@@ -18,13 +18,10 @@ declare -A covers=(
   ['exits of Python programs']='.ci/wheel python/sinew python/src python/tests/test_process.py'
   ['soak']='benches/soak benches/soak.rs benches/suite crates/messaging/pubsub/src crates/messaging/services/src crates/gateway/peers/src'
   ['benchmark with embedded nodes']='benches/compare benches/suite node/src/commands/bench crates/base/link/src/memory.rs'
-  ['instructions of the hot paths']='benches/instructions benches/hot-paths crates/base/topic/src crates/base/wire/src crates/base/core/src
-    crates/messaging/pubsub/src'
   ['access under faults']='.ci/access benches/suite crates/base/access/src crates/gateway/peers/src/access crates/node/src/access
     node/src/operator'
   ['promises']="$product $checker"
   ['ordinary days']="$product $checker"
-  ['compatibility: API']="$product .ci/compatibility"
   ['compatibility: programs']="$product .ci/compatibility tests/compatibility"
   ['compatibility: command line']="$product .ci/compatibility"
   ['compatibility: HTTP']="$product .ci/compatibility tests/clients/requirements.txt"

@@ -15,12 +15,12 @@ fault_run() {
 
 # run_checker SEED OPTIONS
 run_checker() {
-  local options released
-  read -r -a options <<<"$2"
+  local flags released
+  read -r -a flags <<<"$2"
 
   if [[ $2 == *LAST_RELEASE* ]]; then
     released=$(.ci/compatibility binaries "$last_release")
-    options=("${options[@]/#LAST_RELEASE/$released}")
+    flags=("${flags[@]/#LAST_RELEASE/$released}")
   fi
-  .ci/promises --seed "$1" "${options[@]}"
+  .ci/promises --seed "$1" "${flags[@]}"
 }

@@ -31,7 +31,6 @@ jobs:
           path: |
             ~/.cache/sinew-ci
             /usr/local/cargo/bin/cargo-deny
-            /usr/local/cargo/bin/cargo-semver-checks
           key: ci-${{ github.sha }}
           restore-keys: ci-
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
