@@ -136,3 +136,18 @@ async def test_a_login_must_manage_the_store_and_read_everything(nodes, jetstrea
     await (await jetstream(node, token=admin.token)).add_stream(name="advisories", subjects=["$JS.EVENT.>"])
     assert login.cli(f"store backup {nodes.home}/denied").returncode == DENIED
     assert not (nodes.home / "denied").exists()
+
+
+def test_a_backup_login_can_only_back_up(nodes):
+    node = start(nodes, 4437)
+    Login(node, "admin", "--everything").ok("PUT /streams/orders")
+    reads = "--read > --read $kv.> --read $queue.> --read $dead.> --read $O.>"
+
+    login = Login(node, "backup", f"--manage $backup --no-consume {reads}")
+    sinew(nodes.home, "store", "backup", nodes.home / "allowed", login.identity)
+    for command in ("store", "store upgrade", "stream rm orders", "stream create other", "pub orders.new 1"):
+        assert login.cli(command).returncode == DENIED, command
+
+    # These logins could not back up before `$backup` existed.
+    for number, flags in enumerate([f"--manage > {reads}", f"--manage * {reads}", "--everything --deny manage=$store"]):
+        assert Login(node, f"other{number}", flags).cli(f"store backup {nodes.home}/denied").returncode == DENIED, flags

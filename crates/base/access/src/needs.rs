@@ -98,6 +98,10 @@ impl Permissions {
             Need::Serve => one(Verb::Serve, target.name),
             Need::Manage => one(Verb::Manage, target.stream),
             Need::Store => one(Verb::Manage, "$store"),
+            Need::Backup => {
+                let lacks_store = self.check(Verb::Manage, "$store").reason.is_refusal();
+                one(Verb::Manage, if lacks_store { "$backup" } else { "$store" })
+            }
             Need::Admin => one(Verb::Manage, "$admin"),
             Need::Subscribe => topics
                 .try_for_each(|topic| visit(Verb::Subscribe, topic.as_str(), self.check_subscription(topic, false))),

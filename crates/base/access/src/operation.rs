@@ -31,6 +31,8 @@ pub enum Need {
     Manage,
     /// `manage` for `$store`.
     Store,
+    /// `manage` for `$backup`, or else for `$store`.
+    Backup,
     /// `manage` for `$admin`.
     Admin,
 }
@@ -51,6 +53,7 @@ impl fmt::Display for Need {
             Self::Consume => "`consume`",
             Self::Manage => "`manage`",
             Self::Store => "`manage` for `$store`",
+            Self::Backup => "`manage` for `$backup` or `$store`",
             Self::Admin => "`manage` for `$admin`",
         })
     }
@@ -155,7 +158,7 @@ operations! {
     Store = "store", "run `sinew store`, or change the number of replicas",
         [Store], &[];
     Backup = "backup", "back up the store over the network",
-        [Store, ReadAll], READ;
+        [Backup, ReadAll], READ;
     Admin = "admin", "see the console's figures, clients and denials",
         [Admin], &[];
 }

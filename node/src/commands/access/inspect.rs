@@ -40,7 +40,7 @@ fn explain(list: &List, asked: &AclCheck) -> Result<(bool, String)> {
 
     let operation = asked.operation;
     let needs = operation.needs();
-    if matches!(needs, [Need::Store | Need::Admin] | [Need::Store, Need::ReadAll]) {
+    if matches!(needs, [Need::Store | Need::Admin] | [Need::Backup, Need::ReadAll]) {
         return Ok(list.explain_operation(who, operation, Target::REALM));
     }
 
