@@ -102,3 +102,14 @@ def test_a_condition_holds_or_is_refused(sinew_client: Client) -> None:
     with pytest.raises(sinew.InvalidArgument, match="cannot be checked"):
         sinew_client.publish_durable("orders.7", headers={"Nats-Expected-Last-Msg-Id": "1"})
     assert sinew_client.stream("orders").info().messages == 2
+
+
+def test_a_stored_message_can_be_passed_on_with_its_headers(sinew_client: Client) -> None:
+    sinew_client.stream("orders").create()
+    sinew_client.stream("invoices").create()
+    sinew_client.publish_durable("invoices.old")
+    sinew_client.publish_durable("orders.7", headers={"Nats-Expected-Last-Sequence": "0", "tenant": "acme"})
+
+    [order] = sinew_client.stream("orders").read(follow=False)
+    assert order.headers == {"tenant": "acme"}
+    assert sinew_client.publish_durable("invoices.new", order.payload, headers=order.headers).seq == 2

@@ -88,15 +88,20 @@ impl Message {
     pub fn with_header(self, key: impl AsRef<str>, value: impl AsRef<[u8]>) -> Result<Self, PublishError> {
         let mut headers = BytesMut::from(self.headers().as_bytes());
         encode_header(key.as_ref(), value.as_ref(), &mut headers).map_err(PublishError::Header)?;
+        Ok(self.with_headers(&headers))
+    }
+
+    /// Replaces all headers by this valid encoded block.
+    pub(crate) fn with_headers(self, headers: &[u8]) -> Self {
         // A message reads only its id and its headers from `entries`.
-        let entries = [self.id().unwrap_or_default(), &headers].concat().into();
+        let entries = [self.id().unwrap_or_default(), headers].concat().into();
         let data = Arc::new(RunData {
             topic: self.data.topic.clone(),
             topics: self.data.topics.clone(),
             entries,
             ..*self.data
         });
-        Ok(Self { data, id_at: 0, headers_len: headers.len() as u16, ..self })
+        Self { data, id_at: 0, headers_len: headers.len() as u16, ..self }
     }
 
     /// The topic it was published to.

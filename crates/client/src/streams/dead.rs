@@ -167,7 +167,7 @@ impl DeadLetters {
     async fn store_again(&self, letter: &StoredMessage, stream_id: u64) -> Result<Receipt, StreamError> {
         let (topic, _) = letter.source().ok_or(StreamError::Protocol)?;
         let draft = self.client.message(topic).payload(letter.payload()).id(requeue_id(stream_id, letter.seq()));
-        let headers = letter.headers().iter().filter(|(key, _)| !is_cause_header(key));
+        let headers = letter.as_stored().headers().iter().filter(|(key, _)| !is_cause_header(key));
         let draft = headers.fold(draft, |draft, (key, value)| draft.header(key, value));
 
         // A condition among its headers has held when the original was stored.

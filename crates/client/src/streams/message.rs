@@ -5,15 +5,19 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use sinew_topic::Topic;
+use sinew_wire::encode_header;
 use sinew_wire::entry::{self, EntryLimits};
-use sinew_wire::stream::{ATTEMPTS_HEADER, ERROR_HEADER, Page, Response, StoredRun, job_key};
+use sinew_wire::stream::{ATTEMPTS_HEADER, Conditions, ERROR_HEADER, Page, Response, StoredRun, job_key};
 
 use super::error::StreamError;
 use crate::received::{Message, Run, RunData};
 
 /// A message from a stream. It dereferences to a [`Message`], whose `seq` is its sequence number in the stream.
+///
+/// Its headers do not include those that start with `Nats-Expected-`. They were conditions of the original write, and
+/// would make a write fail that passes the message on with its headers.
 ///
 /// ```no_run
 /// # use sinew_client::{Client, streams::StreamError};
@@ -27,10 +31,29 @@ use crate::received::{Message, Run, RunData};
 #[derive(Debug, Clone)]
 pub struct StoredMessage {
     message: Message,
+    /// The message with all its headers, if some of them are conditions.
+    with_conditions: Option<Box<Message>>,
     pub(super) run: Arc<StoredRun>,
 }
 
 impl StoredMessage {
+    fn new(stored: Message, run: Arc<StoredRun>) -> Self {
+        if !stored.headers().iter().any(|(key, _)| Conditions::is_header(key)) {
+            return Self { message: stored, with_conditions: None, run };
+        }
+
+        let mut headers = BytesMut::new();
+        for (key, value) in stored.headers().iter().filter(|(key, _)| !Conditions::is_header(key)) {
+            encode_header(key, value, &mut headers).expect("a part of a valid block of headers is valid");
+        }
+        Self { message: stored.clone().with_headers(&headers), with_conditions: Some(Box::new(stored)), run }
+    }
+
+    /// The message exactly as it is stored, with the `Nats-Expected-` headers. For exports and comparisons.
+    pub fn as_stored(&self) -> &Message {
+        self.with_conditions.as_deref().unwrap_or(&self.message)
+    }
+
     /// When it was stored, by the log's clock.
     pub fn time(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(self.run.time_ms)).unwrap_or(SystemTime::UNIX_EPOCH)
@@ -90,7 +113,7 @@ impl Unread {
     pub(super) fn pop(&mut self) -> Option<StoredMessage> {
         while let Some((run, head)) = self.0.front_mut() {
             if let Some(message) = run.take_next() {
-                return Some(StoredMessage { message, run: Arc::clone(head) });
+                return Some(StoredMessage::new(message, Arc::clone(head)));
             }
             self.0.pop_front();
         }

@@ -196,7 +196,7 @@ impl Printer {
         let time = humantime::format_rfc3339_millis(message.time());
         let (source_topic, source_seq) = message.source().unzip();
         self.single(
-            message,
+            message.as_stored(),
             Some(StoredFields {
                 time,
                 deliveries,

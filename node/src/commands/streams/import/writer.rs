@@ -37,7 +37,7 @@ impl Message {
 
     /// Whether the other has the same topic, headers and payload.
     pub(super) fn equals(&self, other: &StoredMessage) -> bool {
-        (other.topic(), other.headers().as_bytes(), &other.payload()[..])
+        (other.topic(), other.as_stored().headers().as_bytes(), &other.payload()[..])
             == (self.label.topic.as_str(), &self.headers[..], &self.payload[..])
     }
 

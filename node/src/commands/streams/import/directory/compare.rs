@@ -74,7 +74,7 @@ impl Stored {
         let mut reader = plan.client.stream(plan.source.name()).read(Start::First).await?;
         while let Some(message) = next_stored(&mut reader).await? {
             let id = message.id().unwrap_or_default();
-            let entry = Entry { id, headers: message.headers().as_bytes(), payload: message.payload() };
+            let entry = Entry { id, headers: message.as_stored().headers().as_bytes(), payload: message.payload() };
             let hashes = Hashes::of(plan, message.topic(), message.publisher(), message.is_deletion(), &entry);
             if is_due(&hashes) {
                 *stored.counts.entry(hashes.whole).or_default() += 1;
