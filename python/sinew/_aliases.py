@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple, get_args, get_origin
 
 from ._kinds import field_types, members, parts
+from ._warnings import warn_once
 
 
 class _Field(NamedTuple):
@@ -81,15 +82,18 @@ def _renamed_fields(fields: list[_Field], value: dict[str, Any]) -> dict[str, An
             if len(path) == 1:
                 result[path[0]] = renamed(field.kind, value[path[0]])
         elif name := next((name for name in field.written_as if name in unread), None):
-            result.pop(name, None)
-            _put(result, min(field.read_from, key=len), renamed(field.kind, value[name]))
+            target = min(field.read_from, key=len)
+            if all(isinstance(step, str) for step in target):
+                result.pop(name, None)
+                _put(result, target, renamed(field.kind, value[name]))
+            else:
+                warn_once(
+                    f"the field at {target} was sent as {name} and is not read: set validate_by_name in its model"
+                )
     return result
 
 
 def _put(record: dict[str, Any], path: list[Any], item: Any) -> None:
-    if not all(isinstance(step, str) for step in path):
-        raise ValueError(f"the field at {path} was sent under its name: set validate_by_name in its model")
-
     for step in path[:-1]:
         record = record.setdefault(step, {})
     record[path[-1]] = item

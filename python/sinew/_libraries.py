@@ -10,6 +10,7 @@ from typing import Annotated, Any, get_args, get_origin
 
 from . import _aliases
 from ._kinds import field_types
+from ._warnings import warn_once
 
 # Bytes outside of a model are Base64, as in a dataclass.
 _PYDANTIC_CONFIG = {"ser_json_bytes": "base64", "val_json_bytes": "base64"}
@@ -53,7 +54,10 @@ def _with_pydantic(kind: Any, validate: Callable[[str], Any]) -> Callable[[Any],
         text = json.dumps(_aliases.renamed(kind, value) if needs_renaming() else value, allow_nan=False)
         read = validate(text)
         if _MASK in text and _has_masked_secret(read):
-            raise ValueError("pydantic has sent a secret as asterisks: use a str, or reveal it in a field_serializer")
+            warn_once(
+                f"pydantic has sent a secret in {type(read).__name__} as asterisks: "
+                "use a str, or reveal it in a field_serializer"
+            )
         return read
 
     return convert

@@ -10,10 +10,11 @@ from typing import Any, get_origin
 
 from ._convert import all_plain, converter, plain
 from ._kinds import field_types, has_rivals, parts
+from ._warnings import warn_once
 
 
 def checked_plain(value: Any) -> Any:
-    """Like `plain`. Raises ValueError if a field of a dataclass would be read as another member of its union."""
+    """Like `plain`. Warns if a field of a dataclass would be read as another member of its union."""
     kind: Any = type(value)
     for name, hint, declared in _fields_with_unions(kind):
         item = getattr(value, name)
@@ -24,8 +25,8 @@ def checked_plain(value: Any) -> Any:
 
         for sent, read in _pairs(item, arriving):
             if type(sent) in declared and type(sent) is not type(read) and sent != read:
-                raise ValueError(
-                    f"the {type(sent).__name__} in {kind.__name__}.{name} would arrive as {type(read).__name__}: "
+                warn_once(
+                    f"the {type(sent).__name__} in {kind.__name__}.{name} arrives as {type(read).__name__}: "
                     f"convert it, or change the type {hint}"
                 )
     return plain(value)

@@ -12,6 +12,7 @@ import pytest
 from typing_extensions import TypedDict
 
 from sinew._codec import decoder, encode_argument
+from sinew._warnings import warn_once
 
 
 @dataclass
@@ -66,6 +67,20 @@ def in_dataclass(kind, value):
     return job, job(value)
 
 
+@pytest.fixture
+def warnings(caplog):
+    """Returns a function that gives the warnings since its last call. After it, the same warnings are logged again."""
+
+    def take():
+        texts = [record.getMessage() for record in caplog.records if record.name == "sinew"]
+        caplog.clear()
+        warn_once.cache_clear()
+        return texts
+
+    take()
+    return take
+
+
 def round_trip(kind, value):
     return decoder(kind)(encode_argument(value))
 
@@ -79,25 +94,25 @@ def test_the_first_member_of_a_union_always_arrives(first):
 
 
 @pytest.mark.parametrize("second", SAMPLES, ids=str)
-def test_a_later_member_arrives_or_is_refused(second):
+def test_a_later_member_arrives_or_is_warned_of(second, warnings):
     for first, value in itertools.product(SAMPLES, SAMPLES[second]):
         # Text and dicts are parsed by a stricter member before them.
         is_parsed = second in (str, dict, dict[str, int]) or (first, second) == (list[uuid.UUID], list[str])
         for field in containers(first | second, value):
             kind, job = in_dataclass(*field)
-            try:
-                payload = encode_argument(job)
-            except ValueError as error:
-                assert "in Job.field would arrive as" in str(error)
+            payload = encode_argument(job)
+            if warned := warnings():
+                assert "in Job.field arrives as" in warned[0]
             else:
                 assert decoder(kind)(payload) == job or is_parsed, field
 
 
-def test_a_key_that_may_be_text_is_text():
+def test_a_key_that_may_be_text_is_text(warnings):
     kind, job = in_dataclass(dict[int | str, int], {"1": 1})
     assert round_trip(kind, job) == job
-    with pytest.raises(ValueError, match="would arrive as str"):
-        encode_argument(kind({1: 1}))
+    assert not warnings()
+    assert round_trip(kind, kind({1: 1})) == job
+    assert "arrives as str" in warnings()[0]
 
 
 ALIASES = [
@@ -134,14 +149,22 @@ def test_a_field_with_an_alias_arrives(aliases, arguments, extra):
             assert round_trip(outer, outer(field=field)).field == field
 
 
-def test_a_masked_secret_is_refused():
+def test_a_field_that_cannot_be_renamed_gets_its_default_with_a_warning(warnings):
+    class Model(pydantic.BaseModel):
+        cents: int = pydantic.Field(0, validation_alias=pydantic.AliasPath("amounts", 0))
+
+    assert round_trip(Model, Model(amounts=[500])).cents == 0
+    assert "set validate_by_name" in warnings()[0]
+
+
+def test_a_masked_secret_is_read_with_a_warning(warnings):
     for kind, field in containers(pydantic.SecretStr, pydantic.SecretStr("card-7")):
         model = pydantic.create_model("Payment", field=(kind, ...))
-        with pytest.raises(ValueError, match="asterisks"):
-            round_trip(model, model(field=field))
+        assert isinstance(round_trip(model, model(field=field)), model)
+        assert "a secret in Payment as asterisks" in warnings()[0]
 
 
-def test_a_job_that_would_change_is_not_pushed(sinew_client):
+def test_a_job_that_changes_is_pushed_with_one_warning(sinew_client, warnings):
     _, job = in_dataclass(str | uuid.UUID, ID)
-    with pytest.raises(ValueError, match="would arrive as str"):
-        sinew_client.queue("jobs").push(job)
+    assert [sinew_client.queue("jobs").push(job).seq for _ in range(3)] == [1, 2, 3]
+    assert len([text for text in warnings() if "the UUID in Job.field arrives as str" in text]) == 1
