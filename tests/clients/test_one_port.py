@@ -142,7 +142,7 @@ def status_through_nginx(nodes: Nodes, source: str, path: str, *arguments: str) 
 def test_another_host_gets_nothing_through_nginx_from_a_node_without_a_list(nodes: Nodes, far_host: str) -> None:
     websocket = ["-HConnection: upgrade", "-HUpgrade: websocket", "-HSec-WebSocket-Version: 13", f"-HSec-WebSocket-Key: {'A' * 22}=="]
     with nginx(nodes.node(listen=("http",))):
-        assert status_through_nginx(nodes, "127.0.0.1", "streams") == 200
+        assert status_through_nginx(nodes, "127.0.0.1", "streams") == 403
         assert status_through_nginx(nodes, far_host, "streams") == 403
         assert status_through_nginx(nodes, far_host, "streams", "-HSinew-Client-Address: 127.0.0.1") == 403
         assert status_through_nginx(nodes, far_host, "", *websocket) == 403
@@ -155,7 +155,7 @@ def test_another_host_needs_a_login_through_nginx(nodes: Nodes, far_host: str) -
         granted = sinew(nodes.home, "grant", "anna", "--everything", "--secret", "--yes", "--json")
         login = "anna:" + json.loads(granted.stdout)["secret"]
 
-        assert status_through_nginx(nodes, "127.0.0.1", "streams") == 200
+        assert status_through_nginx(nodes, "127.0.0.1", "streams") == 401
         assert status_through_nginx(nodes, far_host, "streams") == 401
         assert status_through_nginx(nodes, far_host, "streams", "--user", login) == 200
 

@@ -9,7 +9,7 @@ use sinew_replica::store_directory;
 use sinew_store::atomic_file;
 use tracing::{info, warn};
 
-use crate::{ADMIN_TOKEN_NAME, Config, IDENTITY_NAME, Invalid, Secret};
+use crate::{ADMIN_TOKEN_NAME, Config, IDENTITY_NAME, Invalid, Secret, Settings, TrustLoopback};
 
 /// A running node locks this file in its data directory.
 const LOCK_NAME: &str = "lock";
@@ -81,7 +81,7 @@ pub(crate) struct Storage {
 
 impl Storage {
     /// Makes and locks the data directory, and reads or makes the identity. Blocks on the disk.
-    pub(crate) fn open(config: &Config) -> Result<Self, StorageError> {
+    pub(crate) fn open(config: &Settings) -> Result<Self, StorageError> {
         let lock = config.data_dir.as_deref().map(claim).transpose()?;
         let identity = match config.identity_file() {
             Some(path) => Identity::load_or_create(&path)?,
@@ -111,11 +111,16 @@ pub(crate) fn check_identity(config: &Config, identity: &Identity) -> Result<(),
 }
 
 /// The configured token. Without one, an admin server that other hosts can reach gets a generated, stored token.
-fn admin_token(config: &Config) -> Result<Option<String>, StorageError> {
+fn admin_token(config: &Settings) -> Result<Option<String>, StorageError> {
     if let Some(token) = &config.admin_token {
         return Ok(Some(token.reveal().to_owned()));
     }
-    let Some(address) = config.admin.filter(|admin| !admin.ip().is_loopback()) else { return Ok(None) };
+
+    // A node that trusts no loopback connection treats its own host like any other.
+    let trusts_nobody = config.trust_loopback == TrustLoopback::Never;
+    let Some(address) = config.admin.filter(|admin| trusts_nobody || !admin.ip().is_loopback()) else {
+        return Ok(None);
+    };
     let Some(dir) = &config.data_dir else {
         warn!(%address, "there is no admin token and no data directory to keep one: other hosts see health and metrics only");
         return Ok(None);

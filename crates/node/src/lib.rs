@@ -79,7 +79,7 @@ pub use node::{Drained, Node};
 #[doc(hidden)]
 pub use optimisation::IS_UNOPTIMISED;
 pub use sinew_link::{Address, DEFAULT_PORT};
-pub use sinew_observe::count_lost_log_line;
+pub use sinew_observe::{TrustLoopback, count_lost_log_line};
 pub use sinew_protocols::{HTTP_PORT, ListenAddress, ListenAddressError};
 pub use sinew_replica::Offer;
 pub use sinew_wire::{PROTOCOL_VERSION, PeerId};

@@ -104,7 +104,8 @@ impl Node {
         let monitor = HealthMonitor::start(&handles, &readings, tasks.ending(), config.data_dir.clone()).await;
         let admin = match admin_listener {
             Some((address, listener)) => {
-                let admin = AdminConfig { token: storage.admin_token.clone(), ..AdminConfig::default() };
+                let token = storage.admin_token.clone();
+                let admin = AdminConfig { token, trust_loopback: config.trust_loopback, ..AdminConfig::default() };
                 let serve = Admin::serve(
                     listener,
                     registry,

@@ -13,6 +13,12 @@ pub enum Refusal {
     /// The node's list is missing or damaged.
     #[error("this node has no valid access list and admits nobody until it receives one")]
     NoList,
+    /// The node has no list and is not open, and it trusts no loopback connection either.
+    #[error(
+        "this node has proxy.trust_loopback = never and no access list, so it serves only its Unix socket; the operator \
+         can create a list: sinew realm new"
+    )]
+    OnlyUnixSocket,
     /// The node that was asked is itself revoked.
     #[error("this node was expelled from the realm; connect to another one")]
     NodeExpelled,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use sinew_access::report::DeniedRow;
 use sinew_access::{Access, Login, Refusal};
 use sinew_link::{Incoming, Listener};
-use sinew_observe::{Metrics, Pulse};
+use sinew_observe::{Metrics, Pulse, TrustLoopback};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -60,7 +60,13 @@ impl Gateway {
     pub fn readmit(&self, client_id: &str, saved: &[u8]) -> Result<Admission, Refusal> {
         let (login, origin) = Login::from_saved(saved).ok_or(Refusal::WrongLogin)?;
         let source = Source { protocol: "mqtt", address: "a saved session".to_owned(), listener: None };
-        self.0.config.access.clients.admit(&login, Some(client_id), origin, source)
+        let access = &self.0.config.access;
+        access.clients.admit(&login, Some(client_id), access.trusted(origin), source)
+    }
+
+    /// How far connections from loopback are trusted.
+    pub fn trust_loopback(&self) -> TrustLoopback {
+        self.0.config.access.trust_loopback
     }
 
     /// Whether logins are checked against an access list.
@@ -70,7 +76,7 @@ impl Gateway {
 
     /// Whether an HTTP client on this port would be refused without a login.
     pub fn login_required(&self, remote: SocketAddr, port: u16, encrypted: bool) -> bool {
-        let origin = origin_of_socket(remote, encrypted);
+        let origin = self.0.config.access.trusted(origin_of_socket(remote, encrypted));
         self.0
             .config
             .access

@@ -9,6 +9,7 @@ mod admin;
 mod events;
 mod gzip;
 mod health;
+mod loopback;
 mod metrics;
 mod outlet;
 mod pulse;
@@ -22,6 +23,7 @@ mod viewers;
 pub use admin::{Admin, AdminConfig, Query, Route, RouteError, View, Views, console_file};
 pub use events::{Events, Recorded, RoutingEvent, wall_clock_ms};
 pub use health::{Check, CheckState, Failing, Health, Heartbeat, Report, Scope, StatusChange};
+pub use loopback::{CLIENT_ADDRESS_HEADER, FORWARDING_HEADERS, TrustLoopback};
 pub use metrics::{
     CacheCounters, Fill, Handles, Histogram, Metrics, Queues, Reading, Readings, Registry, encode, register_node_info,
     resident_bytes,

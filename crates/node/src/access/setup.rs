@@ -28,7 +28,8 @@ impl AccessSetup {
             ensure_not_joined(&settings).map_err(StorageError::Access)?;
             // The join file that allowed public listeners may have been removed since the first validation.
             settings.validate()?;
-            return Ok((Self { control: AccessControl::unrestricted(), store, join_file: None }, settings));
+            let control = AccessControl::unrestricted().trusting(settings.trust_loopback, settings.open);
+            return Ok((Self { control, store, join_file: None }, settings));
         };
         let (joined, configured) = (file.invite.realm().name(), &settings.realm);
         if configured != joined && *configured != Config::default().realm {
@@ -38,6 +39,7 @@ impl AccessSetup {
         }
         settings.realm = joined.to_owned();
         let control = AccessControl::closed(&file.invite, &settings.node_name(), identity.peer_id());
+        let control = control.trusting(settings.trust_loopback, settings.open);
         Ok((Self { control, store, join_file: Some(file) }, settings))
     }
 

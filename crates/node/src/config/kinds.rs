@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sinew_link::{Address, AddressError, Proxies};
+use sinew_observe::TrustLoopback;
 use sinew_protocols::{CertificateField, ListenAddress, check_origin_entry};
 use sinew_replica::Offer;
 
@@ -156,6 +157,14 @@ pub(super) const USE_RELAYS: Kind<UseRelays> =
     kind("`when-private`, `always`, `never`", Single(|text| parse_word(text, RELAY_MODES)), |mode| {
         word(mode, RELAY_MODES)
     });
+
+const TRUSTS: &[(&str, TrustLoopback)] = &[
+    ("unless-forwarded", TrustLoopback::UnlessForwarded),
+    ("always", TrustLoopback::Always),
+    ("never", TrustLoopback::Never),
+];
+pub(super) const TRUST: Kind<TrustLoopback> =
+    kind("`unless-forwarded`, `always`, `never`", Single(|text| parse_word(text, TRUSTS)), |trust| word(trust, TRUSTS));
 
 const OFFERS: &[(&str, Offer)] = &[("auto", Offer::Auto), ("on-request", Offer::OnRequest), ("never", Offer::Never)];
 pub(super) const OFFER: Kind<Offer> =

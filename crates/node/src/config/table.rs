@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sinew_link::Address;
+use sinew_observe::TrustLoopback;
 use sinew_protocols::ListenAddress;
 use sinew_replica::Offer;
 use sinew_wire::{MAX_HEADERS, MAX_LARGE_PAYLOAD, MAX_PAYLOAD};
@@ -138,6 +139,10 @@ declare! {
         proxy_from as "proxy.from": Vec<String> = Vec::new(), NETWORKS;
         /// Ports of the listeners that `proxy.from` applies to. If empty, all but that of `http.local_port`.
         proxy_ports as "proxy.ports": Vec<u16> = Vec::new(), PORTS;
+        /// Which connections from the node's own host are local. By default, an HTTP request with `Forwarded`,
+        /// `X-Forwarded-For`, `X-Real-IP` or `Sinew-Client-Address` is not. Use `always` if the proxy checks logins
+        /// itself, and `never` if it adds none of these headers. The Unix socket is always local.
+        trust_loopback as "proxy.trust_loopback": TrustLoopback = TrustLoopback::UnlessForwarded, TRUST;
         /// Port of an HTTP listener on 127.0.0.1. This listener is skipped if the port is taken or another HTTP
         /// listener is configured. `sinew up` defaults to 4700, or to `off` if you configure your own `quic`, `tls` or
         /// `unix` listeners.

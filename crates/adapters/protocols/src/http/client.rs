@@ -66,7 +66,12 @@ impl HttpClient {
 
     /// Where a request comes from.
     pub(super) fn remote_of(&self, headers: &HeaderMap) -> Remote {
-        proxied::client(self.remote, headers).unwrap_or(self.remote)
+        self.proxied(headers).unwrap_or(self.remote)
+    }
+
+    /// The client of a request that comes from loopback but is not local.
+    pub(super) fn proxied(&self, headers: &HeaderMap) -> Option<Remote> {
+        proxied::client(self.remote, headers, self.context.gateway.trust_loopback())
     }
 
     pub(super) fn credentials(&self, headers: &HeaderMap) -> Result<Credentials, HttpError> {
@@ -85,6 +90,11 @@ impl HttpClient {
         let name = agent.unwrap_or_default().to_owned();
         let hello = Hello { protocol: "http", name, credentials: credentials.clone(), remote };
         let mut session = ClientSession::open(&self.context, hello).await.map_err(|refusal| match refusal {
+            // The role `local` may have admitted this request before the node was upgraded or the proxy was added.
+            Refusal::Denied(reason) if credentials == Credentials::Anonymous && self.proxied(headers).is_some() => {
+                let explanation = self.context.gateway.trust_loopback().explanation();
+                HttpError(StatusCode::UNAUTHORIZED, format!("{reason}, and {explanation}"))
+            }
             Refusal::Denied(reason) => HttpError(StatusCode::UNAUTHORIZED, reason),
             refusal => refusal.into(),
         })?;

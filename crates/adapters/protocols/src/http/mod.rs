@@ -180,9 +180,9 @@ impl HttpServer {
     /// Answers a request that may come from a browser.
     async fn respond_to_web(self: Arc<Self>, client: &HttpClient, request: Request) -> Response {
         let file = file(&request);
-        let is_proxied = proxied::client(client.remote, request.headers()).is_some();
+        let is_proxied = client.proxied(request.headers()).is_some();
         let checked = if is_proxied && !client.console.entrance.is_public() {
-            Err(proxied::UNPROTECTED.to_owned())
+            Err(proxied::unprotected(self.context.gateway.trust_loopback()))
         } else {
             self.origins.check(request.headers(), file.is_some())
         };

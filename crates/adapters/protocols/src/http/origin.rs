@@ -57,7 +57,10 @@ impl Origins {
         // With DNS rebinding, a foreign page reaches the node under the page's own host name.
         let is_listed = self.0.iter().any(|entry| host_of(entry) == Some(host));
         if !(is_listed || host == "localhost" || host.parse::<IpAddr>().is_ok()) {
-            return Err(format!("the host name {host} is not allowed: add it to the node's setting http.origins"));
+            return Err(format!(
+                "the host name {host} is not allowed: add it to the node's setting http.origins. Behind a proxy on the \
+                 node's host that adds no X-Forwarded-For, also set proxy.trust_loopback = never, or all its clients are local"
+            ));
         }
         match (text("origin"), text("sec-fetch-site").as_deref()) {
             (Some(origin), _) if self.allows(&origin, host) => Ok(()),

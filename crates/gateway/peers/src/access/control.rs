@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use sinew_access::{Access, Invite, Origin, Refusal, SharedAccess};
 use sinew_connection::Greeting;
 use sinew_link::Transport;
-use sinew_observe::Counter;
+use sinew_observe::{Counter, TrustLoopback};
 use sinew_overlay::PeerFilter;
 use sinew_wire::{Control, PeerId};
 use tokio::sync::mpsc;
@@ -41,6 +41,9 @@ pub struct AccessControl {
     pub(crate) inbox: Arc<OnceLock<Inbox>>,
     /// Links and messages that were dropped because the service was busy. Their senders retry.
     pub(crate) dropped: Counter,
+    pub(crate) trust_loopback: TrustLoopback,
+    /// Whether the node was started with `--open`.
+    is_open: bool,
 }
 
 /// The queues of the service.
@@ -77,9 +80,36 @@ impl AccessControl {
             first_tags: Tags::new(),
             inbox: Arc::default(),
             dropped: Counter::default(),
+            trust_loopback: TrustLoopback::default(),
+            is_open: false,
             shared,
             denials,
         }
+    }
+
+    /// Sets how far connections from loopback are trusted. `is_open` says whether the node was started with `--open`.
+    #[must_use]
+    pub fn trusting(self, trust_loopback: TrustLoopback, is_open: bool) -> Self {
+        Self { trust_loopback, is_open, ..self }
+    }
+
+    /// The origin by which a client of any protocol is admitted.
+    pub(crate) fn trusted(&self, origin: Origin) -> Origin {
+        match (origin, self.trust_loopback) {
+            // Encryption is the proxy's job, so logins still work.
+            (Origin::Loopback, TrustLoopback::Never) => Origin::Encrypted,
+            _ => origin,
+        }
+    }
+
+    /// A node without a list and without `--open` admits everybody because only its own host can reach it. If a proxy
+    /// may bring in other hosts unnoticed, only the node's owner remains.
+    pub(crate) fn check_protection(&self, origin: Origin) -> Result<(), Refusal> {
+        let may_be_stranger = self.trust_loopback == TrustLoopback::Never && origin != Origin::Owner;
+        if may_be_stranger && !self.is_open && self.shared.load().is_unrestricted() {
+            return Err(Refusal::OnlyUnixSocket);
+        }
+        Ok(())
     }
 
     /// The current list.

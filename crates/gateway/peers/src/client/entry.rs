@@ -231,6 +231,8 @@ pub(crate) async fn admit(
     source: Source,
 ) -> Result<(Admission, Option<Validity>), LoginError> {
     access.started.cancelled().await;
+    access.check_protection(origin).map_err(LoginError::Access)?;
+    let origin = access.trusted(origin);
 
     let verified = match login {
         // Boxed, so that an HTTP request keeps no room for it.

@@ -2,7 +2,7 @@
 //!
 //! Local requests (from loopback or from the server's own address) need no token. Remote requests need it, except for
 //! the paths in [`OPEN`]. A local request must also name this host in its `Host` header. That stops pages from other
-//! sites in a local browser (DNS rebinding).
+//! sites in a local browser (DNS rebinding). A request that [`TrustLoopback`] distrusts is remote.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -14,6 +14,7 @@ use serde_json::json;
 use subtle::ConstantTimeEq;
 
 use super::error::error;
+use crate::loopback::TrustLoopback;
 
 /// The health endpoints.
 pub(crate) const HEALTH: [&str; 3] = ["/livez", "/readyz", "/healthz"];
@@ -33,6 +34,7 @@ pub(crate) struct Access {
     pub(crate) token: Option<String>,
     /// The paths that the operator has opened too.
     pub(crate) open: Vec<&'static str>,
+    pub(crate) trust_loopback: TrustLoopback,
 }
 
 /// The remote and local address of a request's connection, stored as a request extension.
@@ -60,6 +62,8 @@ enum Verdict {
     TokenInUrl,
     /// A local request whose `Host` header names another host.
     WrongHost,
+    /// A request from this host that does not count as local, and has no token.
+    Distrusted,
     /// The token is missing, or wrong (`tried`).
     Unauthorized {
         tried: bool,
@@ -80,10 +84,14 @@ impl Access {
             return Verdict::Allowed;
         }
         let needs_token = uri.path().starts_with(DRAIN) && self.token.is_some();
+        let tried = in_url.or(in_header).is_some();
+
         match ends.filter(|ends| ends.are_on_one_host() && !needs_token) {
+            Some(_) if self.trust_loopback.distrusts(headers) && tried => Verdict::Unauthorized { tried },
+            Some(_) if self.trust_loopback.distrusts(headers) => Verdict::Distrusted,
             Some(ends) if is_own_name(headers, ends.to) => Verdict::Allowed,
             Some(_) => Verdict::WrongHost,
-            None => Verdict::Unauthorized { tried: in_url.or(in_header).is_some() },
+            None => Verdict::Unauthorized { tried },
         }
     }
 
@@ -118,14 +126,21 @@ pub(crate) async fn check(State(access): State<Access>, request: Request, next: 
             let detail = json!({ "allowed": ["localhost", "127.0.0.1", "[::1]", own] });
             error(StatusCode::FORBIDDEN, "the request names another host than this one", detail)
         }
-        Verdict::Unauthorized { tried } if is_page => super::dashboard::token_page(tried),
-        Verdict::Unauthorized { tried } => {
-            let problem = if tried { "not the admin token of this node" } else { "the admin token is missing" };
-            let detail = json!({ "header": "Authorization: Bearer TOKEN", "cookie": COOKIE });
-            let refused = error(StatusCode::UNAUTHORIZED, problem, detail);
-            ([(header::WWW_AUTHENTICATE, "Bearer")], refused).into_response()
+        // Without a token, the page that asks for it would lead nowhere.
+        Verdict::Distrusted if is_page && access.token.is_some() => super::dashboard::token_page(false),
+        Verdict::Distrusted => {
+            unauthorized(&format!("the admin token is missing, and {}", access.trust_loopback.explanation()))
         }
+        Verdict::Unauthorized { tried } if is_page => super::dashboard::token_page(tried),
+        Verdict::Unauthorized { tried: true } => unauthorized("not the admin token of this node"),
+        Verdict::Unauthorized { tried: false } => unauthorized("the admin token is missing"),
     }
+}
+
+fn unauthorized(problem: &str) -> Response {
+    let detail = json!({ "header": "Authorization: Bearer TOKEN", "cookie": COOKIE });
+    let refused = error(StatusCode::UNAUTHORIZED, problem, detail);
+    ([(header::WWW_AUTHENTICATE, "Bearer")], refused).into_response()
 }
 
 /// Stores the token in a cookie hidden from scripts and other sites. The redirect keeps it out of the history.
@@ -158,7 +173,7 @@ mod tests {
     const TOKEN: &str = "a-token-of-thirty-one-characters";
 
     fn rule(token: Option<&str>) -> Access {
-        Access { token: token.map(str::to_owned), open: Vec::new() }
+        Access { token: token.map(str::to_owned), open: Vec::new(), trust_loopback: TrustLoopback::default() }
     }
 
     fn ends(from: &str) -> Option<Endpoints> {
@@ -226,6 +241,26 @@ mod tests {
         // The token also admits a request through a proxy with another host name.
         let through = [(header::HOST, "mesh.example"), (header::AUTHORIZATION, &*bearer)];
         assert_eq!(evaluate(&with, "127.0.0.1", "/api/v1/node", &through), Verdict::Allowed);
+    }
+
+    #[test]
+    fn a_forwarded_request_needs_the_token() {
+        let own = (header::HOST, "localhost");
+        let bearer = format!("Bearer {TOKEN}");
+        let ask = |trust_loopback, from, headers: &[(header::HeaderName, &str)]| {
+            evaluate(&Access { trust_loopback, ..rule(Some(TOKEN)) }, from, "/api/v1/node", headers)
+        };
+
+        for name in crate::loopback::FORWARDING_HEADERS {
+            let forwarded = [own.clone(), (header::HeaderName::from_static(name), "127.0.0.1")];
+            for from in ["127.0.0.1", "10.0.0.5"] {
+                assert_eq!(ask(TrustLoopback::UnlessForwarded, from, &forwarded), Verdict::Distrusted, "{name}");
+                assert_eq!(ask(TrustLoopback::Always, from, &forwarded), Verdict::Allowed, "{name}");
+            }
+        }
+
+        assert_eq!(ask(TrustLoopback::Never, "127.0.0.1", &[own]), Verdict::Distrusted);
+        assert_eq!(ask(TrustLoopback::Never, "127.0.0.1", &[(header::AUTHORIZATION, &bearer)]), Verdict::Allowed);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use crate::loopback::TrustLoopback;
+
 /// Limits of the admin server.
 #[derive(Debug, Clone)]
 pub struct AdminConfig {
@@ -16,6 +18,8 @@ pub struct AdminConfig {
     pub viewer_silence: Duration,
     /// The token for remote requests: letters, digits and `-._~`. The default, `None`, refuses them.
     pub token: Option<String>,
+    /// Which requests from this host need no token.
+    pub trust_loopback: TrustLoopback,
 }
 
 impl Default for AdminConfig {
@@ -27,6 +31,7 @@ impl Default for AdminConfig {
             max_age: Duration::from_secs(60),
             viewer_silence: Duration::from_secs(60),
             token: None,
+            trust_loopback: TrustLoopback::default(),
         }
     }
 }

@@ -126,7 +126,7 @@ impl Admin {
         let sources =
             Sources { registry, health, views, answer_timeout, drain: drain.clone(), stopped: stopped.clone() };
         let open = sources.views.routes.iter().filter(|route| route.is_open).map(|route| route.path).collect();
-        let access = Access { token: config.token.clone(), open };
+        let access = Access { token: config.token.clone(), open, trust_loopback: config.trust_loopback };
         let routes = routes(Arc::new(sources))
             .layer(from_fn_with_state(Slots::new(&config), limit_concurrency))
             .layer(from_fn_with_state(access, access::check));
