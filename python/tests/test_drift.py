@@ -78,6 +78,7 @@ NOT_NEEDED = {
     "Client.stale_reads": "each goes to `logging`",
     "Reader.last_seq_at_start": "`follow=False` and `CaughtUp` mark the end",
     "StreamConfig.log": "always 0",
+    "StoredMessage.as_stored": "only the exports and imports of the command need the conditions of a past write",
     "Worker.end_reason": "iteration raises it",
     "Runner.on_end": "failures go to `logging`",
     "JobError.cause": "only for `on_end`",

@@ -211,7 +211,7 @@ def test_the_files_of_the_console_load_under_a_prefix(nodes: Nodes) -> None:
     browser.addheaders = [("Accept", "text/html")]
     page = URL.replace("wss", "https")
 
-    with nginx(nodes.node(listen=("http",))), browser.open(page, timeout=PATIENCE) as response:
+    with nginx(nodes.node("--open", listen=("http",))), browser.open(page, timeout=PATIENCE) as response:
         files = re.findall(r'<(?:link|script)[^>]*(?:href|src)="([^"]+)"', response.read().decode())
         assert files
         for file in files:
