@@ -93,24 +93,27 @@ def test_a_subscription_at_qos_2_gets_no_replay_of_qos_2(nodes, mqtt):
 
 
 @pytest.mark.parametrize("has_login", [False, True])
-def test_a_replay_with_no_local_leaves_out_the_clients_own_messages(nodes, mqtt, has_login):
+def test_a_replay_with_no_local_leaves_out_only_the_clients_own_messages(nodes, mqtt, has_login):
     node = realm_support.start(nodes, 4537, SMALL_QUEUE) if has_login else nodes.node(SMALL_QUEUE)
-    logins = [realm_support.Login(node, name, "--everything") for name in ("bridge", "other") if has_login]
-    own, other = [login.pair for login in logins] or (None, None)
+    shared = realm_support.Login(node, "site", "--everything") if has_login else None
+    login = shared and shared.pair
     if has_login:
-        assert logins[0].cli("stream create cmd").returncode == 0
+        assert shared.cli("stream create cmd").returncode == 0
     else:
         node.sinew("stream", "create", "cmd")
 
-    bridge = session(mqtt, node, login=own)
+    bridge = session(mqtt, node, login=login, will={"topic": "cmd/state", "payload": "gone", "qos": 1})
     bridge.subscribe("cmd/#", noLocal=True)
     bridge.publish("cmd/valve", "own")
-    bridge.disconnect()
-    wait_until(lambda: node.metric("sinew_mqtt_offline_sessions") == 1, "the session is offline")
-    payloads = publish(mqtt(node, login=other), 10)
+    witness = mqtt(node, login=login)
+    witness.subscribe("cmd/state")
+    bridge.crash()
+    assert witness.payloads(1) == ["gone"]
+
+    payloads = publish(witness, 10) + publish(session(mqtt, node, "neighbour", login=login), 10)
     node.stop()
     node.start()
-    assert session(mqtt, node, login=own).payloads(10) == payloads
+    assert session(mqtt, node, login=login).payloads(20) == payloads
 
 
 def test_a_crash_is_filled_from_the_subscription_on_and_ahead_of_newer_messages(nodes, mqtt):

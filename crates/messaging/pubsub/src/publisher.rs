@@ -101,6 +101,7 @@ pub struct Publisher {
     patience: Patience,
     /// From its first message on a stored topic on.
     account: Option<Arc<Account>>,
+    mark: Option<u32>,
 }
 
 #[derive(Debug)]
@@ -170,6 +171,7 @@ impl Publisher {
             blocked_bytes: 0,
             patience: Patience::Deadline,
             account: None,
+            mark: None,
         }
     }
 

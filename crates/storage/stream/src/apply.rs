@@ -125,7 +125,13 @@ impl State {
                 })
             }
             Item::Owned(owned) => self.write_owned(*owned, block),
-            Item::Plain { writer, number, runs } => self.write_plain(writer, number, &runs, block),
+            Item::Plain { writer, number, runs } => self.write_plain(writer, number, &runs, None, block),
+            Item::MarkedPlain { writer, number, runs, marks } => {
+                self.write_plain(writer, number, &runs, Some(&marks), block)
+            }
+            Item::Marked(peer, mark, operation) => {
+                self.with_mark(Some(mark), |state| state.execute(operation, peer, block))
+            }
             Item::Unnumbered(peer, operation) => self.execute(operation, peer, block),
             Item::Pull(pull) if !self.has_rules() && pull.consumer.needs_rules() => {
                 Response::Rejected(Breach::Format.into())

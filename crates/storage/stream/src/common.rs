@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::calendar::Calendar;
 use crate::epochs::Term;
+use crate::marks::NO_SESSION;
 use crate::replaced::Replaced;
 use crate::run::Run;
 use crate::tables::Tables;
@@ -47,6 +48,9 @@ pub const OWNERS_FORMAT: u8 = 8;
 /// The format of the log from which an outage does not age message ids, and a full disk costs a job no attempt.
 pub const OUTAGES_FORMAT: u8 = 8;
 
+/// The format of the log from which a run records the MQTT session that has published it.
+pub const MARKS_FORMAT: u8 = 8;
+
 /// The runs that a job such as expiry or a purge removes at once. It takes some milliseconds.
 pub(crate) const STEP: usize = 2_048;
 
@@ -84,6 +88,10 @@ pub(crate) struct Common {
     pub(crate) has_owners: bool,
     /// Whether the log has switched to [`OUTAGES_FORMAT`].
     pub(crate) excuses_outages: bool,
+    /// Whether the log has switched to [`MARKS_FORMAT`].
+    pub(crate) has_marks: bool,
+    /// The [mark](crate::marks) of the messages that are being stored.
+    pub(crate) mark: Option<u32>,
     /// The time of the last batch, in milliseconds. Clients see only its date in `calendar`.
     pub(crate) now: u64,
     pub(crate) calendar: Arc<Calendar>,
@@ -124,6 +132,8 @@ impl Common {
             has_replies: false,
             has_owners: false,
             excuses_outages: false,
+            has_marks: false,
+            mark: Some(NO_SESSION),
             now: 0,
             calendar: Arc::default(),
             replaced: Replaced::default(),

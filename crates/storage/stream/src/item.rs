@@ -85,6 +85,19 @@ pub enum Item {
     Recall(Box<Ahead>),
     /// A write that sets a schedule, with the login that then owns it. It needs format 8 of the log.
     Owned(Box<Owned>),
+    /// Like [`Self::Plain`], whose runs have no known mark. It needs format 8 of the log.
+    MarkedPlain {
+        /// The node's writer.
+        writer: ClientId,
+        /// As in [`Self::Plain`].
+        number: u64,
+        /// Their entries follow the head, in this order.
+        runs: Vec<PlainRun>,
+        /// Names the persistent MQTT session that has published each run. Missing ones are [`crate::NO_SESSION`].
+        marks: Vec<u32>,
+    },
+    /// Like [`Self::Unnumbered`], with the mark of a persistent MQTT session. It needs format 8 of the log.
+    Marked(PeerId, u32, Operation),
 }
 
 /// See [`Item::Owned`]. This is a stored format.
@@ -179,8 +192,10 @@ impl Item {
                 Some(operation)
             }
             Self::Owned(owned) => Some(&owned.operation),
+            Self::Marked(_, _, operation) => Some(operation),
             Self::Pull(_) | Self::Closed(_) | Self::Copy(..) | Self::Plain { .. } | Self::Clock(_) => None,
             Self::Series { .. } | Self::Tick(_) | Self::LeaseAhead(_) | Self::Recall(_) => None,
+            Self::MarkedPlain { .. } => None,
         }
     }
 
@@ -212,6 +227,16 @@ impl Item {
         }
     }
 
+    /// The same messages for a log before format 8.
+    #[must_use]
+    pub fn without_marks(self) -> Self {
+        match self {
+            Self::MarkedPlain { writer, number, runs, .. } => Self::Plain { writer, number, runs },
+            Self::Marked(peer, _, operation) => Self::Unnumbered(peer, operation),
+            other => other,
+        }
+    }
+
     fn of_write(client: ClientId, numbered: Option<(u64, Sequence)>, operation: Operation) -> Self {
         match numbered {
             Some((session, sequence)) => Self::Write { client, session, sequence, operation },
@@ -223,7 +248,7 @@ impl Item {
     pub fn is_unnumbered(&self) -> bool {
         match self {
             Self::Owned(owned) => owned.numbered.is_none(),
-            other => matches!(other, Self::Unnumbered(..)),
+            other => matches!(other, Self::Unnumbered(..) | Self::Marked(..)),
         }
     }
 
@@ -246,7 +271,7 @@ impl Item {
         match self {
             Self::Series { .. } => Features::STREAM_SERIES,
             Self::Tick(_) => Features::SCHEDULES,
-            Self::Owned(_) => Features::RELEASE_0_1_5,
+            Self::Owned(_) | Self::MarkedPlain { .. } | Self::Marked(..) => Features::RELEASE_0_1_5,
             Self::LeaseAhead(_) | Self::Recall(_) => Features::LEASES,
             Self::Charged { .. } => Features::RIGHTS,
             // Both came with format 7, and a leader that lacks either answers that the format is too old.

@@ -50,6 +50,7 @@ mod leases;
 mod lines;
 mod manage;
 mod marker;
+mod marks;
 mod objects;
 mod open;
 mod order;
@@ -96,8 +97,8 @@ pub use ahead::AHEAD_MS;
 pub use apply::{Effects, Outcome};
 pub use calendar::{Calendar, ClockReading, FIRST_DATE, PLAUSIBLE_PAUSE_MS, SHORT_PAUSE_MS, Witness};
 pub use common::{
-    CALENDAR_FORMAT, COPIES_FORMAT, FILTERS_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT, OUTAGES_FORMAT,
-    OWNERS_FORMAT, PLAIN_WRITES_FORMAT, REPLIES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT,
+    CALENDAR_FORMAT, COPIES_FORMAT, FILTERS_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT, MARKS_FORMAT,
+    OUTAGES_FORMAT, OWNERS_FORMAT, PLAIN_WRITES_FORMAT, REPLIES_FORMAT, RULES_FORMAT, UNBOUNDED_FORMAT,
 };
 pub use consumer::Activity;
 pub use copy_step::{CopyPage, CopyStep, CopyTarget, SourcePage, starts_empty};
@@ -108,6 +109,7 @@ pub use item::{Account, Ahead, ClientId, FormatError, Item, Owned, PlainRun, Tic
 pub use leaf_time::{LEAF_TIME_HEADER, has_leaf_time};
 pub use leases::ANY_WORKER;
 pub use marker::encode_expiry_headers;
+pub use marks::{NO_SESSION, shown_mark};
 pub use objects::ObjectStore;
 pub use read::Selection;
 pub use refill::Refill;

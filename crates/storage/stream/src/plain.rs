@@ -8,6 +8,7 @@ use sinew_wire::stream::{Append, Breach, Rejection, Response, Sequence, SkipReas
 
 use crate::append::Block;
 use crate::item::{ClientId, PlainRun};
+use crate::marks;
 use crate::run::Location;
 use crate::state::State;
 
@@ -45,6 +46,7 @@ impl State {
         writer: ClientId,
         number: u64,
         runs: &[PlainRun],
+        marks: Option<&[u32]>,
         block: Block<'_>,
     ) -> Response {
         let bytes: u64 = runs.iter().map(|run| u64::from(run.bytes)).sum();
@@ -59,8 +61,9 @@ impl State {
 
         let mut progress = Progress::default();
         let mut offset = 0;
-        for run in runs {
-            self.append_plain(run, part(block, offset, run.bytes as usize), &mut progress);
+        for (run, mark) in runs.iter().zip(marks::of_runs(marks)) {
+            let entries = part(block, offset, run.bytes as usize);
+            self.with_mark(mark, |state| state.append_plain(run, entries, &mut progress));
             offset += run.bytes as usize;
         }
 

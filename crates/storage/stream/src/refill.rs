@@ -20,8 +20,9 @@ use crate::copy_step::{CopyPage, CopyStep};
 use crate::epochs::Epochs;
 use crate::ids::Ids;
 use crate::index::Index;
-use crate::item::{ClientId, FormatError, Item};
+use crate::item::{ClientId, FormatError, Item, PlainRun};
 use crate::key::Section;
+use crate::marks;
 use crate::open::OpenMessages;
 use crate::pairs::Pairs;
 use crate::plain::part;
@@ -102,10 +103,12 @@ impl Refill {
             Item::Owned(owned) if owned.numbered.is_none_or(|(_, sequence)| self.is_new(owned.client, sequence)) => {
                 self.execute(owned.operation, owned.client.peer, Some(owned.owner), block);
             }
-            Item::Plain { writer, number, runs }
-                if self.is_new(writer, Sequence { number, previous: 0, oldest: number }) =>
-            {
-                self.store_all(runs.iter().map(|run| (run.append(), run.publisher, run.bytes)), block);
+            Item::Plain { writer, number, runs } => self.store_plain(writer, number, &runs, None, block),
+            Item::MarkedPlain { writer, number, runs, marks } => {
+                self.store_plain(writer, number, &runs, Some(&marks), block);
+            }
+            Item::Marked(peer, mark, operation) => {
+                self.with_mark(Some(mark), |refill| refill.execute(operation, peer, None, block));
             }
             Item::Copy(peer, step) => {
                 // The origin may no longer have these. Those that it has get new numbers, and are copied again.
@@ -208,6 +211,37 @@ impl Refill {
             let append = Append { if_revision: has_condition.then_some(0), ..append.clone() };
             self.store(append, &put.clone().unwrap_or_default(), publisher, part(block, offset, entry.encoded_len()));
         }
+    }
+
+    fn store_plain(
+        &mut self,
+        writer: ClientId,
+        number: u64,
+        runs: &[PlainRun],
+        marks: Option<&[u32]>,
+        block: Block<'_>,
+    ) {
+        if !self.is_new(writer, Sequence { number, previous: 0, oldest: number }) {
+            return;
+        }
+
+        let mut offset = 0;
+        for (run, mark) in runs.iter().zip(marks::of_runs(marks)) {
+            if offset + run.bytes as usize > block.entries.len() {
+                return;
+            }
+
+            let entries = part(block, offset, run.bytes as usize);
+            self.with_mark(mark, |refill| refill.store(run.append(), &Put::default(), run.publisher, entries));
+            offset += run.bytes as usize;
+        }
+    }
+
+    /// As [`State::with_mark`].
+    fn with_mark(&mut self, mark: Option<u32>, store: impl FnOnce(&mut Self)) {
+        let outer = std::mem::replace(&mut self.state.common.mark, mark);
+        store(self);
+        self.state.common.mark = outer;
     }
 
     fn store_all(&mut self, runs: impl Iterator<Item = (Append, PeerId, u32)>, block: Block<'_>) {

@@ -47,7 +47,10 @@ impl State {
             let label = Arc::new(Label { topic, source: None, ..*letter.label });
             let (stream, common) = self.edit(stream.id);
             let consumer = stream.consumers.get_mut(&name).expect("was looked up above");
-            consumer.reopen(Run { last: seq, time, span: letter.span, label, cause: None }, &mut *common.tables);
+            consumer.reopen(
+                Run { last: seq, time, span: letter.span, label, cause: None, mark: None },
+                &mut *common.tables,
+            );
         }
         self.remove_letter(&letter);
         Ok(Appended { first_seq: seq, messages: 1, ..Appended::default() })

@@ -51,7 +51,8 @@ impl Stream {
         self.last_seq += u64::from(span.messages);
         self.note_numbers(first, false, common);
         common.stored = (common.stored.0 + u64::from(span.messages), common.stored.1 + 1);
-        let run = Run { last: self.last_seq, time, span, label: Arc::clone(label), cause };
+        let mark = common.mark.filter(|_| common.has_marks);
+        let run = Run { last: self.last_seq, time, span, label: Arc::clone(label), cause, mark };
         self.consumers.on_stored(&run, &mut *common.tables);
         if self.retention() == Retention::Interest && !self.is_needed(&run, first, &*common.tables) {
             common.remember(self.id, run, self.last_seq);

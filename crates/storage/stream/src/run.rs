@@ -54,6 +54,8 @@ pub(crate) struct Run {
     pub(crate) label: Arc<Label>,
     /// Dead letters have one from format 6 of the log on.
     pub(crate) cause: Option<Arc<Cause>>,
+    /// The [session](crate::marks) that has published them. `None` if it is unknown, as before format 8 of the log.
+    pub(crate) mark: Option<u32>,
 }
 
 impl Run {
@@ -91,11 +93,13 @@ impl Run {
     pub(crate) fn encode(&self) -> Fields {
         let (Span { block, entries, skip, messages }, label) = (self.span, &*self.label);
         let (source, source_seq) = label.source.as_deref().map_or(("", 0), |(topic, seq)| (topic, *seq));
+        let mark = self.mark.map_or(0, |mark| u64::from(mark) + 1);
+        let flags = mark << 1 | u64::from(label.deleted);
         let mut fields = Fields::default();
         fields
             .put_numbers([entries, skip, messages, block.len].map(u64::from))
             .put_bytes(&label.publisher.public_key()[..])
-            .put_numbers([label.ttl_ms, label.delay_ms, label.deleted.into(), source_seq])
+            .put_numbers([label.ttl_ms, label.delay_ms, flags, source_seq])
             .put_text(source)
             .put_numbers([self.time, block.batch])
             .put_text(&label.topic)
@@ -111,10 +115,10 @@ impl Run {
         let mut fields = Reader(value);
         let [entries, skip, messages, len] = fields.numbers().map(|number| number as u32);
         let publisher = PeerId::from_public_key(fields.bytes(32).try_into().unwrap_or_default());
-        let ([ttl_ms, delay_ms, deleted, source_seq], source) = (fields.numbers(), fields.text());
+        let ([ttl_ms, delay_ms, flags, source_seq], source) = (fields.numbers(), fields.text());
         let ([time, batch], topic, offset) = (fields.numbers(), fields.text().to_owned(), fields.number() as u32);
         let source = (source_seq > 0).then(|| Box::new((source.to_owned(), source_seq)));
-        let label = Arc::new(Label { topic, publisher, ttl_ms, delay_ms, deleted: deleted > 0, source });
+        let label = Arc::new(Label { topic, publisher, ttl_ms, delay_ms, deleted: flags & 1 > 0, source });
         let attempts = fields.number() as u32;
         let cause =
             (attempts > 0).then(|| Arc::new(Cause { attempts, error: String::from_utf8_lossy(fields.0).into_owned() }));
@@ -124,6 +128,7 @@ impl Run {
             span: Span { block: Location { batch, offset, len }, entries, skip, messages },
             label,
             cause,
+            mark: (flags >> 1).checked_sub(1).map(|mark| mark as u32),
         }
     }
 }

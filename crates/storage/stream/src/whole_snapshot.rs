@@ -109,7 +109,7 @@ impl State {
                     let in_order = stream.index.last_seq <= last.checked_sub(span.messages.into())?;
                     (in_block && in_order && last <= stream.last_seq).then_some(())?;
                     let label = Arc::clone(labels.get(label as usize)?);
-                    stream.insert(Run { last, time, span, label, cause: None }, &mut self.common);
+                    stream.insert(Run { last, time, span, label, cause: None, mark: None }, &mut self.common);
                 }
             }
             Record::Consumer(config, progress) => {

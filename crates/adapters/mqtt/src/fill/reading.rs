@@ -142,7 +142,7 @@ impl Reading {
                 return Takers::default();
             }
 
-            let is_echo = options.is_no_local() && found.has_own_id;
+            let is_echo = options.is_no_local() && found.may_be_own;
             let is_replayed = options.is_filled && found.stored_ms >= *from_ms && !is_echo;
             let claimed = share.as_ref().and_then(|(filter, _)| self.shares.get(filter));
             let is_own = claimed.is_some_and(|own| own.iter().any(|dates| dates.contains(&found.stored_ms)));

@@ -67,6 +67,8 @@ pub struct View {
     pub settled_ms: u64,
     /// When the node has last lost or found the leader.
     pub outage_ms: u64,
+    /// The log's format is too old to record which of a login's clients has published a message.
+    pub lacks_marks: bool,
 }
 
 /// The next message to read.
@@ -140,8 +142,8 @@ pub struct Found {
     pub expires: Option<Instant>,
     /// It marks its key as deleted or expired.
     pub is_marker: bool,
-    /// Its publisher has an id that the session publishes under, or has published under.
-    pub has_own_id: bool,
+    /// The session has published it, or the stream cannot tell that it has not.
+    pub may_be_own: bool,
     /// The [`Read::groups`] in which a member has acknowledged it.
     pub acknowledged_for: Vec<u64>,
 }

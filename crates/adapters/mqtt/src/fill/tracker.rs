@@ -95,6 +95,11 @@ impl Tracker {
         self.view.sources.as_ref().is_some_and(|sources| !sources.is_empty())
     }
 
+    #[inline]
+    pub(crate) fn lacks_marks(&self) -> bool {
+        self.view.lacks_marks
+    }
+
     pub(crate) fn can_fill(&self, topic: &str, session: &impl Session) -> bool {
         let stream = self.view.sources.as_ref().and_then(|sources| sources.stream_of(topic));
         stream.is_some_and(|stream| session.may_read(stream, topic))

@@ -277,6 +277,10 @@ async fn write_once(will: &UnstoredWill, if_last: Option<u64>) -> Result<Respons
         if_last_on => Operation::Put(append, Box::new(Put { if_last_on, ..Put::default() })),
     };
 
-    let written = timeout(WRITE_TIMEOUT, will.caller.write(operation, will.entries.clone())).await;
+    let entries = will.entries.clone();
+    let written = match will.mark {
+        Some(mark) => timeout(WRITE_TIMEOUT, will.caller.write_marked(mark, operation, entries)).await,
+        None => timeout(WRITE_TIMEOUT, will.caller.write(operation, entries)).await,
+    };
     written.unwrap_or(Ok(Response::Interrupted))
 }

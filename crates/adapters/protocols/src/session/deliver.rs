@@ -112,7 +112,8 @@ impl ClientSession {
         }
 
         // MQTT sends retained values to a new subscription whoever has published them.
-        let is_own = self.is_marked && is_other_copy(self.runs.publisher.origin(), &slice.run().origin);
+        let publisher = &self.runs.publisher;
+        let is_own = publisher.mark().is_some() && is_other_copy(publisher.origin(), &slice.run().origin);
         let is_echo = is_own && !slice.run().retained;
         let takers = is_echo.then(|| self.subscriptions.without_no_local(subscriptions));
         let subscriptions = takers.as_deref().unwrap_or(subscriptions);

@@ -41,6 +41,7 @@ use sinew_wire::{Limit, PeerId, Refusal};
 use tokio::sync::Notify;
 
 use self::copies::Copies;
+pub(crate) use self::echo::stored_mark;
 use self::login::access_refused;
 pub(crate) use self::login::{Credentials, Hello};
 use self::overlap::Overlap;
@@ -92,8 +93,6 @@ pub(crate) struct ClientSession {
     pub(crate) will_topic: Option<Box<str>>,
     /// Whether a drain leaves the subscriptions in place, because the session goes on after its connection.
     pub(crate) outlives_drain: bool,
-    /// Whether the instance of its origin [names the client](echo).
-    is_marked: bool,
     overlap: Option<Box<Overlap>>,
     presence: Presence,
 }
@@ -129,7 +128,7 @@ impl ClientSession {
         let entry = hello.log_in(&context.gateway).await?;
         let peer = entry.permit().permissions().id().or(lasting_id).unwrap_or_else(|| entry.peer());
         let origin = Origin { peer, instance: lasting_id.map_or_else(|| entry.instance(), echo::marked_instance) };
-        Ok(Self { is_marked: lasting_id.is_some(), ..Self::new(context, origin, Presence::new(entry), warnings) })
+        Ok(Self::new(context, origin, lasting_id, Presence::new(entry), warnings))
     }
 
     /// Creates an offline session for an MQTT client that has logged in earlier, from its [`Self::saved_login`].
@@ -138,14 +137,23 @@ impl ClientSession {
         let lasting_id = sinew_mqtt::fill::publisher_id(client_id);
         let peer = admission.permit().permissions().id().unwrap_or(lasting_id);
         let origin = Origin { peer, instance: echo::marked_instance(lasting_id) };
-        let session = Self::new(context, origin, Presence::offline(admission), Warnings::new(client_id));
-        Ok(Self { is_marked: true, ..session })
+        Ok(Self::new(context, origin, Some(lasting_id), Presence::offline(admission), Warnings::new(client_id)))
     }
 
-    fn new(context: &Arc<Context>, origin: Origin, presence: Presence, warnings: Warnings) -> Self {
+    fn new(
+        context: &Arc<Context>,
+        origin: Origin,
+        lasting_id: Option<PeerId>,
+        presence: Presence,
+        warnings: Warnings,
+    ) -> Self {
         let permit = presence.admission.permit();
         let queue = Arc::new(context.pubsub.session_queue(permit.clone(), QUEUE_LIMITS));
-        let publisher = context.pubsub.publisher(Arc::new(origin), Arc::clone(queue.client()));
+        let mut publisher = context.pubsub.publisher(Arc::new(origin), Arc::clone(queue.client()));
+        if let Some(lasting_id) = lasting_id {
+            publisher.set_mark(stored_mark(lasting_id));
+        }
+
         let subscriptions = Subscriptions::new(Arc::clone(context));
         if let Some(entry) = &presence.entry {
             entry.on_listing(subscriptions.listing(&queue));
@@ -168,7 +176,6 @@ impl ClientSession {
             settles: false,
             will_topic: None,
             outlives_drain: false,
-            is_marked: false,
             overlap: None,
             presence,
         }

@@ -16,6 +16,8 @@ use super::ClientSession;
 /// A will that its stream still lacks.
 pub(crate) struct UnstoredWill {
     pub(crate) caller: Caller,
+    /// The mark of its session, if that is persistent.
+    pub(crate) mark: Option<u32>,
     pub(crate) append: Append,
     pub(crate) entries: Bytes,
 }
@@ -49,7 +51,8 @@ impl ClientSession {
         let caller = streams.caller(self.peer(), self.permit().clone());
         let append =
             Append { topic: topic.into_owned(), messages: 1, ttl_ms: will.options.ttl_ms.into(), ..Append::default() };
-        Ok((seq, Some(UnstoredWill { caller, append, entries: entries.freeze() })))
+        let mark = self.runs.publisher.mark();
+        Ok((seq, Some(UnstoredWill { caller, mark, append, entries: entries.freeze() })))
     }
 
     /// Ends when none of the client's messages is in the intake.

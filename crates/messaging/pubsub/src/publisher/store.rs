@@ -27,6 +27,17 @@ impl Publisher {
         self.account.iter().for_each(|account| account.cut_at.store(u64::MAX, Relaxed));
     }
 
+    /// Sets the number, other than 0, that streams record with its messages to tell it from other publishers with its id.
+    /// Call it before anything is published.
+    pub const fn set_mark(&mut self, mark: u32) {
+        self.mark = Some(mark);
+    }
+
+    /// The number that [`Self::set_mark`] has set.
+    pub const fn mark(&self) -> Option<u32> {
+        self.mark
+    }
+
     /// Waits until none of its messages is in the intake. Runs that are [blocked](Self::is_blocked) do not count.
     pub fn stored(&mut self) -> impl Future<Output = ()> + Send + Sync + use<> {
         self.account().emptied()
@@ -48,7 +59,7 @@ impl Publisher {
     }
 
     fn account(&mut self) -> Arc<Account> {
-        Arc::clone(self.account.get_or_insert_with(|| self.hub.intake.account()))
+        Arc::clone(self.account.get_or_insert_with(|| self.hub.intake.account(self.mark)))
     }
 
     /// Queues a run for its stream. `fresh` are its parts without duplicates, which subscribers get next.

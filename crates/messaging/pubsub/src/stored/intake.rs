@@ -72,6 +72,8 @@ pub(crate) struct Account {
     /// The messages of QoS 1 before this sequence number are withdrawn.
     withdrawn_before: AtomicU64,
     is_paused: AtomicBool,
+    /// Names a persistent MQTT session in the log.
+    mark: Option<u32>,
     emptied: Notify,
 }
 
@@ -117,7 +119,7 @@ impl Intake {
         }
     }
 
-    pub(crate) fn account(&self) -> Arc<Account> {
+    pub(crate) fn account(&self, mark: Option<u32>) -> Arc<Account> {
         Arc::new(Account {
             totals: Arc::clone(&self.totals),
             bytes: AtomicUsize::new(0),
@@ -125,6 +127,7 @@ impl Intake {
             is_closed: AtomicBool::new(false),
             withdrawn_before: AtomicU64::new(0),
             is_paused: AtomicBool::new(false),
+            mark,
             emptied: Notify::new(),
         })
     }
@@ -337,6 +340,11 @@ impl Unstored {
     /// The messages.
     pub const fn slice(&self) -> &Slice {
         &self.slice
+    }
+
+    /// The [mark](crate::Publisher::set_mark) of its publisher.
+    pub fn mark(&self) -> Option<u32> {
+        self.account.mark
     }
 
     /// Whether its publisher waits without a deadline, and learns the outcome of each message.

@@ -9,11 +9,25 @@ use super::errand::{Errand, accepted};
 use super::expiry::expiry_of;
 use crate::host;
 
+/// What the leader says about a message that it would store now.
+#[derive(Debug, Clone, Copy)]
+pub struct LogDate {
+    /// Its date, which is steady if the log allows it.
+    pub ms: u64,
+    /// The bits to set in the `since_ms` of a fetch that goes by such dates.
+    pub bits: u64,
+    /// Whether the log would record its [mark](super::StoredMessage::mark).
+    pub has_marks: bool,
+}
+
 impl Caller {
-    /// The date that a message would get now, and the bits to set in the `since_ms` of a fetch that goes by such dates.
-    /// They are steady if the log allows it. A leader before 0.1.4 does not tell. Cancel safe.
-    pub async fn date(&self) -> Result<Option<(u64, u64)>, Rejection> {
-        Ok(self.ages(0, &[]).await?.pop().map(|date| (date & !Calendar::STEADY, date & Calendar::STEADY)))
+    /// The date that a message would get now. A leader before 0.1.4 does not tell. Cancel safe.
+    pub async fn date(&self) -> Result<Option<LogDate>, Rejection> {
+        let mut numbers = self.ages(0, &[]).await?;
+        let Some(date) = numbers.pop() else { return Ok(None) };
+
+        let has_marks = !numbers.is_empty();
+        Ok(Some(LogDate { ms: date & !Calendar::STEADY, bits: date & Calendar::STEADY, has_marks }))
     }
 
     /// How many milliseconds a stored message with these headers may still be delivered to subscribers.

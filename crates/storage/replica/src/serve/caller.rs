@@ -12,7 +12,7 @@ use sinew_access::Permit;
 use sinew_connection::clock;
 use sinew_stream::Item;
 use sinew_wire::PeerId;
-use sinew_wire::stream::{ConsumerRef, Operation, Pull, Rejection, Request, Response};
+use sinew_wire::stream::{ConsumerRef, Fetch, Operation, Pull, Rejection, Request, Response};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -140,6 +140,21 @@ impl Caller {
         quotas::note_response(&self.permit, &answer.response);
         self.context.local.metrics.failures.note_response(&answer.response);
         accepted(answer.response)
+    }
+
+    /// Like [`Self::write`], for a message of the persistent MQTT session that has this mark.
+    pub async fn write_marked(&self, mark: u32, operation: Operation, entries: Bytes) -> Result<Response, Rejection> {
+        self.gate().operation(&operation)?;
+
+        let answer = self.send(Errand::Propose(Item::Marked(self.peer, mark, operation)), entries).await;
+        self.context.local.metrics.failures.note_response(&answer.response);
+        accepted(answer.response)
+    }
+
+    /// A page whose runs show their marks. It checks no permission, so only the node may read its result.
+    pub(super) async fn fetch_marked(&self, fetch: &Fetch) -> Result<(Response, Bytes), Rejection> {
+        let answer = self.send(Errand::FetchMarked(fetch.clone()), Bytes::new()).await;
+        Ok((accepted(answer.response)?, answer.entries))
     }
 
     /// Boxed, so that an append does not pay for its size, and other crates do not compile it again.

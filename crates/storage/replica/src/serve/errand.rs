@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 use sinew_stream::{ClientId, Item};
-use sinew_wire::stream::{ConsumerRef, Counts, List, Operation, Pull, Rejection, Request, Response};
+use sinew_wire::stream::{ConsumerRef, Counts, Fetch, List, Operation, Pull, Rejection, Request, Response};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::open_changes::Seen;
@@ -25,7 +25,7 @@ pub(super) enum Errand {
         offset: u64,
     },
     /// Its entries list the numbers and dates of messages, and those of the answer their ages. For the id 0
-    /// the answer lists the date of the log.
+    /// the answer lists the date of the log, after the number 8 if the log has marks.
     Ages {
         stream_id: u64,
     },
@@ -52,6 +52,8 @@ pub(super) enum Errand {
     ProposeIf(Item, Box<Seen>),
     /// The entries of its answer are [`sinew_stream::State::last_session`].
     LastSession(ClientId),
+    /// A fetch whose runs [show their marks](sinew_stream::Selection::show_marks). No request of a client leads to it.
+    FetchMarked(Fetch),
 }
 
 impl Errand {
@@ -80,6 +82,7 @@ impl Errand {
             | Self::Catalog { .. }
             | Self::Ages { .. }
             | Self::LastSession(_)
+            | Self::FetchMarked(_)
             | Self::Sources { .. }
             | Self::Subjects(_)
             | Self::KnownTopics { .. }

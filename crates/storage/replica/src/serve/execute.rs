@@ -97,6 +97,7 @@ impl Executor {
                 return reply.spawn(pages);
             }
             Errand::Read(request) => return reply.spawn(self.read(request)),
+            Errand::FetchMarked(fetch) => return reply.spawn(Arc::clone(&self.local).fetch_marked(fetch)),
             Errand::Catalog { known, offset } => {
                 return reply.spawn(Arc::clone(&self.local).catalog(known, offset, State::catalog));
             }
@@ -121,6 +122,9 @@ impl Executor {
             Errand::Propose(item) => (item, None),
             Errand::ProposeIf(item, seen) => (item, Some(seen)),
         };
+        if item.needs() == Features::RELEASE_0_1_5 && !self.local.state.read().has_marks() {
+            item = item.without_marks();
+        }
         if item.needs() == Features::LEASES && !self.is_in_format(&item) {
             item.drop_lease();
         }

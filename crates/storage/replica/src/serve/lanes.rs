@@ -55,8 +55,10 @@ pub(super) fn turn_of(item: &Item) -> Turn {
             Source::Client(owned.client.peer, owned.client.instance).lane()
         }
         Item::Owned(owned) => Source::Caller(owned.client.peer).lane(),
-        Item::Copy(peer, _) => Source::Caller(*peer).lane(),
-        Item::Plain { writer, .. } => Source::Client(writer.peer, writer.instance).lane(),
+        Item::Copy(peer, _) | Item::Marked(peer, ..) => Source::Caller(*peer).lane(),
+        Item::Plain { writer, .. } | Item::MarkedPlain { writer, .. } => {
+            Source::Client(writer.peer, writer.instance).lane()
+        }
         Item::Pull(pull) => Source::Worker(pull.worker).lane(),
         Item::LeaseAhead(ahead) | Item::Recall(ahead) => Source::Worker(ahead.pull.worker).lane(),
         Item::Tick(tick) => Source::Schedules(tick.stream_id).lane(),
@@ -72,7 +74,7 @@ pub(super) fn entries_of(item: &Item) -> usize {
         (Item::Pull(pull), _) => pull.max.into(),
         (Item::LeaseAhead(ahead) | Item::Recall(ahead), _) => ahead.pull.max.into(),
         (Item::Copy(_, step), _) => step.run_count().max(1) as u64,
-        (Item::Plain { runs, .. }, _) => {
+        (Item::Plain { runs, .. } | Item::MarkedPlain { runs, .. }, _) => {
             runs.iter().map(|run| index_entries(&run.topic, run.any_id, run.messages)).sum()
         }
         (Item::Series { series, .. }, _) => {

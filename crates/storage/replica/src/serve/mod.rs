@@ -59,6 +59,7 @@ mod vitals;
 mod workers;
 mod writer;
 
+pub use ages::LogDate;
 pub use archive::Archive;
 pub use caller::Caller;
 pub use capture::Settle;

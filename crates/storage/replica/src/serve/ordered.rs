@@ -46,8 +46,8 @@ pub(super) enum Patience {
 #[derive(Debug)]
 pub(super) enum Body {
     Operation(Operation),
-    /// It names no earlier write, so it must be the only open one.
-    Plain(Vec<PlainRun>),
+    /// Runs and the marks of their sessions. It names no earlier write, so it must be the only open one.
+    Plain(Vec<PlainRun>, Vec<u32>),
     /// It is not sent, and is done when the earlier writes have ended.
     Mark,
 }
@@ -236,10 +236,12 @@ impl<T> OrderedWriter<T> {
 
         let item = match &next.body {
             Body::Operation(operation) => Item::Write { client, session: 0, sequence, operation: operation.clone() },
-            Body::Plain(_) if (self.is_recalled)(&next.tag) => {
+            Body::Plain(..) if (self.is_recalled)(&next.tag) => {
                 return (fence::item(client, sequence.number), Bytes::new(), 1);
             }
-            Body::Plain(runs) => Item::Plain { writer: client, number: sequence.number, runs: runs.clone() },
+            Body::Plain(runs, marks) => {
+                Item::MarkedPlain { writer: client, number: sequence.number, runs: runs.clone(), marks: marks.clone() }
+            }
             Body::Mark => unreachable!("a mark has its response from the start"),
         };
         (item.with_owner(|_| next.owner.as_deref().cloned()), next.entries.clone(), 1)

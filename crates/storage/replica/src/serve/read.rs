@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sinew_stream::{Calendar, ClientId, Piece, Selection, State};
+use sinew_stream::{Calendar, ClientId, MARKS_FORMAT, Piece, Selection, State};
 use sinew_wire::codec;
 use sinew_wire::stream::{
     CatalogPage, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, ScheduleOwner, SchedulePage, Start,
@@ -126,7 +126,10 @@ impl Local {
                 true => self.log.date(Calendar::steady_date) | Calendar::STEADY,
                 false => self.log.date(Calendar::date),
             };
-            return Ok(Answer::new(Response::Done, codec::encode(&vec![date]).into()));
+            // Earlier releases read only the last number.
+            let format = self.state.read().has_marks().then_some(u64::from(MARKS_FORMAT));
+            let numbers: Vec<_> = format.into_iter().chain([date]).collect();
+            return Ok(Answer::new(Response::Done, codec::encode(&numbers).into()));
         }
 
         let asked: Vec<(u64, u64)> = codec::decode(asked).map_err(|error| Rejection::Invalid(error.to_string()))?;
@@ -194,8 +197,8 @@ impl Local {
 
     async fn fetch(self: &Arc<Self>, mut fetch: Fetch) -> Result<Answer, Rejection> {
         let (mut changes, deadline) = (self.changes(fetch.stream_id), Instant::now() + POLL_TIME);
-        let continues = self.read_ahead.was_page_end(fetch.stream_id, fetch.from);
-        let max_bytes = if continues { PAGE_BYTES } else { FIRST_PAGE_BYTES };
+        let max_bytes = self.page_bytes(&fetch);
+        let continues = max_bytes == PAGE_BYTES;
         loop {
             let selection = self.checked(|state| state.fetch_up_to(&fetch, max_bytes))?;
             let page = &selection.page;
@@ -220,6 +223,22 @@ impl Local {
                 None => Ok(self.load(selection).await?),
             };
         }
+    }
+
+    /// One page for the replay of an MQTT session. It does not wait for messages.
+    pub(super) async fn fetch_marked(self: Arc<Self>, fetch: Fetch) -> Result<Answer, Rejection> {
+        self.check_replica()?;
+        let max_bytes = self.page_bytes(&fetch);
+        let mut selection = self.checked(|state| state.fetch_up_to(&fetch, max_bytes))?;
+        self.read_ahead.note_page_end(fetch.stream_id, selection.page.next);
+        selection.show_marks();
+
+        let date_of = if fetch.since_ms & Calendar::STEADY == 0 { Calendar::date } else { Calendar::steady_date };
+        Ok(self.load_dated(selection, date_of).await?)
+    }
+
+    fn page_bytes(&self, fetch: &Fetch) -> usize {
+        if self.read_ahead.was_page_end(fetch.stream_id, fetch.from) { PAGE_BYTES } else { FIRST_PAGE_BYTES }
     }
 
     fn start_read_ahead(self: &Arc<Self>, next: &Fetch) {

@@ -101,6 +101,7 @@ impl Router {
                 (local.is_leading(), Target::Leader)
             }
             Errand::Read(request) if may_be_stale(request) => (local.has_replica(), Target::AnyReplica),
+            Errand::FetchMarked(_) => (local.has_replica(), Target::AnyReplica),
             Errand::KnownTopics { .. } | Errand::KnownRows { .. } => (true, Target::AnyReplica),
             Errand::Read(_)
             | Errand::Catalog { .. }
@@ -135,13 +136,18 @@ fn needed_by(errand: &Errand) -> Features {
         | Errand::KnownTopics { .. }
         | Errand::Vitals { .. } => Features::PLAIN_WRITES,
         Errand::KnownRows { .. } => Features::CATALOG,
+        Errand::FetchMarked(_) => Features::RELEASE_0_1_5,
     }
 }
 
-/// The errand as a replica of 0.1.4 can read it, if the replica `is_old`. Its log has no owners of schedules.
-fn without_owners(errand: Errand, is_old: impl Fn() -> bool) -> Errand {
+/// The errand as a replica of 0.1.4 can read it, if the replica `is_old`. Its log has no owners of schedules, and no marks.
+fn for_older_release(errand: Errand, is_old: impl Fn() -> bool) -> Errand {
     match errand {
         Errand::Propose(item @ Item::Owned(_)) if is_old() => Errand::Propose(item.without_owner()),
+        Errand::Propose(item @ (Item::MarkedPlain { .. } | Item::Marked(..))) if is_old() => {
+            Errand::Propose(item.without_marks())
+        }
+        Errand::FetchMarked(fetch) if is_old() => Errand::Read(Request::Fetch(fetch)),
         Errand::Read(Request::OwnedSchedules { stream, after, max }) if is_old() => {
             Errand::Read(Request::Schedules { stream, after, max })
         }
@@ -247,7 +253,7 @@ impl Forwarder {
                     item.drop_error();
                 }
 
-                errand = without_owners(errand, || self.local.log.lacks(peer, Features::RELEASE_0_1_5));
+                errand = for_older_release(errand, || self.local.log.lacks(peer, Features::RELEASE_0_1_5));
 
                 // A leader before 0.1.4 does not check the changes of its own clients either.
                 if let Errand::ProposeIf(item, _) = &errand

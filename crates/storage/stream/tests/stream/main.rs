@@ -10,6 +10,7 @@ mod imports;
 mod jobs;
 mod large;
 mod leases;
+mod marks;
 mod model;
 mod order;
 mod outages;

@@ -124,15 +124,11 @@ fn cancelling_a_job_frees_its_id_across_outages() {
 #[test]
 fn the_outages_of_format_8_are_still_read_and_written() {
     let mut log = with_outages();
-    let mut rows = Vec::new();
-    log.state.tables().scan(&[], &[0xFF], &mut |key, value| {
-        rows.push((key.to_vec(), value.to_vec()));
-        true
-    });
-
     let files = ["snapshot", "tables"].map(|part| stored(&format!("{part}-8-outages")));
-    assert_eq!([log.state.snapshot(), codec::encode(&rows)], files);
+    assert_eq!(log.state.snapshot(), files[0]);
 
+    // The stored runs have no marks yet, so they differ from those that are written today.
+    let rows: Vec<(Vec<u8>, Vec<u8>)> = codec::decode(&files[1]).unwrap();
     let mut tables = Box::<MemoryTables>::default();
     rows.iter().for_each(|(key, value)| tables.insert(key, value));
     log.state = State::restore(&files[0], tables, &mut || {}).unwrap();

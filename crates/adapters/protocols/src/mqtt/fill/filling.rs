@@ -14,8 +14,9 @@ use tokio::sync::oneshot;
 use tracing::debug;
 
 use super::filler::Filler;
+use super::reader::Own;
 use crate::mqtt::key::Key;
-use crate::session::ClientSession;
+use crate::session::{ClientSession, stored_mark};
 
 #[derive(Debug)]
 pub(in crate::mqtt) struct Filling {
@@ -147,8 +148,8 @@ async fn read_page(
     permit: &Permit,
 ) -> Result<Page, Rejection> {
     let (view, _) = filler.state();
-    let own_ids = [publisher, permit.permissions().id().unwrap_or(publisher)];
-    let mut page = filler.reader.read(&read, &view, &own_ids).await?;
+    let own = Own { ids: [publisher, permit.permissions().id().unwrap_or(publisher)], mark: stored_mark(publisher) };
+    let mut page = filler.reader.read(&read, &view, &own).await?;
 
     // A member that may not read all of a gap must not keep the others from filling it.
     let permissions = permit.permissions();

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use sinew_mqtt::fill::Sources;
+use sinew_mqtt::fill::{Sources, View};
 use sinew_mqtt::saved::Clock;
 use sinew_observe::wall_clock_ms;
 use sinew_peers::Mesh;
-use sinew_replica::serve::parse_patterns;
+use sinew_replica::serve::{LogDate, parse_patterns};
 use sinew_wire::stream::{CatalogRow, DEAD_LETTERS};
 use tokio::time::{sleep, timeout};
 
@@ -104,10 +104,14 @@ fn may_have_streams(filler: &Filler) -> bool {
     filler.state().0.sources.as_ref().is_none_or(|sources| !sources.is_empty())
 }
 
+fn has_streams(view: &View) -> bool {
+    view.sources.as_ref().is_some_and(|sources| !sources.is_empty())
+}
+
 async fn follow_date(filler: &Filler, mesh: Option<&Mesh>) {
     let mut dates = VecDeque::new();
     for round in 1_u64.. {
-        if let Some((clock, is_guess)) = read_clock(filler).await {
+        if let Some((clock, told)) = read_clock(filler).await {
             // A member without a link reports what it has dropped only when it has one again.
             if mesh.is_none_or(|mesh| mesh.unlinked().is_empty()) {
                 dates.push_back(clock.unix_ms);
@@ -117,7 +121,8 @@ async fn follow_date(filler: &Filler, mesh: Option<&Mesh>) {
             let settled_ms = if dates.len() > ROUNDS_TO_SETTLE { dates.pop_front() } else { None };
             filler.update(|view, _| {
                 view.clock = clock;
-                view.is_guess = is_guess;
+                view.is_guess = told.is_none();
+                view.lacks_marks = told.map_or_else(|| has_streams(view), |told| !told.has_marks);
                 view.settled_ms = settled_ms.unwrap_or(0);
             });
         }
@@ -129,9 +134,9 @@ async fn follow_date(filler: &Filler, mesh: Option<&Mesh>) {
     }
 }
 
-/// `None` without a leader. The node's own clock counts, as far as the leader's answer allows it. Also returns whether it
-/// is only a guess.
-async fn read_clock(filler: &Filler) -> Option<(Clock, bool)> {
+/// `None` without a leader. The node's own clock counts, as far as the leader's answer allows it. Also returns that
+/// answer. Without one, the clock is only a guess.
+async fn read_clock(filler: &Filler) -> Option<(Clock, Option<LogDate>)> {
     let asked = Instant::now();
     let told = match may_have_streams(filler) {
         true => timeout(ROUND, filler.reader.store.caller().date()).await.ok()?.ok()?,
@@ -139,11 +144,11 @@ async fn read_clock(filler: &Filler) -> Option<(Clock, bool)> {
     };
 
     let now = Instant::now();
-    let Some((told, _)) = told else { return Some((Clock { now, unix_ms: wall_clock_ms() }, true)) };
+    let Some(told) = told else { return Some((Clock { now, unix_ms: wall_clock_ms() }, None)) };
 
     // A slow answer says little, so it changes the last reading only as far as it must.
     let last = filler.state().0.clock;
     let date = last.date(now);
-    let unix_ms = date.clamp(told, told.saturating_add(now.duration_since(asked).as_millis() as u64 + 1));
-    Some((Clock { now: last.now + Duration::from_millis(date - last.unix_ms), unix_ms }, false))
+    let unix_ms = date.clamp(told.ms, told.ms.saturating_add(now.duration_since(asked).as_millis() as u64 + 1));
+    Some((Clock { now: last.now + Duration::from_millis(date - last.unix_ms), unix_ms }, Some(told)))
 }

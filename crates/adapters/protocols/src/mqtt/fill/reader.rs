@@ -34,6 +34,21 @@ struct Head {
     date_bits: u64,
 }
 
+/// What a session's own messages are stored with.
+#[derive(Debug)]
+pub(super) struct Own {
+    /// The id under which it publishes without a login, and that of its login.
+    pub(super) ids: [PeerId; 2],
+    pub(super) mark: u32,
+}
+
+impl Own {
+    /// A message without a mark may be from any client of its login.
+    fn may_have_published(&self, message: &StoredMessage) -> bool {
+        self.ids.contains(&message.run.label.publisher) && message.mark().is_none_or(|mark| mark == self.mark)
+    }
+}
+
 type SharedHead = Arc<tokio::sync::Mutex<Option<Arc<Head>>>>;
 
 #[derive(Debug)]
@@ -60,8 +75,7 @@ impl Reader {
         self.heads.lock().clear();
     }
 
-    /// `own_ids` are those under which the session publishes.
-    pub(super) async fn read(&self, read: &Read, view: &View, own_ids: &[PeerId]) -> Result<Page, Rejection> {
+    pub(super) async fn read(&self, read: &Read, view: &View, own: &Own) -> Result<Page, Rejection> {
         let head = match in_time(self.head(&read.stream)).await {
             Err(Rejection::NoSuchStream(_)) => return Ok(Page { at_end: true, ..Page::default() }),
             head => head?,
@@ -75,7 +89,7 @@ impl Reader {
         };
         if page.next.seq <= info.last_seq {
             let _turn = self.reads.acquire().await;
-            in_time(self.load(read, &head, view, own_ids, &mut page)).await?;
+            in_time(self.load(read, &head, view, own, &mut page)).await?;
         }
 
         page.at_end = page.next.seq > info.last_seq;
@@ -96,7 +110,7 @@ impl Reader {
         let is_same = |head: &&Arc<Head>| (head.info.id, head.info.first_seq) == (info.id, info.first_seq);
         let date_bits = match last.as_ref().filter(is_same) {
             Some(head) if head.date_bits != 0 => head.date_bits,
-            _ => self.store.caller().date().await?.map_or(0, |(_, bits)| bits),
+            _ => self.store.caller().date().await?.map_or(0, |date| date.bits),
         };
         let kept_ms = match last.as_ref().filter(is_same) {
             Some(head) if head.kept_ms < u64::MAX => head.kept_ms,
@@ -110,24 +124,17 @@ impl Reader {
         Ok(Arc::clone(last.insert(Arc::new(Head { asked, info, kept_ms, date_bits }))))
     }
 
-    async fn load(
-        &self,
-        read: &Read,
-        head: &Head,
-        view: &View,
-        own_ids: &[PeerId],
-        page: &mut Page,
-    ) -> Result<(), Rejection> {
+    async fn load(&self, read: &Read, head: &Head, view: &View, own: &Own, page: &mut Page) -> Result<(), Rejection> {
         let mut fetch = Fetch { since_ms: read.from_ms | head.date_bits, ..fetch_all(&head.info, page.next.seq) };
         if read.patterns.len() <= MAX_PATTERNS {
             fetch.topics = read.patterns.iter().map(ToString::to_string).collect();
             fetch.filtered = true;
         }
 
-        let mut found = self.store.fetch(&fetch).await?;
+        let mut found = self.store.fetch_marked(&fetch).await?;
         while found.page.next <= fetch.from {
             sleep(PAUSE).await;
-            found = self.store.fetch(&fetch).await?;
+            found = self.store.fetch_marked(&fetch).await?;
         }
         page.next.seq = found.page.next;
 
@@ -151,16 +158,14 @@ impl Reader {
             !label.is_history() && stream == Some(read.stream.as_str())
         };
         page.messages =
-            found.messages.into_iter().filter(is_news).map(|message| self.found(message, view, own_ids)).collect();
+            found.messages.into_iter().filter(is_news).map(|message| self.found(message, view, own)).collect();
         Ok(())
     }
 
-    fn found(
-        &self,
-        StoredMessage { run, seq, headers, payload, .. }: StoredMessage,
-        view: &View,
-        own_ids: &[PeerId],
-    ) -> Found {
+    fn found(&self, message: StoredMessage, view: &View, own: &Own) -> Found {
+        let may_be_own = own.may_have_published(&message);
+        let StoredMessage { run, seq, headers, payload, .. } = message;
+
         let now = Instant::now();
         let age_ms = view.clock.date(now).saturating_sub(run.time_ms);
         let in_stream = (run.label.ttl_ms > 0).then(|| run.label.ttl_ms.saturating_sub(age_ms));
@@ -174,7 +179,7 @@ impl Reader {
             payload,
             expires: left_ms.and_then(|left| now.checked_add(Duration::from_millis(left))),
             is_marker: run.label.deleted,
-            has_own_id: own_ids.contains(&run.label.publisher),
+            may_be_own,
             acknowledged_for: Vec::new(),
         }
     }

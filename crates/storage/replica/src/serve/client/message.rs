@@ -26,6 +26,12 @@ impl StoredMessage {
     pub fn entry(&self) -> Entry<'_> {
         Entry { id: &self.id, headers: &self.headers, payload: &self.payload }
     }
+
+    /// After [`StoreClient::fetch_marked`](super::StoreClient::fetch_marked): names the persistent MQTT session that has
+    /// published it, among the clients of its publisher's login. `None` if the log does not know.
+    pub fn mark(&self) -> Option<u32> {
+        sinew_stream::shown_mark(self.run.deliveries)
+    }
 }
 
 /// The result of one read.

@@ -21,6 +21,12 @@ impl StoreClient {
         found(self.ask(Request::Fetch(fetch.clone())).await)
     }
 
+    /// Like [`Self::fetch`], for the node itself: it checks no permission, and each message tells its
+    /// [mark](StoredMessage::mark). It does not wait for messages.
+    pub async fn fetch_marked(&self, fetch: &Fetch) -> Result<Found, Rejection> {
+        found(self.repeat(Duration::ZERO, || self.caller.fetch_marked(fetch)).await)
+    }
+
     /// Like [`Self::fetch`], but the runs stay encoded.
     pub async fn fetch_runs(&self, fetch: Fetch) -> Result<(Page, Bytes), Rejection> {
         match self.ask(Request::Fetch(fetch)).await? {

@@ -12,7 +12,7 @@ use futures::future::join_all;
 use sinew_connection::clock;
 use sinew_core::Batch;
 use sinew_pubsub::Unstored;
-use sinew_stream::{ClientId, Item, PlainRun};
+use sinew_stream::{ClientId, Item, NO_SESSION, PlainRun};
 use sinew_wire::PeerId;
 use sinew_wire::stream::{Operation, Rejection, Response, SkipReason, Skipped};
 use tokio::time::timeout;
@@ -71,7 +71,7 @@ impl<'a> PlainWriter<'a> {
         }
 
         let (runs, blocks): (Vec<_>, Vec<_>) = round.iter().map(|messages| run_of(messages, self.context)).unzip();
-        let body = Body::Plain(runs);
+        let body = Body::Plain(runs, marks_of(&round));
         let entries = blocks.concat();
         self.rounds.push(Write::new(body, entries.into(), Patience::Endless, round));
 
@@ -164,6 +164,12 @@ fn run_of<'a>(messages: &'a Unstored, context: &Context) -> (PlainRun, Cow<'a, [
         any_id: slice.run().any_id,
     };
     (run, entries)
+}
+
+/// The marks up to the last run that a persistent MQTT session has published.
+fn marks_of(round: &[Unstored]) -> Vec<u32> {
+    let end = round.iter().rposition(|messages| messages.mark().is_some()).map_or(0, |last| last + 1);
+    round[..end].iter().map(|messages| messages.mark().unwrap_or(NO_SESSION)).collect()
 }
 
 /// Pairs the messages of a write with what its response says of them.

@@ -64,7 +64,7 @@ impl World {
             topic,
             headers: entry.headers.to_vec().into(),
             payload: entry.payload.to_vec().into(),
-            has_own_id: self.published[number].publisher == BRIDGE,
+            may_be_own: self.published[number].publisher == BRIDGE,
             ..Found::default()
         });
     }
@@ -154,7 +154,7 @@ impl World {
         let start = self.stream.partition_point(|found| found.seq < read.cursor.seq || found.stored_ms < read.from_ms);
         let end = self.stream.len().min(start + PAGE);
         let mut messages = self.stream[start..end].to_vec();
-        messages.iter_mut().for_each(|found| found.has_own_id &= self.subscribers[subscriber].kind == Kind::Bridge);
+        messages.iter_mut().for_each(|found| found.may_be_own &= self.subscribers[subscriber].kind == Kind::Bridge);
         let mut page = Page {
             messages: messages.into(),
             next: Cursor { stream_id: 1, seq: end as u64 },
