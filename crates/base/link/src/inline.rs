@@ -15,10 +15,13 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
+
+/// How long an endpoint goes on reading a socket that has a backlog, before it yields to other tasks.
+const BACKLOG_SLICE: Duration = Duration::from_millis(5);
 
 /// The tokio runtime, with drivers that can be polled inline.
 #[derive(Debug)]
@@ -74,6 +77,15 @@ pub(crate) fn run_last<T>(write: impl FnOnce() -> T) -> T {
         }
     }
     written
+}
+
+/// Called by a socket whose read has left datagrams in the kernel. The endpoint's task then polls its driver again.
+///
+/// quinn reads for 50 us in each turn of the scheduler. But in the same turn each of a thousand connections may send a
+/// packet that is acknowledged, and a publisher's packets would wait behind those acknowledgements for seconds.
+#[cfg(unix)]
+pub(crate) fn note_backlog() {
+    HAS_BACKLOG.set(true);
 }
 
 type DriverFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -142,11 +154,21 @@ impl Future for Task {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let driver = &self.0;
         driver.task.get_or_init(|| cx.waker().clone());
-        let ended = driver.try_poll().or_else(|| {
+        let mut ended = driver.try_poll().or_else(|| {
             // The lock holder checks the flag after unlocking. If it has checked already, the second try succeeds.
             driver.missed.store(true, Ordering::SeqCst);
             driver.try_poll()
         });
+
+        let mut since = None;
+        while HAS_BACKLOG.take() && ended == Some(false) {
+            let begun = *since.get_or_insert_with(Instant::now);
+            ended = driver.try_poll();
+            if begun.elapsed() >= BACKLOG_SLICE {
+                HAS_BACKLOG.set(false);
+            }
+        }
+
         if ended == Some(true) { Poll::Ready(()) } else { Poll::Pending }
     }
 }
@@ -162,6 +184,7 @@ impl Drop for Task {
 
 thread_local! {
     static SPAWNED: Cell<Weak<Driver>> = const { Cell::new(Weak::new()) };
+    static HAS_BACKLOG: Cell<bool> = const { Cell::new(false) };
     static CAUGHT: Cell<Caught> = const { Cell::new(Caught::Inactive) };
 }
 
@@ -230,7 +253,6 @@ mod tests {
     use std::future::poll_fn;
     use std::panic::{AssertUnwindSafe, catch_unwind};
     use std::sync::atomic::AtomicU64;
-    use std::time::Duration;
 
     use tokio::task::yield_now;
     use tokio::time::timeout;
@@ -330,6 +352,24 @@ mod tests {
         run(|| connection.write());
         assert_eq!(connection.turns(), 2, "one turn in place");
         connection.until(|connection| connection.turns() == 5).await;
+    }
+
+    #[cfg(unix)]
+    #[tokio::test]
+    async fn an_endless_backlog_is_read_on_but_starves_no_other_task() {
+        let reads = Arc::new(AtomicU64::new(0));
+        let counted = Arc::clone(&reads);
+        InlineRuntime.spawn(Box::pin(poll_fn(move |_| {
+            counted.fetch_add(1, Ordering::SeqCst);
+            note_backlog();
+            Poll::<()>::Pending
+        })));
+
+        // The driver never wakes itself, so all its reads are of one turn.
+        while reads.load(Ordering::SeqCst) == 0 {
+            yield_now().await;
+        }
+        assert!(reads.load(Ordering::SeqCst) > 1);
     }
 
     #[tokio::test]

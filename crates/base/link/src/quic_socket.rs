@@ -17,6 +17,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tracing::debug;
 
+use crate::inline::note_backlog;
 use crate::writability::{Writability, register};
 
 /// Whether one receive call returns all queued datagrams that fit, and epoll reports each later one.
@@ -63,7 +64,9 @@ impl AsyncUdpSocket for QuicSocket {
             match self.state.recv(self.io.get_ref().into(), bufs, meta) {
                 Ok(count) => {
                     // A partial batch means that the queue is empty. Skip the call that would return `WouldBlock`.
-                    if BATCHES_ARE_WHOLE && count < bufs.len().min(BATCH_SIZE) {
+                    if count >= bufs.len().min(BATCH_SIZE) {
+                        note_backlog();
+                    } else if BATCHES_ARE_WHOLE {
                         ready.clear_ready();
                     }
                     return Poll::Ready(Ok(count));
