@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ed25519_dalek::{Signature, Verifier as _, VerifyingKey};
 use sinew_wire::PeerId;
 
 /// Limits and timing. With the defaults, all nodes learn of a crash within about 6 s, and a pause of 2 s is tolerated.
@@ -111,8 +112,9 @@ pub struct Ed25519;
 
 impl Verifier for Ed25519 {
     fn verify(&self, peer: &PeerId, message: &[u8], signature: &[u8; 64]) -> bool {
-        let key = ring::signature::UnparsedPublicKey::new(&ring::signature::ED25519, peer.public_key());
-        key.verify(message, signature).is_ok()
+        // Every node checks every change of a subscription, and ring takes more than twice as long.
+        let signature = Signature::from_bytes(signature);
+        VerifyingKey::from_bytes(peer.public_key()).is_ok_and(|key| key.verify(message, &signature).is_ok())
     }
 }
 

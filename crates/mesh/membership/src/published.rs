@@ -1,6 +1,6 @@
 //! This node's published state, indexed by key and by version.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::state::{self, Change, weight};
 use crate::wire::{PAGE_ROOM, Page};
@@ -9,7 +9,7 @@ use crate::{Key, MembershipConfig, TooMany, Value};
 /// Keys and values with the version of their last change. Removed keys stay as tombstones, up to a limit.
 #[derive(Debug, Default)]
 pub(crate) struct Published {
-    entries: BTreeMap<Key, (u64, Option<Value>)>,
+    entries: HashMap<Key, (u64, Option<Value>)>,
     order: BTreeMap<u64, Key>,
     version: u64,
     /// Tombstones up to this version have been dropped.
@@ -83,8 +83,13 @@ impl Published {
 
     /// The digest of the state, if that is small enough to be copied.
     pub(crate) fn digest(&self) -> Option<String> {
+        if self.bytes > state::MAX_COPIED {
+            return None;
+        }
+
         let entries = self.entries.iter().filter_map(|(key, (_, value))| Some((key, value.as_ref()?)));
-        (self.bytes <= state::MAX_COPIED).then(|| state::digest(&state::encode(entries)))
+        let sorted: BTreeMap<_, _> = entries.collect();
+        Some(state::digest(&state::encode(sorted.into_iter())))
     }
 
     /// Drops the oldest tombstones beyond the limit.
