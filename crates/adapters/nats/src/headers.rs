@@ -106,7 +106,9 @@ pub(crate) fn encode<'a>(headers: Headers<'a>, missed: Missed, block: &mut Bytes
 /// The block of a message from JetStream: a status unless that is empty, the stored headers without a reply subject, and
 /// further ones. Empty if none is visible.
 pub fn header_block(status: &str, stored: Headers<'_>, more: &[(&str, &str)]) -> Bytes {
-    let mut block = BytesMut::from(VERSION);
+    let more_bytes: usize = more.iter().map(|(key, value)| key.len() + value.len() + 4).sum();
+    let mut block = BytesMut::with_capacity(VERSION.len() + more_bytes + 4);
+    block.extend_from_slice(VERSION);
     if !status.is_empty() {
         write!(block, " {}", one_line(status.as_bytes())).expect("the buffer grows");
     }

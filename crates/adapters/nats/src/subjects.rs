@@ -59,8 +59,12 @@ fn unprintable_at(text: &str) -> Option<char> {
 
 /// The Sinew name or pattern of a subject that is given as text.
 pub fn escape(subject: &str, has_wildcards: bool) -> String {
-    if !subject.starts_with('$') && is_plain(subject, has_wildcards) {
-        return subject.to_owned();
+    if is_plain(subject, has_wildcards) {
+        if let Some(key) = subject.strip_prefix("$KV.") {
+            return ["$kv.", key].concat();
+        } else if !subject.starts_with('$') {
+            return subject.to_owned();
+        }
     }
 
     let tokens = subject.split('.').map(|token| match token {
@@ -87,7 +91,7 @@ pub fn is_too_long(name: &[u8]) -> bool {
 
 /// Spells the subject of a bucket's key as JetStream does.
 pub fn as_jetstream_key(subject: Cow<'_, str>) -> Cow<'_, str> {
-    subject.strip_prefix("$kv.").map(|key| format!("$KV.{key}").into()).unwrap_or(subject)
+    subject.strip_prefix("$kv.").map(|key| ["$KV.", key].concat().into()).unwrap_or(subject)
 }
 
 /// The subject of a Sinew name.

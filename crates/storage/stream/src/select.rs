@@ -151,7 +151,9 @@ fn common_prefix(patterns: &[Pattern]) -> &[u8] {
 }
 
 pub(crate) fn last_message_on(index: &Index, topic: &str, through: u64, tables: &dyn Tables) -> Option<u64> {
-    let inside = index.get(through, tables).filter(|run| run.label.topic == topic);
+    // No run goes on beyond the end of the stream.
+    let inside = (through < index.last_seq).then(|| index.get(through, tables)).flatten();
+    let inside = inside.filter(|run| run.label.topic == topic);
     inside.map(|_| through).or_else(|| index.last_on(topic, through, tables))
 }
 

@@ -26,9 +26,10 @@ impl GetRequest {
         let scope = scope(filter_of(subject).ok_or_else(ApiError::no_message)?);
         let found = match self.start_ms()? {
             _ if !self.last_by_subj.is_empty() => call.log.store.select(scope, Which::Last(u64::MAX)).await,
-            Some(date) => call.log.store.next(scope, Start::TimeMs(date)).await,
+            // Boxed, so that the get of a key does not pay for their size.
+            Some(date) => Box::pin(call.log.store.next(scope, Start::TimeMs(date))).await,
             None if subject.is_empty() => call.log.store.select(scope, Which::Numbers(vec![self.seq])).await,
-            None => call.log.store.next(scope, Start::Seq(self.seq)).await,
+            None => Box::pin(call.log.store.next(scope, Start::Seq(self.seq))).await,
         };
         for_nats(found?).next().ok_or_else(ApiError::no_message)
     }
@@ -106,6 +107,12 @@ async fn find_directly(call: &Call<'_>, alias: &str, request: &GetRequest) -> Re
             found => return Ok((found?, known.row.alias.is_some())),
         }
     }
+
+    // Boxed, so that the usual get does not pay for its size.
+    Box::pin(find_after_asking(call, alias, request)).await
+}
+
+async fn find_after_asking(call: &Call<'_>, alias: &str, request: &GetRequest) -> Result<(Stored, bool), ApiError> {
     let stream = call.log.stream(alias).await?;
     if stream.rules.as_ref().is_some_and(|rules| !rules.allow_direct) {
         return Err(ApiError::no_stream());

@@ -62,5 +62,9 @@ fn date(text: Option<&str>, field: &str) -> Result<Option<u64>, ApiError> {
 
 /// Empty for the whole stream. `None` if the subject is invalid, and so matches nothing.
 pub(crate) fn filter_of(subject: &str) -> Option<Vec<String>> {
-    if matches!(subject, "" | ">") { Some(Vec::new()) } else { Some(vec![names::pattern(subject).ok()?.to_string()]) }
+    if matches!(subject, "" | ">") {
+        Some(Vec::new())
+    } else {
+        Some(vec![names::pattern(subject).ok()?.as_str().to_owned()])
+    }
 }

@@ -49,7 +49,8 @@ impl Stored {
         if self.headers.is_empty() && self.id.is_empty() && !self.is_marker && more.is_empty() {
             return Bytes::new();
         }
-        let (stored, ttl) = (Headers::decode(&self.headers).unwrap_or_default(), format!("{}s", self.ttl_ms / 1_000));
+        let stored = Headers::decode(&self.headers).unwrap_or_default();
+        let ttl = if self.is_marker { format!("{}s", self.ttl_ms / 1_000) } else { String::new() };
         // What Sinew's own clients and the stream itself do not write as headers.
         let mut implied = match (self.is_marker && stored.is_empty(), has_rules && self.ttl_ms > 0) {
             (true, true) => vec![(MARKER_REASON, "MaxAge"), (TTL, ttl.as_str()), (KV_OPERATION, "PURGE")],

@@ -67,7 +67,8 @@ impl Caller {
         let generation = self.permit.generation();
         let answer = match request.clone() {
             Request::Prepare { replicas, without, .. } => {
-                lookups::prepare(&self.context, &self.permit, replicas, &without).await?
+                // Boxed, so that a read does not pay for its size.
+                Box::pin(lookups::prepare(&self.context, &self.permit, replicas, &without)).await?
             }
             Request::Pull(pull) => match wait_ms {
                 Some(wait_ms) => self.send(Errand::Take(pull, wait_ms), Bytes::new()).await,

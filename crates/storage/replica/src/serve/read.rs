@@ -7,7 +7,8 @@ use bytes::Bytes;
 use sinew_stream::{Calendar, ClientId, MARKS_FORMAT, Piece, Selection, State};
 use sinew_wire::codec;
 use sinew_wire::stream::{
-    CatalogPage, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, ScheduleOwner, SchedulePage, Start,
+    CatalogPage, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, ScheduleOwner, SchedulePage, Scope,
+    Start, Which,
 };
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -49,7 +50,7 @@ impl Local {
             Request::List(list) => self.state.read().list(&list).map(Answer::from),
             Request::Copies(list) => self.state.read().copies(&list).map(Answer::from),
             Request::Consumers { stream, after } => self.state.read().list_consumers(&stream, &after).map(Answer::from),
-            Request::Select(scope, which) => Ok(self.load(self.checked(|state| state.select(&scope, &which))?).await?),
+            Request::Select(scope, which) => self.load_selected(&scope, &which).await,
             Request::Topics(scope, query) => self.checked(|state| state.topics(&scope, &query)).map(Answer::from),
             Request::StreamDetails { list, gaps } => {
                 self.checked(|state| state.stream_details(&list, gaps)).map(Answer::from)
@@ -69,6 +70,18 @@ impl Local {
             Request::Scan(scan) => self.scan(scan).await,
             _ => Err(Rejection::Invalid("the request is not a read".to_owned())),
         }
+    }
+
+    /// As [`Self::read`] for [`Request::Select`], with a future that is a fraction of the size.
+    pub(super) async fn select(&self, scope: &Scope, which: &Which) -> Result<Answer, Rejection> {
+        self.check_replica()?;
+        self.log.read_index().await?;
+        self.load_selected(scope, which).await
+    }
+
+    async fn load_selected(&self, scope: &Scope, which: &Which) -> Result<Answer, Rejection> {
+        let selection = self.checked(|state| state.select(scope, which))?;
+        Ok(self.load(selection).await?)
     }
 
     fn schedules(&self, stream: &str, after: u64, max: u32) -> Result<Box<SchedulePage>, Rejection> {

@@ -68,9 +68,10 @@ impl Router {
     pub(super) async fn ask(&self, errand: Errand, entries: Bytes) -> Answer {
         // Reading one message takes less time than a task and a channel for its answer would.
         let errand = match errand {
-            Errand::Read(request @ (Request::Get { .. } | Request::Select(..)))
-                if self.executor.local.has_replica() =>
-            {
+            Errand::Read(Request::Select(scope, which)) if self.executor.local.has_replica() => {
+                return self.executor.local.select(&scope, &which).boxed().await.unwrap_or_else(Answer::from);
+            }
+            Errand::Read(request @ Request::Get { .. }) if self.executor.local.has_replica() => {
                 let read = Arc::clone(&self.executor.local).read(request);
                 return read.boxed().await.unwrap_or_else(Answer::from);
             }
