@@ -112,7 +112,7 @@ pub struct Ed25519;
 
 impl Verifier for Ed25519 {
     fn verify(&self, peer: &PeerId, message: &[u8], signature: &[u8; 64]) -> bool {
-        // Every node checks every change of a subscription, and ring takes more than twice as long.
+        // Every node checks every change of a subscription, and ring is slower at that.
         let signature = Signature::from_bytes(signature);
         VerifyingKey::from_bytes(peer.public_key()).is_ok_and(|key| key.verify(message, &signature).is_ok())
     }
