@@ -81,7 +81,8 @@ impl MqttCodec {
         if self.outbound.is_online { tracker.next_read(&self.subscriptions, now) } else { None }
     }
 
-    /// Takes the answer to the last read, or `None` if it has failed.
+    /// Takes the answer to the last read, or `None` if it has failed. Before a page, pass a view with the store's date to
+    /// [`Self::follow_store`], if the leader tells one.
     pub fn take_page(&mut self, page: Option<Page>, now: Instant) {
         let Some(tracker) = &mut self.outbound.tracker else { return };
         self.outbound.encoder.has_gap |= tracker.take_page(page, &self.subscriptions, now);

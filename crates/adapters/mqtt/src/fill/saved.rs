@@ -19,8 +19,10 @@ impl Tracker {
     /// `in_flight_ms` is the arrival of the oldest message in flight, for a session that does not save those.
     /// `has_outage` saves a pending fault, for an outage that the next node would not know of.
     pub(crate) fn put(&self, in_flight_ms: Option<u64>, has_outage: bool, out: &mut BytesMut) {
+        // If the end of the gap is only a guess of this node's clock, the next node has to date the fault anew.
+        let is_undated = self.is_guessing() && self.gap.as_ref().is_some_and(|gap| gap.is_fault);
         out.put_u64(self.position_ms);
-        out.put_u8((self.is_fault_due || has_outage).into());
+        out.put_u8((self.is_fault_due || has_outage || is_undated).into());
 
         let unmet =
             self.gap.iter().filter(|gap| gap.is_fault).flat_map(|gap| &gap.reading).flat_map(|it| it.unordered());

@@ -95,6 +95,10 @@ impl Tracker {
         self.view.sources.as_ref().is_some_and(|sources| !sources.is_empty())
     }
 
+    pub(super) fn is_guessing(&self) -> bool {
+        self.view.is_guess
+    }
+
     #[inline]
     pub(crate) fn lacks_marks(&self) -> bool {
         self.view.lacks_marks

@@ -70,6 +70,9 @@ fn rare_runs_keep_the_promise_too() {
         (38_609, "an old message with a future date waits while its client is offline"),
         (50_835, "the second copy of a withdrawn message comes just before the gap closes"),
         (56_595, "a queue overflows after an election, and the session moves at once"),
+        (100_889, "a member reads its gap on a node with a slow clock, before the node has the store's date"),
+        (104_705, "a new copy reads from before its subscription, before the node has the store's date"),
+        (112_895, "a node with a slow clock dates a fault, and the member then moves"),
     ];
     for (seed, story) in runs {
         assert_eq!(promise::check(&World::run(seed)), Ok(()), "SINEW_SEEDS={seed}: {story}");

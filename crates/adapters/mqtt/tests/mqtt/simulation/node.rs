@@ -208,6 +208,22 @@ impl Node {
         self.sessions.values_mut().for_each(|session| session.server.codec.suspect_gap());
     }
 
+    fn learn_date(&mut self, start: Instant) {
+        let view = Arc::make_mut(&mut self.view);
+        view.clock = Clock { now: start, unix_ms: EPOCH_MS };
+        view.is_guess = false;
+    }
+
+    /// A node that has read a page asks for the store's date, unless it has it already.
+    pub(super) fn confirm_date(&mut self, start: Instant) {
+        if self.view.is_guess {
+            self.learn_date(start);
+            for Session { server, .. } in self.sessions.values_mut() {
+                server.codec.follow_store(Arc::clone(&self.view), true, server.now);
+            }
+        }
+    }
+
     /// Sets the time, and asks the leader for the store's date if that is due.
     pub(super) fn advance(&mut self, time_ms: u64, start: Instant, has_leader: bool) {
         let now = start + Duration::from_millis(time_ms);
@@ -221,10 +237,8 @@ impl Node {
             if has_leader {
                 self.dates.push_back(EPOCH_MS + time_ms);
                 let settled_ms = if self.dates.len() > ROUNDS_TO_SETTLE { self.dates.pop_front() } else { None };
-                let view = Arc::make_mut(&mut self.view);
-                view.clock = Clock { now: start, unix_ms: EPOCH_MS };
-                view.is_guess = false;
-                view.settled_ms = settled_ms.unwrap_or(0);
+                self.learn_date(start);
+                Arc::make_mut(&mut self.view).settled_ms = settled_ms.unwrap_or(0);
             }
         }
 

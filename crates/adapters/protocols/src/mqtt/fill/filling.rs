@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tracing::debug;
 
 use super::filler::Filler;
+use super::follow::confirm_date;
 use super::reader::Own;
 use crate::mqtt::key::Key;
 use crate::session::{ClientSession, stored_mark};
@@ -59,12 +60,14 @@ impl Filling {
     /// Passes news of the store to the codec, and starts the read that it asks for.
     #[inline]
     pub(in crate::mqtt) fn tend(&mut self, codec: &mut MqttCodec, now: Instant) {
+        // The codec must have a view that is at least as new as the page.
+        let answer = self.answer.as_mut().map(oneshot::Receiver::try_recv);
         let version = self.filler.version.load(Ordering::Acquire);
         if std::mem::replace(&mut self.version, version) != version {
             self.take_view(codec, now);
         }
 
-        if let Some(Ok(page)) = self.answer.as_mut().map(oneshot::Receiver::try_recv) {
+        if let Some(Ok(page)) = answer {
             self.answer = None;
             codec.take_page(page, now);
         }
@@ -150,6 +153,7 @@ async fn read_page(
     let (view, _) = filler.state();
     let own = Own { ids: [publisher, permit.permissions().id().unwrap_or(publisher)], mark: stored_mark(publisher) };
     let mut page = filler.reader.read(&read, &view, &own).await?;
+    confirm_date(filler).await?;
 
     // A member that may not read all of a gap must not keep the others from filling it.
     let permissions = permit.permissions();
@@ -160,7 +164,7 @@ async fn read_page(
             && permissions.check_subscription(&share.pattern, true).allowed
     };
     let (mut whole, partial): (Vec<_>, Vec<_>) = read.shares.drain(..).partition(may_read);
-    filler.shares.claim(id, &mut whole, view.clock.date(Instant::now())).await;
+    filler.shares.claim(id, &mut whole, filler.state().0.clock.date(Instant::now())).await;
 
     page.shares = whole.into_iter().chain(partial).collect();
     if !read.groups.is_empty() {

@@ -10,7 +10,7 @@ use sinew_mqtt::saved::Clock;
 use sinew_observe::wall_clock_ms;
 use sinew_peers::Mesh;
 use sinew_replica::serve::{LogDate, parse_patterns};
-use sinew_wire::stream::{CatalogRow, DEAD_LETTERS};
+use sinew_wire::stream::{CatalogRow, DEAD_LETTERS, Rejection};
 use tokio::time::{sleep, timeout};
 
 use super::filler::Filler;
@@ -120,9 +120,7 @@ async fn follow_date(filler: &Filler, mesh: Option<&Mesh>) {
             dates.retain(|date| *date <= clock.unix_ms);
             let settled_ms = if dates.len() > ROUNDS_TO_SETTLE { dates.pop_front() } else { None };
             filler.update(|view, _| {
-                view.clock = clock;
-                view.is_guess = told.is_none();
-                view.lacks_marks = told.map_or_else(|| has_streams(view), |told| !told.has_marks);
+                set_date(view, clock, told);
                 view.settled_ms = settled_ms.unwrap_or(0);
             });
         }
@@ -132,6 +130,24 @@ async fn follow_date(filler: &Filler, mesh: Option<&Mesh>) {
         }
         sleep(ROUND).await;
     }
+}
+
+/// Asks for the store's date, unless the node has it already. Call it before a session gets a page: by the node's own
+/// clock, the session would take the wrong part of the stream for its gap.
+pub(super) async fn confirm_date(filler: &Filler) -> Result<(), Rejection> {
+    if !filler.state().0.is_guess {
+        return Ok(());
+    }
+
+    let (clock, told) = read_clock(filler).await.ok_or_else(|| Rejection::Unavailable("no date".to_owned()))?;
+    filler.update(|view, _| set_date(view, clock, told));
+    Ok(())
+}
+
+fn set_date(view: &mut View, clock: Clock, told: Option<LogDate>) {
+    view.clock = clock;
+    view.is_guess = told.is_none();
+    view.lacks_marks = told.map_or_else(|| has_streams(view), |told| !told.has_marks);
 }
 
 /// `None` without a leader. The node's own clock counts, as far as the leader's answer allows it. Also returns that

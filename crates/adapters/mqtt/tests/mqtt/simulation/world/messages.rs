@@ -98,6 +98,10 @@ impl World {
 
     pub(super) fn serve(&mut self, index: usize, node: usize) {
         let now = self.now();
+        if self.reaches_store(node) && self.nodes[node].sessions[&index].read.is_some() {
+            self.nodes[node].confirm_date(self.start);
+        }
+
         let mut session = self.nodes[node].sessions.remove(&index).unwrap();
         if self.reaches_store(node)
             && let Some((read, _)) = session.read.take()
