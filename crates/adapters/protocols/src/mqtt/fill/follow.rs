@@ -119,10 +119,7 @@ async fn follow_date(filler: &Filler, mesh: Option<&Mesh>) {
 
             dates.retain(|date| *date <= clock.unix_ms);
             let settled_ms = if dates.len() > ROUNDS_TO_SETTLE { dates.pop_front() } else { None };
-            filler.update(|view, _| {
-                set_date(view, clock, told);
-                view.settled_ms = settled_ms.unwrap_or(0);
-            });
+            set_date(filler, clock, told, Some(settled_ms.unwrap_or(0)));
         }
 
         if round.is_multiple_of(ROUNDS_TO_WAKE) && may_have_streams(filler) {
@@ -140,14 +137,26 @@ pub(super) async fn confirm_date(filler: &Filler) -> Result<(), Rejection> {
     }
 
     let (clock, told) = read_clock(filler).await.ok_or_else(|| Rejection::Unavailable("no date".to_owned()))?;
-    filler.update(|view, _| set_date(view, clock, told));
+    set_date(filler, clock, told, None);
     Ok(())
 }
 
-fn set_date(view: &mut View, clock: Clock, told: Option<LogDate>) {
-    view.clock = clock;
-    view.is_guess = told.is_none();
-    view.lacks_marks = told.map_or_else(|| has_streams(view), |told| !told.has_marks);
+fn set_date(filler: &Filler, clock: Clock, told: Option<LogDate>, settled_ms: Option<u64>) {
+    let mut is_upgraded = false;
+    filler.update(|view, faults| {
+        view.clock = clock;
+        view.is_guess = told.is_none();
+        view.settled_ms = settled_ms.unwrap_or(view.settled_ms);
+
+        // Since the upgrade of the log, sessions may have dropped messages that they thought no replay could bring.
+        let lacks_marks = told.map_or_else(|| has_streams(view), |told| !told.has_marks);
+        is_upgraded = std::mem::replace(&mut view.lacks_marks, lacks_marks) && told.is_some_and(|told| told.has_marks);
+        *faults += u64::from(is_upgraded);
+    });
+
+    if is_upgraded {
+        filler.wake_sessions();
+    }
 }
 
 /// `None` without a leader. The node's own clock counts, as far as the leader's answer allows it. Also returns that
