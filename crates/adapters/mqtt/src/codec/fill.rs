@@ -27,6 +27,7 @@ impl MqttCodec {
     /// Lets a persistent session fill its gaps. Call it before [`Self::accept`] or [`Self::restore`], and with each new
     /// view. `is_drained` says that no item waits in the session's queue.
     pub fn follow_store(&mut self, view: Arc<View>, is_drained: bool, now: Instant) {
+        self.outbound.correct_dates(&view, now);
         let open_ms = self.outbound.open_ms(now);
         let Some(tracker) = &mut self.outbound.tracker else {
             self.subscriptions.set_guess(view.is_guess);

@@ -20,7 +20,7 @@ impl Tracker {
     /// `has_outage` saves a pending fault, for an outage that the next node would not know of.
     pub(crate) fn put(&self, in_flight_ms: Option<u64>, has_outage: bool, out: &mut BytesMut) {
         // If the end of the gap is only a guess of this node's clock, the next node has to date the fault anew.
-        let is_undated = self.is_guessing() && self.gap.as_ref().is_some_and(|gap| gap.is_fault);
+        let is_undated = self.guessed_from_ms().is_some() && self.gap.as_ref().is_some_and(|gap| gap.is_fault);
         out.put_u64(self.position_ms);
         out.put_u8((self.is_fault_due || has_outage || is_undated).into());
 

@@ -95,8 +95,9 @@ impl Tracker {
         self.view.sources.as_ref().is_some_and(|sources| !sources.is_empty())
     }
 
-    pub(super) fn is_guessing(&self) -> bool {
-        self.view.is_guess
+    /// The first date that the node's own clock has given to this session, while the store's date is unknown.
+    pub(crate) fn guessed_from_ms(&self) -> Option<u64> {
+        self.view.is_guess.then_some(self.made_ms)
     }
 
     #[inline]

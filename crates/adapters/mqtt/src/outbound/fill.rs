@@ -1,13 +1,15 @@
 //! Keeps live messages behind those that a session reads from the store.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BytesMut;
 use sinew_core::session::Session;
 
 use super::{MAX_IN_FLIGHT_BYTES, Outbound};
-use crate::fill::fingerprints::fingerprint;
+use crate::fill::fingerprints::{SKEW_MS, fingerprint};
 use crate::fill::held::Live;
+use crate::fill::store::View;
 use crate::message::{Message, RESTORED, Stored};
 use crate::names;
 use crate::packet::Qos;
@@ -139,6 +141,22 @@ impl Outbound {
         self.backlog_bytes += gap.held.bytes();
         let held = std::iter::from_fn(|| gap.held.remove(0)).map(|live| (live.copy, live.confirm));
         self.backlog = held.chain(self.backlog.drain(..)).collect();
+    }
+
+    /// Moves the dates of the queued messages back, if a clock that was ahead has guessed them. Otherwise those messages
+    /// would later pass for new ones. Call it before the tracker takes the view.
+    pub(crate) fn correct_dates(&mut self, view: &View, now: Instant) {
+        let Some(tracker) = &self.tracker else { return };
+        let error_ms = tracker.date(now).saturating_sub(view.clock.date(now));
+        let Some(guessed_from_ms) = tracker.guessed_from_ms().filter(|_| error_ms > SKEW_MS) else { return };
+
+        for (copy, _) in self.backlog.iter_mut().filter(|(copy, _)| copy.arrived_ms >= guessed_from_ms) {
+            let dated = Message { arrived_ms: copy.arrived_ms.saturating_sub(error_ms), ..copy.message() };
+            *copy = Stored::new(&dated, &self.budget).unwrap_or_else(|| Arc::clone(copy));
+        }
+
+        // A record takes new messages only at its end, so all get new numbers.
+        self.first += self.backlog.len() as u64;
     }
 
     pub(crate) fn may_fill(&self) -> bool {

@@ -73,6 +73,7 @@ fn rare_runs_keep_the_promise_too() {
         (100_889, "a member reads its gap on a node with a slow clock, before the node has the store's date"),
         (104_705, "a new copy reads from before its subscription, before the node has the store's date"),
         (112_895, "a node with a slow clock dates a fault, and the member then moves"),
+        (221_849, "a fast clock dates a queued message, and the client returns at that date"),
     ];
     for (seed, story) in runs {
         assert_eq!(promise::check(&World::run(seed)), Ok(()), "SINEW_SEEDS={seed}: {story}");
