@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use crate::calendar::Calendar;
 use crate::epochs::Term;
-use crate::marks::NO_SESSION;
 use crate::replaced::Replaced;
-use crate::run::Run;
+use crate::run::{NO_SESSION, Run};
 use crate::tables::Tables;
 
 /// The format of the log from which the disk is the only limit of runs, keys and ids, and large jobs are done in steps.

@@ -109,12 +109,12 @@ pub use item::{Account, Ahead, ClientId, FormatError, Item, Owned, PlainRun, Tic
 pub use leaf_time::{LEAF_TIME_HEADER, has_leaf_time};
 pub use leases::ANY_WORKER;
 pub use marker::encode_expiry_headers;
-pub use marks::{NO_SESSION, shown_mark};
+pub use marks::shown_mark;
 pub use objects::ObjectStore;
 pub use read::Selection;
 pub use refill::Refill;
 pub use replaced::Replaced;
-pub use run::{Location, Piece};
+pub use run::{Location, NO_SESSION, Piece};
 pub use state::State;
 pub use stream::parse_patterns;
 pub use tables::{MemoryTables, Tables};

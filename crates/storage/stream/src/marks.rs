@@ -4,10 +4,8 @@
 //! clients in a replay, and never its own. So each run has a *mark*, which only nodes can set or read.
 
 use crate::read::Selection;
+use crate::run::NO_SESSION;
 use crate::state::State;
-
-/// The mark of messages that no persistent MQTT session has published.
-pub const NO_SESSION: u32 = 0;
 
 impl State {
     /// Whether the log's format has marks. If not, the leader must propose items [without them](crate::Item::without_marks).

@@ -9,6 +9,9 @@ use sinew_wire::{PeerId, entry};
 use crate::cause::Cause;
 use crate::key::{Fields, Reader};
 
+/// The mark of messages that no persistent MQTT session has published.
+pub const NO_SESSION: u32 = 0;
+
 /// A range of bytes in the content of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Location {
