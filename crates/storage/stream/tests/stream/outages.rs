@@ -1,7 +1,7 @@
 //! From format 8 on, outages do not age message ids, and full disks cost no attempts.
 
 use proptest::prelude::*;
-use sinew_stream::{LEASES_FORMAT, MemoryTables, OUTAGES_FORMAT, State, Tables};
+use sinew_stream::{LEASES_FORMAT, MemoryTables, OUTAGES_FORMAT, State, Tables, references};
 use sinew_wire::codec;
 use sinew_wire::stream::{
     Operation, OrderBy, Part, Purge, Rejection, Response, Scope, StreamConfig, Transaction, Verdict,
@@ -127,8 +127,20 @@ fn the_outages_of_format_8_are_still_read_and_written() {
     let files = ["snapshot", "tables"].map(|part| stored(&format!("{part}-8-outages")));
     assert_eq!(log.state.snapshot(), files[0]);
 
-    // The stored runs have no marks yet, so they differ from those that are written today.
     let rows: Vec<(Vec<u8>, Vec<u8>)> = codec::decode(&files[1]).unwrap();
+    let mut written = Vec::new();
+    log.state.tables().scan(&[], &[0xFF], &mut |key, value| {
+        written.push((key.to_vec(), value.to_vec()));
+        true
+    });
+
+    // The stored runs have no marks yet. All other rows, and the keys of the runs, are still written as they were.
+    let is_reference = |key: &&Vec<u8>| references::location(key).is_some();
+    let runs: Vec<_> =
+        rows.iter().map(|(key, _)| key).filter(is_reference).map(|key| references::run_key(key)).collect();
+    let comparable = |(key, value): &(Vec<u8>, Vec<u8>)| (key.clone(), (!runs.contains(key)).then(|| value.clone()));
+    assert_eq!(written.iter().map(comparable).collect::<Vec<_>>(), rows.iter().map(comparable).collect::<Vec<_>>());
+
     let mut tables = Box::<MemoryTables>::default();
     rows.iter().for_each(|(key, value)| tables.insert(key, value));
     log.state = State::restore(&files[0], tables, &mut || {}).unwrap();
