@@ -2,7 +2,7 @@
 # A step's result is kept under a hash of the files that the step covers. So no branch, file time or clone's path matters.
 
 # The files from which the node, the SDKs and the command are built, as git pathspecs.
-product='.cargo Cargo.toml Cargo.lock packaging/protobuf-build node/Cargo.toml node/build.rs node/src
+product='.cargo Cargo.toml Cargo.lock packaging/futures-timer packaging/protobuf-build node/Cargo.toml node/build.rs node/src
   :(glob)crates/**/Cargo.toml :(glob)crates/**/build.rs :(glob)crates/**/src/** crates/monitoring/console/web
   python/Cargo.toml python/pyproject.toml python/sinew python/src'
 # The checker of the promises, without its README.
