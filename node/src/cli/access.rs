@@ -193,6 +193,9 @@ pub(crate) struct NewInvite {
     /// Write DIR/join for SINEW_JOIN_FILE
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
+    /// Sign without a node, to restore this backup after all nodes were lost
+    #[arg(long, value_name = "PATH", requires = "dir", conflicts_with = "role")]
+    pub(crate) backup: Option<PathBuf>,
     /// How long the invite is valid [default: 1d; unlimited with --role or --dir]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) duration: Option<Duration>,

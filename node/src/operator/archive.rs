@@ -4,7 +4,7 @@
 //! passing off an old list as the current one.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use sinew_access::{Head, Realm, SignedList};
@@ -24,6 +24,10 @@ pub(crate) struct Archive {
 impl Archive {
     pub(crate) fn of(file: &KeyFile) -> Self {
         Self { dir: file.path.with_extension("lists"), realm: file.key.realm().clone() }
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// The signatures of the stored lists, newest first.

@@ -6,6 +6,7 @@ pub(crate) mod clock;
 pub(crate) mod files;
 pub(crate) mod history;
 pub(crate) mod key_file;
+pub(crate) mod offline;
 pub(crate) mod outcome;
 pub(crate) mod prompt;
 pub(crate) mod session;

@@ -104,8 +104,8 @@ pub fn list_version(data_dir: &Path) -> io::Result<Option<ListVersion>> {
     let saved = state_file::read(&data_dir.join(STATE))?.version;
     let of_backup = ListVersion::read(&store_directory(data_dir), &realm)?;
 
-    let newest = signed.map(|head| head.version()).unwrap_or_default().max(saved).max(of_backup);
-    Ok(Some(ListVersion::new(&realm, newest)))
+    let newest = signed.as_ref().map(Head::version).unwrap_or_default().max(saved).max(of_backup);
+    Ok(Some(ListVersion::new(&realm, newest, signed.as_ref())))
 }
 
 fn write_list(dir: &Path, signed: &SignedList) -> io::Result<()> {

@@ -9,10 +9,10 @@ use sinew_access::{Invite, InviteFile, InviteScope, JoinFile, List, Name, Realm,
 
 use super::invocation::Invocation;
 use crate::cli::NewInvite;
-use crate::exit::{Code, usage};
+use crate::exit::{Code, code_of, failure, usage, words};
 use crate::operator::change::Operator;
 use crate::operator::key_file::hosts_or;
-use crate::operator::{clock, files};
+use crate::operator::{clock, files, offline};
 
 pub(super) const ONE_DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -49,8 +49,14 @@ pub(crate) fn write_join_file(path: &Path, invite: Invite, signed: &SignedList) 
 }
 
 pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code> {
-    let (mut operator, output) = (invocation.operator().await?, invocation.output);
+    if let (Some(dir), Some(backup)) = (&new.dir, &new.backup) {
+        return for_restore(&new, &dir.join(JOIN_FILE), backup, invocation);
+    }
+
+    let output = invocation.output;
     let for_clients = new.role.is_some();
+    let mut operator =
+        invocation.operator().await.map_err(|error| if for_clients { error } else { suggest_backup(error) })?;
     let valid = new.duration.or_else(|| (!for_clients && new.dir.is_none()).then_some(ONE_DAY));
     operator.check_clock(valid)?;
     let pending = PendingInvite::new(new.name, new.role.map_or(InviteScope::Nodes, InviteScope::Role), valid)?;
@@ -86,6 +92,34 @@ pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code>
     };
     fields["file"] = json!(path);
     outcome.print_with(output, &fields, &format!("wrote {}; use it like this: {next}", path.display()))
+}
+
+/// `sinew invite --backup`. The new list reaches the nodes in the join file.
+fn for_restore(new: &NewInvite, path: &Path, backup: &Path, invocation: &Invocation) -> Result<Code> {
+    let file = invocation.realm_key()?;
+    let hosts = hosts_or(&new.at, &file.nodes)?;
+    let pending = PendingInvite::new(new.name.clone(), InviteScope::Nodes, new.duration)?;
+    files::ensure_writable(path)?;
+
+    let action = format!("invite {}", pending.name);
+    let signed = offline::sign(&file, backup, &action, invocation.output, |list| pending.add_to(list))?;
+    write_join_file(path, pending.finish(file.key.realm(), &signed, hosts)?, &signed)?;
+
+    let result = json!({
+        "name": pending.name.as_str(), "until": pending.until.map(|until| until.to_string()), "file": path,
+        "version": signed.head().version().list,
+    });
+    let path = path.display();
+    invocation.output.result(&result, format_args!("wrote {path}; on each new host: sinew realm join {path}"))?;
+    Ok(Code::Ok)
+}
+
+fn suggest_backup(error: anyhow::Error) -> anyhow::Error {
+    let advice = "If all nodes are lost and you are restoring a backup: sinew invite --dir DIR --backup PATH";
+    match code_of(&error) {
+        code @ (Code::CannotConnect | Code::Denied) => failure(code, format!("{}\n{advice}", words(&error))),
+        _ => error,
+    }
 }
 
 /// `sinew realm confirm`. Every change of the list adds the nodes that have joined, so an empty one is enough.

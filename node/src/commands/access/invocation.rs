@@ -21,7 +21,11 @@ pub(super) struct Invocation {
 impl Invocation {
     /// Connects to change the list, which needs the realm key.
     pub(super) async fn operator(&self) -> Result<Operator> {
-        self.operator_with(self.key_file()?.ok_or_else(|| self.no_key())?).await
+        self.operator_with(self.realm_key()?).await
+    }
+
+    pub(super) fn realm_key(&self) -> Result<KeyFile> {
+        self.key_file()?.ok_or_else(|| self.no_key())
     }
 
     pub(super) async fn operator_with(&self, file: KeyFile) -> Result<Operator> {

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use sinew_access::{Access, Realm, Version};
+use sinew_access::{Access, Head, Realm, Version};
 
 use crate::channel::json;
 use crate::host;
@@ -20,6 +20,9 @@ pub struct ListVersion {
     realm: String,
     signer: u32,
     version: u64,
+    /// Tells lists with the same version apart. Releases before 0.1.6 neither write nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -30,15 +33,16 @@ struct File {
 }
 
 impl ListVersion {
-    /// This version of this realm's list.
-    pub fn new(realm: &Realm, version: Version) -> Self {
-        Self { realm: realm.root().to_string(), signer: version.signer, version: version.list }
+    /// This version of this realm's list. `current` is the node's list, which may be an older one.
+    pub fn new(realm: &Realm, version: Version, current: Option<&Head>) -> Self {
+        let id = current.filter(|head| head.version() == version).map(Head::id);
+        Self { realm: realm.root().to_string(), signer: version.signer, version: version.list, id }
     }
 
     /// A backup of a restored store requires no less than the backup that it came from.
     pub(super) fn of(access: &Access) -> Option<Self> {
         let head = access.signed()?.head();
-        Some(Self::new(head.realm(), head.version().max(access.required())))
+        Some(Self::new(head.realm(), head.version().max(access.required()), Some(head)))
     }
 
     /// The version, of whichever realm.
@@ -46,14 +50,28 @@ impl ListVersion {
         Version { signer: self.signer, list: self.version }
     }
 
+    /// Whether it is a list of this realm.
+    pub fn is_of(&self, realm: &Realm) -> bool {
+        self.realm == realm.root().to_string()
+    }
+
+    /// Whether it is known to be exactly this list.
+    pub fn names(&self, head: &Head) -> bool {
+        *self == Self::new(head.realm(), head.version(), Some(head))
+    }
+
     /// The version that the backup in a replica's directory has recorded. It is the lowest one if the backup is of
     /// another realm, or of a release before 0.1.5. Blocks.
     pub fn read(directory: &Path, realm: &Realm) -> io::Result<Version> {
+        Ok(Self::load(directory)?.filter(|list| list.is_of(realm)).map(|list| list.version()).unwrap_or_default())
+    }
+
+    /// The list that the backup in a replica's directory has recorded, if any. Blocks.
+    pub fn load(directory: &Path) -> io::Result<Option<Self>> {
         let path = directory.join(NAME);
         match host::read_file(&path).and_then(|bytes| parse(&bytes)) {
-            Ok(list) if list.realm == realm.root().to_string() => Ok(list.version()),
-            Ok(_) => Ok(Version::default()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Version::default()),
+            Ok(list) => Ok(Some(list)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
         }
     }
