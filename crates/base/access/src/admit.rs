@@ -115,12 +115,13 @@ impl Access {
 
     /// Whether a retained value may stay. It must go if its publisher is revoked, or if the list is enforced and the
     /// publisher's line does not allow the topic. If the publisher has no line in the list, the value stays, because
-    /// another node may have admitted that publisher by a certificate.
+    /// another node may have admitted that publisher by a certificate. A list that is older than a restored backup may
+    /// lack the permission, so only its revocations count.
     pub fn may_retain(&self, publisher: PeerId, topic: &str) -> bool {
         let list = self.signed().filter(|signed| !self.is_open(signed.head().note().at)).map(SignedList::list);
         match list.and_then(|list| Some((list, list.by_key(publisher)?.1))) {
             _ if self.is_revoked(publisher) => false,
-            Some((list, Entry::Client(name, _))) => {
+            Some((list, Entry::Client(name, _))) if !self.is_older_than_backup() => {
                 list.grant_of(name, ClientId::Any).is_ok_and(|grant| permissions(grant, None).may(Verb::Publish, topic))
             }
             _ => true,
@@ -223,8 +224,7 @@ impl Access {
         self.admit_on(None, login, client_id, origin, clock)
     }
 
-    /// [Admits](Self::admit_as) a client on the listener with this protocol and port, which its `via` must allow. A saved
-    /// session has no listener.
+    /// [Admits](Self::admit_as) a client on the listener with this protocol and port, which its `via` must allow.
     pub fn admit_on(
         &self,
         listener: Option<(&'static str, u16)>,
@@ -235,6 +235,19 @@ impl Access {
     ) -> Result<Arc<Permissions>, Refusal> {
         let permissions = self.judge(Claim::new(login), client_id, origin, clock).on(listener);
         permissions.refusal().map_or_else(|| Ok(Arc::new(permissions)), Err)
+    }
+
+    /// Admits a saved MQTT session. Fails only if its [login has ended](Refusal::ends_login). During any other refusal
+    /// the result allows nothing, until it is [readmitted](Self::readmit).
+    pub fn admit_saved(
+        &self,
+        login: &Login<'_>,
+        client_id: &str,
+        origin: Origin,
+        clock: Timestamp,
+    ) -> Result<Arc<Permissions>, Refusal> {
+        let permissions = self.judge(Claim::new(login), Some(client_id), origin, clock);
+        permissions.refusal().filter(|refusal| refusal.ends_login()).map_or_else(|| Ok(Arc::new(permissions)), Err)
     }
 
     /// Admits a connected client again, under another list of the same realm or at a later time. If it is no longer

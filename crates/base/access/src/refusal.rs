@@ -87,6 +87,12 @@ impl Refusal {
 
     /// The token fails a condition of its line, or gets no role.
     pub const WRONG_CLAIMS: Self = Self::Token("lacks the claims that its issuer's line asks for");
+
+    /// Whether the login is revoked, or the list no longer has it. Any other refusal is temporary, and the login keeps
+    /// its MQTT sessions.
+    pub const fn ends_login(self) -> bool {
+        matches!(self, Self::Revoked | Self::WrongLogin | Self::UnknownName | Self::UnknownKey(_) | Self::Token(_))
+    }
 }
 
 /// Refusals travel as text, also between releases. These functions are the only ones that read it.

@@ -72,7 +72,9 @@ impl Gateway {
         let (login, origin) = Login::from_saved(saved).ok_or(Refusal::WrongLogin)?;
         let source = Source { protocol: "mqtt", address: "a saved session".to_owned(), listener: None };
         let access = &self.0.config.access;
-        access.clients.admit(&login, Some(client_id), access.trusted(origin), source)
+        access
+            .clients
+            .admit_by(&login, source, |list| list.admit_saved(&login, client_id, access.trusted(origin), now()))
     }
 
     /// How far connections from loopback are trusted.

@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sinew_access::JoinFile;
+use sinew_access::{Invite, JoinFile};
 use sinew_link::{Dialer, Identity};
 use sinew_observe::{Health, Readings, Scope};
 use sinew_peers::{AccessControl, AccessParts, AccessService, AccessStore, Gateway};
@@ -46,6 +46,10 @@ impl AccessSetup {
 
     pub(crate) const fn is_invited(&self) -> bool {
         self.join_file.is_some()
+    }
+
+    pub(crate) fn invite(&self) -> Option<&Invite> {
+        self.join_file.as_ref().map(|file| &file.invite)
     }
 
     pub(crate) async fn start(

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::report::Closing;
-use sinew_access::{Login, Origin, Permissions, Permit, Preview, Refusal, SharedAccess, Timestamp};
+use sinew_access::{Access, Login, Origin, Permissions, Permit, Preview, Refusal, SharedAccess, Timestamp};
 use sinew_wire::{OverQuota, PeerId, Quota};
 use tokio::sync::Notify;
 
@@ -59,6 +59,11 @@ impl Admission {
     pub fn adopt(&self, fresh: &Self) -> bool {
         let Registration { client, table, .. } = &*self.0;
         let _updating = client.updating.lock();
+
+        // A session that was restored during a refusal has had no line, and so no meter.
+        if let Some(usage) = &fresh.0.usage {
+            client.permit.share_meter(Arc::clone(&usage.meter));
+        }
 
         let after = table.access.load().readmit(&fresh.permit().permissions(), now());
         table.note_expiry(&after);
@@ -162,18 +167,26 @@ impl Admissions {
         origin: Origin,
         source: Source,
     ) -> Result<Admission, Refusal> {
+        let listener = source.listener;
+        self.admit_by(login, source, |access| access.admit_on(listener, login, client_id, origin, now()))
+    }
+
+    /// Registers a client with the permissions that `judge` finds in the current list.
+    pub(crate) fn admit_by(
+        self: &Arc<Self>,
+        login: &Login<'_>,
+        source: Source,
+        judge: impl FnOnce(&Access) -> Result<Arc<Permissions>, Refusal>,
+    ) -> Result<Admission, Refusal> {
         let generation = self.access.generation();
-        let permissions =
-            self.access.load().admit_on(source.listener, login, client_id, origin, now()).inspect_err(|refusal| {
-                let peer = match login {
-                    Login::Key(key, certificate) => {
-                        (Some(*key), certificate.map(|certificate| certificate.name.as_str()))
-                    }
-                    Login::Secret { name, .. } | Login::Issued(name, _) | Login::Tls(name) => (None, Some(*name)),
-                    _ => (None, None),
-                };
-                self.record(peer, &source, None, *refusal);
-            })?;
+        let permissions = judge(&self.access.load()).inspect_err(|refusal| {
+            let peer = match login {
+                Login::Key(key, certificate) => (Some(*key), certificate.map(|certificate| certificate.name.as_str())),
+                Login::Secret { name, .. } | Login::Issued(name, _) | Login::Tls(name) => (None, Some(*name)),
+                _ => (None, None),
+            };
+            self.record(peer, &source, None, *refusal);
+        })?;
         let source = Arc::new(source);
         let sink = ClientSink(Arc::clone(&self.denials), Arc::clone(&source));
         let permit = Permit::new(Arc::clone(&permissions), Some(Box::new(sink)));
