@@ -173,6 +173,7 @@ pub(crate) fn mesh(config: &Settings) -> MeshConfig {
     };
     let mut made = MeshConfig {
         name: config.node_name(),
+        uses_mdns: overlay(config).mdns,
         pool,
         seed: rand::random(),
         call_dead_after: config.limits.provider_silence,

@@ -94,15 +94,16 @@ impl Mesh {
         let pubsub = parts.pubsub.clone();
         let join = Join::start(&context, (pubsub.clone(), parts.discovery.clone()), commands.clone());
         let services = (parts.pubsub, parts.discovery, parts.changes);
-        let driver = Driver::new(Arc::clone(&context), membership, services, parts.client_addresses);
+        let driver =
+            Driver::new(Arc::clone(&context), membership, services, parts.client_addresses, join.on_first_member());
         context.tasks.spawn(driver.run(events, receiver));
         context.tasks.spawn(crate::pool::task::run(Arc::clone(&context), requests));
         Self { context, commands, join, pubsub }
     }
 
     /// Waits until this node has the subscriptions and services of the nodes that it expects: those of its seeds, its
-    /// invite and its last run. It searches for `limit`, or for [`JOIN_TIMEOUT`] if it is just meeting its first node,
-    /// and then only [catches up](Self::catch_up). Cancel safe.
+    /// invite, its local network and its last run. It searches for `limit`, or for [`JOIN_TIMEOUT`] if it is just
+    /// meeting its first node, and then only [catches up](Self::catch_up). Cancel safe.
     pub async fn joined(&self, limit: Duration) {
         self.join.clone().wait(limit).await;
 

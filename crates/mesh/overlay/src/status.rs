@@ -90,6 +90,8 @@ pub struct Status {
     pub meeting_port: Vec<BootstrapStatus>,
     /// A node of another realm has answered at the meeting port.
     pub is_meeting_port_foreign: bool,
+    /// The nodes that multicast DNS has found, without those that could not be dialled or are not of the realm.
+    pub nearby: Vec<PeerId>,
     /// Connected peers of the realm.
     pub peers: usize,
     /// Open connections, including those to unidentified peers.

@@ -43,6 +43,8 @@ pub struct MeshConfig {
     pub access: AccessControl,
     /// Whether the overlay has bootstrap addresses.
     pub has_seeds: bool,
+    /// Whether the overlay searches the local network by multicast DNS.
+    pub uses_mdns: bool,
     /// The members that this node knew in its last run.
     pub remembered: Vec<FormerMember>,
     /// Set if this node meets the other programs on its host.
@@ -97,6 +99,7 @@ impl MeshConfig {
             access: AccessControl::unrestricted(),
             name: String::new(),
             has_seeds: false,
+            uses_mdns: false,
             remembered: Vec::new(),
             local_nodes: None,
             pool: PoolConfig::default(),

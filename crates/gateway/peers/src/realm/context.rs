@@ -97,14 +97,18 @@ impl Context {
         calls: Calls,
         metrics: Metrics,
     ) -> Self {
+        let mut first_tags = tags::initial(&config.name);
+        first_tags.extend(config.access.first_tags.clone());
+        if config.uses_mdns || config.local_nodes.is_some() {
+            first_tags.insert(tags::JOINING, "1".to_owned());
+        }
+
         Self {
             peer: info.peer,
             started: Instant::now(),
             epoch: AtomicU64::new(info.epoch),
             members: Members::default(),
-            tags: watch::Sender::new(
-                tags::initial(&config.name).into_iter().chain(config.access.first_tags.clone()).collect(),
-            ),
+            tags: watch::Sender::new(first_tags),
             channels: ChannelHandlers::default(),
             pool,
             overlay,

@@ -56,6 +56,9 @@ pub(crate) enum Command {
 /// Derives the URLs of the client listeners from the overlay's multiaddresses.
 pub type ClientAddresses = Box<dyn Fn(&[String]) -> Vec<String> + Send>;
 
+/// Called before the first member becomes visible to other tasks.
+pub(crate) type FirstMember = Box<dyn FnOnce() + Send>;
+
 /// The peer, id and outcome of a request.
 type Response = (PeerId, u64, Result<Bytes, RequestError>);
 
@@ -73,6 +76,7 @@ pub(crate) struct Driver {
     away: HashMap<PeerId, Arc<Member>>,
     /// The epochs of the members that were away when the last run ended, until they are told of their gap.
     untold: HashMap<PeerId, u64>,
+    on_first_member: Option<FirstMember>,
     freshness: Freshness,
     absence: Absence,
     /// Gathered from one batch of the membership's events.
@@ -91,6 +95,7 @@ impl Driver {
         membership: Membership,
         (pubsub, discovery, changes): (PubSub, Discovery, LocalChanges),
         data: ClientAddresses,
+        on_first_member: FirstMember,
     ) -> Self {
         Self {
             mesh: context.overlay.listen_addresses(),
@@ -102,6 +107,7 @@ impl Driver {
             changes,
             data,
             away: HashMap::new(),
+            on_first_member: Some(on_first_member),
             freshness: Freshness::default(),
             absence: Absence::new(),
             overlooked: Overlooked::default(),
@@ -404,6 +410,9 @@ impl Driver {
         self.freshness.met(member.peer, member.record.load().version, Instant::now());
         self.discovery.set_unseen(member.peer, Some(Unseen::Arriving));
         self.context.is_learning.store(true, Ordering::Release);
+        if let Some(notify) = self.on_first_member.take() {
+            notify();
+        }
         self.context.members.insert(member);
         self.context.metrics.peers.set(self.context.members.len() as i64);
         self.discovery.set_members(self.context.members.len());

@@ -1,23 +1,27 @@
-//! The start of a node that knows of others: it follows the node's [`Standing`], and lets clients wait meanwhile.
+//! The start of a node that expects others: it follows the node's [`Standing`], and lets clients wait meanwhile.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use sinew_pubsub::PubSub;
 use sinew_services::find::{Discovery, Unseen};
 use sinew_wire::{Features, PeerId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 use tracing::info;
 
 use crate::realm::config::UNKNOWN_TIME;
 use crate::realm::context::Context;
-use crate::realm::driver::Command;
+use crate::realm::driver::{Command, FirstMember};
 use crate::realm::member::Member;
+use crate::realm::reach::{LocalMembers, expects_realm, found_nearby, has_reached_realm};
+use crate::realm::search::Search;
 use crate::realm::standing::{Facts, Standing};
+use crate::realm::tags;
 
 /// After this time a node serves all clients, with the nodes that it has found.
 pub const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
@@ -50,6 +54,8 @@ pub(crate) struct Join {
     /// Holds the time at which the search began, and closes when clients need not wait.
     waiting: watch::Receiver<Option<Instant>>,
     standing: watch::Receiver<Standing>,
+    /// Gone once the standing is final.
+    follower: Weak<Follower>,
 }
 
 /// The task that follows the join.
@@ -60,6 +66,14 @@ struct Follower {
     standing: watch::Sender<Standing>,
     /// The task that asks a member about the unreachable nodes, once it has been started.
     briefing: OnceLock<JoinHandle<()>>,
+    /// Locked from reading the facts until the standing is set, because the membership task sets it too.
+    findings: Mutex<Findings>,
+}
+
+/// What one review passes on to the next.
+struct Findings {
+    search: Search,
+    local: LocalMembers,
 }
 
 impl Join {
@@ -80,18 +94,30 @@ impl Join {
         }
 
         let (progress, waiting) = watch::channel(None);
-        let follower = Follower {
+        let search = if context.config.uses_mdns { Search::First(context.started) } else { Search::Over };
+        let follower = Arc::new(Follower {
             context: Arc::clone(context),
             pubsub,
             discovery,
             standing: watch::Sender::new(Standing::Met),
             briefing: OnceLock::new(),
-        };
-        let standing = follower.standing.subscribe();
+            findings: Mutex::new(Findings { search, local: LocalMembers::default() }),
+        });
+        let join = Self { waiting, standing: follower.standing.subscribe(), follower: Arc::downgrade(&follower) };
         follower.set(Standing::Searching);
 
         context.tasks.spawn(context.stop.clone().run_until_cancelled_owned(follower.run(commands, progress)));
-        Self { waiting, standing }
+        join
+    }
+
+    /// For the membership task. Whoever sees the first member must also see that the node is catching up.
+    pub(crate) fn on_first_member(&self) -> FirstMember {
+        let follower = Weak::clone(&self.follower);
+        Box::new(move || {
+            if let Some(follower) = follower.upgrade() {
+                follower.resume();
+            }
+        })
     }
 
     pub(crate) fn standing(&self) -> Standing {
@@ -119,6 +145,7 @@ impl Join {
                 let age = context.started.elapsed();
                 let has_answer = context.config.access.joining().answering.is_some();
                 is_greeting(context)
+                    || self.follower.upgrade().is_some_and(|follower| follower.is_searching_nearby())
                     || (has_answer && age < ANSWERED_JOIN_TIMEOUT)
                     || (awaits_local_node(context) && age < LOCAL_JOIN_TIMEOUT)
             }
@@ -144,7 +171,7 @@ async fn catch_up(context: &Context) {
 }
 
 impl Follower {
-    async fn run(self, commands: mpsc::Sender<Command>, progress: watch::Sender<Option<Instant>>) {
+    async fn run(self: Arc<Self>, commands: mpsc::Sender<Command>, progress: watch::Sender<Option<Instant>>) {
         let context = &*self.context;
 
         // Only then is it known whether the invite names other hosts.
@@ -156,12 +183,24 @@ impl Follower {
         tokio::select! {
             () = self.keep_reviewing(begun) => {}
             () = self.meet(commands) => {}
-            () = give_up(context) => info!(found = context.members.len(), "clients no longer wait for the other nodes"),
+            () = self.give_up() => info!(found = context.members.len(), "clients no longer wait for the other nodes"),
         }
-        let mut standing = self.review(begun);
+        self.review(begun);
         drop(progress);
 
-        let mut members = context.members.watchers.subscribe();
+        self.follow_until_met(begun).await;
+
+        // A node that has found nobody by multicast DNS works alone, but its realm may still turn up.
+        if context.config.uses_mdns && self.briefing.get().is_none() {
+            let mut standing = self.standing.subscribe();
+            _ = standing.wait_for(|standing| *standing != Standing::Met).await;
+            self.follow_until_met(begun).await;
+        }
+    }
+
+    async fn follow_until_met(&self, begun: Instant) {
+        let mut members = self.context.members.watchers.subscribe();
+        let mut standing = *self.standing.borrow();
         while standing != Standing::Met {
             let pause = if standing == Standing::CatchingUp { SHORT_PAUSE } else { LONG_PAUSE };
             let _unchanged = timeout(pause, members.changed()).await;
@@ -205,8 +244,43 @@ impl Follower {
         }
     }
 
+    /// Returns when clients have waited long enough.
+    async fn give_up(&self) {
+        let context = &*self.context;
+        let deadline = Instant::now() + JOIN_TIMEOUT;
+
+        sleep(SILENT_INVITE_TIMEOUT).await;
+        while self.is_searching_nearby() && Instant::now() < deadline {
+            sleep(SHORT_PAUSE).await;
+        }
+
+        let config = &context.config;
+        let expects_others = config.has_seeds || !config.remembered.is_empty() || awaits_local_node(context);
+        if expects_others || context.members.len() > 0 || config.access.joining().answering.is_some() {
+            sleep_until(deadline.into()).await;
+        }
+
+        let _endless = timeout(CATCH_UP_TIMEOUT, catch_up(context)).await;
+    }
+
+    fn is_searching_nearby(&self) -> bool {
+        self.findings.lock().search != Search::Over
+    }
+
+    /// The first member of a node that has searched in vain brings other members, which the node has yet to learn.
+    fn resume(&self) {
+        let mut findings = self.findings.lock();
+        let is_alone = *self.standing.borrow() == Standing::Met;
+
+        if self.context.config.uses_mdns && is_alone {
+            findings.search = Search::Late(Instant::now());
+            self.set(Standing::CatchingUp);
+        }
+    }
+
     fn review(&self, begun: Instant) -> Standing {
-        let mut facts = facts(&self.context, begun);
+        let mut findings = self.findings.lock();
+        let mut facts = facts(&self.context, &mut findings, begun);
         if facts.has_members && Standing::of(facts) == Standing::Met {
             facts.is_learning = !self.briefing.get_or_init(|| self.ask_about_absent_nodes()).is_finished();
         }
@@ -242,68 +316,35 @@ impl Follower {
             self.discovery.set_unseen(self.context.peer, standing.unseen());
             self.standing.send_replace(standing);
         }
+
+        if standing == Standing::Met {
+            self.context.tags.send_if_modified(|own| own.remove(tags::JOINING).is_some());
+        }
     }
 }
 
 /// Reads each fact before the facts that it may turn into, so that no change slips through between two readings.
-fn facts(context: &Context, begun: Instant) -> Facts {
+fn facts(context: &Context, findings: &mut Findings, begun: Instant) -> Facts {
+    if findings.search != Search::Over {
+        findings.search = findings.search.after(found_nearby(context), Instant::now());
+    }
+
     let doubt_until = begun + UNKNOWN_TIME;
     let has_silent_hosts = !context.config.access.invite_hosts().silent.is_empty();
     let awaits_local_node = awaits_local_node(context);
-    let lacks_realm = expects_realm(context) && !has_reached_realm(context);
+    let lacks_realm = expects_realm(context) && !has_reached_realm(context, &mut findings.local);
     let has_members = context.members.len() > 0;
     let is_learning = context.is_learning.load(Ordering::Acquire);
 
     // A program on this host may be stopped, or may have no right to join. The members speak for it then.
     let lacks_local_node = awaits_local_node && (!has_members || context.started.elapsed() < LOCAL_JOIN_TIMEOUT);
+    let lacks_nearby_node = lacks_local_node || findings.search != Search::Over;
     let doubt_until = (has_silent_hosts && Instant::now() < doubt_until).then_some(doubt_until);
-    Facts { lacks_realm, lacks_local_node, has_members, is_learning, doubt_until }
-}
-
-async fn give_up(context: &Context) {
-    sleep(SILENT_INVITE_TIMEOUT).await;
-
-    let config = &context.config;
-    let expects_others = config.has_seeds || !config.remembered.is_empty() || awaits_local_node(context);
-    if expects_others || context.members.len() > 0 || config.access.joining().answering.is_some() {
-        sleep(JOIN_TIMEOUT.saturating_sub(SILENT_INVITE_TIMEOUT)).await;
-    }
-
-    let _endless = timeout(CATCH_UP_TIMEOUT, catch_up(context)).await;
-}
-
-/// Whether the seeds or the invite name another node.
-fn expects_realm(context: &Context) -> bool {
-    let seeds = context.overlay.status().bootstrap;
-    let is_own_seed = !seeds.is_empty() && seeds.iter().all(|seed| seed.ourselves);
-
-    let hosts = context.config.access.invite_hosts();
-    let is_invited = (hosts.count > 0 && !hosts.includes_own) || context.config.access.joining().answering.is_some();
-    (context.config.has_seeds && !is_own_seed) || is_invited
-}
-
-/// Any member will do, except for another program on this host, which may be just as far from the realm.
-fn has_reached_realm(context: &Context) -> bool {
-    let members = context.members.list();
-    if members.is_empty() {
-        return false;
-    }
-
-    let local = local_nodes(context);
-    let seeds = context.overlay.status().bootstrap;
-    let hosts = context.config.access.invite_hosts().answered;
-    let is_named = |peer: &PeerId| hosts.contains(peer) || seeds.iter().any(|seed| seed.peer == Some(*peer));
-    members.iter().any(|member| !local.contains(&member.peer) || is_named(&member.peer))
+    Facts { lacks_realm, lacks_nearby_node, has_members, is_learning, doubt_until }
 }
 
 fn awaits_local_node(context: &Context) -> bool {
     context.config.local_nodes.as_ref().is_some_and(|nodes| nodes.are_awaited())
-}
-
-fn local_nodes(context: &Context) -> Vec<PeerId> {
-    let Some(nodes) = &context.config.local_nodes else { return Vec::new() };
-    let holders = context.overlay.status().meeting_port.into_iter().filter_map(|entry| entry.peer);
-    nodes.list().into_iter().chain(holders).collect()
 }
 
 /// Whether a connection is open to a node that is no member yet.

@@ -15,5 +15,7 @@ pub(crate) mod info;
 pub(crate) mod join;
 pub(crate) mod member;
 pub(crate) mod members;
+mod reach;
+mod search;
 pub(crate) mod standing;
 pub(crate) mod tags;

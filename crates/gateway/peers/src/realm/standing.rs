@@ -20,7 +20,7 @@ pub trait LocalNodes: Debug + Send + Sync {
 /// How far a node has got in meeting its realm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// The node was set up to join a realm, and has not reached it.
+    /// The node was set up to join a realm, and has not reached it. Or it is still searching its host or its network.
     Searching,
     /// The node is a host of its own invite, and the other hosts are silent. They may be cut off, but they may also be
     /// this node's own addresses behind a NAT, so the doubt ends at this time.
@@ -36,8 +36,8 @@ pub enum Standing {
 pub(crate) struct Facts {
     /// The seeds or the invite name another node, and no member leads there.
     pub(crate) lacks_realm: bool,
-    /// Another program on this host is running, and is no member yet.
-    pub(crate) lacks_local_node: bool,
+    /// Another program on this host is running and is no member yet, or the search by multicast DNS is not over.
+    pub(crate) lacks_nearby_node: bool,
     pub(crate) has_members: bool,
     /// The list of members or the state of a member is on its way.
     pub(crate) is_learning: bool,
@@ -48,10 +48,10 @@ pub(crate) struct Facts {
 impl Standing {
     pub(crate) const fn of(facts: Facts) -> Self {
         match facts {
-            Facts { lacks_realm: true, .. } | Facts { lacks_local_node: true, has_members: false, .. } => {
+            Facts { lacks_realm: true, .. } | Facts { lacks_nearby_node: true, has_members: false, .. } => {
                 Self::Searching
             }
-            Facts { is_learning: true, .. } | Facts { lacks_local_node: true, .. } => Self::CatchingUp,
+            Facts { is_learning: true, .. } | Facts { lacks_nearby_node: true, .. } => Self::CatchingUp,
             Facts { doubt_until: Some(until), has_members: false, .. } => Self::MayBeCutOff(until),
             Facts { .. } => Self::Met,
         }
@@ -87,7 +87,7 @@ mod tests {
             let bit = |index: u8| bits & (1 << index) != 0;
             let facts = Facts {
                 lacks_realm: bit(0),
-                lacks_local_node: bit(1),
+                lacks_nearby_node: bit(1),
                 is_learning: bit(2),
                 has_members: bit(3),
                 doubt_until: bit(4).then(Instant::now),

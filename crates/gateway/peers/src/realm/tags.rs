@@ -8,6 +8,9 @@ use sinew_wire::PeerId;
 
 const NAME: &str = "name";
 
+/// Marks a node that others may find by chance, on its host or by multicast DNS, until it has met its realm.
+pub(crate) const JOINING: &str = "joining";
+
 /// A node's own tags, by key.
 pub(crate) type Tags = BTreeMap<&'static str, String>;
 

@@ -129,6 +129,7 @@ impl Task {
             },
             BehaviourEvent::AutonatClient(event) => self.on_autonat(&event),
             BehaviourEvent::Mdns(mdns::Event::Discovered(found)) => {
+                self.dirty = true;
                 for (peer, at) in found {
                     if self.nearby.len() < NEARBY || self.nearby.contains_key(&peer) {
                         let known = self.nearby.entry(peer).or_default();

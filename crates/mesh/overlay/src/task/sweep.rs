@@ -235,6 +235,12 @@ impl Task {
         self.backoff.recent(now).filter(|one| !is_connected(&one.peer)).chain(stalled).collect()
     }
 
+    fn nearby_candidates(&self) -> Vec<PeerId> {
+        let is_foreign = |peer: &PeerId| self.peers.get(peer).is_some_and(|entry| entry.foreign.is_some());
+        let found = self.nearby.keys().filter_map(peer_id::from_libp2p);
+        found.filter(|peer| !self.backoff.has_failed(peer) && !is_foreign(peer)).collect()
+    }
+
     pub(super) fn publish_snapshots(&mut self) {
         let now = Instant::now();
         let records = self.swarm.behaviour_mut().kad.store_mut().len();
@@ -250,6 +256,7 @@ impl Task {
             bootstrap,
             meeting_port,
             is_meeting_port_foreign: self.is_meeting_port_foreign,
+            nearby: self.nearby_candidates(),
             peers: peers.len(),
             connections: self.peers.values().map(|peer| peer.connections.len()).sum(),
             dials_waiting: self.peers.values().filter(|peer| peer.awaits_dial()).count(),
