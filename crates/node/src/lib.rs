@@ -38,6 +38,7 @@
 
 #[doc(hidden)]
 pub mod access;
+mod admin_socket;
 mod advertise;
 mod cgroup;
 mod component_config;
@@ -68,9 +69,12 @@ mod realm;
 mod remembered;
 mod replicated_log;
 mod retained;
+mod runtime_dir;
 mod snapshots;
 mod uplinks;
 
+#[doc(hidden)]
+pub use admin_socket::admin_sockets;
 pub use config::{
     ADMIN_PORT, ADMIN_TOKEN_NAME, Config, ConfigError, IDENTITY_NAME, Invalid, KEYS, Key, Limits, Link, Loaded, Loader,
     Log, LogFormat, MESH_PORT, Mesh, Origin, SOCKET_NAME, Secret, Settings, Trace, UseRelays, format_duration,

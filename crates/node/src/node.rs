@@ -17,6 +17,7 @@ use tokio_util::sync::DropGuard;
 use tracing::info;
 
 use crate::access::AccessSetup;
+use crate::admin_socket::AdminSocket;
 use crate::components::{Components, Monitoring};
 use crate::data_dir::{Storage, check_identity};
 use crate::fixed_ports::fixed_udp_ports;
@@ -41,6 +42,7 @@ pub struct Node {
     fixed_udp_ports: Vec<SocketAddr>,
     serving: Check,
     admin: Option<Admin>,
+    admin_socket: Option<AdminSocket>,
     tasks: Tasks,
     live: Live,
     retained: RetainedValues,
@@ -91,7 +93,7 @@ impl Node {
         let traces =
             config.trace.otlp.as_ref().map(|url| Otlp::start(url, &handles, &readings, &mut tasks)).transpose()?;
         let monitor = HealthMonitor::start(&handles, &readings, tasks.ending(), config.data_dir.clone()).await;
-        let admin = match admin_listener {
+        let (admin, socket_sources) = match admin_listener {
             Some((address, listener)) => {
                 let token = storage.admin_token.clone();
                 let admin = AdminConfig { token, trust_loopback: config.trust_loopback, ..AdminConfig::default() };
@@ -102,13 +104,23 @@ impl Node {
                     snapshots::views(&handles, protocol_routes),
                     admin,
                 );
-                Some(serve.map_err(|source| StartError::Admin { address, source })?)
+                (Some(serve.map_err(|source| StartError::Admin { address, source })?), None)
             }
-            None => None,
+            None if AdminSocket::is_wanted(&config) => {
+                (None, Some((registry, snapshots::views(&handles, protocol_routes))))
+            }
+            None => (None, None),
         };
         tokio::join!(access.catch_up(), handles.streams.open(health));
         handles.leaves.declared().await;
         serving.pass();
+
+        // Only now, so that `sinew check` does not take a script that is starting for a node that is not ready.
+        let admin_socket = match socket_sources {
+            Some((registry, views)) => AdminSocket::serve(registry, handles.health.clone(), views).await,
+            None => None,
+        };
+
         info!(name = handles.name, node = %peer, realm = config.realm, open = config.open, "serving");
         let fixed_udp_ports = fixed_udp_ports(&config, &handles.realm);
         Ok(Self {
@@ -119,6 +131,7 @@ impl Node {
             fixed_udp_ports,
             serving,
             admin,
+            admin_socket,
             tasks,
             live,
             retained,

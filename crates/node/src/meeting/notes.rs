@@ -3,15 +3,16 @@
 //! A node that could not take the meeting port leaves a file that is named after its own port and its id. Release
 //! 0.1.4 of the Python package writes the same files, but leaves them empty and unlocked.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::PathBuf;
 
 use ring::digest::{SHA256, digest};
 use rustix::fs::{FlockOperation, flock};
 use sinew_wire::PeerId;
+
+use crate::runtime_dir;
 
 /// The most notes that are read. More programs than that find each other through the members.
 const MAX_NOTES: usize = 1_024;
@@ -40,20 +41,13 @@ pub(super) struct OwnNote {
 
 impl Notes {
     pub(super) fn new(port: SocketAddr, realm: &str) -> Self {
-        let runtime = std::env::var_os("XDG_RUNTIME_DIR").filter(|path| !path.is_empty());
-        let parent = runtime.map_or_else(std::env::temp_dir, PathBuf::from);
-        let directory = parent.join(format!("sinew-mesh-{}", rustix::process::getuid().as_raw()));
-
         let hash = digest(&SHA256, format!("{} {} {realm}", port.ip(), port.port()).as_bytes());
         let key: String = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-        Self { directory, prefix: format!("{key}-") }
+        Self { directory: runtime_dir::path(), prefix: format!("{key}-") }
     }
 
     pub(super) fn write(&self, port: u16, node: PeerId) -> io::Result<OwnNote> {
-        match DirBuilder::new().mode(0o700).create(&self.directory) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            _ => self.check_directory()?,
-        }
+        runtime_dir::create(&self.directory)?;
 
         // Others ask for the lock only once the file has content, and until then go by the port.
         let path = self.directory.join(format!("{}{port}-{node}", self.prefix));
@@ -65,26 +59,13 @@ impl Notes {
 
     /// The notes of the nodes that may be running. Removes those of nodes that were killed.
     pub(super) fn read(&self) -> Vec<Note> {
-        let Ok(entries) = self.check_directory().and_then(|()| fs::read_dir(&self.directory)) else {
-            return Vec::new();
-        };
-
-        let notes = entries.filter_map(|entry| self.parse(entry.ok()?.path())).take(MAX_NOTES);
+        let notes = runtime_dir::files(&self.directory).filter_map(|path| self.parse(path)).take(MAX_NOTES);
         notes.filter(|note| !note.remove_if_abandoned()).collect()
     }
 
     fn parse(&self, path: PathBuf) -> Option<Note> {
         let (port, node) = path.file_name()?.to_str()?.strip_prefix(&self.prefix)?.split_once('-')?;
         Some(Note { port: port.parse().ok()?, node: node.parse().ok()?, path })
-    }
-
-    /// Another user must not choose the nodes that this one joins.
-    fn check_directory(&self) -> io::Result<()> {
-        let found = fs::symlink_metadata(&self.directory)?;
-        if found.is_dir() && found.uid() == rustix::process::getuid().as_raw() && found.mode() & 0o077 == 0 {
-            return Ok(());
-        }
-        Err(io::Error::other(format!("{} is not a private directory of this user", self.directory.display())))
     }
 }
 
@@ -152,7 +133,7 @@ mod tests {
         let notes = notes(&parent);
         let node = PeerId::from_public_key([1; 32]);
 
-        DirBuilder::new().mode(0o700).create(&notes.directory).unwrap();
+        runtime_dir::create(&notes.directory).unwrap();
         File::create(notes.directory.join(format!("a822204b4a1aa909-4711-{node}"))).unwrap();
         assert_eq!(notes.read().len(), 1);
     }

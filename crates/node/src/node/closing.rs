@@ -117,6 +117,12 @@ impl Node {
 
     async fn close_with(mut self, limits: Limits, port_release: Duration) -> Closed {
         let begun = Instant::now();
+
+        // First, so that `sinew check` does not take a script that is ending for a node that is not ready.
+        if let Some(socket) = self.admin_socket.take() {
+            socket.shutdown().await;
+        }
+
         let closed = self.wind_down(limits).await;
         if let Some(admin) = self.admin.take() {
             admin.shutdown().await;

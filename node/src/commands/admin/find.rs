@@ -4,6 +4,8 @@ use anyhow::Context;
 use sinew_client::Reconnect;
 use sinew_node::Address;
 
+use super::embedded::Embedded;
+use super::server::DEFAULT_ADDRESS;
 use super::{Admin, view};
 use crate::cli::{AdminFlags, Common};
 use crate::commands::connect::connect;
@@ -11,19 +13,33 @@ use crate::commands::target::Target;
 use crate::exit::{Code, failure};
 
 impl Admin {
-    /// As [`Admin::find_named`], but an identity file names the node too, as it does for `pub` and `sub`.
+    /// As [`Admin::find_named`], but an identity file names the node too, as it does for `pub` and `sub`. On a host
+    /// with only embedded nodes, it takes one of those.
     pub(crate) async fn find(flags: AdminFlags, common: &Common) -> anyhow::Result<Self> {
-        if flags.admin.is_some() || !common.named_servers().is_empty() || !Target::is_named_by_identity(common) {
+        if Self::is_left_open(&flags, common) {
+            return Ok(Self::of_this_host(flags, common).await);
+        }
+        if flags.admin.is_some() || !common.named_servers().is_empty() {
             return Self::find_named(flags, common).await;
         }
         match Self::ask_node(common).await {
             Ok(address) => Ok(Self { address, token: flags.admin_token }),
             // On a node's host, the file may name another node, whose admin server is out of reach.
             Err(error) => {
-                let local = Self::find_named(flags, common).await?;
+                let local = Self::of_this_host(flags, common).await;
                 view(&local, "/api/v1/node", common.timeout()).await.map(|_| local).map_err(|_| error)
             }
         }
+    }
+
+    /// Whether nothing says which node the command is meant for.
+    pub(crate) fn is_left_open(flags: &AdminFlags, common: &Common) -> bool {
+        flags.admin.is_none() && common.named_servers().is_empty() && !Target::is_named_by_identity(common)
+    }
+
+    async fn of_this_host(flags: AdminFlags, common: &Common) -> Self {
+        let embedded = Embedded::choose(Embedded::by_default(common).await, common);
+        embedded.unwrap_or_else(|| Self { address: DEFAULT_ADDRESS.to_owned(), token: flags.admin_token })
     }
 
     /// Finds the admin server that the flags name, or else this host's. With only `--server`, asks that node for its
@@ -31,7 +47,7 @@ impl Admin {
     pub(crate) async fn find_named(flags: AdminFlags, common: &Common) -> anyhow::Result<Self> {
         let address = match flags.admin {
             Some(address) => address,
-            None if common.named_servers().is_empty() => "127.0.0.1:4600".to_owned(),
+            None if common.named_servers().is_empty() => DEFAULT_ADDRESS.to_owned(),
             None => Self::ask_node(common).await?,
         };
         Ok(Self { address, token: flags.admin_token })
@@ -44,7 +60,11 @@ impl Admin {
         let _ = client.close().await;
         let connection = connection.context("the connection is lost")?;
         let none = || failure(Code::CannotConnect, format!("{}: the node has no admin server", connection.server));
-        let admin = connection.admin.ok_or_else(none)?;
+        let Some(admin) = connection.admin else {
+            let id = connection.node.to_string();
+            let embedded = Embedded::all(common).await.into_iter().find(|node| node.has_id(&id));
+            return embedded.map(|node| node.admin.address).ok_or_else(none);
+        };
         // The host of a WebSocket may be a proxy, with another node on it.
         let is_web = connection.server.web().is_some();
         if is_web && admin.ip().is_unspecified() {

@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Method, Request, Uri};
 use sinew_link::HttpConnection;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 
 use super::server::Admin;
 use crate::commands::hints::Port;
@@ -25,15 +25,19 @@ pub(super) struct Answer {
 /// Sends a request, with the token if there is one, and waits for the response headers.
 pub(super) async fn ask(admin: &Admin, method: Method, path: &str) -> anyhow::Result<Answer> {
     let address = admin.address.strip_prefix("http://").unwrap_or(&admin.address).trim_end_matches('/');
+    let address = if admin.socket().is_some() { "localhost" } else { address };
     let request = request(address, method, path, admin)?;
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let hint = port.and_then(|port| Port::Admin.instead_of(port)).map(|hint| format!("; {hint}")).unwrap_or_default();
-    let stream = TcpStream::connect(address).await.map_err(|error| {
+    let unreachable = |error: std::io::Error| {
         let has_no_node = hint.is_empty() && error.kind() == ErrorKind::ConnectionRefused;
         let hint = if has_no_node { "; no node has its admin server there" } else { &hint };
         failure(Code::CannotConnect, format!("{error}{hint}"))
-    })?;
-    let mut connection = HttpConnection::over(Box::new(stream)).await?;
+    };
+    let mut connection = match admin.socket() {
+        Some(path) => HttpConnection::over(Box::new(UnixStream::connect(path).await.map_err(unreachable)?)).await?,
+        None => HttpConnection::over(Box::new(TcpStream::connect(address).await.map_err(unreachable)?)).await?,
+    };
     let answer = connection.send(request).await.with_context(|| format!("the answer is not HTTP{hint}"))?;
     let status = answer.status().as_u16();
     Ok(Answer { status, body: answer.into_body(), _connection: connection })

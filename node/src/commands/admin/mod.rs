@@ -1,5 +1,6 @@
 //! Client for a node's admin server.
 
+pub(crate) mod embedded;
 mod find;
 mod http;
 mod live;

@@ -1,16 +1,27 @@
 //! The address and token of an admin server.
 
+use std::path::Path;
+
 use serde_json::Value;
 use sinew_client::defaults::contexts::Token;
 
 use crate::exit::{Code, failure};
 
+/// Where `sinew up` has its admin server.
+pub(super) const DEFAULT_ADDRESS: &str = "127.0.0.1:4600";
+
 /// The admin server of one node.
 #[derive(Debug)]
 pub(crate) struct Admin {
-    /// `host:port`.
+    /// `host:port`, or `unix://PATH` for an embedded node.
     pub(crate) address: String,
     pub(crate) token: Option<Token>,
+}
+
+impl Admin {
+    pub(crate) fn socket(&self) -> Option<&Path> {
+        self.address.strip_prefix("unix://").map(Path::new)
+    }
 }
 
 /// Turns status 401 or 403 into an error that says what to do.

@@ -11,11 +11,13 @@ mod writes;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures::{StreamExt, stream};
 use serde_json::Value;
 use tokio::time::Instant;
 
 use self::report::{Figure, Finding, Report, State};
 use self::samples::Samples;
+use super::admin::embedded::{AT_ONCE, Embedded};
 use super::admin::{self, Admin};
 use super::healthcheck;
 use crate::cli::{Check, Common};
@@ -61,7 +63,30 @@ async fn may_stop(check: &Check, common: &Common) -> anyhow::Result<Report> {
 }
 
 async fn look_for(check: &Check, common: &Common) -> anyhow::Result<Report> {
+    if Admin::is_left_open(&check.admin, common)
+        && let Some(report) = worst_embedded(check, common).await
+    {
+        return Ok(report);
+    }
+
     look(check, &Admin::find(check.admin.clone(), common).await?, common.timeout()).await
+}
+
+/// Checks all embedded nodes of a host that has no other, so that a healthy program does not hide a failing one.
+async fn worst_embedded(check: &Check, common: &Common) -> Option<Report> {
+    let examine = |node: Embedded| async move {
+        let report = look(check, &node.admin, common.timeout()).await;
+        let mut report = report.unwrap_or_else(|error| Report::new(vec![unanswered(&error)]));
+
+        // The programs of a host share its name, unless they have chosen their own.
+        let detail = format!("embedded node at {}", node.admin.address);
+        report.findings.push(Finding::new("embedded", report.state, detail));
+        (!node.has_closed()).then_some(report)
+    };
+
+    let nodes = Embedded::by_default(common).await;
+    let reports: Vec<_> = stream::iter(nodes).map(examine).buffered(AT_ONCE).collect().await;
+    reports.into_iter().flatten().rev().max_by_key(|report| report.state)
 }
 
 pub(super) async fn look(check: &Check, admin: &Admin, limit: Duration) -> anyhow::Result<Report> {

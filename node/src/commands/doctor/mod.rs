@@ -24,6 +24,7 @@ use tokio::net::UnixStream;
 use self::peer::texts;
 use self::probe::{from_here, of_multiaddress, probe};
 use self::report::{Line, Verdict};
+use super::admin::embedded::Embedded;
 use super::admin::{self, Admin};
 use super::{config, healthcheck};
 use crate::cli::{AdminFlags, Common, Doctor};
@@ -65,9 +66,12 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
     let admin = if named {
         let flags = doctor.saved.clone().unwrap_or_else(|| AdminFlags { admin: None, admin_token: token(config) });
         Admin::find(flags, common).await.map(Some)
+    } else if let Some(embedded) = embedded(doctor, config, common).await {
+        Ok(Some(embedded))
     } else {
         Ok(config.admin.map(|address| Admin { address: from_here(address).to_string(), token: token(config) }))
     };
+    let admin_socket = admin.iter().flatten().find_map(Admin::socket).map(|path| Address::Unix(path.to_owned()));
     let node = match admin {
         Ok(Some(admin)) => {
             let node = ask(&admin, limit, &mut lines).await;
@@ -85,11 +89,13 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
             None
         }
     };
-    let clients = match &node {
+    let mut clients: Vec<Address> = match &node {
         Some(node) => texts(&node.status["client"]).filter_map(|text| text.parse().ok()).collect(),
         None if named => common.servers(),
         None => config.listeners(),
     };
+    // Only the program that embeds the node can reach such a listener.
+    clients.retain(|address| !matches!(address, Address::Memory(_)));
     let mesh = match &node {
         Some(node) => texts(&node.status["mesh"]["addresses"]).map(str::to_owned).collect(),
         None if named => Vec::new(),
@@ -114,8 +120,17 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
     lines.extend(realm::discovery(config, node.as_ref().map(|node| &node.status["mesh"])));
     lines.push(host::udp_buffers(LinkConfig::default().socket_buffer));
     let needed = host::files_needed(config.limits.max_clients, config.mesh.pool_max);
+    clients.extend(admin_socket);
     lines.push(host::open_files(process(&clients).await, needed));
     lines
+}
+
+/// An embedded node of this host, unless the configuration describes a particular node, which may be down.
+async fn embedded(doctor: &Doctor, config: &Settings, common: &Common) -> Option<Admin> {
+    if doctor.node.admin.is_some() || doctor.node.config.is_some() || config.admin != Config::default().admin {
+        return None;
+    }
+    Embedded::choose(Embedded::by_default(common).await, common)
 }
 
 /// The responses of the node's admin server.

@@ -2,12 +2,10 @@
 
 use std::fs::File;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::Router;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -15,6 +13,7 @@ use tracing::warn;
 
 use super::AdminConfig;
 use super::connection::{self, Caller};
+use super::listener::{Accepted, Listener};
 
 /// A new connection is not evicted for this long, so that its request can arrive.
 const MIN_AGE: Duration = Duration::from_millis(250);
@@ -24,7 +23,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 
 /// Accepts until the server stops, and returns when the last connection has ended.
 pub(crate) async fn accept(
-    listener: TcpListener,
+    listener: Listener,
     routes: Router,
     config: AdminConfig,
     mut stopped: watch::Receiver<bool>,
@@ -32,17 +31,17 @@ pub(crate) async fn accept(
     let mut acceptor = Acceptor { connections: JoinSet::new(), callers: Vec::new(), reserve: Reserve::new() };
     loop {
         let next = async {
-            let (stream, from) = acceptor.next(&listener).await;
+            let accepted = acceptor.next(&listener).await;
             acceptor.make_room(config.max_connections.saturating_mul(2)).await;
-            (stream, from)
+            accepted
         };
-        let (stream, from) = tokio::select! {
+        let accepted = tokio::select! {
             next = next => next,
             _ = stopped.wait_for(|stop| *stop) => break,
         };
         let caller = Arc::new(Caller::new());
         acceptor.callers.push(Arc::downgrade(&caller));
-        let served = connection::serve(stream, from, caller, routes.clone(), config.clone(), stopped.clone());
+        let served = connection::serve(accepted, caller, routes.clone(), config.clone(), stopped.clone());
         acceptor.connections.spawn(served);
     }
     drop(listener);
@@ -57,7 +56,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    async fn next(&mut self, listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    async fn next(&mut self, listener: &Listener) -> Accepted {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,

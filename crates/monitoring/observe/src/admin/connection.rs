@@ -1,6 +1,5 @@
 //! One connection to the admin server. It serves a single request.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -17,15 +16,15 @@ use hyper_util::service::TowerToHyperService;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::AdminConfig;
-use super::access::{Endpoints, HEALTH};
+use super::access::HEALTH;
 use super::error::error;
 use super::head::{self, Head};
+use super::listener::Accepted;
 
 /// How long a connection may take to finish its answer while the server shuts down.
 const GRACE: Duration = Duration::from_secs(1);
@@ -131,14 +130,12 @@ fn busy() -> Response {
 }
 
 pub(crate) async fn serve(
-    mut stream: TcpStream,
-    from: SocketAddr,
+    (mut stream, ends): Accepted,
     caller: Arc<Caller>,
     routes: Router,
     config: AdminConfig,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let ends = stream.local_addr().ok().map(|to| Endpoints::new(from, to));
     let head = tokio::select! {
         head = timeout(config.head_timeout, head::read(&mut stream)) => head,
         () = caller.evicted.notified() => return,
@@ -157,7 +154,7 @@ pub(crate) async fn serve(
         request.extensions_mut().insert(Arc::clone(&asking));
         routes.call(request)
     });
-    let (reading, writing) = stream.into_split();
+    let (reading, writing) = tokio::io::split(stream);
     let stream = tokio::io::join(std::io::Cursor::new(head).chain(reading), writing);
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())

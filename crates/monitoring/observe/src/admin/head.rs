@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use serde_json::json;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 /// Maximum size of a request head, and roughly of the response buffer. Request bodies are never read.
@@ -72,7 +71,7 @@ fn evaluate(head: &[u8]) -> Option<Result<(), Refusal>> {
 }
 
 /// Sends the error response and closes the connection.
-pub(crate) async fn refuse(mut stream: TcpStream, Refusal { status, problem }: &Refusal) {
+pub(crate) async fn refuse(mut stream: impl AsyncRead + AsyncWrite + Unpin, Refusal { status, problem }: &Refusal) {
     let body = json!({ "error": problem, "detail": null }).to_string();
     let answer = format!(
         "HTTP/1.1 {status}\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",

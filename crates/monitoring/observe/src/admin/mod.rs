@@ -7,6 +7,7 @@ mod connection;
 mod dashboard;
 mod error;
 mod head;
+mod listener;
 mod route;
 
 use std::fmt;
@@ -32,6 +33,7 @@ pub use self::config::AdminConfig;
 use self::connection::{Caller, Slots, limit_concurrency};
 pub use self::dashboard::console_file;
 use self::error::error;
+use self::listener::Listener;
 pub use self::route::{Query, Route, RouteError};
 use crate::metrics::text;
 use crate::{Health, Registry, Scope, Viewers};
@@ -91,8 +93,8 @@ impl fmt::Debug for Views {
 
 /// A running admin server. Stops when [`Admin::shutdown`] is called or it is dropped.
 #[derive(Debug)]
-pub struct Admin {
-    address: SocketAddr,
+pub struct Admin<Address = SocketAddr> {
+    address: Address,
     drain: watch::Sender<bool>,
     stop: watch::Sender<bool>,
     task: tokio::task::JoinHandle<()>,
@@ -120,23 +122,46 @@ impl Admin {
         config: AdminConfig,
     ) -> std::io::Result<Self> {
         let address = listener.local_addr()?;
-        let (stop, stopped) = watch::channel(false);
-        let drain = watch::Sender::new(false);
-        let answer_timeout = config.answer_timeout;
-        let sources =
-            Sources { registry, health, views, answer_timeout, drain: drain.clone(), stopped: stopped.clone() };
-        let open = sources.views.routes.iter().filter(|route| route.is_open).map(|route| route.path).collect();
+        let open = views.routes.iter().filter(|route| route.is_open).map(|route| route.path).collect();
         let access = Access { token: config.token.clone(), open, trust_loopback: config.trust_loopback };
-        let routes = routes(Arc::new(sources))
-            .layer(from_fn_with_state(Slots::new(&config), limit_concurrency))
-            .layer(from_fn_with_state(access, access::check));
-        let task = tokio::spawn(accept(listener, routes, config, stopped));
-        Ok(Self { address, drain, stop, task })
+        Ok(Self::start(Listener::Tcp(listener), address, Some(access), (registry, health, views), config))
     }
 
     /// Where it listens.
     pub const fn address(&self) -> SocketAddr {
         self.address
+    }
+}
+
+#[cfg(unix)]
+impl Admin<()> {
+    /// Serves everybody who can connect to `listener`, without a token. The socket's permissions must keep others out.
+    pub fn serve_private(listener: tokio::net::UnixListener, registry: Registry, health: Health, views: Views) -> Self {
+        Self::start(Listener::Unix(listener), (), None, (registry, health, views), AdminConfig::default())
+    }
+}
+
+impl<Address> Admin<Address> {
+    fn start(
+        listener: Listener,
+        address: Address,
+        access: Option<Access>,
+        (registry, health, views): (Registry, Health, Views),
+        config: AdminConfig,
+    ) -> Self {
+        let (stop, stopped) = watch::channel(false);
+        let drain = watch::Sender::new(false);
+        let answer_timeout = config.answer_timeout;
+        let sources =
+            Sources { registry, health, views, answer_timeout, drain: drain.clone(), stopped: stopped.clone() };
+
+        let mut routes = routes(Arc::new(sources)).layer(from_fn_with_state(Slots::new(&config), limit_concurrency));
+        if let Some(access) = access {
+            routes = routes.layer(from_fn_with_state(access, access::check));
+        }
+
+        let task = tokio::spawn(accept(listener, routes, config, stopped));
+        Self { address, drain, stop, task }
     }
 
     /// Waits for a drain request. Requests are refused while this is not being awaited. Cancel safe.
@@ -154,7 +179,7 @@ impl Admin {
     }
 }
 
-impl Drop for Admin {
+impl<Address> Drop for Admin<Address> {
     fn drop(&mut self) {
         self.task.abort();
     }

@@ -1,0 +1,38 @@
+//! The directory in which the running nodes of one user leave their notes and sockets.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+/// The directory of this process.
+pub(crate) fn path() -> PathBuf {
+    let runtime = std::env::var_os("XDG_RUNTIME_DIR").filter(|path| !path.is_empty());
+    within(&runtime.map_or_else(std::env::temp_dir, PathBuf::from))
+}
+
+pub(crate) fn within(parent: &Path) -> PathBuf {
+    parent.join(format!("sinew-mesh-{}", rustix::process::getuid().as_raw()))
+}
+
+pub(crate) fn create(directory: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(directory) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => check(directory),
+    }
+}
+
+/// The files in the directory. There are none if it is missing or not private.
+pub(crate) fn files(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = check(directory).and_then(|()| fs::read_dir(directory));
+    entries.into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()))
+}
+
+/// Another user must neither choose the nodes that this one joins, nor reach its sockets.
+fn check(directory: &Path) -> io::Result<()> {
+    let found = fs::symlink_metadata(directory)?;
+    if found.is_dir() && found.uid() == rustix::process::getuid().as_raw() && found.mode() & 0o077 == 0 {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("{} is not a private directory of this user", directory.display())))
+}
