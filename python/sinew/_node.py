@@ -7,6 +7,7 @@ import ipaddress
 import itertools
 import os
 import re
+import signal
 import socket
 import stat
 import time
@@ -18,7 +19,7 @@ from . import _native, _session
 from ._streams import as_list
 from ._waiting import Style
 from .errors import Error, InvalidArgument
-from .options import ClientOptions, NodeOptions
+from .options import ClientOptions, NodeOptions, Path
 
 OWN_OPTIONS = NodeOptions.__optional_keys__ - ClientOptions.__optional_keys__
 _MESH_PORT = 4500
@@ -52,7 +53,12 @@ class Node:
         directory = native.data_dir()
         self._lock = None if directory is None else os.stat(os.path.join(directory, "lock"))
         self._discarded = 0
+        self._pid = os.getpid()
         _session.nodes.add(self)
+
+        # A pool ends its workers with SIGTERM, even when all has gone well.
+        if _session.is_multiprocessing_child() and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+            native.close_on_sigterm()
 
     def __repr__(self) -> str:
         return f"<sinew.Node {self.name} at {self.url}>"
@@ -82,7 +88,8 @@ class Node:
             address = copy.getsockname()
             if copy.family in (socket.AF_INET, socket.AF_INET6):
                 return address[1] in ports
-            return f"unix://{address}" in self.addresses
+            is_admin_socket = re.search(rf"/sinew-mesh-\d+/{self._pid}-\w+\.admin$", str(address)) is not None
+            return is_admin_socket or f"unix://{address}" in self.addresses
 
 
 def _split(address: str) -> tuple[str, int]:
@@ -104,13 +111,33 @@ def _ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
 
 
 def _multiaddresses(host: str, port: int) -> list[str]:
-    head = f"/ip{ip.version}/{ip}" if (ip := _ip(host)) else f"/dns4/{host}"
+    head = f"/ip{ip.version}/{ip}" if (ip := _ip(host)) else f"/dns/{host}"
     return [f"{head}/udp/{port}/quic-v1", f"{head}/tcp/{port}"]
 
 
 def _is_loopback(multiaddress: str) -> bool:
     ip = _ip([*multiaddress.split("/"), "", ""][2])
     return ip is not None and ip.is_loopback
+
+
+def _all_interfaces() -> list[str]:
+    """Where IPv6 is only switched off, "::" can still be bound, but not "::1"."""
+    try:
+        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as probe:
+            probe.bind(("::1", 0))
+    except OSError:
+        return ["0.0.0.0"]
+    return ["0.0.0.0", "::"]
+
+
+def _invite(invite: Path | bytes) -> str:
+    # The exception of a codec would hold the secret.
+    text = os.fsdecode(invite).encode(errors="replace").decode()
+
+    # A variable that is not set must not start a node without access control.
+    if not text.strip():
+        raise InvalidArgument("invite is empty: pass the path of the join file, or its text")
+    return text
 
 
 def _text(value: object) -> str:
@@ -137,6 +164,8 @@ def _given(options: NodeOptions) -> list[Setting]:
     settings = [(key, option, [_text(given[option])]) for option, key in keys.items() if given.get(option) is not None]
     if listen := as_list(options.get("listen")):
         settings.append(("listen", "listen", listen))
+    if (invite := options.get("invite")) is not None:
+        settings.append(("invite", "invite", [_invite(invite)]))
     return settings + list(_flattened(options.get("settings") or {}))
 
 
@@ -148,19 +177,20 @@ def _mesh_attempts(options: NodeOptions) -> list[tuple[list[Setting], list[Setti
     if not mesh and not bootstrap:
         return [([], [])]
     directory = options.get("data_dir")
-    has_joined = "join_file" in (options.get("settings") or {}) or (
-        directory and os.path.exists(os.path.join(directory, "join"))
-    )
+    is_invited = any(key in ("invite", "join_file") for key, _, _ in _given(options))
+    has_joined = is_invited or (directory and os.path.exists(os.path.join(directory, "join")))
     # Without `open` or an invite the node refuses to listen on all interfaces, and says what to do.
     is_public = options.get("open") or has_joined or not all(map(_is_loopback, bootstrap))
-    host, port = _split(mesh) if isinstance(mesh, str) else ("0.0.0.0" if is_public else "127.0.0.1", _MESH_PORT)
+    host, port = _split(mesh) if isinstance(mesh, str) else ("127.0.0.1", _MESH_PORT)
+    hosts = _all_interfaces() if is_public and not isinstance(mesh, str) else [host]
     # Messages between nodes go through their client listeners.
-    links = [f"{scheme}://{f'[{host}]' if ':' in host else host}:0" for scheme in ("quic", "tls")]
+    links = [f"{scheme}://{f'[{host}]' if ':' in host else host}:0" for host in hosts for scheme in ("quic", "tls")]
 
     def attempt(own_port: int) -> tuple[list[Setting], list[Setting]]:
         defaults = [("listen", "mesh", links), ("mesh.meet", "mesh", [_text(bool(mesh))])]
         joined = [("mesh.bootstrap", "bootstrap", bootstrap)] if bootstrap else []
-        return defaults, [("mesh.listen", "mesh", _multiaddresses(host, own_port)), *joined]
+        listeners = [address for host in hosts for address in _multiaddresses(host, own_port)]
+        return defaults, [("mesh.listen", "mesh", listeners), *joined]
 
     # A node that meets the others on this host finds a free port by itself.
     return [attempt(port)] if mesh else [attempt(port), attempt(0)]

@@ -75,8 +75,12 @@ def prepare() -> None:
         _log = lines, threading.Thread(target=_forward, args=(lines,), name="sinew-log", daemon=True)
         _log[1].start()
     # The children of multiprocessing end without `atexit`.
-    if "multiprocessing.util" in sys.modules and sys.modules["multiprocessing"].parent_process():
+    if is_multiprocessing_child():
         sys.modules["multiprocessing.util"].Finalize(None, _at_exit, exitpriority=0)
+
+
+def is_multiprocessing_child() -> bool:
+    return "multiprocessing.util" in sys.modules and sys.modules["multiprocessing"].parent_process() is not None
 
 
 def _forward(lines: _native.Source) -> None:
@@ -125,6 +129,7 @@ def _at_exit() -> None:
 def _in_child() -> None:
     global _log, _starting
     _native.after_fork()
+    _native.reset_sigterm()
     _waiting.forget_parent()
     for node in nodes:
         node._close_inherited()

@@ -98,8 +98,10 @@ class NodeOptions(ClientOptions, total=False):
     """The "host:port" where nodes meet; `True` is port 4500. If it is taken, this node joins the one that has it."""
     bootstrap: str | Sequence[str] | None
     """Nodes to join: "host", "host:port" or multiaddresses."""
+    invite: Path | bytes | None
+    """Joins a secured realm: the path of its join file, or the text of that file. Keep it secret."""
     wait_for_peers: int | None
-    """Returns only when this many other nodes are up."""
+    """Returns only when this many other nodes are up, and this node has learned the other members from them."""
     listen: str | Sequence[str] | None
     """URLs for other clients, such as "quic://127.0.0.1:4400" or "nats://127.0.0.1:4222"."""
     realm: str | None

@@ -21,6 +21,7 @@ mod runner;
 mod schedules;
 mod serve;
 mod services;
+mod sigterm;
 mod source;
 mod streams;
 mod task;
@@ -64,6 +65,7 @@ mod _native {
         schedules::{list_schedules, schedule, unschedule},
         serve::{Call, serve},
         services::{announce, find, lookup, lookup_report, services, settle, watch_services},
+        sigterm::reset_sigterm,
         source::Source,
         streams::{Bucket, Stream, list_streams, open_bucket},
         transaction::Transaction,

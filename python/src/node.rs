@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,12 +12,13 @@ use sinew_node::{Config, KEYS, Loader, Origin};
 use crate::failure::Failure;
 use crate::operation::Operation;
 use crate::process::Owned;
+use crate::sigterm::{self, Running};
 use crate::value::{made, value};
 
 #[pyclass(frozen, module = "sinew._native")]
 #[derive(Debug)]
 pub(crate) struct Node {
-    running: Owned<Mutex<Option<sinew_node::Node>>>,
+    running: Owned<Arc<Running>>,
     data_dir: Option<PathBuf>,
     /// The drain timeout, if the program has set one.
     close_limit: Option<Duration>,
@@ -53,7 +55,7 @@ pub(crate) fn start_node(
     let data_dir = settings.data_dir.clone();
     Operation::spawned(async move {
         let node = sinew_node::Node::start_with(settings).await?;
-        Ok(made(move |_| Ok(Node { running: Owned::new(Mutex::new(Some(node)))?, data_dir, close_limit })))
+        Ok(made(move |_| Ok(Node { running: Owned::new(Arc::new(Mutex::new(Some(node))))?, data_dir, close_limit })))
     })
 }
 
@@ -86,8 +88,14 @@ impl Node {
         Ok(peers.iter().map(|peer| peer.info.peer.to_string()).collect())
     }
 
+    /// Lets SIGTERM close the node before it ends the process.
+    fn close_on_sigterm(&self) -> PyResult<()> {
+        Ok(sigterm::close_first(self.running.get()?)?)
+    }
+
     /// Gives the number of messages that the node has discarded.
     fn shutdown(&self) -> PyResult<Operation> {
+        let postponed = sigterm::postpone();
         let node = self.running.get()?.lock().take();
         let limit = self.close_limit;
         Operation::detached(async move {
@@ -96,6 +104,7 @@ impl Node {
                 (Some(node), None) => node.close().await.discarded,
                 (None, _) => 0,
             };
+            drop(postponed);
             Ok(value(discarded))
         })
     }

@@ -12,7 +12,7 @@ pub(crate) fn addresses(configured: &[Address], listeners: &[Address], overlay: 
     }
     let interfaces = interfaces(overlay);
     let mut found: Vec<Address> = Vec::new();
-    for address in listeners.iter().flat_map(|listener| reachable(listener, &interfaces)) {
+    for address in listeners.iter().flat_map(|listener| reachable(listener, listeners, &interfaces)) {
         if !found.contains(&address) {
             found.push(address);
         }
@@ -38,7 +38,7 @@ fn interfaces(overlay: &[String]) -> Vec<IpAddr> {
     found
 }
 
-fn reachable(listener: &Address, interfaces: &[IpAddr]) -> Vec<Address> {
+fn reachable(listener: &Address, all: &[Address], interfaces: &[IpAddr]) -> Vec<Address> {
     let (host, with_host): (_, &dyn Fn(String) -> Address) = match listener {
         Address::Quic { host, port } => (host, &|host| Address::Quic { host, port: *port }),
         Address::Tls { host, port } => (host, &|host| Address::Tls { host, port: *port }),
@@ -46,11 +46,21 @@ fn reachable(listener: &Address, interfaces: &[IpAddr]) -> Vec<Address> {
     };
     match host.parse::<IpAddr>() {
         Ok(any) if any.is_unspecified() => {
-            // A socket on [::] takes IPv4 too.
-            let served = interfaces.iter().filter(|ip| any.is_ipv6() || ip.is_ipv4());
+            // A socket on [::] takes IPv4 too, but a record has no room for two ports at each address.
+            let takes_ipv4 = any.is_ipv4() || !all.iter().any(|other| is_ipv4_wildcard_for(listener, other));
+            let served = interfaces.iter().filter(|ip| if ip.is_ipv4() { takes_ipv4 } else { any.is_ipv6() });
             served.map(|ip| with_host(ip.to_string())).collect()
         }
         _ => vec![listener.clone()],
+    }
+}
+
+fn is_ipv4_wildcard_for(listener: &Address, other: &Address) -> bool {
+    match (listener, other) {
+        (Address::Quic { .. }, Address::Quic { host, .. }) | (Address::Tls { .. }, Address::Tls { host, .. }) => {
+            host == "0.0.0.0"
+        }
+        _ => false,
     }
 }
 
@@ -87,6 +97,7 @@ mod tests {
             told(&[], &["tls://0.0.0.0:4400", "tls://[::]:4400"]),
             ["tls://10.0.0.5:4400", "tls://[fd00::5]:4400"]
         );
+        assert_eq!(told(&[], &["tls://0.0.0.0:1", "tls://[::]:2"]), ["tls://10.0.0.5:1", "tls://[fd00::5]:2"]);
     }
 
     #[test]

@@ -55,7 +55,7 @@ impl Settings {
 }
 
 /// Whether the host has IPv6. Where it is only switched off, `[::]` can still be bound, but not `[::1]`.
-fn has_ipv6() -> bool {
+pub(super) fn has_ipv6() -> bool {
     UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
 }
 

@@ -2,6 +2,7 @@
 
 use sinew_link::Address;
 
+use super::joined::has_ipv6;
 use super::{Mesh, Settings};
 
 impl Settings {
@@ -23,14 +24,24 @@ impl Settings {
             return self;
         }
 
-        let host = if self.may_be_public() { "0.0.0.0" } else { "127.0.0.1" };
-        self.mesh.listen = Some(default_port.iter().map(|address| address.replace("127.0.0.1", host)).collect());
+        let hosts: &[_] = match self.may_be_public() {
+            true if has_ipv6() => &[("ip4", "0.0.0.0"), ("ip6", "::")],
+            true => &[("ip4", "0.0.0.0")],
+            false => &[("ip4", "127.0.0.1")],
+        };
+        let needs_links = self.is_in_memory();
 
-        // Messages between nodes go through their client listeners.
-        if self.is_in_memory() {
-            let links =
-                [Address::Quic { host: host.to_owned(), port: 0 }, Address::Tls { host: host.to_owned(), port: 0 }];
-            self.listen.get_or_insert_default().extend(links);
+        for &(family, host) in hosts {
+            let head = format!("{family}/{host}");
+            let listeners = default_port.iter().map(|address| address.replace("ip4/127.0.0.1", &head));
+            self.mesh.listen.get_or_insert_default().extend(listeners);
+
+            // Messages between nodes go through their client listeners.
+            if needs_links {
+                let links =
+                    [Address::Quic { host: host.to_owned(), port: 0 }, Address::Tls { host: host.to_owned(), port: 0 }];
+                self.listen.get_or_insert_default().extend(links);
+            }
         }
         self
     }
