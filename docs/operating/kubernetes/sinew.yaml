@@ -4,6 +4,13 @@
 #   kubectl create secret generic sinew-join --from-file=secrets/join
 #   kubectl apply -f sinew.yaml
 #
+# Once the realm has a stream, set SINEW_STORE_EXPECTED below, and write a new join file. With the first join file, a pod
+# that has an empty volume and reaches nobody becomes ready, and a rollout goes on to delete the other replicas.
+#
+#   kubectl port-forward service/sinew 4400 &
+#   sinew invite --dir secrets
+#   kubectl create secret generic sinew-join --from-file=secrets/join --dry-run=client -o yaml | kubectl apply -f -
+#
 # Programs in Kubernetes connect to the Service `sinew`, with an identity from `sinew grant NAME --at sinew`.
 #
 # The image is made with `docker build -t REGISTRY/sinew .` in the root of the repository; put its name below.
@@ -85,7 +92,7 @@ spec:
             - name: SINEW_ADMIN_TOKEN
               valueFrom:
                 secretKeyRef: { name: sinew, key: admin-token, optional: true }
-            # Once the realm has a stream: a pod that starts with an empty volume then waits for the store.
+            # Once the realm has a stream, and with a new join file: a pod that starts with an empty volume then waits for the store.
             # - { name: SINEW_STORE_EXPECTED, value: "true" }
           ports:
             - { name: quic, containerPort: 4400, protocol: UDP }
