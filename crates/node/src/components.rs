@@ -83,7 +83,7 @@ impl Components {
         pubsub.set_node(peer);
         let mut retained = RetainedValues::load(config, &pubsub).await?;
         let realm = Realm::start(config, identity, &addresses, &pubsub, &access.control, (&budget, metrics)).await?;
-        let log = replicated_log::log(config, peer, &realm, access.control.shared());
+        let log = replicated_log::log(config, peer, &realm, access.control.shared(), access.invite());
         let streams = replicated_log::streams(&log, &pubsub, &budget, &realm);
         let services = services(&pubsub, &realm, &streams);
         let gateway =

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sinew_access::SharedAccess;
+use sinew_access::{Invite, SharedAccess, Version};
 use sinew_connection::Channel;
 use sinew_core::Budget;
 use sinew_observe::{Health, Readings, Scope};
@@ -29,10 +29,19 @@ const HOLD: &str = "log0.hold";
 /// The longest that a drain waits for a new leader, for queued messages to be stored, and for the files to close.
 pub(crate) const DRAIN_STEP: Duration = Duration::from_secs(2);
 
+/// The list of `sinew realm new`, whose invite is the only one that is written before any node has run.
+const FIRST_LIST: Version = Version { signer: 1, list: 1 };
+
 /// Two full batches.
 const MIN_CACHE_BYTES: u64 = 4 << 20;
 
-pub(crate) fn log(settings: &Settings, node: PeerId, realm: &Realm, access: &SharedAccess) -> Log {
+pub(crate) fn log(
+    settings: &Settings,
+    node: PeerId,
+    realm: &Realm,
+    access: &SharedAccess,
+    invite: Option<&Invite>,
+) -> Log {
     let config = LogConfig {
         node,
         name: settings.node_name(),
@@ -49,7 +58,11 @@ pub(crate) fn log(settings: &Settings, node: PeerId, realm: &Realm, access: &Sha
         access: access.clone(),
         remembers_members: realm.others.as_ref().is_some_and(|others| others.remembers_members),
     };
-    let network = realm.others.clone().map(|others| LogNetwork { others, settings: settings.clone() });
+
+    let earlier_hosts =
+        invite.filter(|invite| invite.version() > FIRST_LIST).map_or(0, |invite| invite.addresses().len());
+    let network =
+        realm.others.clone().map(|others| LogNetwork { node, others, settings: settings.clone(), earlier_hosts });
     Log::new(config, network.map(|network| Arc::new(network) as Arc<dyn Network>))
 }
 
@@ -137,8 +150,11 @@ const fn key(tag: Tag) -> &'static str {
 
 #[derive(Debug)]
 struct LogNetwork {
+    node: PeerId,
     others: Others,
     settings: Settings,
+    /// How many hosts the invite names, if it is newer than [`FIRST_LIST`].
+    earlier_hosts: usize,
 }
 
 impl Network for LogNetwork {
@@ -222,6 +238,17 @@ impl Network for LogNetwork {
         is_first_on_host
             || self.others.access.invite_hosts().includes_own
             || self.others.overlay.status().bootstrap.iter().any(|entry| entry.ourselves)
+    }
+
+    fn misses_earlier_hosts(&self) -> bool {
+        let Others { access, overlay, mesh, .. } = &self.others;
+        let (own, others): (Vec<_>, Vec<_>) =
+            access.invite_hosts().answered.into_iter().partition(|host| *host == self.node);
+        let seeds = overlay.status().bootstrap.into_iter().filter_map(|seed| seed.peer);
+
+        // One host may be this node although it has not answered, as behind a NAT. And a firewall may let a host answer,
+        // but keep it from becoming a member.
+        self.earlier_hosts > own.len().max(1) && !others.into_iter().chain(seeds).any(|host| mesh.is_member(&host))
     }
 
     fn paths(&self) -> Vec<PeerPath> {

@@ -32,6 +32,8 @@ pub trait Network: Debug + Send + Sync + 'static {
     fn inviters(&self) -> Vec<String>;
     /// Whether this node has found itself among its bootstrap addresses or the hosts of its invite.
     fn is_inviter(&self) -> bool;
+    /// Whether this node has met none of the other hosts of an invite that is newer than the realm's first list.
+    fn misses_earlier_hosts(&self) -> bool;
     /// The paths to the members that are up.
     fn paths(&self) -> Vec<PeerPath>;
 }

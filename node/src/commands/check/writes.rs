@@ -18,7 +18,8 @@ pub(super) fn held(topics: &Value) -> Option<Finding> {
         return Some(Finding::new("stored_topics", State::Warning, text));
     }
 
-    let hint = "set `store.expected = true`, so that this node waits for the store if it starts empty";
+    let hint = "set `store.expected = true`, so that this node waits for the store if it starts empty; if it has a join \
+                file, also write a new one: sinew invite --dir DIR";
     (topics["needs_expected"] == true).then(|| Finding::new("stored_topics", State::Ok, hint))
 }
 

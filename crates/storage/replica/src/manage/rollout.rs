@@ -77,12 +77,13 @@ fn why_unready(shared: &Shared) -> Option<String> {
     }
 }
 
-/// Why a node that expects a store has no way to get it. A seed may be the first node of its realm, so it has no reason.
+/// Why a node that expects a store has no way to get it.
 fn why_lost(shared: &Shared) -> Option<String> {
     let expects_store = shared.config.expected == Some(true) && !shared.config.remembers_members;
     let network = shared.network.as_ref().filter(|network| expects_store && !network.inviters().is_empty())?;
     let sees_store = shared.has_replica() || !shared.other_replicas().is_empty();
-    if sees_store || network.has_reached_realm() || network.is_inviter() {
+    // A seed may be the first node of its realm, unless its invite shows that the realm has run before.
+    if sees_store || ((network.has_reached_realm() || network.is_inviter()) && !network.misses_earlier_hosts()) {
         return None;
     }
 

@@ -338,6 +338,10 @@ impl Network for Mesh {
         self.inviters.iter().copied().map(name_of).collect()
     }
 
+    fn misses_earlier_hosts(&self) -> bool {
+        false
+    }
+
     fn is_inviter(&self) -> bool {
         self.inviters.contains(&self.machine)
     }
