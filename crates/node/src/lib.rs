@@ -88,6 +88,8 @@ pub use node::Node;
 pub use node::closing::{Closed, Drained};
 #[doc(hidden)]
 pub use optimisation::IS_UNOPTIMISED;
+#[doc(hidden)]
+pub use retained::RetainedBackup;
 pub use sinew_link::{Address, DEFAULT_PORT};
 pub use sinew_observe::{TrustLoopback, count_lost_log_line};
 pub use sinew_protocols::{HTTP_PORT, ListenAddress, ListenAddressError};

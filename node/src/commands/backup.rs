@@ -1,5 +1,7 @@
 //! `sinew store backup`: copies the files of a replica on this host, or fetches the log from a node.
 
+mod retained;
+
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -23,6 +25,9 @@ use crate::output::Output;
 
 const CLIENT_NAME: &str = "sinew store backup";
 
+/// What no backup has.
+const NEVER_INCLUDED: [&str; 3] = ["MQTT sessions", "the access list", "the identities of the nodes"];
+
 /// Between two lines of progress, where there is no terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -32,6 +37,8 @@ struct Made {
     /// Why it may lack acknowledged messages.
     doubt: Option<String>,
     access: Option<ListVersion>,
+    /// The retained values that it lacks.
+    missing_values: Option<String>,
 }
 
 pub(super) async fn run(dir: &Path, host: &HostFlags, common: &Common, output: Output) -> Result<Code> {
@@ -84,6 +91,12 @@ async fn copy(host: &HostFlags, dir: &Path, common: &Common, output: Output) -> 
     let access = own.into_iter().chain(of_leader).max_by_key(ListVersion::version);
     record(access.as_ref(), &store_directory(dir))?;
 
+    // A named server may belong to another realm.
+    let is_ours = common.named_servers().is_empty() || head.as_ref().is_ok_and(|head| head.is_log_of(&backup));
+    let node = if is_ours { connect_once(data_dir, host, common).await.ok() } else { None };
+    let missing_values = retained::copy(data_dir, node, &store_directory(dir)).await;
+    let missing_values = missing_values.context("cannot back up the retained values")?;
+
     let doubt = match head {
         Ok(head) if head.is_covered_by(&backup) => None,
         Ok(head) if head.is_log_of(&backup) => Some(format!(
@@ -93,7 +106,7 @@ async fn copy(host: &HostFlags, dir: &Path, common: &Common, output: Output) -> 
         Ok(head) => Some(format!("{} has another log, or has recovered it since", head.node)),
         Err(error) => Some(format!("no leader has confirmed it: {}", exit::words(&error))),
     };
-    Ok(Made { backup, source: data_dir.display().to_string(), doubt, access })
+    Ok(Made { backup, source: data_dir.display().to_string(), doubt, access, missing_values })
 }
 
 fn record(access: Option<&ListVersion>, files: &Path) -> Result<()> {
@@ -101,8 +114,8 @@ fn record(access: Option<&ListVersion>, files: &Path) -> Result<()> {
     written.with_context(|| format!("cannot record the version of the access list in {}", files.display()))
 }
 
-/// Asks the named server, or else the directory's node.
-async fn ask_leader(data_dir: &Path, host: &HostFlags, common: &Common) -> Result<BackupHead> {
+/// Connects to the named server, or else to the directory's node.
+async fn connect_once(data_dir: &Path, host: &HostFlags, common: &Common) -> Result<Client> {
     let socket = std::path::absolute(data_dir.join(SOCKET_NAME))?;
     let builder = if !common.named_servers().is_empty() {
         Target::of(common)?.builder(common, CLIENT_NAME)
@@ -114,7 +127,11 @@ async fn ask_leader(data_dir: &Path, host: &HostFlags, common: &Common) -> Resul
         bail!("no node listens on {}; if one is running, add its --server", socket.display());
     };
 
-    let client = builder.reconnect(Reconnect::never()).connect().await?;
+    Ok(builder.reconnect(Reconnect::never()).connect().await?)
+}
+
+async fn ask_leader(data_dir: &Path, host: &HostFlags, common: &Common) -> Result<BackupHead> {
+    let client = connect_once(data_dir, host, common).await?;
     let head = client.backup_part(0).await;
     let _the_reply_counts = client.close().await;
     Ok(BackupHead::decode(&head?)?)
@@ -152,9 +169,14 @@ async fn fetch(client: &Client, dir: &Path, output: Output) -> Result<Made> {
     let backup = written?;
     record(head.access.as_ref(), &files)?;
 
+    let missing_values = tokio::select! {
+        missing = retained::fetch(client, &files) => missing.context("cannot back up the retained values")?,
+        () = signals.next() => bail!("interrupted"),
+    };
+
     std::fs::rename(&files, &to).with_context(|| format!("cannot create {}", to.display()))?;
     parent.sync()?;
-    Ok(Made { backup, source: human::clean(&head.node), doubt: None, access: head.access })
+    Ok(Made { backup, source: human::clean(&head.node), doubt: None, access: head.access, missing_values })
 }
 
 async fn fetch_parts(
@@ -182,15 +204,21 @@ async fn fetch_parts(
     Ok(())
 }
 
-fn report(dir: &Path, Made { backup, source, doubt, access }: &Made, output: Output) -> Result<Code> {
+fn report(dir: &Path, made: &Made, output: Output) -> Result<Code> {
+    let Made { backup, source, doubt, access, missing_values } = made;
+    let left_out: Vec<_> = NEVER_INCLUDED.into_iter().chain(missing_values.as_deref()).collect();
     let result = json!({
         "dir": dir.to_string_lossy(), "last_batch": backup.last, "bytes": backup.bytes, "linked": backup.linked,
-        "damage": backup.damage, "stale": doubt.is_some(),
+        "damage": backup.damage, "stale": doubt.is_some(), "left_out": left_out,
         "access_version": access.as_ref().map(|access| access.version().list),
     });
     let size = human::bytes(backup.bytes as f64);
     output.result(&result, format_args!("{}: {size} up to batch {}, from {source}", dir.display(), backup.last))?;
 
+    output.say(format_args!("left out: {}", NEVER_INCLUDED.join(", ")));
+    if let Some(values) = missing_values {
+        output.say_always(format_args!("warning: the backup leaves out {values}"));
+    }
     if let Some(doubt) = doubt {
         output.say_always(format_args!("stale: the backup may be out of date, because {doubt}"));
     }

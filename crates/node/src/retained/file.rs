@@ -134,7 +134,7 @@ impl RetainedFile {
 }
 
 /// Checked before any of them is restored, because wider damage can pass for one flipped bit.
-fn are_well_formed(mut records: &[u8]) -> bool {
+pub(super) fn are_well_formed(mut records: &[u8]) -> bool {
     while !records.is_empty() {
         if Record::decode(&mut records).is_err() {
             return false;

@@ -1,10 +1,12 @@
 //! Saves the persistent retained values, and keeps them equal on all nodes.
 
+mod backup;
 mod file;
 mod format;
 mod repair;
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +17,7 @@ use sinew_pubsub::{PubSub, RetainedStats};
 use tokio::task::{JoinSet, spawn_blocking};
 use tracing::warn;
 
+pub use self::backup::RetainedBackup;
 use self::file::RetainedFile;
 use crate::Settings;
 use crate::data_dir::StorageError;
@@ -43,11 +46,11 @@ impl RetainedValues {
             pubsub.persist_sdk_values();
         }
         let mut values = Self { pubsub: pubsub.clone(), saver: None, tasks: JoinSet::new() };
-        if let Some(path) = config.data_dir.as_ref().map(|directory| directory.join(file::NAME)) {
-            let (opened, pubsub) = (path.clone(), pubsub.clone());
-            let file =
-                spawn_blocking(|| RetainedFile::open(opened, pubsub)).await.unwrap_or_else(|failed| Err(failed.into()));
-            let file = file.map_err(|source| StorageError::Retained { path, source })?;
+        if let Some(data_dir) = config.data_dir.clone() {
+            let path = data_dir.join(file::NAME);
+            let pubsub = pubsub.clone();
+            let opened = spawn_blocking(move || open(&data_dir, &pubsub)).await;
+            let file = opened.map_err(|failed| StorageError::Retained { path, source: failed.into() })??;
             values.saver = Some(Arc::new(Saver { file: Mutex::new(file), failures: Counter::default() }));
         }
         Ok(values)
@@ -96,6 +99,16 @@ impl RetainedValues {
         readings
             .counter("retained_save_failures", "Failed attempts to save the retained values", move || failures.get());
     }
+}
+
+fn open(data_dir: &Path, pubsub: &PubSub) -> Result<RetainedFile, StorageError> {
+    let path = data_dir.join(file::NAME);
+    let mut file =
+        RetainedFile::open(path.clone(), pubsub.clone()).map_err(|source| StorageError::Retained { path, source })?;
+
+    let path = backup::path_in(data_dir);
+    backup::restore(&path, pubsub, &mut file).map_err(|source| StorageError::Retained { path, source })?;
+    Ok(file)
 }
 
 #[derive(Debug)]

@@ -43,7 +43,7 @@ mod status;
 mod tables;
 mod verdict;
 
-pub use backup::{BackupHead, ListVersion, receive_backup};
+pub use backup::{BackupHead, ListVersion, ValuesPart, receive_backup};
 pub use channel::Channel;
 #[doc(hidden)]
 pub use consensus::message::fuzz_envelope;

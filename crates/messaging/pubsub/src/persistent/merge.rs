@@ -21,6 +21,7 @@ pub(super) const COPY_ALONE: &str = "$retained.deliver";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
     File,
+    Backup,
     Repair,
     CopyAlone,
     CopyBeforeMessage,
@@ -42,6 +43,12 @@ impl PubSub {
     /// malformed one.
     pub fn restore_retained(&self, records: &[u8], now: Instant) -> Result<(), Refusal> {
         self.0.merge_all(records, Source::File, now)
+    }
+
+    /// Applies those records of a backup that are newer than this node's, whatever the limits. Call it before anybody
+    /// subscribes. Fails at the first malformed one.
+    pub fn merge_retained_backup(&self, records: &[u8], now: Instant) -> Result<(), Refusal> {
+        self.0.merge_all(records, Source::Backup, now)
     }
 
     /// Applies those records of another node that are newer than this node's. Fails at the first malformed one.
@@ -67,6 +74,12 @@ impl Hub {
             let mut state = self.shards[self.shard_index(record.topic)].state.lock();
             if source == Source::File {
                 self.store(&value, source, &mut state, now);
+            } else if source == Source::Backup {
+                // A deletion may have the stamp of its value.
+                let order = |value: &Value| (value.stamp(), value.is_deletion());
+                if state.persistent.values.get(value.key()).is_none_or(|last| order(&last) < order(&value)) {
+                    self.store(&value, Source::File, &mut state, now);
+                }
             } else if state.persistent.values.get(value.key()).is_none_or(|last| last.stamp() < record.stamp) {
                 // Most records of a repair are known, and need no route.
                 drop(state);

@@ -19,7 +19,7 @@ use crate::manage::locate;
 use crate::network::Purpose;
 use crate::shared::Shared;
 
-const PART_BYTES: usize = 512 << 10;
+pub(super) const PART_BYTES: usize = 512 << 10;
 
 /// Each takes a few megabytes of memory. Further ones are declined.
 const MAX_BACKUPS: usize = 4;

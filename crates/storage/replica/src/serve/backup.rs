@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use super::caller::Caller;
 use super::client::StoreClient;
 use super::errand::Answer;
-use crate::backup::Parts;
+use crate::backup::{Parts, Values, ValuesPart};
 use crate::error::LogError;
 
 const LISTING_TIME: Duration = Duration::from_secs(10);
@@ -23,8 +23,14 @@ const LISTING_TIME: Duration = Duration::from_secs(10);
 pub(super) struct OpenBackup(Arc<Mutex<Option<Transfer>>>);
 
 #[derive(Debug)]
+enum Source {
+    Log(Box<Parts>),
+    Values(Values),
+}
+
+#[derive(Debug)]
 struct Transfer {
-    parts: Parts,
+    source: Source,
     next: u64,
     /// The stored topics that `>` does not match.
     topics: Vec<Pattern>,
@@ -36,10 +42,18 @@ impl OpenBackup {
         let mut open = self.0.lock().await;
         let (transfer, bytes) = match open.take().filter(|transfer| transfer.next == part) {
             Some(mut transfer) => {
-                let bytes = transfer.parts.next().await.map_err(|error| Rejection::Store(error.to_string()))?;
+                let bytes = match &mut transfer.source {
+                    Source::Log(parts) => parts.next().await.map_err(|error| Rejection::Store(error.to_string()))?,
+                    Source::Values(values) => values.next_part(&caller.permit),
+                };
                 (transfer, bytes)
             }
             None if part == 0 => begin(&caller).await?,
+            None if part == ValuesPart::FIRST => {
+                let mut values = Values::new(&caller.context.pubsub);
+                let bytes = values.next_part(&caller.permit);
+                (Transfer { source: Source::Values(values), next: part, topics: Vec::new() }, bytes)
+            }
             None => return Err(Rejection::Invalid(format!("this connection has no backup that is at part {part}"))),
         };
 
@@ -67,5 +81,5 @@ async fn begin(caller: &Caller) -> Result<(Transfer, Bytes), Rejection> {
             .extend(streams.into_iter().flat_map(|stream| stream.config.topics).filter(|topic| topic.starts_with('$')));
         next = more;
     }
-    Ok((Transfer { parts, next: 0, topics: parse_all(&topics)? }, head))
+    Ok((Transfer { source: Source::Log(Box::new(parts)), next: 0, topics: parse_all(&topics)? }, head))
 }
