@@ -116,6 +116,7 @@ async fn messages_keys_and_dead_letters_are_found_and_removed() -> Result<()> {
         ("queue requeue jobs 2", 4, "jobs has no dead letter 2"),
         ("queue requeue jobs", 0, "requeued 1 dead letter"),
         ("queue ls --json", 0, r#""dead":0"#),
+        ("queue ls --json", 0, r#""dead_total":1"#),
         ("queue work jobs --exec false --count 1", 0, "job 2 failed"),
         ("queue drop-dead jobs 2 --json", 0, r#""letters":1"#),
         ("stream topics dead-letters", 0, "no messages"),

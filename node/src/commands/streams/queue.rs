@@ -101,15 +101,21 @@ async fn list(client: &Client, output: Output) -> Result<()> {
     let mut queues = Vec::new();
     for queue in client.streams().await?.into_iter().filter(|info| info.config.kind == StreamKind::Queue) {
         if let Some(mut consumer) = client.stream(&queue.config.name).consumers().await?.pop() {
-            if consumer.dead > 0 {
+            let dead_total = consumer.dead;
+            if dead_total > 0 {
                 consumer.dead = count_letters(client, &queue.config.name).await?.unwrap_or(consumer.dead);
             }
             consumer.config.name = queue.config.name;
-            queues.push(consumer);
+            queues.push((consumer, dead_total));
         }
     }
     let listing = Listing { head: ["QUEUE", "PENDING", "IN PROGRESS", "RETRYING", "DEAD"], nothing: "no queues" };
-    Ok(listing.print(output, queues, manage::consumer_json, |info| {
+    let to_json = |(info, dead_total): &(_, u64)| {
+        let mut row = manage::consumer_json(info);
+        row["dead_total"] = json!(dead_total);
+        row
+    };
+    Ok(listing.print(output, queues, to_json, |(info, _)| {
         let [pending, busy, retrying, dead] =
             [info.pending, info.in_progress, info.retrying, info.dead].map(|n| n.to_string());
         [info.config.name.clone(), pending, busy, retrying, dead]
