@@ -1,6 +1,6 @@
 //! Merges the messages of two copies of a session, and saves what that needs.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -105,6 +105,7 @@ impl Outbound {
             }
         }
 
+        self.repeat_newest(other, &mut added);
         self.backlog = interleave(std::mem::take(&mut self.backlog), other, &added);
         self.backlog_bytes = self.backlog.iter().map(|(copy, _)| copy.bytes()).sum();
         self.encoder.has_gap |= other.encoder.missed > self.encoder.missed;
@@ -114,6 +115,21 @@ impl Outbound {
 
         let missed = std::mem::take(&mut self.encoder.missed);
         self.report_missed(missed, now);
+    }
+
+    /// Adds the last message of each topic that gets older ones, even if the client has it. Otherwise a will that only
+    /// `other` has queued would follow its device's next "online".
+    fn repeat_newest(&self, other: &Self, added: &mut HashSet<u64>) {
+        let mut newest = HashMap::new();
+        for copy in other.unacknowledged() {
+            let topic = copy.message().topic;
+            if added.contains(&copy.mark.id) || newest.contains_key(topic) {
+                newest.insert(topic, copy);
+            }
+        }
+
+        let unsent = ids(self.backlog.iter().map(|(copy, _)| copy));
+        added.extend(ids(newest.into_values().filter(|copy| may_repeat(copy))).difference(&unsent));
     }
 
     /// What one copy of a session has missed, another may have brought. So after a merge their number is unknown.

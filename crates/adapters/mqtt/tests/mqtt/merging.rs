@@ -81,14 +81,28 @@ fn copies_merge_in_order_and_each_message_once() {
 fn what_either_copy_knows_as_acknowledged_is_left_out() {
     for is_better in [true, false] {
         let (mut used, mut unused) = copies("aB");
-        deliver(&mut unused, "cDe");
-        deliver(&mut used, "e");
-        assert_eq!(wake(&mut used), "aBe");
+        deliver(&mut unused, "cDE");
+        deliver(&mut used, "E");
+        assert_eq!(wake(&mut used), "aBE");
         used.codec.go_offline();
 
         let (mut better, other) = if is_better { (used, unused) } else { (unused, used) };
         merge(&mut better, other);
         assert_eq!(wake(&mut better), "cD");
+    }
+}
+
+#[test]
+fn older_messages_are_followed_by_the_newest_of_their_topic() {
+    for (queued, expected) in [("cde", "ce"), ("de", "")] {
+        let (mut used, mut unused) = copies("");
+        deliver(&mut unused, queued);
+        deliver(&mut used, "de");
+        assert_eq!(wake(&mut used), "de");
+        used.codec.go_offline();
+
+        merge(&mut used, unused);
+        assert_eq!(wake(&mut used), expected);
     }
 }
 

@@ -79,7 +79,10 @@ pub(super) trait Respondent {
     fn seen(&self, key: &Key) -> Seen;
 
     /// Another node has told something of this key unasked.
-    fn told(&self, key: &Key);
+    fn told(&self, key: &Key, seen: Seen);
+
+    /// Another node has sent what it knows of this key with an answer.
+    fn answered(&self, key: &Key, seen: Seen);
 }
 
 /// What the other nodes have answered.
@@ -189,14 +192,6 @@ impl Claims {
         self.publish(topic, &[], &payload);
     }
 
-    /// Remembers a [`Seen`], and returns its key. `None` for any other message.
-    fn learn(&self, payload: &[u8]) -> Option<Key> {
-        let (key, seen) = Seen::get(payload.strip_prefix(&SEEN[..])?).ok()?;
-        let key = Key(key);
-        self.records.note(&key, seen);
-        Some(key)
-    }
-
     fn publish_claim(&self, token: Token, claim: Claim, key: &Key) {
         let (kind, session) = match claim {
             Claim::Query => (QUERY, None),
@@ -230,8 +225,8 @@ impl Claims {
                     if from == self.node {
                         return;
                     }
-                    if let Some(key) = self.learn(&heard.payload) {
-                        return sessions.told(&key);
+                    if let Some((key, seen)) = read_seen(&heard.payload) {
+                        return sessions.told(&key, seen);
                     }
 
                     let Some((token, claim, key)) = read_claim(heard) else { return };
@@ -248,7 +243,10 @@ impl Claims {
                         Answer::Backup(of) => self.answer(from, token, &[&[BACKUP], &of.public_key()[..]].concat()),
                     }
                 });
-                answers.take(now, |answer| self.count_answer(answer.from, &answer.payload));
+                answers.take(now, |answer| match read_seen(&answer.payload) {
+                    Some((key, seen)) => sessions.answered(&key, seen),
+                    None => self.count_answer(answer.from, &answer.payload),
+                });
                 tokio::task::yield_now().await;
             }
         }
@@ -259,10 +257,6 @@ impl Claims {
     }
 
     fn count_answer(&self, from: PeerId, answer: &[u8]) {
-        if self.learn(answer).is_some() {
-            return;
-        }
-
         let Some((token, answer)) = answer.split_first_chunk::<8>() else { return };
         let open = self.open.lock();
         let Some(answers) = open.get(token).filter(|answers| !answers.borrow().from.contains(&from)) else { return };
@@ -282,6 +276,12 @@ impl Claims {
             debug!(%topic, %reason, "could not publish a message for an MQTT takeover");
         }
     }
+}
+
+/// `None` for any other message.
+fn read_seen(payload: &[u8]) -> Option<(Key, Seen)> {
+    let (key, seen) = Seen::get(payload.strip_prefix(&SEEN[..])?).ok()?;
+    Some((Key(key), seen))
 }
 
 fn read_claim(Heard { mut payload, headers, .. }: Heard) -> Option<(Token, Claim, Key)> {

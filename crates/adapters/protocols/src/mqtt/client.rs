@@ -21,7 +21,7 @@ use crate::session::{ClientSession, Taken, UnstoredWill};
 
 /// The longest that a session waits for the results of its QoS 2 messages before it is saved or moves.
 const RESULTS_TIMEOUT: Duration = Duration::from_millis(500);
-/// After a node has failed, its clients have this long to connect again before their wills are published.
+/// A client that has lost its connection through a fault of the nodes has this long to return before its will is published.
 const WILL_GRACE: Duration = Duration::from_secs(5);
 
 /// All that belongs to a session. A resumed session moves to the task of its new connection.
@@ -54,7 +54,7 @@ impl Client {
 
     /// Starts the subscriptions of a saved session. Their messages stay queued until [`Self::restore`].
     ///
-    /// Fails if the access list no longer allows the login, or a limit one of the subscriptions.
+    /// Fails if the login is revoked or removed, or if a limit refuses one of the subscriptions.
     pub(super) fn resubscribe(
         context: &Arc<Context>,
         config: &MqttConfig,
@@ -62,7 +62,7 @@ impl Client {
         key: &Key,
         record: &Record,
     ) -> Result<Box<Self>, Refusal> {
-        let mut session = ClientSession::reopen(context, &key.client_id(), &record.status.login)?;
+        let mut session = ClientSession::reopen(context, &key.client_id(), &record.status.login, key.login())?;
         session.queue().filter_wide_patterns();
         session.set_disconnected();
 
@@ -110,7 +110,20 @@ impl Client {
     pub(super) fn set_recovered(&mut self) {
         self.codec.report_gap();
         self.saver.status.recovered_ms = wall_clock_ms();
+        self.postpone_will();
+    }
+
+    pub(super) fn postpone_will(&mut self) {
         self.grace_until = Instant::now() + WILL_GRACE;
+    }
+
+    pub(super) fn is_will_postponed(&self) -> bool {
+        Instant::now() < self.grace_until
+    }
+
+    /// `None` without a will, and while a refusal keeps the session from publishing it.
+    pub(super) fn will_delay(&self) -> Option<Duration> {
+        self.codec.will_delay().filter(|_| self.session.is_admitted())
     }
 
     pub(super) const fn is_recovered(&self) -> bool {
@@ -142,7 +155,7 @@ impl Client {
 
     /// Whether a later connection may resume the session.
     pub(super) fn is_persistent(&self) -> bool {
-        !self.codec.session_expiry().is_zero() && self.session.is_admitted()
+        !self.codec.session_expiry().is_zero() && !self.session.has_lost_login()
     }
 
     /// Publishes the will, if there is one. Returns it if it has yet to be stored.
@@ -190,12 +203,22 @@ impl Client {
 
     /// Stores messages until the will is due, the session expires or the node ends it. Cancel safe.
     pub(super) async fn stay_offline(&mut self) -> Due {
-        let (at, due) = match self.codec.will_delay() {
-            Some(delay) => (self.grace_until.max(self.offline_since + delay), Due::Will),
-            None => (self.offline_since + self.codec.session_expiry(), Due::End),
-        };
-        let stays = |client: &Self| client.session.is_admitted() && client.codec.needs_saving();
-        timeout_at(at.into(), self.store_while(stays)).await.map_or(due, |_| Due::End)
+        let stays = |client: &Self| !client.session.has_lost_login() && client.codec.needs_saving();
+        while stays(self) {
+            let delay = self.will_delay();
+            let (at, due) = match delay {
+                Some(delay) => (self.grace_until.max(self.offline_since + delay), Due::Will),
+                None => (self.offline_since + self.codec.session_expiry(), Due::End),
+            };
+
+            match timeout_at(at.into(), self.store_while(|client| stays(client) && client.will_delay() == delay)).await
+            {
+                Ok(Ok(())) => {}
+                Ok(Err(_ended)) => break,
+                Err(_elapsed) => return due,
+            }
+        }
+        Due::End
     }
 
     /// Passes the queue's items to the offline codec, which writes nothing.
@@ -203,6 +226,10 @@ impl Client {
         loop {
             let now = Instant::now();
             self.session.advance(now);
+            // A refused session gets no messages, so its position in the store must not advance.
+            if !self.session.is_admitted() {
+                self.codec.report_gap();
+            }
             self.tend(now);
             self.session.deliver(&mut self.codec, &mut BytesMut::new(), now);
             self.filling.iter_mut().for_each(|filling| filling.count(&mut self.codec));

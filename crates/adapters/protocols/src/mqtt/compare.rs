@@ -169,6 +169,9 @@ fn apply(sessions: &Sessions, peer: PeerId, theirs: Vec<Item>, merges: bool, red
         match item {
             Item::Session { key, is_connected, used_ms, recovered_ms } => {
                 let key = Key(key.into());
+                if is_connected {
+                    sessions.learn_late(&key, used_ms);
+                }
                 if !redated.contains(&key) {
                     choose(sessions, &key, peer, Rank(used_ms, is_connected, Reverse(recovered_ms)), merges);
                 }
@@ -182,6 +185,7 @@ fn apply(sessions: &Sessions, peer: PeerId, theirs: Vec<Item>, merges: bool, red
             Item::Seen { key, connected_ms, ended_ms, will_ms, age_ms } => {
                 let key = Key(key.into());
                 let seen = Seen { connected_ms, ended_ms, will_ms };
+                sessions.learn_late(&key, connected_ms);
                 sessions.records.note(&key, seen);
 
                 if redate(sessions, &key, seen, Duration::from_millis(age_ms)) {

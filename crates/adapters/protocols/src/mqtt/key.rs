@@ -20,6 +20,10 @@ impl Key {
         Self::new(login, &self.client_id())
     }
 
+    pub(super) fn login(&self) -> Option<PeerId> {
+        self.0.first_chunk().copied().filter(|login| *login != [0; PeerId::LEN]).map(PeerId::from_public_key)
+    }
+
     pub(super) fn client_id(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(self.0.get(PeerId::LEN..).unwrap_or_default())
     }

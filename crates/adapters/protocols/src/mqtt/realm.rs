@@ -100,8 +100,14 @@ impl Respondent for Arc<Sessions> {
         self.records.seen(key).join(self.backups.seen(key))
     }
 
-    fn told(&self, key: &Key) {
+    fn told(&self, key: &Key, seen: Seen) {
+        self.records.note(key, seen);
         self.review(key);
+    }
+
+    fn answered(&self, key: &Key, seen: Seen) {
+        self.learn_late(key, seen.connected_ms);
+        self.records.note(key, seen);
     }
 }
 

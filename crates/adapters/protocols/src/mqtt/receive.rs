@@ -42,7 +42,10 @@ async fn receive_batch(sessions: &Arc<Sessions>, mesh: &Mesh, channel: &mut Exch
     for ((key, head), expected) in heads.iter().zip(expected) {
         let key = Key(key.clone());
         match (sessions.resubscribe(&key, head), expected) {
-            (Ok(client), Some(expected)) => _ = clients.insert(key.0, (client, expected, Vec::new())),
+            // A session that this node refuses for now is better off elsewhere, unless its client or a copy is here.
+            (Ok(client), Some(expected)) if client.session.is_admitted() || sessions.registry.is_held(&key) => {
+                clients.insert(key.0, (client, expected, Vec::new()));
+            }
             (Err(reason), _) if reason != Refusal::Draining => {
                 warn!(client = &*key.client_id(), %reason, "an MQTT session cannot move to this node");
                 refused.push(key.0.to_vec());

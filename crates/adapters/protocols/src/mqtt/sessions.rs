@@ -162,6 +162,18 @@ impl Sessions {
         }
     }
 
+    /// Call it before noting a connection that this node was not told of when it began.
+    ///
+    /// This node's subscribers have then missed the client's announcement too. If the last that they have got is a will,
+    /// that will counts as later than the connection. So the next comparison makes the client connect again.
+    pub(super) fn learn_late(&self, key: &Key, connected_ms: u64) {
+        let known = self.records.seen(key);
+        if known.connected_ms < known.will_ms && known.will_ms <= connected_ms && self.members.all_tell_returns() {
+            self.records.note(key, Seen { will_ms: Seen::after(connected_ms), ..Seen::default() });
+            self.has_copies.notify_one();
+        }
+    }
+
     /// See [`Request::Redate`].
     pub(super) fn redate(&self, client: &mut Client, date: u64, connected_at: Instant) {
         client.saver.status.redate(date);
@@ -213,7 +225,8 @@ impl Sessions {
         if connect.client_id.is_empty() {
             return;
         }
-        match self.members.is_any_away() {
+        // The nodes that know of a will wait to hear of the next connection: see `Self::learn_late`.
+        match self.members.is_any_away() || seen.will_ms > 0 {
             true => self.claims.tell(&key, status.seen()),
             false => self.records.note(&key, status.seen()),
         }
@@ -238,22 +251,30 @@ impl Sessions {
         client.session.queue().block_reported(false);
         client.session.set_disconnected();
         hold.set_disconnected();
-        Box::pin(withdraw::at_end(&self.context, &self.wills, &mut client, request.is_some())).await;
+        Box::pin(withdraw::at_end(&self.context, &self.wills, &mut client, &hold, request.is_some())).await;
         if let Some(Request::Takeover(Takeover { fate: Fate::GiveWay, .. })) = request {
             return client.give_way().await;
         }
-        if matches!(request, Some(Request::Outdated)) {
+
+        // A client that is asked to announce itself again may be dead without this node knowing, so its will stays.
+        let is_outdated = matches!(request, Some(Request::Outdated));
+        if is_outdated && self.wills.is_void(&client) {
             client.codec.discard_will();
         }
-        if client.codec.will_delay().is_some_and(|delay| delay.is_zero()) {
+        let awaits_return = is_outdated && client.will_delay().is_some();
+
+        if !awaits_return && client.will_delay().is_some_and(|delay| delay.is_zero()) {
             Box::pin(self.wills.publish(&mut client, Some(&hold))).await;
         }
-        if !client.is_persistent() {
+        if !awaits_return && !client.is_persistent() {
             return self.finish(client, Some(&hold)).await;
         }
         client.await_results().await;
         client.saver.set_key(&client.key());
         client.set_link(Link::Offline);
+        if awaits_return {
+            client.postpone_will();
+        }
         self.keep(client, hold, request).await;
     }
 
@@ -286,17 +307,23 @@ impl Sessions {
                 }
                 continue;
             };
+
+            // The client's next messages must not overtake those that a slow store has yet to take.
+            if matches!(next, Request::Takeover(_) | Request::Move(_)) && client.is_persistent() {
+                client.session.withdraw();
+            }
+
             match (next, &self.sender) {
                 (Request::Takeover(takeover), _) => return self.release(client, takeover).await,
                 (Request::Move(to), Some(sender)) => match Box::pin(sender.send(client, to)).await {
                     (moved, true) => break moved.forget().await,
                     (stays, false) => client = stays,
                 },
-                (Request::Move(_), None) => {}
-                (Request::Outdated, _) => {
+                (Request::Outdated, _) if self.wills.is_void(&client) => {
                     client.codec.discard_will();
                     client.save();
                 }
+                (Request::Move(_), None) | (Request::Outdated, _) => {}
                 (Request::Redate { date, connected_at }, _) => self.redate(&mut client, date, connected_at),
                 (Request::Merge(other), _) => {
                     client = self.merge(Some(client), other);
@@ -335,8 +362,8 @@ impl Sessions {
             }
             Fate::GiveWay => client.give_way().await,
             Fate::Resume | Fate::End => {
-                // The client has come back in time after the failure of its node.
-                if client.is_recovered() {
+                // The client has come back in time after a fault of the nodes.
+                if client.is_recovered() || client.is_will_postponed() {
                     client.codec.discard_will();
                 }
                 self.finish(client, None).await;

@@ -92,17 +92,15 @@ impl Wills {
 
         let key = client.key();
         let used_ms = client.saver.status.used_ms;
-        let is_back = self.is_back(&key, used_ms, hold).await;
-
-        // The node of a recovered session, or one with another copy of it, may have dealt with the will.
-        let seen = self.records.seen(&key);
-        if is_back || (client.is_recovered() && used_ms < seen.will_ms.max(seen.ended_ms)) {
+        if self.is_back(&key, used_ms, hold).await || self.is_void(client) {
             self.note_discarded(&key);
             return client.codec.discard_will();
         }
 
-        // The client may still be connected to a node that is only cut off.
-        if client.is_recovered() {
+        // The client may be connected to a node that is cut off, now or when the client returns. An orderly drain leaves
+        // this out: the node misses the return of all its clients, and would make them reconnect after its restart.
+        let is_orderly = self.context.draining.is_cancelled() && !self.members.is_any_away() && !client.is_recovered();
+        if !is_orderly && client.session.is_admitted() {
             self.claims.tell(&key, Seen { will_ms: Seen::after(used_ms), ..Seen::default() });
         }
 
@@ -117,6 +115,14 @@ impl Wills {
             let storing = self.context.tasks.spawn(self.records.writers.track_future(storing));
             let _goes_on = timeout_at(until.into(), storing).await;
         }
+    }
+
+    /// Whether the client is known to be back. The will of a recovered session is also void if the session's own node, or
+    /// one with another copy, has dealt with it.
+    pub(super) fn is_void(&self, client: &Client) -> bool {
+        let seen = self.records.seen(&client.key());
+        let used_ms = client.saver.status.used_ms;
+        used_ms < seen.connected_ms || (client.is_recovered() && used_ms < seen.will_ms.max(seen.ended_ms))
     }
 
     fn note_discarded(&self, key: &Key) {
@@ -157,7 +163,7 @@ impl Wills {
         }
     }
 
-    pub(super) async fn ask(&self, key: &Key, used_ms: u64, limit: Duration) -> Verdict {
+    async fn ask(&self, key: &Key, used_ms: u64, limit: Duration) -> Verdict {
         let started = Instant::now();
         let answers = self.claims.ask(Claim::Query, key, limit).await;
         if answers.is_connected || self.has_later_connection(key, used_ms) {

@@ -1,20 +1,23 @@
 //! Keeps a client's old messages from being stored behind its new ones.
 //!
 //! A client with a persistent session sends its unacknowledged messages of QoS 1 again, maybe through another node. So
-//! they are withdrawn when its connection ends. A node that is cut off may not notice that end. It therefore pauses the
-//! client's messages, and asks the other nodes for the client before it stores them.
+//! they are withdrawn when the client is back, or when its connection has ended and the store does not accept them. A node
+//! that is cut off may not notice that end. It therefore pauses the client's messages, and asks the other nodes for the
+//! client before it stores them.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
 use super::client::Client;
 use super::members::{MEETING, Members};
+use super::registry::Hold;
 use super::wills::{Verdict, Wills};
 use crate::context::Context;
 
-/// How long a connection that has ended waits for the other nodes, and then for the store.
+/// How long the next connection of a client waits for the store to take the messages of the last one.
 const LAST_CHANCE: Duration = Duration::from_millis(500);
 
 /// How often a node that is back looks whether it has met all others.
@@ -67,23 +70,39 @@ async fn meet_others(members: &Members) {
     }
 }
 
-/// Withdraws what the client will send again. `is_replaced` says that a later connection has ended this one.
-pub(super) async fn at_end(context: &Context, wills: &Wills, client: &mut Client, is_replaced: bool) {
+/// Decides about the messages that a connection has left. `is_replaced` says that a later connection has ended it.
+///
+/// Many sensors publish and leave without waiting for the acknowledgement, and never send again. So while there is a
+/// leader, only the client's return withdraws a message: here, or later when the offline session is claimed.
+pub(super) async fn at_end(context: &Arc<Context>, wills: &Wills, client: &mut Client, hold: &Hold, is_replaced: bool) {
     let intake = context.pubsub.intake();
     let messages = client.session.withdrawal();
+    if !client.is_persistent() {
+        return messages.resume(intake);
+    }
 
-    if client.is_persistent() {
-        // Many scripts publish and leave without waiting for the acknowledgement, and never send again. Their messages are
-        // stored if that is safe: no other node has the client, and none gets its session meanwhile.
-        if messages.awaits_store() && !is_replaced && !context.lacks_leader() {
-            messages.pause();
-            if wills.ask(&client.key(), client.saver.status.used_ms, LAST_CHANCE).await == Verdict::Gone {
-                messages.resume(intake);
-                let _withdrawn_below = timeout(LAST_CHANCE, client.session.all_stored()).await;
-            }
-        }
+    // This node may have been frozen while the client has moved, and must learn that before it stores anything.
+    let may_stay = messages.awaits_store() && !is_replaced && !context.lacks_leader() && {
+        messages.pause();
+        let verdict = wills.ask_patiently(&client.key(), client.saver.status.used_ms, || !hold.is_lost()).await;
+        verdict != Verdict::Back && !context.lacks_leader()
+    };
+    if !may_stay {
         client.session.withdraw();
+        return messages.resume(intake);
     }
 
     messages.resume(intake);
+    let stored = client.session.all_stored();
+    let end = client.session.next_seq();
+    let context = Arc::clone(context);
+    let storing = tokio::spawn(async move {
+        tokio::select! {
+            // What is left then waits for room in a full stream.
+            () = stored => messages.withdraw_before(end),
+            () = context.cut_off() => messages.withdraw_before(end),
+            () = context.abort.cancelled() => {}
+        }
+    });
+    let _goes_on = timeout(LAST_CHANCE, storing).await;
 }

@@ -93,6 +93,8 @@ pub(crate) struct ClientSession {
     pub(crate) will_topic: Option<Box<str>>,
     /// Whether a drain leaves the subscriptions in place, because the session goes on after its connection.
     pub(crate) outlives_drain: bool,
+    /// Whether the session publishes under the id of a login.
+    began_with_login: bool,
     overlap: Option<Box<Overlap>>,
     presence: Presence,
 }
@@ -132,12 +134,22 @@ impl ClientSession {
     }
 
     /// Creates an offline session for an MQTT client that has logged in earlier, from its [`Self::saved_login`].
-    pub(crate) fn reopen(context: &Arc<Context>, client_id: &str, login: &[u8]) -> Result<Self, Refusal> {
+    /// The access list names no login during a temporary refusal, so the session then goes by `saved_id`.
+    pub(crate) fn reopen(
+        context: &Arc<Context>,
+        client_id: &str,
+        login: &[u8],
+        saved_id: Option<PeerId>,
+    ) -> Result<Self, Refusal> {
         let admission = context.gateway.readmit(client_id, login).map_err(access_refused)?;
+        let permissions = admission.permit().permissions();
+        let id = if permissions.refusal().is_some() { saved_id } else { permissions.id() };
+
         let lasting_id = sinew_mqtt::fill::publisher_id(client_id);
-        let peer = admission.permit().permissions().id().unwrap_or(lasting_id);
-        let origin = Origin { peer, instance: echo::marked_instance(lasting_id) };
-        Ok(Self::new(context, origin, Some(lasting_id), Presence::offline(admission), Warnings::new(client_id)))
+        let origin = Origin { peer: id.unwrap_or(lasting_id), instance: echo::marked_instance(lasting_id) };
+        let session =
+            Self::new(context, origin, Some(lasting_id), Presence::offline(admission), Warnings::new(client_id));
+        Ok(Self { began_with_login: id.is_some(), ..session })
     }
 
     fn new(
@@ -176,6 +188,7 @@ impl ClientSession {
             settles: false,
             will_topic: None,
             outlives_drain: false,
+            began_with_login: permit.permissions().id().is_some(),
             overlap: None,
             presence,
         }
@@ -303,6 +316,13 @@ impl ClientSession {
                 // If the new list denies the will's topic, this check adds a row to `sinew acl denied`.
                 if let Some(topic) = &self.will_topic {
                     let _ = self.runs.allowed_topic(topic.as_bytes());
+                }
+            }
+            // It ends the connection of a persistent session, and only pauses the subscriptions.
+            ClientEvent::Refused(refusal) if self.subscriptions.keeps_denied && !refusal.ends_login() => {
+                self.subscriptions.recheck(&self.queue, Instant::now());
+                if self.presence.entry.is_some() {
+                    return Err(access_refused(refusal));
                 }
             }
             ClientEvent::Refused(refusal) => return Err(access_refused(refusal)),
@@ -492,6 +512,11 @@ impl Session for ClientSession {
 
     fn may_subscribe(&self, pattern: &str) -> bool {
         let permissions = self.presence.admission.permit().permissions();
+        // It starts paused, and is checked when the refusal ends.
+        if self.subscriptions.were_granted && permissions.refusal().is_some() {
+            return true;
+        }
+
         pattern.parse().is_ok_and(|pattern| {
             permissions.check_subscription(&pattern, false).allowed || self.queue.client().may_filter(&pattern)
         })

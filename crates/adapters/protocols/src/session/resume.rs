@@ -21,9 +21,11 @@ impl ClientSession {
         self.presence.admission.permit()
     }
 
-    /// The id of the client's login, if it has one.
+    /// The id of the client's login, if it has one. A session keeps it while it is refused.
     pub(crate) fn login(&self) -> Option<PeerId> {
-        self.permit().permissions().id()
+        let permissions = self.permit().permissions();
+        let first = || Some(self.runs.publisher.origin().peer).filter(|_| self.began_with_login);
+        permissions.id().or_else(|| permissions.refusal().and_then(|_| first()))
     }
 
     /// What [`Self::reopen`] needs to admit the client again. It holds no secret.
@@ -36,10 +38,15 @@ impl ClientSession {
         self.presence.admission.refusal().is_none()
     }
 
+    /// Whether the client's login is revoked or removed.
+    pub(crate) fn has_lost_login(&self) -> bool {
+        self.presence.admission.refusal().is_some_and(sinew_access::Refusal::ends_login)
+    }
+
     /// Whether the permissions of this session are also those of `other`. Without a login they depend on the address.
     pub(crate) fn has_permissions_of(&self, other: &Self) -> bool {
         let [ours, theirs] = [self, other].map(|session| session.permit().permissions());
-        (ours.id().is_some() && ours.id() == theirs.id()) || ours.is_equivalent(&theirs)
+        self.login().is_some_and(|login| other.login() == Some(login)) || ours.is_equivalent(&theirs)
     }
 
     /// Sets whether a subscription that loses its permission is paused until it has one again, instead of ended.
@@ -64,6 +71,11 @@ impl ClientSession {
     /// The handle of the client's messages that wait for the store.
     pub(crate) fn withdrawal(&mut self) -> Withdrawal {
         self.runs.publisher.withdrawal()
+    }
+
+    /// The sequence number of the client's next message.
+    pub(crate) const fn next_seq(&self) -> u64 {
+        self.runs.next_seq()
     }
 
     /// Withdraws the unacknowledged messages of QoS 1 from the store. Call it after [`Self::set_disconnected`].

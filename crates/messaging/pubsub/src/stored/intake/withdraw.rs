@@ -44,7 +44,7 @@ impl Withdrawal {
     /// Withdraws the messages of QoS 1 before the sequence number `seq`, also those that reach the intake later.
     /// Their connection must have ended, because their results do not say that they are missing.
     pub fn withdraw_before(&self, seq: u64) {
-        self.0.withdrawn_before.store(seq, Relaxed);
+        self.0.withdrawn_before.fetch_max(seq, Relaxed);
     }
 }
 
