@@ -8,6 +8,8 @@ import shutil
 import socket
 import subprocess
 
+import pytest
+
 from nodes import HERE, PATIENCE, SINEW, environment, sinew, wait_until
 from realm_support import Login, start
 from store_support import wait_for_voters
@@ -136,6 +138,69 @@ async def test_a_login_must_manage_the_store_and_read_everything(nodes, jetstrea
     await (await jetstream(node, token=admin.token)).add_stream(name="advisories", subjects=["$JS.EVENT.>"])
     assert login.cli(f"store backup {nodes.home}/denied").returncode == DENIED
     assert not (nodes.home / "denied").exists()
+
+
+def retained(node, mqtt):
+    client = mqtt(node)
+    client.subscribe("config/#")
+    return {message.topic.removeprefix("config/"): message.payload for message in client.received()}
+
+
+@pytest.mark.parametrize("source", ["network", "running", "stopped"])
+def test_retained_values_come_back_unless_they_were_changed_since(nodes, mqtt, source):
+    node = nodes.node(listen=("mqtt", f"unix://{nodes.home}/node0/sinew.sock"))
+    node.sinew("stream", "create", "orders")
+    values = {"kept": b"1", "changed": b"1", "deleted": b"1", "large": os.urandom(700_000)}
+    for key, value in values.items():
+        mqtt(node).publish(f"config/{key}", value, retain=True)
+
+    backup = nodes.home / "backup"
+    if source == "stopped":
+        node.stop()
+    place = ("--server", node.url("tls")) if source == "network" else ("--data-dir", node.directory)
+    said = sinew(nodes.home, "store", "backup", backup, *place).stderr
+    assert b"left out: MQTT sessions" in said and b"retained" not in said
+    if source == "stopped":
+        node.start()
+
+    mqtt(node).publish("config/changed", "2", retain=True)
+    mqtt(node).publish("config/deleted", "", retain=True)
+    node.stop()
+    shutil.rmtree(node.directory / "store")
+    shutil.copytree(backup / "store", node.directory / "store")
+    node.start()
+    node.sinew("store", "recover", "--force")
+    assert retained(node, mqtt) == {"kept": b"1", "changed": b"2", "large": values["large"]}
+
+    # The values have left the backup's file, so they must survive a crash without it.
+    new = restore(nodes, backup)
+    new.kill()
+    assert not (new.directory / "store/0/retained").exists()
+    new.start("--listen=mqtt://127.0.0.1:0")
+    assert retained(new, mqtt) == values
+
+
+def test_the_stored_values_of_a_backup_are_read(nodes, mqtt):
+    files = nodes.home / "node0/store/0"
+    files.mkdir(parents=True)
+    shutil.copy(HERE / "data/retained-of-backup", files / "retained")
+    assert retained(nodes.node(), mqtt) == {"mode": b"eco"}
+
+
+def test_a_backup_has_only_the_retained_values_that_its_login_may_subscribe_to(nodes):
+    node = start(nodes, 4437)
+    admin = Login(node, "admin", "--everything")
+    admin.ok("PUT /streams/orders")
+    for topic in "config.mode", "pay.ann", "pay.bob":
+        assert admin.cli(f"pub {topic} x --retain").returncode == 0
+
+    login = Login(node, "backup", "--manage $backup --read > --read $kv.> --read $queue.> --read $dead.> --read $O.> --subscribe config.>")
+    made = login.cli(f"store backup {nodes.home}/backup --json --quiet")
+    assert made.returncode == 0 and b"leaves out 2 retained values" in made.stderr
+    assert "MQTT sessions" in json.loads(made.stdout)["left_out"]
+
+    content = (nodes.home / "backup/store/0/retained").read_bytes()
+    assert b"config.mode" in content and b"pay." not in content
 
 
 def test_a_backup_login_can_only_back_up(nodes):

@@ -49,7 +49,9 @@ def test_after_a_partition_copies_merge_and_ended_sessions_and_late_wills_stay_a
 
         cut.cut_off(staying)
         wait_until(lambda: staying.metric("sinew_mqtt_sessions_recovered_total") >= 5 and cut.metric("sinew_peers") == 0, "they are taken over")
-        new = announce(staying, mqtt, "moves")
+        # With a will it would be made to announce itself again, which would hide a late "offline".
+        new = mqtt(staying, V3, "moves")
+        new.publish("status/moves", "online", retain=True)
         old.crash()
         announce(cut, mqtt, "dies", qos=0).crash()
         for node in mesh:

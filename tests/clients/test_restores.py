@@ -161,14 +161,15 @@ def test_a_backup_asks_nothing_of_another_realm_with_the_same_name(nodes):
     assert Login(restored, "app", "--everything").http("GET /kv/accounts/ann") == (200, "100")
 
 
-def test_the_stored_record_of_a_list_is_read(nodes):
+@pytest.mark.parametrize("file", ["access.json", "access-with-id.json"])
+def test_the_stored_record_of_a_list_is_read(nodes, file):
     sinew(nodes.home, "realm", "new", "plant", "--at", f"127.0.0.1:{PORT}", "--dir", nodes.home / "realm")
     node = join(nodes, f"quic://127.0.0.1:{PORT}")
     root = sinew(nodes.home, "realm", "pin").stdout.decode().split(":")[1]
     node.stop()
 
     # The file is of another realm, whose key nobody has kept.
-    stored = (STORED / "access.json").read_text()
+    stored = (STORED / file).read_text()
     files = node.directory / "store/0"
     files.mkdir(parents=True)
     (files / "access.json").write_text(stored.replace(json.loads(stored)["realm"], root))

@@ -69,6 +69,36 @@ def test_a_script_that_does_not_wait_for_its_acknowledgements_loses_nothing(node
         wait_until(lambda: stored(node) == readings, "the readings are stored")
 
 
+def test_a_silent_member_costs_a_sleeping_sensor_no_reading(nodes):
+    node, other = nodes.mesh(2, "--set=store.replica=on-request")
+    node.sinew("stream", "create", "meters")
+    sensors = {str(number): connect_persistently(node, b"sensor%d" % number) for number in range(10)}
+
+    other.pause()
+    for reading, sensor in sensors.items():
+        with sensor:
+            sensor.sendall(packets((1, reading)) + DISCONNECT)
+
+    wait_until(lambda: sorted(stored(node)) == list(sensors), "the readings are stored")
+    assert node.metric("sinew_store_withdrawn_total") == 0
+
+
+def test_a_slow_store_costs_a_sleeping_sensor_no_reading(nodes):
+    replica = nodes.node(listen=())
+    replica.sinew("stream", "create", "meters")
+    node = nodes.node("--set=store.replica=never", "--bootstrap", replica.ready["mesh"][0])
+    node.sinew("pub", "meters.a", "first", "--level=acked")
+
+    with connect_persistently(node, b"sensor") as sensor:
+        replica.pause()
+        sensor.sendall(packets((1, "second")) + DISCONNECT)
+    wait_until(lambda: node.metric("sinew_mqtt_offline_sessions") == 1, "the session is offline")
+    replica.resume()
+
+    wait_until(lambda: stored(node) == ["first", "second"], "the reading is stored")
+    assert node.metric("sinew_store_withdrawn_total") == 0
+
+
 def test_a_node_that_has_missed_the_move_of_a_device_does_not_store_its_old_state(hosts, mqtt):
     alone, other, third = hosts
     alarm = mqtt(third)

@@ -1,0 +1,104 @@
+"""A will is never the last word about a connected device."""
+
+import time
+
+from hosts import Host, bridged
+from mqtt_client import V3
+from nodes import wait_until
+
+
+class Device:
+    """Says "online" on each connection."""
+
+    def __init__(self, mqtt, node, id, retain=False, clean=True):
+        self.mqtt = mqtt
+        self.topic = f"status/{id}"
+        self.retain = retain
+        self.options = {"id": id, "clean": clean, "will": {"topic": self.topic, "payload": "offline", "qos": 1, "retain": retain}}
+        self.connect(node)
+
+    def connect(self, node):
+        self.node = node
+        self.client = self.mqtt(node, V3, **self.options)
+        self.client.paho.publish(self.topic, "online", 1, self.retain)
+
+    def stay_connected(self):
+        if not self.client.disconnects.empty():
+            self.connect(self.node)
+
+
+class Dashboard:
+    def __init__(self, client):
+        self.client = client
+        self.shown = {}
+        client.subscribe("status/+")
+
+    def shows(self, state, *devices):
+        self.shown |= {message.topic: message.payload.decode() for message in self.client.received()}
+        return all(self.shown.get(device.topic) == state for device in devices)
+
+
+def test_after_a_partition_every_dashboard_shows_the_connected_devices_online(nodes, mqtt):
+    with bridged():
+        mesh = staying, cut = Host(nodes), Host(nodes)
+        wait_until(lambda: all(node.metric("sinew_peers") == 1 for node in mesh), "the nodes have met")
+        near, far = (Dashboard(mqtt(node)) for node in mesh)
+        moving = Dashboard(mqtt(cut, V3, "dashboard", clean=False))
+        for node in mesh:
+            node.settle()
+
+        # These connect to the other side before their wills, after them, and after a will that both sides have seen.
+        early = Device(mqtt, cut, "early", retain=True, clean=False)
+        late = Device(mqtt, cut, "late")
+        sleeper = Device(mqtt, staying, "sleeper")
+        stays = Device(mqtt, cut, "stays")
+        dies = Device(mqtt, cut, "dies")
+        devices = early, late, sleeper, stays
+        wait_until(lambda: all(it.shows("online", dies, *devices) for it in (near, far, moving)), "all are online")
+        sleeper.client.crash()
+        wait_until(lambda: far.shows("offline", sleeper) and staying.metric("sinew_mqtt_backup_sessions") == 5, "the nodes agree")
+
+        cut.cut_off(staying)
+        wait_until(lambda: all(node.metric("sinew_peers") == 0 for node in mesh), "the nodes are apart")
+        moving.client.disconnect()
+        moving.client = mqtt(staying, V3, "dashboard", clean=False)
+        abandoned = early.client
+        early.connect(staying)
+        for client in abandoned, late.client, dies.client:
+            client.crash()
+        wait_until(lambda: far.shows("offline", early, late, dies) and near.shows("offline", stays, dies), "the wills are published")
+        for device in late, sleeper, dies:
+            device.connect(staying)
+        bystander = Device(mqtt, staying, "bystander")
+        wait_until(lambda: near.shows("online", dies), "the devices have moved")
+
+        def are_right():
+            for device in devices:
+                device.stay_connected()
+            has_merged = cut.metric("sinew_mqtt_offline_sessions") == 0 and staying.metric("sinew_mqtt_sessions_merged_total") >= 2
+            return has_merged and all(it.shows("online", *devices) and it.shows("offline", dies) for it in (near, far, moving))
+
+        # One device does not return when the node closes its connection, and so must end as offline.
+        cut.heal(staying)
+        wait_until(are_right, "the dashboards are right")
+        assert bystander.client.disconnects.empty()
+
+
+def test_a_restart_does_not_disturb_the_devices_that_have_returned_after_their_wills(nodes, mqtt):
+    staying, restarting = nodes.mesh(2)
+    dashboard = Dashboard(mqtt(staying))
+    staying.settle()
+    crashed = Device(mqtt, staying, "crashed")
+    crashed.client.crash()
+    wait_until(lambda: dashboard.shows("offline", crashed), "the will is published")
+    crashed.connect(staying)
+    drained = Device(mqtt, restarting, "drained")
+
+    restarting.stop()
+    drained.connect(staying)
+    restarting.start("--bootstrap", staying.ready["mesh"][0])
+    wait_until(lambda: restarting.metric("sinew_mqtt_backup_sessions") == 2, "the node is back")
+
+    # A second comparison of the nodes would come after 2 s.
+    time.sleep(3)
+    assert crashed.client.disconnects.empty() and drained.client.disconnects.empty()
