@@ -95,7 +95,7 @@ impl Components {
         let usage = UsageMeter::start(Allowance { processors: processors::available(), memory: memory::available() });
         usage.export(registry);
         let holder = realm.others.as_ref().and_then(|others| others.meeting.as_ref()?.holder_host());
-        let access = access.start(config, identity, &gateway, holder, (health, readings)).await;
+        let access = access.start(config, identity, &gateway, &addresses, holder, (health, readings)).await;
         let protocols = protocols.open(config, &gateway, &realm, &budget).await?;
         let log_guard = replicated_log::start(&log, &streams, &realm, health, readings);
         replicated_log::check_leader(&streams, &pubsub, health);

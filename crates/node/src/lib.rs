@@ -84,6 +84,8 @@ pub use data_dir::StorageError;
 pub use error::StartError;
 #[doc(hidden)]
 pub use live::LiveProbe;
+#[doc(hidden)]
+pub use meeting::local_mesh_addresses;
 pub use node::Node;
 pub use node::closing::{Closed, Drained};
 #[doc(hidden)]

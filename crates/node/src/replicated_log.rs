@@ -222,7 +222,7 @@ impl Network for LogNetwork {
 
     fn inviters(&self) -> Vec<String> {
         // A node may get its invite while it runs.
-        let invite = self.settings.join_path().map(|_| "invite".to_owned());
+        let invite = self.settings.has_invite().then(|| "invite".to_owned());
         let holder = self.others.meeting.iter().flat_map(|meeting| meeting.holder_addresses());
         self.settings.mesh.bootstrap.iter().cloned().chain(holder).chain(invite).collect()
     }
@@ -231,7 +231,7 @@ impl Network for LogNetwork {
         // The holder of the meeting port may have left before this node could meet it.
         let is_first_on_host = self.others.meeting.is_some()
             && self.settings.mesh.bootstrap.is_empty()
-            && self.settings.join_path().is_none()
+            && !self.settings.has_invite()
             && self.others.mesh.standing() == Standing::Met
             && self.others.mesh.peer_count() == 0;
 

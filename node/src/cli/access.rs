@@ -12,6 +12,9 @@ use super::values::parse_pattern;
 
 const REALM_HELP: &str = "\
 Examples:
+  sinew realm new house                            for a local network; writes house.join
+  sinew up --invite house.join                     on each host
+
   sinew realm new plant --at host1,host2,host3     on your machine; prints an invite
   sinew realm join INVITE && sinew up              on each host
   sinew realm                                      which nodes have which version of the access list";
@@ -72,7 +75,7 @@ pub(crate) enum AccessCommand {
         #[command(flatten)]
         operator: OperatorFlags,
     },
-    /// Permanently shut out a client, certificate, invite or node
+    /// Permanently shut out a client, certificate, invite, device or node
     Revoke {
         /// A name such as hall or clients.hall, a key, or ISSUER:USER
         target: String,
@@ -143,8 +146,9 @@ pub(crate) struct NewRealm {
     /// Name of the realm
     pub(crate) name: String,
     /// Where the first nodes reach each other: HOST, HOST:PORT (the client port) or wss://HOST/PATH. Add --server if
-    /// you and the clients reach them at other addresses
-    #[arg(long, required = true, value_name = "HOSTS", value_delimiter = ',')]
+    /// you and the clients reach them at other addresses [default: none; the nodes find each other in the local network,
+    /// and the command writes NAME.join]
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     pub(crate) at: Vec<String>,
     /// Write DIR/join for SINEW_JOIN_FILE, with which nodes join unattended. Does nothing if that was done before
     #[arg(long, value_name = "DIR")]
@@ -190,13 +194,17 @@ pub(crate) struct NewInvite {
     /// Write NAME.invite, which issues client certificates with this role
     #[arg(long, requires = "name", conflicts_with = "dir")]
     pub(crate) role: Option<Name>,
+    /// Write NAME.join for the programs of one device. It never expires, and `sinew revoke NAME` expels them all
+    #[arg(long, requires = "name", conflicts_with_all = ["role", "duration", "backup"])]
+    #[arg(env = "SINEW_FOR_DEVICE", hide_env = true)]
+    pub(crate) device: bool,
     /// Write DIR/join for SINEW_JOIN_FILE
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
     /// Sign without a node, to restore this backup after all nodes were lost
     #[arg(long, value_name = "PATH", requires = "dir", conflicts_with = "role")]
     pub(crate) backup: Option<PathBuf>,
-    /// How long the invite is valid [default: 1d; unlimited with --role or --dir]
+    /// How long the invite is valid [default: 1d; unlimited with --role, --device or --dir]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) duration: Option<Duration>,
     /// Nodes to name in the invite [default: those in the realm key's file]

@@ -19,6 +19,7 @@ Examples:
   sinew up --nodes 5    # a mesh on this host, at ports 4400, 4401, ...
 
   # Join a realm with access control, and listen on all addresses:
+  sinew up --invite house.join
   sinew realm join INVITE && sinew up
 
   # Join other nodes, and admit anyone who names the realm:
@@ -58,6 +59,9 @@ pub(crate) struct NodeFlags {
     /// Node to join the mesh through, such as node1:4500, a multiaddress or wss://host/path; may be repeated
     #[arg(long, value_name = "MULTIADDR")]
     pub(crate) bootstrap: Vec<String>,
+    /// Join a secured realm with this join file. The variable SINEW_NODE_INVITE also takes the file's text
+    #[arg(long, value_name = "FILE")]
+    pub(crate) invite: Option<Token>,
     /// Where the admin server listens, or "off" [default: 127.0.0.1:4600]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) admin: Option<String>,

@@ -27,18 +27,24 @@ pub(crate) fn contains_secret(text: &str) -> bool {
 
 /// Exits with a usage error if one of these flags or variables holds a secret.
 pub(crate) fn refuse_misplaced(arguments: &[OsString]) {
+    // Unlike `grant`, a node takes its invite as text too.
+    let configures_node = arguments.iter().any(|word| word == "up" || word == "config");
+    let takes_invite = configures_node && !arguments.iter().any(|word| word == "grant");
+
     for (name, expected) in EXPECTED {
         let (flag, variable) = (format!("--{name}"), format!("SINEW_{}", name.replace('-', "_").to_uppercase()));
         let separate = arguments.windows(2).filter(|pair| pair[0] == *flag).filter_map(|pair| pair[1].to_str());
         let joined = arguments.iter().filter_map(|argument| argument.to_str()?.strip_prefix(&flag)?.strip_prefix('='));
-        let source = if separate.chain(joined).any(contains_secret) {
+        let source = if !(takes_invite && name == "invite") && separate.chain(joined).any(contains_secret) {
             &flag
         } else if env::var_os(&variable).as_deref().and_then(OsStr::to_str).is_some_and(contains_secret) {
             &variable
         } else {
             continue;
         };
-        let text = format!("{source} takes {expected}, not the secret itself\n");
+        let is_for_node = takes_invite && matches!(name, "invite" | "join-file");
+        let advice = if is_for_node { "; a node takes the secret in SINEW_NODE_INVITE" } else { "" };
+        let text = format!("{source} takes {expected}, not the secret itself{advice}\n");
         clap::Error::raw(clap::error::ErrorKind::InvalidValue, text).exit();
     }
 }

@@ -44,8 +44,9 @@ pub(crate) fn check_files(settings: &Settings, output: Output) -> anyhow::Result
     if let Some(path) = settings.identity_file().filter(|path| File::open(path).is_ok()) {
         Identity::load(&path).context("identity")?;
     }
-    if let Some(path) = &settings.join_file {
-        let context = || format!("join_file: {}", path.display());
+    if let Some(path) = &settings.named_join_file() {
+        let key = if settings.invite.is_some() { "invite" } else { "join_file" };
+        let context = || format!("{key}: {}", path.display());
         match fs::read_to_string(path) {
             // A configuration is often checked before the host has joined, or where the secret is not mounted.
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
@@ -108,6 +109,7 @@ fn given(flags: &NodeFlags, matches: &ArgMatches) -> Vec<(&'static str, &'static
         ("listen", "--listen", flags.listen.clone()),
         ("mesh.listen", "--mesh", flags.mesh.clone()),
         ("mesh.bootstrap", "--bootstrap", flags.bootstrap.clone()),
+        ("invite", "--invite", flags.invite.iter().map(|invite| invite.as_str().to_owned()).collect()),
         ("admin", "--admin", flags.admin.iter().cloned().collect()),
         ("admin_token", "--admin-token", flags.admin_token.iter().map(|token| token.as_str().to_owned()).collect()),
         ("uplink.identity", "--uplink", flags.uplink.iter().cloned().collect()),

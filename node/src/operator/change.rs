@@ -23,6 +23,9 @@ const MAX_ATTEMPTS: usize = 16;
 /// A lost list that is older than this was not displaced by a running command. It waits for `sinew acl merge`.
 const CONCURRENT_SECONDS: u64 = 120;
 
+/// The members notice a killed node within this time, also in a large realm.
+const FAILURE_DETECTION: Duration = Duration::from_secs(20);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A session together with the realm key.
@@ -172,7 +175,10 @@ impl Operator {
     fn rebase(&self, edit: &Edit) -> Result<List> {
         let access = self.session.access();
         let list = edit.list.merge(&edit.base, &access.draft()?)?;
-        Ok(access.enrol(list, &self.session.certificates(), clock::now())?)
+        let list = access.enrol(list, &self.session.certificates(), clock::now())?;
+
+        let mut unsaved = self.session.nodes().iter().filter(|node| node.unsaved_key);
+        Ok(unsaved.try_fold(list, |list, node| list.mark_unsaved_key(node.key))?)
     }
 
     /// Signs the edit without sending it.
@@ -258,9 +264,15 @@ pub(crate) async fn wait_for_nodes(session: &mut Session, head: &Head) -> Result
     let start = Instant::now();
     let may_follow =
         |node: &NodeReport| node.state == NodeState::Silent || node.state == NodeState::Answered && node.joined;
-    while start.elapsed() < session.connector.timeout
-        && session.signed().head().includes(head)
-        && ExpectedNode::all(session).iter().any(|node| !node.has(head) && node.report.is_some_and(may_follow))
+    let limit = session.connector.timeout;
+    let is_awaited = |node: &NodeReport| {
+        // If the program was just killed, the change is complete without it. Only the members can tell.
+        let may_have_ended = node.unsaved_key && node.state == NodeState::Silent;
+        may_follow(node) && start.elapsed() < if may_have_ended { limit.max(FAILURE_DETECTION) } else { limit }
+    };
+
+    while session.signed().head().includes(head)
+        && ExpectedNode::all(session).iter().any(|node| !node.has(head) && node.report.is_some_and(is_awaited))
     {
         sleep(POLL_INTERVAL).await;
         session.refresh().await?;

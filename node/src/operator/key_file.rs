@@ -91,11 +91,15 @@ pub(crate) fn profile(realm: &Realm, oldest: Version, hosts: &[String]) -> Resul
     Ok(profile)
 }
 
-/// The checked values of `--at`, or `default` if there are none.
+/// The checked values of `--at`, or `default` if there are none. A realm in a local network may name no host.
 pub(crate) fn hosts_or(given: &[String], default: &[String]) -> Result<Vec<String>> {
-    let given: Vec<_> = given.iter().map(|host| host.trim().to_owned()).filter(|host| !host.is_empty()).collect();
-    let hosts = if given.is_empty() { default.to_vec() } else { given };
-    if addresses(&hosts)?.is_empty() { Err(usage("name at least one node: --at HOST")) } else { Ok(hosts) }
+    let named: Vec<_> = given.iter().map(|host| host.trim().to_owned()).filter(|host| !host.is_empty()).collect();
+    let hosts = if named.is_empty() { default.to_vec() } else { named };
+    if addresses(&hosts)?.is_empty() && !given.is_empty() {
+        Err(usage("name at least one node: --at HOST"))
+    } else {
+        Ok(hosts)
+    }
 }
 
 /// The addresses to dial for `HOST`, `HOST:PORT` or URLs: QUIC for all hosts, then TLS for networks that block UDP.

@@ -1,6 +1,7 @@
 //! What the access commands share: the operator's files, and reading and changing the list on the nodes.
 
 pub(crate) mod archive;
+pub(crate) mod candidates;
 pub(crate) mod change;
 pub(crate) mod clock;
 pub(crate) mod files;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde::Serialize;
 use serde_json::{Value, json};
-use sinew_access::report::NodeReport;
+use sinew_access::report::{NodeReport, NodeState};
 use sinew_access::{Change, Entry, Head};
 use sinew_client::PeerId;
 
@@ -38,10 +38,11 @@ pub(crate) struct ExpectedNode<'a> {
 }
 
 impl<'a> ExpectedNode<'a> {
-    /// The admitted members of the mesh and the nodes with a line, sorted by name.
+    /// The admitted members of the mesh and the nodes with a line, sorted by name. A node whose key was never saved is
+    /// expected only while it is up.
     pub(crate) fn all(session: &'a Session) -> Vec<Self> {
         let mut nodes = Vec::new();
-        for node in session.nodes() {
+        for node in session.nodes().iter().filter(|node| !has_ended(node)) {
             if session.access().admit_node(node.key, node.certificate.as_ref(), true, clock::now()).is_ok() {
                 nodes.push(Self {
                     key: node.key,
@@ -55,7 +56,7 @@ impl<'a> ExpectedNode<'a> {
             let Entry::Node(name, key) = entry else { continue };
             match nodes.iter_mut().find(|node| node.key == *key) {
                 Some(node) => node.name = name.to_string(),
-                None if session.access().is_revoked(*key) => {}
+                None if session.access().is_revoked(*key) || session.signed().list().is_unsaved_key(*key) => {}
                 None => nodes.push(Self { key: *key, name: name.to_string(), report: None, head: None }),
             }
         }
@@ -69,6 +70,11 @@ impl<'a> ExpectedNode<'a> {
     }
 }
 
+/// Whether a node whose key was never saved has failed. Usually its program was killed, but it may also be cut off.
+fn has_ended(node: &NodeReport) -> bool {
+    node.unsaved_key && node.state == NodeState::Down
+}
+
 /// The result of a command that changes the list.
 #[derive(Debug, Serialize)]
 pub(crate) struct Outcome {
@@ -78,6 +84,9 @@ pub(crate) struct Outcome {
     nodes: usize,
     /// The nodes that have not confirmed the version.
     missing: Vec<String>,
+    /// The nodes that are not counted, because they have probably ended for good.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    not_awaited: Vec<String>,
     /// What `sinew revoke` has found out about the schedules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) schedules: Option<Value>,
@@ -95,6 +104,7 @@ impl Outcome {
             changes,
             nodes: nodes.len(),
             missing: nodes.iter().filter(|node| !node.has(head)).map(|node| node.name.clone()).collect(),
+            not_awaited: session.nodes().iter().filter(|node| has_ended(node)).map(|node| node.name.clone()).collect(),
             schedules: None,
             problems: reports().filter_map(|node| Some(format!("{}: {}", node.name, node.problem.as_ref()?))).collect(),
         }
@@ -132,6 +142,14 @@ impl Outcome {
 
     fn code(&self, output: Output) -> Result<Code> {
         self.problems.iter().for_each(|problem| output.say_always(problem));
+        if !self.not_awaited.is_empty() {
+            output.say_always(format_args!(
+                "not waiting for these nodes without a data directory, which were killed or are cut off: {}. A node that \
+                 is cut off keeps its old list until it is back",
+                self.not_awaited.join(", ")
+            ));
+        }
+
         if self.missing.is_empty() {
             return Ok(Code::Ok);
         }

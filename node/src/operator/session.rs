@@ -1,10 +1,10 @@
 //! The operator's connection to one node, which answers for all of them.
 
-use std::time::Duration;
+use std::pin::pin;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::{StreamExt, stream};
 use sinew_access::report::{AccessError, NodeReport};
 use sinew_access::{
     Access, Certificate, Client, Credential, Entry, Head, List, NodeAdmission, Realm, SignedList, Spread, Version,
@@ -15,6 +15,7 @@ use sinew_peers::AccessClient;
 use tokio::time::{sleep, timeout};
 
 use super::archive::Archive;
+use super::candidates::{self, Candidate};
 use super::clock;
 use super::key_file::{KeyFile, addresses};
 use crate::cli::Common;
@@ -22,6 +23,16 @@ use crate::exit::{Code, code_of, failure, words};
 
 /// The delay before the next server is dialled in parallel.
 const HEAD_START: Duration = Duration::from_millis(300);
+
+/// The same for the members that a search has found. Each would ask all nodes for their state.
+const NEXT_MEMBER: Duration = Duration::from_secs(1);
+
+/// Addresses of such members that are tried.
+const MAX_FOUND: usize = 8;
+
+/// How long the other nodes get to have their lists confirmed by the connected node, and the pause between checks.
+const CONFIRMATION_TIME: Duration = Duration::from_secs(5);
+const CONFIRMATION_PAUSE: Duration = Duration::from_millis(100);
 
 /// Added to the user's timeout for requests that transfer a list or wait for other nodes.
 const REQUEST_TIME: Duration = Duration::from_secs(20);
@@ -34,12 +45,17 @@ pub(crate) struct Connector {
     pub(crate) archive: Option<Archive>,
     /// Whether to skip servers that are not nodes according to the list. They could drop a change and report success.
     pub(crate) members_only: bool,
+    /// Whether any member on this host or in the local network will do, besides `servers`.
+    pub(crate) searches_nearby: bool,
+    /// The node of the last contact, which is tried first.
+    last: Option<Candidate>,
+    identity: Identity,
     dialer: Dialer,
 }
 
 /// A node that has the newest list known to either side.
 struct Contact {
-    server: Address,
+    candidate: Candidate,
     client: AccessClient,
     spread: Spread,
     nodes: Vec<NodeReport>,
@@ -47,15 +63,30 @@ struct Contact {
 
 impl Connector {
     pub(crate) fn new(realm: Realm, identity: Identity, servers: Vec<Address>, timeout: Duration) -> Self {
-        let dialer = Dialer::new(identity, LinkConfig { handshake_timeout: timeout, ..LinkConfig::default() });
-        Self { realm, servers, timeout, archive: None, members_only: false, dialer }
+        let dialer = Dialer::new(identity.clone(), LinkConfig { handshake_timeout: timeout, ..LinkConfig::default() });
+        Self {
+            realm,
+            servers,
+            timeout,
+            archive: None,
+            members_only: false,
+            searches_nearby: false,
+            last: None,
+            identity,
+            dialer,
+        }
     }
 
-    /// Connects with the realm key, to `--server` or else to the nodes in its file.
+    /// Connects with the realm key, to `--server` or else to the nodes in its file or any member nearby.
     pub(crate) fn with_key(file: &KeyFile, common: &Common) -> Result<Self> {
         let servers = if common.server.is_empty() { addresses(file.client_hosts())? } else { common.server.clone() };
         let connector = Self::new(file.key.realm().clone(), file.identity()?, servers, common.timeout());
-        Ok(Self { archive: Some(Archive::of(file)), members_only: true, ..connector })
+        Ok(Self {
+            archive: Some(Archive::of(file)),
+            members_only: true,
+            searches_nearby: common.server.is_empty(),
+            ..connector
+        })
     }
 
     pub(crate) async fn connect(self) -> Result<Session> {
@@ -70,12 +101,23 @@ impl Connector {
     }
 
     async fn first_contact(&self, spread: &Spread) -> Result<Contact> {
-        let attempt = |(position, server)| async move {
-            sleep(HEAD_START * position).await;
-            let contact = timeout(self.timeout + REQUEST_TIME, self.contact(server, spread.clone())).await;
-            contact.unwrap_or_else(|_| Err(anyhow!("{server} does not answer")))
+        let others = self.servers.iter().cloned().map(Candidate::named).filter(|it| Some(it) != self.last.as_ref());
+        let named = (0..).map(|position| HEAD_START * position).zip(self.last.iter().cloned().chain(others));
+
+        let found = candidates::search(&self.realm, &self.identity, &self.servers, self.searches_nearby, self.timeout);
+        let found = found
+            .filter(|it| std::future::ready(!self.servers.contains(&it.server) && it.may_be_member(spread.access())));
+        let found = stream::iter(u32::from(self.last.is_some())..)
+            .map(|position| NEXT_MEMBER * position)
+            .zip(found)
+            .take(MAX_FOUND);
+
+        let attempt = |(delay, candidate): (Duration, Candidate)| async move {
+            sleep(delay).await;
+            let contact = timeout(self.timeout + REQUEST_TIME, self.contact(&candidate, spread.clone())).await;
+            contact.unwrap_or_else(|_| Err(anyhow!("{} does not answer", candidate.server)))
         };
-        let mut attempts: FuturesUnordered<_> = (0..).zip(&self.servers).map(attempt).collect();
+        let mut attempts = pin!(stream::iter(named).chain(found).map(attempt).buffer_unordered(usize::MAX));
         let (mut code, mut problems) = (Code::CannotConnect, String::new());
         while let Some(attempt) = attempts.next().await {
             let error = match attempt {
@@ -92,12 +134,16 @@ impl Connector {
             _ if matches!(self.servers[..], [Address::Unix(_)]) => {
                 "Start the node. If it runs with its own --listen, add that socket to its listeners"
             }
+            _ if self.servers.is_empty() => {
+                "No member answers on this host or in the local network. Start one, or name one with --server quic://HOST"
+            }
             _ => "Start a node with `sinew realm join INVITE && sinew up`, or name one with --server URL",
         };
         Err(failure(code, format!("cannot use any node of realm {}:{problems}\n{next}", self.realm.name())))
     }
 
-    async fn contact(&self, server: &Address, mut spread: Spread) -> Result<Contact> {
+    async fn contact(&self, candidate: &Candidate, mut spread: Spread) -> Result<Contact> {
+        let server = &candidate.server;
         let link = self.dialer.dial(server).await?;
         let failed = |error: AccessError| {
             let code = if matches!(error, AccessError::Denied(_)) { Code::Denied } else { Code::CannotConnect };
@@ -105,24 +151,38 @@ impl Connector {
             failure(code, format!("{server}: {error}{next}"))
         };
         let mut client = AccessClient::open(link, self.realm.name()).await.map_err(failed)?;
-        Self::fetch(&mut client, &mut spread).await.map_err(failed)?;
+        let is_trusted = candidate.is_trusted(client.node(), spread.access());
+        Self::fetch(&mut client, &mut spread, is_trusted).await.map_err(failed)?;
         let mut nodes = client.status().await.map_err(failed)?;
         let signed = spread.access().signed().with_context(|| format!("{server} has no access list"))?;
         let own = nodes.iter().find(|node| node.key == client.node());
         let own = own.filter(|node| !self.members_only || is_member(spread.access(), node));
+        let own = own.filter(|node| candidate.is_trusted(node.key, spread.access()));
         let own = own.with_context(|| format!("{server} cannot prove that it is a node of {}", self.realm.name()))?;
         if own.head != Some(signed.head().to_string()) {
             client.offer(signed).await.map_err(failed)?;
             client.sync(&mut spread).await.map_err(failed)?;
             nodes = client.status().await.map_err(failed)?;
         }
-        Ok(Contact { server: server.clone(), client, spread, nodes })
+
+        // A login that is granted now must work on every node.
+        let begun = Instant::now();
+        while nodes.iter().any(|node| node.confirmed == Some(false))
+            && nodes.iter().any(|node| node.confirmed == Some(true))
+            && begun.elapsed() < CONFIRMATION_TIME
+        {
+            sleep(CONFIRMATION_PAUSE).await;
+            nodes = client.status().await.map_err(failed)?;
+        }
+        Ok(Contact { candidate: candidate.clone(), client, spread, nodes })
     }
 
     /// Fetches the node's list. A node that has none, or none signed with this realm key, first gets ours.
-    async fn fetch(client: &mut AccessClient, spread: &mut Spread) -> Result<(), AccessError> {
+    async fn fetch(client: &mut AccessClient, spread: &mut Spread, may_offer: bool) -> Result<(), AccessError> {
         match (client.sync(spread).await, spread.access().signed()) {
-            (Err(AccessError::NoList | AccessError::Denied(_)), Some(ours)) if may_read(ours.list(), client.node()) => {
+            (Err(AccessError::NoList | AccessError::Denied(_)), Some(ours))
+                if may_offer && may_read(ours.list(), client.node()) =>
+            {
                 client.offer(ours).await?;
                 client.sync(spread).await
             }
@@ -160,7 +220,7 @@ impl Session {
 
     /// The address of the connected node.
     pub(crate) const fn server(&self) -> &Address {
-        &self.contact.server
+        &self.contact.candidate.server
     }
 
     /// The connected node first.
@@ -214,7 +274,7 @@ impl Session {
 
     /// Keeps a copy of the list, and tries the same server first next time.
     fn remember(&mut self) {
-        self.connector.servers.sort_by_key(|server| *server != self.contact.server);
+        self.connector.last = Some(self.contact.candidate.clone());
         // The key's directory is often read-only in CI, and the nodes have the list anyway.
         if let Some(Err(error)) = self.connector.archive.as_ref().map(|archive| archive.store(self.signed())) {
             tracing::debug!(error = words(&error), "no local copy of the access list");

@@ -33,6 +33,7 @@ use crate::users::User;
 pub struct Access {
     unrestricted: bool,
     expelled: bool,
+    unconfirmed: bool,
     /// The version of the list when the restored backup was made.
     required: Version,
     pub(crate) signed: Option<Arc<SignedList>>,
@@ -78,6 +79,7 @@ impl Access {
         Self {
             unrestricted: false,
             expelled: false,
+            unconfirmed: false,
             required: Version::default(),
             signed: None,
             carried: Arc::default(),
@@ -89,6 +91,19 @@ impl Access {
     #[must_use]
     pub fn expelled(self) -> Self {
         Self { expelled: true, ..self }
+    }
+
+    /// Returns this snapshot for a node that may have forgotten revocations in a restart. Only the node's own host and
+    /// the realm key are admitted.
+    #[must_use]
+    pub fn unconfirmed(self) -> Self {
+        Self { unconfirmed: true, ..self }
+    }
+
+    /// Whether the list is [unconfirmed](Self::unconfirmed), and would otherwise admit some client.
+    pub fn withholds_logins(&self) -> bool {
+        let is_for_clients = |entry: &Entry| matches!(entry, Entry::Open(_) | Entry::Role(..) | Entry::Client(..));
+        self.unconfirmed && self.signed().is_some_and(|it| it.list().entries().any(|(_, entry)| is_for_clients(entry)))
     }
 
     /// Returns this snapshot for a store that was restored from a backup, made when the list had the given version.
@@ -196,7 +211,8 @@ impl Access {
 
     /// Admits a client. An [unrestricted](Self::unrestricted) node admits everybody. A node that is expelled, or whose
     /// list is missing, admits nobody. One whose list is [older than its backup](Self::requiring) admits only its
-    /// owner, and clients on loopback without a login. Otherwise the first matching case decides:
+    /// owner, and clients on loopback without a login. An [unconfirmed](Self::unconfirmed) list also admits the realm key.
+    /// Otherwise the first matching case decides:
     ///
     /// 1. A revoked key or secret is refused. The current realm key cannot be revoked.
     /// 2. The current realm key may do everything.
@@ -281,6 +297,13 @@ impl Access {
                 } else {
                     Refusal::OlderThanBackup
                 })
+            }
+            Some(signed)
+                if self.unconfirmed
+                    && key != Some(signed.head().signer())
+                    && !is_admitted_by_origin(signed, &claim, origin) =>
+            {
+                refused(Refusal::ListUnconfirmed)
             }
             Some(signed) => {
                 let now = signed.head().time(clock);

@@ -134,12 +134,13 @@ impl List {
         }
     }
 
-    /// Revokes a node and every invite for nodes, since the node could use one to return with a new key.
+    /// Revokes a node and every shared invite for nodes, since the node could use one to return with a new key.
     ///
-    /// This shuts out all nodes that have only a certificate: [add](Self::add_node) those that should stay.
+    /// This shuts out all nodes that have only a certificate of such an invite: [add](Self::add_node) those that should stay.
     pub fn expel(&self, node: PeerId, at: Timestamp) -> Result<Self, Error> {
         let invites = self.entries().filter(|(_, entry)| matches!(entry, Entry::Invite(_, _, InviteScope::Nodes, _)));
-        self.add_revocations(invites.filter_map(|(_, entry)| entry.key()).chain([node]).map(Revoked::Key), at)
+        let shared = invites.filter_map(|(_, entry)| entry.key()).filter(|key| !self.is_device_invite(*key));
+        self.add_revocations(shared.chain([node]).map(Revoked::Key), at)
     }
 
     pub(crate) fn resolve(&self, target: &str) -> Result<Revoked, Error> {

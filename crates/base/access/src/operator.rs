@@ -83,8 +83,23 @@ impl Access {
     }
 
     /// Like [`List::revoke`], but `target` may also be the key or name of a node that has only a certificate among
-    /// `members`. That node is [expelled](List::expel).
+    /// `members`. That node is [expelled](List::expel). A [device's invite](List::is_device_invite) and its nodes end
+    /// together, whichever of them `target` names.
     pub fn revoke(&self, list: &List, target: &str, members: &[Certificate], at: Timestamp) -> Result<List, Error> {
+        // A node with a line is admitted whatever its certificate says, so it could name the invite of another device.
+        let realm = self.current()?.head().realm();
+        let genuine: Vec<_> = members.iter().filter(|it| it.check(realm, it.key, None, at).is_ok()).collect();
+        let Some(invite) = invite_meant(list, target, &genuine) else {
+            return self.revoke_one(list, target, members, at);
+        };
+
+        // A node keeps a line from the time before its device got an invite.
+        let of_device = genuine.iter().filter(|member| member.issuer == invite && list.is_device_invite(invite));
+        let mut with_line = of_device.filter(|member| list.by_key(member.key).is_some());
+        with_line.try_fold(list.revoke(&invite.to_string(), at)?, |list, member| list.expel(member.key, at))
+    }
+
+    fn revoke_one(&self, list: &List, target: &str, members: &[Certificate], at: Timestamp) -> Result<List, Error> {
         let (resolved, name) = (list.resolve(target).ok(), target.strip_prefix("nodes.").unwrap_or(target));
         let mut nodes = members.iter().filter(|member| {
             (resolved == Some(Revoked::Key(member.key)) || member.name.as_str() == name)
@@ -94,9 +109,10 @@ impl Access {
         let Some((key, label)) = nodes.next().map(|member| (member.key, &member.name)) else {
             return list.revoke(target, at);
         };
+        let others: String = nodes.filter(|it| it.key != key).map(|it| format!(", and so has {}", it.key)).collect();
         ensure!(
-            nodes.all(|other| other.key == key) && resolved.as_ref().is_none_or(|other| *other == Revoked::Key(key)),
-            "{target} is ambiguous: give the key instead (the node {key} has this name)"
+            others.is_empty() && resolved.as_ref().is_none_or(|other| *other == Revoked::Key(key)),
+            "{target} is ambiguous: give the key instead (the node {key} has this name{others})"
         );
         // With a line, the revocation records the node's name. A full list must not prevent it.
         let named = list.free_node_name(label).and_then(|name| list.add_node(&name, key));
@@ -159,4 +175,26 @@ impl Access {
     fn current(&self) -> Result<&SignedList, Error> {
         self.signed().ok_or_else(|| invalid!("there is no access list to change: fetch it from a node first"))
     }
+}
+
+/// The invite whose revocation shuts out all that `target` may name: the invite, its nodes, or both.
+fn invite_meant(list: &List, target: &str, members: &[&Certificate]) -> Option<PeerId> {
+    let resolved = match list.resolve(target) {
+        Ok(Revoked::Key(key)) if list.is_device_invite(key) => return Some(key),
+        Ok(Revoked::Key(key)) => Some(key),
+        Ok(Revoked::Name(_)) => return None,
+        // Several lines have this name.
+        Err(_) if ["clients", "nodes"].iter().any(|section| list.get(&format!("{section}.{target}")).is_some()) => {
+            return None;
+        }
+        Err(_) => None,
+    };
+
+    let name = target.strip_prefix("nodes.").unwrap_or(target);
+    let named: Vec<_> = members.iter().filter(|it| Some(it.key) == resolved || it.name.as_str() == name).collect();
+    let invite = named.first()?.issuer;
+
+    let names_only_nodes = resolved.is_none_or(|key| named.iter().any(|member| member.key == key));
+    let is_meant = resolved == Some(invite) || (names_only_nodes && list.is_device_invite(invite));
+    (is_meant && named.iter().all(|member| member.issuer == invite)).then_some(invite)
 }

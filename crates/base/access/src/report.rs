@@ -50,6 +50,12 @@ pub struct NodeReport {
     pub name: String,
     /// The certificate from its invite.
     pub certificate: Option<Certificate>,
+    /// Whether its key ends with its process, so that it cannot return after a restart.
+    #[serde(default)]
+    pub unsaved_key: bool,
+    /// The IPv4 addresses of its host, sorted, as far as they are known.
+    #[serde(default)]
+    pub hosts: Vec<String>,
     /// Whether it has answered.
     pub state: NodeState,
     /// Whether it has joined the realm.
@@ -58,6 +64,9 @@ pub struct NodeReport {
     pub clock: Timestamp,
     /// Its `access.sig`.
     pub head: Option<String>,
+    /// Whether its list is saved or confirmed. Nodes before 0.1.6 do not say.
+    #[serde(default)]
+    pub confirmed: Option<bool>,
     /// Whether it was started with `--open`.
     pub started_open: bool,
     /// The client connections that it has closed since it received this list.
@@ -86,10 +95,13 @@ impl NodeReport {
             key,
             name,
             certificate,
+            unsaved_key: false,
+            hosts: Vec::new(),
             state,
             joined: false,
             clock: Timestamp::from_unix(0),
             head: None,
+            confirmed: None,
             started_open: false,
             closed: 0,
             fields: Vec::new(),

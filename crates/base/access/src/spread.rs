@@ -134,6 +134,12 @@ impl Spread {
         format!("request {}", self.summary)
     }
 
+    /// Whether the sender of this `request` has a list, and knows nothing that this node lacks.
+    pub fn is_as_new_as(&self, request: &str) -> bool {
+        let theirs = request.strip_prefix("request ").and_then(Summary::parse);
+        theirs.is_some_and(|theirs| theirs.rank.0 != Version::default() && !theirs.may_add_to(self.summary))
+    }
+
     /// Handles a message and returns the reply, if any. An error changes nothing.
     ///
     /// A reply can contain the whole list, so pass only messages of admitted peers and replies to this node's requests.

@@ -40,6 +40,8 @@ pub use access::contact::invite_addresses;
 pub use access::control::AccessControl;
 pub use access::denials::Line;
 pub use access::joining::{InviteHosts, Joining};
+pub use access::mesh_port::mesh_port_of;
+pub use access::search::{FoundMember, MemberSearch};
 pub use access::service::{AccessService, AccessStatus};
 pub use access::state::AccessParts;
 pub use access::store::{AccessStore, KnownNode, StoredAccess};

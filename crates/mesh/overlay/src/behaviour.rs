@@ -21,7 +21,7 @@ use crate::book::AddressBook;
 use crate::codec::Codec;
 use crate::status::AtomicCounters;
 use crate::store::{Quotas, Store};
-use crate::{OverlayConfig, OverlayError, Purpose, address, agent, gate, limits, streams};
+use crate::{OverlayConfig, OverlayError, Purpose, address, agent, gate, introductions, limits, streams};
 
 /// Concurrent requests per connection and purpose, in both directions together. libp2p silently drops any excess, so
 /// this must cover [`REQUESTS_PER_PEER`] plus the peer's own requests.
@@ -82,6 +82,7 @@ impl ProtocolNames {
                 name("cloned"),
                 name("punch"),
                 ping::PROTOCOL_NAME,
+                introductions::PROTOCOL,
             ],
             membership: name("membership"),
             discovery: name("discovery"),

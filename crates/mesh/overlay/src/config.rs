@@ -1,15 +1,10 @@
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_link::LinkConfig;
 use sinew_wire::PeerId;
 
-/// Decides which peers may have a connection, whichever side dials. A refused peer reaches no protocol.
-pub trait PeerFilter: fmt::Debug + Send + Sync {
-    /// Must not block.
-    fn admits(&self, peer: PeerId) -> bool;
-}
+use crate::filter::PeerFilter;
 
 /// When a node reserves a relayed address at the relays of its realm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -18,7 +18,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 
 use crate::book::AddressBook;
-use crate::config::PeerFilter;
+use crate::filter::PeerFilter;
 use crate::peer_id;
 use crate::status::AtomicCounters;
 
@@ -91,6 +91,15 @@ impl Behaviour {
     }
 
     fn check(&mut self, peer: &PeerId) -> Result<(), ConnectionDenied> {
+        self.check_realm(peer)?;
+        if self.is_filtered(peer) {
+            self.filter.iter().for_each(|filter| filter.count_refusal());
+            return Err(ConnectionDenied::new(DenyReason::Filtered));
+        }
+        Ok(())
+    }
+
+    fn check_realm(&mut self, peer: &PeerId) -> Result<(), ConnectionDenied> {
         match self.foreign.peek(peer) {
             Some((until, why)) if *until > Instant::now() => {
                 self.counters.refused_remembered.fetch_add(1, Ordering::Relaxed);
@@ -105,7 +114,7 @@ impl Behaviour {
             self.counters.refused_key.fetch_add(1, Ordering::Relaxed);
             return Err(ConnectionDenied::new(DenyReason::Key));
         }
-        if self.is_filtered(peer) { Err(ConnectionDenied::new(DenyReason::Filtered)) } else { Ok(()) }
+        Ok(())
     }
 
     pub(crate) fn is_filtered(&self, peer: &PeerId) -> bool {
@@ -135,9 +144,16 @@ impl NetworkBehaviour for Behaviour {
         _: Endpoint,
     ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
         let Some(libp2p_id) = peer else { return Ok(Vec::new()) };
-        self.check(&libp2p_id)?;
+        let is_ours = self.expected.take() == Some(dial);
+        // The task may dial a stranger, because the filter may admit it after the introduction.
+        if is_ours && self.filter.as_ref().is_some_and(|filter| filter.introduces()) {
+            self.check_realm(&libp2p_id)?;
+        } else {
+            self.check(&libp2p_id)?;
+        }
+
         // A dial without addresses that the task did not start comes from the DHT. Other protocols supply an address.
-        if self.expected.take() != Some(dial) && addresses.is_empty() && !self.querying {
+        if !is_ours && addresses.is_empty() && !self.querying {
             return Err(ConnectionDenied::new(DenyReason::Needless));
         }
         let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return Ok(Vec::new()) };

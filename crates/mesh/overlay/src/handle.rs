@@ -299,6 +299,14 @@ impl Overlay {
         let _busy = self.commands.try_send(Command::Dial(peer));
     }
 
+    /// Dials a multiaddress once, at which a node of the realm may listen. An invalid address is ignored.
+    pub fn dial_address(&self, at: &str) {
+        if let Ok(at) = address::parse(at) {
+            // If the queue is full, the caller's next attempt has to do.
+            let _busy = self.commands.try_send(Command::DialAddress(at));
+        }
+    }
+
     /// Reports that a connected peer does not answer. It may have restarted or its path may be broken, so the overlay
     /// probes its connections and dials it again. The new connection replaces those that stay silent.
     pub fn doubt(&self, peer: PeerId) {

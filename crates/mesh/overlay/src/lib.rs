@@ -26,9 +26,11 @@ mod config;
 mod detour;
 mod error;
 mod event;
+mod filter;
 mod gate;
 mod handle;
 mod handshakes;
+mod introductions;
 mod lazy;
 mod limits;
 mod mailbox;
@@ -45,12 +47,16 @@ mod task;
 mod web;
 
 pub use address::{is_websocket, websocket_url};
-pub use config::{OverlayConfig, PeerFilter, Reserve};
+pub use config::{OverlayConfig, Reserve};
 pub use error::{DhtError, OverlayError, RequestError, SendError};
 pub use event::{Ask, Event, Purpose};
+pub use filter::{Introduction, PeerFilter};
 pub use handle::{Overlay, Started};
 pub use shared::Beat;
 pub use status::{BootstrapStatus, Counters, Nat, OverlayPeer, Status, Unreached};
+
+/// The port of the overlay, unless another is configured.
+pub const DEFAULT_PORT: u16 = 4500;
 
 /// Largest message of [`Overlay::send`], in bytes.
 pub const MAX_MESSAGE: usize = 60 << 10;

@@ -40,6 +40,7 @@ pub(crate) enum Command {
     OpenLink { peer: PeerId, reply: oneshot::Sender<Result<Link, OverlayError>> },
     Doubt { peer: PeerId, gone: bool },
     Dial(PeerId),
+    DialAddress(libp2p::Multiaddr),
     ApplyFilter,
     Shutdown { reply: oneshot::Sender<()> },
 }

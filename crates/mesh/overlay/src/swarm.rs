@@ -16,6 +16,7 @@ use libp2p::{PeerId, Swarm, noise, quic, relay, swarm, tcp, yamux};
 use crate::behaviour::{Behaviour, ProtocolNames};
 use crate::detour::DetourTransport;
 use crate::handshakes::{self, Handshakes};
+use crate::introductions::Introductions;
 use crate::names::DnsTransport;
 use crate::quic_first::QuicFirst;
 use crate::shared::Shared;
@@ -49,7 +50,8 @@ pub(crate) fn build(
 ) -> Result<Swarm<Behaviour>, OverlayError> {
     let peer = keypair.public().to_peer_id();
     let (relay_transport, relay_client) = relay::client::new(peer);
-    let transport = transport(keypair, shared, relay_transport, detours, web)?;
+    let introductions = Introductions::new(config.filter.clone(), Arc::clone(shared));
+    let transport = transport(keypair, shared, &introductions, relay_transport, detours, web)?;
     let behaviour = Behaviour::new(keypair, names, config, relay_client, Arc::clone(&shared.book), &shared.counters)?;
     let settings = swarm::Config::with_tokio_executor()
         .with_smart_dial()
@@ -61,6 +63,7 @@ pub(crate) fn build(
 fn transport(
     keypair: &Keypair,
     shared: &Arc<Shared>,
+    introductions: &Arc<Introductions>,
     relay: relay::client::Transport,
     detours: DetourTransport,
     web: WebTransport,
@@ -88,7 +91,9 @@ fn transport(
 
     let direct = quic.or_transport(tcp).map(|either, _| either.into_inner());
     let direct = direct.and_then(|(peer, muxer), point| ready(check_peer(peer, point).map(|()| (peer, muxer)))).boxed();
-    let direct = DnsTransport::new(QuicFirst::new(Handshakes::new(direct, Arc::clone(shared))));
+    // A TCP dial also waits for the introduction over QUIC, because only then does the swarm cancel it.
+    let direct = introductions.after(Handshakes::new(direct, Arc::clone(shared)).boxed());
+    let direct = DnsTransport::new(QuicFirst::new(direct));
     // They share one upgrade, because each adds its own copy of noise and yamux to the program.
     let carried = detours
         .or_transport(relay)
@@ -97,7 +102,7 @@ fn transport(
         .authenticate(noise)
         .multiplex(muxer)
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
-    let all = carried.or_transport(direct).map(|either, _| either.into_inner());
+    let all = introductions.after(carried.boxed()).or_transport(direct).map(|either, _| either.into_inner());
     Ok(TransportTimeout::new(all, CONNECT).boxed())
 }
 

@@ -7,6 +7,7 @@ mod membership;
 mod setup;
 mod state_file;
 mod store;
+mod user_copy;
 
 pub use membership::{join, joined, leave};
 pub(crate) use setup::AccessSetup;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sinew_access::{Invite, JoinFile};
-use sinew_link::{Dialer, Identity};
+use sinew_link::{Address, Dialer, Identity};
 use sinew_observe::{Health, Readings, Scope};
 use sinew_peers::{AccessControl, AccessParts, AccessService, AccessStore, Gateway};
 
@@ -57,6 +57,7 @@ impl AccessSetup {
         settings: &Settings,
         identity: &Identity,
         gateway: &Gateway,
+        listeners: &[Address],
         holder: Option<IpAddr>,
         (health, readings): (&Health, &Readings),
     ) -> AccessService {
@@ -66,6 +67,10 @@ impl AccessSetup {
         let parts = AccessParts {
             name: settings.node_name(),
             started_open: settings.open,
+            unsaved_key: settings.identity_file().is_none(),
+            trusts_join_file: settings.trust_join_file,
+            searches: settings.meet || component_config::discovery(settings).expects_peers,
+            listeners: listeners.to_vec(),
             contacts: settings
                 .mesh
                 .bootstrap

@@ -26,6 +26,8 @@ struct NodeRow {
     name: String,
     certificate: Option<Certificate>,
     addresses: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    unsaved_key: bool,
 }
 
 /// Reads everything but the list. A missing file is an empty state.
@@ -36,19 +38,26 @@ pub(super) fn read(path: &Path) -> io::Result<StoredAccess> {
     if format != FORMAT {
         return Err(invalid(path, format!("has format {format}, which needs a newer version of Sinew")));
     }
-    let nodes = nodes.into_iter().map(|NodeRow { key, name, certificate, addresses }| {
-        Ok(KnownNode { key: key.parse().map_err(|error| invalid(path, error))?, name, certificate, addresses })
+    let nodes = nodes.into_iter().map(|NodeRow { key, name, certificate, addresses, unsaved_key }| {
+        Ok(KnownNode {
+            key: key.parse().map_err(|error| invalid(path, error))?,
+            name,
+            certificate,
+            addresses,
+            unsaved_key,
+        })
     });
     let (version, nodes) = (Version { signer, list: version }, nodes.collect::<io::Result<_>>()?);
     Ok(StoredAccess { version, carried, nodes, ..StoredAccess::default() })
 }
 
 pub(super) fn write(path: &Path, version: Version, carried: Vec<String>, nodes: &[KnownNode]) -> io::Result<()> {
-    let row = |KnownNode { key, name, certificate, addresses }| NodeRow {
+    let row = |KnownNode { key, name, certificate, addresses, unsaved_key }| NodeRow {
         key: key.to_string(),
         name,
         certificate,
         addresses,
+        unsaved_key,
     };
     let nodes = nodes.iter().cloned().map(row).collect();
     let file = StateFile { format: FORMAT, signer: version.signer, version: version.list, carried, nodes };

@@ -11,15 +11,19 @@ use sinew_replica::{ListVersion, store_directory};
 use sinew_store::atomic_file::staged;
 
 use super::disk::{self, LIST, SIGNATURE, STATE, at, invalid};
+use super::user_copy::UserCopy;
 use super::{history, membership, state_file};
 use crate::Settings;
 use crate::config::joined::JOIN_NAME;
 
-/// Without a data directory it stores nothing.
+/// Without a data directory it keeps only the newest list, in the user's copy.
 #[derive(Debug)]
 pub(super) struct FileStore {
     dir: Option<PathBuf>,
+    user_copy: UserCopy,
     join_path: Option<PathBuf>,
+    /// The join file that was given as text, until it has been asked for.
+    join_text: Mutex<Option<JoinFile>>,
     /// The modification time and size of the join file when it was last read.
     last_read: Mutex<Option<(Option<SystemTime>, u64)>>,
 }
@@ -27,13 +31,20 @@ pub(super) struct FileStore {
 impl FileStore {
     pub(super) fn new(settings: &Settings) -> Self {
         let dir = settings.data_dir.clone();
-        let join_path = settings.join_file.clone().or_else(|| Some(dir.as_ref()?.join(JOIN_NAME)));
-        Self { dir, join_path, last_read: Mutex::default() }
+        let join_path = settings.named_join_file().or_else(|| Some(dir.as_ref()?.join(JOIN_NAME)));
+        let join_text = Mutex::new(settings.join_text());
+        Self { dir, user_copy: UserCopy::of_user(), join_path, join_text, last_read: Mutex::default() }
     }
 }
 
 impl AccessStore for FileStore {
     fn changed_join_file(&self) -> io::Result<Option<JoinFile>> {
+        if let Some(file) = self.join_text.lock().take() {
+            // The next lines read the copy in the data directory.
+            let Some(dir) = &self.dir else { return Ok(Some(file)) };
+            membership::join(dir, &file)?;
+        }
+
         let Some(path) = &self.join_path else { return Ok(None) };
         let stamp = fs::metadata(path).ok().map(|found| (found.modified().ok(), found.len()));
         if stamp.is_none() || *self.last_read.lock() == stamp {
@@ -49,7 +60,7 @@ impl AccessStore for FileStore {
     }
 
     fn load(&self, realm: &Realm) -> StoredAccess {
-        let Some(dir) = &self.dir else { return StoredAccess::default() };
+        let Some(dir) = &self.dir else { return self.user_copy.load(realm) };
         let damaged = |error: io::Error| StoredAccess { damage: Some(error.to_string()), ..StoredAccess::default() };
         let mut stored = state_file::read(&dir.join(STATE)).unwrap_or_else(damaged);
         match read_list(dir) {
@@ -66,8 +77,10 @@ impl AccessStore for FileStore {
         stored
     }
 
-    fn save(&self, access: &Access, nodes: &[KnownNode]) -> io::Result<()> {
-        let (Some(dir), Some(signed)) = (&self.dir, access.signed()) else { return Ok(()) };
+    fn save(&self, access: &Access, nodes: &[KnownNode], is_confirmed: bool) -> io::Result<()> {
+        let Some(signed) = access.signed() else { return Ok(()) };
+        let Some(dir) = &self.dir else { return self.user_copy.save(access, is_confirmed) };
+
         let (state, carried) = (dir.join(STATE), access.carried().map(ToString::to_string).collect::<Vec<_>>());
         // New proofs are written before the list and old ones removed after it, so that a crash loses no revocation.
         if !carried.is_empty() {

@@ -3,9 +3,11 @@
 use std::net::{Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 
+use sinew_access::JoinFile;
 use sinew_link::Address;
 
 use super::Settings;
+use super::invite::Given;
 
 /// The join file's name in the data directory.
 pub(crate) const JOIN_NAME: &str = "join";
@@ -14,17 +16,33 @@ impl Settings {
     /// The join file, if one is configured or the data directory has one.
     pub(crate) fn join_path(&self) -> Option<PathBuf> {
         let stored = || Some(self.data_dir.as_ref()?.join(JOIN_NAME)).filter(|path| path.symlink_metadata().is_ok());
-        self.join_file.clone().or_else(stored)
+        self.named_join_file().or_else(stored)
+    }
+
+    /// The join file that `invite` or `join_file` names.
+    #[doc(hidden)]
+    pub fn named_join_file(&self) -> Option<PathBuf> {
+        let Some(invite) = &self.invite else { return self.join_file.clone() };
+        if let Ok(Given::Path(path)) = Given::parse(invite.reveal()) { Some(path) } else { None }
+    }
+
+    /// The join file whose text is in `invite`.
+    pub(crate) fn join_text(&self) -> Option<JoinFile> {
+        if let Ok(Given::Text(file)) = Given::parse(self.invite.as_ref()?.reveal()) { Some(*file) } else { None }
+    }
+
+    pub(crate) fn has_invite(&self) -> bool {
+        self.invite.is_some() || self.join_path().is_some()
     }
 
     /// Whether the node may have listeners that other hosts can reach.
     pub(crate) fn may_be_public(&self) -> bool {
-        self.open || self.join_path().is_some()
+        self.open || self.has_invite()
     }
 
     /// A node that has joined listens on all interfaces by default, with IPv4 and IPv6.
     pub(crate) fn with_joined_defaults(&self) -> Self {
-        if self.join_path().is_none() { self.clone() } else { self.on_all_interfaces(has_ipv6()) }
+        if self.has_invite() { self.on_all_interfaces(has_ipv6()) } else { self.clone() }
     }
 
     fn on_all_interfaces(&self, ipv6: bool) -> Self {

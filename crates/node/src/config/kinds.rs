@@ -13,6 +13,7 @@ use sinew_replica::Offer;
 
 use self::Parser::{List, Single};
 use super::copies::{parse_copies, split_entries};
+use super::invite::Given;
 use super::values::{
     MAX_ADDRESS, parse_addresses, parse_admin, parse_count, parse_log_level, parse_path, parse_switch, parse_word,
     quoted, short_address, split,
@@ -139,6 +140,13 @@ pub(super) const TOKEN: Kind<Option<Secret>> = Kind {
     check: |token| token.as_ref().map_or(Ok(()), |token| check_token(token.reveal())),
     ..kind("16 to 128 letters, digits, `-._~`", Single(|text| Ok(Some(Secret::new(text)))), |token| {
         json!(token.as_ref().map(|_| Secret::MASK))
+    })
+};
+
+pub(super) const INVITE: Kind<Option<Secret>> = Kind {
+    check: |given| given.as_ref().map_or(Ok(()), |given| Given::parse(given.reveal()).map(drop)),
+    ..kind("path, or text", Single(|text| Ok(Some(Secret::new(text)))), |given| {
+        json!(given.as_ref().map(|_| Secret::MASK))
     })
 };
 

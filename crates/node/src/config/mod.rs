@@ -4,6 +4,7 @@ pub(crate) mod copies;
 mod declare;
 mod effective;
 mod error;
+mod invite;
 pub(crate) mod joined;
 mod keys;
 mod kinds;
@@ -33,7 +34,7 @@ pub use units::{format_duration, format_size, parse_duration, parse_size};
 pub const ADMIN_PORT: u16 = 4600;
 
 /// Port on which nodes find each other.
-pub const MESH_PORT: u16 = 4500;
+pub const MESH_PORT: u16 = sinew_overlay::DEFAULT_PORT;
 
 /// Name of the default client socket in the data directory.
 pub const SOCKET_NAME: &str = "sinew.sock";

@@ -104,6 +104,12 @@ declare! {
         /// File with an invite to a realm, as `sinew realm new --dir` writes it. If unset, the invite that `sinew realm
         /// join` has stored in the data directory. A node with an invite listens on all interfaces by default.
         join_file: Option<PathBuf> = None, PATH;
+        /// The secret with which the node joins a realm: the path of a join file, or its text. It takes the place of
+        /// `join_file`.
+        invite: Option<Secret> = None, INVITE, alias "node_invite";
+        /// Let a node that has neither a data directory nor a saved access list admit logins at once, by the list in its
+        /// join file. That list lacks all later revocations.
+        trust_join_file: bool = false, SWITCH;
         /// Save and replicate the retained values of SDK clients. A node with an MQTT listener always does so.
         persist_retained: bool = true, SWITCH;
         /// Meet the other programs on this host that use the same mesh port. If that port is taken, the node listens on

@@ -171,6 +171,15 @@ impl LocalNodes for Meeting {
     }
 }
 
+/// The multiaddresses at which this user's programs on this host may serve a realm, if they use the usual mesh port.
+pub fn local_mesh_addresses(realm: &str) -> Vec<String> {
+    let usual = SocketAddr::from((Ipv4Addr::LOCALHOST, crate::MESH_PORT));
+    let notes = Notes::new(usual, realm).read();
+
+    let guests = notes.iter().take(DIALS).map(|note| format!("/ip4/{}/tcp/{}", usual.ip(), note.port));
+    multiaddresses(usual).into_iter().chain(guests).collect()
+}
+
 /// A holder that serves another realm has nothing more to say.
 fn has_met_holder(overlay: &Overlay, mesh: &Mesh) -> bool {
     let status = overlay.status();

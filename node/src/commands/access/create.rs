@@ -10,7 +10,7 @@ use sinew_access::{InviteScope, JoinFile, List, RecoveryCode};
 use sinew_client::{Address, Client, ConnectError, PeerId, Reconnect, Refusal};
 use tokio::time::sleep;
 
-use super::invite::{JOIN_FILE, ONE_DAY, PendingInvite, write_join_file};
+use super::invite::{JOIN_FILE, ONE_DAY, PendingInvite, named_join_file, uses_of, write_join_file};
 use super::invocation::Invocation;
 use crate::cli::NewRealm;
 use crate::commands::signals::interrupted;
@@ -31,7 +31,9 @@ const EXPLAIN_AFTER: u32 = 20;
 pub(super) async fn run(new: &NewRealm, invocation: &Invocation) -> Result<Code> {
     let code = RecoveryCode::from_seed(rand::random());
     let file = invocation.new_key_file(code.realm_key(&new.name, 1, rand::random())?, &new.at)?;
-    let join_path = new.dir.as_ref().map(|dir| dir.join(JOIN_FILE));
+    // Without a host to send the first list to, the nodes must get it in a join file.
+    let by_name = || file.nodes.is_empty().then(|| named_join_file(&new.name));
+    let join_path = new.dir.as_ref().map(|dir| dir.join(JOIN_FILE)).or_else(by_name);
     if file.path.exists() {
         return existing(&KeyFile::load(&file.path)?, join_path.as_deref(), invocation);
     }
@@ -54,7 +56,10 @@ pub(super) async fn run(new: &NewRealm, invocation: &Invocation) -> Result<Code>
     let next = if let Some(path) = &join_path {
         write_join_file(path, invite, &signed)?;
         result["join_file"] = json!(path);
-        format!("Give each node this secret file:\n  SINEW_JOIN_FILE={} sinew up", path.display())
+        match new.dir {
+            Some(_) => format!("Give each node this secret file:\n  SINEW_JOIN_FILE={} sinew up", path.display()),
+            None => format!("Copy the secret file {} to each host, and pass it on:\n{}", path.display(), uses_of(path)),
+        }
     } else {
         result["invite"] = json!(invite.reveal());
         let start = if new.open { "" } else { " && sinew up" };
@@ -158,6 +163,7 @@ async fn wait_for_host(host: &String, file: &KeyFile, invocation: &Invocation) -
     loop {
         let mut connector = Connector::with_key(file, &invocation.common)?;
         connector.servers = addresses(std::slice::from_ref(host))?;
+        connector.searches_nearby = false;
         attempts += 1;
         match connector.connect().await {
             Ok(mut session) => {

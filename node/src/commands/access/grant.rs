@@ -156,7 +156,9 @@ fn save(
         _ if path.exists() => return Err(usage(format!("{shown} exists: choose another file with --out"))),
         _ => files::create(&path, &identity.reveal())?,
     }
-    let text = format!("wrote {shown}; keep it secret, and connect with --identity {shown}");
+    let names_no_node = identity.profile().is_some_and(|profile| profile.servers.is_empty());
+    let server = if names_no_node { " --server quic://HOST" } else { "" };
+    let text = format!("wrote {shown}; keep it secret, and connect with --identity {shown}{server}");
     Ok((json!({ "name": name.as_str(), "key": key, "file": path }), text))
 }
 

@@ -43,6 +43,16 @@ impl PendingInvite {
     }
 }
 
+/// Where a join file goes without `--dir`.
+pub(super) fn named_join_file(name: &str) -> PathBuf {
+    format!("{name}.{JOIN_FILE}").into()
+}
+
+/// How a node and a program get a join file.
+pub(super) fn uses_of(path: &Path) -> String {
+    format!("  sinew up --invite {}\n  sinew.embedded(mesh=True, invite={path:?})", path.display())
+}
+
 pub(crate) fn write_join_file(path: &Path, invite: Invite, signed: &SignedList) -> Result<()> {
     let list = Some((signed.head().to_string(), signed.list().to_string()));
     files::replace(path, &JoinFile { invite, list }.reveal())
@@ -57,17 +67,24 @@ pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code>
     let for_clients = new.role.is_some();
     let mut operator =
         invocation.operator().await.map_err(|error| if for_clients { error } else { suggest_backup(error) })?;
-    let valid = new.duration.or_else(|| (!for_clients && new.dir.is_none()).then_some(ONE_DAY));
+    let valid = new.duration.or_else(|| (!for_clients && !new.device && new.dir.is_none()).then_some(ONE_DAY));
     operator.check_clock(valid)?;
     let pending = PendingInvite::new(new.name, new.role.map_or(InviteScope::Nodes, InviteScope::Role), valid)?;
     let name = &pending.name;
     let hosts = hosts_or(&new.at, if for_clients { operator.file.client_hosts() } else { &operator.file.nodes })?;
     let mut edit = operator.edit(format!("invite {name}"))?;
     edit.list = pending.add_to(&edit.list)?;
-    let path =
-        new.dir.map(|dir| dir.join(JOIN_FILE)).or_else(|| for_clients.then(|| PathBuf::from(format!("{name}.invite"))));
+    if new.device {
+        edit.list = edit.list.mark_device_invite(pending.secret.public())?;
+    }
+
+    let path = match new.dir {
+        Some(dir) => Some(dir.join(JOIN_FILE)),
+        None if new.device => Some(named_join_file(name.as_str())),
+        None => for_clients.then(|| PathBuf::from(format!("{name}.invite"))),
+    };
     if let Some(path) = &path {
-        if for_clients && path.exists() {
+        if (for_clients || new.device) && path.exists() {
             return Err(usage(format!("{} exists: move it away first", path.display())));
         }
         files::ensure_writable(path)?;
@@ -91,7 +108,11 @@ pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code>
         format!("SINEW_JOIN_FILE={} sinew up", path.display())
     };
     fields["file"] = json!(path);
-    outcome.print_with(output, &fields, &format!("wrote {}; use it like this: {next}", path.display()))
+    let text = match new.device {
+        true => format!("wrote {}; move it to the device, and pass it on:\n{}", path.display(), uses_of(&path)),
+        false => format!("wrote {}; use it like this: {next}", path.display()),
+    };
+    outcome.print_with(output, &fields, &text)
 }
 
 /// `sinew invite --backup`. The new list reaches the nodes in the join file.

@@ -9,8 +9,9 @@ use sinew_client::PeerId;
 use super::invite::{ONE_DAY, PendingInvite};
 use super::paused;
 use crate::exit::{Code, usage};
+use crate::human::clean;
 use crate::operator::change::{Edit, Operator};
-use crate::operator::outcome::Outcome;
+use crate::operator::outcome::{ExpectedNode, Outcome};
 use crate::operator::{clock, prompt};
 
 pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -> Result<Code> {
@@ -27,11 +28,18 @@ pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -
     let mut nodes = with_line.chain(certificates.iter().map(|certificate| certificate.key));
     let expels = nodes.any(|key| is_revoked(&edit.list, key) && !is_revoked(&before, key));
     keep_nodes(&mut edit, keep, expels, &operator)?;
+    name_remaining_nodes(&edit, target, &operator)?;
     if !expels {
-        operator
-            .output
-            .hint("the schedules that this login has set will be paused; `sinew queue schedules` lists the owners");
-        operator.confirm(&mut edit, &format!("Revoke {target} permanently?")).await?;
+        let mut keys = before.entries().filter_map(|(_, entry)| entry.key());
+        let question = if keys.any(|key| before.is_device_invite(key) && is_revoked(&edit.list, key)) {
+            format!("Revoke the invite of {target} permanently, and expel all programs of that device?")
+        } else {
+            let paused =
+                "the schedules that this login has set will be paused; `sinew queue schedules` lists the owners";
+            operator.output.hint(paused);
+            format!("Revoke {target} permanently?")
+        };
+        operator.confirm(&mut edit, &question).await?;
         return commit(&mut operator, edit).await?.print(operator.output);
     }
 
@@ -41,7 +49,7 @@ pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -
         "if `sinew store` lists this node, it keeps a copy of all streams, and its replica counts as down until it is \
          replaced: sinew store replace OLD NEW",
     );
-    operator.confirm(&mut edit, &format!("Revoke node {target} and all invites for nodes permanently?")).await?;
+    operator.confirm(&mut edit, &format!("Revoke node {target} and all shared invites for nodes permanently?")).await?;
     let outcome = commit(&mut operator, edit).await?;
     if before.entries().any(|(_, entry)| matches!(entry, Entry::Invite(_, _, InviteScope::Nodes, None))) {
         operator.output.say_always("the join file admits no more nodes; write a new one: sinew invite --dir DIR");
@@ -76,6 +84,25 @@ fn is_revoked(list: &List, key: PeerId) -> bool {
     list.get(&format!("revoked.{key}")).is_some()
 }
 
+/// Warns of the nodes that stay although they seem to be on a revoked host. Each embedding program is a node of its own.
+fn name_remaining_nodes(edit: &Edit, target: &str, operator: &Operator) -> Result<()> {
+    let leaving = operator.shut_out(edit)?;
+    let is_beside = |node: &NodeReport, other: &NodeReport| {
+        node.name == other.name || (!node.hosts.is_empty() && node.hosts == other.hosts)
+    };
+
+    for node in ExpectedNode::all(&operator.session) {
+        let Some(report) = node.report.filter(|_| leaving.iter().all(|other| other.key != node.key)) else { continue };
+        if report.name == target || leaving.iter().any(|other| is_beside(report, other)) {
+            operator.output.say_always(clean(&format!(
+                "node {} has the same name or host, and stays in the realm; to expel it too: sinew revoke {}",
+                node.name, node.key
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Gives a line to the nodes that stay although their invite ends. A thief may have added some of the others.
 fn keep_nodes(edit: &mut Edit, keep: &[String], by_default: bool, operator: &Operator) -> Result<()> {
     let is_named = |node: &NodeReport, name: &str| node.name == name.trim() || node.key.to_string() == name.trim();
@@ -91,6 +118,7 @@ fn keep_nodes(edit: &mut Edit, keep: &[String], by_default: bool, operator: &Ope
             continue;
         };
         let stays = match keep {
+            _ if edit.base.is_device_invite(certificate.issuer) => false,
             [] if operator.yes => by_default,
             [] => prompt::ask(&format!("The invite of node {} ({}) ends. Keep this node?", node.name, node.key))?,
             names => names.iter().any(|name| name != "none" && is_named(node, name)),

@@ -78,6 +78,7 @@ pub(super) fn access_refused(refusal: sinew_access::Refusal) -> Refusal {
         sinew_access::Refusal::NoList
         | sinew_access::Refusal::OlderThanBackup
         | sinew_access::Refusal::AwaitsBackup
+        | sinew_access::Refusal::ListUnconfirmed
         | sinew_access::Refusal::NodeExpelled
         | sinew_access::Refusal::IssuerUnavailable => Refusal::Unavailable(refusal.to_string()),
         _ => Refusal::Denied(refusal.to_string()),

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use sinew_access::introduction::{Hello, Verdict};
 use sinew_access::report::{AccessError, NodeReport, NodeState};
 use sinew_access::request::{Introduction, JoinAnswer, Request};
 use sinew_access::*;
@@ -38,8 +39,11 @@ fn samples() -> Result<(Realm, Spread, Vec<String>), Error> {
     texts.push(JoinFile { invite, list: Some((first.head().to_string(), first.list().to_string())) }.reveal());
     texts.push(format!("$7$101$AAAA${}==", "A".repeat(86)));
     let report = NodeReport::new(id, "n".into(), Some(certificate.clone()), NodeState::Answered);
+    let hello = Hello::Node { certificate: Box::new(certificate.clone()), sync: node.request() };
     let join = Request::Join(Introduction { certificate, mesh: vec!["m".into()], sync: node.request() });
     texts.extend([serde_json::json!({ "Ok": [report] }).to_string(), serde_json::json!(join).to_string()]);
+    let verdict = Verdict::Admitted { sync: update, confirmed: true };
+    texts.extend([serde_json::json!(hello).to_string(), serde_json::json!(verdict).to_string()]);
     Ok((realm, node, texts))
 }
 
@@ -104,10 +108,11 @@ fn exercise_files(text: &str, list: &List) {
     }
 }
 
-/// The JSON and the frames of the access channel.
+/// The JSON and the frames of the access channel, and the JSON of introductions.
 fn exercise_channel(bytes: &[u8]) {
     let _ = (serde_json::from_slice::<Request>(bytes), serde_json::from_slice::<JoinAnswer>(bytes));
     let _ = serde_json::from_slice::<Result<Vec<NodeReport>, AccessError>>(bytes);
+    let _ = (serde_json::from_slice::<Hello>(bytes), serde_json::from_slice::<Verdict>(bytes));
     let mut assembler = Assembler::default();
     for body in bytes.split(|byte| *byte == b'\n') {
         let Ok(message) = assembler.push(Frame { kind: FrameKind::Mesh, body, allocation: None }, 16) else { break };

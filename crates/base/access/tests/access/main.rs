@@ -3,6 +3,7 @@
 mod admission;
 mod claims;
 mod decoders;
+mod devices;
 mod formats;
 mod issuers;
 mod lists;

@@ -1,7 +1,7 @@
-//! Reaches the nodes that are not members, at their client listeners.
+//! Reaches the hosts of the invite and the known nodes that are not members, at their client listeners.
 //!
-//! The overlay refuses a node whose certificate it has not seen. So a node first shows its certificate here, receives
-//! the list and the other node's overlay addresses, and only then connects.
+//! An invite names client listeners, and nodes before 0.1.6 admit a new node nowhere else. A node shows its certificate
+//! there, receives the list and the other node's overlay addresses, and then connects.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,17 +15,18 @@ use sinew_access::request::{Introduction, JoinAnswer, Request};
 use sinew_link::{Address, AddressError, Link, race};
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::client::AccessClient;
 use super::joining::{InviteHosts, Joining};
-use super::message::failed;
-use super::state::{State, expulsion};
+use super::mesh_port::MeshPort;
+use super::message::{failed, printable};
+use super::state::State;
 use super::store::KnownNode;
 use super::targets::{PER_ROUND, Target, Targets};
 
 /// A starting node admits clients once this many nodes have answered.
-const ENOUGH_ANSWERS: usize = 3;
+pub(super) const ENOUGH_ANSWERS: usize = 3;
 
 /// The pause between rounds for a node without a list or without members, and for any other.
 const SHORT_PAUSE: Duration = Duration::from_millis(500);
@@ -98,17 +99,21 @@ async fn round(state: &Arc<State>, targets: &mut Targets) -> bool {
                 (Some(node), None)
             }
             Outcome::Answered { node, address, joined: Err(error) } => {
+                if is_refusal {
+                    state.note_refusal(&address.to_string(), &error.to_string());
+                }
                 (Some(node), Some(format!("{address}: {error}")))
             }
         };
 
-        // Whoever listens at that address has chosen the text.
-        let problem: Option<String> = problem.map(|text| text.chars().filter(|c| !c.is_control()).take(512).collect());
+        let problem = problem.as_deref().map(printable);
         targets.record(&target, node, problem.clone());
-        if let Some(problem) = problem.filter(|_| !refused) {
+        if let Some(problem) = problem {
+            debug!(problem, "no contact with another node");
+
             // The host that fails last need not be the one that this node could reach.
-            let all = if is_refusal || target.key.is_some() { problem } else { targets.problems().join("; ") };
-            note_failure(state, &all, is_refusal);
+            let all = if target.key.is_some() { problem } else { targets.problems().join("; ") };
+            state.problems.lock().contact = Some(all);
         }
         refused |= is_refusal;
         note_hosts(state, targets);
@@ -117,7 +122,11 @@ async fn round(state: &Arc<State>, targets: &mut Targets) -> bool {
             state.control.started.cancel();
         }
     }
-    state.control.started.cancel();
+
+    // Without a list the node would refuse even its own program, while the overlay may be about to get one.
+    if state.access().signed().is_some() || !state.parts.searches || refused {
+        state.control.started.cancel();
+    }
 
     if !state.members().is_empty() {
         *joining.lock() = Joining::default();
@@ -145,15 +154,6 @@ fn is_mapped_to_invite(state: &State) -> bool {
     let is_own =
         |host: &String| own.iter().any(|at| !at.contains("/p2p-circuit") && at.split('/').nth(2) == Some(host));
     state.joined().is_ok_and(|joined| joined.addresses.iter().any(is_own))
-}
-
-fn note_failure(state: &State, problem: &str, is_refusal: bool) {
-    let is_new = state.problems.lock().contact.replace(problem.to_owned()).as_deref() != Some(problem);
-    if is_new && is_refusal {
-        warn!(problem, "another node refuses this one");
-    } else {
-        debug!(problem, "no contact with another node");
-    }
 }
 
 /// The hosts of the invite and the known nodes whose turn it is, without those that are members.
@@ -196,7 +196,13 @@ fn target_of(node: &KnownNode) -> Target {
 }
 
 async fn contact(state: &Arc<State>, target: Target) -> (Target, Outcome) {
-    let outcome = match dial(state, &target).await {
+    let mesh_port = MeshPort::of(state, &target);
+    let dialled = match &mesh_port {
+        Some(port) => port.dial_beside(dial(state, &target)).await,
+        None => dial(state, &target).await,
+    };
+
+    let outcome = match dialled {
         Ok((address, link)) => {
             let node = link.peer();
             // A WebSocket serves both planes at one address, and its other end may be a proxy.
@@ -209,7 +215,10 @@ async fn contact(state: &Arc<State>, target: Target) -> (Target, Outcome) {
                 Err(error) => Outcome::Silent(format!("{address}: {error}")),
             }
         }
-        Err(problem) => Outcome::Silent(problem),
+        Err(problem) => match mesh_port.and_then(|port| port.node()).zip(target.addresses.first().cloned()) {
+            Some((node, address)) => Outcome::Answered { node, address, joined: Ok(()) },
+            None => Outcome::Silent(problem),
+        },
     };
     (target, outcome)
 }
@@ -244,21 +253,18 @@ async fn open(state: &State, link: Link) -> Result<AccessClient, AccessError> {
 
 async fn join(state: &Arc<State>, mut client: AccessClient, at: &str) -> Result<(), AccessError> {
     let peer = client.node();
-    let Introduction { certificate, mesh, sync } =
+    let Introduction { certificate, mesh: addresses, sync } =
         match client.ask(&Request::Join(state.introduction(state.request().await?)?)).await? {
             JoinAnswer::Admitted(theirs) => *theirs,
-            JoinAnswer::Revoked(proof) => {
-                let node = state.node;
-                let restored = state.update(move |spread| spread.restore(&[&proof]).map(|()| spread.access().clone()));
-                return Err(AccessError::Denied(expulsion(&restored.await?, node).to_owned()));
-            }
+            JoinAnswer::Revoked(proof) => return Err(state.take_revocation(proof).await),
         };
-    state.update(move |spread| spread.receive(peer, &sync)).await?;
-    state.admit_node(peer, certificate, &mesh).map_err(|refusal| match refusal {
+    state.take_update(peer, sync).await?;
+    state.admit_node(peer, certificate).map_err(|refusal| match refusal {
         Refusal::NoList => failed("its list is older than this node's invite or last list"),
         refusal => failed(refusal),
     })?;
     if let Some(mesh) = &state.mesh {
+        mesh.overlay().add_addresses(peer, &addresses);
         mesh.overlay().add_answered(peer, at);
         mesh.introduce(peer).await;
     }

@@ -69,17 +69,18 @@ impl AccessControl {
 
     fn new(access: Access) -> Self {
         let (shared, denials) = (SharedAccess::new(access), Arc::<Denials>::default());
+        let dropped = Counter::default();
         Self {
             clients: Admissions::new(shared.clone(), Arc::clone(&denials)),
             tokens: Tokens::new(shared.clone()),
-            nodes: NodeGate::new(shared.clone(), Arc::clone(&denials)),
+            nodes: NodeGate::new(shared.clone(), Arc::clone(&denials), dropped.clone()),
             proof: Arc::new(Mutex::new(Err(Refusal::NoList))),
             started: CancellationToken::new(),
             joining: Arc::default(),
             invite_hosts: Arc::default(),
             first_tags: Tags::new(),
             inbox: Arc::default(),
-            dropped: Counter::default(),
+            dropped,
             trust_loopback: TrustLoopback::default(),
             is_open: false,
             shared,

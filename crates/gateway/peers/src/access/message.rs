@@ -24,6 +24,11 @@ pub(crate) fn failed(error: impl Display) -> AccessError {
     AccessError::Failed(error.to_string())
 }
 
+/// Makes a text fit for the log that an unchecked peer has chosen.
+pub(crate) fn printable(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(512).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use sinew_access::request::{Detail, Request};

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_access::{Access, Certificate, Entry, Invite, MAX_NODES, Name, NodeAdmission, Refusal, SharedAccess};
 use sinew_membership::{NodeInfo, RecordFilter};
 use sinew_observe::Counter;
-use sinew_overlay::PeerFilter;
+use sinew_overlay::{Introduction, PeerFilter};
 use sinew_wire::{Features, PeerId};
+use tokio::sync::mpsc;
 
 use super::denials::{Denial, Denials, JOIN, Source, now};
 use super::store::KnownNode;
@@ -20,6 +22,15 @@ pub(crate) const CERTIFICATE_TAG: &str = "cert";
 
 /// The record's tag for the recovery key of the realm whose list the node enforces.
 pub(crate) const REALM_TAG: &str = "realm";
+
+/// The record's tag of a node whose key ends with its process.
+pub(crate) const UNSAVED_TAG: &str = "unsaved";
+
+/// The record's tag of a node whose list is neither saved nor confirmed.
+pub(crate) const UNCONFIRMED_TAG: &str = "unconfirmed";
+
+/// Introductions that wait for the service, which starts after the overlay. Further ones are dropped and counted.
+const INTRODUCTIONS: usize = 64;
 
 /// When the table is full, the node that was seen longest ago is dropped.
 const MAX_KNOWN: usize = 2 * MAX_NODES;
@@ -36,11 +47,31 @@ pub(crate) struct NodeGate {
     known: Mutex<BTreeMap<PeerId, (KnownNode, Instant)>>,
     /// Overlay connections and dials that were refused.
     pub(crate) refused: Counter,
+    /// Whether this node has a certificate to introduce itself with.
+    pub(crate) has_invite: AtomicBool,
+    introductions: mpsc::Sender<Introduction>,
+    arrivals: Mutex<Option<mpsc::Receiver<Introduction>>>,
+    dropped: Counter,
 }
 
 impl NodeGate {
-    pub(crate) fn new(access: SharedAccess, denials: Arc<Denials>) -> Arc<Self> {
-        Arc::new(Self { access, denials, known: Mutex::default(), refused: Counter::default() })
+    pub(crate) fn new(access: SharedAccess, denials: Arc<Denials>, dropped: Counter) -> Arc<Self> {
+        let (introductions, arrivals) = mpsc::channel(INTRODUCTIONS);
+        Arc::new(Self {
+            has_invite: AtomicBool::new(!access.load().is_unrestricted()),
+            access,
+            denials,
+            known: Mutex::default(),
+            refused: Counter::default(),
+            introductions,
+            arrivals: Mutex::new(Some(arrivals)),
+            dropped,
+        })
+    }
+
+    /// The introductions on new connections of the overlay. Only the first call gets them.
+    pub(crate) fn take_introductions(&self) -> Option<mpsc::Receiver<Introduction>> {
+        self.arrivals.lock().take()
     }
 
     /// Admits a node by its line or certificate, as if the list were not open, and remembers it.
@@ -55,6 +86,7 @@ impl NodeGate {
         if let Some(before) = before.filter(|_| node.addresses.is_empty()) {
             node.addresses.clone_from(&before.addresses);
         }
+        node.unsaved_key |= before.is_some_and(|before| before.unsaved_key);
         known.insert(node.key, (node, Instant::now()));
         if known.len() > MAX_KNOWN
             && let Some(oldest) = known.values().min_by_key(|(_, seen)| *seen).map(|(node, _)| node.key)
@@ -87,7 +119,7 @@ impl NodeGate {
         refused
     }
 
-    /// Forgets the nodes with a lasting invite that have not been members for a while.
+    /// Forgets the [transient](Self::is_transient) nodes that have not been members for a while.
     pub(crate) fn forget_absent(&self, is_member: impl Fn(PeerId) -> bool) {
         self.known.lock().retain(|key, (node, seen)| {
             if is_member(*key) {
@@ -97,12 +129,13 @@ impl NodeGate {
         });
     }
 
-    /// Whether the node has no line and will get none, because its invite does not expire.
+    /// Whether nobody need wait for the node once it has left. Either its key has ended then, or it has no line and will
+    /// get none, because its invite does not expire.
     pub(crate) fn is_transient(&self, node: &KnownNode) -> bool {
         let access = self.access.load();
         let entry = |key| access.signed()?.list().by_key(key).map(|(_, entry)| entry);
         let invite = node.certificate.as_ref().and_then(|certificate| entry(certificate.issuer));
-        entry(node.key).is_none() && matches!(invite, Some(Entry::Invite(.., None)))
+        node.unsaved_key || (entry(node.key).is_none() && matches!(invite, Some(Entry::Invite(.., None))))
     }
 
     /// Sorted by key.
@@ -141,16 +174,27 @@ pub(crate) fn certify(invite: &Invite, name: &str, node: PeerId) -> Certificate 
 pub(crate) fn describe(info: &NodeInfo) -> KnownNode {
     let (name, rest) = tags::split(info);
     let certificate = tags::get(info, CERTIFICATE_TAG).and_then(|text| text.parse().ok());
-    KnownNode { key: info.peer, name: name.unwrap_or_default(), certificate, addresses: rest.data }
+    let unsaved_key = tags::get(info, UNSAVED_TAG).is_some();
+    KnownNode { key: info.peer, name: name.unwrap_or_default(), certificate, addresses: rest.data, unsaved_key }
 }
 
 impl PeerFilter for NodeGate {
     fn admits(&self, peer: PeerId) -> bool {
-        let admitted = self.access.load().admit_node(peer, None, false, now()).is_ok() || self.is_listed(peer);
-        if !admitted {
-            self.refused.inc();
+        self.access.load().admit_node(peer, None, false, now()).is_ok() || self.is_listed(peer)
+    }
+
+    fn count_refusal(&self) {
+        self.refused.inc();
+    }
+
+    fn introduces(&self) -> bool {
+        self.has_invite.load(Relaxed)
+    }
+
+    fn introduce(&self, introduction: Introduction) {
+        if self.introductions.try_send(introduction).is_err() {
+            self.dropped.inc();
         }
-        admitted
     }
 }
 

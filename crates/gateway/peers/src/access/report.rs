@@ -1,5 +1,7 @@
 //! Collects the reports of all nodes for the operator.
 
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -62,6 +64,7 @@ fn failed_or_known(state: &State, lost: Vec<LostPeer>) -> impl Iterator<Item = K
         name: peer.name.unwrap_or_default(),
         certificate: None,
         addresses: Vec::new(),
+        unsaved_key: false,
     });
     known.into_iter().chain(failed)
 }
@@ -70,14 +73,18 @@ fn own(state: &State, detail: &Detail) -> Result<NodeReport, AccessError> {
     // Waits for a change that is being applied, so that `closed` belongs to `head`.
     let applying = state.spread.blocking_lock();
     let (access, closed) = (state.access(), state.closed.load(Relaxed));
+    let confirmed = state.is_confirmed();
     drop(applying);
     let certificate = Some(state.joined()?.certificate.clone());
     let mut report = NodeReport::new(state.node, state.parts.name.clone(), certificate, NodeState::Answered);
     (report.joined, report.started_open, report.clock, report.closed) = (true, state.parts.started_open, now(), closed);
     report.head = access.signed().map(|signed| signed.head().to_string());
+    report.confirmed = Some(confirmed);
+    report.unsaved_key = state.parts.unsaved_key;
+    report.hosts = hosts(state.mesh.iter().flat_map(|mesh| mesh.overlay().listen_addresses()));
     report.fields = FIELDS.iter().map(ToString::to_string).collect();
     report.problem =
-        state.problem().or_else(|| state.problems.lock().contact.clone().filter(|_| report.head.is_none()));
+        state.problem().or_else(|| state.problems.lock().with_others().cloned().filter(|_| report.head.is_none()));
     report.denied_evicted = state.control.denials.evicted();
     match detail {
         Detail::None => {}
@@ -147,7 +154,17 @@ async fn of_member(state: &State, info: &NodeInfo, request: &Request, limit: Dur
 }
 
 fn empty(node: KnownNode, state: NodeState) -> NodeReport {
-    NodeReport::new(node.key, node.name, node.certificate, state)
+    let mut report = NodeReport::new(node.key, node.name, node.certificate, state);
+    report.unsaved_key = node.unsaved_key;
+    report.hosts = hosts(node.addresses.into_iter());
+    report
+}
+
+/// The IPv4 addresses in a node's URLs or multiaddresses, without those of loopback and of relays.
+fn hosts(addresses: impl Iterator<Item = String>) -> Vec<String> {
+    let own = addresses.filter(|address| !address.contains("/p2p-circuit"));
+    let found = own.filter_map(|address| address.split(['/', ':']).find_map(|part| part.parse::<Ipv4Addr>().ok()));
+    found.filter(|ip| !ip.is_loopback()).collect::<BTreeSet<_>>().iter().map(Ipv4Addr::to_string).collect()
 }
 
 /// Finds a stored list. One that lost after a partition is stored only on the nodes of that side.

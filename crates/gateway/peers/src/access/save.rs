@@ -16,14 +16,17 @@ pub(super) async fn run(state: Arc<State>) {
     let mut applied = state.applied.subscribe();
     let (mut stored_generation, mut stored_nodes) = (None, Vec::new());
     loop {
+        // Read first, so that a list from before the confirmation is never stored as confirmed.
+        let is_confirmed = state.is_confirmed();
         let (generation, access) = (state.control.shared.generation(), state.access());
-        let is_stored = stored_generation == Some(generation) && state.control.nodes.knows_exactly(&stored_nodes);
+        let is_stored =
+            stored_generation == Some((generation, is_confirmed)) && state.control.nodes.knows_exactly(&stored_nodes);
         if !is_stored && access.signed().is_some() {
             let (store, nodes) = (Arc::clone(&state.parts.store), state.control.nodes.known());
-            let result = blocking(move || store.save(&access, &nodes).map(|()| nodes)).await;
+            let result = blocking(move || store.save(&access, &nodes, is_confirmed).map(|()| nodes)).await;
             match result.and_then(|saved| saved.map_err(failed)) {
                 Ok(nodes) => {
-                    (stored_generation, stored_nodes) = (Some(generation), nodes);
+                    (stored_generation, stored_nodes) = (Some((generation, is_confirmed)), nodes);
                     state.problems.lock().save = None;
                 }
                 Err(error) => {

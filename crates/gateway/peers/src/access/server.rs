@@ -80,8 +80,7 @@ impl Session {
     /// Checked for each request, since the realm key may be replaced or the node expelled while the channel is open.
     fn is_trusted(&self) -> bool {
         self.origin == Origin::Owner
-            || self.state.joined().is_ok_and(|joined| joined.realm.root() == self.peer)
-            || self.state.access().signed().is_some_and(|signed| signed.head().signer() == self.peer)
+            || self.state.is_operator(self.peer)
             || self.state.control.nodes.is_listed(self.peer)
     }
 
@@ -114,17 +113,23 @@ impl Session {
 
     async fn sync(&self, request: String) -> Result<String, AccessError> {
         self.require_list()?;
-        let peer = self.peer;
-        self.state.update(move |spread| spread.receive(peer, &request)).await?.ok_or_else(|| failed("not a request"))
+
+        // An operator who has a newer list offers it, and then asks again.
+        let is_as_new = self.state.spread.lock().await.as_ref().is_some_and(|spread| spread.is_as_new_as(&request));
+        if is_as_new && self.state.is_operator(self.peer) {
+            self.state.confirm().await;
+        }
+        self.state.answer_request(self.peer, request).await
     }
 
     async fn join(&self, Introduction { certificate, mesh, sync }: Introduction) -> Result<JoinAnswer, AccessError> {
         self.require_list()?;
-        if let Err(refusal) = self.state.admit_node(self.peer, certificate.clone(), &mesh) {
+        if let Err(refusal) = self.state.admit_node(self.peer, certificate.clone()) {
             self.state.control.nodes.record(self.peer, self.address.clone(), refusal, true);
             let proof = self.state.prove_revoked(self.peer, Some(&certificate)).filter(|_| refusal == Refusal::Revoked);
             return proof.map(JoinAnswer::Revoked).ok_or_else(|| AccessError::Denied(refusal.to_string()));
         }
+        self.state.mesh.iter().for_each(|own| own.overlay().add_addresses(self.peer, &mesh));
         Ok(JoinAnswer::Admitted(Box::new(self.state.introduction(self.sync(sync).await?)?)))
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sinew_access::{JoinFile, Name};
+use sinew_access::{JoinFile, Name, Refusal};
 use sinew_observe::Readings;
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;
@@ -16,7 +16,7 @@ use super::control::Inbox;
 use super::denials::now;
 use super::state::{AccessParts, State, blocking};
 use super::tokens::Tokens;
-use super::{contact, restored, save, server, sync};
+use super::{confirm, contact, introduce, restored, save, server, sync};
 
 /// Capacity of the queues of new links and of overlay messages.
 const QUEUE: usize = 256;
@@ -43,6 +43,7 @@ impl AccessService {
         state.parts.gateway.access_changed();
         join(&state, join_file).await;
         tasks.spawn(server::run(Arc::clone(&state), new_links));
+        tasks.spawn(introduce::run(Arc::clone(&state)));
         tasks.spawn(run(Arc::clone(&state), new_messages));
         Self { status: AccessStatus(state), _tasks: tasks }
     }
@@ -52,6 +53,10 @@ impl AccessService {
         let started = &self.status.0.control.started;
         let _no_answers = timeout(START_TIMEOUT, started.cancelled()).await;
         started.cancel();
+
+        if self.status.0.access().withholds_logins() {
+            warn!("{}", Refusal::ListUnconfirmed);
+        }
     }
 
     /// A handle for health checks, metrics and views.
@@ -70,6 +75,7 @@ async fn run(state: Arc<State>, messages: mpsc::Receiver<(PeerId, Bytes)>) {
             tasks.spawn(sync::expire(Arc::clone(&state)));
             tasks.spawn(contact::run(Arc::clone(&state)));
             tasks.spawn(contact::expel(Arc::clone(&state)));
+            tasks.spawn(confirm::run(Arc::clone(&state)));
             tasks.spawn(restored::follow(Arc::clone(&state)));
             tasks.spawn(save::run(Arc::clone(&state)));
         }

@@ -1,14 +1,15 @@
 //! The node's copy of the list, and what happens when it changes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use sinew_access::report::AccessError;
 use sinew_access::request::Introduction;
 use sinew_access::{Access, Certificate, JoinFile, NodeAdmission, Realm, Refusal, Spread, Version};
-use sinew_link::Dialer;
+use sinew_link::{Address, Dialer};
 use sinew_observe::Counter;
 use sinew_wire::{Control, PeerId};
 use tokio::sync::{Notify, watch};
@@ -17,8 +18,8 @@ use tracing::{info, warn};
 use super::client::AccessClient;
 use super::control::AccessControl;
 use super::denials::now;
-use super::message::{CHANNEL, failed};
-use super::nodes::{CERTIFICATE_TAG, REALM_TAG, certify};
+use super::message::{CHANNEL, failed, printable};
+use super::nodes::{CERTIFICATE_TAG, REALM_TAG, UNCONFIRMED_TAG, UNSAVED_TAG, certify};
 use super::store::{AccessStore, KnownNode};
 use crate::gateway::Gateway;
 use crate::mesh::Mesh;
@@ -33,6 +34,14 @@ pub struct AccessParts {
     pub name: String,
     /// Whether the node was started with `--open`.
     pub started_open: bool,
+    /// Whether the node's key ends with its process.
+    pub unsaved_key: bool,
+    /// Whether the node admits logins by a list that is neither saved nor confirmed.
+    pub trusts_join_file: bool,
+    /// Whether the overlay looks for other nodes by itself.
+    pub searches: bool,
+    /// The client listeners, with their real ports.
+    pub listeners: Vec<Address>,
     /// Hosts to contact in addition to those in the invite.
     pub contacts: Vec<String>,
     /// Provides the [`AccessControl`], the clients and the mesh.
@@ -61,6 +70,14 @@ pub(super) struct Problems {
     pub(super) load: Option<String>,
     pub(super) save: Option<String>,
     pub(super) contact: Option<String>,
+    /// Kept apart, so that a host that is off does not hide why a member has refused this node.
+    pub(super) refusal: Option<String>,
+}
+
+impl Problems {
+    pub(super) fn with_others(&self) -> Option<&String> {
+        self.refusal.as_ref().or(self.contact.as_ref())
+    }
 }
 
 /// The versions that the list had when backups were made, from which the store is now restored.
@@ -89,6 +106,7 @@ pub(super) struct State {
     pub(super) expelled: Mutex<Vec<KnownNode>>,
     pub(super) problems: Mutex<Problems>,
     backups: Mutex<Backups>,
+    confirmed: AtomicBool,
     /// Clients that were disconnected under the current list, and under all lists.
     pub(super) closed: AtomicU64,
     pub(super) closed_total: Counter,
@@ -100,7 +118,7 @@ pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
 }
 
 /// Says why `node` was expelled, and how it can return.
-pub(super) fn expulsion(access: &Access, node: PeerId) -> &'static str {
+fn expulsion(access: &Access, node: PeerId) -> &'static str {
     if access.is_revoked(node) {
         "this node was expelled and its key is revoked; to return, stop it, delete its key (the file `identity` in its \
          data directory), and join with a new invite: sinew invite"
@@ -126,6 +144,7 @@ impl State {
                 own: Version::default(),
                 of_members: parts.awaited_replica_tag.map_or_else(Version::default, |_| Version::UNKNOWN),
             }),
+            confirmed: AtomicBool::new(true),
             closed: AtomicU64::new(0),
             closed_total: Counter::default(),
             parts,
@@ -151,6 +170,10 @@ impl State {
         }
         let certificate = certify(&file.invite, &self.parts.name, self.node);
         self.set_tag(CERTIFICATE_TAG, certificate.to_string());
+        if self.parts.unsaved_key {
+            self.set_tag(UNSAVED_TAG, "key".to_owned());
+        }
+
         let mut spread = self.spread.blocking_lock();
         let spread = spread.get_or_insert_with(|| self.restore(&file));
         // After damage, the list in the join file may lack revocations that this node knew.
@@ -159,6 +182,8 @@ impl State {
         }
         self.joined.store(Some(Arc::new(Joined { realm, certificate, addresses: file.invite.addresses().to_vec() })));
         self.apply(spread.access());
+        self.problems.lock().refusal = None;
+        self.control.nodes.has_invite.store(true, Relaxed);
         Ok(())
     }
 
@@ -167,6 +192,11 @@ impl State {
         let mut spread = Spread::new(self.node, invite.realm().clone(), stored.version.max(invite.version()));
         self.control.nodes.restore(stored.nodes);
         self.require_own_backup(stored.of_backup);
+        if stored.unconfirmed {
+            self.confirmed.store(false, Release);
+            self.set_tag(UNCONFIRMED_TAG, "list".to_owned());
+        }
+
         let carried = spread.restore(&stored.carried.iter().map(String::as_str).collect::<Vec<_>>());
         let damage = stored.damage.or_else(|| {
             let restored =
@@ -197,6 +227,65 @@ impl State {
             result.map_err(failed)
         })
         .await?
+    }
+
+    /// The update for an admitted peer's request.
+    pub(super) async fn answer_request(self: &Arc<Self>, peer: PeerId, request: String) -> Result<String, AccessError> {
+        self.update(move |spread| spread.receive(peer, &request)).await?.ok_or_else(|| failed("not a request"))
+    }
+
+    /// Takes the answer to a [request](Self::request). Its sender need not be admitted, because the list is signed.
+    pub(super) async fn take_update(self: &Arc<Self>, peer: PeerId, update: String) -> Result<(), AccessError> {
+        if !update.starts_with("update ") {
+            return Err(failed("not an update"));
+        }
+        self.update(move |spread| spread.receive(peer, &update)).await.map(drop)
+    }
+
+    /// Takes the proof that this node is revoked, and returns the refusal that it stands for.
+    pub(super) async fn take_revocation(self: &Arc<Self>, proof: String) -> AccessError {
+        match self.update(move |spread| spread.restore(&[&proof]).map(|()| spread.access().clone())).await {
+            Ok(access) => AccessError::Denied(expulsion(&access, self.node).to_owned()),
+            Err(error) => error,
+        }
+    }
+
+    /// Whether the list is saved or confirmed, so that no restart can have taken a revocation out of it.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.confirmed.load(Acquire)
+    }
+
+    /// Call it when this node has all that the operator knows, or a member whose own list [is confirmed](Self::is_confirmed).
+    pub(super) async fn confirm(self: &Arc<Self>) {
+        if self.is_confirmed() {
+            return;
+        }
+
+        let state = Arc::clone(self);
+        let confirming = self.update(move |spread| {
+            state.confirmed.store(true, Release);
+            state.mesh.iter().for_each(|mesh| mesh.set_tag(UNCONFIRMED_TAG, None));
+            state.apply(spread.access());
+            Ok(())
+        });
+        let _shutting_down = confirming.await;
+    }
+
+    /// Whether this is the current realm key or the recovery key.
+    pub(super) fn is_operator(&self, key: PeerId) -> bool {
+        self.joined().is_ok_and(|joined| joined.realm.root() == key)
+            || self.access().signed().is_some_and(|signed| signed.head().signer() == key)
+    }
+
+    /// Keeps the reason why the node at `place` has refused this one. Each new reason is logged once.
+    pub(super) fn note_refusal(&self, place: &str, reason: &str) {
+        let reason = printable(reason);
+        let problem = format!("{place}: {reason}");
+
+        let before = self.problems.lock().refusal.replace(problem.clone());
+        if before.is_none_or(|before| !before.ends_with(&reason)) {
+            warn!(problem, "another node refuses this one");
+        }
     }
 
     /// The tag stays when this node has a list that is new enough, because a member may get that list later.
@@ -243,6 +332,8 @@ impl State {
         }
         *self.control.proof.lock() = proof;
         let enforced = self.with_backups(access);
+        let is_trusted = self.is_confirmed() || self.parts.trusts_join_file;
+        let enforced = if is_trusted { enforced } else { enforced.unconfirmed() };
         self.control.shared.replace(if is_expelled { enforced.expelled() } else { enforced });
         self.set_tag(REALM_TAG, joined.realm.root().to_string());
         self.problems.lock().load = None;
@@ -292,7 +383,7 @@ impl State {
         }
         if access.signed().is_none() {
             let causes: String =
-                problems.load.iter().chain(&problems.contact).map(|cause| format!("; {cause}")).collect();
+                problems.load.iter().chain(problems.with_others()).map(|cause| format!("; {cause}")).collect();
             return Some(format!("{} from another node or the operator (sinew realm){causes}", Refusal::NoList));
         }
         match &*self.control.proof.lock() {
@@ -306,6 +397,7 @@ impl State {
                  where the realm key is: sinew realm",
                 access.required().list
             )),
+            _ if access.withholds_logins() => Some(Refusal::ListUnconfirmed.to_string()),
             _ => problems.save.clone(),
         }
     }
@@ -333,11 +425,18 @@ impl State {
     }
 
     /// Admits a node that has introduced itself, so that the overlay can connect to it.
-    pub(super) fn admit_node(&self, key: PeerId, certificate: Certificate, mesh: &[String]) -> Result<(), Refusal> {
+    pub(super) fn admit_node(&self, key: PeerId, certificate: Certificate) -> Result<(), Refusal> {
+        // The nodes of the last run are not checked until there is a list.
+        self.access().signed().ok_or(Refusal::NoList)?;
+
         let name = certificate.name.to_string();
-        self.control.nodes.admit(KnownNode { key, name, certificate: Some(certificate), addresses: Vec::new() })?;
-        self.mesh.iter().for_each(|own| own.overlay().add_addresses(key, mesh));
-        Ok(())
+        self.control.nodes.admit(KnownNode {
+            key,
+            name,
+            certificate: Some(certificate),
+            addresses: Vec::new(),
+            unsaved_key: false,
+        })
     }
 
     /// The proof that a node's key or invite is revoked.

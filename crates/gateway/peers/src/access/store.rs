@@ -16,6 +16,8 @@ pub struct KnownNode {
     pub certificate: Option<Certificate>,
     /// The URLs of its client listeners.
     pub addresses: Vec<String>,
+    /// Whether its key ends with its process.
+    pub unsaved_key: bool,
 }
 
 /// The stored state. Nothing in it has been verified.
@@ -33,6 +35,8 @@ pub struct StoredAccess {
     pub nodes: Vec<KnownNode>,
     /// What could not be read. The node then needs a list from another node or from the operator.
     pub damage: Option<String>,
+    /// Whether the node may have known revocations that this state lacks.
+    pub unconfirmed: bool,
 }
 
 /// A node's storage for access control. All methods may block.
@@ -42,7 +46,7 @@ pub trait AccessStore: fmt::Debug + Send + Sync {
     /// Reads the stored state.
     fn load(&self, realm: &Realm) -> StoredAccess;
     /// Stores the state durably. A new list is added to the history and the audit log.
-    fn save(&self, access: &Access, nodes: &[KnownNode]) -> io::Result<()>;
+    fn save(&self, access: &Access, nodes: &[KnownNode], is_confirmed: bool) -> io::Result<()>;
     /// The `access.sig` of each stored list, oldest first.
     fn history(&self) -> Vec<String>;
     /// The stored list with this `access.sig`.

@@ -32,10 +32,13 @@ pub(crate) enum Kind {
     /// Exchanges observed addresses, at which both ends then dial each other.
     Punch,
     Ping,
+    /// Opened by the dialer's transport: see [`crate::introductions`].
+    Introduction,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 6] = [Self::Message, Self::Link, Self::Detour, Self::Cloned, Self::Punch, Self::Ping];
+    pub(crate) const ALL: [Self; 7] =
+        [Self::Message, Self::Link, Self::Detour, Self::Cloned, Self::Punch, Self::Ping, Self::Introduction];
 }
 
 /// The protocol names, indexed by [`Kind`].

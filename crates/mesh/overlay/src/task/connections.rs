@@ -138,6 +138,7 @@ impl Task {
                         }
                     }
                     if self.handshakes() < CANDIDATES
+                        && !self.leaves_dial_to(&peer)
                         && !peer_id::from_libp2p(&peer).is_some_and(|id| self.is_on_demand(&id))
                     {
                         self.dial_nearby(peer, now);

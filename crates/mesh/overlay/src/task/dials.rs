@@ -161,6 +161,19 @@ impl Task {
         }
     }
 
+    /// Whether this member waits for a node that multicast DNS has just found. A new node dials a few members by itself,
+    /// and must not get the access list from all of them at once. The next sweep dials it if it is still a stranger.
+    pub(super) fn leaves_dial_to(&self, peer: &Libp2pId) -> bool {
+        self.swarm.behaviour().gate.is_filtered(peer) && self.peers.values().any(Peer::is_member)
+    }
+
+    /// Dials an address once, unless a connection leads there already.
+    pub(super) fn dial_once(&mut self, at: Multiaddr) {
+        if self.connected_at(&at).is_none() && self.has_spare_handshakes() {
+            let _own_address = self.dial(DialOpts::unknown_peer_id().address(at).build());
+        }
+    }
+
     /// Dials a node that may belong to the realm. Returns whether a dial has started.
     pub(super) fn dial_nearby(&mut self, libp2p_id: Libp2pId, now: Instant) -> bool {
         let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return false };

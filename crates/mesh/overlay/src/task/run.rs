@@ -154,6 +154,7 @@ impl Task {
             Command::Providers { key, deadline, reply } => self.providers(key, deadline, reply),
             Command::OpenLink { peer, reply } => self.open_link(peer, reply, now),
             Command::Dial(peer) => _ = self.dial_nearby(peer_id::to_libp2p(&peer), now),
+            Command::DialAddress(at) => self.dial_once(at),
             Command::ApplyFilter => self.apply_filter(),
             Command::Doubt { peer, gone } => self.doubt(peer, gone, now),
             Command::Shutdown { .. } => unreachable!("handled by the event loop"),

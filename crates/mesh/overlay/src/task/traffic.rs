@@ -20,6 +20,8 @@ use super::messages::{self, Slot, State, Written};
 use super::peer::{EARLY, Early, Operation, Peer, QUEUED, WAITING};
 use super::{Opening, SentRequest, Task, TaskResult, count};
 use crate::behaviour::REQUESTS_PER_PEER;
+use crate::filter::Introduction;
+use crate::introductions::direct_host;
 use crate::mailbox::Outgoing;
 use crate::streams::{Event as StreamEvent, Kind, Problem};
 use crate::{Event, OverlayError, peer_id};
@@ -278,8 +280,9 @@ impl Task {
     fn on_inbound_stream(&mut self, libp2p_id: Libp2pId, connection: ConnectionId, kind: Kind, stream: Stream) {
         let Some(id) = peer_id::from_libp2p(&libp2p_id) else { return };
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        // A refusal can't wait, because its connection is about to close.
-        if !peer.admits(connection) && kind != Kind::Cloned {
+        // A refusal can't wait, because its connection is about to close. A peer identifies itself only after its
+        // introduction.
+        if !peer.admits(connection) && !matches!(kind, Kind::Cloned | Kind::Introduction) {
             if peer.early.len() < EARLY {
                 peer.early.push(Early::Stream { connection, kind, stream });
             } else {
@@ -304,6 +307,12 @@ impl Task {
                 match peer.connection(connection).and_then(|on| Slot::take(&on.echoes, READERS_PER_CONNECTION)) {
                     Some(slot) => self.answer_pings(stream, slot),
                     None => count!(self, refused_streams),
+                }
+            }
+            Kind::Introduction => {
+                let host = peer.connection(connection).and_then(|connection| direct_host(&connection.remote));
+                if let Some(filter) = self.config.filter.as_ref().filter(|filter| filter.introduces()) {
+                    filter.introduce(Introduction { peer: id, host, stream: Box::new(stream.compat()), _held: None });
                 }
             }
             Kind::Detour => self.on_detour_stream(id, stream),

@@ -1,5 +1,6 @@
 //! Nodes with an access list, in the process of the test. `.ci/access` covers faults that need separate processes.
 
+mod introductions;
 mod storage;
 mod support;
 

@@ -1,0 +1,116 @@
+//! Finds members for the operator's commands, in the ways in which nodes find each other.
+//!
+//! An embedded node takes clients on random ports. The search meets it on the overlay, and asks for these ports.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use hashbrown::HashSet;
+use sinew_access::introduction::Hello;
+use sinew_access::{Certificate, Realm};
+use sinew_link::{Address, Identity};
+use sinew_overlay::{Introduction, Overlay, OverlayConfig, OverlayError, PeerFilter, Reserve};
+use sinew_wire::PeerId;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::dialogue;
+use super::message::TRANSFER_TIMEOUT;
+
+/// The search ends after this many members.
+const MAX_FOUND: usize = 64;
+
+/// A node that says that it belongs to the realm. The caller checks that against the list.
+#[derive(Debug, Clone)]
+pub struct FoundMember {
+    /// The key that it has proven.
+    pub key: PeerId,
+    /// Its unverified certificate.
+    pub certificate: Certificate,
+    /// Its client listeners, at the IP address where it was found.
+    pub addresses: Vec<Address>,
+}
+
+/// Looks for members until it is dropped. It joins nothing, and opens no listener.
+#[derive(Debug)]
+pub struct MemberSearch {
+    found: mpsc::Receiver<FoundMember>,
+    seen: HashSet<PeerId>,
+    _overlay: Overlay,
+}
+
+impl MemberSearch {
+    /// Searches at these multiaddresses, and with `mdns` also in the local network. `identity` is the realm key or the
+    /// recovery key.
+    pub async fn start(realm: &Realm, identity: &Identity, at: Vec<String>, mdns: bool) -> Result<Self, OverlayError> {
+        let (sender, found) = mpsc::channel(MAX_FOUND);
+        let asker = Asker { realm: realm.clone(), own: identity.peer_id(), found: sender };
+        let config = OverlayConfig {
+            bootstrap: at,
+            mdns,
+            reserve: Reserve::Never,
+            filter: Some(Arc::new(asker)),
+            ..OverlayConfig::default()
+        };
+
+        Ok(Self { found, seen: HashSet::new(), _overlay: Overlay::start(identity, config).await?.overlay })
+    }
+
+    /// Waits for a member that has not been returned yet. Cancel safe.
+    pub async fn next(&mut self) -> Option<FoundMember> {
+        while self.seen.len() < MAX_FOUND {
+            let member = self.found.recv().await?;
+            if self.seen.insert(member.key) {
+                return Some(member);
+            }
+        }
+        None
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Asker {
+    realm: Realm,
+    own: PeerId,
+    found: mpsc::Sender<FoundMember>,
+}
+
+impl Asker {
+    async fn ask(self, mut with: Introduction) -> Option<()> {
+        let hello = dialogue::open(&mut with, &self.realm, self.own, &Hello::Operator).await.ok()?;
+        let Hello::Node { certificate, .. } = hello else { return None };
+        let urls: Vec<String> = dialogue::receive(&mut with.stream, None).await.ok()?;
+
+        let host = with.host?;
+        let addresses: Vec<_> = urls.iter().filter_map(|url| at_host(url, host)).take(2).collect();
+        if !addresses.is_empty() {
+            let _enough = self.found.try_send(FoundMember { key: with.peer, certificate: *certificate, addresses });
+        }
+        dialogue::close(&mut with).await;
+        Some(())
+    }
+}
+
+impl PeerFilter for Asker {
+    fn admits(&self, _: PeerId) -> bool {
+        false
+    }
+
+    fn introduces(&self) -> bool {
+        true
+    }
+
+    fn introduce(&self, with: Introduction) {
+        // Bounded by the overlay's pending dials.
+        tokio::spawn(timeout(TRANSFER_TIMEOUT, self.clone().ask(with)));
+    }
+}
+
+/// The address of a listener at `found`, if it listens there. A node cannot send the operator to another host.
+fn at_host(url: &str, found: IpAddr) -> Option<Address> {
+    let mut address = url.parse().ok()?;
+    let (Address::Quic { host, .. } | Address::Tls { host, .. }) = &mut address else { return None };
+
+    let bound = std::mem::replace(host, found.to_string()).parse::<IpAddr>().ok()?;
+    (bound == found || (bound.is_unspecified() && (bound.is_ipv6() || found.is_ipv4()))).then_some(address)
+}
