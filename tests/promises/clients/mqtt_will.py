@@ -12,6 +12,7 @@ from paho.mqtt import client as paho
 from ..history import Event, Value, now
 from ..rig.cluster import STATUS
 from . import Client, _http, _mqtt
+from ._dashboard import LIVE_STATUS
 
 
 class Announcer(Client):
@@ -21,8 +22,10 @@ class Announcer(Client):
     clean_session = True
 
     def prepare(self) -> None:
-        self.topic = f"{STATUS}.{self.name}"
-        self.cluster.status_topics.append(self.topic)
+        self.topic = f"{STATUS if self.is_stored else LIVE_STATUS}.{self.name}"
+        if self.is_stored:
+            self.cluster.status_topics.append(self.topic)
+
         self.connections = 0
         self.event: Event | None = None
         self.moves_at = math.inf
@@ -42,12 +45,12 @@ class Announcer(Client):
         self.connections += 1
         topic = self.topic.replace(".", "/")
         mqtt = _mqtt.make(self, paho.MQTTv311, self.clean_session)
-        mqtt.will_set(topic, f"offline {self.connections}", qos=1, retain=True)
+        mqtt.will_set(topic, f"offline {self.connections}", qos=1, retain=self.is_stored)
 
         self.move_on()
         _mqtt.connect(self, mqtt)
         self.history.connections.append((self.name, self.connections, self.ip, now()))
-        online = mqtt.publish(topic, f"online {self.connections}", qos=1, retain=True)
+        online = mqtt.publish(topic, f"online {self.connections}", qos=1, retain=self.is_stored)
 
         while not self.stopping.is_set():
             _mqtt.turn(mqtt)
