@@ -1,5 +1,6 @@
 //! Shutdown of the overlay task.
 
+use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -66,9 +67,12 @@ impl Task {
 /// Waits up to a second for the QUIC sockets to close. quinn closes them in a task that cannot be awaited, so this
 /// polls by binding the ports.
 async fn wait_until_free(sockets: &[SocketAddr]) {
+    // Other errors would never end. A link-local IPv6 address cannot be bound, because libp2p omits its interface.
+    let is_taken = |socket: SocketAddr| UdpSocket::bind(socket).is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
+
     let free = async {
         let mut poll = time::interval(Duration::from_millis(10));
-        while !sockets.iter().all(|socket| UdpSocket::bind(socket).is_ok()) {
+        while sockets.iter().copied().any(is_taken) {
             poll.tick().await;
         }
     };
