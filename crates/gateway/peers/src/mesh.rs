@@ -116,7 +116,7 @@ impl Mesh {
     }
 
     fn is_answered(&self) -> bool {
-        join::is_greeting(&self.context) || self.context.config.access.joining().answering.is_some()
+        join::is_greeting(&self.context) || self.context.config.access.is_answered()
     }
 
     /// Waits while this node is in contact with its realm, but has not met it yet. Cancel safe.

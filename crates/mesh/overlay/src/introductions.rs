@@ -11,11 +11,12 @@ use std::future::poll_fn;
 use std::io;
 use std::num::NonZeroUsize;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::FutureExt;
+use hashbrown::HashMap;
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerBox, StreamMuxerEvent, StreamMuxerExt, SubstreamBox};
 use libp2p::core::transport::{Boxed, Transport};
 use libp2p::core::{ConnectedPoint, Endpoint};
@@ -55,6 +56,8 @@ pub(crate) struct Introductions {
     held: Semaphore,
     /// The peers to which this node has introduced itself.
     introduced: Mutex<LruCache<PeerId, ()>>,
+    /// One permit for each peer that is being dialled.
+    turns: Mutex<HashMap<PeerId, Weak<Semaphore>>>,
 }
 
 impl Introductions {
@@ -63,7 +66,13 @@ impl Introductions {
         let mut introduced = LruCache::unbounded();
         introduced.resize(MAX_INTRODUCED);
 
-        Arc::new(Self { filter, shared, held: Semaphore::new(MAX_HELD), introduced: Mutex::new(introduced) })
+        Arc::new(Self {
+            filter,
+            shared,
+            held: Semaphore::new(MAX_HELD),
+            introduced: Mutex::new(introduced),
+            turns: Mutex::default(),
+        })
     }
 
     /// Adds the introduction to the handshake of a transport.
@@ -84,6 +93,9 @@ impl Introductions {
         }
         let Ok(_slot) = self.held.try_acquire_many(u32::from(!is_dialer)) else { return Ok((id, muxer)) };
 
+        // A slow dial is repeated in parallel, and a thin link must not carry the list once for each attempt.
+        let _turn = if is_dialer { self.turns_for(peer).acquire_owned().await.ok() } else { None };
+
         let first = poll_fn(|cx| if is_dialer { muxer.poll_outbound_unpin(cx) } else { muxer.poll_inbound_unpin(cx) });
         let Ok(first) = timeout(OPEN_TIMEOUT, first).await else { return Ok((id, muxer)) };
         let first = first.map_err(hung_up)?;
@@ -94,18 +106,20 @@ impl Introductions {
             } else {
                 listener_select_proto(first, [PROTOCOL]).await
             };
-            let Ok((_, stream)) = negotiated else { return };
+            // The stream was meant for another protocol, which would wait for its answer in vain.
+            let (_, stream) = negotiated.inspect_err(|_| filter.count_refusal())?;
 
             let (held, ended) = oneshot::channel();
             let host = direct_host(point.get_remote_address());
             filter.introduce(Introduction { peer, host, stream: Box::new(stream.compat()), _held: Some(held) });
             let _dropped = ended.await;
+            io::Result::Ok(())
         };
 
         let mut muxer = WithEarlyStreams { inner: muxer, early: VecDeque::new() };
         tokio::select! {
             biased;
-            () = introduction => {}
+            result = introduction => result?,
             error = muxer.collect() => return Err(error),
         }
 
@@ -113,6 +127,15 @@ impl Introductions {
             self.introduced.lock().put(peer, ());
         }
         Ok((id, if muxer.early.is_empty() { muxer.inner } else { StreamMuxerBox::new(muxer) }))
+    }
+
+    fn turns_for(&self, peer: PeerId) -> Arc<Semaphore> {
+        let mut turns = self.turns.lock();
+        turns.retain(|_, turn| turn.strong_count() > 0);
+
+        let turn = turns.get(&peer).and_then(Weak::upgrade).unwrap_or_else(|| Arc::new(Semaphore::new(1)));
+        turns.insert(peer, Arc::downgrade(&turn));
+        turn
     }
 
     /// A peer that is no live member may have restarted, and forgotten this node.

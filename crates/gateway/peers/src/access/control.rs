@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::Admissions;
 use super::denials::Denials;
-use super::joining::{InviteHosts, Joining};
+use super::joining::{Introducing, InviteHosts, Joining};
 use super::nodes::{CERTIFICATE_TAG, NodeGate, REALM_TAG, certify};
 use super::tokens::Tokens;
 use crate::realm::tags::Tags;
@@ -35,6 +35,7 @@ pub struct AccessControl {
     /// Cancelled once a starting node has asked others for a newer list. Clients wait for it.
     pub(crate) started: CancellationToken,
     pub(crate) joining: Arc<Mutex<Joining>>,
+    pub(super) introducing: Arc<Mutex<Introducing>>,
     pub(crate) invite_hosts: Arc<Mutex<InviteHosts>>,
     /// The tags for the node's first record, which other nodes would refuse without them.
     pub(crate) first_tags: Tags,
@@ -77,6 +78,7 @@ impl AccessControl {
             proof: Arc::new(Mutex::new(Err(Refusal::NoList))),
             started: CancellationToken::new(),
             joining: Arc::default(),
+            introducing: Arc::default(),
             invite_hosts: Arc::default(),
             first_tags: Tags::new(),
             inbox: Arc::default(),
@@ -121,6 +123,12 @@ impl AccessControl {
     /// How far the node has come in joining. It lags behind the members by a few seconds.
     pub fn joining(&self) -> Joining {
         self.joining.lock().clone()
+    }
+
+    /// Whether this node is in contact with a node that may become its first member.
+    pub(crate) fn is_answered(&self) -> bool {
+        let is_introducing = self.introducing.lock().is_under_way();
+        is_introducing || self.joining.lock().answering.is_some()
     }
 
     /// The hosts of this node's invite.

@@ -1,6 +1,7 @@
 //! Admits the nodes that meet this one on the overlay, in whichever way. [`sinew_access::introduction`] has the steps.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use hashbrown::HashSet;
 use sinew_access::introduction::{Hello, Verdict};
@@ -36,9 +37,13 @@ pub(super) async fn run(state: Arc<State>) {
     let mut answered = HashSet::new();
 
     loop {
+        state.control.introducing.lock().running = running.len();
         tokio::select! {
             Some(ended) = running.join_next() => {
-                answered.extend(ended.ok().flatten().filter(|_| !state.control.started.is_cancelled()));
+                let Ok(Some(peer)) = ended else { continue };
+                state.control.introducing.lock().last_success = Some(Instant::now());
+
+                answered.extend(Some(peer).filter(|_| !state.control.started.is_cancelled()));
                 if answered.len() >= enough {
                     state.control.started.cancel();
                 }

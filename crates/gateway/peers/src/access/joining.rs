@@ -1,5 +1,7 @@
 //! What a node without members knows of the realm that has invited it.
 
+use std::time::{Duration, Instant};
+
 use sinew_wire::PeerId;
 
 /// Empty for a node that has members, or that may be its realm's first.
@@ -24,6 +26,22 @@ pub struct InviteHosts {
     pub answered: Vec<PeerId>,
     /// Whether this node is one of them.
     pub includes_own: bool,
+}
+
+/// The introductions on the overlay, which take seconds on a slow link.
+#[derive(Debug, Default)]
+pub(crate) struct Introducing {
+    pub(super) running: usize,
+    pub(super) last_success: Option<Instant>,
+}
+
+impl Introducing {
+    /// The overlay reports the connection of an admitted node within this time.
+    const HANDOVER: Duration = Duration::from_secs(1);
+
+    pub(super) fn is_under_way(&self) -> bool {
+        self.running > 0 || self.last_success.is_some_and(|at| at.elapsed() < Self::HANDOVER)
+    }
 }
 
 impl Joining {

@@ -27,6 +27,10 @@ const JOIN_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a starting node waits for a newer list. Shorter than a client's handshake timeout.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How much longer a node without a list waits while a member may be sending it, and the pause between checks.
+const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(20);
+const FIRST_LIST_PAUSE: Duration = Duration::from_millis(50);
+
 /// Keeps a node's access list current, until it is dropped.
 #[derive(Debug)]
 pub struct AccessService {
@@ -52,6 +56,14 @@ impl AccessService {
     pub async fn catch_up(&self) {
         let started = &self.status.0.control.started;
         let _no_answers = timeout(START_TIMEOUT, started.cancelled()).await;
+
+        // Without a list the node would refuse even its own program.
+        let first_list = async {
+            while self.status.version().is_none() && self.status.0.control.introducing.lock().is_under_way() {
+                sleep(FIRST_LIST_PAUSE).await;
+            }
+        };
+        let _too_slow = timeout(FIRST_LIST_TIMEOUT, started.run_until_cancelled(first_list)).await;
         started.cancel();
 
         if self.status.0.access().withholds_logins() {

@@ -143,7 +143,7 @@ impl Join {
         match self.standing() {
             Standing::Searching => {
                 let age = context.started.elapsed();
-                let has_answer = context.config.access.joining().answering.is_some();
+                let has_answer = context.config.access.is_answered();
                 is_greeting(context)
                     || self.follower.upgrade().is_some_and(|follower| follower.is_searching_nearby())
                     || (has_answer && age < ANSWERED_JOIN_TIMEOUT)
@@ -256,7 +256,7 @@ impl Follower {
 
         let config = &context.config;
         let expects_others = config.has_seeds || !config.remembered.is_empty() || awaits_local_node(context);
-        if expects_others || context.members.len() > 0 || config.access.joining().answering.is_some() {
+        if expects_others || context.members.len() > 0 || config.access.is_answered() {
             sleep_until(deadline.into()).await;
         }
 

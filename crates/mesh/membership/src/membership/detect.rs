@@ -100,7 +100,9 @@ impl Membership {
     pub(super) fn set_up(&mut self, peer: PeerId, now: Instant) {
         let was_away = self.table.get(&peer).is_some_and(|member| member.away);
         self.table.up(&peer, now);
-        self.joins.remove(&peer);
+        if self.has_compared {
+            self.joins.remove(&peer);
+        }
         let Some(member) = self.table.get_up(&peer) else { return };
         let record = member.record.clone();
         self.event(if was_away { Event::Back(record.clone()) } else { Event::Up(record.clone()) });

@@ -485,3 +485,31 @@ fn a_copy_counts_only_if_its_origin_has_signed_its_digest() {
         assert_eq!(node.counters().entries, held);
     }
 }
+
+#[test]
+fn a_node_is_learning_until_a_member_has_answered_its_comparison() {
+    let comparison = |node: &mut Membership| {
+        drain(node).into_iter().find_map(|output| match output {
+            Output::Request { id, body, .. } => Some((id, body)),
+            _ => None,
+        })
+    };
+    let now = now();
+    let [mut joiner, mut member] = [1, 2].map(|number| node(number, now));
+    let [joiner_id, member_id] = [1, 2].map(|number| Key25519::new(number).peer());
+    joiner.introduce(member_id, now);
+    member.introduce(joiner_id, now);
+
+    // The member's request arrives, and the joiner's is lost.
+    let (lost, _) = comparison(&mut joiner).expect("it asks");
+    joiner.handle_request(member_id, &comparison(&mut member).expect("it asks").1, now).expect("it is valid");
+    joiner.handle_response(member_id, lost, Err(()), now).expect("it is expected");
+    assert!(joiner.counters().members == 1 && joiner.is_learning());
+
+    let later = now + Duration::from_secs(1);
+    joiner.handle_timeout(later);
+    let (id, body) = comparison(&mut joiner).expect("it asks again");
+    let answer = member.handle_request(joiner_id, &body, later).expect("it is valid");
+    joiner.handle_response(member_id, id, Ok(&answer), later).expect("it is valid");
+    assert!(!joiner.is_learning());
+}

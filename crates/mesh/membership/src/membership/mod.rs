@@ -60,6 +60,8 @@ pub struct Membership {
     requests: BTreeMap<u64, PendingRequest>,
     next_request: u64,
     joins: BTreeMap<PeerId, Join>,
+    /// Whether a member has answered a comparison. A node that has only been contacted knows just that one member.
+    has_compared: bool,
     /// Members of an earlier run. The caller bounds their number.
     former: BTreeSet<PeerId>,
     /// Those of them that have left.
@@ -107,6 +109,7 @@ impl Membership {
             requests: BTreeMap::new(),
             next_request: 0,
             joins: BTreeMap::new(),
+            has_compared: false,
             former: BTreeSet::new(),
             departed: Vec::new(),
             differing: BTreeSet::new(),
@@ -153,7 +156,9 @@ impl Membership {
     pub fn is_learning(&self) -> bool {
         let is_about_members =
             |purpose: &Purpose| matches!(purpose, Purpose::Compare { buckets: 0 } | Purpose::Records { .. });
-        self.is_joining() || self.requests.values().any(|request| is_about_members(&request.purpose))
+        self.lacks_first_comparison()
+            || self.is_joining()
+            || self.requests.values().any(|request| is_about_members(&request.purpose))
     }
 
     /// Watches for news that these members of an earlier run have left. See [`Self::take_departed`].

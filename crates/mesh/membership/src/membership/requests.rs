@@ -160,6 +160,10 @@ impl Membership {
         match (ask.purpose, response) {
             (Purpose::Compare { buckets }, Response::Differ { differing, stamps, gone, records }) => {
                 self.joins.remove(&from);
+                if !std::mem::replace(&mut self.has_compared, true) {
+                    self.joins.retain(|peer, _| self.table.get_up(peer).is_none());
+                }
+
                 let was_alone = self.table.up_len() <= 1;
                 let taken = self.on_records(from, &records, now);
                 if was_alone && self.detector.is_large() {

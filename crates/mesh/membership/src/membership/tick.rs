@@ -21,9 +21,10 @@ const TRIES: u32 = 6;
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 
 impl Membership {
-    /// Asks a node that is not a live member for its member list.
+    /// Asks a node that is not a live member for its member list. Until one list has arrived, it asks members too.
     pub(super) fn join(&mut self, peer: PeerId, now: Instant) {
-        if peer == self.own.record().peer() || self.joins.contains_key(&peer) || self.table.get_up(&peer).is_some() {
+        let is_needless = self.has_compared && self.table.get_up(&peer).is_some();
+        if peer == self.own.record().peer() || self.joins.contains_key(&peer) || is_needless {
             return;
         }
         if self.joins.len() < MAX_JOINS {
@@ -36,7 +37,7 @@ impl Membership {
         let Some(join) = self.joins.get_mut(&peer) else { return };
         join.tries += 1;
         join.again_at = now + FIRST_PAUSE * 2u32.saturating_pow(join.tries.min(6));
-        let down = self.table.get(&peer).map(|member| member.identity());
+        let down = self.table.get(&peer).filter(|member| !member.is_up()).map(|member| member.identity());
         self.start_comparison(peer, now);
         // If we have marked it as down, it must learn that in order to refute it.
         if let Some(id) = down {
@@ -52,6 +53,10 @@ impl Membership {
         } else {
             join.again_at = join.again_at.max(now + FIRST_PAUSE);
         }
+    }
+
+    pub(super) fn lacks_first_comparison(&self) -> bool {
+        !self.has_compared && self.table.up_len() > 0
     }
 
     /// Whether any join is still in its first attempts.
@@ -89,6 +94,9 @@ impl Membership {
         }
         if self.schedule.retry_at <= now {
             self.schedule.retry_at = now + self.config.retry_down * self.slowness();
+            if self.lacks_first_comparison() && self.joins.is_empty() {
+                self.table.choose(1, &mut self.rng).into_iter().for_each(|peer| self.join(peer, now));
+            }
             self.retry_lost(now);
             self.retry_down(now);
         }
