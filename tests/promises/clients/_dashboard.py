@@ -17,7 +17,7 @@ class Dashboard(Client):
         # By topic.
         self.shown: dict[str, Status] = {}
 
-    def show(self, topic: str, payload: bytes) -> None:
+    def show(self, topic: str, payload: bytes | bytearray) -> None:
         self.shown[topic] = Status.of(topic, payload.decode(), now())
 
     def stop_writing(self) -> None:
