@@ -28,7 +28,7 @@ def schedule(options: argparse.Namespace) -> Iterator[str]:
             break
         yield name
 
-    if not (options.ordinary or options.peers):
+    if not (options.ordinary or options.field):
         yield "rest"
 
 

@@ -59,12 +59,12 @@ def main() -> int:
         return run_isolated()
 
     allow_many_files()
-    say(f"seed {options.seed}" if options.fleet or options.peers else f"seed {options.seed}, set-up {options.setup}")
+    say(f"seed {options.seed}" if options.fleet or options.field else f"seed {options.seed}, set-up {options.setup}")
     with Run() as run:
         if options.extension:
             use_extension(options.extension, run.scratch / "python")
 
-        if options.peers:
+        if options.field:
             history = exercise_peers(run, options)
         elif options.fleet:
             history = exercise_fleet(run, options)

@@ -50,7 +50,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--ordinary", action="store_true", help=f"no faults, and nothing may fail, with the events {', '.join(days)}")
     parser.add_argument("--tokens", type=int, metavar="SECS", help="with --ordinary: the SDK's clients log in with tokens that last this long")
     parser.add_argument("--fleet", action="store_true", help=f"check a leaf and its hub instead, with the events {', '.join([*FLEET_EVENTS, *OUTAGES])}")
-    parser.add_argument("--peers", action="store_true", help=f"check about 20 daemons, embedded nodes and scripts instead, with the events {', '.join(PEER_EVENTS)}")
+    parser.add_argument("--field", "--peers", action="store_true", help=f"check a secured realm of 24 and more daemons, embedded nodes and scripts instead, with the events {', '.join(PEER_EVENTS)}")
     parser.add_argument("--clients", type=some_of(clients), default=clients, help=f"only these; comma separated, of {', '.join(clients)}")
     parser.add_argument("--nodes", type=int, choices=[1, 3, 5], default=3, help="each has a replica; with --fleet, those of the hub (default 3)")
     parser.add_argument("--old", type=program, metavar="BINARY", help="the first nodes run this earlier release")
@@ -65,19 +65,19 @@ def parse() -> argparse.Namespace:
 
     of_fleet = [*FLEET_EVENTS, *(OUTAGES if options.nodes > 1 else [])]
     possible = of_fleet if options.fleet else [name for name in parts.names(options.folder) if is_possible(name, options)]
-    if options.peers:
+    if options.field:
         possible = list(PEER_EVENTS)
 
     if impossible := set(options.events or []) - set(possible):
-        parser.error(f"the event {min(impossible)} needs more nodes, only new ones, logins, or another choice of --fleet, --peers and --ordinary")
+        parser.error(f"the event {min(impossible)} needs more nodes, only new ones, logins, or another choice of --fleet, --field and --ordinary")
     if options.ordinary and (options.fleet or options.old or options.nodes != 3):
         parser.error("--ordinary needs three new nodes")
     if options.tokens is not None and (options.tokens < 4 or not options.ordinary):
         parser.error("--tokens needs --ordinary, and at least 4 seconds")
     if options.fleet and options.old:
         parser.error("--fleet needs new nodes at both ends")
-    if options.peers and (options.fleet or options.ordinary or options.old):
-        parser.error("--peers cannot be combined with --fleet, --ordinary or --old")
+    if options.field and (options.fleet or options.ordinary or options.old):
+        parser.error("--field cannot be combined with --fleet, --ordinary or --old")
     if options.rate <= 0:
         parser.error("--rate must be above 0")
     if options.extension and not options.extension.is_file():

@@ -29,7 +29,7 @@ from .history import (
     Value,
     Write,
 )
-from .peers.records import Inbox, Message, Peers, Program, Question, Suspend
+from .peers.records import Change, Inbox, Message, Peers, Program, Question, Revocation, Sighting, Suspend
 from .setups import Setup
 
 
@@ -69,6 +69,25 @@ def asking(question: Question, *events: str) -> History:
     history = peers_with(*events)
     history.peers.messages = []
     history.peers.questions = [question]
+    return history
+
+
+def revoking(*questions: Question) -> History:
+    """The command that revokes the tablet runs from 10 to 15 s, and its event lasts until 20 s. A clone of the tablet starts at 16 s."""
+    programs = [
+        Program("robot", "robot", 0, node="R", settled=1),
+        Program("laptop", "laptop", 0, node="L", settled=1, device="laptop"),
+        Program("tablet", "tablet", 0, node="T", settled=1, ended=10, device="tablet"),
+        Program("clone", "clone", 16, node="C", ended=16, device="tablet"),
+    ]
+    peers = Peers({program.name: program for program in programs}, questions=list(questions), revocations=[Revocation("tablet", 10, 15)])
+    return History(peers=peers, events=[Event("revoke", 10, 18, 20)])
+
+
+def sending(publisher: str, at: float, inbox: Inbox) -> History:
+    history = revoking()
+    history.peers.messages = [Message(publisher, "t", "m", at, at)]
+    history.peers.inboxes = [inbox]
     return history
 
 
@@ -545,3 +564,59 @@ class Checks(unittest.TestCase):
 
         history.peers.inboxes[0].gaps = [18.5]
         self.expect(history)
+
+    def test_no_message_passes_between_a_revoked_device_and_the_realm(self) -> None:
+        self.expect(sending("robot", 16, Inbox("tablet", "t", ["m"])), "a revoked device gets a message")
+        self.expect(sending("clone", 16, Inbox("robot", "t", ["m"])), "a message of a revoked device is delivered")
+        self.expect(sending("robot", 14, Inbox("tablet", "t", ["m"])))
+        self.expect(sending("clone", 16, Inbox("tablet", "t", ["m"])))
+
+    def test_a_device_is_owed_delivery_only_until_its_revocation(self) -> None:
+        for publisher, subscriber in [("tablet", "robot"), ("robot", "tablet")]:
+            self.expect(sending(publisher, 5, Inbox(subscriber, "t")), "a plain message is lost without a fault")
+            self.expect(sending(publisher, 30, Inbox(subscriber, "t")))
+
+    def test_no_question_passes_between_a_revoked_device_and_the_realm(self) -> None:
+        self.expect(revoking(Question("robot", "lookup", 16, 17, ["R", "L", "T"])), "a lookup finds a revoked device")
+        self.expect(revoking(Question("tablet", "gather", 16, 17, ["R"])), "a gather of a revoked device finds a member")
+        self.expect(revoking(Question("clone", "lookup", 16, 17, ["R"])), "a lookup of a revoked device finds a member")
+        self.expect(revoking(Question("tablet", "lookup", 16, 17, ["R"]), Question("tablet", "gather", 30, 31, ["T"], ["R"], False)))
+
+    def test_a_revoked_device_meets_no_member(self) -> None:
+        history = revoking()
+        history.peers.sightings = [Sighting("robot", "T", 1), Sighting("robot", "L", 30), Sighting("clone", "T", 30)]
+        self.expect(history)
+
+        for sighting in [Sighting("robot", "T", 30), Sighting("clone", "R", 16.5), Sighting("robot", "C", 16.5)]:
+            history.peers.sightings = [sighting]
+            self.expect(history, "a revoked device and a member have met")
+
+    def test_the_others_go_on_during_a_revocation(self) -> None:
+        self.expect(sending("robot", 12, Inbox("laptop", "t", gaps=[13])), "a revocation loses a message between members")
+        self.expect(revoking(Question("robot", "gather", 12, 13, ["R"], ["L"], False)), "a revocation hides a member from a gather")
+
+    def test_a_revoked_device_is_missing_only_during_its_revocation(self) -> None:
+        self.expect(revoking(Question("robot", "gather", 12, 13, ["R", "L"], ["T"], False)))
+        self.expect(revoking(Question("robot", "gather", 30, 31, ["R", "L"], ["T"], False)), "a gather is not complete without a fault")
+
+    def test_scripts_join_in_each_way_after_a_revocation(self) -> None:
+        history = revoking(Question("early", "lookup", 5, 6, ["R", "L", "T"]))
+        history.peers.programs["early"] = Program("early", "till", 4, is_script=True, ended=7, way="mdns")
+        history.peers.programs["late"] = Program("late", "till", 30, is_script=True, ended=33, way="mdns")
+        self.expect(history, "no script has joined by mdns since the revocation")
+
+        history.peers.questions.append(Question("late", "lookup", 31, 32, ["R", "L"]))
+        self.expect(history)
+
+    def test_a_change_may_lack_only_a_node_that_is_off_and_can_return(self) -> None:
+        in_vain = "a command waits in vain for a node that is running or can never return"
+        history = peers_with()
+        history.peers.messages = []
+        history.peers.changes = [Change("sinew revoke tablet", 30, 35, ["robot"])]
+        self.expect(history, in_vain)
+
+        history.peers.changes[0].unconfirmed = ["script"]
+        self.expect(history)
+
+        history.peers.programs["script"].has_saved_key = False
+        self.expect(history, in_vain)

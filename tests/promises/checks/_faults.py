@@ -30,3 +30,12 @@ def faults_of_message(history: History, message: Message) -> list[Event]:
 
 def faults_of_question(history: History, question: Question) -> list[Event]:
     return faults_between(history, history.peers.programs[question.asker], question.began, question.ended)
+
+
+def messages_of_members(history: History) -> list[Message]:
+    """Nothing is promised to a device once its revocation has begun."""
+    return [message for message in history.peers.messages if due(history, message) <= history.peers.revoked_at(message.publisher)]
+
+
+def questions_of_members(history: History) -> list[Question]:
+    return [question for question in history.peers.questions if question.ended <= history.peers.revoked_at(question.asker)]

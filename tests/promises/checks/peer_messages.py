@@ -5,13 +5,13 @@ from collections.abc import Iterator
 
 from ..history import History, Violation
 from ..peers.records import Inbox, Message
-from ._faults import NOTICE_SECS, due, faults_of_message
+from ._faults import NOTICE_SECS, due, faults_of_message, messages_of_members
 
 
 def losses(history: History) -> Iterator[tuple[Inbox, Message]]:
     """A message is owed to the subscriptions that had settled before it was published, and lasted until it was due."""
     peers = history.peers
-    messages = sorted(peers.messages, key=lambda message: message.began)
+    messages = sorted(messages_of_members(history), key=lambda message: message.began)
 
     for inbox in peers.inboxes:
         subscriber = peers.programs[inbox.subscriber]

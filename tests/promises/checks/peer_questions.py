@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from ..history import History, Violation
 from ..peers.records import Question
-from ._faults import faults_between, faults_of_question
+from ._faults import faults_between, faults_of_question, questions_of_members
 
 # For this long, a node names a member that has vanished without saying goodbye.
 REMEMBERED_SECS = 15 * 60
@@ -58,7 +58,7 @@ def flaws(history: History, question: Question) -> Iterator[tuple[str, set[str]]
 
 
 def check(history: History) -> Iterator[Violation]:
-    for question in history.peers.questions:
+    for question in questions_of_members(history):
         for what, nodes in flaws(history, question):
             names = ", ".join(sorted(map(history.peers.name_of, nodes)))
             counts = f"found {len(question.found)}, named {len(question.missing)} as missing"

@@ -4,14 +4,14 @@ import collections
 from collections.abc import Iterator
 
 from ..history import History, Violation
-from ._faults import FLIGHT_SECS, faults_between, faults_of_message
+from ._faults import FLIGHT_SECS, faults_between, faults_of_message, messages_of_members
 
 
 def check(history: History) -> Iterator[Violation]:
     peers = history.peers
     readers = collections.Counter(payload for inbox in peers.inboxes for payload in set(inbox.payloads))
 
-    for message in peers.messages:
+    for message in messages_of_members(history):
         example = f"'{message.payload}' after {message.ended - message.began:.1f} s: {message.error or message.report}"
         if (message.error or not message.is_complete) and not faults_of_message(history, message):
             what = "a publish fails" if message.error else "a report is not complete"

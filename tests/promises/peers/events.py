@@ -6,7 +6,7 @@ from collections.abc import Callable
 from ..history import now
 from .internet import heal, split_off
 from .records import Suspend
-from .roles import CRON, HUB, KIOSK, LAPTOP
+from .roles import HUB, LAPTOP, RESIDENTS, VISITORS
 from .world import World
 
 
@@ -17,24 +17,24 @@ def outage_secs(chance: random.Random) -> float:
 
 def kill(world: World, chance: random.Random) -> None:
     """A long-lived peer crashes and starts again, and the scripts that are running on one host crash too."""
-    victim = chance.choice([machine for machine in world.residents if machine.role.duties])
+    victim = chance.choice([machine for machine in world.residents if machine.role.duties and machine.role in RESIDENTS])
     victim.kill()
 
-    host = world.machines[chance.choice([CRON, KIOSK])]
+    host = world.machines[chance.choice(VISITORS)]
     for script in host.running:
         host.tell(f"loses its script {script.program.name}")
         script.kill()
 
     world.wait(outage_secs(chance))
     victim.tell("starts")
-    victim.start()
+    world.start(victim)
 
 
 def partition(world: World, chance: random.Random) -> None:
     """A few hosts reach only each other. At least one of them subscribes."""
     subscriber = chance.choice([machine for machine in world.residents if "subscribe" in machine.role.duties])
     others = [machine for machine in world.residents if machine is not subscriber]
-    script_hosts = [world.machines[CRON], world.machines[KIOSK]]
+    script_hosts = [world.machines[role] for role in VISITORS]
     side = [subscriber, *chance.sample(others, chance.randint(0, 3)), *chance.sample(script_hosts, chance.randint(0, 1))]
 
     for machine in side:
@@ -46,7 +46,7 @@ def partition(world: World, chance: random.Random) -> None:
 
 
 def restart_hub(world: World, chance: random.Random) -> None:
-    """The public node that the invite names drains. Until it is back, a script without a data directory cannot join."""
+    """The relay drains. Until it is back, the scripts that know only its address cannot join."""
     hub = world.machines[HUB]
     hub.tell("drains")
     hub.resident.terminate()
@@ -55,7 +55,7 @@ def restart_hub(world: World, chance: random.Random) -> None:
 
     world.wait(chance.uniform(2, 10))
     hub.tell("starts")
-    hub.start()
+    world.start(hub)
 
 
 def suspend(world: World, chance: random.Random) -> None:

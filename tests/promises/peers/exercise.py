@@ -1,7 +1,9 @@
 """Lets events happen to the peers while they work, and returns the history."""
 
 import argparse
+import contextlib
 import random
+from collections.abc import Iterator
 
 from suite.process import Run, say
 
@@ -11,7 +13,8 @@ from ..exercise import noting_failure, say_cpu_use, schedule
 from ..history import Event, History, now
 from ..rig.cluster import panics
 from .events import EVENTS
-from .scripts import STUCK_SECS
+from .milestones import add_device, revoke, switch_off
+from .roles import VISITORS
 from .world import World
 
 # Between two events. It is long enough for a script, of which nothing may be missing.
@@ -32,36 +35,64 @@ def recover(world: World) -> list[str]:
     return world.strangers()
 
 
+@contextlib.contextmanager
+def happening(world: World, name: str) -> Iterator[None]:
+    """Records an event, and waits for the recovery from it."""
+    event = Event(name, now())
+    world.history.events.append(event)
+    say(f"{event.began:6.1f} s  {name}")
+
+    yield
+    event.ended = now()
+
+    if name != "rest":
+        world.wait_for("the nodes to stay in touch", lambda: recover(world))
+        say(f"{now():6.1f} s  the peers have recovered")
+    event.recovered = now()
+
+
+def pass_milestones(world: World) -> None:
+    """They come first, so that each fault hits a realm that has lost its first host, and that must keep a device out."""
+    world.working.touch()
+    world.wait_for("messages to flow", lambda: world.silent_paths(0))
+
+    with happening(world, "switch-off"):
+        switch_off(world)
+
+    for _ in VISITORS:
+        add_device(world)
+
+    # A short run has the time for only one round of scripts, which must follow the revocation.
+    if world.options.seconds > 0:
+        world.run_scripts()
+
+    with happening(world, "revoke"):
+        revoke(world)
+
+    # However slow the machine is, some scripts of each host run and deliver before the next fault.
+    world.run_scripts()
+    world.wait(FLIGHT_SECS)
+
+
 def work(world: World, options: argparse.Namespace) -> None:
     say(f"{now():6.1f} s  the peers have met")
-    world.start_work()
-
-    # However slow the machine is, some scripts of each host run and deliver before the first fault.
-    world.wait_while(lambda: any(scripts.rounds_done < 1 for scripts in world.scripts), STUCK_SECS)
-    world.wait(FLIGHT_SECS)
+    pass_milestones(world)
 
     names = schedule(options)
     name = next(names, None)
     while name:
-        event = Event(name, now())
         chance = random.Random(f"{options.seed}/{len(world.history.events)}")
-        world.history.events.append(event)
-        say(f"{event.began:6.1f} s  {name}")
+        with happening(world, name):
+            EVENTS[name](world, chance)
 
-        EVENTS[name](world, chance)
-        event.ended = now()
-
-        # After the last event, the running scripts end while the others recover, which keeps a short run short.
-        name = next(names, None)
-        world.starts_scripts = name is not None
-
-        if event.name != "rest":
-            world.wait_for("the nodes to stay in touch", lambda: recover(world))
-            say(f"{now():6.1f} s  the peers have recovered")
-        event.recovered = now()
+            # After the last event, the running scripts end while the others recover, which keeps a short run short.
+            name = next(names, None)
+            world.starts_scripts = name is not None
 
         if name:
-            world.wait(CALM_SECS)
+            calm_until = now() + CALM_SECS
+            add_device(world)
+            world.wait(max(calm_until - now(), FLIGHT_SECS))
 
 
 def exercise(run: Run, options: argparse.Namespace) -> History:

@@ -1,6 +1,6 @@
 """A routed network with NATs and delays. The checker's own namespace is the router in the middle.
 
-Multicast does not cross it, so nodes on different hosts cannot find each other by mDNS.
+Multicast does not cross it, so only the hosts on the one LAN can find each other by mDNS.
 """
 
 import pathlib
@@ -16,6 +16,8 @@ from .roles import Role
 
 DELAY_DEVICE = "slow"
 DELAY_TABLE = 7
+# The number of the network that several hosts share.
+LAN = 250
 NAT_RULES = """table ip nat {
     chain out { type nat hook postrouting priority 100; oifname eth0 masquerade %s; }
     chain unasked { type filter hook input priority 0; iifname eth0 drop; }
@@ -30,14 +32,15 @@ class Site:
     """The network of one host, with its NAT if it has one."""
 
     def __init__(self, run: Run, role: Role, number: int) -> None:
-        self.number = number
-        self.subnet = f"10.78.{number}.0/24"
+        self.number = LAN if role.is_on_lan else number
+        self.subnet = f"10.78.{self.number}.0/24"
         self.has_nat = role.nat != "none"
-        self.moves = 0
+        self.last_byte = number + 1 if role.is_on_lan else 1
 
         pid, self.edge = make_namespace(run)
         self.inside = self.edge
-        script([], f"ip link add site{number} up type veth peer name eth0 netns {pid}", f"ip address add 10.78.{number}.254/24 dev site{number}")
+        attach = f"ip link set site{number} master lan" if role.is_on_lan else f"ip address add 10.78.{number}.254/24 dev site{number}"
+        script([], f"ip link add site{number} up type veth peer name eth0 netns {pid}", attach)
 
         if self.has_nat:
             pid, self.inside = make_namespace(run)
@@ -53,7 +56,7 @@ class Site:
     @property
     def ip(self) -> str:
         """The address that other hosts see."""
-        return f"10.78.{self.number}.{self.moves % 250 + 1}"
+        return f"10.78.{self.number}.{self.last_byte}"
 
     def plug_in(self) -> None:
         networks = [(self.edge, "10.78"), (self.inside, "192.168")] if self.has_nat else [(self.edge, "10.78")]
@@ -61,14 +64,14 @@ class Site:
             script(
                 inside,
                 "ip link set lo up",
-                f"ip address add {prefix}.{self.number}.{self.moves % 250 + 1}/24 dev eth0",
+                f"ip address add {prefix}.{self.number}.{self.last_byte}/24 dev eth0",
                 "ip link set eth0 up",
                 f"ip route add default via {prefix}.{self.number}.254",
             )
 
     def unplug(self) -> None:
         """The host and its NAT lose their addresses, and `plug_in` gives them new ones."""
-        self.moves += 1
+        self.last_byte = self.last_byte % 250 + 1
         for inside in (self.inside, self.edge):
             shell(*inside, "ip", "-4", "address", "flush", "dev", "eth0")
 
@@ -89,12 +92,15 @@ def make_internet(run: Run, roles: list[Role]) -> dict[str, Site]:
         "ip route add blackhole default",
     )
 
-    return {role.name: Site(run, role, number) for number, role in enumerate(roles)}
+    # Without an address of its own, a bridge changes it when ports are added.
+    script([], "ip link add lan address 02:00:00:00:00:fe up type bridge mcast_snooping 0", f"ip address add 10.78.{LAN}.254/24 dev lan")
+
+    return {role.name: Site(run, role, number) for number, role in enumerate(roles) if not role.beside}
 
 
 def split_off(sites: Iterable[Site]) -> None:
-    """These sites reach only each other."""
-    side = "{ " + ", ".join(site.subnet for site in sites) + " }"
+    """These sites reach only each other. A host on the LAN takes the whole LAN with it."""
+    side = "{ " + ", ".join({site.subnet for site in sites}) + " }"
     rules = f"ip saddr {side} ip daddr != {side} drop; ip saddr != {side} ip daddr {side} drop;"
     shell("nft", f"table ip faults {{ chain split {{ type filter hook forward priority 0; {rules} }}; }}")
 

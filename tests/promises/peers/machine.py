@@ -1,4 +1,4 @@
-"""A host, with its network, its files and the programs that run on it."""
+"""A role on its host, with its network, its files and its programs."""
 
 import argparse
 import itertools
@@ -16,12 +16,13 @@ from ..history import History, now
 from ..rig import shell
 from .internet import Site
 from .records import Program
-from .roles import RESIDENTS, Role, topics_of
+from .roles import HUB, Role, topics_of
 from .running import Running
 
 PROGRAM = pathlib.Path(__file__).with_name("program.py")
 # The programs publish and ask while this file exists in the scratch directory.
 WORKING = "working"
+MESH_PORT = 4500
 
 
 class Machine:
@@ -38,27 +39,38 @@ class Machine:
         self.numbers = itertools.count(1)
         self.identity_flags: list[object] = []
 
-        home = run.scratch / role.name
-        home.mkdir(mode=0o700)
-        self.data_dir = home / "data"
-        self.prefix = [*site.inside, "env", f"HOME={home}", f"XDG_RUNTIME_DIR={home}", "NO_COLOR=1"]
+        self.home = run.scratch / role.host
+        self.home.mkdir(mode=0o700, exist_ok=True)
+        self.data_dir = self.home / role.name
+        self.prefix = [*site.inside, "env", f"HOME={self.home}", f"XDG_RUNTIME_DIR={self.home}", "NO_COLOR=1"]
 
-        self.daemon = Node(run, options.sinew, self.data_dir, ["--name", role.name], self.prefix)
+        relay = ["--set", "mesh.relay_server=true"] * (role is HUB)
+        self.daemon = Node(run, options.sinew, self.data_dir, ["--name", role.name, *relay], self.prefix)
         self.daemon.name = f"peer-{role.name}-daemon"
 
     def tell(self, text: str) -> None:
         say(f"{now():6.1f} s    {self.role.name} {text}")
 
-    def accept(self, invite: pathlib.Path) -> None:
-        if self.role.has_data_dir:
-            shell(*self.prefix, self.options.sinew, "realm", "join", invite, "--data-dir", self.data_dir)
-            self.identity_flags = ["--data-dir", self.data_dir, *["--daemon"] * self.role.is_daemon]
+    def accept(self, invite: pathlib.Path, bootstrap: Site | None) -> None:
+        role = self.role
+        joining = ["--invite", invite if role.has_data_dir else invite.read_text()]
+        if bootstrap:
+            joining += ["--bootstrap", f"{bootstrap.ip}:{MESH_PORT}"]
+
+        if role.is_daemon:
+            self.daemon.flags += joining
+            self.identity_flags = ["--daemon"]
         else:
-            self.identity_flags = ["--join-file", invite]
+            # mDNS finds the programs on the same host too, and would hide a failure of their own way to meet.
+            self.identity_flags = [*joining, *["--no-mdns"] * (role.way == "host")]
+
+        if role.has_data_dir:
+            self.identity_flags += ["--data-dir", self.data_dir]
 
     def launch(self, flags: Sequence[object], is_script: bool) -> Running:
         role = self.role
-        program = Program(f"{role.name}.{next(self.numbers)}", role.name, now(), role.realm, is_script)
+        name = f"{role.name}.{next(self.numbers)}"
+        program = Program(name, role.name, now(), role.realm, is_script, way=role.way, device=role.device, has_saved_key=role.has_data_dir)
         epoch = time.clock_gettime(time.CLOCK_BOOTTIME) - now()
 
         # The program must import the same package as the checker would. Without bytecode files, each start would compile it.
@@ -71,12 +83,11 @@ class Machine:
     def start_script(self, steps: Sequence[str]) -> Running:
         return self.launch(["--steps", *steps], is_script=True)
 
-    def start(self) -> None:
-        """Starts the long-lived program, after its daemon if it has one."""
+    def start(self, others: int = 0) -> None:
+        """Starts the long-lived program, after its daemon if it has one. The program has settled when this many other nodes know it."""
         if self.role.is_daemon:
             self.daemon.start()
 
-        others = len(RESIDENTS) - 1 if self.role in RESIDENTS else 0
         duties = ["--duties", *self.role.duties, "--topics", *topics_of(self.role.realm), "--others", others]
         pace = ["--while-exists", self.run.scratch / WORKING, "--rate", self.options.rate, "--seed", self.options.seed]
         self.resident = self.launch([*duties, *pace], is_script=False)

@@ -21,6 +21,7 @@ DEADLINE_SECS = 30
 # An operation that is this late has ignored its deadline.
 STUCK_SECS = 90
 POLL_SECS = 0.5
+RESTART_SECS = 15
 
 
 class Program:
@@ -110,6 +111,8 @@ class Program:
                 tasks.create_task(self.read(topic, await client.subscribe(topic)))
                 self.tell("subscribed", topic=topic)
 
+            if "greet" in options.duties:
+                tasks.create_task(self.do(client, "acked"))
             if "publish" in options.duties:
                 tasks.create_task(self.repeat(client, ["plain"], lambda: 1 / options.rate))
                 tasks.create_task(self.repeat(client, ["acked"], lambda: 3 / options.rate))
@@ -129,15 +132,16 @@ class Program:
             # A daemon that is joining lets its clients wait.
             return await sinew.connect(f"unix://{self.options.data_dir}/sinew.sock", realm="fleet", wait=True)
 
-        settings = {"join_file": self.options.join_file} if self.options.join_file else {}
+        options: dict[str, Any] = {"data_dir": self.options.data_dir, "invite": self.options.invite, "bootstrap": self.options.bootstrap}
+        settings = {"mesh.mdns": False} if self.options.no_mdns else {}
 
         # Trying again lets the run go on to its other checks.
         while True:
             try:
-                return await sinew.embedded(mesh=True, data_dir=self.options.data_dir, node_name=self.options.name, settings=settings)
+                return await sinew.embedded(mesh=True, node_name=self.options.name, settings=settings, **options)
             except sinew.Error as error:
                 self.tell("not-started", error=f"{type(error).__name__}: {error}", at=self.now())
-                await asyncio.sleep(POLL_SECS)
+                await asyncio.sleep(RESTART_SECS)
 
     async def run(self) -> None:
         client = await self.open()
@@ -150,8 +154,11 @@ class Program:
         else:
             residing = asyncio.create_task(self.reside(client))
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, residing.cancel)
-            with contextlib.suppress(asyncio.CancelledError):
-                await residing
+            try:
+                with contextlib.suppress(asyncio.CancelledError):
+                    await residing
+            except* sinew.Error as errors:
+                self.tell("stopped", error=repr(errors.exceptions[0]), at=self.now())
 
         await self.attempt("closed", close(client))
 
@@ -204,9 +211,11 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--topic", required=True, help="where it publishes")
     parser.add_argument("--daemon", action="store_true", help="connect to the node of the data directory instead of embedding one")
     parser.add_argument("--data-dir")
-    parser.add_argument("--join-file")
+    parser.add_argument("--invite", help="the path or the text of a join file")
+    parser.add_argument("--bootstrap")
+    parser.add_argument("--no-mdns", action="store_true")
     parser.add_argument("--steps", nargs="*", choices=[*PUBLISHES, *QUESTIONS], help="be a script, which does these and exits")
-    parser.add_argument("--duties", nargs="*", choices=["publish", "subscribe", "ask"], default=[])
+    parser.add_argument("--duties", nargs="*", choices=["publish", "subscribe", "ask", "greet"], default=[])
     parser.add_argument("--topics", nargs="*", help="those that it subscribes to")
     parser.add_argument("--others", type=int, default=0, help="how many nodes must know it before it has settled")
     parser.add_argument("--while-exists", type=pathlib.Path, help="it publishes and asks only while this file exists")

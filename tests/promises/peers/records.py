@@ -1,4 +1,4 @@
-"""What the peers were told, as plain data. It is the part of the history that a run with --peers fills."""
+"""What the peers were told, as plain data. It is the part of the history that a run with --field fills."""
 
 import math
 from dataclasses import dataclass, field
@@ -6,6 +6,8 @@ from typing import Literal
 
 # The programs on the host `desk` form a realm of their own, which no fault reaches.
 Realm = Literal["fleet", "desk"]
+# Where a node finds its first member: at the invite's host, on its own host, on the LAN, or at the address of an embedded node or of the relay.
+Way = Literal["invite", "host", "mdns", "bootstrap", "relay"]
 
 
 @dataclass
@@ -21,11 +23,16 @@ class Program:
     node: str = ""
     # From then on, all nodes know its subscriptions and its service.
     settled: float = math.inf
+    # From then on, it is not expected to serve or to receive.
     ended: float = math.inf
     was_killed: bool = False
     # The messages that its node gave up when it was closed.
     discarded: int = 0
     close_error: str = ""
+    way: Way = "invite"
+    # The name of its invite, if that belongs to one device.
+    device: str = ""
+    has_saved_key: bool = True
 
 
 @dataclass
@@ -80,12 +87,46 @@ class Suspend:
 
 
 @dataclass
+class Sighting:
+    """An embedded node has begun to see another node as up."""
+
+    program: str
+    node: str
+    at: float
+
+
+@dataclass
+class Change:
+    """A command of the operator that has changed the access list."""
+
+    command: str
+    began: float
+    ended: float
+    # The names of nodes.
+    unconfirmed: list[str]
+
+
+@dataclass
+class Revocation:
+    device: str
+    began: float
+    # When the command returned.
+    ended: float = math.inf
+
+
+@dataclass
 class Peers:
     programs: dict[str, Program] = field(default_factory=dict)
     messages: list[Message] = field(default_factory=list)
     inboxes: list[Inbox] = field(default_factory=list)
     questions: list[Question] = field(default_factory=list)
     suspends: list[Suspend] = field(default_factory=list)
+    sightings: list[Sighting] = field(default_factory=list)
+    changes: list[Change] = field(default_factory=list)
+    revocations: list[Revocation] = field(default_factory=list)
+
+    def revoked_at(self, program: str) -> float:
+        return next((one.began for one in self.revocations if one.device == self.programs[program].device), math.inf)
 
     def name_of(self, node: str) -> str:
         """The host of the node with this id, and the end of the id for a search in the logs."""

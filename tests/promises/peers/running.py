@@ -6,7 +6,7 @@ from typing import Any
 from suite.process import Process, Run
 
 from ..history import History, Violation, now
-from .records import Inbox, Message, Program, Question
+from .records import Inbox, Message, Program, Question, Sighting
 
 
 class Running:
@@ -16,6 +16,8 @@ class Running:
         self.inboxes: dict[str, Inbox] = {}
         # The ids of the other nodes that its embedded node sees as up.
         self.members: set[str] = set()
+        # Whether its embedded node has started, or has failed to.
+        self.has_tried = False
         self.bytes_read = 0
 
         history.peers.programs[program.name] = program
@@ -52,10 +54,15 @@ class Running:
 
         match record:
             case "started":
+                self.has_tried = True
                 self.program.node = fields["node"]
             case "not-started":
-                self.fail("the embedded node did not start", fields["at"], fields["error"])
+                self.has_tried = True
+                self.fail_unless_revoked("the embedded node did not start", fields["at"], fields["error"])
+            case "stopped":
+                self.fail_unless_revoked("an error has stopped the program", fields["at"], fields["error"])
             case "members":
+                peers.sightings += [Sighting(name, node, fields["at"]) for node in fields["nodes"] if node not in self.members]
                 self.members = set(fields["nodes"])
             case "settled":
                 self.program.settled = fields["at"]
@@ -78,6 +85,10 @@ class Running:
 
     def fail(self, what: str, at: float, detail: str) -> None:
         self.history.failures.append(Violation(self.program.name, what, at, detail))
+
+    def fail_unless_revoked(self, what: str, at: float, detail: str) -> None:
+        if at < self.history.peers.revoked_at(self.program.name):
+            self.fail(what, at, detail)
 
     def kill(self) -> None:
         self.program.was_killed = True

@@ -1,6 +1,7 @@
 """Starts the scripts, which embed a node, do one or two things and exit."""
 
 import itertools
+import math
 import random
 
 from ..history import now
@@ -11,6 +12,7 @@ from .running import Running
 STEPS = [("plain",), ("lookup", "acked"), ("acked",), ("gather",), ("call", "plain")]
 # Longer than the deadlines of two steps, of joining and of closing.
 STUCK_SECS = 150
+SPREAD_SECS = 0.5
 
 
 class Scripts:
@@ -24,11 +26,17 @@ class Scripts:
         self.steps = itertools.cycle(STEPS[first_step:] + STEPS[:first_step])
         self.round: list[Running] = []
         self.starts: list[float] = []
-        self.rounds_done = 0
+        # When the last round that has ended began.
+        self.last_began = -math.inf
         self.plan(now())
 
     def plan(self, first: float) -> None:
-        self.starts = sorted(first + self.chance.uniform(0, 0.5) for _ in range(self.per_round))
+        self.starts = sorted(first + self.chance.uniform(0, SPREAD_SECS) for _ in range(self.per_round))
+
+    def hurry(self) -> None:
+        """Ends the pause between two rounds."""
+        if not self.round and abs(self.starts[0] - now()) > SPREAD_SECS:
+            self.plan(now())
 
     def alive(self) -> list[Running]:
         return [script for script in self.round if script in self.machine.running]
@@ -44,6 +52,6 @@ class Scripts:
                 script.kill()
 
         if not self.starts and not self.alive():
+            self.last_began = self.round[0].program.began
             self.round = []
-            self.rounds_done += 1
             self.plan(now() + self.pause_secs)
