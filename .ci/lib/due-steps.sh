@@ -23,7 +23,7 @@ declare -A covers=(
   ['access under faults']='.ci/access benches/suite crates/base/access/src crates/gateway/peers/src/access crates/node/src/access
     node/src/operator'
   ['promises']="$product $checker"
-  ['embedded peers']="$product $checker tests/promises/peers/suspend.c"
+  ['field set-up']="$product $checker tests/promises/peers/suspend.c"
   ['ordinary days']="$product $checker"
   ['compatibility: programs']="$product .ci/compatibility tests/compatibility"
   ['compatibility: command line']="$product .ci/compatibility"
