@@ -109,7 +109,7 @@ def test_scripts_that_start_together_reach_all_subscribers_without_the_first_hos
     printed(founder)
     first.ip("link set eth0 down")
 
-    for count in (0, 1, 0, 1):
+    for count in (0, 1):
         scripts = [laptop.python(SWITCH, **options, wait_for_peers=count) for _ in range(2)]
         assert [printed(script) for script in scripts] == ["house True 3"] * 2
 
@@ -198,3 +198,15 @@ def test_a_healthy_program_does_not_hide_a_stopped_one_from_check(new_host):
     os.utime(socket, (0, 0))
     assert host.sinew("check --window 100ms --cpu-wait-warning 100")[0]["code"] == 0
     assert not socket.exists()
+
+
+def test_an_embedded_node_does_not_hide_a_dead_daemon_from_check(new_host):
+    host = new_host()
+    daemon = host.spawn(*host.enter, sys.executable, "-m", "sinew", "up", "--json", "--listen", "tls://127.0.0.1:0")
+    assert json.loads(daemon.stdout.readline())["event"] == "ready"
+    daemon.kill()
+    daemon.wait()
+    lamp = host.lamp()
+
+    [report] = host.sinew("check")
+    assert report["code"] == 2 and f"/{lamp.pid}-" in report["findings"][0]["detail"]

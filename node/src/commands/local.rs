@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use sinew_access::Realm;
-use sinew_node::{Address, SOCKET_NAME};
+use sinew_node::{Address, IDENTITY_NAME, SOCKET_NAME};
 
 use super::config::node_data_dir;
 use crate::cli::HostFlags;
@@ -23,6 +23,12 @@ pub(super) fn joined_node() -> Option<(Realm, Address)> {
         let socket = sockets.iter().find(|socket| socket.exists()).unwrap_or(&sockets[0]);
         Some((realm, Address::Unix(std::path::absolute(socket).ok()?)))
     })
+}
+
+/// Whether `sinew up` has run here, for this user or as the system service, whose directory may not be readable.
+pub(super) fn has_daemon() -> bool {
+    let has_run = |dir: PathBuf| dir.join(IDENTITY_NAME).exists() || dir.join("node-0").exists();
+    node_data_dir(&HostFlags::default()).is_ok_and(has_run) || Path::new(SERVICE_DATA_DIR).exists()
 }
 
 /// The data directories of the running nodes of all users, found by their sockets. Empty on systems other than Linux.

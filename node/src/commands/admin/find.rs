@@ -13,20 +13,28 @@ use crate::commands::target::Target;
 use crate::exit::{Code, failure};
 
 impl Admin {
-    /// As [`Admin::find_named`], but an identity file names the node too, as it does for `pub` and `sub`. On a host
-    /// with only embedded nodes, it takes one of those.
+    /// As [`Admin::find_server`], but on a host with only embedded nodes, it takes one of those.
     pub(crate) async fn find(flags: AdminFlags, common: &Common) -> anyhow::Result<Self> {
-        if Self::is_left_open(&flags, common) {
-            return Ok(Self::of_this_host(flags, common).await);
+        let is_left_open = Self::is_left_open(&flags, common);
+        let may_be_local = flags.admin.is_none() && common.named_servers().is_empty();
+
+        let server = Self::find_server(flags, common).await;
+        if is_left_open || (may_be_local && server.is_err()) {
+            return Embedded::choose(Embedded::by_default(common).await, common).map_or(server, Ok);
         }
-        if flags.admin.is_some() || !common.named_servers().is_empty() {
+        server
+    }
+
+    /// As [`Admin::find_named`], but an identity file names the node too, as it does for `pub` and `sub`.
+    pub(crate) async fn find_server(flags: AdminFlags, common: &Common) -> anyhow::Result<Self> {
+        if flags.admin.is_some() || !common.named_servers().is_empty() || !Target::is_named_by_identity(common) {
             return Self::find_named(flags, common).await;
         }
         match Self::ask_node(common).await {
             Ok(address) => Ok(Self { address, token: flags.admin_token }),
             // On a node's host, the file may name another node, whose admin server is out of reach.
             Err(error) => {
-                let local = Self::of_this_host(flags, common).await;
+                let local = Self::find_named(flags, common).await?;
                 view(&local, "/api/v1/node", common.timeout()).await.map(|_| local).map_err(|_| error)
             }
         }
@@ -35,11 +43,6 @@ impl Admin {
     /// Whether nothing says which node the command is meant for.
     pub(crate) fn is_left_open(flags: &AdminFlags, common: &Common) -> bool {
         flags.admin.is_none() && common.named_servers().is_empty() && !Target::is_named_by_identity(common)
-    }
-
-    async fn of_this_host(flags: AdminFlags, common: &Common) -> Self {
-        let embedded = Embedded::choose(Embedded::by_default(common).await, common);
-        embedded.unwrap_or_else(|| Self { address: DEFAULT_ADDRESS.to_owned(), token: flags.admin_token })
     }
 
     /// Finds the admin server that the flags name, or else this host's. With only `--server`, asks that node for its

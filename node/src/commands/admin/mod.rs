@@ -15,8 +15,8 @@ use hyper::Method;
 use serde_json::Value;
 
 pub(crate) use self::live::Live;
-pub(crate) use self::server::Admin;
 use self::server::refused;
+pub(crate) use self::server::{Admin, DEFAULT_ADDRESS};
 use crate::exit::{Code, failure};
 
 /// Largest response body; no real page comes close.

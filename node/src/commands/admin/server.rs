@@ -8,7 +8,7 @@ use sinew_client::defaults::contexts::Token;
 use crate::exit::{Code, failure};
 
 /// Where `sinew up` has its admin server.
-pub(super) const DEFAULT_ADDRESS: &str = "127.0.0.1:4600";
+pub(crate) const DEFAULT_ADDRESS: &str = "127.0.0.1:4600";
 
 /// The admin server of one node.
 #[derive(Debug)]

@@ -18,10 +18,10 @@ use tokio::time::Instant;
 use self::report::{Figure, Finding, Report, State};
 use self::samples::Samples;
 use super::admin::embedded::{AT_ONCE, Embedded};
-use super::admin::{self, Admin};
-use super::healthcheck;
+use super::admin::{self, Admin, DEFAULT_ADDRESS};
+use super::{healthcheck, local};
 use crate::cli::{Check, Common};
-use crate::exit::{Code, code_of};
+use crate::exit::{Code, code_of, failure};
 use crate::human::node_name;
 use crate::output::Output;
 
@@ -63,17 +63,28 @@ async fn may_stop(check: &Check, common: &Common) -> anyhow::Result<Report> {
 }
 
 async fn look_for(check: &Check, common: &Common) -> anyhow::Result<Report> {
-    if Admin::is_left_open(&check.admin, common)
-        && let Some(report) = worst_embedded(check, common).await
-    {
+    let is_left_open = Admin::is_left_open(&check.admin, common);
+    let embedded = if is_left_open { Embedded::by_default(common).await } else { Vec::new() };
+
+    // A monitor must learn that the daemon has died, even while a script with a healthy node is running.
+    if !embedded.is_empty() && local::has_daemon() {
+        let sockets: Vec<_> = embedded.iter().map(|node| node.admin.address.as_str()).collect();
+        let text = format!(
+            "the node of `sinew up` does not answer at {DEFAULT_ADDRESS}; \
+             to check an embedded node instead, pass --admin {}",
+            sockets.join(" or ")
+        );
+        return Err(failure(Code::CannotConnect, text));
+    }
+    if let Some(report) = worst_embedded(embedded, check, common).await {
         return Ok(report);
     }
 
-    look(check, &Admin::find(check.admin.clone(), common).await?, common.timeout()).await
+    look(check, &Admin::find_server(check.admin.clone(), common).await?, common.timeout()).await
 }
 
 /// Checks all embedded nodes of a host that has no other, so that a healthy program does not hide a failing one.
-async fn worst_embedded(check: &Check, common: &Common) -> Option<Report> {
+async fn worst_embedded(nodes: Vec<Embedded>, check: &Check, common: &Common) -> Option<Report> {
     let examine = |node: Embedded| async move {
         let report = look(check, &node.admin, common.timeout()).await;
         let mut report = report.unwrap_or_else(|error| Report::new(vec![unanswered(&error)]));
@@ -84,7 +95,6 @@ async fn worst_embedded(check: &Check, common: &Common) -> Option<Report> {
         (!node.has_closed()).then_some(report)
     };
 
-    let nodes = Embedded::by_default(common).await;
     let reports: Vec<_> = stream::iter(nodes).map(examine).buffered(AT_ONCE).collect().await;
     reports.into_iter().flatten().rev().max_by_key(|report| report.state)
 }
