@@ -12,7 +12,7 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use sinew_node::{Node, Settings};
-use sinew_tests::{signal, soon};
+use sinew_tests::{isolate, signal, soon};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
 use tokio::process::{Child, ChildStdout, Command};
@@ -50,7 +50,7 @@ impl Example {
             profile = PathBuf::from(target).join(profile.file_name().context("a profile")?);
         }
         let mut command = Command::new(profile.join("examples").join(name));
-        command.args(arguments).env("SINEW_SERVER", server(dir)).env_remove("RUST_LOG");
+        isolate(&mut command).args(arguments).env("SINEW_SERVER", server(dir)).env_remove("RUST_LOG");
         let mut child = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().context("is the example built?")?;
         let output = Output(BufReader::new(child.stdout.take().context("stdout is piped")?).lines());
         Ok(Self { child, output })

@@ -19,7 +19,6 @@ mod mesh_realms;
 mod mesh_services;
 mod messages;
 mod moving_on;
-mod other_languages;
 mod pressure;
 mod queue_groups;
 mod recovery;

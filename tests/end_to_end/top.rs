@@ -1,13 +1,9 @@
-//! `sinew top` on a terminal and without one, on good and on bad clusters; and what commands do with the admin token.
-
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+//! `sinew top` on a terminal and without one, on good and on bad clusters.
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use sinew_tests::{Cluster, Finished, Launch, Listener, Node, Running, Terminal, publish, signal, sinew, soon};
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpSocket};
+use sinew_tests::{Cluster, Finished, Listener, Node, Running, Terminal, publish, signal, sinew, soon};
 
 fn admin(node: &Node) -> Result<String> {
     Ok(node.admin_address()?.to_string())
@@ -143,83 +139,5 @@ async fn without_a_terminal_it_takes_one_look_and_without_a_node_it_says_so() ->
     assert_eq!(sinew(&["top", "--once", "--admin", &asked]).await?.code, Some(5));
     let mut top = Terminal::start(&["top", "--admin", &asked])?;
     assert_eq!(soon("its end", top.child.wait()).await??.code(), Some(5), "before it takes the screen");
-    Ok(())
-}
-
-/// An address of this host beside loopback.
-fn outward() -> Result<IpAddr> {
-    let socket = UdpSocket::bind("0.0.0.0:0")?;
-    socket.connect("192.0.2.1:9").context("this host has an address beside loopback")?;
-    Ok(socket.local_addr()?.ip())
-}
-
-/// Where the admin server of a node is asked as if from another host: connections reach it on loopback, and come from an
-/// address that is neither loopback nor the one that is asked.
-async fn from_elsewhere(node: &Node) -> Result<String> {
-    let (server, outward) = (SocketAddr::from(([127, 0, 0, 1], node.admin_address()?.port())), outward()?);
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?.to_string();
-    tokio::spawn(async move {
-        while let Ok((mut near, _)) = listener.accept().await {
-            tokio::spawn(async move {
-                let socket = TcpSocket::new_v4()?;
-                socket.bind(SocketAddr::new(outward, 0))?;
-                let mut far = socket.connect(server).await?;
-                copy_bidirectional(&mut near, &mut far).await
-            });
-        }
-    });
-    Ok(address)
-}
-
-/// A node that other hosts reach.
-async fn open(flags: &[&str]) -> Result<Node> {
-    let flags = [&["--open"], flags].concat();
-    Launch { admin: "0.0.0.0:0".to_owned(), ..Launch::new(&flags)? }.start().await
-}
-
-#[tokio::test]
-async fn other_hosts_need_the_token_and_every_command_sends_it() -> Result<()> {
-    let token = "a-token-of-the-tests";
-    let node = open(&["--admin-token", token]).await?;
-    let asked = from_elsewhere(&node).await?;
-    let check = ["check", "--window", "50ms", "--cpu-wait-warning", "1000"];
-    let commands: [&[&str]; 4] = [&["peers"], &["topics"], &["top", "--once"], &check];
-    let wrong = ["--admin-token", "another-token-of-the-tests"];
-    for command in commands {
-        let run = async |more: &[&str]| sinew(&[command, &["--admin", &asked], more].concat()).await;
-        let known = run(&["--admin-token", token]).await?;
-        assert_eq!(known.code, Some(0), "{command:?}: {} {}", known.stdout, known.stderr);
-        for (more, words) in [(&[][..], "asks for its admin token"), (&wrong, "does not take this admin token")] {
-            let refused = run(more).await?;
-            // A plugin of Nagios has codes of its own: unknown.
-            let code = if command[0] == "check" { 3 } else { 6 };
-            let said = format!("{}{}", refused.stdout, refused.stderr);
-            assert_eq!(refused.code, Some(code), "{command:?}: {said}");
-            ensure!(said.contains(words), "{command:?}: {said}");
-        }
-    }
-    // Whether it is well is told to anybody.
-    assert_eq!(sinew(&["healthcheck", "--admin", &asked]).await?.code, Some(0));
-    // The doctor has the configuration of the node, and in it the token.
-    let place = node.data_dir().to_str().context("a plain path")?;
-    let doctor = sinew(&["doctor", "--admin", &asked, "--data-dir", place, "--admin-token", token]).await?;
-    ensure!(doctor.stdout.contains("says that it is ready"), "{}", doctor.stdout);
-    let doctor = sinew(&["doctor", "--admin", &asked, "--data-dir", place]).await?;
-    ensure!(doctor.code == Some(1) && doctor.stdout.contains("asks for its admin token"), "{}", doctor.stdout);
-    Ok(())
-}
-
-#[tokio::test]
-async fn the_doctor_finds_the_token_that_a_node_has_made() -> Result<()> {
-    let node = open(&[]).await?;
-    let asked = from_elsewhere(&node).await?;
-    let place = node.data_dir().to_str().context("a plain path")?;
-    assert_eq!(sinew(&["peers", "--admin", &asked]).await?.code, Some(6));
-    let doctor = sinew(&["doctor", "--admin", &asked, "--data-dir", place]).await?;
-    ensure!(doctor.stdout.contains("says that it is ready"), "{}", doctor.stdout);
-    let kept = std::fs::read_to_string(node.data_dir().join("admin-token"))?;
-    let peers = sinew(&["peers", "--admin", &asked, "--admin-token", kept.trim()]).await?;
-    assert_eq!(peers.code, Some(0), "{}", peers.stderr);
     Ok(())
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
@@ -27,6 +28,17 @@ pub(crate) fn own_address() -> Ipv4Addr {
     let process = std::process::id();
     let octets = [127, 1 + process / 16 % 254, process % 16 * 16 + number / 250, 1 + number % 250];
     Ipv4Addr::from(octets.map(|octet| octet as u8))
+}
+
+/// Keeps a process away from the saved contexts, the state and the local nodes of the developer and of other tests.
+pub fn isolate(command: &mut Command) -> &mut Command {
+    thread_local! {
+        // Each test has a thread of its own, whose end removes the directory.
+        static DIRECTORY: TempDir = tempfile::tempdir().expect("the temporary directory is writable");
+    }
+
+    let directory = DIRECTORY.with(|directory| directory.path().to_owned());
+    command.env("SINEW_CONTEXT", "none").env("XDG_STATE_HOME", &directory).env("XDG_RUNTIME_DIR", &directory)
 }
 
 /// Where a process of a test runs.
@@ -52,7 +64,7 @@ impl Place {
                 command
             }
         };
-        command.env("SINEW_CONTEXT", "none");
+        isolate(&mut command);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).env_remove("RUST_LOG").kill_on_drop(true);
         command
     }

@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStderr, ChildStdout};
 use tokio::sync::watch;
 
-use crate::{Place, soon};
+use crate::{Place, isolate, soon};
 
 /// The binary under test: `SINEW_BINARY`, or the one that cargo builds beside the tests of the package `sinew`.
 pub fn binary() -> PathBuf {
@@ -23,10 +23,10 @@ pub fn binary() -> PathBuf {
     binary
 }
 
-/// A command that runs the binary without the developer's saved contexts.
+/// A command that runs the binary without the developer's saved contexts and state.
 pub fn program() -> tokio::process::Command {
     let mut command = tokio::process::Command::new(binary());
-    command.env("SINEW_CONTEXT", "none");
+    isolate(&mut command);
     command
 }
 

@@ -38,6 +38,7 @@ impl User {
     pub fn command(&self, line: &str) -> Command {
         let mut command = self.place.command("env".as_ref());
         command.env_clear().env("HOME", self.home.path()).env("USER", "anna").current_dir(self.home.path());
+        command.env("XDG_RUNTIME_DIR", self.home.path());
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.args(line.split(' ').map(|word| if word == "sinew" { binary() } else { word.into() }));
         command

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use sinew_system_tests::Network;
-use sinew_tests::{Running, Site, User, binary};
+use sinew_tests::{Launch, Running, Site, User, binary};
 
 const KEY_FILE: &str = ".config/sinew/realms/plant.key";
 const NOBODY: u32 = 65534;
@@ -184,4 +184,25 @@ async fn two_operators_across_a_partition_lose_no_revocation() -> Result<()> {
     let kept = ["roles.bobs", "roles.three", "roles.shared = { publish = [\"anna\"]", "was = \"clients.stolen\""];
     ensure!(kept.iter().all(|part| list.contains(part)), "{list}");
     bob.expect("sinew realm --json", 0, "\"lost\":[]").await.map(drop)
+}
+
+/// The keys in these files were made for this test and protect nothing.
+#[tokio::test]
+async fn files_of_format_1_still_run_a_realm() -> Result<()> {
+    // The node dials the default port, which the join file names, so it needs a host of its own.
+    let mut network = Network::new()?;
+    let (site, user) = machine(&mut network)?;
+    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../end_to_end/access/stored/format-1/.");
+    ensure!(user.command("cp -R").args([stored, "."]).status().await?.success());
+    user.ok("chmod -R go= .").await?;
+    let launch = Launch::new(&["--set", &format!("join_file={}", user.path("join").display())])?;
+    let node = Launch { place: site.place, ..launch }.start().await?;
+    let server = node.url("quic");
+    // The join file has version 1, so the node gets the newest list from the operator's copies.
+    user.expect(&format!("sinew realm --realm-key plant.key --server {server}"), 0, "version 4").await?;
+    user.ok("sinew grant dev-2 --invite dev.invite").await?;
+    for name in ["app", "dev-1", "dev-2"] {
+        user.ok(&format!("sinew pub d.{name} x --identity {name}.id --server {server}")).await?;
+    }
+    Ok(())
 }

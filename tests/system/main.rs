@@ -1,6 +1,7 @@
 //! Meshes on failing networks and in containers. These tests need root, and run one at a time.
 
 mod access;
+mod admin_token;
 mod compose;
 mod driver;
 mod full_disk;

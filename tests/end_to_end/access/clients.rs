@@ -153,21 +153,3 @@ async fn clients_and_operators_refuse_a_false_node() -> Result<()> {
     }
     Ok(())
 }
-
-/// The keys in these files were made for this test and protect nothing.
-#[tokio::test]
-async fn files_of_format_1_still_run_a_realm() -> Result<()> {
-    let user = User::at(&Place::Host)?;
-    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/end_to_end/access/stored/format-1/.");
-    ensure!(user.command("cp -R").args([stored, "."]).status().await?.success());
-    user.ok("chmod -R go= .").await?;
-    let node = Node::start(&["--set", &format!("join_file={}", user.path("join").display())]).await?;
-    let server = node.url("quic");
-    // The join file has version 1, so the node gets the newest list from the operator's copies.
-    user.expect(&format!("sinew realm --realm-key plant.key --server {server}"), 0, "version 4").await?;
-    user.ok("sinew grant dev-2 --invite dev.invite").await?;
-    for name in ["app", "dev-1", "dev-2"] {
-        user.ok(&format!("sinew pub d.{name} x --identity {name}.id --server {server}")).await?;
-    }
-    Ok(())
-}
