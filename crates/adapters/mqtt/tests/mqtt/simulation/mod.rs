@@ -79,3 +79,11 @@ fn rare_runs_keep_the_promise_too() {
         assert_eq!(promise::check(&World::run(seed)), Ok(()), "SINEW_SEEDS={seed}: {story}");
     }
 }
+
+/// The record in a backup is a few seconds old, and a clock that is an hour ahead makes another copy's message of QoS 2
+/// look newer than the crash. So the client gets that message twice.
+#[test]
+#[ignore = "known fault: a crash and a fast clock can repeat a message of QoS 2"]
+fn known_fault_a_fast_clock_repeats_qos_2() {
+    assert_eq!(promise::check(&World::run(114_011)), Ok(()));
+}

@@ -15,6 +15,8 @@ use crate::exercise::{Recorder, Server, config};
 
 /// The store's date at the start.
 pub(super) const EPOCH_MS: u64 = 1_800_000_000_000;
+/// The most messages that wait for a client that is offline.
+pub(super) const OFFLINE_QUEUE: usize = 20;
 /// A node asks for the store's date this often.
 const ROUND_MS: u64 = 5_000;
 const ROUNDS_TO_SETTLE: usize = 6;
@@ -109,7 +111,10 @@ impl Node {
             dates: VecDeque::new(),
             next_round_ms: 0,
             had_leader: false,
-            config: MqttConfig { offline: OfflineLimits { messages: 20, bytes: 1 << 16, qos0: false }, ..config() },
+            config: MqttConfig {
+                offline: OfflineLimits { messages: OFFLINE_QUEUE, bytes: 1 << 16, qos0: false },
+                ..config()
+            },
         };
         node.recover(&file, now);
         node
