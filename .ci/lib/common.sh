@@ -25,11 +25,18 @@ older_releases=(c45bf61 ef1b4b9 b4de42d5 32a112e0 991584fe)
 last_release=bdf61652
 # The directory with the programs of the checked build.
 checked=$CARGO_TARGET_DIR/checked/debug
+# Cargo's messages from the build of the tests.
+built_tests=$CARGO_TARGET_DIR/tests.json
 
 # cargo_into DIR ARGUMENT...: runs cargo with the dependencies that the tests have compiled, but puts the programs into DIR.
 # Otherwise they would replace the programs that the tests are running.
 cargo_into() {
   CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$1 cargo "${@:2}"
+}
+
+# .ci/run builds the tests once, and then sets SINEW_CI_HAS_TESTS.
+build_tests() {
+  [ -n "${SINEW_CI_HAS_TESTS:-}" ] || cargo test --workspace --no-run --message-format json-render-diagnostics >"$built_tests"
 }
 
 # Builds everything that the checks at real rates run; see checked.toml. Selecting the workspace and a test gives the

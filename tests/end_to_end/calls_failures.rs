@@ -100,6 +100,7 @@ async fn no_call_of_an_idempotent_procedure_fails_while_providers_are_killed() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn calls_that_may_not_be_repeated_end_truly_while_providers_are_killed() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let log = dir.path().join("log");
@@ -168,6 +169,7 @@ async fn tasks_among_kills(idempotent: bool) -> Result<Vec<CallError>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn no_task_is_lost_with_its_providers() -> Result<()> {
     let failed = tasks_among_kills(true).await?;
     ensure!(failed.is_empty(), "{} failed: {:?}", failed.len(), &failed[..failed.len().min(5)]);
@@ -179,6 +181,7 @@ async fn no_task_is_lost_with_its_providers() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn calls_do_not_wait_until_the_realm_holds_a_killed_node_dead() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut cluster = Cluster::joined(3, &[]).await?;
@@ -215,6 +218,7 @@ async fn calls_do_not_wait_until_the_realm_holds_a_killed_node_dead() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_flood_of_calls_is_answered_and_the_provider_kept_busy() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let cluster = Cluster::joined(2, &[]).await?;

@@ -170,6 +170,7 @@ async fn who_sends_behind_the_end_or_beyond_its_credit_is_sent_away() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_client_gets_its_quota_of_procedures_and_of_calls() -> Result<()> {
     let scene = Scene::new(&[]).await?;
     let mut stranger = scene.stranger().await?;

@@ -48,6 +48,7 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_long_stream_in_both_directions_takes_no_memory() -> Result<()> {
     const ITEMS: usize = 512;
     let scene = Scene::new().await?;
@@ -76,6 +77,7 @@ async fn a_long_stream_in_both_directions_takes_no_memory() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn large_bodies_go_both_ways() -> Result<()> {
     let scene = Scene::new().await?;
     let _serving = scene.echo().await?;

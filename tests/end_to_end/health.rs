@@ -8,6 +8,7 @@ use sinew_tests::{Node, Running, signal, sinew};
 const STOPPED: usize = 6;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_full_queue_turns_readiness_red_by_its_name_until_it_is_drained() -> Result<()> {
     let node = Node::start(&["--set", "limits.queue-memory=8MiB"]).await?;
     let server = node.url("unix");

@@ -201,6 +201,7 @@ async fn stored(client: &Client, stream: &str, count: usize) -> Result<Vec<Strin
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn streams_are_copied_once_through_kills_of_both_ends() -> Result<()> {
     let (mut hub, mut ship, (mut hub_node, mut node, _leaf)) = linked("tls", "--send > --receive >").await?;
     for (name, direction) in [("up", CopyDirection::ToHub), ("down", CopyDirection::FromHub)] {
@@ -232,6 +233,7 @@ async fn streams_are_copied_once_through_kills_of_both_ends() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_is_published_while_a_leaf_starts_or_stops_is_stored_once_in_both_realms() -> Result<()> {
     // Enough to make the start slow.
     const EARLIER: usize = 60_000;
@@ -347,6 +349,7 @@ async fn another_node_takes_over_and_subscribers_learn_of_the_gap() -> Result<()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_clone_and_a_ring_are_refused_with_a_reason() -> Result<()> {
     let (_, _, (hub, node, leaf)) = linked("quic", "").await?;
     let says = async |node: &Node, words: &str| {

@@ -95,6 +95,7 @@ async fn publish_to(node: &Node, topic: &str, count: u64) -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_viewer_sees_exactly_what_other_nodes_route_and_they_say_nothing_without_one() -> Result<()> {
     let cluster = Cluster::joined(3, &[]).await?;
     let [watched, first, second] = &cluster.nodes[..] else { bail!("three nodes") };
@@ -150,6 +151,7 @@ async fn a_viewer_sees_exactly_what_other_nodes_route_and_they_say_nothing_witho
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_killed_node_is_lost_within_5_s_and_one_that_drains_leaves() -> Result<()> {
     let mut cluster = Cluster::joined(3, &[]).await?;
     let mut viewer = Viewer::open(&cluster.nodes[0]).await?;

@@ -25,6 +25,8 @@ mod recovery;
 mod replicas;
 mod search;
 mod silent_clients;
+#[path = "../harness/size.rs"]
+mod size;
 mod streams;
 mod supervisor;
 mod top;

@@ -7,6 +7,8 @@ use sinew_client::{Client, ConnectError, Event};
 use sinew_tests::{CORES, Node, PATIENCE, soon};
 use tokio::task::JoinSet;
 
+use crate::size::size;
+
 /// On a busy machine, 64 handshakes at once can take longer than the default allows.
 const PATIENT: [&str; 2] = ["--set", "limits.handshake_timeout=60s"];
 
@@ -29,6 +31,7 @@ async fn connect(server: &str, count: usize) -> Result<Vec<Client>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn client_10_001_is_refused_by_name_while_10_000_stay_served() -> Result<()> {
     let _cores = CORES.lock().await;
     rlimit::increase_nofile_limit(30_000)?;
@@ -41,18 +44,31 @@ async fn client_10_001_is_refused_by_name_while_10_000_stay_served() -> Result<(
     println!("an idle client costs the node {each} bytes");
     ensure!(each <= 20 << 10, "an idle client costs {each} bytes");
 
-    let refused = sinew_client::connect(&server).await;
-    let Err(error) = refused else { bail!("client 10,001 was let in") };
+    refuses_another_and_serves(&node, &clients).await
+}
+
+#[tokio::test]
+async fn a_client_beyond_a_small_limit_is_refused_by_name() -> Result<()> {
+    let node = Node::start(&["--set", "limits.max_clients=37"]).await?;
+    let clients = connect(&node.url("unix"), 37).await?;
+    node.metric_becomes("sinew_clients", |n| n >= 37.0).await?;
+    refuses_another_and_serves(&node, &clients).await
+}
+
+async fn refuses_another_and_serves(node: &Node, clients: &[Client]) -> Result<()> {
+    let limit = clients.len();
+    let refused = sinew_client::connect(node.url("unix")).await;
+    let Err(error) = refused else { bail!("client {} was let in", limit + 1) };
     ensure!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
     let text = format!("{:#}", anyhow::Error::from(error));
-    ensure!(text.contains("max_clients") && text.contains("10000"), "{text}");
+    ensure!(text.contains("max_clients") && text.contains(&limit.to_string()), "{text}");
 
-    let (first, last) = (&clients[0], &clients[9_999]);
+    let (first, last) = (&clients[0], &clients[limit - 1]);
     let mut heard = last.subscribe("a").await?;
     first.publish("a", "still served").await?;
     let event = soon("the message", heard.next()).await?;
     ensure!(matches!(&event, Some(Event::Message(message)) if message.payload() == "still served"), "{event:?}");
-    ensure!(node.metric("sinew_clients").await? >= 10_000.0);
+    ensure!(node.metric("sinew_clients").await? >= limit as f64);
     ensure!(node.metric(r#"sinew_limit_refused_total{limit="max_clients"}"#).await? >= 1.0);
     Ok(())
 }
@@ -61,18 +77,19 @@ async fn client_10_001_is_refused_by_name_while_10_000_stay_served() -> Result<(
 async fn a_thousand_clients_come_back_with_their_subscriptions() -> Result<()> {
     let _cores = CORES.lock().await;
     rlimit::increase_nofile_limit(10_000)?;
+    let count = size(50, 1_000);
     let node = Node::start(&PATIENT).await?;
     let server = node.url("quic");
-    let clients = connect(&server, 1_000).await?;
+    let clients = connect(&server, count).await?;
     let mut subscriptions = Vec::new();
     for (i, client) in clients.iter().enumerate() {
         subscriptions.push(client.subscribe(format!("mine.{i}")).await?);
     }
     let node = node.kill_and_restart(&PATIENT).await?;
-    node.metric_becomes("sinew_subscriptions", |n| n >= 1_000.0).await?;
+    node.metric_becomes("sinew_subscriptions", |n| n >= count as f64).await?;
 
     let publisher = sinew_client::connect(&server).await?;
-    for i in 0..1_000 {
+    for i in 0..count {
         publisher.publish(format!("mine.{i}"), i.to_string()).await?;
     }
     let everyone = async {

@@ -27,6 +27,7 @@ async fn forgotten(by: &[&Node], id: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn each_node_can_be_killed_under_load_and_comes_back() -> Result<()> {
     let mut cluster = Cluster::joined(3, &[]).await?;
     for victim in 0..3 {
@@ -131,6 +132,7 @@ async fn a_subscriber_of_a_killed_node_hears_again_when_it_returns() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_that_is_back_before_it_was_missed_is_no_stranger() -> Result<()> {
     let mut cluster = Cluster::joined(3, &[]).await?;
     let node = cluster.nodes.remove(1);

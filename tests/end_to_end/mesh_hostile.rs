@@ -58,6 +58,7 @@ fn nonsense(number: u64) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_hundred_thousand_bogus_messages_are_refused_and_cost_nothing() -> Result<()> {
     let _cores = CORES.lock().await;
     let (sites, cluster) = pair().await?;
@@ -141,6 +142,7 @@ async fn a_link_of_a_node_that_is_no_member_is_refused() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_hundred_thousand_announcements_of_one_client_meet_the_quota() -> Result<()> {
     const ANNOUNCEMENTS: u32 = 100_000;
     const AT_ONCE: u32 = 100;

@@ -36,6 +36,7 @@ async fn messages_go_everywhere(servers: &[impl Server], topic: &str) -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn five_processes_become_a_mesh() -> Result<()> {
     let _cores = CORES.lock().await;
     let cluster = Cluster::start(NODES, &["--set", "mesh.region=lab"]).await?;
@@ -59,6 +60,7 @@ async fn five_processes_become_a_mesh() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn five_nodes_in_one_process_are_a_mesh_too() -> Result<()> {
     let _cores = CORES.lock().await;
     let data = tempfile::tempdir()?;

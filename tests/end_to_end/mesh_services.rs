@@ -47,6 +47,7 @@ async fn announce(node: &Node, names: &[String], flags: &[&str]) -> Result<Runni
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_hundred_services_are_listed_everywhere_and_gone_with_their_providers() -> Result<()> {
     let mut cluster = Cluster::joined(NODES, &[]).await?;
     let mut providers = Vec::new();

@@ -85,6 +85,7 @@ async fn level_acked_slows_the_publisher_down_and_loses_nothing() -> Result<()> 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn level_fire_drops_counted_and_stays_within_the_budget() -> Result<()> {
     let _cores = CORES.lock().await;
     let budget = 16 << 20;

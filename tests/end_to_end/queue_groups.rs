@@ -16,6 +16,7 @@ async fn member(server: &str) -> Result<Running> {
 const JOBS: usize = 8_000;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn what_a_stopped_member_has_no_room_for_goes_to_another_node() -> Result<()> {
     let cluster = Cluster::joined(2, &[]).await?;
     let (near, far) = (&cluster.nodes[0], &cluster.nodes[1]);

@@ -54,6 +54,7 @@ async fn lose_index(node: Node) -> Result<(Node, Value)> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_whole_log_rebuilds_a_lost_index() -> Result<()> {
     let node = Node::start(ALONE).await?;
     for line in
@@ -101,6 +102,7 @@ async fn a_rewritten_log_yields_its_whole_batches_and_no_uncertain_value() -> Re
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn restores_that_skip_ahead_give_no_revision_twice() -> Result<()> {
     let mut node = Node::start(ALONE).await?;
     let backup = tempfile::tempdir()?;

@@ -105,6 +105,7 @@ fn corrupt(launch: &Launch, payload: &str) -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_log_survives_a_killed_leader_a_drain_and_a_damaged_disk() -> Result<()> {
     let mut nodes = Cluster::joined(3, &[]).await?.nodes;
     // Simultaneous first streams must end up in one log.
@@ -156,6 +157,7 @@ fn copy_files(from: &Path, to: &Path) -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_replica_that_has_lost_its_last_batch_waits_for_one_that_has_it() -> Result<()> {
     let [keeper, damaged, absent] = two_have_more(tempfile::tempdir()?.path()).await?;
     let (path, bytes, position) = find_payload(&damaged, "acknowledged")?;
@@ -172,6 +174,7 @@ async fn a_replica_that_has_lost_its_last_batch_waits_for_one_that_has_it() -> R
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_directory_that_was_set_back_is_reported_and_the_lost_message_can_be_read() -> Result<()> {
     let old = tempfile::tempdir()?;
     let [keeper, set_back, absent] = two_have_more(old.path()).await?;
@@ -213,6 +216,7 @@ async fn a_node_that_has_lost_its_files_is_ready_only_when_it_votes_again() -> R
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn no_log_is_created_while_a_bootstrap_node_is_silent() -> Result<()> {
     let unused = std::net::TcpListener::bind("127.0.0.1:0")?;
     let silent = format!("/ip4/127.0.0.1/tcp/{}", unused.local_addr()?.port());
@@ -244,6 +248,7 @@ async fn a_worker_keeps_its_job_through_a_drain() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn replicas_that_stop_together_store_what_the_last_one_takes_from_its_clients() -> Result<()> {
     let mut nodes = Cluster::joined(3, &["--set", "drain_timeout=60s"]).await?.nodes;
     create(&nodes[0], 3).await?;
@@ -281,6 +286,7 @@ async fn replicas_that_stop_together_store_what_the_last_one_takes_from_its_clie
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn replicas_are_added_replaced_and_removed() -> Result<()> {
     let nodes = Cluster::joined(4, &[]).await?.nodes;
     let [a, b, c, d] = &nodes[..] else { unreachable!() };
@@ -308,6 +314,7 @@ async fn replicas_are_added_replaced_and_removed() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_read_replica_takes_over_and_the_old_leader_returns_as_a_new_replica() -> Result<()> {
     let mut nodes = Cluster::joined(2, &[]).await?.nodes;
     let (first, second) = (nodes.remove(0), nodes.remove(0));
@@ -337,6 +344,7 @@ async fn a_read_replica_takes_over_and_the_old_leader_returns_as_a_new_replica()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_single_node_reports_damage_and_its_backup_restores_everything() -> Result<()> {
     let (node, spare) = (Node::start(ALONE).await?, Launch::new(ALONE)?);
     create(&node, 1).await?;
@@ -362,6 +370,7 @@ async fn a_single_node_reports_damage_and_its_backup_restores_everything() -> Re
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn deleted_messages_free_their_space_and_a_new_replica_copies_the_rest() -> Result<()> {
     let nodes = Cluster::joined(2, &[]).await?.nodes;
     create(&nodes[0], 1).await?;
@@ -384,6 +393,7 @@ async fn deleted_messages_free_their_space_and_a_new_replica_copies_the_rest() -
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn no_second_log_appears_while_the_only_replica_is_shut_down() -> Result<()> {
     let mut nodes = Cluster::joined(3, &[]).await?.nodes;
     let (replica, other) = (nodes.remove(2), nodes.remove(1));
@@ -397,6 +407,7 @@ async fn no_second_log_appears_while_the_only_replica_is_shut_down() -> Result<(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_inspected_backup_does_not_replace_the_live_log() -> Result<()> {
     let mut nodes = Cluster::joined(2, &[]).await?.nodes;
     let (live, (_, joining)) = (nodes.remove(0), nodes.remove(0).leave().await?);
@@ -457,6 +468,7 @@ fn tables(data_dir: &Path, extension: &str) -> Result<Vec<PathBuf>> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lone_replica_switches_its_format_and_survives_a_damaged_copy_of_its_index() -> Result<()> {
     let node = with_old_log(Launch::new(ALONE)?).await?;
     publish(&node, "third").await?;
@@ -485,6 +497,7 @@ async fn a_lone_replica_switches_its_format_and_survives_a_damaged_copy_of_its_i
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_switch_waits_for_all_replicas_and_a_new_one_copies_the_index() -> Result<()> {
     let mut nodes = Cluster::joined(3, &[]).await?.nodes;
     let first = with_old_log(nodes.remove(0).leave().await?.1).await?;

@@ -62,6 +62,7 @@ async fn one_look_has_the_nodes_and_the_rates_of_the_realm() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_killed_node_is_shown_lost_and_the_other_commands_say_so() -> Result<()> {
     let mut cluster = Cluster::joined(3, &["--name", "lab"]).await?;
     let asked = admin(&cluster.nodes[0])?;

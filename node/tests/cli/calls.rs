@@ -224,6 +224,7 @@ async fn an_echo_answers_in_kind() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn calls_are_measured() -> Result<()> {
     const KEYS: [&str; 9] =
         ["calls", "errors", "secs", "calls_per_s", "p50_us", "p95_us", "p99_us", "p999_us", "max_us"];

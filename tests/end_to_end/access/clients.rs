@@ -100,6 +100,7 @@ async fn certificates_are_issued_offline_and_revoked_by_name_or_invite() -> Resu
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn existing_keys_and_passwords_get_lines() -> Result<()> {
     let plant = Plant::start(1).await?;
     let user = &plant.operator;

@@ -35,6 +35,7 @@ async fn next_node(events: &mut Events) -> Result<Option<String>> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn clients_follow_the_realm_through_two_replacements() -> Result<()> {
     let mut plant = Plant::start(1).await?;
     let user = &plant.operator;

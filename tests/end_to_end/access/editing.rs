@@ -58,6 +58,7 @@ async fn a_list_is_edited_applied_and_undone() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn concurrent_operators_lose_no_change() -> Result<()> {
     let plant = Plant::start(2).await?;
     let grant = async |number: usize| {
@@ -72,6 +73,7 @@ async fn concurrent_operators_lose_no_change() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_recovery_code_replaces_a_stolen_key() -> Result<()> {
     let (plant, owner) = (Plant::start(2).await?, User::at(&Place::Host)?);
     plant.operator.ok("sinew grant app --publish a").await?;

@@ -8,6 +8,7 @@ use sinew_tests::{Cluster, Place, Site, User};
 use super::plant::{Plant, hosts, text};
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_running_mesh_gets_a_list_from_what_its_clients_do() -> Result<()> {
     let (sites, user) = (Site::loopback(2), User::at(&Place::Host)?);
     let cluster = Cluster::at(&sites, &[]).await?;
@@ -97,6 +98,7 @@ async fn closing_a_realm_asks_if_a_member_is_down() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn revoking_a_node_ends_its_invite_and_keeps_the_others() -> Result<()> {
     let Plant { operator, mut nodes, .. } = Plant::start(3).await?;
     operator.expect("sinew revoke n0 --yes --keep n7", 2, "0 nodes are named").await?;

@@ -7,6 +7,7 @@ use sinew_tests::{PATIENCE, sinew, soon};
 use super::plant::Plant;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_new_permission_to_call_applies_without_a_reconnect() -> Result<()> {
     let plant = Plant::start(2).await?;
     plant.operator.ok("sinew grant staff --serve s.>").await?;

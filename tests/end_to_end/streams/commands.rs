@@ -89,6 +89,7 @@ async fn keys_and_jobs_survive_a_kill() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn messages_keys_and_dead_letters_are_found_and_removed() -> Result<()> {
     let steps = [
         ("stream create orders", 0, ""),

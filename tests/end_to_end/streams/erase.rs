@@ -61,6 +61,7 @@ async fn assert_neighbours(node: &Node, seq: u64) -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_idle_log_erases_also_after_a_kill() -> Result<()> {
     let (mut node, _) = orders().await?;
     for is_killed in [false, true] {
@@ -80,6 +81,7 @@ async fn an_idle_log_erases_also_after_a_kill() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_replica_erases_and_one_that_was_away_too() -> Result<()> {
     let mut nodes = replicated(3).await?;
     let client = connect(&nodes[0]).await?;

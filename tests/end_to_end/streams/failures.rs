@@ -33,6 +33,7 @@ pub(crate) async fn replicated(count: usize) -> Result<Vec<Node>> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_guarantees_hold_while_each_node_is_killed_in_turn() -> Result<()> {
     // One of the four has no replica.
     let mut nodes = replicated(4).await?;
@@ -54,6 +55,7 @@ async fn the_guarantees_hold_while_each_node_is_killed_in_turn() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn live_delivery_survives_the_leader_and_reads_survive_the_majority() -> Result<()> {
     let mut nodes = replicated(3).await?;
     let client = connect(&nodes[2]).await?;
@@ -106,6 +108,7 @@ async fn a_node_without_a_replica_keeps_plain_publishes_while_there_is_no_leader
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_replica_that_is_cut_off_warns_its_readers_and_acknowledges_nothing() -> Result<()> {
     let nodes = replicated(3).await?;
     let client = connect(&nodes[2]).await?;
@@ -157,6 +160,7 @@ async fn retrying_an_unknown_outcome_stores_the_message_once() -> Result<()> {
 
 /// `SINEW_TEST_JOBS` sets the number of jobs. A worker is killed 20 times in any case.
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_job_is_done_although_workers_are_killed() -> Result<()> {
     let jobs: usize = std::env::var("SINEW_TEST_JOBS").map_or(Ok(400), |jobs| jobs.parse())?;
     let (node, client) = orders().await?;

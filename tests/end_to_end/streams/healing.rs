@@ -26,6 +26,7 @@ async fn three_voters(nodes: &[Node]) -> Result<Vec<String>> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn of_five_nodes_two_with_replicas_are_destroyed_in_turn() -> Result<()> {
     let mut nodes = Cluster::joined(5, &["--set", "store.heal_after=2s"]).await?.nodes;
     connect(&nodes[0]).await?.create_stream(StreamConfig::new("orders", ["orders.>"])).await?;

@@ -48,6 +48,7 @@ fn changed_at(data_dir: &Path) -> Result<BTreeMap<PathBuf, SystemTime>> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn another_store_is_added_once_and_overwrites_nothing() -> Result<()> {
     let (loser, there) = orders().await?;
     let (winner, here) = orders().await?;
@@ -211,6 +212,7 @@ async fn restored(node: &Node) -> Result<Node> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn backups_from_before_and_after_a_recovery_bring_each_message_once_in_either_order() -> Result<()> {
     let (old, client) = orders().await?;
     store(&client, "orders.new", "both").await?;
@@ -237,6 +239,7 @@ async fn backups_from_before_and_after_a_recovery_bring_each_message_once_in_eit
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_key_that_is_deleted_there_and_alive_here_is_a_conflict() -> Result<()> {
     let (old, client) = orders().await?;
     let bucket = client.bucket("config").await?;

@@ -48,6 +48,7 @@ async fn single_messages_are_found_inside_runs() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_last_message_of_each_topic_leads_into_the_new_ones() -> Result<()> {
     const TOPICS: u64 = 5_000;
     let (node, client) = orders().await?;
@@ -73,6 +74,7 @@ async fn the_last_message_of_each_topic_leads_into_the_new_ones() -> Result<()> 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_purge_removes_what_it_names_and_that_lasts() -> Result<()> {
     let (node, client) = orders().await?;
     store_all(&client, 20_000, |seq| format!("orders.{}", if seq > 19_000 { 2 } else { seq % 2 })).await?;

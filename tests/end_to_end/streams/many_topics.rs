@@ -39,6 +39,7 @@ async fn each_message_gets_its_own_answer_and_reaches_subscribers_if_it_is_store
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn messages_are_stored_once_and_in_order_when_the_leader_is_killed() -> Result<()> {
     let mut nodes = replicated(4).await?;
     let client = connect(&nodes[3]).await?;

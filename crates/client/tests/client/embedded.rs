@@ -1,7 +1,8 @@
 //! Programs that embed a node: how they meet on one host, and what they are told when something is not known.
 
 use std::net::{TcpListener, UdpSocket};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::time::Duration;
 
 use sinew_client::{Client, Event, Service};
@@ -47,8 +48,10 @@ fn meet_at(settings: &mut Settings, port: u16) {
 
 /// A port below the range from which the system chooses, so that no other test gets it between two of its holders.
 fn unused_port() -> u16 {
+    // Two tests with the same port would meet each other's nodes, so no port is returned twice.
+    static NEXT: LazyLock<AtomicU16> = LazyLock::new(|| AtomicU16::new(rand::random_range(20_000..30_000)));
     loop {
-        let port = rand::random_range(20_000..30_000);
+        let port = NEXT.fetch_add(1, Ordering::Relaxed);
         if UdpSocket::bind(("127.0.0.1", port)).is_ok() && TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }

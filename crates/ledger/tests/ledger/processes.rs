@@ -67,6 +67,7 @@ async fn a_second_proposal_or_vote_is_proven() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_forger_a_flood_silence_and_a_stopped_node_change_nothing() {
     let (mut all, mut receipts) = (Consortium::new().await, Vec::new());
     NAMES[..3].iter().for_each(|name| all.run(name, ""));
@@ -143,6 +144,7 @@ fn refusal(result: Result<Value, CallError>) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn it_stops_without_a_quorum_and_stores_an_id_once() {
     let mut all = Consortium::new().await;
     NAMES[..2].iter().for_each(|name| all.run(name, ""));

@@ -36,6 +36,9 @@ mod published;
 mod record;
 mod replica;
 mod sample;
+#[cfg(test)]
+#[path = "../../../../tests/harness/size.rs"]
+mod size;
 mod state;
 mod wire;
 

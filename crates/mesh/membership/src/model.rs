@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use crate::published::Published;
 use crate::record::check_changes;
 use crate::replica::{KeyUpdate, PageCursor, Replica};
+use crate::size::size;
 use crate::state::Change;
 use crate::wire::Page;
 use crate::{Interest, Key, MembershipConfig, ServiceSummary, Value};
@@ -67,7 +68,7 @@ fn held(replica: &Replica) -> BTreeMap<Key, Value> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: size(250, 2_000), ..ProptestConfig::default() })]
 
     #[test]
     fn a_replica_converges_to_its_origin(steps in steps(), max_tombstones in prop_oneof![Just(0_usize), Just(3), Just(1_000)]) {

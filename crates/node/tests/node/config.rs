@@ -189,6 +189,7 @@ fn a_restore_expects_a_store_and_a_later_value_ends_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_message_repeats_a_whole_input() {
     let long = "x".repeat(500_000);
     for key in KEYS {

@@ -131,6 +131,7 @@ async fn a_lost_overlay_turns_readiness_red_until_it_is_back() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_data_directory_that_takes_no_file_is_reported_with_the_error_of_the_system() {
     let parent = tempfile::tempdir().expect("a directory");
     let dir = parent.path().join("data");

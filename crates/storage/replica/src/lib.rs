@@ -31,14 +31,15 @@ mod outage;
 mod proposals;
 mod retired;
 mod run;
-#[cfg(test)]
-mod seeds;
 mod seen;
 pub mod serve;
 mod shared;
 // Only with this flag of `.cargo/config.toml` does tokio take a seed.
 #[cfg(all(test, tokio_unstable))]
 mod simulation;
+#[cfg(test)]
+#[path = "../../../../tests/harness/size.rs"]
+mod size;
 mod status;
 mod tables;
 mod verdict;
@@ -57,3 +58,12 @@ pub use proposals::{Lane, Proposal, Turn};
 pub use shared::{LogConfig, Offer, View, store_directory};
 pub use sinew_store::CACHE_BYTES;
 pub use status::{IndexRecovery, Recovery, RefilledStream, ReplicaStatus, Retirement, Status, StoreRequest};
+
+#[cfg(all(test, not(tokio_unstable)))]
+mod simulation {
+    #[test]
+    #[ignore = "the store's simulation needs `--cfg tokio_unstable` in RUSTFLAGS"]
+    fn the_store_keeps_its_promises() {
+        panic!("RUSTFLAGS replaces the flags of .cargo/config.toml; add `--cfg tokio_unstable` to it");
+    }
+}

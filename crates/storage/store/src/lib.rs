@@ -26,6 +26,9 @@ mod record;
 mod recovery;
 mod salvage;
 mod segment;
+#[cfg(test)]
+#[path = "../../../../tests/harness/size.rs"]
+mod size;
 mod state;
 mod store;
 mod synced;

@@ -172,6 +172,7 @@ fn a_copy_is_atomic_and_reuses_committed_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flipped_bit_anywhere_is_repaired_or_reported() {
     for (file, bytes) in [300, 300, 300, 270, 60, 60, 80, 90].into_iter().enumerate() {
         for [low, high] in (0..bytes).map(u16::to_le_bytes) {

@@ -147,6 +147,7 @@ fn a_power_cut_at_any_sync_of_a_sliced_merge_loses_nothing_and_brings_nothing_ba
 }
 
 #[test]
+#[ignore = "slow"]
 fn slices_keep_the_map_among_flushes_other_merges_and_a_lack_of_room() {
     for seed in 0..8 {
         let mut replica = Replica::new(seed, TABLE_BYTES);

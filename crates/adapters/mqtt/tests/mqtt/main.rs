@@ -10,4 +10,6 @@ mod naming;
 mod publishing;
 mod saving;
 mod simulation;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;
 mod support;

@@ -7,6 +7,7 @@ use sinew_access::Origin::Encrypted;
 use sinew_access::Verb::{Manage, Publish, Subscribe};
 use sinew_access::*;
 
+use crate::size::size;
 use crate::support::*;
 
 const STORED: &str = include_str!("stored/claims.toml");
@@ -133,6 +134,8 @@ fn a_new_line_for_a_shared_issuer_must_name_the_customer() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     #[test]
     fn two_groups_never_share_a_room(groups in ["[2ae=._/*>$#+ {}ü\n]{1,3}", "[2ae=._/*>$#+ {}ü\n]{1,3}"]) {
         let [ours, theirs] = groups.each_ref().map(|group| member(&[("groups", group)]).unwrap());

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use sinew_access::Origin::{Encrypted, Plaintext};
 use sinew_access::*;
 
+use crate::size::size;
 use crate::support::*;
 
 const LINES: &str = "roles.user = { publish = ['names.{name}.>'], personal.publish = ['users.{user}.>'] }\n\
@@ -13,6 +14,8 @@ const LINES: &str = "roles.user = { publish = ['names.{name}.>'], personal.publi
     clients.anna = { key = '@1', role = 'user' }";
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     #[test]
     fn any_subject_gets_topics_of_its_own(ours in "[a2b~.+/#*>$ {}ü\n]{1,4}", theirs in "[a2b~.+/#*>$ {}ü\n]{1,4}") {
         let mut node = node(LINES);

@@ -13,5 +13,7 @@ mod placeholders;
 mod properties;
 mod refusals;
 mod simulation;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;
 mod spreading;
 mod support;

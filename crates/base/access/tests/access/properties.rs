@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use sinew_access::*;
 use sinew_topic::Pattern;
 
+use crate::size::size;
 use crate::support::*;
 
 const PATTERN: &str = r"([ab$*]\.){0,2}[ab$*>]";
@@ -18,7 +19,7 @@ static TOPICS: LazyLock<Vec<String>> = LazyLock::new(|| {
 });
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(3000))]
+    #![proptest_config(ProptestConfig::with_cases(size(375, 3000)))]
 
     #[test]
     fn covers_and_overlaps_agree_with_matching(a in PATTERN, b in PATTERN) {
@@ -38,6 +39,8 @@ proptest! {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     #[test]
     fn an_unfiltered_subscription_matches_only_allowed_topics(deny in PATTERN, wanted in PATTERN) {
         let node = node(&format!("roles.local = {{ subscribe = ['*.>'], deny.subscribe = ['{deny}'] }}"));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use sinew_access::Spread;
 use sinew_wire::PeerId;
 
+use crate::size::size;
 use crate::support::*;
 
 const NODES: usize = 50;
@@ -92,6 +93,7 @@ impl Network {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revocation_reaches_all_nodes_within_a_second_at_p99() {
     let mut times = Vec::new();
     for seed in 0..40 {
@@ -110,7 +112,7 @@ fn a_revocation_reaches_all_nodes_within_a_second_at_p99() {
 #[test]
 fn two_operators_lose_no_revocation_and_a_partition_heals_within_five_seconds() {
     let mut worst = 0;
-    for seed in 0..24 {
+    for seed in 0..size(4, 24) {
         let mut network = Network::new(seed);
         network.cut = [1, 10, 25, 49][usize::from(seed % 4)];
         // The operators alternate: only one acts, or their versions tie, or one is ahead.

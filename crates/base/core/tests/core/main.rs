@@ -6,4 +6,6 @@ mod model;
 mod overflow;
 mod pacer;
 mod queue;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;
 mod window;

@@ -4,6 +4,8 @@ use crate::model::{Dropped, Message, Model, Run};
 use proptest::prelude::*;
 use sinew_core::{Batch, DropReason, Limits, Policy, Queue};
 
+use crate::size::size;
+
 #[derive(Debug, Clone)]
 enum Op {
     /// Sizes of the messages of a batch.
@@ -160,7 +162,7 @@ fn note(dropped: &mut Dropped, run: Run, reason: DropReason) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: size(250, 2_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn does_as_the_model((limits, policy, ops) in (limits(), policy())

@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use proptest::prelude::*;
 use sinew_core::{Overgranted, Overrun, ReceiveWindow, SendWindow};
 
+use crate::size::size;
+
 #[derive(Debug, Clone)]
 enum Step {
     /// Sends a message of that size if there is credit.
@@ -27,7 +29,7 @@ fn steps(max_message: usize) -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: size(125, 1_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn both_halves_agree_and_stay_in_bounds((size, max, steps) in (1..100_u64, 1..50_usize)

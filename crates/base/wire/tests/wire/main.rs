@@ -10,3 +10,5 @@ mod pack;
 mod peer;
 mod runs;
 mod samples;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;

@@ -9,6 +9,8 @@ use sinew_wire::{
     MeshControl, PeerId, codec, encode_mesh,
 };
 
+use crate::size::size;
+
 fn encoded(control: &MeshControl) -> BytesMut {
     let mut frame = BytesMut::new();
     encode_mesh(control, &mut frame);
@@ -36,6 +38,8 @@ fn mesh_control() -> impl Strategy<Value = MeshControl> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     #[test]
     fn roundtrip(control in mesh_control()) {
         let frame = encoded(&control);

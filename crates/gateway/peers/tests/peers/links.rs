@@ -32,6 +32,7 @@ async fn expect_numbers(subscriber: &mut Client, number: u32, count: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn nothing_is_lost_repeated_or_reordered_when_links_are_cut() {
     const MESSAGES: u32 = 100_000;
     let [one, other] = nodes(|setup| {

@@ -85,7 +85,7 @@ impl Crowd {
         let director = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = director.local_addr().expect("it is bound");
         let process = Command::new(std::env::current_exe().expect("this test"))
-            .args([test, "--exact", "--nocapture"])
+            .args([test, "--exact", "--include-ignored", "--nocapture"])
             .env(ROLE, format!("{address} {realm} {peers}"))
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -7,6 +7,8 @@ mod courier;
 mod crowd;
 mod fake;
 mod player;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;
 #[path = "../peers/support/mod.rs"]
 mod support;
 mod table;
@@ -35,6 +37,7 @@ const GENERATIONS: usize = 10;
 const BUSY: usize = 10;
 
 #[test]
+#[ignore = "slow"]
 fn many_peers_share_the_links_there_may_be() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.expect("a runtime");

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use proptest::prelude::*;
 use sinew_peers::pool::{Admitted, Closed, Dial, LinkId, PoolConfig, PoolFull, State, Table};
 
+use crate::size::size;
+
 const IDLE: Duration = Duration::from_secs(300);
 
 fn config(max: usize) -> PoolConfig {
@@ -77,6 +79,8 @@ fn steps(peers: u16) -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     #[test]
     fn does_what_the_naive_list_does(steps in steps(24), max in 1_usize..12, seed: u64) {
         let mut table = Table::new(config(max), seed);

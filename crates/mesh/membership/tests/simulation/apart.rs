@@ -55,6 +55,7 @@ fn heals_within_two_minutes(world: &mut World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_halves_are_one_mesh_after_a_day_apart() {
     let mut world = realm(0);
     halve(&mut world);
@@ -65,6 +66,7 @@ fn two_halves_are_one_mesh_after_a_day_apart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn short_lived_nodes_do_not_crowd_out_the_other_half() {
     let mut world = realm(100);
     halve(&mut world);

@@ -23,6 +23,7 @@ fn realm(seed: u64, nodes: usize, round_trip_ms: u64) -> World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_far_member_is_never_suspected_and_its_death_is_noticed() {
     for (seed, nodes, round_trip) in
         (0..10).flat_map(|seed| [(seed, 2, 600), (seed, 5, 600), (seed, 2, 2_000), (seed, 5, 2_000)])

@@ -97,6 +97,7 @@ fn an_idle_node_needs_four_connections_and_a_joiner_five_handshakes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_joiner_exchanges_large_states_with_all_through_its_neighbours() {
     let mut world = realm(1, 60, MANY);
     let handshakes = world.connections.handshakes;
@@ -110,6 +111,7 @@ fn a_joiner_exchanges_large_states_with_all_through_its_neighbours() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_without_rings_takes_part_for_longer_than_a_record_lives() {
     let mut world = realm(1, 30, MANY);
     world.older.insert(30);
@@ -127,6 +129,7 @@ fn a_member_without_rings_takes_part_for_longer_than_a_record_lives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn twenty_crashes_are_known_within_ten_seconds() {
     let mut world = realm(1, 200, 0);
     (0..20).for_each(|node| world.crash(node));
@@ -136,6 +139,7 @@ fn twenty_crashes_are_known_within_ten_seconds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_frozen_half_returns() {
     let mut world = realm(1, 100, 0);
     (0..50).for_each(|node| world.starve(node, 30 * SECOND));
@@ -148,6 +152,7 @@ fn a_frozen_half_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_verdicts_of_nodes_that_were_cut_off_harm_nobody_else() {
     for (apart, seconds) in [(1, 7), (1, 30), (5, 30), (30, 8), (30, 30)] {
         let mut world = realm(seconds.into(), 60, 1);

@@ -12,11 +12,15 @@ mod invariants;
 mod large;
 mod providers;
 mod scenario;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;
 mod world;
 
 use std::time::Duration;
 
 use scenario::Scenario;
+
+use crate::size::size;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -29,7 +33,7 @@ fn run(test: &str, seeds: impl Iterator<Item = u64>, scenario: impl Fn(u64) -> S
         let scenario = scenario(seed);
         if let Err(wrong) = scenario.run() {
             panic!(
-                "seed {seed}, {} nodes: {wrong}\nrepeat it: SINEW_SEED={seed} cargo test -p sinew-membership --test simulation {test}",
+                "seed {seed}, {} nodes: {wrong}\nrepeat it: SINEW_SEED={seed} cargo test -p sinew-membership --test simulation {test} -- --include-ignored",
                 scenario.nodes
             );
         }
@@ -38,8 +42,7 @@ fn run(test: &str, seeds: impl Iterator<Item = u64>, scenario: impl Fn(u64) -> S
 
 /// A quarter of the seeds for small realms: four tests, so that they run side by side.
 fn small(test: &str, quarter: u64) {
-    // The build of `cargo test` is not optimised, so only `.ci/run` asks for all seeds.
-    let default = if std::env::var_os("SINEW_ALL_SEEDS").is_some() { 1_000 } else { 100 };
+    let default = size(40, 1_000);
     let most = number("SINEW_SEED").map_or(0, |seed| seed + 1).max(number("SINEW_SEEDS").unwrap_or(default));
     run(test, (0..most).filter(|seed| seed % 4 == quarter), Scenario::small);
 }
@@ -66,10 +69,11 @@ fn small_realms_d() {
 
 #[test]
 fn a_hundred_nodes() {
-    run("a_hundred_nodes", 0..2, |seed| Scenario::large(seed, 100));
+    run("a_hundred_nodes", 0..size(1, 2), |seed| Scenario::large(seed, 100));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_nodes() {
     let mut world = Scenario::huge(0).run().expect("no rule is broken");
     world.net.loss = 0.0;

@@ -10,6 +10,7 @@ use crate::world::net::Net;
 const NODES: usize = 300;
 
 #[test]
+#[ignore = "slow"]
 fn three_hundred_nodes_with_a_provider_each_all_find_all() {
     let net = Net { loss: 0.01, duplicates: 0.0, delay: (50, 5_000), cuts: Default::default() };
     let mut world = World::new(1, NODES, net, MembershipConfig::new("simulated"));

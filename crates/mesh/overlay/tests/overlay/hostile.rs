@@ -106,6 +106,7 @@ async fn streams_are_counted() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_peer_that_does_not_say_who_it_is() {
     let victim = node(&[]).await;
     let (id, mut control) = hostile(&victim, false).await;

@@ -10,6 +10,8 @@ use sinew_observe::DropReason;
 use sinew_pubsub::{ForwardConfig, PubSubConfig, Subscription, SubscriptionSpec, Wants};
 use sinew_wire::{Control, Features, PublishResult};
 
+use crate::size::size;
+
 fn service() -> Service {
     Service::start(PubSubConfig::default())
 }
@@ -326,6 +328,8 @@ impl Worker {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     /// Whatever members do, each message is taken once, or counted as dropped.
     #[test]
     fn taken_and_dropped_make_sent(steps in prop::collection::vec(step(), 1..80)) {

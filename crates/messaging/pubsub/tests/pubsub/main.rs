@@ -9,5 +9,7 @@ mod groups;
 mod hold;
 mod pressure;
 mod report;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;
 mod support;
 mod suspended;

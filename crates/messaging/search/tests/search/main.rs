@@ -2,4 +2,6 @@
 
 mod quality;
 mod rules;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;
 mod untrusted;

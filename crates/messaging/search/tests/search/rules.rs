@@ -3,6 +3,8 @@ use sinew_search::{ABOUT, Question, Ranking, about};
 use sinew_wire::codec;
 use sinew_wire::find::FoundRow;
 
+use crate::size::size;
+
 fn described(text: &str) -> Vec<(String, String)> {
     vec![(ABOUT.to_owned(), text.to_owned())]
 }
@@ -101,6 +103,8 @@ fn a_shortlist_stays_below_64_kib() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     #[test]
     fn merged_shortlists_rank_like_one_list(
         texts in prop::collection::vec("([e-k]x ){0,6}", 1..300),

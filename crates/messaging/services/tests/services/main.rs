@@ -5,6 +5,8 @@ mod choice;
 mod find;
 mod leases;
 mod permits;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;
 #[path = "../../../../../tests/harness/soon.rs"]
 mod soon;
 

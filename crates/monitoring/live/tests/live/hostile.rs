@@ -44,6 +44,7 @@ fn check(window: &Window) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn floods_grow_nothing_beyond_its_bounds() {
     let start = Instant::now();
     let mut aggregate = Aggregate::new(peer(0), "default", start);

@@ -3,4 +3,6 @@
 mod aggregate;
 mod hostile;
 mod ring;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;
 mod windows;

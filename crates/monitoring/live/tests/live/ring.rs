@@ -7,6 +7,8 @@ use sinew_live::{Batcher, Ring, Routed};
 use sinew_wire::PeerId;
 use sinew_wire::live::{Batch, Kind, MAX_BATCH_BYTES, MAX_EVENTS, Outcome};
 
+use crate::size::size;
+
 proptest! {
     #[test]
     fn the_oldest_go_and_each_is_counted(capacity in 1_usize..20, steps in prop::collection::vec(0_u8..12, 0..300)) {
@@ -85,7 +87,7 @@ fn batches_end_at_their_bounds() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(size(3, 32)))]
 
     #[test]
     fn any_events_fit(names in prop::collection::vec("[a-z]{1,3}|[a-z]{400,512}", 0..2_000), providers in 0_usize..2_000) {

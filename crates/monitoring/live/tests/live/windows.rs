@@ -11,6 +11,8 @@ use sinew_wire::PeerId;
 use sinew_wire::call::Status;
 use sinew_wire::live::{Batch, Event, Kind, Outcome};
 
+use crate::size::size;
+
 fn peer(n: usize) -> PeerId {
     let mut key = [0; 32];
     key[..8].copy_from_slice(&(n as u64).to_le_bytes());
@@ -148,7 +150,7 @@ fn run(events: &[Happened], every: usize) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(size(3, 48)))]
 
     #[test]
     fn as_if_every_event_were_kept(events in prop::collection::vec(happened(60), 1..600)) {

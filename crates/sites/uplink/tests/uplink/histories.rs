@@ -17,6 +17,7 @@ use sinew_wire::stream::{
 };
 
 use crate::disk::Disk;
+use crate::size::size;
 
 const YEAR_MS: u64 = 365 * 86_400_000;
 
@@ -294,7 +295,7 @@ fn world(seed: u64) -> World {
 
 #[test]
 fn each_message_arrives_once_or_is_counted_whatever_befalls_the_disks() {
-    let seeds = std::env::var("SINEW_UPLINK_SEEDS").map_or(180, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("SINEW_UPLINK_SEEDS").map_or_else(|_| size(36, 180), |seeds| seeds.parse().unwrap());
     let failed = (0..seeds).filter_map(|seed| Some((seed, world(seed).run().err()?)));
     assert_eq!(failed.take(20).collect::<Vec<_>>(), []);
 }

@@ -8,5 +8,7 @@ mod histories;
 mod pages;
 mod pipe;
 mod rules;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;
 mod tree;
 mod untrusted;

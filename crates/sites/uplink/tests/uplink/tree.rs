@@ -11,6 +11,8 @@ use sinew_topic::Pattern;
 use sinew_uplink::message::{Message, decode, encode};
 use sinew_uplink::{Filters, Lane, Pipe, Received, Wanted};
 
+use crate::size::size;
+
 /// The owner of a realm's own subscriptions.
 const LOCAL: usize = usize::MAX;
 
@@ -242,7 +244,7 @@ fn simulate(seed: u64, bug: Option<Bug>) -> Result<(), String> {
 
 #[test]
 fn subscribers_get_each_message_once_and_in_order_and_wants_end_with_them() {
-    (0..200).for_each(|seed| assert_eq!(simulate(seed, None), Ok(()), "seed {seed}"));
+    (0..size(10, 200)).for_each(|seed| assert_eq!(simulate(seed, None), Ok(()), "seed {seed}"));
 }
 
 #[test]
@@ -273,8 +275,9 @@ fn many_patterns_become_one_and_return_without_a_gap() {
     assert_eq!((world.wants_across_links(), world.realms[leaf].delivered.len()), (10, 400));
 }
 
+/// Takes 620 MiB.
 #[test]
-#[ignore = "takes 20 s and 620 MiB"]
+#[ignore = "slow"]
 fn a_hundred_thousand_leaves() {
     let (mut world, mut leaves) = (World::new(), Vec::new());
     for region in 0..10 {

@@ -15,6 +15,7 @@ use crate::error::StoreError;
 use crate::fuzz::sample;
 use crate::memory::{Damage, MemoryDisk};
 use crate::recovery::{Opened, open};
+use crate::size::size;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -52,7 +53,7 @@ fn save(opened: &mut Opened) -> Result<(), StoreError> {
 
 #[test]
 fn tables_are_an_ordered_map_that_a_power_cut_sets_back_to_the_last_state_file() {
-    for seed in 0..30 {
+    for seed in 0..size(2, 30) {
         let (mut random, (disk, directory, mut opened)) = (SmallRng::seed_from_u64(seed), in_memory());
         let (mut model, mut saved) = (Model::new(), Model::new());
         for step in 0..150_u32 {

@@ -10,6 +10,7 @@ use sinew_wire::stream::{
 
 use crate::formats::stored;
 use crate::ruled::{consume, details, numbers, with_rules};
+use crate::size::size;
 use crate::support::{TestLog, on};
 
 const WORKER: u64 = u64::MAX - 1;
@@ -101,6 +102,8 @@ impl Leader {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     #[test]
     fn nobody_can_tell_that_messages_were_leased_ahead(steps in prop::collection::vec((0..18_u8, 1..50_u64), 0..60)) {
         let mut plain = Leader::new();

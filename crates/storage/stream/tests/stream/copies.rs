@@ -124,6 +124,7 @@ fn simulate(seed: u64, is_apart: bool) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_leaves_store_each_message_once_and_in_order_through_kills() {
     (0..200).for_each(|seed| assert!(simulate(seed, false), "seed {seed}"));
 }

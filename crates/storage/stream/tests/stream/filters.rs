@@ -9,6 +9,7 @@ use sinew_wire::stream::{
 };
 
 use crate::ruled::{consume, with_rules};
+use crate::size::size;
 use crate::support::{CLIENT, TestLog, entries, fetch, on};
 
 fn stream(format: u8) -> TestLog {
@@ -48,6 +49,7 @@ fn a_write_changes_only_the_consumers_that_match_it_and_the_others_move_past_it(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_consumer_finds_a_device_in_one_step_but_not_in_a_log_that_older_replicas_apply() {
     for (format, found) in [(FILTERS_FORMAT, 3), (RULES_FORMAT, 1)] {
         let mut log = stream(format);
@@ -67,7 +69,7 @@ fn consumers_and_readers_get_what_a_scan_finds() {
     const FILTERS: [&[&str]; 6] =
         [&["s.0.>"], &["s.1.>"], &["s.1.0", "s.12.>", "s.12.1"], &["s.*.2"], &["s.3.1"], &["s.none.>"]];
 
-    for seed in 0..12 {
+    for seed in 0..size(1, 12) {
         let mut random = StdRng::seed_from_u64(seed);
         let mut log = stream(FILTERS_FORMAT);
         let mut stored = Vec::new();

@@ -63,6 +63,7 @@ fn unknown_versions_and_truncated_snapshots_are_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_changed_byte_causes_a_panic() {
     for original in [stored("batch-1"), stored("snapshot-1"), stored("batch-4"), stored("batch-5")] {
         for at in 0..original.len() {

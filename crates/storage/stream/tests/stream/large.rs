@@ -32,6 +32,7 @@ fn messages(log: &TestLog) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tighter_retention_takes_several_batches_and_survives_a_restart() {
     type Change = fn(&mut StreamConfig);
     let changes: [(Change, u64); 3] = [
@@ -77,6 +78,7 @@ fn a_purge_takes_steps_and_needs_the_switch() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_consumer_counts_its_backlog_while_it_works() {
     let (mut log, _) = large_stream();
     fill(&mut log, "s.a", 40_000);
@@ -109,6 +111,7 @@ fn one_pull_gets_past_any_number_of_delayed_jobs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rare_topic_is_found_among_many_messages() {
     let (log, _) = large_stream();
     let rare = Fetch { topics: vec!["s.first".to_owned(), "s.z".to_owned()], filtered: true, ..fetch(1) };
@@ -122,6 +125,7 @@ fn a_rare_topic_is_found_among_many_messages() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rare_prefix_is_found_in_one_step_and_any_other_wildcard_in_several() {
     let mut log = TestLog::with(StreamConfig::new("s", ["s.>"]));
     for (topic, runs) in [("s.w.b", 1), ("s.a", 20_000), ("s.w.c", 1), ("s.x.a", 3_000), ("s.w.a", 2), ("s.a", 20_000)]
@@ -149,6 +153,7 @@ fn a_rare_prefix_is_found_in_one_step_and_any_other_wildcard_in_several() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn topics_are_listed_in_pages_that_name_nothing_outside_the_filter() {
     let mut log = TestLog::with(StreamConfig::new("s", ["s.>"]));
     for (topic, runs) in [("s.a.yes", 70_000), ("s.c.yes", 2)] {

@@ -22,6 +22,8 @@ mod ruled;
 mod rules;
 mod schedules;
 mod series;
+#[path = "../../../../../tests/harness/size.rs"]
+mod size;
 mod sources;
 mod support;
 mod transactions;

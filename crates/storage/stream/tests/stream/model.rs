@@ -11,6 +11,7 @@ use proptest::test_runner::RngSeed;
 use sinew_stream::{Item, State};
 use sinew_wire::stream::{Append, Operation, Rejection, Response, Sequence, StreamConfig, StreamLimit, Verdict, Which};
 
+use crate::size::size;
 use crate::support::{CLIENT, TestLog, entries, on, scope};
 
 fn restart(log: &mut TestLog) {
@@ -53,7 +54,7 @@ impl Job {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: size(16, 128), rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn retention_keeps_exactly_the_expected_messages(

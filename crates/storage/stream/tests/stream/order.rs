@@ -10,6 +10,7 @@ use sinew_wire::stream::{
 
 use crate::jobs::{listed, order, queue};
 use crate::ruled::{consume, details, numbers};
+use crate::size::size;
 use crate::support::{TestLog, on};
 
 const MAX_DELIVERIES: u32 = 3;
@@ -163,6 +164,8 @@ fn has_leftovers(log: &TestLog) -> bool {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     #[test]
     fn only_the_oldest_job_of_a_key_runs_and_no_key_waits_for_another(kind in 0..3, steps in prop::collection::vec(step(), 0..60)) {
         let (mut log, most_at_once) = match kind {

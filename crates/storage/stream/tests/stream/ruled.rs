@@ -12,6 +12,7 @@ use sinew_wire::stream::{
 };
 
 use crate::formats::stored;
+use crate::size::size;
 use crate::support::{TestLog, entries, on, scope};
 
 fn define(log: &mut TestLog, config: StreamConfig, rules: StreamRules) -> Response {
@@ -244,6 +245,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     /// An interest stream has exactly what a consumer needs, and each consumer gets all of that, within its limit.
     #[test]
     fn an_interest_stream_keeps_what_is_needed(steps in prop::collection::vec(step(), 1..80)) {

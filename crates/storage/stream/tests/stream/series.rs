@@ -5,6 +5,7 @@ use sinew_stream::{Item, PLAIN_WRITES_FORMAT, Refill};
 use sinew_wire::stream::{Append, Operation, Rejection, Response, Sequence, Series, StreamConfig, WhenFull};
 
 use crate::formats::stored;
+use crate::size::size;
 use crate::support::{CLIENT, TestLog, entries, on};
 
 type Write = (Operation, Vec<u8>);
@@ -43,6 +44,8 @@ fn singly(log: &mut TestLog, first: usize, writes: &[Write]) -> Vec<Response> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     #[test]
     fn writes_have_one_effect_however_they_are_joined_lost_and_repeated(
         messages in prop::collection::vec(("s\\.a|s\\.b|other", "[xy]?", "[a-z]{0,9}"), 16),

@@ -11,6 +11,7 @@ mod world;
 use std::ops::Range;
 
 use self::world::World;
+use crate::size::size;
 
 /// The length of one step, in milliseconds.
 const STEP_MS: u64 = 200;
@@ -38,7 +39,7 @@ impl Dice {
 
 fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var("SINEW_SEEDS") else {
-        return 0..if std::env::var_os("SINEW_ALL_SEEDS").is_some() { 48 } else { 12 };
+        return 0..size(12, 48);
     };
 
     let number = |text: &str| text.parse::<u64>().expect("SINEW_SEEDS is FROM..TO, or one seed");

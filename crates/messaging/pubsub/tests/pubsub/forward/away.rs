@@ -9,6 +9,7 @@ use sinew_pubsub::{ForwardConfig, PubSubConfig, SubscriptionSpec};
 use sinew_wire::{Control, Features};
 
 use super::{acked, confirm_all, pattern, results, rt, wide_open};
+use crate::size::size;
 use crate::support::mesh::{Mesh, node_id};
 use crate::support::{Client, Seen};
 
@@ -232,6 +233,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     /// Whatever nodes and links do, every subscriber that stays knows of every message.
     #[test]
     fn received_and_missed_make_sent(steps in prop::collection::vec(step(), 1..150)) {

@@ -8,6 +8,7 @@ use sinew_observe::DropReason;
 use sinew_pubsub::{ForwardConfig, PubSubConfig, Wants};
 
 use super::{pattern, results, rt, tally, wide_open};
+use crate::size::size;
 use crate::support::mesh::Mesh;
 use crate::support::{Client, Options, Seen};
 
@@ -78,6 +79,8 @@ fn publishers(mesh: &Mesh) -> Vec<Client> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
+
     /// Whatever links do, below overload everything arrives once and in order, and acknowledgements are exact.
     #[test]
     fn broken_links_lose_and_repeat_nothing(

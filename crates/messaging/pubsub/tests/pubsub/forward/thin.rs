@@ -7,6 +7,7 @@ use sinew_pubsub::{ForwardConfig, PubSubConfig};
 use sinew_wire::Policy;
 
 use super::{rt, tally, wide_open};
+use crate::size::size;
 use crate::support::mesh::Mesh;
 use crate::support::{Client, Options};
 
@@ -88,7 +89,7 @@ async fn the_backlog_is_replaced_only_while_all_subscribers_want_the_latest() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(size(4, 32)))]
 
     #[test]
     fn each_publisher_keeps_its_order_and_every_loss_is_told(steps in prop::collection::vec(0..4_usize, 0..90)) {

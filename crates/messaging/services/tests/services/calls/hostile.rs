@@ -9,6 +9,7 @@ use sinew_wire::call::{CallFrame, Data, DataFlags, Flags, Reply, Request, Status
 use sinew_wire::{CachePolicy, Procedure, ProviderHealth};
 
 use super::support::{World, data, frames, request};
+use crate::size::size;
 
 const NAMES: [&str; 4] = ["plain", "kept", "nobody", "a..b"];
 
@@ -120,7 +121,7 @@ impl Hostile {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: size(18, 150), max_shrink_iters: 2_000, ..ProptestConfig::default() })]
     #[test]
     fn whatever_clients_send(all in prop::collection::vec(sent(), 1..250)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -10,6 +10,7 @@ use sinew_wire::Procedure;
 use sinew_wire::call::{CallFrame, Request, Status};
 
 use super::support::{World, frames, request};
+use crate::size::size;
 
 const NODES: u8 = 3;
 const NAMES: [&str; 2] = ["once", "twice"];
@@ -287,7 +288,7 @@ fn check(call: &Call) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: size(18, 150), max_shrink_iters: 2_000, ..ProptestConfig::default() })]
     #[test]
     fn every_call_ends_once_and_truly(steps in prop::collection::vec(step(), 1..250), return_ms in 0..20_u64) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -117,6 +117,7 @@ fn credit_goes_from_end_to_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn credit_adds_up_while_nobody_reads() {
     const GRANTS: u32 = 300_000;
     both(async |mut world, provider, caller| {

@@ -144,6 +144,7 @@ async fn call(calls: Calls, session: u64) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn from_many_threads_every_call_ends_once() {
     let realm = Realm::default();
     let nodes = [node(&realm, 201), node(&realm, 202)];

@@ -11,6 +11,8 @@ use sinew_services::choice::{
 use sinew_wire::call::Strategy as By;
 use sinew_wire::{PeerId, ProviderHealth};
 
+use crate::size::size;
+
 const BREAKER: BreakerConfig = BreakerConfig {
     failures: 4,
     network_failures: 3,
@@ -260,7 +262,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: size(50, 400), ..ProptestConfig::default() })]
 
     /// The balancer picks an available instance whenever one exists, sends one probe at a time, and keeps its counts
     /// right.

@@ -116,6 +116,7 @@ fn assert_even(counts: &[u64], within: f64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn equals_share_evenly() {
     for providers in [2, 4, 10] {
         for at_once in [1, 8, 64] {
@@ -139,6 +140,7 @@ fn a_short_pause_costs_a_provider_few_calls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_one_is_avoided() {
     for at_once in [1, 8, 64] {
         let mut world = World::new(&remotes(4), &[200, 200, 2_000, 200]);
@@ -207,6 +209,7 @@ fn a_local_whose_first_answer_was_slow_is_preferred_again_within_3_s() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn newcomers_begin_slowly() {
     let mut world = World::new(&remotes(3), &[200; 4]);
     world.run(1_000, 8);

@@ -396,6 +396,7 @@ pub(crate) async fn beside_a_bare_one(config: DiscoveryConfig) -> (Node, Bare) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn invalid_answers_are_rejected_and_counted() {
     let limits = DiscoveryConfig { fetch_timeout: Duration::from_secs(2), cache_ttl: Duration::ZERO, ..config() };
     let (node, mut bare) = beside_a_bare_one(limits).await;
@@ -629,6 +630,7 @@ async fn a_set_in_use_is_refreshed_in_the_background() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn four_thousand_concurrent_lookups_all_succeed() {
     // Default limits: four times the concurrent fetches and the burst of questions. Only the time is generous.
     let timeout = 3 * TIMEOUT;

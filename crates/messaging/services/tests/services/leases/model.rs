@@ -8,6 +8,8 @@ use proptest::prelude::*;
 use sinew_services::leases::{AnnounceError, ChangeSet, Ended, LeaseId, Limits, Offer, Owner, Registry, Snapshot};
 use sinew_wire::PeerId;
 
+use crate::size::size;
+
 const NAMES: [&str; 4] = ["a", "a.b", "b", "c.d.e"];
 
 fn limits() -> Limits {
@@ -168,7 +170,7 @@ fn pairs(bytes: usize) -> Vec<(String, String)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: size(64, 512), ..ProptestConfig::default() })]
 
     #[test]
     fn does_what_a_list_does(steps in prop::collection::vec(step(), 1..120)) {

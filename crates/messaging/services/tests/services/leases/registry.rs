@@ -79,6 +79,7 @@ fn replicas_of_one_identity_each_get_a_quota_but_cannot_fill_the_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_registry_refuses_and_goes_on() {
     let mut registry = Registry::new(Limits { services: 100_000, ..Limits::default() });
     let now = Instant::now();

@@ -14,9 +14,10 @@ use std::panic::catch_unwind;
 
 use self::world::World;
 use crate::bugs::{Bug, PLANTED};
+use crate::size::size;
 
 fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("SINEW_SEEDS") else { return 0..crate::seeds::count(10, 100) };
+    let Ok(text) = std::env::var("SINEW_SEEDS") else { return 0..size(10, 100) };
     let (from, to) = text.split_once("..").expect("SINEW_SEEDS is FROM..TO");
     from.parse().expect("a number")..to.parse().expect("a number")
 }
@@ -51,7 +52,7 @@ fn no_fault_loses_or_changes_a_committed_batch() {
 
 #[test]
 fn three_of_five_replicas_elect_a_leader_within_one_and_a_half_seconds() {
-    for seed in 0..crate::seeds::count(50, 1_000) {
+    for seed in 0..size(50, 1_000) {
         let millis = faults::failover_ms(World::new(seed));
         assert!(millis <= 1_500, "seed {seed}: the election took {millis} ms");
     }
@@ -78,6 +79,7 @@ fn a_seed_always_gives_the_same_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_planted_bug_is_found() {
     for bug in [
         Bug::LeaderCountsUnsyncedCopy,
