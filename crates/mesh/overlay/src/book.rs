@@ -147,6 +147,11 @@ impl AddressBook {
         }
     }
 
+    /// Whether the member has gone down without having failed.
+    pub(crate) fn has_left(&self, peer: &PeerId) -> bool {
+        self.entries.peek(peer).is_some_and(|entry| entry.departed && !entry.gone)
+    }
+
     /// Removes the members that have gone down, except those that are remembered.
     pub(crate) fn forget_departed(&mut self, is_remembered: impl Fn(&PeerId) -> bool) {
         let departed = self.entries.iter().filter(|(_, entry)| entry.departed).map(|(peer, _)| *peer);

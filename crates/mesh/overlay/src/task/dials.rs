@@ -184,6 +184,11 @@ impl Task {
             && self.dial(DialOpts::peer_id(libp2p_id).build()).is_ok()
     }
 
+    /// Multicast DNS lists a node for minutes after its goodbye. By then its port may belong to the next program.
+    pub(super) fn nearby_nodes(&self) -> impl Iterator<Item = PeerId> {
+        self.nearby.keys().filter_map(peer_id::from_libp2p).filter(|peer| !self.shared.book.lock().has_left(peer))
+    }
+
     /// Dials the nodes that multicast DNS has found, and the members of an earlier run that have not answered yet.
     pub(super) fn dial_candidates(&mut self, now: Instant) {
         let has_peers = self.peers.values().any(Peer::is_member);
@@ -191,7 +196,7 @@ impl Task {
         self.config.remembered.retain(|(peer, _)| !is_over && !self.peers.get(peer).is_some_and(Peer::is_member));
 
         let remembered = self.config.remembered.iter().map(|(peer, _)| *peer);
-        let mut candidates: Vec<_> = self.nearby.keys().filter_map(peer_id::from_libp2p).chain(remembered).collect();
+        let mut candidates: Vec<_> = self.nearby_nodes().chain(remembered).collect();
         candidates.retain(|peer| !self.is_on_demand(peer));
         candidates.shuffle(&mut rand::rng());
 

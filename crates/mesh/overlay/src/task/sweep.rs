@@ -237,8 +237,7 @@ impl Task {
 
     fn nearby_candidates(&self) -> Vec<PeerId> {
         let is_foreign = |peer: &PeerId| self.peers.get(peer).is_some_and(|entry| entry.foreign.is_some());
-        let found = self.nearby.keys().filter_map(peer_id::from_libp2p);
-        found.filter(|peer| !self.backoff.has_failed(peer) && !is_foreign(peer)).collect()
+        self.nearby_nodes().filter(|peer| !self.backoff.has_failed(peer) && !is_foreign(peer)).collect()
     }
 
     pub(super) fn publish_snapshots(&mut self) {

@@ -59,3 +59,16 @@ async fn an_mdns_peer_is_remembered_until_its_last_address_expires() {
         assert_eq!(task.nearby.contains_key(&peer), remembered);
     }
 }
+
+#[tokio::test]
+async fn an_mdns_peer_is_dialled_again_if_it_has_failed_but_not_if_it_has_left() {
+    let (mut task, libp2p_id) = task();
+    task.on_swarm(SwarmEvent::Behaviour(BehaviourEvent::Mdns(mdns::Event::Discovered(vec![(libp2p_id, address(1))]))));
+    let peer = task.nearby_nodes().next().unwrap();
+
+    task.shared.book.lock().set_member(peer, None);
+    assert_eq!(task.nearby_nodes().count(), 0);
+
+    task.shared.book.lock().set_gone(peer);
+    assert_eq!(task.nearby_nodes().count(), 1);
+}
