@@ -91,11 +91,14 @@ def test_a_slow_store_costs_a_sleeping_sensor_no_reading(nodes):
 
     with connect_persistently(node, b"sensor") as sensor:
         replica.pause()
-        sensor.sendall(packets((1, "second")) + DISCONNECT)
+        # The reading must wait behind another write, because one that is on its way is stored in any case.
+        sensor.sendall(packets((0, "second")))
+        wait_until(lambda: node.metric("sinew_store_waiting_bytes") > 0, "a write is open")
+        sensor.sendall(packets((1, "third")) + DISCONNECT)
     wait_until(lambda: node.metric("sinew_mqtt_offline_sessions") == 1, "the session is offline")
     replica.resume()
 
-    wait_until(lambda: stored(node) == ["first", "second"], "the reading is stored")
+    wait_until(lambda: stored(node) == ["first", "second", "third"], "the reading is stored")
     assert node.metric("sinew_store_withdrawn_total") == 0
 
 
