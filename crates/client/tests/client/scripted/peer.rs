@@ -157,6 +157,8 @@ impl Peer {
         loop {
             match self.next_of_all().await {
                 Got::Control(Control::PROBE) => self.send(Control::WatchEnded { request: 0, refusal: None }).await,
+                // A heartbeat, which a slow machine can put between any two frames.
+                Got::Control(Control::Pong { nonce: 0 }) => {}
                 got => return got,
             }
         }
