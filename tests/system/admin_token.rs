@@ -33,9 +33,9 @@ async fn other_hosts_need_the_token_and_every_command_sends_it() -> Result<()> {
     assert_eq!(sinew(&["healthcheck", "--admin", &asked]).await?.code, Some(0));
     // The doctor has the configuration of the node, and in it the token.
     let place = node.data_dir().to_str().context("a plain path")?;
-    let doctor = sinew(&["doctor", "--admin", &asked, "--data-dir", place, "--admin-token", token]).await?;
+    let doctor = sinew(&["doctor", "--open", "--admin", &asked, "--data-dir", place, "--admin-token", token]).await?;
     ensure!(doctor.stdout.contains("says that it is ready"), "{}", doctor.stdout);
-    let doctor = sinew(&["doctor", "--admin", &asked, "--data-dir", place]).await?;
+    let doctor = sinew(&["doctor", "--open", "--admin", &asked, "--data-dir", place]).await?;
     ensure!(doctor.code == Some(1) && doctor.stdout.contains("asks for its admin token"), "{}", doctor.stdout);
     Ok(())
 }
@@ -50,7 +50,7 @@ async fn the_doctor_finds_the_token_that_a_node_has_made() -> Result<()> {
 
     let place = node.data_dir().to_str().context("a plain path")?;
     assert_eq!(sinew(&["peers", "--admin", &asked]).await?.code, Some(6));
-    let doctor = sinew(&["doctor", "--admin", &asked, "--data-dir", place]).await?;
+    let doctor = sinew(&["doctor", "--open", "--admin", &asked, "--data-dir", place]).await?;
     ensure!(doctor.stdout.contains("says that it is ready"), "{}", doctor.stdout);
     let kept = std::fs::read_to_string(node.data_dir().join("admin-token"))?;
     let peers = sinew(&["peers", "--admin", &asked, "--admin-token", kept.trim()]).await?;
