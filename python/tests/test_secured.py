@@ -2,6 +2,7 @@
 
 import json
 import pathlib
+import shutil
 import subprocess
 import sys
 import time
@@ -123,13 +124,19 @@ def test_no_way_of_meeting_admits_a_node_without_a_valid_invite(hosts):
         assert printed(host.python(SWITCH, invite=valid, data_dir=f"{number}-valid", **way)) == "house True 1"
 
 
-def test_a_named_host_needs_only_its_mesh_port(hosts):
+@pytest.mark.skipif(not shutil.which("nft"), reason="needs nftables")
+@pytest.mark.parametrize("protocol", ["udp", "tcp"])
+def test_a_named_host_needs_only_its_mesh_port(hosts, protocol):
     desk, pc, other, _ = hosts
+    rules = f"type filter hook input priority 0; policy drop; iif lo accept; {protocol} dport 4500 accept;"
+    subprocess.run([*pc.enter, "nft", f"table inet wall {{ chain input {{ {rules} }}; }}"], check=True)
+
     operator = Operator(desk, "--at 10.0.0.2 --dir secrets")
     options = {"invite": operator.invite, "settings": {"mesh.mdns": False}}
     member(pc, **options)
     member(other, **options, wait_for_peers=1)
 
+    wait_until(lambda: [node["state"] for node in operator.run("realm")["nodes"]] == ["current"] * 2)
     assert operator.run("role reader --subscribe a")["nodes"] == 2
     assert operator.run("role writer --publish a --server quic://10.0.0.3")["nodes"] == 2
 

@@ -1,7 +1,6 @@
 //! What the access commands share: the operator's files, and reading and changing the list on the nodes.
 
 pub(crate) mod archive;
-pub(crate) mod candidates;
 pub(crate) mod change;
 pub(crate) mod clock;
 pub(crate) mod files;
@@ -10,4 +9,5 @@ pub(crate) mod key_file;
 pub(crate) mod offline;
 pub(crate) mod outcome;
 pub(crate) mod prompt;
+mod search;
 pub(crate) mod session;

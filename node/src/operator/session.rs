@@ -5,30 +5,30 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use futures::{StreamExt, stream};
-use sinew_access::report::{AccessError, NodeReport};
+use sinew_access::report::{AccessError, NodeReport, NodeState};
 use sinew_access::{
     Access, Certificate, Client, Credential, Entry, Head, List, NodeAdmission, Realm, SignedList, Spread, Version,
 };
 use sinew_client::PeerId;
 use sinew_link::{Address, Dialer, Identity, LinkConfig};
-use sinew_peers::AccessClient;
+use sinew_peers::{AccessClient, FoundMember};
+use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::archive::Archive;
-use super::candidates::{self, Candidate};
-use super::clock;
 use super::key_file::{KeyFile, addresses};
+use super::{clock, search};
 use crate::cli::Common;
 use crate::exit::{Code, code_of, failure, words};
 
 /// The delay before the next server is dialled in parallel.
 const HEAD_START: Duration = Duration::from_millis(300);
 
-/// The same for the members that a search has found. Each would ask all nodes for their state.
+/// The same for the members that a search has found.
 const NEXT_MEMBER: Duration = Duration::from_secs(1);
 
-/// Addresses of such members that are tried.
-const MAX_FOUND: usize = 8;
+/// How many such members are tried.
+const MAX_FOUND: u32 = 8;
 
 /// How long the other nodes get to have their lists confirmed by the connected node, and the pause between checks.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(5);
@@ -47,15 +47,17 @@ pub(crate) struct Connector {
     pub(crate) members_only: bool,
     /// Whether any member on this host or in the local network will do, besides `servers`.
     pub(crate) searches_nearby: bool,
-    /// The node of the last contact, which is tried first.
-    last: Option<Candidate>,
+    /// Whether the last contact came from a search. The next search then does not wait for `servers`.
+    has_searched: bool,
+    /// Held while a node asks all others for their state, which opens a link to each.
+    surveying: Mutex<()>,
     identity: Identity,
     dialer: Dialer,
 }
 
 /// A node that has the newest list known to either side.
 struct Contact {
-    candidate: Candidate,
+    server: Address,
     client: AccessClient,
     spread: Spread,
     nodes: Vec<NodeReport>,
@@ -71,7 +73,8 @@ impl Connector {
             archive: None,
             members_only: false,
             searches_nearby: false,
-            last: None,
+            has_searched: false,
+            surveying: Mutex::default(),
             identity,
             dialer,
         }
@@ -101,21 +104,21 @@ impl Connector {
     }
 
     async fn first_contact(&self, spread: &Spread) -> Result<Contact> {
-        let others = self.servers.iter().cloned().map(Candidate::named).filter(|it| Some(it) != self.last.as_ref());
-        let named = (0..).map(|position| HEAD_START * position).zip(self.last.iter().cloned().chain(others));
+        let named = (0..).zip(&self.servers).map(|(position, server)| (HEAD_START * position, server.clone(), None));
 
-        let found = candidates::search(&self.realm, &self.identity, &self.servers, self.searches_nearby, self.timeout);
-        let found = found
-            .filter(|it| std::future::ready(!self.servers.contains(&it.server) && it.may_be_member(spread.access())));
-        let found = stream::iter(u32::from(self.last.is_some())..)
-            .map(|position| NEXT_MEMBER * position)
-            .zip(found)
-            .take(MAX_FOUND);
+        let delay = if self.servers.is_empty() || self.has_searched { Duration::ZERO } else { HEAD_START * 2 };
+        let is_worthwhile =
+            |it: &FoundMember| !self.servers.contains(&it.address) && search::may_be_member(it, spread.access());
+        let found =
+            search::members(&self.realm, &self.identity, &self.servers, self.searches_nearby, delay, self.timeout)
+                .filter(|member| std::future::ready(is_worthwhile(member)))
+                .zip(stream::iter(0..MAX_FOUND))
+                .map(|(member, position)| (NEXT_MEMBER * position, member.address.clone(), Some(member)));
 
-        let attempt = |(delay, candidate): (Duration, Candidate)| async move {
+        let attempt = |(delay, server, found)| async move {
             sleep(delay).await;
-            let contact = timeout(self.timeout + REQUEST_TIME, self.contact(&candidate, spread.clone())).await;
-            contact.unwrap_or_else(|_| Err(anyhow!("{} does not answer", candidate.server)))
+            let contact = timeout(self.timeout + REQUEST_TIME, self.contact(&server, found, spread.clone())).await;
+            contact.unwrap_or_else(|_| Err(anyhow!("{server} does not answer")))
         };
         let mut attempts = pin!(stream::iter(named).chain(found).map(attempt).buffer_unordered(usize::MAX));
         let (mut code, mut problems) = (Code::CannotConnect, String::new());
@@ -142,22 +145,31 @@ impl Connector {
         Err(failure(code, format!("cannot use any node of realm {}:{problems}\n{next}", self.realm.name())))
     }
 
-    async fn contact(&self, candidate: &Candidate, mut spread: Spread) -> Result<Contact> {
-        let server = &candidate.server;
-        let link = self.dialer.dial(server).await?;
+    async fn contact(&self, server: &Address, found: Option<FoundMember>, mut spread: Spread) -> Result<Contact> {
+        let (link, shown) = match found {
+            Some(FoundMember { link, certificate, .. }) => (link, Some(certificate)),
+            None => (self.dialer.dial(server).await?, None),
+        };
+        let key = link.peer();
+        let is_trusted = |access: &Access| shown.as_ref().is_none_or(|shown| search::is_admitted(key, shown, access));
+
         let failed = |error: AccessError| {
             let code = if matches!(error, AccessError::Denied(_)) { Code::Denied } else { Code::CannotConnect };
             let next = if error == AccessError::NoList { "; run on the operator's machine: sinew realm" } else { "" };
             failure(code, format!("{server}: {error}{next}"))
         };
         let mut client = AccessClient::open(link, self.realm.name()).await.map_err(failed)?;
-        let is_trusted = candidate.is_trusted(client.node(), spread.access());
-        Self::fetch(&mut client, &mut spread, is_trusted).await.map_err(failed)?;
+        let may_offer = is_trusted(spread.access());
+        Self::fetch(&mut client, &mut spread, may_offer).await.map_err(failed)?;
+
+        // Members that were found take turns. Otherwise a slow survey would make each of them dial the whole realm.
+        let _surveying =
+            if shown.is_some() { Some(self.surveying.lock().await) } else { self.surveying.try_lock().ok() };
         let mut nodes = client.status().await.map_err(failed)?;
         let signed = spread.access().signed().with_context(|| format!("{server} has no access list"))?;
         let own = nodes.iter().find(|node| node.key == client.node());
         let own = own.filter(|node| !self.members_only || is_member(spread.access(), node));
-        let own = own.filter(|node| candidate.is_trusted(node.key, spread.access()));
+        let own = own.filter(|_| is_trusted(spread.access()));
         let own = own.with_context(|| format!("{server} cannot prove that it is a node of {}", self.realm.name()))?;
         if own.head != Some(signed.head().to_string()) {
             client.offer(signed).await.map_err(failed)?;
@@ -174,7 +186,7 @@ impl Connector {
             sleep(CONFIRMATION_PAUSE).await;
             nodes = client.status().await.map_err(failed)?;
         }
-        Ok(Contact { candidate: candidate.clone(), client, spread, nodes })
+        Ok(Contact { server: server.clone(), client, spread, nodes })
     }
 
     /// Fetches the node's list. A node that has none, or none signed with this realm key, first gets ours.
@@ -220,7 +232,7 @@ impl Session {
 
     /// The address of the connected node.
     pub(crate) const fn server(&self) -> &Address {
-        &self.contact.candidate.server
+        &self.contact.server
     }
 
     /// The connected node first.
@@ -266,7 +278,13 @@ impl Session {
         if client.sync(spread).await.is_ok()
             && let Ok(reports) = client.status().await
         {
-            *nodes = reports;
+            // A node that has confirmed this list still has it, even if it misses one survey.
+            let head = spread.access().signed().map(|signed| signed.head().to_string());
+            let or_earlier = |report: NodeReport| {
+                let earlier = nodes.iter().find(|it| it.key == report.key && it.head == head);
+                earlier.filter(|_| report.state == NodeState::Silent).cloned().unwrap_or(report)
+            };
+            *nodes = reports.into_iter().map(or_earlier).collect();
             return Ok(());
         }
         self.reconnect().await
@@ -274,7 +292,8 @@ impl Session {
 
     /// Keeps a copy of the list, and tries the same server first next time.
     fn remember(&mut self) {
-        self.connector.last = Some(self.contact.candidate.clone());
+        self.connector.servers.sort_by_key(|server| *server != self.contact.server);
+        self.connector.has_searched = !self.connector.servers.contains(&self.contact.server);
         // The key's directory is often read-only in CI, and the nodes have the list anyway.
         if let Some(Err(error)) = self.connector.archive.as_ref().map(|archive| archive.store(self.signed())) {
             tracing::debug!(error = words(&error), "no local copy of the access list");

@@ -31,7 +31,7 @@ pub enum Hello {
         sync: String,
     },
     /// A command with the realm key or the recovery key, which looks for a member. It gets the URLs of the member's
-    /// client listeners in place of a verdict, and sends none itself.
+    /// client listeners in place of a verdict, and then opens the access channel on the stream.
     Operator,
 }
 

@@ -240,8 +240,8 @@ impl Mesh {
     }
 
     /// Removes the members and overlay connections that the access list no longer admits.
-    pub(crate) async fn apply_filters(&self) {
-        let _stopped = self.commands.send(Command::ApplyFilter).await;
+    pub(crate) async fn apply_filters(&self, expelled: Vec<PeerId>) {
+        let _stopped = self.commands.send(Command::ApplyFilter { expelled }).await;
         self.context.overlay.apply_filter().await;
     }
 

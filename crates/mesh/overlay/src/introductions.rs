@@ -16,6 +16,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::select;
 use hashbrown::HashMap;
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerBox, StreamMuxerEvent, StreamMuxerExt, SubstreamBox};
 use libp2p::core::transport::{Boxed, Transport};
@@ -111,16 +112,20 @@ impl Introductions {
 
             let (held, ended) = oneshot::channel();
             let host = direct_host(point.get_remote_address());
-            filter.introduce(Introduction { peer, host, stream: Box::new(stream.compat()), _held: Some(held) });
-            let _dropped = ended.await;
-            io::Result::Ok(())
+            filter.introduce(Introduction { peer, host, stream: Box::new(stream.compat()), held: Some(held) });
+            io::Result::Ok(ended.await.ok())
         };
 
         let mut muxer = WithEarlyStreams { inner: muxer, early: VecDeque::new() };
-        tokio::select! {
+        let link = tokio::select! {
             biased;
             result = introduction => result?,
             error = muxer.collect() => return Err(error),
+        };
+
+        if let Some(ended) = link {
+            tokio::spawn(async move { _ = select(ended, muxer.collect().boxed()).await });
+            return Err(io::Error::other("the connection serves the operator"));
         }
 
         if filter.admits(peer) {

@@ -63,3 +63,16 @@ pub(super) fn write(path: &Path, version: Version, carried: Vec<String>, nodes: 
     let file = StateFile { format: FORMAT, signer: version.signer, version: version.list, carried, nodes };
     disk::replace(path, &(serde_json::to_string_pretty(&file)? + "\n"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_unsaved_key_is_read() {
+        let nodes =
+            read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/access-unsaved-key.state")).unwrap().nodes;
+        let marks: Vec<_> = nodes.iter().map(|node| (node.name.as_str(), node.unsaved_key)).collect();
+        assert_eq!(marks, [("host2", false), ("script", true)]);
+    }
+}

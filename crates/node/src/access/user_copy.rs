@@ -162,3 +162,36 @@ impl Drop for Lock {
         let _closed_next = flock(&self.0, FlockOperation::Unlock);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use sinew_access::JoinFile;
+
+    use super::*;
+
+    #[test]
+    fn format_1_is_read_and_a_writer_with_an_older_list_takes_nothing_away() {
+        let JoinFile { invite, list } = include_str!("../../tests/stored/access-format-1/join").parse().unwrap();
+        let realm = invite.realm();
+        let (head, list) = list.unwrap();
+        let mut older = Spread::new(realm.root(), realm.clone(), Version::default());
+        older.offer(&head, &list).unwrap();
+
+        let dir = tempfile::tempdir().unwrap();
+        let copy = UserCopy { dir: Some(dir.path().to_owned()), failure_logged: Once::new() };
+        let path = dir.path().join("plant-12D3KooWK99VoVxNE7XzyBwXEzW7xhK7Gpv85r9F3V3fyKSUKPH5.json");
+        let stored = include_str!("../../tests/stored/user-list-1.json");
+        fs::write(&path, stored).unwrap();
+
+        copy.save(older.access(), false).unwrap();
+        let loaded = copy.load(realm);
+        assert!(!loaded.unconfirmed && loaded.list.unwrap().1.contains("revoked.dev-1"));
+        assert!(loaded.carried[0].contains("revoked.dev-2"));
+
+        // A damaged copy is replaced, and does not pass its confirmation on.
+        fs::write(&path, stored.replace("dev-1", "dev-9")).unwrap();
+        assert!(copy.load(realm).list.is_none());
+        copy.save(older.access(), false).unwrap();
+        assert!(copy.load(realm).unconfirmed && copy.load(realm).list == Some((head, list)));
+    }
+}

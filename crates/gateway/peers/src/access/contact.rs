@@ -275,11 +275,12 @@ async fn join(state: &Arc<State>, mut client: AccessClient, at: &str) -> Result<
 pub(super) async fn expel(state: Arc<State>) {
     let (mut applied, mut notices) = (state.applied.subscribe(), tokio::task::JoinSet::new());
     loop {
+        let expelled = std::mem::take(&mut *state.expelled.lock());
         if let Some(mesh) = &state.mesh {
-            mesh.apply_filters().await;
+            mesh.apply_filters(expelled.iter().map(|node| node.key).collect()).await;
         }
         while notices.try_join_next().is_some() {}
-        for node in std::mem::take(&mut *state.expelled.lock()) {
+        for node in expelled {
             notices.spawn(notify_revoked(Arc::clone(&state), node));
         }
         let _never_closed = applied.changed().await;

@@ -7,6 +7,7 @@ use hashbrown::HashSet;
 use sinew_access::introduction::{Hello, Verdict};
 use sinew_access::report::AccessError;
 use sinew_access::{Certificate, Refusal};
+use sinew_connection::Greeting;
 use sinew_link::Address;
 use sinew_overlay::Introduction;
 use sinew_wire::PeerId;
@@ -37,13 +38,9 @@ pub(super) async fn run(state: Arc<State>) {
     let mut answered = HashSet::new();
 
     loop {
-        state.control.introducing.lock().running = running.len();
         tokio::select! {
             Some(ended) = running.join_next() => {
-                let Ok(Some(peer)) = ended else { continue };
-                state.control.introducing.lock().last_success = Some(Instant::now());
-
-                answered.extend(Some(peer).filter(|_| !state.control.started.is_cancelled()));
+                answered.extend(ended.ok().flatten().filter(|_| !state.control.started.is_cancelled()));
                 if answered.len() >= enough {
                     state.control.started.cancel();
                 }
@@ -68,34 +65,49 @@ struct Session {
 
 impl Session {
     /// Returns the peer if it is a node, and both have admitted each other.
-    async fn serve(mut self) -> Option<PeerId> {
+    async fn serve(self) -> Option<PeerId> {
         let peer = self.with.peer;
         let result = timeout(TRANSFER_TIMEOUT, self.talk()).await.unwrap_or_else(|elapsed| Err(failed(elapsed)));
         let is_mutual = result.inspect_err(|error| debug!(peer = %peer.short(), %error, "no introduction")).ok()?;
-
-        dialogue::close(&mut self.with).await;
         is_mutual.then_some(peer)
     }
 
-    async fn talk(&mut self) -> Result<bool, AccessError> {
+    async fn talk(mut self) -> Result<bool, AccessError> {
         let joined = self.state.joined()?;
         let ours = Hello::Node { certificate: Box::new(joined.certificate.clone()), sync: self.state.request().await? };
+        let theirs = dialogue::open(&mut self.with, &joined.realm, self.state.node, &ours).await.map_err(failed)?;
+        let Hello::Node { certificate, sync } = theirs else { return self.serve_operator().await.map(|()| false) };
 
-        match dialogue::open(&mut self.with, &joined.realm, self.state.node, &ours).await.map_err(failed)? {
-            Hello::Node { certificate, sync } => self.meet(&certificate, &sync).await,
-            Hello::Operator => self.name_listeners().await.map(|()| false),
+        let _running = Arc::clone(&self.state.control.introducing.lock().running);
+        let is_mutual = self.meet(&certificate, &sync).await?;
+        dialogue::close(&mut self.with).await;
+
+        if is_mutual {
+            self.state.control.introducing.lock().last_success = Some(Instant::now());
         }
+        Ok(is_mutual)
     }
 
-    async fn name_listeners(&mut self) -> Result<(), AccessError> {
+    /// Carries the access channel on the stream, because a firewall may hide the client listeners.
+    async fn serve_operator(mut self) -> Result<(), AccessError> {
         // A node without a list does not know the realm key yet, and gets its first list from the operator.
         if self.state.access().signed().is_some() && !self.state.is_operator(self.with.peer) {
             return Err(failed("this is not the current realm key"));
         }
 
+        // A node that is still joining would report a change as complete on the few members that it knows.
+        if let Some(mesh) = &self.state.mesh {
+            mesh.finish_joining().await;
+        }
+
         let is_on_network = |address: &&Address| matches!(address, Address::Quic { .. } | Address::Tls { .. });
         let urls: Vec<_> = self.state.parts.listeners.iter().filter(is_on_network).map(Address::to_string).collect();
-        dialogue::send(&mut self.with.stream, &urls).await.map_err(failed)
+        dialogue::send(&mut self.with.stream, &urls).await.map_err(failed)?;
+
+        let mut greeting = Greeting::new(self.with.into_link(), TRANSFER_TIMEOUT);
+        greeting.read_hello().await.map_err(failed)?;
+        self.state.control.accept(Box::new(greeting));
+        Ok(())
     }
 
     async fn meet(&mut self, certificate: &Certificate, request: &str) -> Result<bool, AccessError> {

@@ -1,5 +1,6 @@
 //! What a node without members knows of the realm that has invited it.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
@@ -31,7 +32,8 @@ pub struct InviteHosts {
 /// The introductions on the overlay, which take seconds on a slow link.
 #[derive(Debug, Default)]
 pub(crate) struct Introducing {
-    pub(super) running: usize,
+    /// Each running introduction to a node holds a clone.
+    pub(super) running: Arc<()>,
     pub(super) last_success: Option<Instant>,
 }
 
@@ -40,7 +42,7 @@ impl Introducing {
     const HANDOVER: Duration = Duration::from_secs(1);
 
     pub(super) fn is_under_way(&self) -> bool {
-        self.running > 0 || self.last_success.is_some_and(|at| at.elapsed() < Self::HANDOVER)
+        Arc::strong_count(&self.running) > 1 || self.last_success.is_some_and(|at| at.elapsed() < Self::HANDOVER)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds members for the operator's commands, in the ways in which nodes find each other.
 //!
-//! An embedded node takes clients on random ports. The search meets it on the overlay, and asks for these ports.
+//! An embedded node takes clients on random ports, so the search meets it on the overlay.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use std::sync::Arc;
 use hashbrown::HashSet;
 use sinew_access::introduction::Hello;
 use sinew_access::{Certificate, Realm};
-use sinew_link::{Address, Identity};
-use sinew_overlay::{Introduction, Overlay, OverlayConfig, OverlayError, PeerFilter, Reserve};
+use sinew_link::{Address, Identity, Link};
+use sinew_overlay::{DEFAULT_PORT, Introduction, Overlay, OverlayConfig, OverlayError, PeerFilter, Reserve};
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -21,14 +21,14 @@ use super::message::TRANSFER_TIMEOUT;
 const MAX_FOUND: usize = 64;
 
 /// A node that says that it belongs to the realm. The caller checks that against the list.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct FoundMember {
-    /// The key that it has proven.
-    pub key: PeerId,
+    /// A link for the [access channel](crate::AccessClient), which outlives the search.
+    pub link: Link,
     /// Its unverified certificate.
     pub certificate: Certificate,
-    /// Its client listeners, at the IP address where it was found.
-    pub addresses: Vec<Address>,
+    /// Its client listener at the IP address where it was found, or else the usual mesh port there.
+    pub address: Address,
 }
 
 /// Looks for members until it is dropped. It joins nothing, and opens no listener.
@@ -60,7 +60,7 @@ impl MemberSearch {
     pub async fn next(&mut self) -> Option<FoundMember> {
         while self.seen.len() < MAX_FOUND {
             let member = self.found.recv().await?;
-            if self.seen.insert(member.key) {
+            if self.seen.insert(member.link.peer()) {
                 return Some(member);
             }
         }
@@ -82,12 +82,9 @@ impl Asker {
         let urls: Vec<String> = dialogue::receive(&mut with.stream, None).await.ok()?;
 
         let host = with.host?;
-        let addresses: Vec<_> = urls.iter().filter_map(|url| at_host(url, host)).take(2).collect();
-        if !addresses.is_empty() {
-            let _enough = self.found.try_send(FoundMember { key: with.peer, certificate: *certificate, addresses });
-        }
-        dialogue::close(&mut with).await;
-        Some(())
+        let address = urls.iter().find_map(|url| at_host(url, host));
+        let address = address.unwrap_or_else(|| Address::Quic { host: host.to_string(), port: DEFAULT_PORT });
+        self.found.try_send(FoundMember { link: with.into_link(), certificate: *certificate, address }).ok()
     }
 }
 

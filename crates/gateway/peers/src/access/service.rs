@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sinew_access::{JoinFile, Name, Refusal};
+use sinew_access::{JoinFile, Name};
 use sinew_observe::Readings;
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;
@@ -65,10 +65,6 @@ impl AccessService {
         };
         let _too_slow = timeout(FIRST_LIST_TIMEOUT, started.run_until_cancelled(first_list)).await;
         started.cancel();
-
-        if self.status.0.access().withholds_logins() {
-            warn!("{}", Refusal::ListUnconfirmed);
-        }
     }
 
     /// A handle for health checks, metrics and views.

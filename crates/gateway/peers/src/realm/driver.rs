@@ -47,8 +47,8 @@ pub(crate) enum Command {
     Settle { limit: Duration, answer: oneshot::Sender<Settled> },
     /// Exchange records with a node that has just been admitted.
     Introduce(PeerId),
-    /// Remove the members that the access list no longer admits.
-    ApplyFilter,
+    /// Remove the members that the access list no longer admits, and stop expecting these of an earlier run.
+    ApplyFilter { expelled: Vec<PeerId> },
     /// Leave the realm. Answered when the announcements are queued.
     Leave { done: oneshot::Sender<()> },
 }
@@ -249,7 +249,13 @@ impl Driver {
                 self.membership.settle_within(self.next_settle, limit, now);
             }
             Command::Introduce(peer) => self.membership.introduce(peer, now),
-            Command::ApplyFilter => self.membership.apply_filter(now),
+            Command::ApplyFilter { expelled } => {
+                self.membership.apply_filter(now);
+                for peer in expelled.into_iter().filter(|peer| self.membership.member(peer).is_none()) {
+                    self.context.expected.lock().remove(&peer);
+                    self.discovery.set_unseen(peer, None);
+                }
+            }
             Command::Leave { done } => {
                 // The goodbye must carry the latest tags.
                 self.set_addresses();

@@ -312,7 +312,7 @@ impl Task {
             Kind::Introduction => {
                 let host = peer.connection(connection).and_then(|connection| direct_host(&connection.remote));
                 if let Some(filter) = self.config.filter.as_ref().filter(|filter| filter.introduces()) {
-                    filter.introduce(Introduction { peer: id, host, stream: Box::new(stream.compat()), _held: None });
+                    filter.introduce(Introduction { peer: id, host, stream: Box::new(stream.compat()), held: None });
                 }
             }
             Kind::Detour => self.on_detour_stream(id, stream),
