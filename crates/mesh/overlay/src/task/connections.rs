@@ -63,6 +63,7 @@ impl Task {
                     self.swarm.add_external_address(address.clone());
                     self.external.insert(address);
                     self.is_public = true;
+                    self.withdraw_loopback_addresses();
                 }
                 self.addresses_dirty = true;
             }
@@ -99,6 +100,15 @@ impl Task {
                 tracing::debug!(%error, "an incoming connection failed");
             }
             _ => {}
+        }
+    }
+
+    /// A relay's clients get a circuit address for each of its external addresses, and others dial them all at once.
+    fn withdraw_loopback_addresses(&mut self) {
+        if !self.external.iter().all(address::is_loopback) {
+            for loopback in self.external.extract_if(address::is_loopback) {
+                self.swarm.remove_external_address(&loopback);
+            }
         }
     }
 

@@ -87,8 +87,11 @@ impl Relays {
     pub(super) fn prune(&mut self, wanted: bool, is_connected: impl Fn(PeerId) -> bool) -> Vec<ListenerId> {
         let mut close = Vec::new();
         self.relays.retain(|relay| {
-            let stays =
-                relay.configured.is_some() || (wanted && (relay.listener.is_some() || is_connected(relay.peer)));
+            // libp2p panics if a relay grants a reservation whose listener has been closed.
+            let is_pending = relay.listener.is_some() && !relay.granted;
+            let is_useful = wanted && (relay.listener.is_some() || is_connected(relay.peer));
+
+            let stays = relay.configured.is_some() || is_pending || is_useful;
             if !stays {
                 close.extend(relay.listener);
             }
@@ -104,5 +107,23 @@ impl Relays {
 
     pub(super) fn all_granted(&self) -> Vec<PeerId> {
         self.relays.iter().filter(|relay| relay.granted).map(|relay| relay.peer).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_needless_reservation_is_closed_only_after_the_relay_has_answered() {
+        let peer = PeerId::from_public_key([1; 32]);
+        let listener = ListenerId::next();
+        let mut relays = Relays::default();
+        relays.offer(peer, Instant::now());
+        relays.asked(peer, listener);
+        assert!(relays.prune(false, |_| true).is_empty());
+
+        relays.granted(peer);
+        assert_eq!(relays.prune(false, |_| true), [listener]);
     }
 }
