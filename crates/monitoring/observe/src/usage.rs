@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -15,7 +15,7 @@ use prometheus_client::registry::{Registry, Unit};
 use sinew_wire::live::Usage;
 use tokio::runtime::{Handle, RuntimeMetrics};
 
-use crate::run_queue::RunQueue;
+use crate::run_queue;
 use crate::ticks::next_tick;
 
 /// Interval between scheduling delay probes.
@@ -33,9 +33,6 @@ const SHORT: Duration = Duration::from_secs(10);
 
 /// The window of the longest-wait metric. At least a usual scrape interval.
 const LONG: Duration = Duration::from_secs(60);
-
-/// One for the whole process, because its nodes share their threads.
-static RUN_QUEUE: LazyLock<Mutex<RunQueue>> = LazyLock::new(Mutex::default);
 
 /// A process has one log, however many nodes it runs.
 static LOST_LOG_LINES: AtomicU64 = AtomicU64::new(0);
@@ -129,7 +126,7 @@ struct Totals {
 impl Totals {
     fn read(runtime: &RuntimeMetrics) -> Self {
         let busy = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum();
-        Self { cpu: cpu_time(), cpu_wait: RUN_QUEUE.lock().read(), busy }
+        Self { cpu: cpu_time(), cpu_wait: run_queue::waited(), busy }
     }
 }
 
