@@ -360,7 +360,8 @@ impl Driver {
             self.discovery.set_unseen(peer, None);
         }
 
-        let is_learning = self.freshness.lacks_state() || self.membership.is_learning();
+        let is_cut_off = self.freshness.has_missed_most(self.context.members.len(), Instant::now());
+        let is_learning = is_cut_off || self.freshness.lacks_state() || self.membership.is_learning();
         self.context.is_learning.store(is_learning, Ordering::Release);
 
         let until = self.freshness.expected_until(!self.requests.is_empty(), self.membership.slowness());
@@ -504,6 +505,9 @@ impl Driver {
         if reason == Some(DownReason::Failed) {
             let services = self.services_of(&peer).map(|(name, _)| name.to_owned()).collect();
             let unknown_until = (!is_known).then(|| Instant::now() + UNKNOWN_TIME);
+            if let Some(until) = unknown_until {
+                self.freshness.missed(peer, until);
+            }
             self.discovery.set_unseen(peer, Some(Unseen::Away { services, unknown_until }));
         } else if reason == Some(DownReason::Restarted) {
             self.discovery.remote_restarted(peer, Instant::now() + RECONNECT_TIME);

@@ -19,6 +19,8 @@ const STUCK: Duration = Duration::from_secs(2);
 pub(crate) struct Freshness {
     /// The members whose state has not arrived since they came up, with the version that it had then.
     arriving: HashMap<PeerId, u64>,
+    /// The members that failed before their state arrived, and until when that is a reason for doubt.
+    missed: HashMap<PeerId, Instant>,
     /// When each member was last suspected.
     doubted: HashMap<PeerId, Instant>,
     /// When this node last met another, or got a part of the state that it lacks.
@@ -32,6 +34,7 @@ impl Freshness {
 
     pub(crate) fn met(&mut self, peer: PeerId, version: u64, now: Instant) {
         self.arriving.insert(peer, version);
+        self.missed.remove(&peer);
         self.progressed = Some(now);
     }
 
@@ -66,6 +69,17 @@ impl Freshness {
         !self.arriving.is_empty()
     }
 
+    pub(crate) fn missed(&mut self, peer: PeerId, until: Instant) {
+        self.missed.insert(peer, until);
+    }
+
+    /// Whether most members have failed before their state arrived. Then they are probably running, and this node was cut
+    /// off while it joined.
+    pub(crate) fn has_missed_most(&mut self, live_members: usize, now: Instant) -> bool {
+        self.missed.retain(|_, until| now < *until);
+        self.missed.len() > live_members
+    }
+
     /// The age from which a subscription that arrives now was overlooked. `None` for a member in steady contact.
     pub(crate) fn late_after(&self, peer: &PeerId, now: Instant) -> Option<Duration> {
         if self.arriving.contains_key(peer) {
@@ -79,6 +93,20 @@ impl Freshness {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_loses_most_members_before_their_state_arrives_has_doubts() {
+        let peers = [1, 2].map(|key| PeerId::from_public_key([key; 32]));
+        let now = Instant::now();
+
+        let mut freshness = Freshness::default();
+        peers.iter().for_each(|peer| freshness.missed(*peer, now + DOUBT));
+        assert!(freshness.has_missed_most(1, now) && !freshness.has_missed_most(2, now));
+
+        freshness.met(peers[0], 1, now);
+        assert!(!freshness.has_missed_most(1, now));
+        assert!(!freshness.has_missed_most(0, now + DOUBT));
+    }
 
     #[test]
     fn state_is_expected_only_while_the_missing_part_keeps_arriving() {
