@@ -9,8 +9,8 @@ __all__ = [
     "Objects", "Operation", "Port", "Queue", "Receipt", "Runner", "Sender", "Source", "Stream", "Subscription",
     "Transaction", "VERSION", "after_fork", "announce", "call", "command", "connect", "find", "follow_demand", "gather",
     "list_schedules", "list_streams", "log_lines", "lookup", "lookup_report", "open_bucket", "open_call",
-    "open_objects", "open_queue", "publish", "schedule", "serve", "services", "settle", "start_node", "start_runner",
-    "store", "subscribe", "take_lock", "unschedule", "watch_services",
+    "open_objects", "open_queue", "publish", "reset_sigterm", "schedule", "serve", "services", "settle", "start_node",
+    "start_runner", "store", "subscribe", "take_lock", "unschedule", "watch_services",
 ]  # fmt: skip
 
 _R_co = TypeVar("_R_co", covariant=True)
