@@ -36,8 +36,9 @@ REFUSED = """
 
 GUEST = """
 import sys, urllib.request as web
+request = web.Request(sys.argv[1], b"", {"Authorization": "Bearer " + sys.argv[2]})
 try:
-    web.build_opener(web.ProxyHandler({})).open(web.Request(sys.argv[1], b"", {"Authorization": "Bearer " + sys.argv[2]}))
+    web.build_opener(web.ProxyHandler({})).open(request)
     print("admitted")
 except web.HTTPError as error:
     print(error.code, error.read().decode())
