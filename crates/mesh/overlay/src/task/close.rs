@@ -68,7 +68,8 @@ impl Task {
 /// polls by binding the ports.
 async fn wait_until_free(sockets: &[SocketAddr]) {
     // Other errors would never end. A link-local IPv6 address cannot be bound, because libp2p omits its interface.
-    let is_taken = |socket: SocketAddr| UdpSocket::bind(socket).is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
+    let is_taken =
+        |socket: SocketAddr| UdpSocket::bind(socket).is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
 
     let free = async {
         let mut poll = time::interval(Duration::from_millis(10));
