@@ -253,6 +253,7 @@ mod tests {
             "listen",
             "mesh",
             "bootstrap",
+            "invite",
             "admin",
             "admin-token",
             "open",
@@ -269,6 +270,7 @@ mod tests {
                 let name = match (command.get_name(), long) {
                     (_, "workers") => "serve-workers",
                     ("new", "open") => "open-list",
+                    ("invite", "device") => "for-device",
                     ("pub", "lines") => "pub-lines",
                     ("push", "lines") => "push-lines",
                     ("push", "key") => "push-key",

@@ -51,5 +51,6 @@ pub fn leave(data_dir: &Path) -> io::Result<bool> {
 }
 
 pub(super) fn parse(path: &Path, text: &str) -> io::Result<JoinFile> {
-    text.parse().map_err(|error| invalid(path, format!("{error}, or run: sinew realm join INVITE")))
+    let kind = if text.contains("sinew1") { "" } else { "this is not a join file, or " };
+    text.parse().map_err(|error| invalid(path, format!("{kind}{error}, or run: sinew realm join INVITE")))
 }

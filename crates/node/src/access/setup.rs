@@ -102,7 +102,7 @@ fn contact_of(bootstrap: &str) -> Option<String> {
 /// A node whose join file is lost must not start without access control.
 fn ensure_not_joined(settings: &Settings) -> io::Result<()> {
     if let Some(path) = settings.join_path() {
-        return Err(invalid(&path, "the join file is missing or not accessible; sinew realm new --dir creates one"));
+        return Err(invalid(&path, "the join file is missing or not accessible; check its path and its owner"));
     }
     match settings.data_dir.as_ref().filter(|dir| dir.join(SIGNATURE).exists()) {
         Some(dir) => {

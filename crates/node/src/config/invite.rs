@@ -30,9 +30,7 @@ impl Given {
             Err(_) if value.parse::<InviteFile>().is_ok() => {
                 Err("this invite issues client certificates; to get one for a node: sinew invite --dir DIR".to_owned())
             }
-            Err(error) => {
-                Err(format!("{error}; give the path of the join file, or its whole text with the line breaks"))
-            }
+            Err(error) => Err(format!("is not a whole join file with its line breaks, nor the path of one ({error})")),
         }
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn held(topics: &Value) -> Option<Finding> {
     }
 
     let hint = "set `store.expected = true`, so that this node waits for the store if it starts empty; if it has a join \
-                file, also write a new one: sinew invite --dir DIR";
+                file from `sinew realm new`, also write a new one: sinew invite --dir DIR";
     (topics["needs_expected"] == true).then(|| Finding::new("stored_topics", State::Ok, hint))
 }
 

@@ -87,10 +87,7 @@ async fn round(state: &Arc<State>, targets: &mut Targets) -> bool {
         let is_refusal = matches!(outcome, Outcome::Answered { joined: Err(AccessError::Denied(_)), .. });
         let (node, problem) = match outcome {
             Outcome::Silent(problem) => (None, Some(problem)),
-            Outcome::Ourselves => {
-                joining.lock().hosts.clear();
-                (Some(state.node), None)
-            }
+            Outcome::Ourselves => (Some(state.node), None),
             Outcome::Answered { node, address, joined: Ok(()) } => {
                 answers += 1;
                 let mut joining = joining.lock();
@@ -142,6 +139,10 @@ async fn round(state: &Arc<State>, targets: &mut Targets) -> bool {
 
 fn note_hosts(state: &State, targets: &Targets) {
     let includes_own = targets.has_found(state.node) || is_mapped_to_invite(state);
+    if includes_own {
+        state.control.joining.lock().hosts.clear();
+    }
+
     let mut hosts = state.control.invite_hosts.lock();
     hosts.includes_own = includes_own;
     hosts.silent = targets.silent();

@@ -123,7 +123,8 @@ fn expulsion(access: &Access, node: PeerId) -> &'static str {
         "this node was expelled and its key is revoked; to return, stop it, delete its key (the file `identity` in its \
          data directory), and join with a new invite: sinew invite"
     } else {
-        "this node was expelled because its invite is revoked; it needs a new one: sinew invite"
+        "this node was expelled because its invite is revoked; it needs a new one: sinew invite, or for a \
+         device: sinew invite NAME --device"
     }
 }
 
