@@ -102,3 +102,24 @@ def test_a_restart_does_not_disturb_the_devices_that_have_returned_after_their_w
     # A second comparison of the nodes would come after 2 s.
     time.sleep(3)
     assert crashed.client.disconnects.empty() and drained.client.disconnects.empty()
+
+
+def test_a_will_that_a_stopped_node_has_queued_is_not_the_last_word(nodes, mqtt):
+    early, late = nodes.mesh(2)
+    early.stop()
+    dashboard = Dashboard(mqtt(late, V3, "dashboard", clean=False))
+    dashboard.client.disconnect()
+    device = Device(mqtt, late, "device")
+    late.stop()
+
+    early.start()
+    dashboard = Dashboard(mqtt(early, V3, "dashboard", clean=False))
+    device.connect(early)
+    late.start("--bootstrap", early.ready["mesh"][0])
+    wait_until(lambda: dashboard.shows("offline", device), "the queued will has arrived")
+
+    def is_right():
+        device.stay_connected()
+        return dashboard.shows("online", device)
+
+    wait_until(is_right, "the device has announced itself again")

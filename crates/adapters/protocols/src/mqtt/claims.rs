@@ -181,6 +181,10 @@ impl Claims {
     /// Makes all nodes remember something, so that one that is away learns of it even if this one is gone by then.
     pub(super) fn tell(&self, key: &Key, seen: Seen) {
         self.records.note(key, seen);
+        self.tell_others(key, seen);
+    }
+
+    pub(super) fn tell_others(&self, key: &Key, seen: Seen) {
         if self.members.count() > 0 {
             self.publish_seen(&self.topic, key, seen);
         }

@@ -97,11 +97,13 @@ impl Wills {
             return client.codec.discard_will();
         }
 
-        // The client may be connected to a node that is cut off, now or when the client returns. An orderly drain leaves
-        // this out: the node misses the return of all its clients, and would make them reconnect after its restart.
-        let is_orderly = self.context.draining.is_cancelled() && !self.members.is_any_away() && !client.is_recovered();
-        if !is_orderly && client.session.is_admitted() {
-            self.claims.tell(&key, Seen { will_ms: Seen::after(used_ms), ..Seen::default() });
+        // The client may be connected to a node that is cut off, now or when the client returns. A node that hands over to
+        // others leaves it to them: it misses the return of all its clients, and would make them reconnect after its restart.
+        let hands_over = self.context.draining.is_cancelled() && self.members.count() > 0;
+        let is_orderly = hands_over && !self.members.is_any_away() && !client.is_recovered();
+        if client.session.is_admitted() {
+            let seen = Seen { will_ms: Seen::after(used_ms), ..Seen::default() };
+            if is_orderly { self.claims.tell_others(&key, seen) } else { self.claims.tell(&key, seen) }
         }
 
         let until = Instant::now() + WILL_TIMEOUT;
