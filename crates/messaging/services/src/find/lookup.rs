@@ -42,9 +42,15 @@ impl DiscoveryState {
         let mut view = self.view.subscribe();
         let mut arriving = view.borrow().arriving();
         let mut was_joining = self.is_joining();
+
+        // Each node that has the service now is asked or named as missing, unless it gives the service up.
+        let mut expected = view.borrow().unreachable(Some(name), Instant::now());
+        expected.extend(self.listed_nodes(name));
         let mut remote = self.remote_instances(name, until).await;
 
-        while (remote.may_improve || !arriving.is_empty()) && time::Instant::now() < until {
+        while (remote.may_improve || !arriving.is_empty() || !self.returned(name, &expected, &remote).is_empty())
+            && time::Instant::now() < until
+        {
             let _is_unchanged = timeout_at(until.min(time::Instant::now() + RETRY_PAUSE), view.changed()).await;
             let still_arriving = view.borrow_and_update().arriving();
             arriving.retain(|node| still_arriving.contains(node));
@@ -61,7 +67,32 @@ impl DiscoveryState {
         }
 
         remote.silent.extend(arriving);
-        self.report(name, remote, was_joining)
+        self.report(name, remote, &expected, was_joining)
+    }
+
+    fn listed_nodes(&self, name: &str) -> Vec<PeerId> {
+        self.state.lock().directory.nodes_of(name, 0, Scope::Listing.nodes(&self.config))
+    }
+
+    /// The `expected` nodes that the fetch has skipped because they were unreachable, and that are back by now.
+    fn returned(&self, name: &str, expected: &[PeerId], remote: &Remote) -> Vec<PeerId> {
+        let entry = match &remote.outcome {
+            FetchOutcome::Known(entry) if !entry.is_cut => entry,
+            _ => return Vec::new(),
+        };
+
+        let was_asked = |node: &PeerId| entry.has_all_of(node) || remote.silent.contains(node);
+        let mut skipped: Vec<_> =
+            expected.iter().copied().filter(|node| *node != self.node && !was_asked(node)).collect();
+        if skipped.is_empty() {
+            return skipped;
+        }
+
+        // A node that returns is first arriving and then listed, so this order cannot miss it.
+        let arriving = self.view.borrow().arriving();
+        let listed = self.listed_nodes(name);
+        skipped.retain(|node| arriving.contains(node) || listed.contains(node));
+        skipped
     }
 
     /// The instances on other nodes, from the cache or from a fetch. At `until` it takes the answers so far.
@@ -91,13 +122,16 @@ impl DiscoveryState {
         }
     }
 
-    fn report(&self, name: &str, Remote { outcome, silent, .. }: Remote, was_joining: bool) -> LookupReport {
+    fn report(&self, name: &str, remote: Remote, expected: &[PeerId], was_joining: bool) -> LookupReport {
         let now = Instant::now();
         let mut found = self.local_instances(name, now);
         let has_more_here = self.snapshot.load().get(name).is_some_and(|here| here.len() > self.config.instances_taken);
 
         let mut is_cut = has_more_here;
         let mut missing = self.view.borrow().unreachable(Some(name), now);
+        missing.extend(self.returned(name, expected, &remote));
+
+        let Remote { outcome, silent, .. } = remote;
         let nothing = match outcome {
             FetchOutcome::Known(entry) => {
                 found.extend(entry.instances(now));

@@ -201,6 +201,27 @@ async fn a_lookup_waits_for_the_services_of_a_new_member() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lookup_asks_or_names_a_member_that_returns_while_others_are_asked() {
+    for (do_services_arrive, expected) in [(true, (3, Vec::new())), (false, (2, vec![id(2)]))] {
+        let node = realm_with_detours(3, &[], Duration::from_secs(3));
+        node.set_unseen(id(2), Some(Unseen::Away { services: [NAME.to_owned()].into(), unknown_until: None }));
+        node.remote_gone(id(2));
+
+        let comeback = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            node.set_unseen(id(2), Some(Unseen::Arriving));
+            if do_services_arrive {
+                node.remote_changed(id(2), NAME, Some(1));
+                node.set_unseen(id(2), None);
+            }
+        };
+
+        let ((instances, missing, _), ()) = tokio::join!(look_up(&node, NAME), comeback);
+        assert_eq!((instances, missing), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lookup_says_if_the_instances_do_not_fit_into_its_answer() {
     let report = realm(NODES, &[]).lookup_report(&UNRESTRICTED, NAME, DEADLINE).await;
     assert!(report.is_cut && report.missing.is_empty());
