@@ -94,7 +94,10 @@ export async function relay(test, node) {
 
     const far = connectTcp({ host: '127.0.0.1', port: new URL(node.url).port, noDelay: true });
     near.pipe(far);
-    far.on('data', (bytes) => state.dropsAnswers || near.write(bytes));
+
+    // Only an established connection loses its answers. A client that has yet to notice a cut must be able to return.
+    const isSpared = state.dropsAnswers;
+    far.on('data', (bytes) => (state.dropsAnswers && !isSpared) || near.write(bytes));
     for (const [one, other] of [
       [near, far],
       [far, near],
