@@ -1,6 +1,8 @@
 """Services on nodes whose directories are too small, and providers that fail."""
 
 import contextlib
+import json
+import time
 
 import nats
 import pytest
@@ -51,3 +53,33 @@ def test_a_broken_local_provider_loses_its_share(nodes, serve):
     serve(far, "orders", "sleep 0.05", far)
     wait_until(lambda: near.api("services")["services"][0]["instances"] == 3, "the change is known")
     assert succeeds()
+
+
+def test_a_listing_comes_over_the_link_and_outlasts_renewals(nodes):
+    near, far = nodes.mesh(2, "--set=limits.lease_min=1s", listen=())
+
+    def answers():
+        return len(near.sinew("call", "who", "--strategy=all").stdout.split())
+
+    with contextlib.ExitStack() as stack:
+        def add_provider():
+            provider = far.running("serve", "who", "--exec", "echo 1", "--ttl=3s", f"--metadata=padding={'x' * 3500}")
+            assert stack.enter_context(provider).stdout.readline()
+            far.settle()
+
+        add_provider()
+        assert answers() == 1
+
+        for _ in range(5):
+            add_provider()
+        asked = discovery(far, "asks_answered")
+        assert answers() == 6
+        assert discovery(far, "asks_answered") == asked + 2, "two pages on a link, where the overlay needs one"
+
+        time.sleep(3.5)
+        found = [json.loads(line) for line in near.sinew("svc", "get", "who", "--json").stdout.splitlines()]
+        assert found and all(0 < instance["ttl_ms"] <= 3000 for instance in found)
+        assert answers() == 6
+        assert discovery(far, "asks_answered") == asked + 2
+
+    wait_until(lambda: not near.sinew("svc", "get", "who", "--json", check=False).stdout, "the providers are gone")

@@ -11,7 +11,7 @@ use crate::{DecodeError, Features, FrameKind, PeerId, codec, forward, frame};
 /// Nodes also use `Hello`, `Goodbye`, `Ping` and `Pong` of [`crate::Control`]. Variants are encoded by their index, so
 /// add new ones at the end. Golden tests pin the bytes.
 ///
-/// Frames that must not be lost are *counted*: forward frames, `ForwardResult`, `Hold`, `Release`, `Missed`,
+/// Frames that must not be lost are *counted*: forward frames, pieces, `ForwardResult`, `Hold`, `Release`, `Missed`,
 /// `MissedBy`, `Every`, `Behind` and `Overlooked`.
 /// Each node counts those that it receives from a peer's epoch (`received`), across all links, from a
 /// starting value of its choice. On a new link the two exchange their counts, and each resends exactly the frames that
@@ -144,9 +144,27 @@ pub enum MeshControl {
         /// Microseconds since a moment of the sender's choice, which is the same for the whole link.
         at_us: u64,
     },
+    /// Asks a node with [`Features::NODES_0_1_6`] for its instances of a service. It is repeated on the next link if
+    /// this one ends first.
+    Question {
+        /// Chosen by the sender.
+        id: u64,
+        /// The same bytes as in a request over the overlay, at most [`MeshControl::MAX_BODY`].
+        body: Vec<u8>,
+    },
+    /// Answers a [`MeshControl::Question`] of this link.
+    Answer {
+        /// From the question.
+        id: u64,
+        /// At most [`MeshControl::MAX_BODY`] bytes. Empty if the question is refused.
+        body: Vec<u8>,
+    },
 }
 
 impl MeshControl {
+    /// The largest body of a question or an answer that fits into a frame, in bytes.
+    pub const MAX_BODY: usize = crate::MAX_CONTROL - 32;
+
     /// Decodes the body of a mesh frame. The body's size was limited by [`crate::FrameHeader::decode`].
     ///
     /// Also runs [`MeshControl::validate`].

@@ -21,6 +21,8 @@ const fn mesh_place(control: &MeshControl) -> usize {
         MeshControl::CallAck { .. } => 12,
         MeshControl::Marker => 13,
         MeshControl::MarkerRead { .. } => 14,
+        MeshControl::Question { .. } => 15,
+        MeshControl::Answer { .. } => 16,
     }
 }
 
@@ -73,6 +75,8 @@ fn mesh_frames() {
         (MeshControl::CallAck { received: 2 }, "0c000000 05 0c000000 0200000000000000"),
         (MeshControl::Marker, "04000000 05 0d000000"),
         (MeshControl::MarkerRead { at_us: 2 }, "0c000000 05 0e000000 0200000000000000"),
+        (MeshControl::Question { id: 2, body: vec![7] }, "15000000 05 0f000000 0200000000000000 0100000000000000 07"),
+        (MeshControl::Answer { id: 2, body: vec![7] }, "15000000 05 10000000 0200000000000000 0100000000000000 07"),
     ];
     for (place, (control, golden)) in golden.into_iter().enumerate() {
         assert_eq!(mesh_place(&control), place);
@@ -81,5 +85,5 @@ fn mesh_frames() {
         assert_eq!(hex(&frame), hex(&unhex(golden)), "{control:?}");
         assert_eq!(MeshControl::decode(&frame[HEADER_LEN..]), Ok(control));
     }
-    assert!(MeshControl::decode(&[15, 0, 0, 0]).is_err(), "a variant has no golden bytes");
+    assert!(MeshControl::decode(&[17, 0, 0, 0]).is_err(), "a variant has no golden bytes");
 }

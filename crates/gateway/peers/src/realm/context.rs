@@ -1,6 +1,6 @@
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
@@ -12,6 +12,7 @@ use sinew_membership::{NodeInfo, Record};
 use sinew_observe::{Counter, Metrics, Pulse};
 use sinew_overlay::Overlay;
 use sinew_services::calls::Calls;
+use sinew_services::find::Discovery;
 use sinew_wire::PeerId;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -60,6 +61,8 @@ pub(crate) struct Context {
     pub(crate) overlay: Overlay,
     pub(crate) dialer: Dialer,
     pub(crate) calls: Calls,
+    /// Answers the questions that arrive on links.
+    pub(crate) discovery: OnceLock<Discovery>,
     pub(crate) metrics: Metrics,
     /// Indexed by [`Closed`].
     pub(crate) closed: [Counter; Closed::ALL.len()],
@@ -114,6 +117,7 @@ impl Context {
             overlay,
             dialer,
             calls,
+            discovery: OnceLock::new(),
             closed: Closed::ALL.map(|reason| metrics.pool_closed(reason.as_str())),
             metrics,
             counters: MeshCounters::default(),

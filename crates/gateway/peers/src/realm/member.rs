@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::realm::call_session::CallSlot;
 use crate::realm::inbound::{InboundGuard, InboundLock};
 use crate::realm::info::{Blocked, LinkInfo};
+use crate::realm::questions::Questions;
 
 /// Another node of the realm, for as long as the membership reports it as up.
 #[derive(Debug)]
@@ -31,6 +32,7 @@ pub(crate) struct Member {
     /// Calls wait for a link to it.
     calls_waiting: AtomicBool,
     new_call: Notify,
+    pub(crate) questions: Questions,
     /// It does not answer the membership's probes.
     pub(crate) suspect: AtomicBool,
     /// Cancelled when the membership reports it as down.
@@ -149,6 +151,7 @@ impl Member {
             call_slot,
             calls_waiting: AtomicBool::new(false),
             new_call: Notify::new(),
+            questions: Questions::new(),
             suspect: AtomicBool::new(false),
             gone: CancellationToken::new(),
             left: AtomicBool::new(false),
@@ -176,7 +179,7 @@ impl Member {
 
     /// Whether messages or calls are queued or in flight. The pool never evicts a busy link.
     pub(crate) fn is_busy(&self) -> bool {
-        !self.remote.is_idle() || self.has_calls()
+        !self.remote.is_idle() || self.has_calls() || self.questions.are_open()
     }
 
     /// Whether calls to or from the node are under way.
@@ -193,6 +196,7 @@ impl Member {
         let mut failed = self.failed.lock();
         let since = failed.as_ref().map_or(now, |before| before.since);
         *failed = Some(FailedDials { since, last: now, reason });
+        self.questions.dial_failed();
     }
 
     /// Why there is no link, if one is needed now or was needed recently.
@@ -222,6 +226,7 @@ impl Member {
         };
         tokio::select! {
             () = new_call => {}
+            () = self.questions.has_work() => {}
             () = self.remote.has_work() => {}
         }
     }

@@ -28,6 +28,10 @@ pub trait Directory: Send + Sync + 'static {
     fn all_providers<'a>(&'a self, name: &'a str) -> DirectoryFuture<'a, Result<Arc<Providers>, ProvidersError>>;
     /// See [`Discovery::providers_now`].
     fn providers_now(&self, name: &str) -> Option<Arc<Providers>>;
+    /// See [`Discovery::providers_so_far`].
+    fn providers_so_far(&self, name: &str, _since: Instant) -> Option<Arc<Providers>> {
+        self.providers_now(name)
+    }
     /// See [`Discovery::unseen`].
     fn unseen(&self, name: &str) -> Vec<PeerId>;
     /// See [`Discovery::arriving`].
@@ -69,6 +73,10 @@ impl Directory for Discovery {
 
     fn providers_now(&self, name: &str) -> Option<Arc<Providers>> {
         Self::providers_now(self, name)
+    }
+
+    fn providers_so_far(&self, name: &str, since: Instant) -> Option<Arc<Providers>> {
+        Self::providers_so_far(self, name, since)
     }
 
     fn unseen(&self, name: &str) -> Vec<PeerId> {

@@ -7,7 +7,7 @@ use bytes::{Buf, BytesMut};
 use hashbrown::HashSet;
 use sinew_wire::PeerId;
 use sinew_wire::call::{CallFrame, Data, DataFlags, Flags, MAX_CHUNK, Reply, Status, Strategy};
-use tokio::time::{sleep, timeout_at};
+use tokio::time::sleep;
 
 use crate::calls::answers::{Child, Gather};
 use crate::calls::entry::{CallEntry, CallRoute, ReplyTo, Stage};
@@ -23,12 +23,14 @@ use crate::find::{Providers, ProvidersError, Scope};
 /// Delay before answers are sent again after the caller's link had no memory for them.
 const MEMORY_RETRY: Duration = Duration::from_millis(10);
 
-/// The pause between checks whether the awaited members have listed their providers.
-const LISTING_POLL: Duration = Duration::from_millis(50);
+/// The first and the longest pause between checks whether the awaited members have listed their providers.
+const FIRST_POLL: Duration = Duration::from_millis(1);
+const LONGEST_POLL: Duration = Duration::from_millis(25);
 
 /// What a call to all remembers while it waits for members to list their providers.
 struct LateProviders {
     attempt: Attempt,
+    since: Instant,
     until: Instant,
     /// The providers that were called, or have got a failed answer.
     handled: HashSet<InstanceId>,
@@ -102,10 +104,14 @@ impl Router {
         all: Option<&Arc<Providers>>,
         now: Instant,
     ) {
+        let Some(since) = self.table.with(attempt, |entry| entry.opened) else { return };
         let mut handled = HashSet::new();
-        let Some(everyone) = procedure.choose_all(self.node_and_directory(), all, &mut handled, now) else {
-            return self.resolve(attempt, procedure, Scope::All);
+        let Some(everyone) = self.choose_listed(procedure, since, &mut handled, now) else {
+            return self.resolve(attempt, procedure, Scope::Sample);
         };
+        if everyone.picks.is_empty() && !everyone.awaited.is_empty() && all.is_none() {
+            return self.resolve(attempt, procedure, Scope::All);
+        }
         if everyone.picks.is_empty() {
             return self.none_available(attempt, procedure, procedure.unavailable(now), now);
         }
@@ -127,29 +133,46 @@ impl Router {
 
         if let Some(until) = until.filter(|_| !everyone.awaited.is_empty()) {
             let reported = everyone.missed.iter().map(|(node, _)| *node).collect();
-            let late = LateProviders { attempt, until, handled, awaited: everyone.awaited, reported };
+            let late = LateProviders { attempt, since, until, handled, awaited: everyone.awaited, reported };
             tokio::spawn(Arc::clone(self).call_late_providers(Arc::clone(procedure), late));
         }
     }
 
+    /// Chooses the providers that are listed by now and not `handled` yet. `None` if no provider is listed.
+    fn choose_listed(
+        &self,
+        procedure: &Procedure,
+        since: Instant,
+        handled: &mut HashSet<InstanceId>,
+        now: Instant,
+    ) -> Option<Everyone> {
+        let mut unseen = self.directory.unseen(&procedure.name);
+        let set = self.directory.providers_so_far(&procedure.name, since)?;
+        let mut everyone = procedure.choose_all(self.node_and_directory(), Some(&set), handled, now)?;
+
+        // The services of these nodes may have arrived just after the set was read.
+        let still_unseen = self.directory.unseen(&procedure.name);
+        unseen.retain(|node| !still_unseen.contains(node) && !everyone.awaited.contains(node));
+        everyone.awaited.extend(unseen);
+        Some(everyone)
+    }
+
     /// Calls the providers of the awaited members as soon as these have listed them.
     async fn call_late_providers(self: Arc<Self>, procedure: Arc<Procedure>, mut late: LateProviders) {
+        let mut pause = FIRST_POLL;
         while !late.awaited.is_empty() && self.table.with(late.attempt, |_| ()).is_some() {
-            let listing = async {
-                sleep(LISTING_POLL).await;
-                self.directory.all_providers(&procedure.name).await
-            };
-            let listing = timeout_at(late.until.into(), listing).await;
+            sleep(pause).await;
+            pause = LONGEST_POLL.min(pause * 2);
 
             let now = Instant::now();
-            let everyone = match &listing {
-                Ok(Ok(set)) => procedure.choose_all(self.node_and_directory(), Some(set), &mut late.handled, now),
-                Ok(Err(ProvidersError::NotFound)) => Some(self.without_providers(&procedure)),
-                Ok(Err(_)) => None,
-                Err(_is_late) => {
-                    let missed = late.awaited.iter().map(|node| (*node, *node)).collect();
-                    Some(Everyone { missed, ..Everyone::default() })
-                }
+            let everyone = if now >= late.until {
+                let missed = late.awaited.iter().map(|node| (*node, *node)).collect();
+                Some(Everyone { missed, ..Everyone::default() })
+            } else if let Some(everyone) = self.choose_listed(&procedure, late.since, &mut late.handled, now) {
+                Some(everyone)
+            } else {
+                let found = self.directory.providers(&procedure.name, pause).await;
+                (found == Err(ProvidersError::NotFound)).then(|| self.without_providers(&procedure))
             };
 
             if let Some(mut everyone) = everyone {

@@ -33,7 +33,7 @@ pub(crate) async fn answer_all(
         match rates.allow(ask.from, now).then(|| Question::decode(&ask.body)).flatten() {
             Some(Question::Instances { name, start, max }) => {
                 shared.counts.asks_answered.inc();
-                ask.reply(shared.instances_page(name, start, max, now));
+                ask.reply(shared.instances_page(name, start, max, MAX_ANSWER, now));
             }
             Some(Question::Search(search)) => shared.answer_search(ask, search),
             Some(Question::Absent) => ask.reply(shared.absent_nodes(now)),
@@ -44,14 +44,15 @@ pub(crate) async fn answer_all(
 }
 
 impl DiscoveryState {
-    pub(crate) fn instances_page(&self, name: String, start: u32, max: u32, now: Instant) -> Bytes {
+    /// An answer of at most `max_bytes`.
+    pub(crate) fn instances_page(&self, name: String, start: u32, max: u32, max_bytes: usize, now: Instant) -> Bytes {
         let max = (max as usize).min(MAX_INSTANCES);
         let mut answer = (Vec::new(), false);
         if let Some(service) = self.snapshot.load().get(&name) {
             // Stop at the last instance, because `live_from` wraps around.
             let start = start as usize;
             let rest = service.len().saturating_sub(start);
-            let mut left = MAX_ANSWER - OVERHEAD - name.len() - self.config.region.len();
+            let mut left = max_bytes - OVERHEAD - name.len() - self.config.region.len();
             for instance in service.live_from(start, now).take(rest) {
                 let detail = Detail {
                     provider: instance.owner.peer,

@@ -25,13 +25,13 @@ pub struct DiscoveryConfig {
     pub dht_queries: usize,
     /// Maximum names fetched concurrently. 16 times as many may wait, and further lookups are refused. Default 1,024.
     pub fetches: usize,
-    /// Maximum nodes asked for a call that any provider may take. If more have the service, the selection rotates. Default 16.
+    /// Nodes asked at first for a call that any provider may take. Default 16.
     pub nodes_asked: usize,
-    /// Maximum instances fetched from one node. Default 64, about as many as fit into an answer to a client.
+    /// Maximum instances of one node for a lookup or an ordinary call. Default 64.
     pub instances_taken: usize,
     /// Maximum cached names, including names that were not found. Default 10,000.
     pub cache_names: usize,
-    /// How long fetched instances are cached. A directory change or the shortest lease ends this sooner. Default 10 s.
+    /// How long instances are cached if gossip may not report their changes, at most until a lease ends. Default 10 s.
     pub cache_ttl: Duration,
     /// How long "not found" is cached, unless the directory changes. Default 2 s.
     pub absent_ttl: Duration,

@@ -2,54 +2,57 @@
 //!
 //! Nodes tell each other through two reserved names among their services, which earlier releases ignore.
 
-use hashbrown::HashSet;
+use std::hash::{BuildHasher, RandomState};
+
+use hashbrown::{HashMap, HashSet};
 use sinew_wire::PeerId;
 
 /// The node's directory is incomplete, so it asks all others to publish their names in the DHT.
 pub(crate) const WANTED: &str = "$dht.wanted";
 
-/// All names of the node are in the DHT. It says so only while somebody wants them.
+/// All names of the node are in the DHT. It says so only while somebody wants them. Nodes before 0.1.6 read it.
 pub(crate) const COMPLETE: &str = "$dht.complete";
 
 /// Each operation of the DHT talks to this many nodes. In a larger realm they differ by name, and cost handshakes.
 const SMALL_REALM: usize = 20;
+
+/// The size of a Bloom filter of one node's dropped names. With 1,000 names, 1 in 450 other names matches too.
+const FILTER_BYTES: usize = 2_048;
 
 /// Bounded by the members that the mesh knows.
 #[derive(Debug, Default)]
 pub(crate) struct Coverage {
     /// The number of other nodes that are up.
     pub(crate) members: usize,
-    /// The nodes with a name for which the directory had no room.
-    partial: HashSet<PeerId>,
+    /// The nodes with a name for which the directory had no room, each with a Bloom filter of those names. The DHT
+    /// cannot prove that a node lacks a service, but the filter can.
+    partial: HashMap<PeerId, Vec<u8>>,
+    hasher: RandomState,
     wanting: HashSet<PeerId>,
-    complete: HashSet<PeerId>,
 }
 
 impl Coverage {
     /// Records a flag of another node. Returns `false` if `name` is no flag.
     pub(crate) fn set_flag(&mut self, node: PeerId, name: &str, is_set: bool) -> bool {
-        let nodes = match name {
-            WANTED => &mut self.wanting,
-            COMPLETE => &mut self.complete,
-            _ => return false,
-        };
-
-        if is_set {
-            nodes.insert(node);
-        } else {
-            nodes.remove(&node);
+        match name {
+            WANTED if is_set => _ = self.wanting.insert(node),
+            WANTED => _ = self.wanting.remove(&node),
+            _ => return name == COMPLETE,
         }
         true
     }
 
-    pub(crate) fn left_out(&mut self, node: PeerId) {
-        self.partial.insert(node);
+    pub(crate) fn left_out(&mut self, node: PeerId, name: &str) {
+        let bits = self.bits(name);
+        let filter = self.partial.entry(node).or_insert_with(|| vec![0; FILTER_BYTES]);
+        for (byte, mask) in bits {
+            filter[byte] |= mask;
+        }
     }
 
     pub(crate) fn remove(&mut self, node: &PeerId) {
         self.partial.remove(node);
         self.wanting.remove(node);
-        self.complete.remove(node);
     }
 
     /// Whether the directory has every name that this node was told of.
@@ -67,11 +70,19 @@ impl Coverage {
 
     /// The nodes that may have any service, whatever the directory says.
     pub(crate) fn partial(&self) -> impl Iterator<Item = PeerId> {
-        self.partial.iter().copied()
+        self.partial.keys().copied()
     }
 
-    /// Whether the DHT has all names of a node.
-    pub(crate) fn is_complete(&self, node: &PeerId) -> bool {
-        self.complete.contains(node)
+    /// Every node whose entry for this name was dropped, and rarely another.
+    pub(crate) fn may_have(&self, name: &str) -> impl Iterator<Item = PeerId> {
+        let bits = self.bits(name);
+        let matches = move |filter: &[u8]| bits.iter().all(|(byte, mask)| filter[*byte] & mask != 0);
+        self.partial.iter().filter(move |(_, filter)| matches(filter)).map(|(node, _)| *node)
+    }
+
+    /// The bits of a name in a filter, each as the index of a byte and a mask.
+    fn bits(&self, name: &str) -> [(usize, u8); 4] {
+        let hash = self.hasher.hash_one(name);
+        [0, 16, 32, 48].map(|shift| (hash >> shift) as usize).map(|bit| (bit / 8 % FILTER_BYTES, 1 << (bit % 8)))
     }
 }

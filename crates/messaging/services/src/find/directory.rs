@@ -139,12 +139,9 @@ impl Directory {
         self.entries
     }
 
-    /// Up to `max` other nodes that have a service, from index `start` on and wrapping around.
-    pub(crate) fn nodes_of(&self, name: &str, start: usize, max: usize) -> Vec<PeerId> {
-        let remote = self.rows.get(name).map_or(&[][..], |row| &row.remote);
-        let start = start.checked_rem(remote.len()).unwrap_or(0);
-        let (before, from) = remote.split_at(start);
-        from.iter().chain(before).take(max).map(|(node, _)| *node).collect()
+    /// The other nodes that have a service, sorted.
+    pub(crate) fn nodes_of(&self, name: &str) -> impl Iterator<Item = PeerId> {
+        self.rows.get(name).into_iter().flat_map(|row| &row.remote).map(|(node, _)| *node)
     }
 
     /// Instances of a name in the realm.
@@ -238,8 +235,7 @@ mod tests {
                     let here = local.get(name).copied().unwrap_or(0);
                     let instances = of.iter().fold(here, |sum, (_, n)| sum.saturating_add(**n));
                     prop_assert_eq!(directory.instances(name), instances);
-                    let mut nodes = directory.nodes_of(name, rows.len() + 3, usize::MAX);
-                    nodes.sort_unstable();
+                    let nodes: Vec<_> = directory.nodes_of(name).collect();
                     prop_assert_eq!(nodes, of.iter().map(|((_, node), _)| *node).collect::<Vec<_>>());
                     if instances > 0 {
                         let nodes = of.len() as u32 + u32::from(here > 0);

@@ -8,7 +8,9 @@ use sinew_access::{Permit, Verb};
 use sinew_observe::{Metrics, Pulse};
 use sinew_overlay::{Ask, Overlay};
 use sinew_wire::find::FoundRows;
-use sinew_wire::{Limit, LookupOutcome, LookupReport, PeerId, Procedure, ProviderHealth, Refusal, ServiceSummaryRow};
+use sinew_wire::{
+    Limit, LookupOutcome, LookupReport, MeshControl, PeerId, Procedure, ProviderHealth, Refusal, ServiceSummaryRow,
+};
 use tokio::sync::{mpsc, watch};
 use tracing::warn;
 
@@ -18,7 +20,7 @@ use crate::find::local::LocalChanges;
 use crate::find::maintenance::maintain;
 use crate::find::network::Network;
 use crate::find::protocol::Question;
-use crate::find::provider::{Providers, ProvidersError};
+use crate::find::provider::{Providers, ProvidersError, Scope};
 use crate::find::refusal::refusal_of;
 use crate::find::state::DiscoveryState;
 use crate::find::stats::Stats;
@@ -90,18 +92,30 @@ impl Discovery {
         metrics: Metrics,
     ) -> (Self, LocalChanges) {
         let mut state = DiscoveryState::new(config, node, None, metrics);
+        state.links = Arc::clone(&network).into();
         state.network = Some(network);
         Self::run(state, None)
     }
 
-    /// The answer to another node's question. `None` for a search.
+    /// Asks members for their instances over `links` from now on. Only the first call has an effect.
+    pub fn use_links(&self, links: Arc<dyn Network>) {
+        self.shared().links.get_or_init(|| links);
+    }
+
+    /// The answer to another node's question. Instances come in pages that fit into a [`MeshControl::Answer`]. `None`
+    /// for a search or an invalid question.
     pub fn answer_lookup(&self, question: &[u8]) -> Option<Bytes> {
-        match Question::decode(question)? {
-            Question::Instances { name, start, max } => {
-                Some(self.shared().instances_page(name, start, max, Instant::now()))
+        let shared = self.shared();
+        match Question::decode(question) {
+            Some(Question::Instances { name, start, max }) => {
+                shared.counts.asks_answered.inc();
+                Some(shared.instances_page(name, start, max, MeshControl::MAX_BODY, Instant::now()))
             }
-            Question::Absent => Some(self.shared().absent_nodes(Instant::now())),
-            Question::Search(_) => None,
+            Some(Question::Absent) => Some(shared.absent_nodes(Instant::now())),
+            Some(Question::Search(_)) | None => {
+                shared.counts.asks_refused.inc();
+                None
+            }
         }
     }
 
@@ -158,8 +172,8 @@ impl Discovery {
         Ok(ttl)
     }
 
-    /// Records the health that an instance reports. Local callers see it at once. Other nodes see it in their next
-    /// fetch or in the reply to a call.
+    /// Records the health that an instance reports. Local callers see it at once. Other nodes see it through
+    /// gossip or in the reply to a call.
     ///
     /// # Errors
     /// [`Refusal::Lease`]: the session holds no such lease, or it has expired.
@@ -169,7 +183,8 @@ impl Discovery {
         let changed = state.registry.set_health(LeaseId { session, lease }, health).map_err(no_such_lease)?;
         if let Some(name) = changed {
             shared.snapshot.store(Arc::new(state.registry.snapshot()));
-            shared.sets.invalidate(&*name);
+            let instances = state.registry.instances(&name);
+            shared.publish_change(&mut state, &name, instances);
             shared.next_revision();
         }
         Ok(())
@@ -202,7 +217,7 @@ impl Discovery {
 
     /// Whether the directory has had room for all services. If not, only a lookup tells whether one exists.
     pub fn is_directory_whole(&self) -> bool {
-        self.shared().is_directory_whole()
+        self.shared().state.lock().coverage.is_whole()
     }
 
     /// How many instances of this service the directory lists on all nodes.
@@ -259,7 +274,7 @@ impl Discovery {
     /// # Errors
     /// [`ProvidersError`]. Cancel safe.
     pub async fn providers(&self, name: &str, deadline: Duration) -> Result<Arc<Providers>, ProvidersError> {
-        self.shared().callable(name, deadline).await
+        self.shared().callable(name, Scope::Sample, deadline).await
     }
 
     /// Like [`Discovery::providers`], but waits for every node that has the procedure. Those that do not answer in time
@@ -268,7 +283,14 @@ impl Discovery {
     /// # Errors
     /// [`ProvidersError`]. Cancel safe.
     pub async fn all_providers(&self, name: &str) -> Result<Arc<Providers>, ProvidersError> {
-        self.shared().all_callable(name).await
+        self.shared().callable(name, Scope::All, Duration::ZERO).await
+    }
+
+    /// Asks every node like [`Discovery::all_providers`], but returns at once with the providers listed so far. Their
+    /// listings have every change that was known at `since`. Must be called in a tokio runtime.
+    pub fn providers_so_far(&self, name: &str, since: Instant) -> Option<Arc<Providers>> {
+        check_name(name).ok()?;
+        self.shared().read_providers(name, Scope::All, since).set.ok()
     }
 
     /// Returns the providers of a procedure if they are known without a fetch. Costs one table lookup. A stale set is
@@ -284,7 +306,10 @@ impl Discovery {
 
     /// Drops the cached instances of a name, for example because one of them turned out to be gone.
     pub fn forget(&self, name: &str) {
-        self.shared().invalidate(&mut self.shared().state.lock(), name);
+        if let Some(table) = self.shared().state.lock().cache.get(name) {
+            table.outdate();
+        }
+        self.shared().next_revision();
     }
 
     /// If a service has just lost its last instance, the time until which a restart is expected
@@ -377,6 +402,11 @@ impl Discovery {
             return shared.counts.directory_refused.inc();
         }
 
+        if let Some(table) = state.cache.get(name) {
+            table.gossiped(node, instances > 0);
+        }
+        shared.next_revision();
+
         state.gone.retain(|gone| *gone != node);
         match state.directory.set_remote(node, name, instances, || state.watchers.any_for(name)) {
             Ok(Some(name)) => shared.remote_changed(state, &name),
@@ -390,8 +420,7 @@ impl Discovery {
                 }
 
                 shared.counts.directory_refused.inc();
-                state.coverage.left_out(node);
-                shared.invalidate(state, name);
+                state.coverage.left_out(node, name);
             }
         }
     }
@@ -451,7 +480,7 @@ impl Discovery {
             names: state.directory.names(),
             directory_entries: state.directory.entries(),
             directory_refused: counts.directory_refused.get(),
-            cached: shared.entries.entry_count(),
+            cached: state.cache.len() as u64,
             fetching: shared.config.fetches.saturating_sub(shared.fetches.available_permits()),
             dht_provided: state.dht.provided(),
             dht_left_out: state.dht.waiting(),

@@ -1,85 +1,129 @@
 //! Finds the nodes to ask for a service, where the directory alone cannot tell.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_overlay::DhtError;
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
 
+use crate::find::fetch::unavailable;
 use crate::find::protocol::dht_key;
-use crate::find::scope::Scope;
-use crate::find::state::DiscoveryState;
-use crate::find::view::Unseen;
+use crate::find::provider::ProvidersError;
+use crate::find::state::{DiscoveryState, Tables};
+use crate::find::table::{Origin, Row, Table, Task};
 
 /// How long a lookup without the DHT waits for the gossip of a name that may have just been announced.
 const GOSSIP_TIME: Duration = Duration::from_millis(250);
 
-/// How long it waits for the names of new members.
-const ARRIVAL_TIME: Duration = Duration::from_secs(1);
-
-/// How long the DHT gets to complete the directory. The rest of a lookup's time is for asking without it.
+/// How long the DHT gets to complete the directory. The rest of a call's time is for asking without it.
 const DHT_TIME: Duration = Duration::from_secs(3);
 
-/// The nodes that may have a service.
-pub(crate) struct Located {
-    pub(crate) nodes: Vec<PeerId>,
-    /// Whether they are known to be members. The records of the DHT outlive their nodes.
-    pub(crate) are_members: bool,
-}
+/// Whether a table has a row for every node that may have the service. `Ok(false)` while more may turn up.
+pub(crate) type Located = Result<bool, ProvidersError>;
 
 impl DiscoveryState {
-    /// `listed` are the nodes that the directory has for the name.
-    pub(crate) async fn locate(&self, name: &str, listed: Vec<PeerId>, scope: Scope) -> Result<Located, DhtError> {
-        let mut nodes = listed;
-        let is_small_realm = self.state.lock().coverage.is_small_realm();
+    /// The table of a service, for a reader that began at `since`. `is_local` says that this node has what the reader
+    /// is looking for.
+    pub(crate) fn locate<'a>(
+        self: &Arc<Self>,
+        state: &'a mut Tables,
+        name: &str,
+        is_local: bool,
+        since: Instant,
+    ) -> (&'a mut Table, Located) {
+        let is_alone = self.is_alone(state);
+        let Tables { cache, directory, coverage, .. } = state;
+        let table = cache.open(name, || {
+            let dropped = coverage.may_have(name).map(|node| (node, Origin::Dropped));
+            let listed = directory.nodes_of(name).map(|node| (node, Origin::Gossip));
+            Table::new(dropped.chain(listed))
+        });
 
-        if nodes.is_empty() && self.is_directory_whole() {
-            if is_small_realm {
-                let nodes = self.query_dht(name, scope, self.config.fetch_timeout).await?;
-                return Ok(Located { nodes, are_members: false });
+        let is_unconfirmed = |row: &Row| row.origin == Origin::Dropped && row.listing.is_none();
+        let located = if self.network.is_none() {
+            table.rows.clear();
+            Ok(true)
+        } else if table.rows.values().any(is_unconfirmed) {
+            // The members have their rows already, so a failure of the DHT hides none of them.
+            _ = self.search_nodes(name, table, Some(DHT_TIME), since);
+            Ok(true)
+        } else if is_local || table.has_members() {
+            Ok(true)
+        } else if is_alone {
+            self.without_peers().map_or(Ok(true), Err)
+        } else {
+            self.search_nodes(name, table, coverage.is_small_realm().then_some(self.config.fetch_timeout), since)
+        };
+        (table, located)
+    }
+
+    /// Queries the DHT for up to `dht_time`, or else waits for gossip, unless that has been done recently.
+    fn search_nodes(
+        self: &Arc<Self>,
+        name: &str,
+        table: &mut Table,
+        dht_time: Option<Duration>,
+        since: Instant,
+    ) -> Located {
+        let ttl = if table.has_instances() { self.config.cache_ttl } else { self.config.absent_ttl };
+        match &table.located {
+            Some((at, None)) if since <= *at + ttl => return Ok(true),
+            Some((at, Some(error))) if since <= *at => return Err(error.clone()),
+            _ if table.locating.is_some() => return Ok(false),
+            _ => {}
+        }
+
+        let fetch = self.fetch(table)?;
+        let shared = Arc::clone(self);
+        let name = name.to_owned();
+        let task = tokio::spawn(async move {
+            let nodes = if let Some(limit) = dht_time {
+                shared.query_dht(&name, limit).await
+            } else {
+                sleep(GOSSIP_TIME).await;
+                Ok(Vec::new())
+            };
+            shared.store_nodes(&name, nodes);
+            drop(fetch);
+        });
+        table.locating = Some(Task(task.abort_handle()));
+        Ok(false)
+    }
+
+    fn store_nodes(&self, name: &str, nodes: Result<Vec<PeerId>, DhtError>) {
+        let mut state = self.state.lock();
+        let Some(table) = state.cache.get(name) else { return };
+        let has_members = table.has_members();
+
+        for node in nodes.iter().flatten() {
+            match table.rows.get_mut(node) {
+                Some(row) if row.origin == Origin::Dropped => row.origin = Origin::Confirmed,
+                None if !has_members => _ = table.rows.insert(*node, Row::new(Origin::Dht)),
+                _ => {}
             }
-
-            self.wait_for_gossip().await;
-            nodes = self.state.lock().directory.nodes_of(name, self.turn(), scope.nodes(&self.config));
+        }
+        if let Ok(nodes) = &nodes {
+            table.rows.retain(|node, row| row.origin != Origin::Dht || nodes.contains(node));
         }
 
-        if !self.is_directory_whole() {
-            nodes.extend(self.beyond_directory(name, scope).await);
-            nodes.sort_unstable();
-            nodes.dedup();
-        }
-        Ok(Located { nodes, are_members: true })
+        let error = nodes.err().filter(|_| !has_members).and_then(|error| match error {
+            DhtError::NoPeers => self.without_peers(),
+            DhtError::TimedOut => Some(ProvidersError::TimedOut),
+            error => Some(unavailable(&error.to_string())),
+        });
+        table.located = Some((Instant::now(), error));
+        table.locating = None;
+        table.changed();
     }
 
-    pub(crate) fn is_directory_whole(&self) -> bool {
-        self.state.lock().coverage.is_whole()
+    /// Having no node to ask is an error only if peers are expected.
+    fn without_peers(&self) -> Option<ProvidersError> {
+        (self.overlay.is_some() && self.should_have_peers()).then_some(ProvidersError::NoPeers)
     }
 
-    async fn wait_for_gossip(&self) {
-        sleep(GOSSIP_TIME).await;
-
-        let mut view = self.view.subscribe();
-        let _is_late = timeout(ARRIVAL_TIME, view.wait_for(|view| !view.has(&Unseen::Arriving))).await.is_err();
-    }
-
-    /// Of the nodes that the directory lists only in part, those that the DHT does not rule out.
-    async fn beyond_directory(&self, name: &str, scope: Scope) -> Vec<PeerId> {
-        let recorded = match scope {
-            // The DHT keeps a limited number of providers for each name.
-            Scope::All => None,
-            // Records outlive their services, so a sample of them could miss every live one.
-            Scope::Sample | Scope::Listing => self.query_dht(name, Scope::Listing, DHT_TIME).await.ok(),
-        };
-
-        let state = self.state.lock();
-        let may_have = |node: &PeerId| {
-            !state.coverage.is_complete(node) || recorded.as_ref().is_none_or(|recorded| recorded.contains(node))
-        };
-        state.coverage.partial().filter(may_have).collect()
-    }
-
-    /// The other nodes that the DHT lists for a service.
-    async fn query_dht(&self, name: &str, scope: Scope, limit: Duration) -> Result<Vec<PeerId>, DhtError> {
+    /// Some of the other nodes that have or had a service. The DHT keeps only 64 for a name, and may lose records.
+    async fn query_dht(&self, name: &str, limit: Duration) -> Result<Vec<PeerId>, DhtError> {
         let overlay = self.overlay.as_ref().ok_or(DhtError::NoPeers)?;
         let begun = Instant::now();
         let Ok(Ok(_permit)) = timeout(limit, self.dht_queries.acquire()).await else { return Err(DhtError::TimedOut) };
@@ -93,7 +137,6 @@ impl DiscoveryState {
         let state = self.state.lock();
         let is_gone = |node: &PeerId| state.gone.contains(node) && !peers.iter().any(|peer| peer.peer == *node);
         nodes.retain(|node| *node != self.node && !is_gone(node));
-        nodes.truncate(scope.nodes(&self.config));
 
         if !nodes.is_empty() {
             self.counts.dht_found.inc();

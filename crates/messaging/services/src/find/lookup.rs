@@ -3,33 +3,44 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hashbrown::HashSet;
 use sinew_wire::{LookupOutcome, LookupReport, PeerId};
-use tokio::time::{self, timeout_at};
+use tokio::sync::watch;
+use tokio::time::{self, sleep_until};
 
-use crate::find::cache::{FetchOutcome, RemoteInstances};
-use crate::find::fetch::{RETRY_PAUSE, Source};
-use crate::find::scope::Scope;
+use crate::find::fetch::RETRY_PAUSE;
+use crate::find::listing::Listing;
+use crate::find::provider::ProvidersError;
 use crate::find::state::DiscoveryState;
+use crate::find::table::{Origin, Row};
 
 /// The longest deadline of a lookup. By then the membership has given up on any node that stays silent.
 const MAX_DEADLINE: Duration = Duration::from_secs(60);
 
-/// What one fetch has brought, and the members that have not answered it.
-struct Remote {
-    outcome: FetchOutcome,
+/// More instances than fit into the answer to a client.
+const MAX_FOUND: usize = 256;
+
+struct Lookup<'a> {
+    shared: &'a Arc<DiscoveryState>,
+    name: &'a str,
+    since: Instant,
+    /// The nodes that may have had the service at the start. Each is asked or named as missing, unless it gives the
+    /// service up. Nodes that get the service later are not awaited, so that a busy realm cannot prolong the lookup.
+    expected: HashSet<PeerId>,
+    /// Whether the next reading adds to `expected`. It does so at the start, and while this node is joining.
+    is_learning: bool,
+}
+
+/// The state of a service on the other nodes at one moment.
+struct Reading {
+    listings: Vec<(PeerId, Arc<Listing>)>,
+    /// The members that are up and have not listed their instances. This node stands for those that it cannot name.
     silent: Vec<PeerId>,
-    /// Whether asking those members again may help.
+    unreachable: Vec<PeerId>,
+    /// The outcome if there is no instance.
+    nothing: ProvidersError,
     may_improve: bool,
-}
-
-impl Remote {
-    fn of(outcome: FetchOutcome) -> Self {
-        Self { outcome, silent: Vec::new(), may_improve: false }
-    }
-}
-
-fn is_complete_listing(entry: &RemoteInstances) -> bool {
-    entry.scope >= Scope::Listing && entry.silent.is_empty()
+    changes: watch::Receiver<()>,
 }
 
 impl DiscoveryState {
@@ -37,129 +48,112 @@ impl DiscoveryState {
     pub(crate) async fn lookup(self: &Arc<Self>, name: &str, deadline: Duration) -> LookupReport {
         let limit = if deadline.is_zero() { self.config.lookup_timeout } else { deadline.min(MAX_DEADLINE) };
         let until = time::Instant::now() + limit;
-
-        // Members that come up later are not awaited, so that a busy realm cannot prolong the lookup.
         let mut view = self.view.subscribe();
-        let mut arriving = view.borrow().arriving();
-        let mut was_joining = self.is_joining();
+        let mut lookup =
+            Lookup { shared: self, name, since: Instant::now(), expected: HashSet::new(), is_learning: true };
 
-        // Each node that has the service now is asked or named as missing, unless it gives the service up.
-        let mut expected = view.borrow().unreachable(Some(name), Instant::now());
-        expected.extend(self.listed_nodes(name));
-        let mut remote = self.remote_instances(name, until).await;
+        let mut reading = lookup.read();
+        let counter = if reading.may_improve { &self.cached.misses } else { &self.cached.hits };
+        counter.inc();
 
-        while (remote.may_improve || !arriving.is_empty() || !self.returned(name, &expected, &remote).is_empty())
-            && time::Instant::now() < until
+        while reading.may_improve && time::Instant::now() < until {
+            tokio::select! {
+                _ = reading.changes.changed() => {}
+                _ = view.changed() => {}
+                () = sleep_until(until.min(time::Instant::now() + RETRY_PAUSE)) => {}
+            }
+            reading = lookup.read();
+        }
+        lookup.report(reading)
+    }
+}
+
+impl Lookup<'_> {
+    /// Reads the table, and asks the nodes whose listings it lacks.
+    fn read(&mut self) -> Reading {
+        let Self { shared, name, since, .. } = *self;
+        let is_local = shared.snapshot.load().get(name).is_some_and(|here| here.live(since).next().is_some());
+        let mut state = shared.state.lock();
+        let (table, located) = shared.locate(&mut state, name, is_local, since);
+
+        // A node that fails or returns is always in the table or in the view, so both are read under the lock.
+        let view = shared.view.borrow();
+        let unreachable = view.unreachable(Some(name), Instant::now());
+        let is_joining = view.is_joining();
+        let mut silent = view.arriving();
+        drop(view);
+
+        if std::mem::replace(&mut self.is_learning, is_joining) {
+            self.expected.extend(table.rows.keys().chain(&silent).chain(&unreachable));
+        }
+        silent.retain(|node| self.expected.contains(node));
+
+        let listed = table.rows.iter().filter_map(|(node, row)| Some((*node, Arc::clone(self.listing(node, row)?))));
+        let listings: Vec<_> = listed.collect();
+        if !is_local && listings.iter().all(|(_, listing)| listing.instances.is_empty()) {
+            self.expected.extend(table.rows.keys());
+        }
+
+        let is_awaiting = !silent.is_empty() || located == Ok(false);
+        let mut error = is_awaiting.then_some(ProvidersError::TimedOut);
+        let mut wanted = Vec::new();
+        let answered: HashSet<_> = listings.iter().map(|(node, _)| node).collect();
+        for (node, row) in
+            table.rows.iter().filter(|(node, _)| self.expected.contains(*node) && !answered.contains(node))
         {
-            let _is_unchanged = timeout_at(until.min(time::Instant::now() + RETRY_PAUSE), view.changed()).await;
-            let still_arriving = view.borrow_and_update().arriving();
-            arriving.retain(|node| still_arriving.contains(node));
-            was_joining = self.is_joining();
-
-            // The deadline may cut this fetch short, so that it knows less than the previous one.
-            let next = self.remote_instances(name, until).await;
-            let is_cut_short = time::Instant::now() >= until;
-            if !is_cut_short
-                || matches!(next.outcome, FetchOutcome::Known(_)) && next.silent.len() <= remote.silent.len()
-            {
-                remote = next;
-            }
+            let failure = row.failure(since);
+            error.get_or_insert_with(|| failure.map_or(ProvidersError::TimedOut, |failure| failure.error.clone()));
+            silent.extend((row.origin != Origin::Dht).then_some(*node));
+            wanted.extend(failure.is_none_or(|failure| !failure.is_final).then_some(*node));
         }
+        drop(answered);
 
-        remote.silent.extend(arriving);
-        self.report(name, remote, &expected, was_joining)
+        let asked = shared.ask(name, table, &wanted, shared.config.instances_taken);
+        let may_improve = asked.is_ok() && (is_awaiting || !wanted.is_empty());
+        let is_unsure = !matches!(located, Ok(true) | Err(ProvidersError::NoPeers));
+        silent.extend((is_joining || is_unsure).then_some(shared.node));
+
+        let joining = is_joining.then_some(ProvidersError::NoPeers);
+        let nothing = asked.and(located).err().or(joining).or(error).unwrap_or(ProvidersError::NotFound);
+        Reading { listings, silent, unreachable, nothing, may_improve, changes: table.changes.subscribe() }
     }
 
-    fn listed_nodes(&self, name: &str) -> Vec<PeerId> {
-        self.state.lock().directory.nodes_of(name, 0, Scope::Listing.nodes(&self.config))
+    /// A member that is suspected of having failed sends no gossip, so its silence does not confirm an old listing.
+    fn listing<'a>(&self, node: &PeerId, row: &'a Row) -> Option<&'a Arc<Listing>> {
+        let is_suspect = || self.shared.links.get().is_some_and(|links| links.is_suspect(node));
+        row.listing(self.since, Duration::ZERO).filter(|listing| self.since <= listing.expires || !is_suspect())
     }
 
-    /// The `expected` nodes that the fetch has skipped because they were unreachable, and that are back by now.
-    fn returned(&self, name: &str, expected: &[PeerId], remote: &Remote) -> Vec<PeerId> {
-        let entry = match &remote.outcome {
-            FetchOutcome::Known(entry) if !entry.is_cut => entry,
-            _ => return Vec::new(),
-        };
-
-        let was_asked = |node: &PeerId| entry.has_all_of(node) || remote.silent.contains(node);
-        let mut skipped: Vec<_> =
-            expected.iter().copied().filter(|node| *node != self.node && !was_asked(node)).collect();
-        if skipped.is_empty() {
-            return skipped;
-        }
-
-        // A node that returns is first arriving and then listed, so this order cannot miss it.
-        let arriving = self.view.borrow().arriving();
-        let listed = self.listed_nodes(name);
-        skipped.retain(|node| arriving.contains(node) || listed.contains(node));
-        skipped
-    }
-
-    /// The instances on other nodes, from the cache or from a fetch. At `until` it takes the answers so far.
-    async fn remote_instances(self: &Arc<Self>, name: &str, until: time::Instant) -> Remote {
-        let is_local = self.snapshot.load().get(name).is_some_and(|here| here.live(Instant::now()).next().is_some());
-        if let Some(entry) = self.cached_entry(name, is_local, is_complete_listing) {
-            self.cached.hits.inc();
-            return Remote::of(FetchOutcome::Known(entry));
-        }
-
-        self.cached.misses.inc();
-        let mut fetch = match self.source(name, is_local, Scope::Listing, is_complete_listing) {
-            Source::Known(outcome) => return Remote::of(outcome),
-            Source::Started(fetch) | Source::Joined(fetch) => fetch,
-        };
-        let _is_late = timeout_at(until, fetch.wait_for(|progress| progress.is_over)).await.is_err();
-
-        let progress = fetch.borrow();
-        let last = progress.outcome.clone().filter(|_| progress.is_over);
-        match &progress.answers {
-            Some(answers) => Remote {
-                outcome: last.unwrap_or_else(|| answers.outcome(&self.config, Instant::now())),
-                silent: answers.silent(),
-                may_improve: !answers.are_final() && !answers.silent().is_empty(),
-            },
-            None => Remote::of(last.unwrap_or(FetchOutcome::TimedOut)),
-        }
-    }
-
-    fn report(&self, name: &str, remote: Remote, expected: &[PeerId], was_joining: bool) -> LookupReport {
+    fn report(&self, Reading { mut listings, silent, unreachable, nothing, .. }: Reading) -> LookupReport {
+        let Self { shared, name, .. } = *self;
         let now = Instant::now();
-        let mut found = self.local_instances(name, now);
-        let has_more_here = self.snapshot.load().get(name).is_some_and(|here| here.len() > self.config.instances_taken);
+        let per_node = shared.config.instances_taken;
 
-        let mut is_cut = has_more_here;
-        let mut missing = self.view.borrow().unreachable(Some(name), now);
-        missing.extend(self.returned(name, expected, &remote));
+        listings.sort_unstable_by_key(|(node, _)| *node);
+        if listings.len() > per_node {
+            let start = shared.turn() % listings.len();
+            listings.rotate_left(start);
+        }
 
-        let Remote { outcome, silent, .. } = remote;
-        let nothing = match outcome {
-            FetchOutcome::Known(entry) => {
-                found.extend(entry.instances(now));
-                is_cut |= entry.is_cut;
-                if was_joining {
-                    LookupOutcome::NoPeers
-                } else if silent.is_empty() {
-                    LookupOutcome::NotFound
-                } else {
-                    LookupOutcome::TimedOut
-                }
-            }
-            FetchOutcome::NoPeers => LookupOutcome::NoPeers,
-            FetchOutcome::TimedOut => LookupOutcome::TimedOut,
-            FetchOutcome::Refused(refusal) => LookupOutcome::Refused(refusal),
-        };
-
-        // If the other nodes could not be asked at all, this node stands for them.
-        let has_failed = !matches!(nothing, LookupOutcome::NotFound | LookupOutcome::NoPeers) && silent.is_empty();
-        missing.extend((was_joining || has_failed).then_some(self.node));
+        let mut found = shared.local_instances(name, now);
+        found.extend(listings.iter().flat_map(|(_, listing)| listing.instances(now).take(per_node)).take(MAX_FOUND));
+        let is_cut = shared.snapshot.load().get(name).is_some_and(|here| here.len() > per_node)
+            || listings.iter().any(|(_, listing)| !listing.is_whole || listing.instances.len() > per_node);
 
         // A node that has restarted counts as missing only until its providers are back.
-        missing.retain(|node| *node == self.node || found.iter().all(|instance| instance.node != *node));
+        let mut missing = unreachable;
+        missing.retain(|node| listings.iter().all(|(other, listing)| other != node || listing.instances.is_empty()));
         missing.extend(silent);
         missing.sort_unstable();
         missing.dedup();
 
-        let outcome = if found.is_empty() { nothing } else { LookupOutcome::Found(found) };
+        let outcome = match nothing {
+            _ if !found.is_empty() => LookupOutcome::Found(found),
+            ProvidersError::NotFound => LookupOutcome::NotFound,
+            ProvidersError::NoPeers => LookupOutcome::NoPeers,
+            ProvidersError::TimedOut => LookupOutcome::TimedOut,
+            ProvidersError::Refused(refusal) => LookupOutcome::Refused(refusal),
+        };
         LookupReport::new(outcome, missing, is_cut)
     }
 }

@@ -4,14 +4,12 @@
 //!  client ──announce, renew, withdraw──► registry ──► LocalChanges ──► other nodes' directories
 //!     │                                     │    └──► provider records in the DHT
 //!     │                                     └─snapshot──► answers to other nodes' questions
-//!     └──lookup──► snapshot, then cache, then a question to each node in the directory (or in the DHT)
+//!     └──lookup──► snapshot, then the table of the service, then a question to each node that it lacks
 //! ```
 //!
-//! Every node has a *directory*: the names of all services, and how many instances each node has. A lookup fetches the
-//! details of the instances from their nodes and caches them.
-//!
-//! A service announced with a [`Procedure`](sinew_wire::Procedure) accepts calls. Its [`Providers`] are cached per
-//! name, and refreshed in the background while they are in use.
+//! Every node has a *directory*: the names of all services, and how many instances each node has. A service that is
+//! looked up or called also gets a *table*, with a row for each node that has it. A row keeps that node's *listing* of
+//! its instances until gossip reports a change. Lookups and the [`Providers`] of calls are read from the same table.
 //!
 //! A *search* ranks the services by their descriptions. It asks every node that has services for its best matches, and
 //! caches nothing.
@@ -20,12 +18,10 @@
 //! still on their way. Each node publishes at most [`DiscoveryConfig::dht_names`] names there, and is asked directly if
 //! it has more. [`DiscoveryConfig`] lists all other limits.
 //!
-//! Locks are held briefly and never across an await. The state is locked before a watcher. A lookup that hits the cache
-//! takes neither lock.
+//! Locks are held briefly and never across an await. The state is locked before a watcher and before the view.
 
 mod absent;
 mod answer;
-mod answers;
 mod cache;
 mod config;
 mod coverage;
@@ -33,6 +29,7 @@ mod dht;
 mod directory;
 mod discovery;
 mod fetch;
+mod listing;
 mod local;
 mod locate;
 mod lookup;
@@ -42,11 +39,11 @@ mod protocol;
 mod provider;
 mod provider_sets;
 mod refusal;
-mod scope;
 mod search;
 mod shortlist;
 mod state;
 mod stats;
+mod table;
 mod view;
 mod watch;
 mod watchers;
@@ -56,8 +53,8 @@ pub use config::DiscoveryConfig;
 pub use discovery::{AnnounceSpec, Discovery, Grant};
 pub use local::LocalChanges;
 pub use network::Network;
+pub(crate) use provider::Scope;
 pub use provider::{Provider, Providers, ProvidersError};
-pub(crate) use scope::Scope;
 pub use stats::Stats;
 pub use view::Unseen;
 pub use watch::{Watch, Watched};

@@ -7,10 +7,20 @@ use futures::future::BoxFuture;
 use sinew_overlay::{Overlay, Purpose, RequestError};
 use sinew_wire::PeerId;
 
-/// The overlay, or the network of a simulation.
+/// The links between nodes, the overlay, or the network of a simulation.
 pub trait Network: Send + Sync + 'static {
     /// Sends one question, and waits up to `limit` for the answer.
     fn ask(&self, node: PeerId, question: Bytes, limit: Duration) -> BoxFuture<'_, Result<Bytes, RequestError>>;
+
+    /// Whether the node gives its entry a new version at every change of a service, as it does since release 0.1.6.
+    fn gossips_changes(&self, _node: &PeerId) -> bool {
+        false
+    }
+
+    /// Whether the node is suspected of having failed.
+    fn is_suspect(&self, _node: &PeerId) -> bool {
+        false
+    }
 }
 
 impl Network for Overlay {

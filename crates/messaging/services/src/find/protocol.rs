@@ -1,6 +1,6 @@
-//! What nodes ask each other about services: one request, one reply, over [`sinew_overlay::Purpose::Discovery`].
+//! What nodes ask each other about services: one request, one reply, over a link or the overlay.
 //!
-//! The overlay authenticates the answering node, and a node answers only for its own clients. Answers therefore need no
+//! Both authenticate the answering node, and a node answers only for its own clients. Answers therefore need no
 //! signature, and the receiver sets each instance's `node` to the sender.
 
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use sinew_topic::Pattern;
 use sinew_wire::find::check_question;
 use sinew_wire::{DecodeError, PeerId, Procedure, ProviderHealth, ServiceInstance, codec};
 
-use crate::find::cache::RemoteInstance;
+use crate::find::listing::RemoteInstance;
 use crate::find::provider::Provider;
 use crate::leases::check_name;
 

@@ -2,6 +2,15 @@ use std::sync::Arc;
 
 use sinew_wire::{PeerId, Procedure, ProviderHealth, Refusal};
 
+/// How many providers a call needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scope {
+    /// Enough to choose one.
+    Sample,
+    /// Every provider.
+    All,
+}
+
 /// An immutable snapshot of the providers of one procedure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Providers {

@@ -1,189 +1,199 @@
-//! Builds, caches and refreshes the provider sets that calls use.
+//! Reads the providers for calls from the table of a service.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use sinew_wire::PeerId;
-use tokio::time::timeout;
+use sinew_wire::{PeerId, ProviderHealth};
+use tokio::sync::watch;
+use tokio::time::{self, sleep_until};
 
-use crate::find::cache::{CachedSet, FetchOutcome, RemoteInstances};
-use crate::find::provider::{Provider, Providers, ProvidersError};
+use crate::find::provider::{Provider, Providers, ProvidersError, Scope};
 use crate::find::refusal::refusal_of;
-use crate::find::scope::Scope;
-use crate::find::state::{DiscoveryState, Tables};
+use crate::find::state::DiscoveryState;
+use crate::find::table::{Origin, Row, Table};
 use crate::find::view::Unseen;
 use crate::leases::{Instance, check_name};
 
-/// Maximum local instances in one set.
+/// Maximum instances of this node, and of each other node, in one set.
 const MAX_LOCAL: usize = 4_096;
+const MAX_REMOTE: usize = 2_048;
 
-/// How long the providers that are known already wait for the rest to be listed.
+/// How long an ordinary call that knows providers waits for another node, which may be dead.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The same for a call that depends on the whole set. It covers a first link to a node behind a NAT.
 const COMPLETION_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// How long they wait for the service names of new members.
+/// How long a call waits for the service names of new members.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The nodes that may have the service, and whose instances `entry` lacks.
-fn unlisted(state: &Tables, name: &str, entry: Option<&RemoteInstances>) -> Vec<PeerId> {
-    let mut nodes = state.directory.nodes_of(name, 0, usize::MAX);
-    nodes.extend(state.coverage.partial());
-    nodes.sort_unstable();
-    nodes.dedup();
-    nodes.retain(|node| entry.is_none_or(|entry| !entry.has_all_of(node)));
-    nodes
+/// How often an unchanged table is checked for expired listings and overdue answers.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The providers of a procedure at one moment.
+pub(crate) struct Reading {
+    pub(crate) set: Result<Arc<Providers>, ProvidersError>,
+    /// Whether the call should wait for further answers.
+    may_improve: bool,
+    changes: watch::Receiver<()>,
 }
 
 impl DiscoveryState {
-    /// See [`crate::find::Discovery::providers`].
+    /// See [`crate::find::Discovery::providers`] and [`crate::find::Discovery::all_providers`].
     pub(crate) async fn callable(
-        self: &Arc<Self>,
-        name: &str,
-        deadline: Duration,
-    ) -> Result<Arc<Providers>, ProvidersError> {
-        if let Some(providers) = self.callable_now(name) {
-            return Ok(providers);
-        }
-
-        let begun = Instant::now();
-        let mut view = self.view.subscribe();
-        let was_catching_up = view.borrow().has(&Unseen::CatchingUp);
-        let fetched = self.fetch_set(name, Scope::Sample, deadline).await;
-        if !was_catching_up || !matches!(fetched, Err(ProvidersError::NoPeers)) {
-            return fetched;
-        }
-
-        // The provider may be on a member that this node is just learning of.
-        let limit = if deadline.is_zero() { self.config.lookup_timeout } else { deadline };
-        let caught_up = view.wait_for(|view| !view.has(&Unseen::CatchingUp));
-        let _is_late = timeout(limit.saturating_sub(begun.elapsed()), caught_up).await.is_err();
-        self.fetch_set(name, Scope::Sample, deadline).await
-    }
-
-    /// See [`crate::find::Discovery::all_providers`].
-    pub(crate) async fn all_callable(self: &Arc<Self>, name: &str) -> Result<Arc<Providers>, ProvidersError> {
-        // A node that has just come up is not missed for the sake of a round trip.
-        let mut view = self.view.subscribe();
-        let _is_late = timeout(ARRIVAL_TIMEOUT, view.wait_for(|view| !view.has(&Unseen::Arriving))).await.is_err();
-
-        let deadline = match self.callable_now(name) {
-            Some(known) if known.unlisted.is_empty() => return Ok(known),
-            Some(known) => self.patience(COMPLETION_TIMEOUT, &known.unlisted),
-            None => Duration::ZERO,
-        };
-
-        let mut fetched = self.fetch_set(name, Scope::All, deadline).await;
-        if fetched.as_ref().is_ok_and(|set| !set.unlisted.is_empty()) {
-            // A node may have got its first provider meanwhile. If not, the cache answers.
-            fetched = self.fetch_set(name, Scope::All, COMPLETION_TIMEOUT).await;
-        }
-        fetched.or_else(|error| self.callable_now(name).ok_or(error))
-    }
-
-    async fn fetch_set(
         self: &Arc<Self>,
         name: &str,
         scope: Scope,
         deadline: Duration,
     ) -> Result<Arc<Providers>, ProvidersError> {
-        if let Err(error) = check_name(name) {
-            return Err(ProvidersError::Refused(refusal_of(error, 0)));
-        }
+        check_name(name).map_err(|error| ProvidersError::Refused(refusal_of(error, 0)))?;
+        let limit = if deadline.is_zero() { self.config.lookup_timeout } else { deadline };
+        let since = Instant::now();
+        let begun = time::Instant::now();
+        let mut view = self.view.subscribe();
 
-        let nobody = if self.is_joining() { ProvidersError::NoPeers } else { ProvidersError::NotFound };
-        match self.fetch_remote(name, false, scope, deadline).await {
-            FetchOutcome::Known(entry) => self.build_from_fetch(name, &entry).ok_or_else(|| {
-                self.note_move(name, &entry);
-                nobody
-            }),
-            FetchOutcome::NoPeers => Err(ProvidersError::NoPeers),
-            FetchOutcome::TimedOut => Err(ProvidersError::TimedOut),
-            FetchOutcome::Refused(refusal) => Err(ProvidersError::Refused(refusal)),
+        loop {
+            // Read before the table, to which a member's services are added before it stops arriving.
+            let is_arriving = view.borrow_and_update().has(&Unseen::Arriving) && begun.elapsed() < ARRIVAL_TIMEOUT;
+            let is_catching_up = view.borrow().has(&Unseen::CatchingUp);
+            let mut reading = self.read_providers(name, scope, since);
+
+            let awaits_members =
+                if reading.set.is_ok() { is_arriving && scope == Scope::All } else { is_arriving || is_catching_up };
+            if !(reading.may_improve || awaits_members) || begun.elapsed() >= limit {
+                return reading.set;
+            }
+
+            tokio::select! {
+                _ = reading.changes.changed() => {}
+                _ = view.changed() => {}
+                () = sleep_until(begun + limit.min(begun.elapsed() + REVIEW_INTERVAL)) => {}
+            }
         }
     }
 
     /// See [`crate::find::Discovery::providers_now`].
     pub(crate) fn callable_now(self: &Arc<Self>, name: &str) -> Option<Arc<Providers>> {
         let now = Instant::now();
-        let cached = match self.sets.get(name).filter(|cached| now < cached.until) {
-            Some(cached) => cached,
-            None => self.build_from_cache(name, now)?,
-        };
-        if now >= cached.fresh_until && !cached.refreshing.swap(true, Ordering::AcqRel) {
-            self.refresh_set(name.into(), &cached);
+        match self.state.lock().cache.get(name) {
+            Some(table) if table.reuse_until.is_some_and(|until| now < until) => return table.set.clone(),
+            None if !self.is_callable_here(name, now) => return None,
+            _ => {}
         }
-        Some(Arc::clone(&cached.providers))
+
+        let reading = self.read_providers(name, Scope::Sample, now);
+        reading.set.ok().filter(|_| !reading.may_improve)
     }
 
-    /// Builds and caches a set without a fetch, from local leases and cached remote instances.
-    fn build_from_cache(&self, name: &str, now: Instant) -> Option<Arc<CachedSet>> {
-        // Usually there is no provider, so check before taking the lock.
-        let entry = || self.entries.get(name).filter(|entry| entry.is_fresh(now));
-        if entry().is_none_or(|entry| !entry.any_callable()) && !self.is_callable_here(name, now) {
-            return None;
-        }
-        let state = self.state.lock();
-        let entry = entry();
-        let alone = state.directory.nodes_of(name, 0, 1).is_empty() && state.coverage.is_whole();
-        let fresh_until = match &entry {
-            Some(entry) => entry.until,
-            None if alone => now + self.config.cache_ttl,
-            // Stale from the start, which triggers a fetch from the other nodes.
-            None => now,
-        };
-        self.store_set(&state, name, entry.as_deref(), fresh_until, now)
-    }
-
-    /// Builds a set from a finished fetch and the local leases.
-    fn build_from_fetch(&self, name: &str, entry: &Arc<RemoteInstances>) -> Option<Arc<Providers>> {
+    /// Reads the table for a call that began at `since`, and asks the nodes that the scope needs.
+    pub(crate) fn read_providers(self: &Arc<Self>, name: &str, scope: Scope, since: Instant) -> Reading {
+        let mut state = self.state.lock();
         let now = Instant::now();
-        let state = self.state.lock();
-        // Don't cache the set if the name was invalidated during the fetch.
-        let current = self.entries.get(name).is_some_and(|current| Arc::ptr_eq(&current, entry));
-        if !current {
-            let providers = self.assemble(name, Some(entry), now);
-            return (!providers.is_empty()).then(|| self.number(providers, unlisted(&state, name, Some(entry))));
-        }
-        self.store_set(&state, name, Some(entry), entry.until, now).map(|cached| Arc::clone(&cached.providers))
-    }
+        let is_local = self.is_callable_here(name, now);
+        let (table, located) = self.locate(&mut state, name, is_local, since);
 
-    /// Caches a set. Requires the state's lock, so that a stale set cannot be stored after an invalidation.
-    fn store_set(
-        &self,
-        state: &Tables,
-        name: &str,
-        entry: Option<&RemoteInstances>,
-        fresh_until: Instant,
-        now: Instant,
-    ) -> Option<Arc<CachedSet>> {
-        let instances = self.assemble(name, entry, now);
-        if instances.is_empty() {
-            self.sets.invalidate(name);
-            return None;
-        }
-        let unlisted = unlisted(state, name, entry);
-        let before = self.sets.get(name).map(|cached| Arc::clone(&cached.providers));
-        let providers = match before.filter(|before| before.instances == instances && before.unlisted == unlisted) {
-            Some(before) => before,
-            None => self.number(instances, unlisted),
+        let (wanted, limit) = match scope {
+            Scope::Sample => (self.sample(table, since), self.config.instances_taken),
+            Scope::All => {
+                let lacking = table.rows.iter().filter(|(_, row)| !is_filled(row, since, Duration::ZERO, MAX_REMOTE));
+                (lacking.map(|(node, _)| *node).collect(), MAX_REMOTE)
+            }
         };
-        let until = fresh_until.max(now) + self.config.cache_ttl;
-        let scope = entry.map_or(Scope::Sample, |entry| entry.scope);
-        let cached = Arc::new(CachedSet { providers, scope, fresh_until, until, refreshing: AtomicBool::new(false) });
-        self.sets.insert(name.into(), Arc::clone(&cached));
-        Some(cached)
+        let located = self.ask(name, table, &wanted, limit).and(located);
+
+        let set = self.assemble(name, table, since, now);
+        let mut lacking = table.rows.values().filter(|row| !is_filled(row, since, self.config.cache_ttl, limit));
+        let (set, may_improve) = match (set, located) {
+            (Some(set), _) if scope == Scope::Sample => {
+                let patience = || self.patience(STRAGGLER_TIMEOUT, &wanted);
+                let is_due = |row: &Row| row.holds_calls && row.asked.is_some_and(|at| at.elapsed() < patience());
+                (Ok(set), !is_local && lacking.any(is_due))
+            }
+            (Some(set), _) => (Ok(set), self.is_filling(table, lacking, &wanted)),
+            (None, Err(error)) => (Err(error), false),
+            (None, Ok(true)) if lacking.clone().all(|row| row.failure(since).is_some()) => {
+                let failure = lacking.find_map(|row| row.failure(since));
+                (Err(failure.map_or_else(|| self.nobody(name, table), |failure| failure.error.clone())), false)
+            }
+            (None, Ok(_)) => (Err(ProvidersError::TimedOut), true),
+        };
+
+        // The set may hold listings that were valid for this call, and are not for later ones.
+        let is_latest = table.rows.values().all(|row| row.outdated.is_none_or(|at| at <= since));
+        let is_reusable = scope == Scope::Sample && is_latest && !may_improve;
+        table.reuse_until = is_reusable.then_some(since + REVIEW_INTERVAL);
+        Reading { set, may_improve, changes: table.changes.subscribe() }
     }
 
-    fn number(&self, instances: Vec<Provider>, unlisted: Vec<PeerId>) -> Arc<Providers> {
-        Arc::new(Providers { revision: self.next_revision(), instances, unlisted })
+    /// The nodes to ask for an ordinary call: those whose listings need a refresh, and others until there are enough.
+    fn sample(&self, table: &mut Table, since: Instant) -> Vec<PeerId> {
+        let is_useful = |row: &&Row| match row.listing(since, self.config.cache_ttl) {
+            Some(listing) => listing.providers().any(|provider| provider.health != ProviderHealth::Down),
+            None => row.failure.is_none() && (row.asked.is_some() || row.listing.is_some()),
+        };
+        let room = self.config.nodes_asked.saturating_sub(table.rows.values().filter(is_useful).count());
+
+        let lacking = table.rows.iter_mut().filter(|(_, row)| row.listing(since, Duration::ZERO).is_none());
+        let (known, mut others): (Vec<_>, Vec<_>) =
+            lacking.partition(|(_, row)| row.asked.is_some() || row.listing.is_some());
+
+        // Of the members that may have the service, the DHT names those that are worth asking first.
+        others.retain(|(_, row)| row.origin != Origin::Dropped || table.locating.is_none());
+        others.sort_by_key(|(_, row)| row.origin == Origin::Dropped);
+        others.truncate(room);
+
+        let mut nodes = Vec::new();
+        for (node, row) in known.into_iter().chain(others) {
+            row.holds_calls |= row.asked.is_none();
+            nodes.push(*node);
+        }
+        nodes
     }
 
-    /// The local providers, followed by those in `entry`.
-    fn assemble(&self, name: &str, entry: Option<&RemoteInstances>, now: Instant) -> Vec<Provider> {
+    /// Whether more listings are due. Many nodes take longer than a few, so that holds while answers keep coming.
+    fn is_filling<'a>(&self, table: &Table, lacking: impl Iterator<Item = &'a Row>, nodes: &[PeerId]) -> bool {
+        let asked = lacking.filter(|row| row.failure.is_none()).filter_map(|row| row.asked).max();
+        let mut listings = table.rows.values().filter_map(|row| row.listing.as_ref());
+
+        asked.is_some_and(|at| {
+            at.elapsed() < self.patience(COMPLETION_TIMEOUT, nodes)
+                || listings.any(|listing| listing.fetched.elapsed() < STRAGGLER_TIMEOUT)
+        })
+    }
+
+    /// The error for a procedure that no node has listed.
+    fn nobody(&self, name: &str, table: &Table) -> ProvidersError {
+        // The providers are probably moving to other nodes, and the gossip lags behind.
+        if !table.has_instances() && table.rows.values().any(|row| row.origin == Origin::Gossip) {
+            self.returning.insert(name.into(), Instant::now() + self.config.return_time);
+        }
+
+        if self.view.borrow().is_joining() { ProvidersError::NoPeers } else { ProvidersError::NotFound }
+    }
+
+    /// The local providers, followed by those in the table. An expired listing stays in use while it is refreshed.
+    fn assemble(&self, name: &str, table: &mut Table, since: Instant, now: Instant) -> Option<Arc<Providers>> {
         let snapshot = self.snapshot.load();
         let here = snapshot.get(name).into_iter().flat_map(|service| service.live(now));
-        let here = here.filter_map(|instance| self.local_provider(instance)).take(MAX_LOCAL);
-        here.chain(entry.into_iter().flat_map(RemoteInstances::providers).cloned()).collect()
+        let mut instances: Vec<_> = here.filter_map(|instance| self.local_provider(instance)).take(MAX_LOCAL).collect();
+
+        let mut rows: Vec<_> = table.rows.iter().collect();
+        let mut unlisted = Vec::new();
+        rows.sort_unstable_by_key(|(node, _)| *node);
+        for (node, row) in rows {
+            let listing = row.listing(since, self.config.cache_ttl);
+            instances.extend(listing.into_iter().flat_map(|listing| listing.providers()).cloned());
+            if row.origin != Origin::Dht && listing.is_none_or(|listing| !listing.is_whole) {
+                unlisted.push(*node);
+            }
+        }
+
+        if instances.is_empty() {
+            table.set = None;
+        } else if table.set.as_ref().is_none_or(|set| set.instances != instances || set.unlisted != unlisted) {
+            table.set = Some(Arc::new(Providers { revision: self.next_revision(), instances, unlisted }));
+        }
+        table.set.clone()
     }
 
     fn local_provider(&self, instance: &Instance) -> Option<Provider> {
@@ -203,34 +213,9 @@ impl DiscoveryState {
         let snapshot = self.snapshot.load();
         snapshot.get(name).is_some_and(|service| service.live(now).any(|instance| instance.procedure.is_some()))
     }
+}
 
-    /// Refreshes a set in the background while it stays in use.
-    fn refresh_set(self: &Arc<Self>, name: Arc<str>, cached: &Arc<CachedSet>) {
-        let (shared, cached) = (Arc::clone(self), Arc::clone(cached));
-        tokio::spawn(async move {
-            let is_local = cached.includes_node(shared.node);
-            let outcome = shared.fetch_remote(&name, is_local, cached.scope, shared.config.fetch_timeout).await;
-            if let FetchOutcome::Known(entry) = outcome {
-                shared.build_from_fetch(&name, &entry);
-                return;
-            }
-            // The fetch failed, but the providers may still work. Keep the set and retry soon.
-            let state = shared.state.lock();
-            if shared.sets.get(&name).is_some_and(|current| Arc::ptr_eq(&current, &cached)) {
-                let fresh_until = Instant::now() + shared.config.absent_ttl;
-                // A set with a local provider does not expire.
-                let until = if is_local { fresh_until + shared.config.cache_ttl } else { cached.until };
-                let providers = Arc::clone(&cached.providers);
-                let again = CachedSet {
-                    providers,
-                    scope: cached.scope,
-                    fresh_until,
-                    until,
-                    refreshing: AtomicBool::new(false),
-                };
-                shared.sets.insert(name, Arc::new(again));
-            }
-            drop(state);
-        });
-    }
+/// Whether asking the node for `limit` instances would add nothing.
+fn is_filled(row: &Row, since: Instant, grace: Duration, limit: usize) -> bool {
+    row.listing(since, grace).is_some_and(|listing| listing.is_whole || listing.limit >= limit)
 }

@@ -1,11 +1,9 @@
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use hashbrown::HashMap;
-use moka::sync::Cache;
 use parking_lot::Mutex;
 use sinew_observe::{CacheCounters, Metrics};
 use sinew_overlay::Overlay;
@@ -13,15 +11,13 @@ use sinew_wire::{PeerId, ServiceInstance};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::counter::Counter;
-use crate::find::answers::Progress;
-use crate::find::cache::{CachedSet, RemoteInstances};
+use crate::find::cache::Cache;
 use crate::find::config::DiscoveryConfig;
 use crate::find::coverage::{COMPLETE, Coverage};
 use crate::find::dht::DhtNames;
 use crate::find::directory::Directory;
 use crate::find::network::Network;
-use crate::find::scope::Scope;
-use crate::find::view::{Unseen, View};
+use crate::find::view::View;
 use crate::find::watchers::Watchers;
 use crate::leases::{ChangeSet, Ended, Registry, Snapshot};
 
@@ -43,15 +39,14 @@ const MAX_REMOTE_SEARCHES: usize = 64;
 /// Threads that scan the local services at once.
 const MAX_SCANS: usize = 2;
 
-/// A running fetch. Concurrent lookups of one name share it.
-pub(crate) type RunningFetch = watch::Receiver<Progress>;
-
 /// What the handles and tasks of a node's discovery share.
 pub(crate) struct DiscoveryState {
     pub(crate) config: DiscoveryConfig,
     pub(crate) node: PeerId,
     pub(crate) overlay: Option<Overlay>,
     pub(crate) network: Option<Arc<dyn Network>>,
+    /// Takes the place of `network` for the listings of members.
+    pub(crate) links: OnceLock<Arc<dyn Network>>,
     pub(crate) view: watch::Sender<View>,
     pub(crate) metrics: Metrics,
     pub(crate) cached: CacheCounters,
@@ -60,17 +55,13 @@ pub(crate) struct DiscoveryState {
     pub(crate) state: Mutex<Tables>,
     /// The leases of this node, for readers.
     pub(crate) snapshot: ArcSwap<Snapshot>,
-    /// Written and invalidated only while `state` is locked, so that stale data cannot follow an invalidation.
-    pub(crate) entries: Cache<Arc<str>, Arc<RemoteInstances>>,
-    /// Provider sets, under the same locking rule as `entries`.
-    pub(crate) sets: Cache<Arc<str>, Arc<CachedSet>>,
     /// Services that just lost their last instance, and the time until which a restart is expected.
-    pub(crate) returning: Cache<Arc<str>, Instant>,
+    pub(crate) returning: moka::sync::Cache<Arc<str>, Instant>,
     /// Increases whenever a provider set may have changed.
     pub(crate) revision: AtomicU64,
     /// Region label of this node.
     pub(crate) region: Arc<str>,
-    pub(crate) fetches: Semaphore,
+    pub(crate) fetches: Arc<Semaphore>,
     /// Limits running and waiting fetches together.
     pub(crate) admitted_fetches: Arc<Semaphore>,
     pub(crate) dht_queries: Semaphore,
@@ -102,7 +93,7 @@ pub(crate) struct Tables {
     pub(crate) dht: DhtNames,
     pub(crate) coverage: Coverage,
     pub(crate) watchers: Watchers,
-    pub(crate) running_fetches: HashMap<Arc<str>, (Scope, RunningFetch)>,
+    pub(crate) cache: Cache,
     /// Nodes that have left, oldest first. The DHT still lists them for a while.
     pub(crate) gone: VecDeque<PeerId>,
     /// Ended instances that `Discovery::ended` has not returned yet.
@@ -135,19 +126,16 @@ impl DiscoveryState {
             dht: DhtNames::new(config.dht_names),
             coverage: Coverage::default(),
             watchers: Watchers::new(config.watchers, config.watch_backlog.max(1)),
-            running_fetches: HashMap::new(),
+            cache: Cache::new(config.cache_names),
             gone: VecDeque::new(),
             ended: VecDeque::new(),
         };
         let names = config.cache_names as u64;
-        let longest = config.cache_ttl.max(config.absent_ttl).max(Duration::from_millis(1));
         Self {
-            entries: Cache::builder().max_capacity(names).time_to_live(longest).build(),
-            sets: Cache::new(names),
-            returning: Cache::builder().max_capacity(names).time_to_live(config.return_time).build(),
+            returning: moka::sync::Cache::builder().max_capacity(names).time_to_live(config.return_time).build(),
             revision: AtomicU64::new(0),
             region: config.region.as_str().into(),
-            fetches: Semaphore::new(config.fetches.min(Semaphore::MAX_PERMITS)),
+            fetches: Arc::new(Semaphore::new(config.fetches.min(Semaphore::MAX_PERMITS))),
             admitted_fetches: Arc::new(Semaphore::new(
                 config.fetches.saturating_mul(1 + WAITING).min(Semaphore::MAX_PERMITS),
             )),
@@ -165,6 +153,7 @@ impl DiscoveryState {
             had_peers: AtomicBool::new(false),
             turn: AtomicUsize::new(0),
             network: overlay.clone().map(|overlay| Arc::new(overlay) as _),
+            links: OnceLock::new(),
             view: watch::Sender::default(),
             config,
             node,
@@ -183,11 +172,8 @@ impl DiscoveryState {
         self.snapshot.store(Arc::new(state.registry.snapshot()));
         for (name, instances) in changes {
             state.directory.set_local(name, instances);
-            if state.changes.set(name, instances) {
-                self.changed.notify_one();
-            }
+            self.publish_change(state, name, instances);
             state.dht.set(name, instances > 0);
-            self.sets.invalidate(name);
             self.note_return(state, name);
             state.watchers.changed(name);
         }
@@ -197,6 +183,17 @@ impl DiscoveryState {
         }
         self.next_revision();
         self.maintenance_due.notify_one();
+    }
+
+    /// Tells the callers on all nodes that local instances have changed. The entry gets a new version, even if the count
+    /// is the same.
+    pub(crate) fn publish_change(&self, state: &mut Tables, name: &Arc<str>, instances: u32) {
+        if state.changes.set(name, instances) {
+            self.changed.notify_one();
+        }
+        if let Some(table) = state.cache.get(name) {
+            table.changed();
+        }
     }
 
     /// Tells the other nodes of a flag, if it has changed.
@@ -226,16 +223,7 @@ impl DiscoveryState {
     /// Propagates a change of the remote instances of `name`.
     pub(crate) fn remote_changed(&self, state: &mut Tables, name: &Arc<str>) {
         self.note_return(state, name);
-        self.invalidate(state, name);
         state.watchers.changed(name);
-    }
-
-    /// Makes the next lookup of `name` fetch again. Lookups that already wait get the running fetch's result.
-    pub(crate) fn invalidate(&self, state: &mut Tables, name: &str) {
-        state.running_fetches.remove(name);
-        self.entries.invalidate(name);
-        self.sets.invalidate(name);
-        self.next_revision();
     }
 
     /// Returns the new revision.
@@ -247,14 +235,6 @@ impl DiscoveryState {
     fn note_return(&self, state: &Tables, name: &Arc<str>) {
         if state.directory.instances(name) == 0 {
             self.returning.insert(Arc::clone(name), Instant::now() + self.config.return_time);
-        }
-    }
-
-    /// Starts expecting a restart if the directory lists instances but a fetch found none. The providers are probably
-    /// moving to other nodes, and the directory lags behind.
-    pub(crate) fn note_move(&self, name: &str, found: &RemoteInstances) {
-        if found.is_empty() && self.state.lock().directory.instances(name) > 0 {
-            self.returning.insert(name.into(), Instant::now() + self.config.return_time);
         }
     }
 
@@ -275,24 +255,11 @@ impl DiscoveryState {
             let names = state.directory.remove_node(node, BATCH);
             names.iter().for_each(|name| self.remote_changed(&mut state, name));
             if names.len() < BATCH {
+                state.cache.remove_node(&node);
                 break;
             }
         }
-        for (name, cached) in &self.sets {
-            if cached.includes_node(node) {
-                let _state = self.state.lock();
-                self.sets.invalidate(&*name);
-            }
-        }
         self.next_revision();
-        // Entries found through the DHT are not in the directory.
-        for (name, entry) in &self.entries {
-            if entry.includes_node(node) {
-                let mut state = self.state.lock();
-                state.running_fetches.remove(&*name);
-                self.entries.invalidate(&*name);
-            }
-        }
     }
 
     /// Ends the expired leases and returns the next expiry time.
@@ -335,25 +302,18 @@ impl DiscoveryState {
         sinew_wire::round_trip::patience(timeout, round_trips.max().unwrap_or_default())
     }
 
-    /// A node that has not met its realm cannot tell that nobody has a service.
-    pub(crate) fn is_joining(&self) -> bool {
-        let view = self.view.borrow();
-        view.has(&Unseen::Joining) || view.has(&Unseen::CatchingUp)
-    }
-
     /// Whether the node has left the realm or was declared down.
     pub(crate) fn has_left(&self, node: &PeerId) -> bool {
         self.state.lock().gone.contains(node)
     }
 
     /// Whether there is no other node to ask.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self, state: &Tables) -> bool {
         let connected = self.overlay.as_ref().is_some_and(|overlay| !overlay.peers().is_empty());
         if connected {
             self.had_peers.store(true, Ordering::Relaxed);
         }
 
-        let state = self.state.lock();
         !connected && state.directory.nodes() == 0 && state.coverage.is_whole()
     }
 

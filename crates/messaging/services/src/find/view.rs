@@ -81,6 +81,11 @@ impl View {
         self.nodes.values().any(|(other, _)| other == why)
     }
 
+    /// A node that has not met its realm cannot tell that nobody has a service.
+    pub(crate) fn is_joining(&self) -> bool {
+        self.has(&Unseen::Joining) || self.has(&Unseen::CatchingUp)
+    }
+
     /// The nodes whose services will be known soon, so that waiting for them is worthwhile.
     pub(crate) fn arriving(&self) -> Vec<PeerId> {
         let is_arriving = |why: &Unseen| matches!(why, Unseen::CatchingUp | Unseen::Arriving);

@@ -325,8 +325,8 @@ async fn a_large_realm_uses_the_dht_only_while_a_directory_is_full() {
     here.announce(9, "recorded");
     assert_eq!(here.found("recorded").await.len(), 2);
     assert_eq!(here.lookup("unknown").await, LookupOutcome::NotFound);
-    assert_eq!(here.discovery.stats().dht_found, 1);
-    assert_eq!(there.discovery.stats().asks_answered, answered + 1, "the DHT says whom to ask");
+    here.until("the answer of the DHT", |node| node.discovery.stats().dht_found >= 1).await;
+    assert_eq!(there.discovery.stats().asks_answered, answered + 1, "nobody is asked for an unknown name");
 
     there.announce(4, "surplus");
     there.tell(&here, "surplus").await;
@@ -471,14 +471,14 @@ async fn concurrent_lookups_share_a_fetch_and_stale_results_are_not_cached() {
     for looking in &looking[..50] {
         looking.abort();
     }
-    // After a change, new lookups start a new fetch.
+    // After a change, new lookups need a new answer.
     node.discovery.remote_changed(bare.id(), "echo", Some(2));
     let late = tokio::spawn({
         let discovery = node.discovery.clone();
         async move { discovery.lookup(&UNRESTRICTED, "echo", TIMEOUT).await }
     });
-    let second = bare.ask().await;
     first.reply(answer("echo", vec![detail()]));
+    let second = bare.ask().await;
     for looking in looking.into_iter().skip(50) {
         let outcome = soon("the answer", looking).await.expect("no panic");
         assert!(matches!(&outcome, LookupOutcome::Found(instances) if instances.len() == 1), "{outcome:?}");

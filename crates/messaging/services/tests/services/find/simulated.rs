@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use sinew_observe::{Metrics, Registry};
 use sinew_overlay::RequestError;
 use sinew_services::find::{AnnounceSpec, Discovery, DiscoveryConfig, Network, Owner, ProvidersError, Unseen};
-use sinew_wire::{LookupOutcome, LookupReport, PeerId, Procedure};
+use sinew_wire::{LookupOutcome, LookupReport, PeerId, Procedure, ProviderHealth};
 use tokio::sync::Semaphore;
 
 use super::alone::UNRESTRICTED;
@@ -247,4 +249,155 @@ async fn a_new_node_learns_which_providers_were_lost_before_it_came() {
 
     script.set_unseen(id(3), None);
     assert!(script.unseen(NAME).is_empty());
+}
+
+/// Nodes with a provider each, which record who is asked. Node 1 is of release 0.1.5.
+struct Recorded {
+    nodes: BTreeMap<PeerId, Discovery>,
+    asked: Mutex<Vec<PeerId>>,
+    /// Whether node 2 has died, and is not declared down yet.
+    has_suspect: AtomicBool,
+}
+
+impl Network for Recorded {
+    fn ask(&self, node: PeerId, question: Bytes, _: Duration) -> BoxFuture<'_, Result<Bytes, RequestError>> {
+        self.asked.lock().push(node);
+        let answer = self.nodes[&node].answer_lookup(&question).filter(|_| !self.is_suspect(&node));
+        Box::pin(async move {
+            tokio::time::sleep(Duration::from_millis(10 * u64::from(node.public_key()[0]))).await;
+            answer.ok_or(RequestError::Unreachable)
+        })
+    }
+
+    fn gossips_changes(&self, node: &PeerId) -> bool {
+        *node != id(1)
+    }
+
+    fn is_suspect(&self, node: &PeerId) -> bool {
+        *node == id(2) && self.has_suspect.load(Ordering::Relaxed)
+    }
+}
+
+impl Recorded {
+    /// Also returns node 0, which has no provider. Its listings expire at once unless gossip reports their changes.
+    fn start(numbers: std::ops::Range<u16>, config: DiscoveryConfig) -> (Arc<Self>, Discovery) {
+        let metrics = Metrics::new(&mut Registry::default());
+        let start = |node| (node, Discovery::start(DiscoveryConfig::default(), node, None, None, metrics.clone()).0);
+        let nodes = numbers.map(id).map(start).collect();
+        let network = Arc::new(Self { nodes, asked: Mutex::default(), has_suspect: AtomicBool::new(false) });
+
+        let config = DiscoveryConfig { cache_ttl: Duration::ZERO, ..config };
+        let (first, _) = Discovery::start_on(Arc::<Self>::clone(&network), config, id(0), metrics);
+        for (node, other) in &network.nodes {
+            serve(other);
+            first.remote_changed(*node, NAME, Some(1));
+        }
+        (network, first)
+    }
+
+    fn take_asked(&self) -> Vec<PeerId> {
+        let mut asked = std::mem::take(&mut *self.asked.lock());
+        asked.sort_unstable();
+        asked
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_older_nodes_and_those_that_have_changed_are_asked_again() {
+    let (network, node) = Recorded::start(1..41, DiscoveryConfig::default());
+    assert_eq!(look_up(&node, NAME).await.0, 40);
+    assert_eq!(network.take_asked().len(), 40);
+
+    assert_eq!(look_up(&node, NAME).await.0, 40);
+    assert_eq!(network.take_asked(), [id(1)]);
+
+    network.nodes[&id(7)].set_health(1, 1, ProviderHealth::Down).expect("is held");
+    node.remote_changed(id(7), NAME, Some(1));
+    node.remote_changed(id(8), NAME, None);
+    let set = node.all_providers(NAME).await.expect("has providers");
+    assert_eq!((set.instances.len(), set.instances[6].health), (39, ProviderHealth::Down));
+    assert_eq!(network.take_asked(), [id(1), id(7)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_health_is_gossiped_and_a_renewal_is_not() {
+    let metrics = Metrics::new(&mut Registry::default());
+    let (node, changes) = Discovery::start(DiscoveryConfig::default(), id(0), None, None, metrics);
+    serve(&node);
+    let announced = changes.take(9);
+
+    node.renew(1, 1).expect("is held");
+    assert_eq!(changes.take(9), []);
+    node.set_health(1, 1, ProviderHealth::Down).expect("is held");
+    assert_eq!(changes.take(9), announced);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ordinary_call_asks_some_nodes_and_names_the_rest() {
+    let (network, node) = Recorded::start(2..26, DiscoveryConfig::default());
+    let some = node.providers(NAME, DEADLINE).await.expect("has providers");
+    assert_eq!((some.instances.len(), some.unlisted.len(), network.take_asked().len()), (16, 8, 16));
+
+    node.all_providers(NAME).await.expect("has providers");
+    assert_eq!(network.take_asked(), some.unlisted);
+    assert_eq!(node.providers_now(NAME).expect("is known").instances.len(), 24);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_to_all_sees_each_provider_as_soon_as_it_is_listed() {
+    let (_, node) = Recorded::start(2..12, DiscoveryConfig::default());
+    let since = Instant::now();
+    assert_eq!(node.providers_so_far(NAME, since), None);
+
+    tokio::time::sleep(Duration::from_millis(45)).await;
+    let set = node.providers_so_far(NAME, since).expect("some have answered");
+    assert_eq!((set.instances.len(), set.unlisted.len()), (3, 7));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_listing_of_a_suspected_node_does_not_complete_a_lookup() {
+    let (network, node) = Recorded::start(2..5, DiscoveryConfig::default());
+    assert_eq!(look_up(&node, NAME).await.0, 3);
+
+    network.has_suspect.store(true, Ordering::Relaxed);
+    assert_eq!(look_up(&node, NAME).await, (2, vec![id(2)], DEADLINE));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lookup_completes_while_a_service_keeps_changing() {
+    let (_, node) = Recorded::start(2..5, DiscoveryConfig::default());
+    let changes = async {
+        for _ in 0..1_000 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            node.remote_changed(id(3), NAME, Some(1));
+        }
+    };
+
+    let ((instances, missing, took), ()) = tokio::join!(look_up(&node, NAME), changes);
+    assert_eq!((instances, missing), (3, Vec::new()));
+    assert!(took < Duration::from_millis(100), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_directory_hides_no_provider_that_the_dht_lacks() {
+    let (network, node) =
+        Recorded::start(2..102, DiscoveryConfig { directory_entries: 1, ..DiscoveryConfig::default() });
+    assert_eq!(look_up(&node, "unknown").await.0, 0);
+    assert_eq!(network.take_asked(), []);
+
+    let (instances, missing, _) = look_up(&node, NAME).await;
+    assert_eq!((instances, missing), (100, Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cache_is_bounded_and_an_evicted_service_is_fetched_again() {
+    let (network, node) = Recorded::start(2..3, DiscoveryConfig { cache_names: 16, ..DiscoveryConfig::default() });
+    assert_eq!(look_up(&node, NAME).await.0, 1);
+    for number in 0..100 {
+        look_up(&node, &format!("unknown.{number}")).await;
+        assert!(node.stats().cached <= 16);
+    }
+
+    assert_eq!(look_up(&node, NAME).await.0, 1);
+    assert_eq!(network.take_asked(), [id(2), id(2)]);
 }

@@ -1,0 +1,77 @@
+//! Carries discovery's questions about instances, so that they open no connection that the calls would not open too.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use sinew_connection::Outgoing;
+use sinew_overlay::RequestError;
+use sinew_services::find::{Discovery, Network};
+use sinew_wire::{Features, MeshControl, PeerId};
+use tokio::time::{sleep, timeout};
+
+use crate::realm::context::Context;
+use crate::realm::member::Member;
+
+/// How long a question waits on the overlay alone. An open connection may have died unnoticed.
+const OVERLAY_FIRST: Duration = Duration::from_secs(1);
+
+/// Weak, because the context holds discovery.
+struct Links(Weak<Context>);
+
+/// Call it before the first link is opened.
+pub(crate) fn connect(context: &Arc<Context>, discovery: &Discovery) {
+    context.discovery.get_or_init(|| discovery.clone());
+    discovery.use_links(Arc::new(Links(Arc::downgrade(context))));
+}
+
+/// Answers a member's question, or refuses it if the member is not reading its earlier answers.
+pub(crate) fn answer(context: &Context, link: &Outgoing, id: u64, question: &[u8]) {
+    let discovery = context.discovery.get().filter(|_| link.has_room());
+    let answer = discovery.and_then(|discovery| discovery.answer_lookup(question));
+    let body = answer.filter(|body| body.len() <= MeshControl::MAX_BODY).unwrap_or_default();
+    link.mesh_control(&MeshControl::Answer { id, body: body.into() });
+}
+
+fn is_recent(context: &Context, member: &Member) -> bool {
+    Features(member.record.load().info.features).common(context.config.features).contains(Features::NODES_0_1_6)
+}
+
+/// Without a link, an open connection of the overlay saves a dial, and a new one saves waiting out the pool's backoff.
+fn prefers_link(context: &Context, member: &Member) -> bool {
+    let has_link = member.link.lock().is_some();
+    has_link || (context.overlay_path(&member.peer).is_none() && member.blocked().is_none())
+}
+
+impl Network for Links {
+    fn ask(&self, node: PeerId, question: Bytes, limit: Duration) -> BoxFuture<'_, Result<Bytes, RequestError>> {
+        Box::pin(async move {
+            let context = self.0.upgrade().ok_or(RequestError::Closed)?;
+            let Some(member) = context.members.get(&node).filter(|member| is_recent(&context, member)) else {
+                return context.overlay.ask(node, question, limit).await;
+            };
+
+            let over_link = member.questions.ask(&question);
+            if prefers_link(&context, &member) {
+                return timeout(limit, over_link).await.unwrap_or(Err(RequestError::TimedOut));
+            }
+            tokio::select! {
+                answer = context.overlay.ask(node, question.clone(), limit) => answer,
+                Ok(answer) = sleep(OVERLAY_FIRST).then(|()| over_link) => Ok(answer),
+            }
+        })
+    }
+
+    fn gossips_changes(&self, node: &PeerId) -> bool {
+        let Some(context) = self.0.upgrade() else { return false };
+        context.members.get(node).is_some_and(|member| is_recent(&context, &member))
+    }
+
+    fn is_suspect(&self, node: &PeerId) -> bool {
+        let member = self.0.upgrade().and_then(|context| context.members.get(node));
+        member.is_none_or(|member| member.suspect.load(Ordering::Relaxed))
+    }
+}
