@@ -57,7 +57,7 @@ from .records import (
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-_DEFAULTS = {"close_timeout": 5.0, "stream_timeout": 10.0, "send_timeout": 20.0}
+_DEFAULTS = {"close_timeout": 5.0, "send_timeout": 20.0}
 
 
 @dataclass(frozen=True)

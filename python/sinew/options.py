@@ -56,7 +56,7 @@ class ClientOptions(TypedDict, total=False):
     call_timeout: Time | None
     """For calls without a `timeout`. Default 10 s."""
     stream_timeout: Time | None
-    """How long a request to a stream, bucket or queue is repeated. Default 10 s."""
+    """How long a request to a stream, bucket or queue is repeated. Default 10 s, or more while its answer arrives."""
     send_timeout: Time | None
     """How long `publish`, `publish_reported` and `flush` wait for a node that is away or behind. Default 20 s."""
     max_calls: int | None
@@ -119,7 +119,7 @@ class StoreOptions(TypedDict, total=False):
     id: str | bytes | None
     """A second message with this id is suppressed for two minutes."""
     ttl: Time | None
-    """Drops the message if it is queued or stored for longer."""
+    """Drops the message if it waits on its way, or is stored, for longer."""
 
 
 class DurableOptions(StoreOptions, total=False):
@@ -130,6 +130,8 @@ class DurableOptions(StoreOptions, total=False):
 
 
 class PublishOptions(StoreOptions, total=False):
+    priority: int | None
+    """From 0 to 255. On a full link between nodes, those above the default of 128 go first, and those below last."""
     retain: bool
     """Keeps the message as the topic's value. An empty one clears it."""
     require_subscribers: bool

@@ -78,6 +78,7 @@ pub(crate) fn draft(client: &Client, topic: &str, payload: &[u8], options: &Opti
         "headers" => headers(draft, given, |draft, key, value| draft.header(key, value)),
         "id" => Ok(draft.id(data(given)?)),
         "ttl" => Ok(draft.ttl(time(given)?)),
+        "priority" => Ok(draft.priority(given.extract()?)),
         "if_last" => Ok(draft.if_last(given.extract()?)),
         "if_stream_last" => Ok(draft.if_stream_last(given.extract()?)),
         "retain" => flag(draft, given, Draft::retain),

@@ -65,6 +65,7 @@ impl Client {
                 connect_timeout: Duration::from_secs(5),
                 close_timeout: Duration::from_secs(5),
                 stream_timeout: Duration::from_secs(10),
+                reads_count_silence: true,
                 reconnect: Reconnect::default(),
                 retry_first: false,
                 max_in_flight: DEFAULT_MAX_IN_FLIGHT,
@@ -234,8 +235,18 @@ impl Builder {
         self
     }
 
-    /// How long a request to a stream, a bucket or a queue is repeated before it fails. Default 10 s.
+    /// How long a request to a stream, a bucket or a queue is repeated before it fails.
+    ///
+    /// The default is 10 s, and a read then goes on for as long as its response keeps arriving over a slow link. A limit
+    /// that you set is for the whole request.
     pub const fn stream_timeout(mut self, limit: Duration) -> Self {
+        self.config.reads_count_silence = false;
+        self.default_stream_timeout(limit)
+    }
+
+    /// Changes the default of [`Builder::stream_timeout`], for the `sinew` command.
+    #[doc(hidden)]
+    pub const fn default_stream_timeout(mut self, limit: Duration) -> Self {
         self.config.stream_timeout = limit;
         self
     }

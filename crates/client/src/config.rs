@@ -18,6 +18,8 @@ pub(crate) struct Config {
     pub(crate) connect_timeout: Duration,
     pub(crate) close_timeout: Duration,
     pub(crate) stream_timeout: Duration,
+    /// `stream_timeout` is a default, which the arriving bytes of a read extend.
+    pub(crate) reads_count_silence: bool,
     pub(crate) reconnect: Reconnect,
     pub(crate) retry_first: bool,
     pub(crate) max_in_flight: usize,

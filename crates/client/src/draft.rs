@@ -120,10 +120,23 @@ impl<P> Draft<P> {
         self
     }
 
-    /// Drops the message if it is queued for a subscriber longer than this: from 1 ms to 49 days.
+    /// Drops the message if it waits longer than this on its way to a subscriber: from 1 ms to 49 days.
+    ///
+    /// All waiting counts, from the call that publishes it until the subscriber's application reads it. The least delay
+    /// of each link does not. The subscriber gets [`Event::Lagged`](crate::Event::Lagged) in its place.
     #[doc(alias = "expiry")]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl_ms = millis(ttl);
+        self
+    }
+
+    /// Sets the priority on links between nodes. There are three classes: below, at and above the default of 128. A
+    /// higher class goes first and is dropped last, and a lower class still gets a small share of the link.
+    ///
+    /// A message never overtakes this client's earlier messages on the same topic or of the same class. A node before
+    /// 0.1.6 gets the message without its priority. A durable message cannot have one.
+    pub const fn priority(mut self, priority: u8) -> Self {
+        self.options.flags = self.options.flags.with_priority(priority);
         self
     }
 
@@ -221,6 +234,7 @@ impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
     }
 
     fn publication<'a>(&'a self, options: RunOptions, entry: &'a Entry<'a>) -> Publication<'a> {
+        let options = options.published_now();
         Publication { topic: &self.topic, checked: self.checked, options, entries: std::slice::from_ref(entry) }
     }
 }

@@ -372,6 +372,7 @@ mod tests {
             entries: Bytes::from(entries),
             ack: 0,
             link,
+            expiry: None,
         })
     }
 

@@ -32,6 +32,7 @@ impl Shared {
             state.max_frame = self.config.frame_limits.run.min(sinew_wire::FrameLimits::default().run);
             state.features = welcome.features;
             state.batch.may_mix = welcome.features.contains(Features::MIXED_RUNS);
+            state.batch.has_timing = welcome.features.contains(Features::CLIENTS_0_1_6);
             state.resumes = welcome.features.contains(Features::RESUMES).then_some(welcome.node);
             if !welcome.features.contains(Features::EVERY) {
                 unsupported.extend(state.inboxes.extract_if(|_, inbox| !inbox.every().is_zero()));

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
+use sinew_connection::clock::Stamp;
 use sinew_link::{LinkError, LinkWriter};
 use sinew_topic::TopicList;
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::{self, Flags, PublishHeader};
-use sinew_wire::{Control, FrameLimits, HEADER_LEN, MAX_RUN_BYTES, MAX_RUN_MESSAGES, encode_control};
+use sinew_wire::{Control, FrameLimits, HEADER_LEN, MAX_RUN_BYTES, MAX_RUN_MESSAGES, Timing, encode_control};
 use tokio::sync::futures::Notified;
 
 use crate::compress::compress_frames;
@@ -25,9 +26,25 @@ pub(crate) struct RunOptions {
     pub(crate) flags: Flags,
     pub(crate) ttl_ms: u32,
     pub(crate) deadline_ms: u32,
+    /// When the time to live has begun, if there is one.
+    pub(crate) published: Stamp,
 }
 
+/// The priority of a message that sets none.
+pub(crate) const DEFAULT_PRIORITY: u8 = 128;
+
 impl RunOptions {
+    /// Starts the time to live, so that it covers the wait for credit and for a connection.
+    #[inline]
+    pub(crate) fn published_now(self) -> Self {
+        if self.ttl_ms == 0 { self } else { Self { published: Stamp::now(), ..self } }
+    }
+
+    /// A node before 0.1.6 knows no priorities, and starts a time to live when the message arrives.
+    pub(crate) const fn for_older_node(self) -> Self {
+        Self { flags: self.flags.with_priority(DEFAULT_PRIORITY), published: Stamp(0), ..self }
+    }
+
     /// Whether the node answers with a result. There is one result per run, so such a publish gets its own run.
     pub(crate) const fn wants_result(&self) -> bool {
         self.flags.contains(Flags::ACKED)
@@ -52,6 +69,8 @@ pub(crate) struct Batch {
     header: BytesMut,
     /// The node takes runs with a topic for each message.
     pub(crate) may_mix: bool,
+    /// The node knows priorities and [`Timing`].
+    pub(crate) has_timing: bool,
 }
 
 #[derive(Debug)]
@@ -83,7 +102,7 @@ impl OpenRun {
     }
 
     fn encode_header(&self, topic: &str, len: usize, out: &mut BytesMut) {
-        let Self { options: RunOptions { flags, ttl_ms, deadline_ms }, first_seq, .. } = *self;
+        let Self { options: RunOptions { flags, ttl_ms, deadline_ms, .. }, first_seq, .. } = *self;
         let (messages, entries_len) = (self.messages as u32, len as u32);
         PublishHeader { flags, topic, messages, first_seq, ttl_ms, deadline_ms, entries_len }.encode(len, out);
     }
@@ -125,7 +144,8 @@ impl Batch {
     /// Adds a message's topic to those of the open run, if they can be mixed.
     fn mix(&mut self, topic: &str, options: RunOptions, entry: &Entry<'_>) -> bool {
         let Some(run) = self.open.as_mut().filter(|run| self.may_mix && run.options == options) else { return false };
-        if options.flags != Flags::default() || !entry.mixes_with(self.bytes.len() - run.entries_at()) {
+        let is_plain = options.flags.with_priority(DEFAULT_PRIORITY) == Flags::default();
+        if !is_plain || !entry.mixes_with(self.bytes.len() - run.entries_at()) {
             return false;
         }
 
@@ -142,6 +162,11 @@ impl Batch {
 
     fn open_run(&mut self, topic: &str, options: RunOptions, first_seq: u64) {
         self.close_run();
+        if options.ttl_ms > 0 && self.has_timing {
+            let expires = Timing::Expires { from_ms: options.published.millis(), ttl_ms: options.ttl_ms };
+            encode_control(&Control::Timing(expires), &mut self.bytes);
+        }
+
         let run =
             OpenRun { options, first_seq, messages: 1, start: self.bytes.len(), topic_len: topic.len(), mixed: None };
         run.encode_header(topic, 0, &mut self.bytes);
@@ -187,7 +212,7 @@ impl Batch {
     /// Frees the buffer if it is empty.
     pub(crate) fn shrink(&mut self) {
         if self.bytes.is_empty() {
-            *self = Self { may_mix: self.may_mix, ..Self::default() };
+            *self = Self { may_mix: self.may_mix, has_timing: self.has_timing, ..Self::default() };
         }
     }
 

@@ -68,10 +68,17 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Drops messages that are queued for a subscriber longer than this: from 1 ms to 49 days.
+    /// Gives each message a [time to live](crate::Draft::ttl).
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl_ms = millis(ttl);
+        self
+    }
+
+    /// Gives each message a [priority](crate::Draft::priority).
+    #[must_use]
+    pub const fn priority(mut self, priority: u8) -> Self {
+        self.options.flags = self.options.flags.with_priority(priority);
         self
     }
 
@@ -118,12 +125,13 @@ impl Publisher {
     /// # Errors
     /// As [`Publisher::publish`]. If a message is too large, neither it nor any later one is published.
     pub async fn publish_batch<P: AsRef<[u8]> + Sync>(&self, payloads: &[P]) -> Result<(), PublishError> {
+        let batch = self.publication(self.options, &[]);
         let mut entries = Vec::new();
         let mut bytes = 0;
         for payload in payloads {
             let entry = plain_entry(payload.as_ref());
             if bytes + entry.encoded_len() > CHUNK_BYTES && !entries.is_empty() {
-                self.shared().publish(&self.publication(self.options, &entries)).await?;
+                self.shared().publish(&Publication { entries: &entries, ..batch }).await?;
                 entries.clear();
                 bytes = 0;
             }
@@ -131,7 +139,7 @@ impl Publisher {
             entries.push(entry);
         }
         if !entries.is_empty() {
-            self.shared().publish(&self.publication(self.options, &entries)).await?;
+            self.shared().publish(&Publication { entries: &entries, ..batch }).await?;
         }
         Ok(())
     }
@@ -141,7 +149,7 @@ impl Publisher {
     }
 
     pub(crate) fn publication<'a>(&'a self, options: RunOptions, entries: &'a [Entry<'a>]) -> Publication<'a> {
-        Publication { topic: &self.topic, checked: true, options, entries }
+        Publication { topic: &self.topic, checked: true, options: options.published_now(), entries }
     }
 }
 
@@ -246,10 +254,11 @@ impl State {
         if has_result {
             self.batch.close_run();
         }
+        let options = if self.batch.has_timing { publication.options } else { publication.options.for_older_node() };
         let first_seq = self.next_seq;
         for entry in publication.entries {
             let len = entry.encoded_len();
-            self.batch.append(publication.topic, publication.options, self.next_seq, entry);
+            self.batch.append(publication.topic, options, self.next_seq, entry);
             self.next_seq += 1;
             self.window.spend(len);
             self.confirmations.publish(len, has_result);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use serde::de::DeserializeOwned;
+use sinew_connection::clock::Stamp;
 use sinew_topic::{Topic, TopicList};
 use sinew_wire::entry::{Entries, Entry, prefix_len};
 use sinew_wire::{Headers, PeerId, encode_header};
@@ -29,9 +30,16 @@ pub(crate) struct RunData {
     pub(crate) ack: u64,
     /// Number of the link it came over.
     pub(crate) link: u64,
+    /// When its time to live ends.
+    pub(crate) expiry: Option<Stamp>,
 }
 
 impl RunData {
+    #[inline]
+    pub(crate) fn is_expired(&self) -> bool {
+        self.expiry.is_some_and(|at| at <= Stamp::now())
+    }
+
     #[inline]
     fn topic_of(&self, seq: u64) -> &str {
         self.topics.as_ref().map_or(self.topic.as_str(), |list| list.name((seq - self.first_seq) as usize))
@@ -77,6 +85,7 @@ impl Message {
             entries: Bytes::new(),
             ack: 0,
             link: 0,
+            expiry: None,
         };
         Ok(Self { data: Arc::new(data), payload: payload.into(), seq: 1, id_at: 0, id_len: 0, headers_len: 0 })
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use sinew_connection::{CLOSE_TIMEOUT, End, Handler};
+use sinew_connection::{CLOSE_TIMEOUT, End, Handler, LinkClock, clock};
 use sinew_link::Address;
 use sinew_topic::TopicList;
 use sinew_wire::call::CallFrame;
@@ -105,7 +105,14 @@ pub(crate) fn start_session(
     // Incoming messages are checked against this client's limit, not the node's.
     let limits = EntryLimits { payload: config.max_received(), headers: sinew_wire::MAX_HEADERS };
     shared.state.lock().turns = Turns::new(writer.turn());
+    shared.state.lock().streams.signs = Some(reader.signs());
     let link = shared.attach(connection, &welcome);
+
+    let mut clock = LinkClock::new(reader.signs(), welcome.features.contains(sinew_wire::Features::CLIENTS_0_1_6));
+    if let Some(question) = clock.question(clock::now()) {
+        shared.urgent(link, &question);
+    }
+
     shared.announce_workers();
     if discovered.is_some() {
         shared.urgent(link, &Control::WatchNodes);
@@ -128,6 +135,7 @@ pub(crate) fn start_session(
             shared: Arc::clone(shared),
             link,
             limits,
+            clock,
             inboxes: HashMap::new(),
             touched: Vec::new(),
             leases_touched: false,
@@ -253,6 +261,10 @@ impl Session {
         if self.liveness.heard() {
             self.answered(standby);
         }
+        if let Some(question) = self.handler.clock.question(self.heard) {
+            self.shared.urgent(self.handler.link, &question);
+        }
+
         let (since, before) = self.last_heartbeat;
         if self.heard.saturating_duration_since(since) >= HEARTBEAT_INTERVAL {
             let bytes = self.liveness.bytes();
@@ -353,6 +365,7 @@ struct FrameHandler {
     shared: Arc<Shared>,
     link: u64,
     limits: EntryLimits,
+    clock: LinkClock,
     /// A cache of the client's inboxes, so that a delivery does not take the client's lock.
     inboxes: HashMap<u32, Arc<Inbox>>,
     /// The inboxes to wake after this batch of frames.
@@ -370,7 +383,9 @@ impl Handler for FrameHandler {
             FrameKind::Deliver => self.deliver(frame),
             FrameKind::Control => self.control(Control::decode(frame.body)?),
             FrameKind::Publish => Err(End::violation("a node does not send publish frames")),
-            FrameKind::Forward | FrameKind::Mesh => Err(End::violation("frames between nodes are not for clients")),
+            FrameKind::Forward | FrameKind::Mesh | FrameKind::Piece => {
+                Err(End::violation("frames between nodes are not for clients"))
+            }
             FrameKind::Stream => Ok(self.shared.on_stream_frame(frame)?),
             FrameKind::Call => {
                 let frame = CallFrame::decode(frame.body)?;
@@ -388,6 +403,7 @@ impl FrameHandler {
     /// Validates a run and puts it into its inbox. Later code relies on this validation.
     fn deliver(&mut self, frame: Frame<'_>) -> Result<(), End> {
         let (header, block) = DeliverHeader::decode(frame.body)?;
+        let expiry = self.clock.take_expiry();
         // Runs may still arrive for a subscription that was just dropped.
         let Some(inbox) = self.inbox(header.subscription) else { return Ok(()) };
         let topics = TopicList::parse(header.topic, header.messages as usize).map(Box::new);
@@ -413,6 +429,7 @@ impl FrameHandler {
             entries,
             ack: header.ack,
             link: self.link,
+            expiry,
         };
         if inbox
             .deliver(Arc::new(run))
@@ -449,6 +466,11 @@ impl FrameHandler {
             Control::Ping { nonce } => {
                 if !self.shared.urgent(self.link, &Control::Pong { nonce }) {
                     return Err(End::violation("the node sends pings but does not read the answers"));
+                }
+            }
+            Control::Timing(timing) => {
+                if let Some(answer) = self.clock.handle(timing, clock::now()) {
+                    self.shared.urgent(self.link, &answer);
                 }
             }
             Control::Pong { nonce } => self.shared.on_pong(nonce),

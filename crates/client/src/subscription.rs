@@ -197,6 +197,10 @@ impl Subscription {
                 None => return Poll::Ready(None),
             }
         }
+        if let Some(run) = self.current.take_if(|run| run.data.is_expired()) {
+            return Poll::Ready(Some(Event::Lagged(self.drop_expired(run))));
+        }
+
         let message = self.current.as_mut().and_then(Run::take_next);
         if let Some(run) = self.current.take_if(|run| run.is_empty() || message.is_none()) {
             self.taken(&run);
@@ -214,6 +218,10 @@ impl Subscription {
                 None => return Poll::Ready(None),
             },
         };
+        if run.data.is_expired() {
+            return Poll::Ready(Some(RunEvent::Lagged(self.drop_expired(run))));
+        }
+
         if let Some(front) = run.split_topic() {
             self.current = Some(run);
             return Poll::Ready(Some(RunEvent::Run(front)));
@@ -244,6 +252,30 @@ impl Subscription {
                 InboxPoll::Ended => self.ended = true,
             }
         }
+    }
+
+    /// Drops the rest of an expired run, and tells the node. Returns the number of messages.
+    ///
+    /// The expired runs that follow go with it, so that a dropout becomes one gap and not thousands.
+    #[cold]
+    fn drop_expired(&mut self, first: Run) -> u64 {
+        let RunData { link, ack: token, .. } = *first.data;
+        let mut messages = first.len() as u32;
+        let mut runs = vec![first.data];
+
+        while let Some(InboxItem::Run(next)) = self.local.front()
+            && (next.link, next.ack) == (link, token)
+            && next.is_expired()
+        {
+            messages = messages.saturating_add(next.messages);
+            runs.push(Arc::clone(next));
+            self.local.pop_front();
+        }
+
+        // This settles the token, so the node ignores the confirmation that follows.
+        self.shared().urgent(link, &Control::Expired { token, messages });
+        runs.into_iter().for_each(|data| self.taken(&Run::new(data)));
+        messages.into()
     }
 
     /// Confirms a run that the application has read, and returns its credit.

@@ -66,6 +66,9 @@ pub(crate) struct Publish {
     /// Drop a message that is not delivered within this time
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) ttl: Option<Duration>,
+    /// On a full link between nodes, messages above 128 go first and those below 128 last [default: 128]
+    #[arg(long, value_name = "0-255")]
+    pub(crate) priority: Option<u8>,
     /// Id for de-duplication: a second message with the same id is discarded. With several messages, -1, -2 ... are
     /// appended
     #[arg(long)]

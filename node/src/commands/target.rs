@@ -68,8 +68,9 @@ impl Target {
             .discover_servers(!common.no_discovery)
             .name(format!("{name}[{}]", std::process::id()))
             .connect_timeout(common.timeout())
-            .stream_timeout(common.timeout())
+            .default_stream_timeout(common.timeout())
             .close_timeout(common.timeout() + MAX_BLOCKED);
+        let builder = common.explicit_timeout().into_iter().fold(builder, Builder::stream_timeout);
         let builder = with_login(builder, common);
         let builder = self.servers.iter().map(ToString::to_string).fold(builder, Builder::server);
         self.realm.into_iter().fold(self.identity.into_iter().fold(builder, Builder::identity), Builder::realm)

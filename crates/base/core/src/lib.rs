@@ -9,6 +9,7 @@
 //! - [`Pacer`] *thins* messages: for each key, it passes at most one message per [`Interval`].
 //! - [`Budget`] bounds the memory of all queues together.
 //! - [`Unanswered`] measures how long a ping has gone unanswered.
+//! - [`PeerClock`] tells how long a message has waited in a link.
 //! - [`backoff`] is the delay before a retry.
 //! - [`session`] is the interface to the codecs of other protocols.
 
@@ -23,6 +24,7 @@ mod interval;
 mod liveness;
 mod overflow;
 mod pacer;
+mod peer_clock;
 mod policy;
 mod queue;
 pub mod request;
@@ -38,6 +40,7 @@ pub use interval::{Interval, InvalidInterval};
 pub use liveness::Unanswered;
 pub use overflow::Overflow;
 pub use pacer::{Paced, Pacer};
+pub use peer_clock::PeerClock;
 pub use policy::{DropReason, Policy};
 pub use queue::{Limits, Queue};
 pub use window::{Overgranted, Overrun, ReceiveWindow, SendWindow};

@@ -1,5 +1,6 @@
 //! What TLS runs on. It is one type, so that a program has one copy of the code above it.
 
+use std::cell::Cell;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -8,6 +9,19 @@ use std::task::{Context, Poll, Waker};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+
+thread_local! {
+    static HAS_READ: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `poll`, and also returns whether it has read bytes from any carrier.
+///
+/// TLS passes on only whole records, and on a slow link one takes seconds. The thread carries the answer, because the
+/// socket may be below several layers of TLS, HTTP and WebSocket.
+pub(crate) fn noting_reads<T>(poll: impl FnOnce() -> T) -> (T, bool) {
+    HAS_READ.set(false);
+    (poll(), HAS_READ.get())
+}
 
 /// TCP, TLS or WebSocket.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -61,7 +75,13 @@ impl AsyncRead for Carrier {
         if let Self::Nested(_, reader) = &mut *self {
             reader.clone_from(cx.waker());
         }
-        self.get_mut().stream()?.poll_read(cx, room)
+
+        let before = room.filled().len();
+        let read = self.get_mut().stream()?.poll_read(cx, room);
+        if room.filled().len() > before {
+            HAS_READ.set(true);
+        }
+        read
     }
 }
 

@@ -82,6 +82,15 @@ impl FrameBuffer {
         }
     }
 
+    /// The id of the first frame, if it is a stream frame. It need not be complete.
+    pub(crate) fn stream_id(&self) -> Option<u64> {
+        let (kind, start) = match &self.large {
+            Some(large) => (large.kind, &large.body[..]),
+            None => (self.front().ok()??.kind, &self.bytes[self.start + HEADER_LEN..self.end]),
+        };
+        sinew_wire::stream::id_of(start).filter(|_| kind == FrameKind::Stream)
+    }
+
     /// Takes the first frame, if it is complete.
     pub(crate) fn next_frame(&mut self) -> Result<Option<Frame<'_>>, DecodeError> {
         let Some(header) = self.front()? else { return Ok(self.next_large_frame()) };

@@ -69,7 +69,8 @@ impl Link {
         writer: WriteStream,
         config: &LinkConfig,
     ) -> Self {
-        let counts = Arc::<Counts>::default();
+        let counts =
+            if let ReadStream::Tls(tls) = &reader { Arc::clone(&tls.counts) } else { Arc::<Counts>::default() };
         let reader = LinkReader::new(reader, Arc::clone(&counts), config);
         let round_trip = reader.signs().round_trip();
         let is_remote = transport == Transport::Overlay || !round_trip.is_zero();

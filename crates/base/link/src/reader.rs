@@ -120,6 +120,8 @@ impl LinkReader {
                 Some(Err(error)) => return Err(error),
                 None => {}
             }
+            self.counts.set_arriving(self.buffer.stream_id());
+
             let stream = &mut self.stream;
             let (count, ending) = match self.buffer.room() {
                 Room::Shared(room) => poll_fn(|cx| stream.poll_read_all(cx, room)).await,

@@ -23,11 +23,23 @@ pub struct Signs {
 pub(crate) struct Counts {
     read: AtomicU64,
     room: AtomicU64,
+    /// Reads that have brought only a part of a TLS record.
+    parts: AtomicU64,
+    /// See [`Signs::arriving`]; 0 for none.
+    arriving: AtomicU64,
 }
 
 impl Counts {
     pub(crate) fn read(&self, bytes: usize) {
         self.read.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn read_part_of_record(&self) {
+        self.parts.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_arriving(&self, id: Option<u64>) {
+        self.arriving.store(id.unwrap_or(0), Ordering::Relaxed);
     }
 
     pub(crate) fn made_room(&self) {
@@ -42,7 +54,7 @@ impl Signs {
 
     /// The sum of all counters: it changes with each sign of life.
     pub fn total(&self) -> u64 {
-        self.bytes() + self.received().unwrap_or(0) + self.made_room()
+        self.bytes() + self.received().unwrap_or(0) + self.made_room() + self.counts.parts.load(Ordering::Relaxed)
     }
 
     /// The round trip: over QUIC the current one, including queues on the path, and over TLS that of the handshake.
@@ -54,6 +66,11 @@ impl Signs {
     /// Bytes read so far, including those of an incomplete frame.
     pub fn bytes(&self) -> u64 {
         self.counts.read.load(Ordering::Relaxed)
+    }
+
+    /// The id of the stream frame whose rest the reader waits for. On a slow link, a page takes many seconds.
+    pub fn arriving(&self) -> Option<u64> {
+        Some(self.counts.arriving.load(Ordering::Relaxed)).filter(|id| *id != 0)
     }
 
     /// QUIC datagrams received so far, including acknowledgements. `None` for other transports, where the kernel

@@ -16,8 +16,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::debug;
 
 use crate::LinkError;
-use crate::carrier::Carrier;
+use crate::carrier::{Carrier, noting_reads};
 use crate::error::HUNG_UP;
+use crate::signs::Counts;
 use crate::tls::{Credentials, SERVER_NAME, error_of_io, peer_of_chain};
 use crate::verifier::PeerVerifier;
 
@@ -35,6 +36,8 @@ pub(crate) struct TlsReader {
     stream: Shared,
     /// Either side of a handshake waits for one round trip. Zero on loopback.
     pub(crate) round_trip: Duration,
+    /// Those of its link.
+    pub(crate) counts: Arc<Counts>,
 }
 
 impl TlsReader {
@@ -104,13 +107,18 @@ fn established(stream: TlsStream<Carrier>, begun: Instant) -> Result<Established
         stream.get_ref().0.socket().is_some_and(|socket| socket.peer_addr().is_ok_and(crate::socket::is_local));
     let round_trip = if is_local { Duration::ZERO } else { begun.elapsed() };
     let shared = Arc::new(Mutex::new(stream));
-    Ok((peer, TlsReader { stream: Arc::clone(&shared), round_trip }, TlsWriter { stream: shared, unsent: UNSENT }))
+    let reader = TlsReader { stream: Arc::clone(&shared), round_trip, counts: Arc::default() };
+    Ok((peer, reader, TlsWriter { stream: shared, unsent: UNSENT }))
 }
 
 impl TlsReader {
     /// Reads one or more TLS records. Reads nothing at the end of the stream.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, room: &mut ReadBuf<'_>) -> Poll<Result<(), LinkError>> {
-        poll_read(&self.stream, cx, room)
+        let (read, has_read) = noting_reads(|| poll_read(&self.stream, cx, room));
+        if has_read && read.is_pending() {
+            self.counts.read_part_of_record();
+        }
+        read
     }
 }
 

@@ -5,7 +5,7 @@ use crate::label::{check_prefix, check_service};
 use crate::service::{Announce, LookupOutcome, LookupReport, ServiceInstance, ServiceSummaryRow, fitting};
 use crate::{
     DecodeError, Goodbye, Hello, Limit, NodeAddresses, PeerId, ProviderHealth, PublishResult, Refusal, SecretLogin,
-    Serve, Subscribe, Welcome, codec,
+    Serve, Subscribe, Timing, Welcome, codec,
 };
 
 /// A control frame: any frame between client and node that carries neither messages nor calls.
@@ -287,6 +287,15 @@ pub enum Control {
     WatchNodes,
     /// Node to a client that has sent [`Control::WatchNodes`]: some other nodes that are up. Sent after each change.
     Nodes(Vec<NodeAddresses>),
+    /// Between any two peers of release 0.1.6 or later: their clocks, and the time to live of the next run.
+    Timing(Timing),
+    /// Client to a node that has sent [`Timing::Expires`]: messages have expired before the application took them.
+    Expired {
+        /// Their run's [`crate::deliver::DeliverHeader::ack`], which then needs no [`Control::DeliverAck`], or 0.
+        token: u64,
+        /// How many.
+        messages: u32,
+    },
 }
 
 impl Control {

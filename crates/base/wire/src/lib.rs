@@ -46,6 +46,7 @@ pub mod mesh;
 mod nodes;
 pub mod pack;
 mod peer;
+pub mod piece;
 mod procedure;
 pub mod publish;
 mod publish_result;
@@ -54,8 +55,10 @@ mod refusal;
 pub mod retained;
 pub mod round_trip;
 mod service;
+pub mod spread;
 pub mod stream;
 mod subscribe;
+mod timing;
 mod trace;
 
 pub use control::Control;
@@ -76,6 +79,7 @@ pub use quota::{OverQuota, Quota};
 pub use refusal::Refusal;
 pub use service::{Announce, LookupOutcome, LookupReport, ServiceInstance, ServiceSummaryRow};
 pub use subscribe::{Policy, Subscribe};
+pub use timing::Timing;
 pub use trace::{TRACEPARENT, TraceContext};
 
 /// Version of the protocol this crate speaks, sent in [`Hello`] and [`Welcome`].

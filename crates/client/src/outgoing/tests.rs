@@ -31,7 +31,12 @@ fn read(frames: &[u8]) -> Vec<Read> {
         assert_eq!(summary.messages, run.messages as usize);
         all.push(Read::Run {
             topic: run.topic.to_owned(),
-            options: RunOptions { flags: run.flags, ttl_ms: run.ttl_ms, deadline_ms: run.deadline_ms },
+            options: RunOptions {
+                flags: run.flags,
+                ttl_ms: run.ttl_ms,
+                deadline_ms: run.deadline_ms,
+                ..RunOptions::default()
+            },
             first_seq: run.first_seq,
             payloads: Entries::new(entries).map(|(_, entry)| entry.payload.to_vec()).collect(),
         });

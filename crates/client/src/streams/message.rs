@@ -157,5 +157,6 @@ fn take_run(head: &StoredRun, entries: &mut Bytes) -> Option<Run> {
         entries: entries.split_to(head.bytes as usize),
         ack: 0,
         link: 0,
+        expiry: None,
     })))
 }

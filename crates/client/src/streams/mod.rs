@@ -35,6 +35,7 @@ mod manage;
 mod message;
 mod objects;
 mod pages;
+mod patience;
 mod publish;
 mod purge;
 mod queue;

@@ -21,6 +21,8 @@ const REQUEST_TIME: Duration = Duration::from_secs(2);
 /// The reader's end of a request.
 #[derive(Debug)]
 pub(super) struct Pages {
+    /// The id of the request, once it is sent.
+    pub(super) id: u64,
     responses: mpsc::Receiver<(Response, Bytes)>,
     count: u8,
     /// When the reader began to wait for the first page, and when it got it.
@@ -38,7 +40,10 @@ pub(super) struct PageSender {
 
 pub(super) fn channel(count: u8) -> (PageSender, Pages) {
     let (sender, responses) = mpsc::channel(count.into());
-    (PageSender { responses: sender, left: count }, Pages { responses, count, awaited: None, begun: None, left: count })
+    (
+        PageSender { responses: sender, left: count },
+        Pages { id: 0, responses, count, awaited: None, begun: None, left: count },
+    )
 }
 
 impl Pages {

@@ -12,7 +12,7 @@ use super::error::StreamError;
 use super::receipt::{Receipt, Stored};
 use crate::draft::Draft;
 use crate::error::messages::PublishError;
-use crate::outgoing::RunOptions;
+use crate::outgoing::{DEFAULT_PRIORITY, RunOptions};
 use crate::publisher::{Publisher, check_entry, plain_entry};
 use crate::state::Shared;
 
@@ -40,6 +40,9 @@ impl StoreOptions {
     }
 
     pub(super) fn of(options: RunOptions) -> Result<Self, Rejection> {
+        if options.flags != options.flags.with_priority(DEFAULT_PRIORITY) {
+            return Err(Rejection::Invalid("a durable message cannot have a priority".to_owned()));
+        }
         if options.flags != Flags::default() {
             return Err(Rejection::Invalid("a durable message cannot be retained or require subscribers".to_owned()));
         }

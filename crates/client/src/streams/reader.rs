@@ -13,7 +13,6 @@ use super::pages::{PAGES, Pages};
 use super::requests::Answer;
 use super::staleness::{check_copy, next_change};
 use crate::client::Client;
-use crate::clock::deadline_in;
 
 /// The sequence numbers in one request. They fit its head together with the longest filter.
 const SELECT_NUMBERS: usize = 2_048;
@@ -106,7 +105,7 @@ impl Requested {
             Self::Page(task) => Some(task.await.unwrap_or(Err(StreamError::Closed))),
             Self::Pages(pages) => {
                 let shared = client.shared();
-                shared.clock.timeout_at(deadline_in(shared.config.stream_timeout), pages.next()).await.ok()?.map(Ok)
+                shared.await_read(&pages.id.into(), shared.config.stream_timeout, pages.next()).await.ok()?.map(Ok)
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Sends stream requests, and repeats them while the log is unavailable.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -19,6 +20,8 @@ use crate::state::{LinkPhase, Shared, State};
 
 /// How often the timers of open writes are checked.
 const TICK: Duration = Duration::from_millis(10);
+
+pub(super) const SLOW_LINK: &str = "the link to the node is too slow, and a response is still arriving";
 
 /// A response with its entries.
 pub(super) type Answer = Result<(Response, Bytes), StreamError>;
@@ -40,8 +43,13 @@ impl Shared {
     /// Sends a request that is safe to repeat, until it is answered or `limit` is over.
     pub(super) async fn ask_within(&self, request: &Request, limit: Duration) -> Answer {
         let mut problem = NO_ANSWER.to_owned();
-        let answer = self.clock.timeout_at(deadline_in(limit), self.repeat(request, &mut problem)).await;
-        answer.unwrap_or_else(|_| Err(Rejection::Unavailable(problem).into()))
+        let id = AtomicU64::new(0);
+        let answer = self.await_read(&id, limit, self.repeat_as(request, &id, &mut problem)).await;
+
+        answer.unwrap_or_else(|_| {
+            let is_slow = problem == NO_ANSWER && self.arriving().is_some();
+            Err(Rejection::Unavailable(if is_slow { SLOW_LINK.to_owned() } else { problem }).into())
+        })
     }
 
     pub(super) async fn ask(&self, request: &Request) -> Answer {
@@ -57,9 +65,14 @@ impl Shared {
     }
 
     pub(super) async fn repeat(&self, request: &Request, problem: &mut String) -> Answer {
+        self.repeat_as(request, &AtomicU64::new(0), problem).await
+    }
+
+    /// Keeps the id of the current attempt in `id`.
+    async fn repeat_as(&self, request: &Request, id: &AtomicU64, problem: &mut String) -> Answer {
         let mut failures = 0_u32;
         loop {
-            match self.ask_once(request, &[]).await {
+            match self.attempt(request, &[], id).await {
                 Err(StreamError::Rejected(Rejection::Unavailable(reason))) => *problem = reason,
                 Ok((Response::Interrupted, _)) => {}
                 answer => return answer,
@@ -74,8 +87,12 @@ impl Shared {
     }
 
     pub(super) async fn ask_once(&self, request: &Request, entries: &[u8]) -> Answer {
+        self.attempt(request, entries, &AtomicU64::new(0)).await
+    }
+
+    async fn attempt(&self, request: &Request, entries: &[u8], id: &AtomicU64) -> Answer {
         let (sender, response) = oneshot::channel();
-        self.send_read(request, entries, OpenRead::Single(sender))?;
+        id.store(self.send_read(request, entries, OpenRead::Single(sender))?, Ordering::Relaxed);
         match response.await {
             Ok((Response::Rejected(rejection) | Response::NotExecuted(rejection), _)) => Err(rejection.into()),
             Ok(answer) => Ok(answer),
@@ -85,12 +102,13 @@ impl Shared {
 
     /// Requests several pages at once. `None` while disconnected, or if the node is too old.
     pub(super) fn fetch_pages(&self, fetch: &Fetch, count: u8) -> Option<Pages> {
-        let (sender, pages) = pages::channel(count);
-        self.send_read(&Request::FetchPages(fetch.clone(), count), &[], OpenRead::Pages(sender)).ok()?;
+        let (sender, mut pages) = pages::channel(count);
+        pages.id = self.send_read(&Request::FetchPages(fetch.clone(), count), &[], OpenRead::Pages(sender)).ok()?;
         Some(pages)
     }
 
-    fn send_read(&self, request: &Request, entries: &[u8], read: OpenRead) -> Result<(), StreamError> {
+    /// Returns the id of the request.
+    fn send_read(&self, request: &Request, entries: &[u8], read: OpenRead) -> Result<u64, StreamError> {
         check_size(request)?;
         self.with(|state| {
             state.check_streams()?;
@@ -102,7 +120,7 @@ impl Shared {
             }
             let id = state.streams.add_read(request, read);
             state.batch.frames(|out| stream::encode_frame(id, request, entries, out));
-            Ok(())
+            Ok(id)
         })
     }
 

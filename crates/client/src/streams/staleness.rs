@@ -8,6 +8,7 @@ use sinew_wire::stream::{CopyHealth, LEADER_WAIT, List, Rejection, Request, Resp
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
+use super::requests::SLOW_LINK;
 use crate::state::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,6 +34,8 @@ pub(super) fn next_change(shared: &Arc<Shared>, stream: &str, is_stale: bool) ->
                     tokio::time::sleep(COPY_INTERVAL).await;
                 }
                 Ok(_) if is_stale => return,
+                // The answer waits behind a page, which says nothing about the leader.
+                Err(StreamError::Rejected(Rejection::Unavailable(problem))) if problem == SLOW_LINK => {}
                 Err(StreamError::Rejected(Rejection::Unavailable(_))) if !is_stale => return,
                 Ok(_) | Err(StreamError::Rejected(Rejection::Unavailable(_))) => {}
                 // The reader's fetch reports other errors.

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
+use sinew_link::Signs;
 use sinew_wire::Features;
 use sinew_wire::stream::{ConsumerRef, Rejection, Request, Response};
 use tokio::sync::{Notify, oneshot};
@@ -37,6 +38,8 @@ pub(crate) struct StreamTable {
     pub(super) supported: Option<bool>,
     /// Those of the node, which would close the connection on a request that it does not know.
     pub(super) features: Features,
+    /// Those of the current link.
+    pub(crate) signs: Option<Signs>,
     pub(super) writes: Writes,
     pub(super) signals: Arc<WriteSignals>,
     /// A task runs the timers of the writes.
@@ -69,6 +72,7 @@ impl StreamTable {
 
     pub(crate) fn detach(&mut self) {
         (self.supported, self.due) = (None, false);
+        self.signs = None;
         self.lost_links += 1;
         self.reads.clear();
         self.writes.on_disconnect(Instant::now());

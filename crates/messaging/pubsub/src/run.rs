@@ -3,14 +3,15 @@
 mod mixed;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sinew_connection::WriteBatch;
+use sinew_connection::{WriteBatch, clock};
 use sinew_core::{Batch, Budget, Reservation};
 use sinew_topic::{Topic, TopicList};
 use sinew_wire::stream::DURABLE_INSTANCE;
-use sinew_wire::{Features, PeerId, Refusal, entry, pack};
+use sinew_wire::{Control, Features, PeerId, Refusal, Timing, encode_control, entry, pack, publish};
 
 use crate::config::RunLimits;
 use crate::confirm::{Ack, Wants};
@@ -22,6 +23,38 @@ pub struct Origin {
     pub peer: PeerId,
     /// The client object, see [`sinew_wire::Hello::instance`].
     pub instance: u64,
+}
+
+/// Which runs go first, and are dropped last, in the queue for another node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Priority {
+    /// The node's own copies of retained values.
+    Background,
+    /// A priority below 128.
+    Low,
+    /// No priority, or 128.
+    #[default]
+    Normal,
+    /// A priority above 128.
+    High,
+}
+
+impl Priority {
+    /// From the lowest to the highest.
+    pub(crate) const ALL: [Self; 4] = [Self::Background, Self::Low, Self::Normal, Self::High];
+}
+
+impl From<publish::Flags> for Priority {
+    #[inline]
+    fn from(flags: publish::Flags) -> Self {
+        if flags.contains(publish::Flags::HIGH) {
+            Self::High
+        } else if flags.contains(publish::Flags::LOW) {
+            Self::Low
+        } else {
+            Self::Normal
+        }
+    }
 }
 
 /// Validated consecutive messages of one publisher. All subscribers share one copy.
@@ -47,14 +80,20 @@ pub struct Run {
     pub any_id: bool,
     /// When the node read it.
     pub received: Instant,
-    /// When its time to live ends.
+    /// When its time to live ends, unless the machine is suspended meanwhile. See [`Run::time_left`].
     pub expires: Option<Instant>,
+    /// The value of [`clock::suspended_ms`] when `expires` was set.
+    pub suspended_ms: u64,
     /// Whether it is a retained value, delivered because a subscription asked for the last one.
     pub retained: bool,
     /// Whether its publisher's session writes it to its stream, so that the intake must not.
     pub is_stored: bool,
     /// How many nodes have passed it on between the publisher's node and this one.
     pub hops: u8,
+    /// The class of its priority, which only the publisher's node knows.
+    pub priority: Priority,
+    /// If its last message is a persistent retained value, the time of that value's stamp. Otherwise 0.
+    pub stamp: AtomicU64,
     /// Collects the result, if the publisher asked for one.
     pub ack: Option<Arc<Ack>>,
     /// Its reservation of queue memory. `None` if the budget was exhausted; such a run is never queued.
@@ -87,18 +126,40 @@ impl Run {
             any_id: summary.any_id,
             received: now,
             expires: None,
+            suspended_ms: clock::known_suspended_ms(),
             retained: false,
             is_stored: false,
             hops: 0,
+            priority: Priority::Normal,
+            stamp: 0.into(),
             ack: None,
             memory: None,
         }
     }
 
+    /// Shortens its time to live by the wait on its way to this node, which ends it at `expiry`.
+    #[inline]
+    pub fn expire_by(&mut self, expiry: Option<clock::Stamp>) {
+        if let (Some(expiry), Some(expires)) = (expiry, &mut self.expires) {
+            *expires = expiry.to_instant(self.received).min(*expires);
+        }
+    }
+
+    /// What is left of its time to live, if it has one.
+    #[inline]
+    pub fn time_left(&self, now: Instant) -> Option<Duration> {
+        let left = self.expires?.saturating_duration_since(now);
+        Some(left.saturating_sub(Duration::from_millis(clock::suspended_ms() - self.suspended_ms)))
+    }
+
     /// Reserves its memory and starts its time to live, which is 0 for none.
     #[inline]
     pub(crate) fn admitted(mut self, ttl_ms: u32, budget: &Arc<Budget>) -> Self {
-        self.expires = (ttl_ms > 0).then(|| self.received + Duration::from_millis(ttl_ms.into()));
+        if ttl_ms > 0 {
+            self.expires = Some(self.received + Duration::from_millis(ttl_ms.into()));
+            self.suspended_ms = clock::suspended_ms();
+        }
+
         let packed = self.packed.as_ref().map_or(0, Bytes::len);
         self.memory = budget.try_reserve(self.entries.len() + packed + Self::OVERHEAD);
         self
@@ -261,6 +322,16 @@ impl Slice {
         self.run.first_seq + u64::from(self.first & !Self::MARKS)
     }
 
+    /// Whether it includes the last message of its run.
+    pub(crate) fn ends_run(&self) -> bool {
+        self.end as usize == self.run.entries.len()
+    }
+
+    /// [`Run::stamp`], for its own last message.
+    pub(crate) fn stamp(&self) -> u64 {
+        if self.ends_run() { self.run.stamp.load(Ordering::Relaxed) } else { 0 }
+    }
+
     /// Its entries, borrowed.
     pub fn block(&self) -> &[u8] {
         &self.run.entries[self.start as usize..self.end as usize]
@@ -272,7 +343,20 @@ impl Slice {
     }
 
     pub(crate) fn is_expired(&self, now: Instant) -> bool {
-        self.run.expires.is_some_and(|at| at <= now)
+        self.run.time_left(now).is_some_and(|left| left.is_zero())
+    }
+
+    /// Writes the frame that precedes a run with a time to live. Returns whether this run has one.
+    #[inline]
+    pub(crate) fn write_expiry(&self, now: Instant, batch: &mut WriteBatch) -> bool {
+        let Some(left) = self.run.time_left(now) else { return false };
+
+        let ttl_ms = u32::try_from(left.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX);
+        encode_control(
+            &Control::Timing(Timing::Expires { from_ms: clock::Stamp::at(now).millis(), ttl_ms }),
+            batch.head(),
+        );
+        true
     }
 
     /// The publisher's compressed block, if this is the whole run and a peer with `features` can read it.
@@ -362,6 +446,7 @@ impl Slice {
             packed: None,
             messages: self.messages,
             first_seq: self.first_seq(),
+            stamp: self.stamp().into(),
             ack: run.ack.clone(),
             memory: budget.try_reserve(entries.len() + Run::OVERHEAD),
             entries,
@@ -439,11 +524,14 @@ pub(crate) mod testing {
             first_seq,
             any_headers: false,
             any_id: false,
-            received: sinew_connection::clock::now(),
+            received: clock::now(),
             expires: None,
+            suspended_ms: 0,
             retained: false,
             is_stored: false,
             hops: 0,
+            priority: Priority::Normal,
+            stamp: 0.into(),
             ack: None,
             memory: None,
         };

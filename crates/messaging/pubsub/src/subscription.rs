@@ -387,10 +387,13 @@ impl Subscription {
             publisher: run.origin.peer,
         };
         let len = packed.map_or_else(|| slice.bytes(), Bytes::len);
-        match self.spec.group {
-            // Shares keep separate frames, because they fail over one by one.
-            Some(_) => header.encode(len, batch.head()),
-            None => batch.run_head(&header, len),
+        let has_expiry = self.client.features.contains(Features::CLIENTS_0_1_6) && slice.write_expiry(now, batch);
+
+        // Shares keep separate frames, because they fail over one by one. An expiry holds for its whole frame.
+        if has_expiry || self.spec.group.is_some() {
+            header.encode(len, batch.head());
+        } else {
+            batch.run_head(&header, len);
         }
         slice.write_body(packed, batch);
         ack

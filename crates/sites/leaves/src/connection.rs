@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use sinew_connection::clock::Stamp;
 use sinew_connection::{Channel, ChannelReceiver, ChannelSender, End};
 use sinew_link::Signs;
 use sinew_uplink::{Liveness, MAX_FRAME, Pipe, Side, Verdict};
@@ -61,6 +62,7 @@ impl Connection {
 
     fn write(&mut self, pipe: &mut Pipe, counters: &Counters, now: Instant) {
         let (Some(sender), mut bytes) = (&mut self.sender, 0) else { return };
+        pipe.clocks.now = Some(Stamp::at(now).0);
         while bytes < WRITE_BYTES
             && let Some(frame) = pipe.next_frame(now)
         {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
+use sinew_connection::clock::Stamp;
 use sinew_core::{Batch, Interval};
 use sinew_observe::DropReason;
 use sinew_pubsub::{FarSide, Queued, Run, Slice, Subscription};
@@ -329,6 +330,9 @@ impl Outflow {
                 if head.to == To::Direct {
                     self.send_value_ahead(&waiting.slice, pipe, now);
                 }
+                if head.ttl_ms > 0 && pipe.clocks.is_supported() {
+                    pipe.send(Lane::Topics, encode(&Message::TtlFrom(Stamp::at(now).millis()), &[]));
+                }
                 pipe.send(Lane::Topics, encode(&Message::Run(head), waiting.slice.block()));
                 self.sent += waiting.slice.messages() as u64;
                 self.context.counters.sent.inc_by(waiting.slice.messages() as u64);
@@ -343,7 +347,8 @@ impl Outflow {
     }
 
     fn head_of(&self, Waiting { slice, to, confirm, .. }: &Waiting, now: Instant) -> Result<message::Run, DropReason> {
-        let Run { topic, origin, expires, ack, .. } = &**slice.run();
+        let Run { topic, origin, ack, .. } = &**slice.run();
+        let expires = slice.run().time_left(now).map(|left| now + left);
         let left = |until: Instant| u32::try_from(until.saturating_duration_since(now).as_millis()).unwrap_or(u32::MAX);
         if self.is_absent {
             return Err(DropReason::NodeAway);

@@ -9,6 +9,7 @@
 
 mod backlog;
 mod claim;
+pub mod clocks;
 mod filter;
 mod holder;
 mod liveness;

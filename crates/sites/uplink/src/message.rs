@@ -191,6 +191,8 @@ pub enum Message {
     Leave(Cause),
     /// Answers [`Message::Leave`]: the leaf keeps new messages and calls for its next session, so this one may finish.
     Left,
+    /// When the time to live of the next [`Message::Run`] has begun, by the sender's [clock](crate::clocks).
+    TtlFrom(u64),
 }
 
 /// What a leaf asks of its hub, in order to copy a stream.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::clocks::Clocks;
 use crate::message::{Violation, decode, encode};
 use crate::window::Window;
 
@@ -95,6 +96,8 @@ struct Queue {
 /// One end of a session. Its owner bounds what it queues, by [`Pipe::has_room`].
 #[derive(Debug, Default)]
 pub struct Pipe {
+    /// The clocks of both ends.
+    pub clocks: Clocks,
     lanes: [Queue; 3],
     turn: usize,
     unacknowledged: VecDeque<Unacknowledged>,
@@ -178,6 +181,7 @@ impl Pipe {
     pub fn resume(&mut self, received: u64) -> Result<(), Violation> {
         self.unacknowledged.iter_mut().for_each(|part| part.written = None);
         (self.written, self.window, self.owed, self.pinged, self.owes_pong) = Default::default();
+        self.clocks.resume();
         self.acknowledge(received).map(drop)
     }
 
@@ -193,15 +197,20 @@ impl Pipe {
 
     /// The next frame to write, if there is one and the window allows it.
     pub fn next_frame(&mut self, now: Instant) -> Option<Bytes> {
+        // An end that only sends has nothing to acknowledge, so it repeats an acknowledgement to carry its clock.
+        if !self.owes_pong && self.clocks.must_answer(self.lanes.iter().any(|queue| queue.bytes > 0)) {
+            self.keep_alive(Duration::ZERO, now);
+        }
+
         if let Some((.., last)) =
             self.owed.take_if(|(bytes, first, _)| *bytes >= ACK_BYTES || *first + ACK_DELAY <= now)
         {
-            return Some(encode(&Frame::Ack(self.received, (now - last).as_millis() as u32), &[]));
+            return Some(encode(&Frame::Ack(self.received, (now - last).as_millis() as u32), &self.clocks.write()));
         } else if std::mem::take(&mut self.owes_pong) {
-            return Some(encode(&Frame::Pong, &[]));
+            return Some(encode(&Frame::Pong, &self.clocks.write()));
         } else if std::mem::take(&mut self.wants_ping) {
             self.pinged = Some(now);
-            return Some(encode(&Frame::Ping, &[]));
+            return Some(encode(&Frame::Ping, &self.clocks.write()));
         } else if self.written.1 >= self.window.bytes {
             return None;
         }
@@ -231,7 +240,13 @@ impl Pipe {
 
     /// Takes a frame that has arrived.
     pub fn receive(&mut self, frame: &Bytes, now: Instant) -> Result<Received, Violation> {
-        match decode(frame)? {
+        let (head, body) = decode(frame)?;
+        self.clocks.received_bytes += frame.len() as u64;
+        if !matches!(head, Frame::Part(..)) {
+            self.clocks.read(&body);
+        }
+
+        match (head, body) {
             (Frame::Part(lane, is_last), part) => {
                 self.received += 1;
                 let (bytes, first, _) = self.owed.unwrap_or((0, now, now));

@@ -146,6 +146,9 @@ fn check(publish: &Publish, common: &Common) -> anyhow::Result<()> {
     if publish.if_last.or(publish.if_stream_last).is_some() && publish.level != Level::Durable {
         return Err(failure(Code::Usage, "only a stream can check a condition: add --level durable"));
     }
+    if publish.priority.is_some() && publish.level == Level::Durable {
+        return Err(failure(Code::Usage, "a durable message cannot have a priority: leave out --priority"));
+    }
     check_deadline(publish.level, common)
 }
 
@@ -371,6 +374,9 @@ impl Job {
         }
         if let Some(ttl) = publish.ttl {
             draft = draft.ttl(ttl);
+        }
+        if let Some(priority) = publish.priority {
+            draft = draft.priority(priority);
         }
         if let Some(seq) = publish.if_last {
             draft = draft.if_last(seq);

@@ -20,10 +20,15 @@ use crate::carrier::ByteStream;
 /// Proxies close connections that are silent for a minute.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The largest frame that is written.
-const MAX_FRAME: usize = 64 << 10;
+/// The most payload of one write.
+const MAX_WRITE: usize = 64 << 10;
 
-/// The most slices of a vectored write that go into one frame.
+/// The largest frame of a server, as large as a record of TLS. A web page sees only whole frames, and must not take a
+/// slow link for a dead one: at 32 kbit/s this size takes 4 s.
+const MAX_FRAME: usize = 16 << 10;
+const MAX_FRAMES: usize = MAX_WRITE / MAX_FRAME;
+
+/// The most slices of a vectored write that are sent at once.
 const MAX_PARTS: usize = 32;
 
 /// The longest header of a frame without a mask.
@@ -97,26 +102,33 @@ impl WebSocketStream {
         }
     }
 
-    /// Sends the start of `parts` as one frame, and returns the length of its payload. `output` must be empty. Only the
+    /// Sends the start of `parts` with one write, and returns how much of them that is. `output` must be empty. Only the
     /// bytes that the stream does not take at once are copied.
     fn send_unmasked(&mut self, parts: &[IoSlice<'_>], cx: &mut Context<'_>) -> io::Result<usize> {
-        let mut slices = [IoSlice::new(&[]); 1 + MAX_PARTS];
-        let mut count = 1;
-        let mut len = 0;
-        for part in parts.iter().filter(|part| !part.is_empty()).take(MAX_PARTS) {
-            let taken = part.len().min(MAX_FRAME - len);
-            slices[count] = IoSlice::new(&part[..taken]);
+        let mut parts = parts.iter().filter(|part| !part.is_empty()).take(MAX_PARTS).map(|part| &**part);
+        let len = parts.clone().map(<[u8]>::len).sum::<usize>().min(MAX_WRITE);
+        let header = FrameHeader { opcode: OpCode::Data(Data::Binary), ..FrameHeader::default() };
+
+        // Each frame adds its header, and may cut a part in two.
+        let mut headers = [[0; MAX_HEADER]; MAX_FRAMES];
+        let mut slices = [IoSlice::new(&[]); MAX_PARTS + 2 * MAX_FRAMES];
+        let mut count = 0;
+        let mut rest: &[u8] = &[];
+        for (encoded, start) in headers.iter_mut().zip((0..len).step_by(MAX_FRAME)) {
+            let mut missing = MAX_FRAME.min(len - start);
+            header.format(missing as u64, &mut &mut encoded[..]).expect("the longest header fits");
+            slices[count] = IoSlice::new(&encoded[..header.len(missing as u64)]);
             count += 1;
-            len += taken;
-            if len == MAX_FRAME {
-                break;
+
+            while missing > 0 {
+                let part = if rest.is_empty() { parts.next().expect("the parts hold `len` bytes") } else { rest };
+                let (taken, after) = part.split_at(part.len().min(missing));
+                slices[count] = IoSlice::new(taken);
+                count += 1;
+                missing -= taken.len();
+                rest = after;
             }
         }
-
-        let header = FrameHeader { opcode: OpCode::Data(Data::Binary), ..FrameHeader::default() };
-        let mut encoded = [0; MAX_HEADER];
-        header.format(len as u64, &mut &mut encoded[..]).expect("the longest header fits");
-        slices[0] = IoSlice::new(&encoded[..header.len(len as u64)]);
 
         // Without vectored writes, the header would travel alone.
         let mut unsent = &mut slices[..count];
@@ -133,7 +145,7 @@ impl WebSocketStream {
 
     /// Sends a ping or a pong, unless the peer is far behind with reading.
     fn signal(&mut self, control: Control, payload: &[u8], cx: &mut Context<'_>) {
-        if !self.has_sent_close && self.output.len() < 2 * MAX_FRAME {
+        if !self.has_sent_close && self.output.len() < 2 * MAX_WRITE {
             self.queue(OpCode::Control(control), payload);
             // The stream wakes only the task that has tried to write last, which must remain a waiting writer.
             if !self.is_writer_waiting {
@@ -269,7 +281,7 @@ impl AsyncWrite for WebSocketStream {
         }
 
         let first = parts.iter().find(|part| !part.is_empty());
-        let frame = first.map_or(&[][..], |part| &part[..part.len().min(MAX_FRAME)]);
+        let frame = first.map_or(&[][..], |part| &part[..part.len().min(MAX_WRITE)]);
         self.queue(OpCode::Data(Data::Binary), frame);
         Poll::Ready(Ok(frame.len()))
     }

@@ -75,9 +75,11 @@ const fn place(control: &Control) -> usize {
         Control::LookupReported { .. } => 45,
         Control::WatchNodes => 46,
         Control::Nodes(_) => 47,
+        Control::Timing(_) => 48,
+        Control::Expired { .. } => 49,
     }
 }
-const CONTROLS: usize = 48;
+const CONTROLS: usize = 50;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -346,6 +348,13 @@ fn controls() -> Vec<(Control, &'static str)> {
                 0101010101010101010101010101010101010101010101010101010101010101
                 0100000000000000 0200000000000000 6162",
         ),
+        (Control::Timing(crate::Timing::Ask { at_ms: 7 }), "10000000 01 30000000 00000000 0700000000000000"),
+        (Control::Timing(crate::Timing::Answer { at_ms: 7 }), "10000000 01 30000000 01000000 0700000000000000"),
+        (
+            Control::Timing(crate::Timing::Expires { from_ms: 7, ttl_ms: 200 }),
+            "14000000 01 30000000 02000000 0700000000000000 c8000000",
+        ),
+        (Control::Expired { token: 7, messages: 3 }, "10000000 01 31000000 0700000000000000 03000000"),
     ]
 }
 

@@ -116,6 +116,11 @@ pub fn encode(id: u64, head: &impl Serialize, entries: &[u8], out: &mut BytesMut
     out.put_slice(entries);
 }
 
+/// The id of a stream frame, from the start of its body. `None` if that is too short.
+pub fn id_of(start: &[u8]) -> Option<u64> {
+    start.get(1..)?.first_chunk().copied().map(u64::from_le_bytes)
+}
+
 /// Splits the body of a stream frame into id, head and entries. The caller must validate the entries.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<(u64, T, &[u8]), DecodeError> {
     let mut cursor = Cursor::new(body, "stream frame");

@@ -8,12 +8,12 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use hashbrown::HashMap;
 use sinew_connection::{
-    CLOSE_TIMEOUT, CallQueue, Connection, End, Greeting, Handler, Outgoing, SHORT_CLOSE_TIMEOUT, Wrote, not_sent,
-    overflow, sleep_until, write,
+    CLOSE_TIMEOUT, CallQueue, Connection, End, Greeting, Handler, LinkClock, Outgoing, SHORT_CLOSE_TIMEOUT, Wrote,
+    not_sent, overflow, sleep_until, write,
 };
 use sinew_core::ReceiveWindow;
 use sinew_link::LinkError;
-use sinew_observe::CloseReason;
+use sinew_observe::{CloseReason, DropReason};
 use sinew_pubsub::{Block, ClientState, Origin, Publisher, Submission, Wants};
 use sinew_replica::serve::StreamSession;
 use sinew_services::calls::CallEndpoint;
@@ -57,6 +57,7 @@ struct Session {
     calls: Arc<CallQueue>,
     publisher: Publisher,
     credit: ReceiveWindow,
+    clock: LinkClock,
     subscriptions: Subscriptions,
     requests: Requests,
     endpoint: CallEndpoint,
@@ -89,10 +90,13 @@ pub(crate) async fn run(greeting: Box<Greeting>, welcome: Welcome, slot: ClientS
     info!(session = client.session, peer = %client.peer.short(), name = %client.name, remote = %client.endpoint.remote, "client connected");
 
     let (mut session, mut connection) = Session::start(*greeting, welcome, client, &context);
-    let Err(end) = session.serve(&mut connection).await;
+    let Err(mut end) = session.serve(&mut connection).await;
     if matches!(end, End::Closed(Refusal::Draining)) {
         // The client may have published more before it read the goodbye.
         connection.read_to_end(&mut session, CLOSE_TIMEOUT).await;
+    } else if connection.writer_ended() && matches!(end, End::Broken(_)) {
+        // A program that publishes and exits makes a write fail, while its last messages are still unread.
+        end = connection.read_to_end(&mut session, SHORT_CLOSE_TIMEOUT).await.unwrap_or(end);
     }
     let (close, reason) = match &end {
         End::Goodbye(Refusal::Idle(_)) => {
@@ -138,6 +142,7 @@ impl Session {
             calls: Arc::clone(&calls),
             publisher: context.pubsub.publisher(Arc::clone(&origin), Arc::clone(&state)),
             credit: ReceiveWindow::new(config.publish_window, context.run_limits.frame.run as u64),
+            clock: LinkClock::new(reader.signs(), features.contains(Features::CLIENTS_0_1_6)),
             subscriptions: Subscriptions {
                 context: Arc::clone(context),
                 client: Arc::clone(client),
@@ -228,6 +233,9 @@ impl Session {
         self.provider.received(now);
         self.endpoint.attach(now);
         connection.dispatch(self, now)?;
+        if let Some(question) = self.clock.question(now) {
+            self.outgoing.control(&question);
+        }
         if self.subscriptions.in_groups > 0 {
             self.context.pubsub.heard(&self.subscriptions.state, now);
         }
@@ -256,8 +264,10 @@ impl Session {
         }
         let (bytes, packed) = (frame.keep(entries), flags.contains(Flags::PACKED));
         let block = Block { bytes, packed, entries_len, messages, first_seq, ttl_ms };
-        let is_plain = flags.without(Flags::PACKED) == Flags::default();
-        let run = self.publisher.read_frame(topic, is_plain, block, &self.context.run_limits, now)?;
+        let is_plain = flags.without(Flags::PACKED.with(Flags::LOW).with(Flags::HIGH)) == Flags::default();
+        let mut run = self.publisher.read_frame(topic, is_plain, block, &self.context.run_limits, now)?;
+        run.priority = flags.into();
+        run.expire_by(self.clock.take_expiry());
         let config = &self.context.config;
         if self.credit.receive(run.entries.len() as u64).is_err() {
             return Err(Refusal::Limit { limit: Limit::PublishCredit, allowed: config.publish_window });
@@ -289,6 +299,15 @@ impl Session {
                 }
             }
             Control::DeliverAck { token } => self.subscriptions.state.confirm(token),
+            Control::Expired { token, messages } => {
+                self.context.metrics.dropped(DropReason::Expired).inc_by(messages.into());
+                self.subscriptions.state.confirm_except(token, messages.into());
+            }
+            Control::Timing(timing) => {
+                if let Some(answer) = self.clock.handle(timing, now) {
+                    self.outgoing.control(&answer);
+                }
+            }
             Control::Subscribe(subscribe) => self.subscriptions.subscribe(subscribe, None, 0, now)?,
             Control::Resume { subscribe, position } => {
                 self.subscriptions.subscribe(subscribe, Some(position), 0, now)?
@@ -480,7 +499,9 @@ impl Handler for Session {
             FrameKind::Call => Ok(self.endpoint.frame(frame.body, now)?),
             FrameKind::Stream => self.stream_frame(frame.body, now),
             FrameKind::Deliver => Err(End::violation("a client does not send deliver frames")),
-            FrameKind::Forward | FrameKind::Mesh => Err(End::violation("a client does not send frames between nodes")),
+            FrameKind::Forward | FrameKind::Mesh | FrameKind::Piece => {
+                Err(End::violation("a client does not send frames between nodes"))
+            }
         }
     }
 

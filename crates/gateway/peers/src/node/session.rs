@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use sinew_connection::{
-    CLOSE_TIMEOUT, Connection, End, Greeting, Handler, Liveness, Outgoing, Pace, SHORT_CLOSE_TIMEOUT, Wrote, overflow,
-    sleep_until, write_paced,
+    CLOSE_TIMEOUT, Connection, End, Greeting, Handler, LinkClock, Liveness, Outgoing, Pace, SHORT_CLOSE_TIMEOUT, Wrote,
+    overflow, sleep_until, write_paced,
 };
 use sinew_link::Signs;
-use sinew_pubsub::Inbound;
+use sinew_pubsub::{Congestion, Inbound};
 use sinew_wire::forward::ForwardHeader;
 use sinew_wire::round_trip::{RoundTrip, patience};
 use sinew_wire::{
@@ -19,7 +19,7 @@ use sinew_wire::{
 };
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::node::greet::{self, Position};
 use crate::node::outage::{self, Loss};
@@ -31,7 +31,7 @@ use crate::realm::context::Context;
 use crate::realm::inbound::InboundGuard;
 use crate::realm::info::Path;
 use crate::realm::member::Member;
-use crate::realm::tags;
+use crate::realm::{listings, tags};
 
 /// The longest time between two liveness checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -96,7 +96,7 @@ pub(crate) async fn run(context: &Arc<Context>, opened: Opened) {
         }
     };
     info!(peer = %member.peer.short(), name = tags::name(&member.record.load().info), path = %info.path, %end, lasted = ?info.since.elapsed(), "link to a node ended");
-    context.pool.ended(member.peer, link, count(context, &end, &close)).await;
+    context.pool.ended(member.peer, link, &end, count(context, &end, &close)).await;
     if let Some(guard) = guard {
         guard.deliver_blocked(&context.stop).await;
     }
@@ -166,6 +166,7 @@ async fn serve(
         outgoing: &outgoing,
         calls,
         pace: &pace,
+        clock: LinkClock::new(reader.signs(), features.contains(Features::NODES_0_1_6)),
         is_dead: false,
         liveness: Liveness::default(),
         heard: now,
@@ -178,9 +179,11 @@ async fn serve(
         batch_messages: 0,
         batch_bytes: 0,
     };
+    session.ask_for_time(now);
     session.liveness.enable_probe(&reader, Some(&queue));
     member.activity.touch(now);
     member.take_waiting_calls();
+    member.questions.link_up(&outgoing);
 
     let calls_held = Arc::new(Notify::new());
     let (to, held, bytes_out) = (Arc::clone(member), Arc::clone(&calls_held), context.metrics.peer_bytes_out.clone());
@@ -200,6 +203,8 @@ async fn serve(
 
     let loss = if session.is_dead { Loss::Final } else { Loss::of(&end, path) };
     drop(session.liveness);
+    // Otherwise the peer would dial again, only to learn that its last frames have arrived.
+    session.calls.acknowledge(&outgoing);
     outage::begin(context, member, session.calls, loss);
 
     outgoing.close(end.goodbye(), false);
@@ -216,6 +221,7 @@ struct Session<'a> {
     outgoing: &'a Outgoing,
     calls: CallSession,
     pace: &'a Pace,
+    clock: LinkClock,
     /// A probe has found the peer's port closed.
     is_dead: bool,
     liveness: Liveness,
@@ -283,6 +289,7 @@ impl Session<'_> {
                         },
                         _ = checks.tick() => {
                             self.check(Instant::now())?;
+                            self.review_backlog();
                             connection.reader().shrink();
                             self.calls.acknowledge(self.outgoing);
                             self.calls.queue.shrink();
@@ -315,11 +322,18 @@ impl Session<'_> {
         self.heard = now;
         self.liveness.received(now);
         connection.dispatch(self, now)?;
+        self.ask_for_time(now);
         // The deadline's timer is not polled while there is more to read.
         if deadline.is_some_and(|at| at <= now) {
             self.inbound.advance(now);
         }
         Ok(())
+    }
+
+    fn ask_for_time(&mut self, now: Instant) {
+        if let Some(question) = self.clock.question(now) {
+            self.outgoing.control(&question);
+        }
     }
 
     /// Pings a silent peer, and ends the link if the ping times out.
@@ -354,6 +368,19 @@ impl Session<'_> {
         Ok(())
     }
 
+    fn review_backlog(&self) {
+        let Some(Congestion { topic, bytes, waited }) = self.inbound.review_backlog(Instant::now()) else { return };
+        warn!(
+            peer = %self.member.peer.short(),
+            name = tags::name(&self.member.record.load().info),
+            topic,
+            queued_bytes = bytes,
+            waited_s = waited.as_secs(),
+            "messages wait for the link to a node, which this topic fills: publish it with a priority below 128 or a time \
+             to live, or subscribe to it with the policy `latest` or an interval"
+        );
+    }
+
     fn send_ping(&mut self, now: Instant) {
         self.pings += 1;
         self.ping = Some(now);
@@ -377,8 +404,13 @@ impl Handler for Session<'_> {
                 self.member.activity.touch(now);
                 // Neither node counts messages on reserved topics.
                 let messages = if sinew_topic::is_reserved(header.topic) { 0 } else { u64::from(header.messages) };
+                self.inbound.expiry = self.clock.take_expiry();
                 self.inbound.forward(header, frame.keep(entries), now)?;
                 self.batch_messages += messages;
+            }
+            FrameKind::Piece => {
+                self.member.activity.touch(now);
+                self.inbound.piece(frame.body, now)?;
             }
             FrameKind::Mesh => match MeshControl::decode(frame.body)? {
                 MeshControl::CallAck { received } => self.calls.queue.acknowledge(received)?,
@@ -386,6 +418,14 @@ impl Handler for Session<'_> {
                 MeshControl::MarkerRead { at_us } => {
                     self.pace.answered(at_us, now)?;
                     self.outgoing.wake();
+                }
+                MeshControl::Question { id, body } => {
+                    self.member.activity.touch(now);
+                    listings::answer(self.context, self.outgoing, id, &body);
+                }
+                MeshControl::Answer { id, body } => {
+                    self.member.activity.touch(now);
+                    self.member.questions.answered(id, body);
                 }
                 control => self.inbound.control(control, now)?,
             },
@@ -400,6 +440,11 @@ impl Handler for Session<'_> {
                         let took = now.saturating_duration_since(sent);
                         self.round_trip.measured(took);
                         self.member.activity.measured(took);
+                    }
+                }
+                Control::Timing(timing) => {
+                    if let Some(answer) = self.clock.handle(timing, now) {
+                        self.outgoing.control(&answer);
                     }
                 }
                 Control::Goodbye(goodbye) => return Err(End::Goodbye(goodbye.reason)),

@@ -2,11 +2,22 @@
 //!
 //! The publishers cannot always tell them: a publisher may have come and gone meanwhile, and the ages that the nodes
 //! compare are wrong after a suspend.
+//!
+//! Being declared down is not enough. A node that was cut off has declared healthy members down, and tells them so when
+//! it returns. It reports its own lost messages to them, and [`DEPARTURES`] shows whether another node may have lost some.
 
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock::running_time;
+
 /// A shorter suspend can't be told from a delay between the readings of two clocks.
 const SHORTEST_SUSPEND: Duration = Duration::from_secs(1);
+
+/// For how long after a loss of contact a verdict may still be about that loss.
+const VERDICT_DELAY: Duration = Duration::from_secs(30);
+
+/// The tag that counts the members which have left while this node was cut off. The others have missed their goodbyes.
+pub(crate) const DEPARTURES: &str = "departures";
 
 /// Watches for the signs of an absence.
 #[derive(Debug)]
@@ -18,12 +29,25 @@ pub(crate) struct Absence {
     life: u32,
     /// Set after a suspend that was so long that the others have forgotten this node, and will not say so.
     is_forgotten: bool,
+    /// When the last message of a member arrived.
+    heard: Instant,
+    /// When this node was last out of contact with its realm.
+    cut_off: Option<Instant>,
+    departures: u64,
 }
 
 impl Absence {
     pub(crate) fn new() -> Self {
         let started = Instant::now();
-        Self { started, lead: running_time(), life: 0, is_forgotten: false }
+        Self {
+            started,
+            lead: running_time(),
+            life: 0,
+            is_forgotten: false,
+            heard: started,
+            cut_off: None,
+            departures: 0,
+        }
     }
 
     /// Whether the machine has been suspended since the last call.
@@ -44,25 +68,33 @@ impl Absence {
         true
     }
 
-    /// Whether the others have declared this node down since the last call.
-    pub(crate) const fn was_declared_down(&mut self, life: u32) -> bool {
-        std::mem::replace(&mut self.life, life) < life
+    /// Call it for each message of a member. After `longest_silence` without any, this node was stopped or cut off.
+    pub(crate) fn heard(&mut self, longest_silence: Duration, now: Instant) {
+        if std::mem::replace(&mut self.heard, now) + longest_silence <= now {
+            self.note_cut_off(now);
+        }
+    }
+
+    pub(crate) const fn note_cut_off(&mut self, now: Instant) {
+        self.cut_off = Some(now);
+    }
+
+    /// Returns the new value of [`DEPARTURES`].
+    pub(crate) fn count_departure(&mut self) -> String {
+        self.departures += 1;
+        self.departures.to_string()
+    }
+
+    /// Whether the others have declared this node down since the last call, after it had really lost contact.
+    pub(crate) fn was_declared_down(&mut self, life: u32, now: Instant) -> bool {
+        let has_verdict = std::mem::replace(&mut self.life, life) < life;
+        has_verdict && self.cut_off.is_some_and(|at| now < at + VERDICT_DELAY)
     }
 
     /// Call it for each new connection. Returns whether it ends an absence that the others have forgotten.
     pub(crate) const fn has_returned(&mut self) -> bool {
         std::mem::replace(&mut self.is_forgotten, false)
     }
-}
-
-/// The time since the machine started. Unlike [`Instant`] it includes suspends, and nobody can set it.
-fn running_time() -> Duration {
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    let clock = rustix::time::ClockId::Boottime;
-    #[cfg(not(any(target_os = "linux", target_os = "android")))]
-    let clock = rustix::time::ClockId::Monotonic;
-
-    Duration::try_from(rustix::time::clock_gettime(clock)).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -89,6 +121,23 @@ mod tests {
     #[test]
     fn a_new_epoch_is_no_absence() {
         let mut absence = Absence::new();
-        assert_eq!([0, 1, 1, 0, 1].map(|life| absence.was_declared_down(life)), [false, true, false, false, true]);
+        let now = absence.started;
+        absence.note_cut_off(now);
+        assert_eq!([0, 1, 1, 0, 1].map(|life| absence.was_declared_down(life, now)), [false, true, false, false, true]);
+    }
+
+    #[test]
+    fn a_verdict_counts_only_soon_after_a_loss_of_contact() {
+        let silence = Duration::from_secs(4);
+        let mut absence = Absence::new();
+        let start = absence.started;
+
+        absence.heard(silence, start + silence / 2);
+        assert!(!absence.was_declared_down(1, start + silence / 2));
+
+        let returned = start + 2 * silence;
+        absence.heard(silence, returned);
+        assert!(absence.was_declared_down(2, returned));
+        assert!(!absence.was_declared_down(3, returned + VERDICT_DELAY));
     }
 }

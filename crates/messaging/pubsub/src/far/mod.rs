@@ -58,6 +58,8 @@ pub struct Arrival<'a> {
     pub entries: &'a [u8],
     /// Its time to live; 0 for none.
     pub ttl_ms: u32,
+    /// When that time ends, if the wait in the uplink is known.
+    pub expiry: Option<clock::Stamp>,
     /// At level acked: the `first_seq` that its result will have, and the time for that.
     pub result: Option<(u64, Duration)>,
 }
@@ -147,7 +149,7 @@ impl FarSide {
     /// # Errors
     /// The entries are malformed.
     pub fn publish(&mut self, arrival: Arrival<'_>, now: Instant) -> Result<(), Refusal> {
-        let Arrival { instance, group, topic, first_seq, entries, ttl_ms, result } = arrival;
+        let Arrival { instance, group, topic, first_seq, entries, ttl_ms, expiry, result } = arrival;
         let mut summary = entry::validate(entries, &EntryLimits { payload: MAX_LARGE_PAYLOAD, headers: MAX_HEADERS })?;
         // The same message may also have come for other subscribers.
         summary.any_id &= group.is_none();
@@ -163,7 +165,8 @@ impl FarSide {
             new.part = Some(key.1.clone().map_or(Part::Direct, Part::Group));
             new
         });
-        let run = publisher.run(topic, entries, summary, first_seq, ttl_ms, now);
+        let mut run = publisher.run(topic, entries, summary, first_seq, ttl_ms, now);
+        run.expire_by(expiry);
         let (wants, (token, deadline)) = (result.map(|_| Wants::Confirmed), result.unwrap_or_default());
         let submission = Submission { run, wants, deadline, retain: false, require_subscribers: false };
         publisher.submit_to(submission, Audience::Realm, token, now);

@@ -133,6 +133,7 @@ impl Session {
         self.features = features;
         self.copies = copies;
         self.pipe = Pipe::default();
+        self.ttl_from = None;
         self.settle_asked = None;
         self.settling = None;
         self.suspended.clear();

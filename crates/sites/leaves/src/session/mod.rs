@@ -72,6 +72,8 @@ pub(crate) struct Session {
     pub(crate) status: Arc<Mutex<LinkStatus>>,
     is_leaf: bool,
     pipe: Pipe,
+    /// The last [`Message::TtlFrom`], until its run arrives.
+    ttl_from: Option<u64>,
     connection: Option<Connection>,
     /// When the last connection ended.
     disconnected: Instant,
@@ -127,6 +129,7 @@ impl Session {
             status,
             is_leaf,
             pipe,
+            ttl_from: None,
             connection: None,
             disconnected: now,
             heard: now,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::FutureExt;
 use sinew_connection::End;
+use sinew_connection::clock::Stamp;
 use sinew_core::Interval;
 use sinew_pubsub::{Arrival, FarSide};
 use sinew_topic::{Pattern, Topic};
@@ -30,6 +31,7 @@ impl Session {
     /// Takes a frame, and those that have arrived with it.
     pub(super) fn read(&mut self, mut next: Result<Option<Bytes>, End>) -> Result<(), Event> {
         let now = Instant::now();
+        self.pipe.clocks.now = Some(Stamp::at(now).0);
         for left in (0..FRAMES_PER_TURN).rev() {
             if let Some(frame) = next.map_err(|end| self.lost(end))? {
                 self.board.context.counters.received_bytes.inc_by(frame.len() as u64);
@@ -52,6 +54,7 @@ impl Session {
         let terms = &self.mailbox.terms;
         match message {
             Message::Run(run) => self.publish(run, &body, now)?,
+            Message::TtlFrom(from_ms) => self.ttl_from = Some(from_ms),
             Message::Outcome(token, counts) => self.outflow.far.settle(token, counts),
             Message::Missed(name, messages) => {
                 self.report_missed(&parse_want(name)?, messages.filter(|count| *count > 0))
@@ -130,6 +133,10 @@ impl Session {
         entries: &[u8],
         now: Instant,
     ) -> Result<(), Violation> {
+        // A reply without a time to live may come between the two messages, in another lane.
+        let ttl_from = self.ttl_from.take_if(|_| ttl_ms > 0);
+        let expiry = ttl_from.and_then(|from_ms| self.pipe.clocks.expiry(from_ms, ttl_ms)).map(Stamp);
+
         let is_listed = self.mailbox.terms.inbound.allows(&topic) && !self.outflow.is_copied(&topic);
         let (is_allowed, group) = match &to {
             To::Direct | To::OnlyHub => (is_listed, None),
@@ -166,8 +173,16 @@ impl Session {
         for (before, part) in others.as_deref().unwrap_or(&whole) {
             let first_seq = first_seq + repeated + before;
             let entries = entries.get(part.clone()).unwrap_or_default();
-            let arrival =
-                Arrival { instance, group: group.clone(), topic: topic.clone(), first_seq, entries, ttl_ms, result };
+            let arrival = Arrival {
+                instance,
+                group: group.clone(),
+                topic: topic.clone(),
+                first_seq,
+                entries,
+                ttl_ms,
+                expiry,
+                result,
+            };
             self.outflow.far.publish(arrival, now).map_err(Violation::new)?;
         }
 

@@ -7,7 +7,7 @@ use sinew_wire::{Control, HEADER_LEN, Limit, Refusal, RefusedRun, encode_control
 use super::{Sample, WIDE, assert_complete, key, named, parts, typed};
 
 pub(super) fn samples() -> Vec<Sample> {
-    let messages: Value = [greeting(), topics(), leases(), lookups(), nodes()].concat().into();
+    let messages: Value = [greeting(), topics(), leases(), lookups(), nodes(), timing()].concat().into();
     assert_complete::<Control>(&messages);
 
     let mut samples: Vec<_> = named(messages).into_iter().map(|(name, value)| frame(&name, value)).collect();
@@ -160,6 +160,15 @@ fn lookups() -> Vec<Value> {
 
 fn nodes() -> Vec<Value> {
     vec![json!("WatchNodes"), json!({ "Nodes": [{ "node": key(1), "addresses": ["quic://node2:4400"] }] })]
+}
+
+fn timing() -> Vec<Value> {
+    vec![
+        json!({ "Timing": { "Ask": { "at_ms": 7 } } }),
+        json!({ "Timing": { "Answer": { "at_ms": 9 } } }),
+        json!({ "Timing": { "Expires": { "from_ms": 7, "ttl_ms": 200 } } }),
+        json!({ "Expired": { "token": 7, "messages": 3 } }),
+    ]
 }
 
 fn refusals() -> Value {
