@@ -59,7 +59,10 @@ export interface ConnectOptions {
   /** The timeout of calls that have none of their own. Default: 10 s. */
   readonly callTimeout?: number | undefined;
 
-  /** How long a request to a stream, bucket or queue is repeated. Default: 10 s. */
+  /**
+   * How long a request to a stream, bucket or queue is repeated. The default is 10 s, and a read then goes on for as
+   * long as its response keeps arriving over a slow link.
+   */
   readonly streamTimeout?: number | undefined;
 
   /** How long `publish`, `flush`, `serve` and `announce` wait for a node that is away or behind. Default: 20 s. */
@@ -142,7 +145,7 @@ export function configure(options: ConnectOptions) {
     onWarning: options.onWarning ?? logWarning,
   };
   checkOptions(options, [...(Object.keys(config) as (keyof typeof config)[]), 'token', 'user', 'password', 'plain']);
-  return { ...config, secret };
+  return { ...config, secret, readsCountSilence: options.streamTimeout === undefined };
 }
 
 function parseServer(server: unknown): URL {

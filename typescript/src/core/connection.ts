@@ -1,10 +1,11 @@
 import { type Executed, messageOf, refused, SinewError } from '../errors.js';
 import type { Config } from '../options.js';
 import type { Reader } from '../wire/bytes.js';
-import { type Control, type ControlOf, LAST_PING, readControl } from '../wire/control.js';
+import { codec, type Control, type ControlOf, LAST_PING, RELEASE_016 } from '../wire/control.js';
 import { CONTROL } from '../wire/frames.js';
 import { nothing } from './abort.js';
 import { Alarms, type Cancel, now } from './alarms.js';
+import { LinkClock } from './clock.js';
 import type { Welcome } from './dial.js';
 import { Gate } from './gate.js';
 import type { Link } from './link.js';
@@ -251,12 +252,13 @@ export class Connection {
     const liveness = new Liveness(link, this.alarms, Math.min(this.config.connectTimeout, welcome.idleTimeoutMs));
     link.handler = {
       frame: (kind, body) => {
-        if (kind === CONTROL) this.#control(readControl(body), link);
+        if (kind === CONTROL) this.#control(codec.readControl(body), link);
         else this.#frameHandlers[kind]?.(body, link);
       },
       received: (bytes) => {
         const time = now();
         liveness.received(bytes, time);
+        link.clock?.received(bytes);
         this.alarms.poll(time);
         this.wake();
       },
@@ -265,6 +267,12 @@ export class Connection {
         this.#detach(link, error);
       },
     };
+
+    if (welcome.features & RELEASE_016) {
+      link.clock = new LinkClock((timing) => {
+        link.send({ type: 'Timing', timing });
+      });
+    }
 
     this.link = link;
     this.welcome = welcome;
@@ -294,6 +302,8 @@ export class Connection {
       else link.end(error);
     } else if (message?.type === 'Ping' && message.nonce !== LAST_PING) {
       link.send({ type: 'Pong', nonce: message.nonce });
+    } else if (message?.type === 'Timing') {
+      link.clock?.handle(message.timing);
     } else if (message) {
       this.#controlHandlers.get(message.type)?.(message, link);
     }

@@ -4,7 +4,7 @@ import { invalid, messageOf, refused, SinewError } from '../errors.js';
 import type { Config, Secret } from '../options.js';
 import { checkSize } from '../payload.js';
 import { utf8 } from '../wire/bytes.js';
-import { type ControlOf, FEATURES, LOGIN_FEATURES, PROTOCOL_VERSION, readControl } from '../wire/control.js';
+import { codec, type ControlOf, FEATURES, LOGIN_FEATURES, PROTOCOL_VERSION } from '../wire/control.js';
 import type { Refusal } from '../wire/control.js';
 import { CONTROL } from '../wire/frames.js';
 import { Link } from './link.js';
@@ -82,7 +82,7 @@ export function dial(
 
   link.handler = {
     frame(kind, body) {
-      const message = kind === CONTROL ? readControl(body) : undefined;
+      const message = kind === CONTROL ? codec.readControl(body) : undefined;
       if (message?.type === 'LoginWanted' && login) {
         link.send({ type: 'Login', ...login });
       } else if (message?.type === 'LoggedIn') {

@@ -1,6 +1,6 @@
 import { cancelled, type Executed, SinewError } from '../errors.js';
 import { onAbort } from './abort.js';
-import type { Alarms } from './alarms.js';
+import { type Alarms, now } from './alarms.js';
 
 /** Further operations fail, so that a program which never awaits them cannot fill the memory during an outage. */
 const MAX_WAITING = 65_536;
@@ -10,6 +10,9 @@ export interface Patience {
   /** The deadline, on the clock of `now()`. */
   readonly until?: number | undefined;
   readonly signal?: AbortSignal | undefined;
+
+  /** A later deadline, which a read sets while its response arrives. */
+  readonly extension?: { until: number } | undefined;
 
   /** What the error says about the operation if the wait fails. */
   readonly executed?: Executed;
@@ -42,7 +45,8 @@ export class Gate {
   }
 
   /** Repeats `attempt` until it throws, or returns neither `undefined` nor `false`. It may be called at once. */
-  wait<T>(attempt: () => T | undefined | false, { until, signal, executed = 'no' }: Patience = {}): Promise<T> {
+  wait<T>(attempt: () => T | undefined | false, patience: Patience = {}): Promise<T> {
+    const { until, extension, signal, executed = 'no' } = patience;
     return new Promise((resolve, reject) => {
       if (signal?.aborted) throw cancelled(signal, executed);
 
@@ -79,11 +83,12 @@ export class Gate {
         if (this.#isOrdered) this.wake();
       };
       const timeOut = (): void => {
-        fail(this.#owner.timeoutError(executed));
+        if (extension && extension.until > now()) stopTimer = this.#owner.alarms.at(extension.until, timeOut);
+        else fail(this.#owner.timeoutError(executed));
       };
 
       const waiter = (): boolean => settle() && leave();
-      const stopTimer = until === undefined ? undefined : this.#owner.alarms.at(until, timeOut);
+      let stopTimer = until === undefined ? undefined : this.#owner.alarms.at(until, timeOut);
       const stopListening = onAbort(signal, () => {
         fail(cancelled(signal, executed));
       });

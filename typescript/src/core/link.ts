@@ -1,8 +1,9 @@
 import { messageOf, SinewError } from '../errors.js';
 import type { WebSocketLike } from '../options.js';
 import { type Reader, Writer } from '../wire/bytes.js';
-import { type Control, writeControl } from '../wire/control.js';
+import { codec, type Control } from '../wire/control.js';
 import { FrameSplitter } from '../wire/frames.js';
+import type { LinkClock } from './clock.js';
 
 /** A batch of this size is sent without waiting for further frames. It is also the largest WebSocket message. */
 const BATCH_BYTES = 64 << 10;
@@ -36,6 +37,13 @@ export class Link {
   /** The node has announced that it shuts down, so new work waits for the next link. */
   isDraining = false;
 
+  /** A node before 0.1.6 has none. */
+  clock: LinkClock | undefined;
+
+  readonly frames = new FrameSplitter((kind, body) => {
+    if (!this.#hasEnded) this.handler?.frame(kind, body);
+  });
+
   readonly #socket: WebSocketLike;
   readonly #out = new Writer(2 * BATCH_BYTES);
   readonly #beforeFlush = new Set<() => void>();
@@ -47,15 +55,11 @@ export class Link {
 
   constructor(socket: WebSocketLike) {
     this.#socket = socket;
-    const frames = new FrameSplitter((kind, body) => {
-      if (!this.#hasEnded) this.handler?.frame(kind, body);
-    });
-
     socket.binaryType = 'arraybuffer';
     socket.addEventListener('message', (event) => {
       try {
         const chunk = new Uint8Array((event as MessageEvent<ArrayBuffer>).data);
-        frames.push(chunk);
+        this.frames.push(chunk);
         if (!this.#hasEnded) this.handler?.received?.(chunk.length);
       } catch (cause) {
         this.end(new SinewError('connection', `cannot read what the node has sent: ${messageOf(cause)}`, { cause }));
@@ -99,7 +103,7 @@ export class Link {
   }
 
   send(message: Control): void {
-    writeControl(this.batch(), message);
+    codec.writeControl(this.batch(), message);
   }
 
   /** Runs `task` once, at the last moment at which its frames can join the batch. */

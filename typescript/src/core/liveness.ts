@@ -39,9 +39,9 @@ export class Liveness {
   received(bytes: number, time: number): void {
     this.#hasHeard = true;
     this.#bytes += bytes;
-    if (time - this.#lastHeartbeat < HEARTBEAT_INTERVAL) return;
+    if (time - this.#lastHeartbeat < HEARTBEAT_INTERVAL || this.#bytes < HEARTBEAT_BYTES) return;
 
-    if (this.#bytes >= HEARTBEAT_BYTES) this.#link.send({ type: 'Pong', nonce: 0n });
+    this.#link.send({ type: 'Pong', nonce: 0n });
     this.#lastHeartbeat = time;
     this.#bytes = 0;
   }

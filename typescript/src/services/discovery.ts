@@ -7,7 +7,7 @@ import { refused, SinewError } from '../errors.js';
 import { checkSize } from '../payload.js';
 import type { Timed } from '../topics/types.js';
 import { utf8 } from '../wire/bytes.js';
-import type { Control, ControlOf } from '../wire/control.js';
+import { type Control, type ControlOf, useAllMessages } from '../wire/control.js';
 import type { Found, Instance, LookupReport, Service, Settled } from './types.js';
 
 /** A node allows each client 64 lookups, and fewer requests to settle. */
@@ -32,6 +32,7 @@ export class Discovery implements Part {
 
   constructor(connection: Connection) {
     this.#connection = connection;
+    useAllMessages();
     connection.parts.add(this);
 
     const answered = (request: number, answer: Control): void => {

@@ -8,7 +8,7 @@ import { isPage } from '../core/page.js';
 import { invalid, refused, SinewError } from '../errors.js';
 import { checkSize } from '../payload.js';
 import { utf8 } from '../wire/bytes.js';
-import type { Control, ControlOf, Refusal } from '../wire/control.js';
+import { type Control, type ControlOf, type Refusal, useAllMessages } from '../wire/control.js';
 import type { ServiceOptions } from './types.js';
 
 /** @internal */
@@ -181,6 +181,7 @@ export class Leases implements Part {
   last = 0;
 
   constructor(readonly connection: Connection) {
+    useAllMessages();
     connection.parts.add(this);
     connection.onControl('Announced', ({ lease, ttlMs }, link) => this.all.get(lease)?.granted(ttlMs, link));
     connection.onControl('LeaseEnded', ({ lease, refusal }, link) => this.all.get(lease)?.lost(refusal, link));

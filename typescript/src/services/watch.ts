@@ -3,7 +3,7 @@ import type { Connection, Part } from '../core/connection.js';
 import { Feed } from '../core/feed.js';
 import type { Link } from '../core/link.js';
 import { refused, type SinewError } from '../errors.js';
-import type { Refusal } from '../wire/control.js';
+import { type Refusal, useAllMessages } from '../wire/control.js';
 import type { Resync, ServiceChange } from './types.js';
 
 /** With more unread names than this, a watch forgets them, and starts again when it is read. */
@@ -98,6 +98,7 @@ export class Watches implements Part {
 
   constructor(readonly connection: Connection) {
     const { byRequest } = this;
+    useAllMessages();
     connection.parts.add(this);
     connection.onControl('WatchEnded', ({ request, refusal }) => byRequest.get(request)?.ended(refusal));
     connection.onControl('ServiceChanged', ({ request, name, instances }) => {

@@ -1,6 +1,5 @@
 import { checkNumber } from '../check.js';
 import { nothing } from '../core/abort.js';
-import { now } from '../core/alarms.js';
 import { Feed } from '../core/feed.js';
 import type { Patience } from '../core/gate.js';
 import { Queue } from '../core/queue.js';
@@ -47,6 +46,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   readonly #source: Source;
   readonly #make: (slot: Slot, incarnation: string) => T;
   readonly #follows: boolean;
+  readonly #extension = { until: 0 };
   readonly #stop = new AbortController();
   readonly #queue = new Queue<Slot | Lagged | CaughtUp>();
   #incarnation = '';
@@ -90,12 +90,13 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   }
 
   /** Waits until the start is fixed and the first page has arrived. After that, `from: 'new'` misses no message. */
-  async ready({ timeout = this.#session.connection.config.streamTimeout, signal }: Timed = {}): Promise<void> {
+  async ready({ timeout, signal }: Timed = {}): Promise<void> {
     const hasBegun = (): boolean => {
       if (!this.#hasBegun && !this.isOpen) throw this.#failure ?? new SinewError('closed', 'the reader is closed');
       return this.#hasBegun;
     };
-    await this.#session.connection.changed.wait(hasBegun, { until: now() + timeout, signal });
+    const extension = timeout === undefined ? this.#extension : undefined;
+    await this.#session.connection.changed.wait(hasBegun, { ...this.#session.within(signal, timeout), extension });
   }
 
   /** The messages together with notices. A loop over the reader itself passes problems to `onWarning` instead. */
@@ -144,7 +145,8 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
 
   /** A reader that follows its stream waits through any outage. */
   #patience(): Patience {
-    return this.#session.within(this.#stop.signal, this.#follows ? Infinity : undefined);
+    const patience = this.#session.within(this.#stop.signal, this.#follows ? Infinity : undefined);
+    return { ...patience, extension: this.#extension };
   }
 
   async #read(from: Start): Promise<void> {
@@ -284,7 +286,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
       // The reader's own request reports any other error.
       this.#isStale = await session.ask('Streams', head, session.within(signal, LEADER_WAIT)).then(
         () => false,
-        (error: unknown) => isUnreachable(error),
+        (error: unknown) => (session.isBacklogged ? this.#isStale : isUnreachable(error)),
       );
       this.wake();
     }

@@ -5,10 +5,10 @@ import type { Gate, Patience } from '../core/gate.js';
 import type { Link } from '../core/link.js';
 import { hasCode, SinewError } from '../errors.js';
 import { checkSize } from '../payload.js';
-import { EMPTY, type Id, Writer } from '../wire/bytes.js';
+import { EMPTY, type Id, Reader, Writer } from '../wire/bytes.js';
 import { STREAM } from '../wire/frames.js';
 import { readResponse, type Request, request, type Response, type ResponseOf, writeRequest } from '../wire/streams.js';
-import { backoff, expect, NO_ANSWER, rejected } from './errors.js';
+import { backoff, expect, NO_ANSWER, rejected, SLOW_LINK } from './errors.js';
 import { WRITE_ID, Writes } from './writes.js';
 
 /** How long a read waits for the leader before any replica will do. */
@@ -16,6 +16,9 @@ export const LEADER_WAIT = 2000;
 
 /** A node closes the connection on a much larger request. */
 export const MAX_HEAD_BYTES = (64 << 10) - 64;
+
+/** Where the id of a stream frame ends in its body. */
+const ID_END = 9;
 
 const INTERRUPTED: Response = { type: 'Interrupted', entries: EMPTY };
 
@@ -74,6 +77,11 @@ export class Session implements Part {
     return this.turn.isEmpty && this.writes.isSettled;
   }
 
+  /** Whether answers may wait behind a large response. A timeout then says nothing about the leader. */
+  get isBacklogged(): boolean {
+    return this.connection.link?.frames.arriving !== undefined;
+  }
+
   up(): void {
     this.writes.up();
   }
@@ -88,7 +96,7 @@ export class Session implements Part {
 
   /** The patience of an ordinary request. */
   within(signal: AbortSignal | undefined, timeout = this.connection.config.streamTimeout): Patience {
-    return { until: now() + timeout, signal };
+    return { until: now() + timeout, extension: { until: 0 }, signal };
   }
 
   /**
@@ -117,11 +125,13 @@ export class Session implements Part {
         }
 
         await this.connection.sleep(backoff(failures), patience.signal);
-        if (now() >= (patience.until ?? Infinity)) throw this.connection.timeoutError();
+        const until = Math.max(patience.until ?? Infinity, patience.extension?.until ?? 0);
+        if (now() >= until) throw this.connection.timeoutError();
         await beforeRepeating?.();
       }
     } catch (error) {
       if (!hasCode(error, 'timed-out')) throw error;
+      if (problem === NO_ANSWER && this.isBacklogged) problem = SLOW_LINK;
       throw rejected({ type: 'Unavailable', text: this.connection.link ? problem : error.message });
     }
   }
@@ -130,8 +140,20 @@ export class Session implements Part {
     const id = ++this.#lastRead;
     const slot: { response?: Response } = {};
     let link: Link | undefined;
+    let arrived = ID_END;
+
+    // Only the read's own bytes extend it, because other traffic says nothing about the store.
+    const extend = (): void => {
+      const { readsCountSilence, streamTimeout } = this.connection.config;
+      const part = link?.frames.arriving;
+      if (!part || part.length <= arrived || new Reader(part, 1).u64() !== id) return;
+
+      arrived = part.length;
+      if (readsCountSilence && patience.extension) patience.extension.until = now() + streamTimeout;
+    };
 
     const attempt = (): Response | undefined => {
+      extend();
       if (link) return slot.response ?? (link.hasEnded ? INTERRUPTED : undefined);
 
       link = this.connection.usableLink();
@@ -157,7 +179,7 @@ export class Session implements Part {
     const executed = this.#executed;
     const judge = (error: unknown): void => {
       // A node that is merely busy refuses too, but it also executes writes.
-      const isCutOff = hasCode(error, 'unavailable') && executed === this.#executed;
+      const isCutOff = hasCode(error, 'unavailable') && executed === this.#executed && !this.isBacklogged;
       if (isCutOff && link === connection.link && mayLeave()) connection.leave(error);
     };
 

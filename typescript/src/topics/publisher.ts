@@ -1,6 +1,7 @@
 import { checkNumber, checkTimeout, checkTopic } from '../check.js';
 import { nothing, onAbort } from '../core/abort.js';
 import { type Cancel, now } from '../core/alarms.js';
+import { stamp } from '../core/clock.js';
 import type { Connection, Part } from '../core/connection.js';
 import type { Welcome } from '../core/dial.js';
 import type { Gate } from '../core/gate.js';
@@ -9,7 +10,7 @@ import { cancelled, type ErrorCode, refused, SinewError } from '../errors.js';
 import { checkSize, encodeEntry } from '../payload.js';
 import { type ControlOf, LAST_PING } from '../wire/control.js';
 import { ACKED, beginRun, endRun, type Entry, entrySize, REPORT, writeEntry } from '../wire/runs.js';
-import { REQUIRE_SUBSCRIBERS, RETAIN } from '../wire/runs.js';
+import { HIGH, LOW, REQUIRE_SUBSCRIBERS, RETAIN } from '../wire/runs.js';
 import type { PublishOptions, Report, Timed } from './types.js';
 
 const MAX_RUN_BYTES = 64 << 10;
@@ -40,6 +41,9 @@ interface Publication {
   readonly entry: Entry;
   readonly flags: number;
   readonly ttlMs: number;
+
+  /** When the time to live has begun. */
+  readonly fromMs: number;
   readonly deadlineMs: number;
 }
 
@@ -218,11 +222,18 @@ export class Publisher implements Part {
     this.#turn.wait(ping).catch(nothing);
   }
 
-  #trySend({ topic, entry, flags, ttlMs, deadlineMs }: Publication): boolean {
+  #trySend({ topic, entry, flags, ttlMs, fromMs, deadlineMs }: Publication): boolean {
     const { welcome } = this.#connection;
     const link = this.#credit > 0 ? this.#connection.usableLink() : undefined;
     if (!link || !welcome) return false;
     checkEntry(entry, welcome);
+
+    if (!link.clock) {
+      // An older node knows no priorities, and starts a time to live when the message arrives.
+      flags &= ~(LOW | HIGH);
+    } else if (ttlMs > 0) {
+      link.send({ type: 'Timing', timing: { type: 'Expires', fromMs, ttlMs } });
+    }
 
     const out = link.batch();
     const size = entrySize(entry);
@@ -280,11 +291,15 @@ function prepare(
   flags: number,
   deadlineMs: number,
 ): Publication {
+  const priority = checkNumber('priority', options?.priority ?? 128, 0, 255);
+  if (priority !== 128) flags |= priority < 128 ? LOW : HIGH;
+
   return {
     topic: checkTopic(topic),
     entry: encodeEntry(payload, options?.headers, options?.id),
     flags: flags | (options?.retain ? RETAIN : 0) | (options?.requireSubscribers ? REQUIRE_SUBSCRIBERS : 0),
     ttlMs: options?.ttl === undefined ? 0 : checkNumber('ttl', options.ttl, 1),
+    fromMs: options?.ttl ? stamp() : 0,
     deadlineMs,
   };
 }

@@ -1,5 +1,6 @@
 import { checkChoice, checkNumber, checkOptions, checkPattern, checkText, MAX_U32 } from '../check.js';
 import { now } from '../core/alarms.js';
+import { stamp } from '../core/clock.js';
 import type { Connection, Part } from '../core/connection.js';
 import type { Welcome } from '../core/dial.js';
 import { Feed } from '../core/feed.js';
@@ -22,6 +23,7 @@ interface Unread {
   readonly type: 'run';
   readonly run: DeliveredRun;
   readonly link: Link;
+  readonly expiry: number | undefined;
   at: number;
   taken: number;
 }
@@ -148,7 +150,7 @@ export class Subscription extends Feed<Message> {
   deliver(run: DeliveredRun, link: Link): void {
     this.#position += run.messages;
     this.#queuedBytes += run.bytes.length - run.start;
-    this.#queue.push({ type: 'run', run, link, at: run.start, taken: 0 });
+    this.#queue.push({ type: 'run', run, link, expiry: link.clock?.expiry, at: run.start, taken: 0 });
     this.wake();
   }
 
@@ -202,9 +204,28 @@ export class Subscription extends Feed<Message> {
       return unread;
     }
 
+    // Adjacent expired runs make one gap.
+    let missed = 0;
+    for (let next = this.#queue.first; next?.type === 'run' && isExpired(next); next = this.#queue.first) {
+      const messages = next.run.messages - next.taken;
+      missed += messages;
+
+      // This settles the token, so the node ignores the confirmation that follows.
+      next.link.send({ type: 'Expired', token: BigInt(next.run.ack), messages });
+      this.#advance(next, messages, next.run.bytes.length);
+    }
+    if (missed > 0) return { type: 'lagged', missed };
+
+    const message = new Message(unread.run, unread.at, unread.taken);
+    this.#advance(unread, 1, entryEnd(unread.run.bytes, unread.at));
+    return message;
+  }
+
+  /** Takes the first run's messages up to the offset `end`. */
+  #advance(unread: Unread, messages: number, end: number): void {
     const { run, link, at } = unread;
-    const message = new Message(run, at, unread.taken++);
-    unread.at = entryEnd(run.bytes, at);
+    unread.taken += messages;
+    unread.at = end;
     this.#queuedBytes -= unread.at - at;
 
     if (unread.taken === run.messages) {
@@ -218,7 +239,6 @@ export class Subscription extends Feed<Message> {
       if (this.#unreturned >= this.#request.window / 2) this.#returnCredit();
       else if (this.#request.group !== undefined) link.beforeFlush(this.#returnCredit);
     }
-    return message;
   }
 
   readonly #returnCredit = (): void => {
@@ -258,6 +278,10 @@ export class Subscription extends Feed<Message> {
   }
 }
 
+function isExpired({ expiry }: Unread): boolean {
+  return expiry !== undefined && expiry <= stamp();
+}
+
 /** @internal The subscriptions of a client. */
 export class Subscriptions implements Part {
   readonly all = new Map<number, Subscription>();
@@ -272,6 +296,7 @@ export class Subscriptions implements Part {
     connection.onFrame(DELIVER, (body, link) => {
       const run = readDeliveredRun(body);
       all.get(run.subscription)?.deliver(run, link);
+      if (link.clock) link.clock.expiry = undefined;
     });
   }
 

@@ -9,12 +9,15 @@ export interface MessageOptions {
   /** A second message with this id on the same topic is suppressed for two minutes. It has at most 255 bytes. */
   readonly id?: string | Uint8Array | undefined;
 
-  /** Drops the message if it is queued or stored for longer than this many milliseconds. */
+  /** Drops the message if it waits on its way, or is stored, for longer than this many milliseconds. */
   readonly ttl?: number | undefined;
 }
 
 /** The options of `publish`. */
 export interface PublishOptions extends MessageOptions, Abortable {
+  /** From 0 to 255. On a full link between nodes, those above the default of 128 go first, and those below last. */
+  readonly priority?: number | undefined;
+
   /** Keeps the message as the topic's value. An empty message clears the value. */
   readonly retain?: boolean | undefined;
 

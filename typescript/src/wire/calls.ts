@@ -34,19 +34,7 @@ export const AGAIN = 16;
 /** The strategies that a caller can name, in the order of their numbers. */
 export const STRATEGIES = ['balanced', 'fastest', 'round-robin'] as const;
 
-export const Status = {
-  ok: 0,
-  application: 1,
-  noProvider: 2,
-  noPeers: 3,
-  notSent: 4,
-  unknown: 5,
-  overloaded: 6,
-  timedOut: 7,
-  cancelled: 8,
-  panicked: 9,
-  refused: 10,
-} as const;
+export * as Status from './status.js';
 
 /** The code of the status `notSent` with which a provider declines a call. */
 export const DECLINED = 3;

@@ -36,6 +36,11 @@ export class FrameSplitter {
     this.#onFrame = onFrame;
   }
 
+  /** The start of the body of a stream frame whose rest has yet to arrive. */
+  get arriving(): Uint8Array | undefined {
+    return this.#isInBody && this.#header[4] === STREAM ? this.#body.subarray(0, this.#filled) : undefined;
+  }
+
   push(chunk: Uint8Array): void {
     let at = 0;
     while (at < chunk.length) {

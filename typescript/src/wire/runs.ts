@@ -7,6 +7,8 @@ export const ACKED = 1;
 export const REPORT = 2;
 export const RETAIN = 4;
 export const REQUIRE_SUBSCRIBERS = 8;
+export const LOW = 32;
+export const HIGH = 64;
 
 /** The flag of a delivered run that holds a retained value. */
 export const RETAINED = 2;
