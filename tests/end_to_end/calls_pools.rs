@@ -60,3 +60,35 @@ async fn large_calls_reach_an_added_worker_and_survive_the_loss_of_the_first() -
     ensure!(soon("the retry", running).await???.body == picture(0));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_take_turns_on_the_links_of_a_full_pool() -> Result<()> {
+    let cluster = Cluster::joined(5, &["--set", "mesh.pool_max=2", "--set", "mesh.pool_min=1"]).await?;
+    let mut workers = Vec::new();
+    for node in &cluster.nodes {
+        let client = sinew_client::connect(node.url("quic")).await?;
+        let serving = client.serve(NAME).handler(async |request: Request| Ok::<_, AppError>(request.body)).await?;
+        workers.push((client, serving));
+    }
+    for node in &cluster.nodes {
+        node.knows(NAME, 5).await?;
+    }
+
+    // With two callers, a dial also meets a full pool at its other end.
+    let rounds = workers[..2].iter().map(async |(client, _)| {
+        for _ in 0..3 {
+            let mut gathered = client.calling(NAME).deadline(DEADLINE).gather("").await?;
+            let mut answers = 0;
+            while let Some(answer) = gathered.next().await {
+                answer?.result?;
+                answers += 1;
+            }
+            ensure!(answers == 5, "{answers} of 5 providers have answered");
+        }
+        Ok(())
+    });
+    try_join_all(rounds).await?;
+
+    ensure!(cluster.nodes[0].metric(r#"sinew_pool_closed_total{reason="evicted"}"#).await? > 0.0);
+    Ok(())
+}

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use sinew_connection::{End, Greeting};
 use sinew_link::{Address, Link};
 use sinew_membership::MAX_ADDRESSES;
-use sinew_wire::Refusal;
+use sinew_wire::{Limit, Refusal};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -179,6 +179,9 @@ async fn introduce(
             accepted
         }
         Err(End::Goodbye(Refusal::Replaced)) => return Err(Failure::Yielded),
+        Err(full @ End::Goodbye(Refusal::Limit { limit: Limit::Peers, .. })) => {
+            return Err(Failure::Full(full.to_string()));
+        }
         Err(error) => {
             debug!(peer = %peer.short(), %error, "a node did not accept our link");
             if info.path.is_direct() && !matches!(error, End::Goodbye(_)) {

@@ -1,6 +1,7 @@
 use std::sync::{Arc, OnceLock};
 
-use sinew_wire::{PeerId, Refusal};
+use sinew_connection::End;
+use sinew_wire::{Limit, PeerId, Refusal};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +24,8 @@ pub(super) enum PoolRequest {
     Failed { peer: PeerId, dial: u64, failure: Failure },
     /// A link has ended.
     Ended { peer: PeerId, link: LinkId, reason: Closed },
+    /// The peer has closed a link to make room in its own pool.
+    Displaced { peer: PeerId, link: LinkId },
     /// Asks for the pool's counters.
     Info { answer: oneshot::Sender<PoolInfo> },
     /// Close all links, and accept no new ones.
@@ -34,6 +37,8 @@ pub(super) enum PoolRequest {
 pub(super) enum Failure {
     /// The peer dialled at the same time, and its link wins.
     Yielded,
+    /// The peer is healthy, but all links of its pool are busy.
+    Full(String),
     /// The peer was unreachable or refused, for this reason.
     Failed(String),
 }
@@ -102,8 +107,12 @@ impl Pool {
         self.tell(PoolRequest::Failed { peer, dial, failure }).await;
     }
 
-    pub(crate) async fn ended(&self, peer: PeerId, link: LinkId, reason: Closed) {
-        self.tell(PoolRequest::Ended { peer, link, reason }).await;
+    pub(crate) async fn ended(&self, peer: PeerId, link: LinkId, end: &End, reason: Closed) {
+        let request = match end {
+            End::Goodbye(Refusal::Limit { limit: Limit::Peers, .. }) => PoolRequest::Displaced { peer, link },
+            _ => PoolRequest::Ended { peer, link, reason },
+        };
+        self.tell(request).await;
     }
 
     pub(crate) async fn info(&self) -> PoolInfo {

@@ -224,6 +224,11 @@ impl<K: Hash + Eq + Clone> Table<K> {
         }
     }
 
+    /// When a peer's backoff ends, if it has one.
+    pub fn backoff(&self, key: &K, now: Instant) -> Option<Instant> {
+        self.backoff.until(key, now)
+    }
+
     /// Ends a peer's backoff, for example because it has new addresses.
     pub fn forgive(&mut self, key: &K) {
         self.backoff.forget(key);

@@ -1,7 +1,9 @@
 //! The pool task. It makes all decisions about links, so competing links are compared against one consistent state. It
 //! never blocks.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -16,16 +18,19 @@ use tracing::debug;
 use super::dial::{self, Goal};
 use super::handle::{Admission, Close, Failure, PoolRequest, PoolRequests};
 use super::rules::{self, Present};
-use crate::pool::{Closed, Counters, Dial, LinkId, PoolFull, State, Table};
+use crate::pool::{Closed, Counters, Dial, LinkId, State, Table};
 use crate::realm::context::Context;
 use crate::realm::info::{LinkInfo, Path, PoolInfo};
 use crate::realm::member::Member;
 
-/// How long to wait before dialling again when both nodes dialled at once and the peer's dial won.
+/// How long to wait before dialling again when both nodes dialled at once and the peer's dial won, or its pool was full.
 const YIELD: Duration = Duration::from_millis(500);
 
-/// The delay before another dial while the pool is full of busy links.
-const FULL: Duration = Duration::from_millis(100);
+/// How often a pool that is full of busy links looks for room for the members that wait.
+const FULL: Duration = Duration::from_millis(20);
+
+/// How long a new link may wait for its first frame before it can be evicted.
+const FIRST_FRAME: Duration = Duration::from_secs(2);
 
 /// How often links are checked for a better path.
 const TICK: Duration = Duration::from_secs(1);
@@ -89,6 +94,16 @@ impl Slot {
         }
     }
 
+    /// Whether its link must stay. Only the peer knows of the work for which it has just dialled.
+    fn is_busy(&self) -> bool {
+        let is_unused = |up: &Up| up.received == self.received() && up.info.since.elapsed() < FIRST_FRAME;
+        self.member.is_busy() || self.link.as_ref().is_some_and(|up| !up.info.dialled && is_unused(up))
+    }
+
+    fn received(&self) -> u64 {
+        self.member.traffic.received_bytes.load(Ordering::Relaxed)
+    }
+
     /// The path of its link, if it is time to look for a better one.
     fn wants_better(&self, now: Instant) -> Option<Path> {
         let up = self.link.as_ref()?;
@@ -115,6 +130,8 @@ struct Up {
     id: LinkId,
     close: Close,
     info: LinkInfo,
+    /// The bytes that had arrived from the member before this link.
+    received: u64,
 }
 
 /// Resolves when a member has work or is gone, with its id and [`Slot::round`].
@@ -125,6 +142,9 @@ struct Task {
     table: Table<PeerId>,
     slots: HashMap<PeerId, Slot>,
     work: FuturesUnordered<Work>,
+    /// The members that wait for room in the pool, in the order of their arrival. Each is listed at most once.
+    queue: VecDeque<PeerId>,
+    next_turn: Option<Instant>,
     next: u64,
     draining: bool,
     published: Counters,
@@ -146,6 +166,7 @@ pub(crate) async fn run(context: Arc<Context>, PoolRequests(mut requests): PoolR
             peer = context.calls.wanted() => task.wanted(peer),
             Some((peer, round)) = task.work.next(), if !task.work.is_empty() => task.has_work(peer, round),
             () = sleep_until(task.table.next_sweep()) => task.sweep(),
+            () = sleep_until(task.next_turn) => task.take_turns(),
             _ = tick.tick() => {
                 task.upgrade();
                 beats.beat().await;
@@ -163,6 +184,8 @@ impl Task {
             table: Table::new(context.config.pool.clone(), context.config.seed),
             slots: HashMap::new(),
             work: FuturesUnordered::new(),
+            queue: VecDeque::new(),
+            next_turn: None,
             next: 0,
             draining: false,
             published: Counters::default(),
@@ -192,6 +215,7 @@ impl Task {
             }
             PoolRequest::Failed { peer, dial, failure } => self.failed(peer, dial, failure),
             PoolRequest::Ended { peer, link, reason } => self.ended(peer, link, reason),
+            PoolRequest::Displaced { peer, link } => self.displaced(peer, link),
             PoolRequest::Info { answer } => {
                 let _gone = answer.send(self.info());
             }
@@ -261,6 +285,7 @@ impl Task {
             Refusal::Limit { limit: Limit::Peers, allowed: full.max as u64 }
         })?;
         self.close_evicted(admitted.evicted);
+        self.queue.retain(|waiting| *waiting != peer);
         let interval = self.context.config.upgrade_interval;
         let slot = self.slots.get_mut(&peer).expect("every caller has checked the slot");
         if let Some(replaced) = slot.link.take() {
@@ -274,7 +299,7 @@ impl Task {
         let delay = if info.dialled { rules::SIMULTANEOUS * 2 } else { rules::SIMULTANEOUS * 4 };
         slot.upgrade = Instant::now() + delay.min(interval);
         slot.failed_upgrades = 0;
-        slot.link = Some(Up { id: admitted.link, close: close.clone(), info: info.clone() });
+        slot.link = Some(Up { id: admitted.link, close: close.clone(), info: info.clone(), received: slot.received() });
         Ok(Admission { link: admitted.link, close, info })
     }
 
@@ -294,10 +319,21 @@ impl Task {
     }
 
     fn ended(&mut self, peer: PeerId, link: LinkId, reason: Closed) {
-        let now = Instant::now();
-        if !self.table.down(&peer, link, reason, now) {
-            return;
+        if self.table.down(&peer, link, reason, Instant::now()) {
+            self.unlink(peer);
         }
+    }
+
+    /// A link that had to make room has not failed, however short its life was.
+    fn displaced(&mut self, peer: PeerId, link: LinkId) {
+        if self.table.down(&peer, link, Closed::Peer, Instant::now()) {
+            self.table.forgive(&peer);
+            self.unlink(peer);
+        }
+    }
+
+    /// Forgets a link that has ended, and waits for more work.
+    fn unlink(&mut self, peer: PeerId) {
         if let Some(slot) = self.slots.get_mut(&peer) {
             slot.unlink();
             // Calls may have arrived while the link was ending.
@@ -328,6 +364,11 @@ impl Task {
                 slot.member.dial_failed(problem, now);
                 self.fail_waiting_calls(peer);
                 self.table.dial_failed(&peer, now)
+            }
+            Failure::Full(problem) => {
+                slot.member.dial_failed(problem, now);
+                self.table.dial_dropped(&peer);
+                Some(now + YIELD.mul_f64(rand::random_range(0.5..=1.0)))
             }
             Failure::Yielded => {
                 self.table.dial_dropped(&peer);
@@ -372,14 +413,13 @@ impl Task {
         if slot.member.gone.is_cancelled() || slot.link.is_some() || slot.dial.is_some() || self.draining {
             return;
         }
-        match self.try_dial(peer) {
-            Ok(Dial::Wait(until)) => self.arm(peer, Some(until)),
-            Ok(Dial::Go { .. } | Dial::Known(_)) => {}
-            Err(_) => self.arm(peer, Some(Instant::now() + FULL)),
+        match self.table.backoff(&peer, Instant::now()) {
+            Some(until) => self.arm(peer, Some(until)),
+            None => self.dial_in_turn(peer),
         }
     }
 
-    /// Dials a member for waiting calls. If no link is possible now, the calls fail over to other providers.
+    /// Dials a member for waiting calls. If its last dial has just failed, the calls fail over to other providers.
     fn wanted(&mut self, peer: PeerId) {
         self.reconcile();
         let Some(slot) = self.slots.get(&peer).filter(|_| !self.draining) else {
@@ -390,27 +430,46 @@ impl Task {
             return;
         }
         // Unlike messages, calls don't wait out a backoff.
-        match self.try_dial(peer) {
-            Ok(Dial::Go { .. } | Dial::Known(_)) => {}
-            Ok(Dial::Wait(_)) | Err(_) => self.fail_waiting_calls(peer),
+        match self.table.backoff(&peer, Instant::now()) {
+            Some(_) => self.fail_waiting_calls(peer),
+            None => self.dial_in_turn(peer),
         }
     }
 
-    /// Dials, if there is room for another link and it is not too early.
-    fn try_dial(&mut self, peer: PeerId) -> Result<Dial<PeerId>, PoolFull> {
-        self.refresh_if_full();
-        let outcome = self.table.dial(&peer, Instant::now());
-        match &outcome {
-            Ok(Dial::Go { evicted }) => {
-                self.close_evicted(*evicted);
-                self.dial(peer, Goal::Any);
-            }
-            Ok(Dial::Wait(_) | Dial::Known(_)) => {}
-            Err(_) => {
-                self.context.metrics.limit_refused(Limit::Peers).inc();
+    /// Dials a member as soon as there is room for its link, after the members that already wait.
+    fn dial_in_turn(&mut self, peer: PeerId) {
+        if self.queue.contains(&peer) {
+            return;
+        }
+
+        self.queue.push_back(peer);
+        if self.queue.len() == 1 {
+            self.take_turns();
+        }
+        if !self.queue.is_empty() {
+            self.context.metrics.limit_refused(Limit::Peers).inc();
+        }
+    }
+
+    /// Dials the waiting members for which there is room.
+    fn take_turns(&mut self) {
+        let now = Instant::now();
+        while let Some(peer) = self.queue.front().copied() {
+            self.refresh_if_full();
+            let Ok(outcome) = self.table.dial(&peer, now) else { break };
+
+            self.queue.pop_front();
+            match outcome {
+                Dial::Go { evicted } => {
+                    self.close_evicted(evicted);
+                    self.dial(peer, Goal::Any);
+                }
+                Dial::Wait(until) => self.arm(peer, Some(until)),
+                Dial::Known(_) => {}
             }
         }
-        outcome
+
+        self.next_turn = (!self.queue.is_empty()).then(|| now + FULL);
     }
 
     /// Fails the calls that wait for a link to this member.
@@ -476,6 +535,7 @@ impl Task {
 
     fn forget(&mut self, peer: PeerId) {
         self.fail_waiting_calls(peer);
+        self.queue.retain(|waiting| *waiting != peer);
         if let Some(mut slot) = self.slots.remove(&peer) {
             slot.shut(&mut self.table, Closed::Gone);
         }
@@ -510,12 +570,15 @@ impl Task {
     /// Copies each link's last use into the table.
     fn refresh(&mut self) {
         let linked = self.slots.iter().filter(|(_, slot)| slot.link.is_some());
-        let reports = linked.map(|(peer, slot)| (*peer, slot.member.activity.last(), slot.member.is_busy())).collect();
+        let reports = linked.map(|(peer, slot)| (*peer, slot.member.activity.last(), slot.is_busy())).collect();
         self.table.refresh(reports);
     }
 
     fn drain(&mut self) {
         self.draining = true;
+        for peer in std::mem::take(&mut self.queue) {
+            self.fail_waiting_calls(peer);
+        }
         for slot in self.slots.values_mut() {
             slot.shut(&mut self.table, Closed::Draining);
         }
