@@ -4,8 +4,11 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use sinew_client::Event;
 use sinew_system_tests::Network;
-use sinew_tests::{Cluster, Flow, Listener, Node, Peer, Running, Site, chatter, join, matches, matches_everywhere};
+use sinew_tests::{
+    Cluster, Flow, Listener, Node, Peer, Running, Site, chatter, join, matches, matches_everywhere, soon,
+};
 
 /// How long after healing everything must be as before.
 const CONVERGED: Duration = Duration::from_secs(5);
@@ -284,4 +287,34 @@ async fn a_node_that_moves_is_reached_at_its_new_address() -> Result<()> {
     let _chatter = chatter(&staying, "hello", 20)?;
     staying.sees("a direct path", |peers| peers.iter().any(|peer| matches!(&*peer.path, "quic" | "tls"))).await?;
     listener.hears_more("hello").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_node_that_was_cut_off_reports_a_gap() -> Result<()> {
+    let mut network = Network::new()?;
+    let sites = network.hosts(4)?;
+    let cluster = Cluster::at(&sites, &[]).await?;
+    cluster.join().await?;
+    let nodes = &cluster.nodes;
+    let mut subscribers = Vec::new();
+    for node in nodes {
+        let client = sinew_client::connect(node.server()).await?;
+        subscribers.push((client.subscribe("news").await?, client));
+    }
+
+    network.part(&sites[..1], &sites[1..])?;
+    for (node, others) in nodes.iter().zip([0, 2, 2, 2]) {
+        node.sees("the other side go", |peers| peers.iter().filter(|peer| peer.is_up()).count() == others).await?;
+    }
+    network.heal(&sites)?;
+    cluster.join().await?;
+    matches(&nodes[1], "news", 4).await?;
+
+    let mut has_gap = Vec::new();
+    for (subscription, _) in &mut subscribers {
+        let first = soon("an event", subscription.next()).await?;
+        has_gap.push(!matches!(first, Some(Event::Message(_))));
+    }
+    ensure!(has_gap == [true, false, false, false], "{has_gap:?}");
+    Ok(())
 }

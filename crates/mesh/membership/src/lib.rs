@@ -44,6 +44,7 @@ mod wire;
 
 pub use config::{Ed25519, MembershipConfig, Signer, Verifier, VerifierHandle};
 pub use counters::Counters;
+pub use detector::rings::neighbours_among;
 pub use error::{Refused, TooMany};
 pub use membership::{Member, Membership};
 pub use output::{DownReason, Event, Output};

@@ -22,7 +22,7 @@ use tracing::{debug, info, warn};
 
 use crate::access::message::OVERLAY_PREFIX;
 use crate::node::accept;
-use crate::realm::absence::Absence;
+use crate::realm::absence::{Absence, DEPARTURES};
 use crate::realm::config::{RECONNECT_TIME, UNKNOWN_TIME};
 use crate::realm::context::Context;
 use crate::realm::farewell::Gaps;
@@ -207,6 +207,7 @@ impl Driver {
                 self.context.config.access.receive(from, body.slice(OVERLAY_PREFIX.len()..));
             }
             overlay::Event::Message { from, body } => {
+                self.absence.heard(self.context.config.membership.suspicion, now);
                 if let Err(refused) = self.membership.handle_message(from, &body, now) {
                     self.context.counters.messages_refused.inc();
                     debug!(peer = %from.short(), %refused, "refused a message");
@@ -239,9 +240,10 @@ impl Driver {
         let now = Instant::now();
         match command {
             Command::Settle { limit, answer } => {
-                // The answer must cover every earlier subscription.
+                // The answer must cover every earlier subscription and service.
                 self.pubsub.interest().hurry();
                 self.take_interest(usize::MAX);
+                self.take_services(usize::MAX);
                 self.next_settle += 1;
                 // Drop the requests that have timed out.
                 self.settles.retain(|_, waiting| !waiting.is_closed());
@@ -372,7 +374,7 @@ impl Driver {
     fn review_absence(&mut self) {
         let has_others = self.context.members.len() > 0 || !self.away.is_empty();
         let has_slept = self.absence.has_slept(self.context.config.membership.forget_down) && has_others;
-        let was_declared_down = self.absence.was_declared_down(self.membership.life());
+        let was_declared_down = self.absence.was_declared_down(self.membership.life(), Instant::now());
 
         if has_slept || was_declared_down {
             info!(has_slept, "this node was away from its realm, so its subscribers may have missed messages");
@@ -432,6 +434,9 @@ impl Driver {
         info!(peer = %peer.short(), name = tags::name(&record.info), epoch = record.info.epoch, "a node is back");
         self.context.overlay.add_addresses(peer, &record.info.mesh);
         self.pubsub.remote_back(&before.remote);
+        if tags::get(&record.info, DEPARTURES) != tags::get(&before.record.load().info, DEPARTURES) {
+            self.pubsub.report_gap(|_| true);
+        }
         self.context.members.faults.fetch_add(1, Ordering::Relaxed);
         self.insert(before.back(record));
         // Discovery dropped its services when it failed. Pub/sub has kept its subscriptions.
@@ -521,6 +526,11 @@ impl Driver {
         } else {
             self.end(member);
         }
+
+        if matches!(reason, Some(DownReason::Left | DownReason::Restarted)) && self.membership.is_cut_off() {
+            let departures = self.absence.count_departure();
+            self.context.tags.send_modify(|tags| _ = tags.insert(DEPARTURES, departures));
+        }
     }
 
     fn changed(&mut self, peer: PeerId, key: Key, value: Option<Value>, version: u64) {
@@ -575,6 +585,9 @@ impl Driver {
                 member.suspect.store(suspect, Ordering::Relaxed);
             }
             self.suspects = suspects;
+            if self.membership.is_cut_off() {
+                self.absence.note_cut_off(self.last_snapshot);
+            }
             self.snapshot_failed();
         }
     }

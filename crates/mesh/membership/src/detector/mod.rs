@@ -6,7 +6,7 @@
 mod contacts;
 mod lag;
 mod probes;
-mod rings;
+pub(crate) mod rings;
 mod state;
 mod verdicts;
 
@@ -292,6 +292,11 @@ impl Detector {
     /// Members that any node suspects, and that have not refuted it yet.
     pub(crate) fn suspects(&self) -> impl Iterator<Item = PeerId> {
         self.suspicions.keys().copied()
+    }
+
+    /// How many of the suspects have missed this node's own probes.
+    pub(crate) fn silent(&self) -> usize {
+        self.suspicions.values().filter(|suspicion| suspicion.is_own).count()
     }
 
     fn send(&mut self, to: SwimId, message: Message) {

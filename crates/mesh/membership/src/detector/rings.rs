@@ -21,6 +21,22 @@ fn distance(from: &PeerId, to: &PeerId, ring: u64) -> u64 {
     hash::of_peer(to, ring).wrapping_sub(hash::of_peer(from, ring))
 }
 
+/// The neighbours of `own` for something that only the `members` marked with `true` pass on: in each direction of each
+/// ring, the members up to the first of those. Sorted.
+pub fn neighbours_among(own: PeerId, members: &[(PeerId, bool)]) -> Vec<PeerId> {
+    let mut found = BTreeSet::new();
+    for ring in 1..=2 {
+        let places: Vec<_> = members.iter().map(|(peer, _)| distance(&own, peer, ring)).collect();
+        let placed = || places.iter().copied().zip(members);
+        let passing = || placed().filter_map(|(place, (_, passes_on))| passes_on.then_some(place));
+
+        let first = passing().min().unwrap_or(0);
+        let last = passing().max().unwrap_or(0);
+        found.extend(placed().filter_map(|(place, (peer, _))| (place <= first || place >= last).then_some(*peer)));
+    }
+    found.into_iter().collect()
+}
+
 impl Rings {
     pub(super) fn new(own: PeerId) -> Self {
         Self { own, rings: Default::default() }
@@ -65,5 +81,31 @@ impl Rings {
         found.sort_unstable();
         found.dedup();
         found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_members_that_pass_on_are_neighbours_of_each_other_and_reach_all() {
+        for every in [1, 5, 40] {
+            let all: Vec<_> =
+                (0..40).map(|number| (PeerId::from_public_key([number; 32]), number % every == 0)).collect();
+            let mut reached = BTreeSet::new();
+
+            for &(own, _) in all.iter().filter(|(_, passes_on)| *passes_on) {
+                let others: Vec<_> = all.iter().copied().filter(|(peer, _)| *peer != own).collect();
+                let mut rings = Rings::new(own);
+                others.iter().filter(|(_, passes_on)| *passes_on).for_each(|(peer, _)| rings.insert(*peer));
+
+                let mut found = neighbours_among(own, &others);
+                reached.extend(found.iter().copied().chain([own]));
+                found.retain(|peer| all.contains(&(*peer, true)));
+                assert_eq!(found, rings.neighbours(|_| false));
+            }
+            assert_eq!(reached.len(), all.len());
+        }
     }
 }

@@ -346,6 +346,14 @@ impl Membership {
         self.detector.suspects()
     }
 
+    /// Whether this node has lost contact with half of the realm, or with most of its four neighbours.
+    pub fn is_cut_off(&self) -> bool {
+        let silent = self.detector.silent();
+        let failed = self.failed().count();
+        let nodes = self.table.up_len() + failed + 1;
+        2 * (silent + failed) >= nodes || (self.detector.is_large() && silent >= 3)
+    }
+
     /// Failed members whose state is still kept ([`MembershipConfig::forget_down`]). [`Member::since`] is the time
     /// of the failure.
     pub fn failed(&self) -> impl Iterator<Item = &Member> {
