@@ -170,12 +170,7 @@ impl Network for LogNetwork {
     }
 
     fn features(&self, node: PeerId) -> Option<Features> {
-        self.others
-            .mesh
-            .peers()
-            .into_iter()
-            .find(|peer| peer.info.peer == node)
-            .map(|peer| Features(peer.info.features))
+        self.others.mesh.member_features(&node)
     }
 
     fn tagged(&self, tag: Tag) -> Vec<(Peer, String)> {

@@ -1,4 +1,5 @@
 pub(crate) mod closing;
+mod neighbours;
 
 use std::fmt;
 use std::sync::Arc;
@@ -91,6 +92,7 @@ impl Mesh {
         let mut membership = Membership::new(membership_config, info, signer, seed, Instant::now());
         membership.set_filter(context.config.access.nodes.clone());
         membership.remember_former(context.config.remembered.iter().map(|former| former.peer));
+        crate::realm::listings::connect(&context, &parts.discovery);
         let pubsub = parts.pubsub.clone();
         let join = Join::start(&context, (pubsub.clone(), parts.discovery.clone()), commands.clone());
         let services = (parts.pubsub, parts.discovery, parts.changes);
@@ -191,6 +193,11 @@ impl Mesh {
         tagged.sort_by_key(|member| member.peer);
         tagged.dedup_by_key(|member| member.peer);
         tagged
+    }
+
+    /// The features of a live member.
+    pub fn member_features(&self, peer: &PeerId) -> Option<Features> {
+        self.context.members.get(peer).map(|member| Features(member.record.load().info.features))
     }
 
     /// The live members that have these features.

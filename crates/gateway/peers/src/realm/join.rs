@@ -44,7 +44,7 @@ pub(crate) const EMBEDDED_JOIN_TIMEOUT: Duration = Duration::from_secs(34);
 /// A node whose invite stays unanswered may be the first of its realm, and NATS clients give up on it after 2 s.
 const SILENT_INVITE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause between checks while clients wait, and afterwards.
+/// The first and the longest pause between two checks.
 const SHORT_PAUSE: Duration = Duration::from_millis(5);
 const LONG_PAUSE: Duration = Duration::from_millis(200);
 
@@ -156,18 +156,26 @@ impl Join {
 
     /// Waits while the join [is under way](Self::is_under_way).
     pub(crate) async fn finish(&self, context: &Context) {
-        while self.is_under_way(context) {
-            sleep(SHORT_PAUSE).await;
-        }
+        wait_while(|| self.is_under_way(context)).await;
+    }
+}
+
+/// The pause grows with the wait. Otherwise, nodes that start together take the CPU from the node that they wait for.
+fn pause(waiting_since: Instant) -> Duration {
+    (waiting_since.elapsed() / 16).clamp(SHORT_PAUSE, LONG_PAUSE)
+}
+
+async fn wait_while(condition: impl Fn() -> bool) {
+    let since = Instant::now();
+    while condition() {
+        sleep(pause(since)).await;
     }
 }
 
 /// A message that is published before this returns would miss subscribers that can be reached.
 async fn catch_up(context: &Context) {
     let is_expected = || context.state_expected_until.lock().is_some_and(|until| Instant::now() < until);
-    while is_expected() {
-        sleep(SHORT_PAUSE).await;
-    }
+    wait_while(is_expected).await;
 }
 
 impl Follower {
@@ -201,17 +209,21 @@ impl Follower {
     async fn follow_until_met(&self, begun: Instant) {
         let mut members = self.context.members.watchers.subscribe();
         let mut standing = *self.standing.borrow();
+        let mut since = Instant::now();
         while standing != Standing::Met {
-            let pause = if standing == Standing::CatchingUp { SHORT_PAUSE } else { LONG_PAUSE };
+            let pause = if standing == Standing::CatchingUp { pause(since) } else { LONG_PAUSE };
             let _unchanged = timeout(pause, members.changed()).await;
-            standing = self.review(begun);
+
+            if std::mem::replace(&mut standing, self.review(begun)) != standing {
+                since = Instant::now();
+            }
         }
     }
 
     /// While clients wait, the members of the last run may still turn up, so even `Met` is not final. Never returns.
     async fn keep_reviewing(&self, begun: Instant) {
         loop {
-            sleep(SHORT_PAUSE).await;
+            sleep(pause(begun)).await;
             self.review(begun);
         }
     }
@@ -228,20 +240,17 @@ impl Follower {
             let standing = *self.standing.borrow();
             standing == Standing::Searching || (standing == Standing::CatchingUp && !is_past_introductions)
         };
-        while is_meeting() || lacks_former_members() {
-            sleep(SHORT_PAUSE).await;
-        }
+        wait_while(|| is_meeting() || lacks_former_members()).await;
 
         catch_up(context).await;
 
-        // The others must know this node before its clients subscribe, or they would report a gap.
+        // The others must know this node before its clients subscribe, or they would report a gap. While further
+        // nodes keep joining, a settle never completes, so it must end when the clients stop waiting.
         let (answer, settled) = oneshot::channel();
-        let _stopped = commands.send(Command::Settle { limit: Duration::MAX, answer }).await;
+        let _stopped = commands.send(Command::Settle { limit: JOIN_TIMEOUT, answer }).await;
         let _stopped = settled.await;
 
-        while *self.standing.borrow() == Standing::CatchingUp {
-            sleep(SHORT_PAUSE).await;
-        }
+        wait_while(|| *self.standing.borrow() == Standing::CatchingUp).await;
     }
 
     /// Returns when clients have waited long enough.
@@ -250,9 +259,7 @@ impl Follower {
         let deadline = Instant::now() + JOIN_TIMEOUT;
 
         sleep(SILENT_INVITE_TIMEOUT).await;
-        while self.is_searching_nearby() && Instant::now() < deadline {
-            sleep(SHORT_PAUSE).await;
-        }
+        wait_while(|| self.is_searching_nearby() && Instant::now() < deadline).await;
 
         let config = &context.config;
         let expects_others = config.has_seeds || !config.remembered.is_empty() || awaits_local_node(context);

@@ -113,6 +113,7 @@ impl Task {
     pub(super) fn on_kad(&mut self, event: Event, now: Instant) {
         match event {
             Event::InboundRequest { request } => self.on_inbound(request),
+            Event::OutboundQueryProgressed { id, result: QueryResult::Bootstrap(_), .. } => self.end_crawl(id),
             Event::OutboundQueryProgressed { id, result, step, .. } => {
                 if let QueryResult::GetProviders(Ok(GetProvidersOk::FoundProviders { providers, .. })) = &result
                     && let Some(Query::Lookup(lookup)) = self.dht.queries.get_mut(&id)
@@ -125,6 +126,10 @@ impl Task {
                 }
             }
             Event::RoutingUpdated { is_new_peer, .. } => {
+                if is_new_peer && self.dht.table <= REPLICATION {
+                    self.prevent_crawl();
+                }
+
                 self.count_table();
                 if is_new_peer && self.dht.table <= REPLICATION {
                     let earliest = self.dht.renewed.map_or(now, |renewed| renewed + RENEW).max(now + SETTLE);
@@ -132,6 +137,21 @@ impl Task {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// While its table is small, Kademlia crawls the realm after each new entry. The membership already knows all nodes,
+    /// so the crawl only burdens the bootstrap node. It has no switch, but a crawl that we start takes its place.
+    fn prevent_crawl(&mut self) {
+        if let Ok(id) = self.swarm.behaviour_mut().kad.bootstrap() {
+            self.end_crawl(id);
+        }
+    }
+
+    /// Ends the current step of a crawl before it has sent a request.
+    fn end_crawl(&mut self, id: QueryId) {
+        if let Some(mut query) = self.swarm.behaviour_mut().kad.query_mut(&id) {
+            query.finish();
         }
     }
 
