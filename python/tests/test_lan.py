@@ -200,9 +200,11 @@ def test_a_healthy_program_does_not_hide_a_stopped_one_from_check(new_host):
     assert not socket.exists()
 
 
-def test_an_embedded_node_does_not_hide_a_dead_daemon_from_check(new_host):
+@pytest.mark.parametrize("has_other_dir", [False, True])
+def test_an_embedded_node_does_not_hide_a_dead_daemon_from_check(new_host, has_other_dir):
     host = new_host()
-    daemon = host.spawn(*host.enter, sys.executable, "-m", "sinew", "up", "--json", "--listen", "tls://127.0.0.1:0")
+    flags = ["--listen", "tls://127.0.0.1:0", *(["--data-dir", str(host.home / "data")] if has_other_dir else [])]
+    daemon = host.spawn(*host.enter, sys.executable, "-m", "sinew", "up", "--json", *flags)
     assert json.loads(daemon.stdout.readline())["event"] == "ready"
     daemon.kill()
     daemon.wait()

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use sinew_access::Realm;
 use sinew_node::{Address, IDENTITY_NAME, SOCKET_NAME};
 
-use super::config::node_data_dir;
+use super::config::{default_data_dir, node_data_dir};
 use crate::cli::HostFlags;
 
 /// The data directory of the systemd unit.
@@ -28,7 +28,22 @@ pub(super) fn joined_node() -> Option<(Realm, Address)> {
 /// Whether `sinew up` has run here, for this user or as the system service, whose directory may not be readable.
 pub(super) fn has_daemon() -> bool {
     let has_run = |dir: PathBuf| dir.join(IDENTITY_NAME).exists() || dir.join("node-0").exists();
-    node_data_dir(&HostFlags::default()).is_ok_and(has_run) || Path::new(SERVICE_DATA_DIR).exists()
+    node_data_dir(&HostFlags::default()).is_ok_and(has_run)
+        || Path::new(SERVICE_DATA_DIR).exists()
+        || daemon_mark().is_some_and(|mark| mark.exists())
+}
+
+/// Makes [`has_daemon`] true for a node that has another data directory than the default.
+pub(super) fn mark_daemon() {
+    if let Some(mark) = daemon_mark().filter(|_| !has_daemon()) {
+        // A node also runs for a user without a writable home.
+        _ = mark.parent().map(std::fs::create_dir_all);
+        _ = std::fs::write(mark, "");
+    }
+}
+
+fn daemon_mark() -> Option<PathBuf> {
+    default_data_dir().map(|dir| dir.with_extension("daemon"))
 }
 
 /// The data directories of the running nodes of all users, found by their sockets. Empty on systems other than Linux.

@@ -14,6 +14,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use super::admin::DEFAULT_ADDRESS;
+use super::local::mark_daemon;
 use super::signals::{Signals, ignore_hangup};
 use super::{config, hints};
 use crate::cli::{Common, Up};
@@ -115,6 +117,9 @@ async fn start(config: &Settings, count: u16, nodes: &mut Vec<Node>, output: Out
             config.mesh.bootstrap.extend(first.mesh_addresses());
         }
         nodes.push(Node::start_with(config).await.map_err(hints::of_start)?);
+    }
+    if nodes.iter().filter_map(Node::admin_address).any(|at| DEFAULT_ADDRESS.ends_with(&format!(":{}", at.port()))) {
+        mark_daemon();
     }
     if timeout(JOIN_TIMEOUT, met(nodes)).await.is_err() {
         warn!("not all nodes have found each other yet");
