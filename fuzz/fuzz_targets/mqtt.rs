@@ -7,4 +7,5 @@ mod exercise;
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     exercise::exercise(input);
     let _ = sinew_wire::retained::Record::decode(&mut &input[..]);
+    let _ = sinew_wire::spread::Note::decode(&mut &input[..]);
 });

@@ -24,6 +24,7 @@ use crate::dedup::Dedup;
 use crate::inbox::InboxOwners;
 use crate::interest::InterestFeed;
 use crate::node::Remote;
+use crate::persistent::spread::state::Spread;
 use crate::persistent::table::Persistence;
 use crate::realm_interest::RealmKnowledge;
 use crate::retained::local::RetainedTotals;
@@ -50,6 +51,7 @@ pub(crate) struct Hub {
     pub(crate) realm: RealmKnowledge,
     pub(crate) retained: Arc<RetainedTotals>,
     pub(crate) persistence: Arc<Persistence>,
+    pub(crate) spread: Mutex<Spread>,
     /// Locked after a shard's state, and only for runs with ids.
     pub(crate) dedup: Mutex<Dedup>,
     pub(crate) workers: Vec<Arc<Worker>>,
@@ -121,7 +123,7 @@ impl PubSub {
         let routes = Arc::new(RouteTotals::new(config.plan_cache, config.shards));
         let retained = Arc::new(RetainedTotals::new(config.retained_values, config.retained_bytes));
         let persistence = Arc::new(Persistence::new(&config));
-        let shards = (0..config.shards).map(|_| Shard::new(&routes, &retained, &persistence)).collect();
+        let shards: Vec<Shard> = (0..config.shards).map(|_| Shard::new(&routes, &retained, &persistence)).collect();
         let workers: Vec<Arc<Worker>> = (0..config.workers).map(|_| Arc::default()).collect();
         let pulses: Vec<Pulse> = workers.iter().map(|_| Pulse::new()).collect();
         let mut tasks: Vec<_> = workers
@@ -137,18 +139,21 @@ impl PubSub {
         tasks.push(tokio::spawn(async move { running.run().await }));
         let route_cache = metrics.cache("plan");
         let dedup = Mutex::new(Dedup::new(config.dedup_ids, config.dedup_window));
+        let shared = Arc::new(Shared {
+            config,
+            forwarding,
+            budget,
+            metrics,
+            timers,
+            demand_stale: AtomicBool::new(false),
+            node: OnceLock::new(),
+            access: OnceLock::new(),
+        });
+        let tables = shards.iter().map(|shard| shard.state.lock().persistent.values.clone()).collect();
         Self(Arc::new(Hub {
-            intake: Intake::new(Arc::clone(&budget)),
-            shared: Arc::new(Shared {
-                config,
-                forwarding,
-                budget,
-                metrics,
-                timers,
-                demand_stale: AtomicBool::new(false),
-                node: OnceLock::new(),
-                access: OnceLock::new(),
-            }),
+            intake: Intake::new(Arc::clone(&shared.budget)),
+            spread: Mutex::new(Spread::new(Arc::clone(&shared), tables)),
+            shared,
             shards,
             started: clock::now(),
             realm: RealmKnowledge::default(),

@@ -173,6 +173,7 @@ impl Node {
         let _late = timeout(replicated_log::DRAIN_STEP, self.handles.log.stop()).await;
 
         // Links close after the clients, whose last messages may still be on their way to other nodes.
+        self.handles.pubsub.hand_over_retained(Instant::now());
         let usual = left(Step::Links).saturating_sub(GOODBYES);
         let undelivered = self.handles.realm.deliver(closing, usual, longest_left().saturating_sub(GOODBYES)).await;
         if undelivered > 0 {

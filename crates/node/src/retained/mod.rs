@@ -3,6 +3,7 @@
 mod backup;
 mod file;
 mod format;
+mod neighbours;
 mod repair;
 
 use std::io;
@@ -19,6 +20,7 @@ use tracing::warn;
 
 pub use self::backup::RetainedBackup;
 use self::file::RetainedFile;
+use self::neighbours::Neighbours;
 use crate::Settings;
 use crate::data_dir::StorageError;
 
@@ -64,7 +66,8 @@ impl RetainedValues {
         }
         if let Some(mesh) = mesh {
             repair::receive_repairs(mesh, self.pubsub.clone());
-            self.tasks.spawn(repair::send_repairs(mesh.clone(), self.pubsub.clone()));
+            self.tasks.spawn(Neighbours::new(mesh.clone(), self.pubsub.clone()).run());
+            self.tasks.spawn(self.pubsub.clone().spread_retained());
         }
     }
 
@@ -90,6 +93,11 @@ impl RetainedValues {
             "retained_refused",
             "Persistent retained values refused at a limit",
             read(|stats| stats.refused),
+        );
+        readings.gauge(
+            "retained_copies_pending",
+            "Copies of retained values that this node has yet to send or to apply",
+            read(|stats| stats.pending as u64),
         );
         let was_damaged = self.saver.as_ref().is_some_and(|saver| saver.file.lock().was_damaged);
         let help = "1 if the file of retained values was damaged at the start";

@@ -1,9 +1,8 @@
-//! Sends other nodes the persistent values that they have missed.
+//! Repairs between this node and those of releases before 0.1.6, which use a channel.
 //!
-//! The sender opens a channel, and the receiver answers with its digest. The sender then sends the records of all
+//! The sender opens the channel, and the receiver answers with its digest. The sender then sends the records of all
 //! buckets that differ, and an empty message. The receiver confirms with an empty message.
 
-use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -13,69 +12,23 @@ use sinew_peers::{AskError, Effort, Exchange, Mesh, Subject};
 use sinew_pubsub::{Digest, PubSub};
 use sinew_wire::{Features, MAX_LARGE_PAYLOAD, MAX_PAYLOAD, PeerId};
 use tokio::sync::Mutex;
-use tokio::task::{JoinSet, spawn_blocking, yield_now};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::task::{spawn_blocking, yield_now};
 
 const SUBJECT: Subject = Subject { channel: "retained", step: Duration::from_secs(20), max_answering: 1 + MAX_WAITING };
 const EFFORT: Effort = Effort { attempts: 3, deadline: Duration::from_secs(3_600) };
-/// How often a node compares its values with those of one other node.
-const ROUND: Duration = Duration::from_secs(10);
 /// A periodic repair skips younger updates. Their copies are still on the way, and subscribers would get them twice.
 const IN_TRANSIT: Duration = Duration::from_secs(2);
-/// Repairs that a node sends at the same time.
-const MAX_SENDING: usize = 4;
 /// Repairs that may wait for the receiver. Further ones are closed, and happen in a later round.
 const MAX_WAITING: usize = 16;
 /// A chunk of records ends with at most one large payload.
 const MAX_CHUNK: usize = MAX_LARGE_PAYLOAD + (256 << 10);
 
-/// The periodic repairs of one node send this many bytes a second at most, on average over [`SEND_AHEAD`]. A node with
-/// lower limits always differs, and would otherwise be sent all values in every round.
-const SEND_RATE: u64 = 256 << 10;
-const SEND_AHEAD: Duration = Duration::from_secs(3_600);
-
-/// Keeps the list of replicas current. Repairs each node that joins or returns, and one more node in every round.
-pub(super) async fn send_repairs(mesh: Mesh, pubsub: PubSub) {
-    let (mut members_changed, mut rounds) = (mesh.members_changed(), interval(ROUND));
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut sending, mut due) = (JoinSet::new(), VecDeque::new());
-    let mut turn = usize::from(rand::random::<u16>());
-    // For each member, when the bytes that it was sent are paid off.
-    let mut paid_at = HashMap::<PeerId, Instant>::new();
-    loop {
-        paid_at.retain(|_, at| *at > Instant::now());
-        let members = mesh.members_with(Features::RETAINED);
-        let joined = pubsub.set_replicas(&members);
-        due.retain(|(peer, _)| members.contains(peer) && !joined.contains(peer));
-        due.extend(joined.into_iter().map(|peer| (peer, Duration::ZERO)));
-        while sending.len() < MAX_SENDING
-            && let Some((peer, min_age)) = due.pop_front()
-        {
-            sending.spawn(repair(mesh.clone(), pubsub.clone(), peer, min_age));
-        }
-        tokio::select! {
-            Ok(()) = members_changed.changed() => {}
-            Some(sent) = sending.join_next() => if let Ok((peer, bytes)) = sent {
-                *paid_at.entry(peer).or_insert_with(Instant::now) += Duration::from_millis(bytes * 1_000 / SEND_RATE);
-            },
-            _ = rounds.tick() => if due.is_empty() && !members.is_empty() {
-                turn += 1;
-                let peer = members[turn % members.len()];
-                if paid_at.get(&peer).is_none_or(|at| *at < Instant::now() + SEND_AHEAD) {
-                    due.push_back((peer, IN_TRANSIT));
-                }
-            }
-        }
-    }
-}
-
 /// Returns the bytes sent.
-async fn repair(mesh: Mesh, pubsub: PubSub, peer: PeerId, min_age: Duration) -> (PeerId, u64) {
+pub(super) async fn repair(mesh: Mesh, pubsub: PubSub, peer: PeerId, with_recent: bool) -> (PeerId, u64) {
+    let min_age = if with_recent { Duration::ZERO } else { IN_TRANSIT };
     let sent = AtomicU64::new(0);
-    if pubsub.retained_stats().record_bytes > 0 {
-        let _left_to_a_later_round =
-            mesh.ask(peer, SUBJECT, EFFORT, || send(&mesh, &pubsub, peer, min_age, &sent)).await;
-    }
+
+    let _left_to_a_later_round = mesh.ask(peer, SUBJECT, EFFORT, || send(&mesh, &pubsub, peer, min_age, &sent)).await;
     (peer, sent.into_inner())
 }
 

@@ -12,3 +12,4 @@ mod runs;
 mod samples;
 #[path = "../../../../../tests/harness/size.rs"]
 mod size;
+mod spread;

@@ -117,6 +117,7 @@ fn forward(out: &mut BytesMut, disguise: &Node, entries: &[u8], messages: u32) {
     let header = ForwardHeader {
         flags: Flags::DIRECT,
         hops: 0,
+        stamp: 0,
         topic: "a",
         messages,
         first_seq: 1,

@@ -180,6 +180,7 @@ impl Fake {
         let header = ForwardHeader {
             flags: Flags::DIRECT,
             hops: 0,
+            stamp: 0,
             topic: TOUCHED,
             messages: 1,
             first_seq: state.published,

@@ -12,8 +12,9 @@ use sinew_wire::retained::{Record, Stamp};
 use super::FarSide;
 use crate::hub::PubSub;
 use crate::persistent::merge::Source;
+use crate::persistent::publish::Message;
 use crate::retained::value::{Value, redated, time_after};
-use crate::run::Slice;
+use crate::run::{Priority, Slice};
 
 impl PubSub {
     /// The records of the persistent values and remembered deletions that match, read as the iterator advances.
@@ -76,7 +77,8 @@ impl FarSide {
         };
         if !is_same && time >= earliest && self.queue.client().permit.check(Verb::Publish, record.topic).is_ok() {
             hub.merge(&topic, &value, if is_news { Source::CopyAlone } else { Source::CopyBeforeMessage }, now);
-            hub.replicate(&value, |_| !is_news, now);
+            let message = if is_news { Message::None } else { Message::Unstamped };
+            hub.replicate(&value, &hub.route(&topic), message, Priority::Normal, now);
         }
     }
 }

@@ -1,8 +1,12 @@
 //! A short summary of a node's persistent values, by which two nodes find the ones that may differ.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use sinew_wire::retained::Record;
+
+use crate::retained::value::{Value, wall_clock};
+use crate::retained::values::{Values, Walk};
 
 /// Topics are spread over 256 buckets. For each bucket, the sum of the hashes of its values' topics and stamps.
 ///
@@ -28,12 +32,60 @@ impl Sums {
         self.0[bucket(value.topic.as_bytes())].fetch_sub(hash(value), Relaxed);
     }
 
+    pub(super) fn total(&self) -> u64 {
+        self.0.iter().fold(0, |total, sum| total.wrapping_add(sum.load(Relaxed)))
+    }
+
     pub(super) fn digest(&self) -> Box<Digest> {
         Box::new(self.0.each_ref().map(|sum| sum.load(Relaxed).to_le_bytes()))
     }
 }
 
-pub(super) fn bucket(topic: &[u8]) -> usize {
+/// The values of the buckets in which two digests differ, page by page. A page may be empty.
+#[derive(Debug)]
+pub(super) struct Differences {
+    /// From last to first, each with whether it selects the deletions. Those come first, because they may free room.
+    walks: Vec<(Walk, bool)>,
+    differs: Box<[bool; 256]>,
+    begun: u64,
+    min_age: Duration,
+    max_payload: usize,
+}
+
+impl Differences {
+    /// Leaves out the updates younger than `min_age`, and payloads above `max_payload`.
+    pub(super) fn new(
+        tables: &[Values],
+        ours: &Digest,
+        theirs: &Digest,
+        min_age: Duration,
+        max_payload: usize,
+    ) -> Self {
+        let differs = Box::new(std::array::from_fn(|bucket| ours[bucket] != theirs[bucket]));
+        let tables = tables.iter().filter(|values| ours != theirs && !values.is_empty());
+        let pass = |deletions| tables.clone().map(move |values| (values.walk(), deletions));
+        Self { walks: pass(false).chain(pass(true)).collect(), differs, begun: wall_clock(), min_age, max_payload }
+    }
+}
+
+impl Iterator for Differences {
+    type Item = Vec<Value>;
+
+    fn next(&mut self) -> Option<Vec<Value>> {
+        let (walk, deletions) = self.walks.last_mut()?;
+        let page = walk.page(|value| {
+            value.is_deletion() == *deletions
+                && self.differs[bucket(value.key())]
+                && Duration::from_micros(self.begun.abs_diff(value.stamp().time)) >= self.min_age
+                && value.payload_len() <= self.max_payload
+        });
+
+        self.walks.pop_if(|(walk, _)| walk.is_done());
+        page
+    }
+}
+
+fn bucket(topic: &[u8]) -> usize {
     usize::from(fnv(&[topic]) as u8)
 }
 

@@ -10,11 +10,12 @@ use sinew_wire::retained::{Record, Stamp};
 use super::table::Allowance;
 use crate::hub::{Hub, PubSub};
 use crate::retained::value::Value;
+use crate::run::Slice;
 use crate::shard::{LockedRoute, ShardState};
 
 /// The topic of a copy that the forwarded message follows.
 pub(super) const COPY_BEFORE_MESSAGE: &str = "$retained.store";
-/// The topic of a copy for a node that had no known subscriber.
+/// The topic of a copy between this node and an older one, if the receiver had no known subscriber.
 pub(super) const COPY_ALONE: &str = "$retained.deliver";
 
 /// Where records come from.
@@ -38,6 +39,20 @@ impl Source {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stored {
+    No,
+    /// It deletes a topic that had no value.
+    Invisibly,
+    Visibly,
+}
+
+/// The topic of a value from another node or a file.
+pub(super) fn checked_topic(name: &str) -> Result<Topic, Refusal> {
+    let topic = Topic::parse(name).map_err(|error| Refusal::InvalidName(error.to_string()))?;
+    if sinew_topic::is_read_only(name) { Err(Refusal::Reserved) } else { Ok(topic) }
+}
+
 impl PubSub {
     /// Applies the records that this node has saved, in their order and whatever the limits. Fails at the first
     /// malformed one.
@@ -50,11 +65,6 @@ impl PubSub {
     pub fn merge_retained_backup(&self, records: &[u8], now: Instant) -> Result<(), Refusal> {
         self.0.merge_all(records, Source::Backup, now)
     }
-
-    /// Applies those records of another node that are newer than this node's. Fails at the first malformed one.
-    pub fn repair_retained(&self, records: &[u8], now: Instant) -> Result<(), Refusal> {
-        self.0.merge_all(records, Source::Repair, now)
-    }
 }
 
 impl Hub {
@@ -66,10 +76,7 @@ impl Hub {
     fn merge_all(&self, mut records: &[u8], source: Source, now: Instant) -> Result<(), Refusal> {
         while !records.is_empty() {
             let record = Record::decode(&mut records)?;
-            let topic = Topic::parse(record.topic).map_err(|error| Refusal::InvalidName(error.to_string()))?;
-            if sinew_topic::is_read_only(record.topic) {
-                return Err(Refusal::Reserved);
-            }
+            let topic = checked_topic(record.topic)?;
             let value = Value::from_record(&record, now);
             let mut state = self.shards[self.shard_index(record.topic)].state.lock();
             if source == Source::File {
@@ -80,18 +87,54 @@ impl Hub {
                 if state.persistent.values.get(value.key()).is_none_or(|last| order(&last) < order(&value)) {
                     self.store(&value, Source::File, &mut state, now);
                 }
-            } else if state.persistent.values.get(value.key()).is_none_or(|last| last.stamp() < record.stamp) {
-                // Most records of a repair are known, and need no route.
+            } else {
                 drop(state);
-                self.merge(&topic, &value, source, now);
+                if self.merge(&topic, &value, source, now) {
+                    self.pass_on_direct(&topic, record.stamp);
+                }
             }
         }
         Ok(())
     }
 
-    pub(crate) fn merge(&self, topic: &Topic, value: &Value, source: Source, now: Instant) {
+    /// Stores the value that a forwarded message sets. If a copy has overtaken the message, this returns that copy's
+    /// stamp: the subscriptions that ask for retained values have got that version already.
+    pub(crate) fn merge_message(
+        &self,
+        slice: &Slice,
+        stamp: Stamp,
+        state: &mut ShardState,
+        now: Instant,
+    ) -> Option<Stamp> {
+        let run = slice.run();
+        if let Some(last) = state.persistent.values.get(run.topic.as_str().as_bytes())
+            && let last = last.record()
+            && last.stamp >= stamp
+        {
+            // The messages of different publishers have no order, and all of them are delivered.
+            let is_same_publisher = (last.publisher, last.instance) == (run.origin.peer, run.origin.instance);
+            return (is_same_publisher && last.stamp.node == stamp.node).then_some(last.stamp);
+        }
+
+        if self.store(&Value::new(slice, stamp, now), Source::CopyBeforeMessage, state, now) != Stored::No {
+            self.pass_on_direct(&run.topic, stamp);
+        }
+        None
+    }
+
+    /// Passes on an update that came straight from its node. An older node has sent it to all members itself.
+    fn pass_on_direct(&self, topic: &Topic, stamp: Stamp) {
+        let mut spread = self.spread.lock();
+        if !spread.older.contains_key(&stamp.node) {
+            spread.pass_on(topic, stamp, stamp.node);
+        }
+    }
+
+    /// Returns whether the value was stored.
+    pub(crate) fn merge(&self, topic: &Topic, value: &Value, source: Source, now: Instant) -> bool {
         let LockedRoute { route, mut state, .. } = self.find(topic);
-        if self.store(value, source, &mut state, now) && source != Source::CopyBeforeMessage {
+        let stored = self.store(value, source, &mut state, now);
+        if stored == Stored::Visibly && source != Source::CopyBeforeMessage {
             // These subscriptions began with an older value, and the publisher's node could not send them the message.
             let mut slice = None;
             for subscription in route.direct.iter().filter(|subscription| subscription.spec.last) {
@@ -101,24 +144,24 @@ impl Hub {
                 }
             }
         }
+        stored != Stored::No
     }
 
-    /// Returns whether subscribers now see another value.
-    fn store(&self, value: &Value, source: Source, state: &mut ShardState, now: Instant) -> bool {
+    fn store(&self, value: &Value, source: Source, state: &mut ShardState, now: Instant) -> Stored {
         let Record { stamp, publisher, topic, .. } = value.record();
         let last = state.persistent.values.get(value.key());
         // The file has the updates in their order, and a deletion there may have the stamp of its value.
         if source != Source::File && last.as_ref().is_some_and(|last| last.stamp() >= stamp) {
-            return false;
+            return Stored::No;
         }
         if self.shared.access.get().is_some_and(|access| !access.may_retain(publisher, topic)) {
             // This node's list may be out of date. With an earlier stamp, a later repair can still bring the value.
             state.persistent.delete(value, Stamp { time: stamp.time.saturating_sub(1), ..stamp });
-            return false;
+            return Stored::No;
         }
         if value.is_expired(now) {
             state.persistent.delete(value, stamp);
-            return false;
+            return Stored::No;
         }
         let is_change = !value.is_deletion() || last.as_ref().is_some_and(|last| !last.is_deletion());
         let allowance = if source == Source::File { Allowance::Unlimited } else { Allowance::Headroom };
@@ -127,6 +170,10 @@ impl Hub {
         if is_stored && (is_change || source != Source::Repair) {
             state.retained.remove(value.key());
         }
-        is_stored && is_change
+        match (is_stored, is_change) {
+            (false, _) => Stored::No,
+            (true, false) => Stored::Invisibly,
+            (true, true) => Stored::Visibly,
+        }
     }
 }

@@ -1,15 +1,13 @@
 //! What the node needs to save its persistent values and to send them to another node.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use sinew_wire::PeerId;
 
-use super::digest::{Digest, bucket};
+use super::digest::{Differences, Digest};
 use crate::hub::PubSub;
-use crate::retained::value::{Value, wall_clock};
+use crate::retained::value::Value;
 use crate::retained::values::Values;
 
 /// A chunk of records ends once it has this many bytes.
@@ -29,6 +27,8 @@ pub struct RetainedStats {
     pub changes: u64,
     /// Updates that a limit kept out.
     pub refused: u64,
+    /// Copies that this node has yet to send, holds back, or has asked for.
+    pub pending: usize,
 }
 
 /// A moment in the updates of a node's persistent values. The default is before the first.
@@ -47,15 +47,6 @@ impl PubSub {
         self.0.persistence.includes_sdk.store(true, Relaxed);
     }
 
-    /// Sets the nodes that get copies of persistent values. Returns those that did not get them until now.
-    pub fn set_replicas(&self, nodes: &[PeerId]) -> Vec<PeerId> {
-        let mut current: Vec<_> = self.0.nodes.read().values().cloned().collect();
-        current.retain(|remote| nodes.contains(&remote.node()));
-        let before = std::mem::replace(&mut *self.0.persistence.replicas.write(), current.clone());
-        current.retain(|remote| !before.iter().any(|known| Arc::ptr_eq(known, remote)));
-        current.iter().map(|remote| remote.node()).collect()
-    }
-
     /// Counts the persistent values.
     pub fn retained_stats(&self) -> RetainedStats {
         let all = &self.0.persistence;
@@ -65,6 +56,7 @@ impl PubSub {
             record_bytes: all.record_bytes.load(Relaxed),
             changes: all.changes.load(Relaxed),
             refused: all.refused.load(Relaxed),
+            pending: self.0.spread.lock().pending(),
         }
     }
 
@@ -113,19 +105,7 @@ impl PubSub {
         min_age: Duration,
         max_payload: usize,
     ) -> impl Iterator<Item = Bytes> + use<> {
-        let (ours, now) = (self.retained_digest(), wall_clock());
-        let differs: [bool; 256] = std::array::from_fn(|bucket| ours[bucket] != theirs[bucket]);
-        let is_due = move |value: &Value| {
-            differs[bucket(value.key())]
-                && Duration::from_micros(now.abs_diff(value.stamp().time)) >= min_age
-                && value.payload_len() <= max_payload
-        };
-        let tables = if differs.contains(&true) { self.tables() } else { Vec::new() };
-        let pass = |deletions: bool| {
-            let select = move |value: &Value| value.is_deletion() == deletions && is_due(value);
-            tables.clone().into_iter().flat_map(move |values| values.walk().select(select))
-        };
-        chunks(pass(true).chain(pass(false)))
+        chunks(Differences::new(&self.tables(), &self.retained_digest(), theirs, min_age, max_payload).flatten())
     }
 
     fn tables(&self) -> Vec<Values> {
@@ -139,7 +119,7 @@ fn chunks(mut values: impl Iterator<Item = Value>) -> impl Iterator<Item = Bytes
         while chunk.len() < CHUNK_BYTES
             && let Some(value) = values.next()
         {
-            value.export(&mut chunk);
+            value.exported().encode(&mut chunk);
         }
         (!chunk.is_empty()).then(|| chunk.freeze())
     })

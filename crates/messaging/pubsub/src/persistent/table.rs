@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use hashbrown::HashMap;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use sinew_core::request::node_tag;
 use sinew_wire::PeerId;
 use sinew_wire::retained::Stamp;
 
 use super::digest::Sums;
 use crate::config::PubSubConfig;
-use crate::node::Remote;
 use crate::retained::value::{Value, wall_clock};
 use crate::retained::values::Values;
 
@@ -41,8 +40,6 @@ pub(crate) struct Persistence {
     pub(super) refused: AtomicU64,
     /// Whether the values of SDK clients are persistent too.
     pub(super) includes_sdk: AtomicBool,
-    /// The other nodes that keep persistent values.
-    pub(super) replicas: RwLock<Vec<Arc<Remote>>>,
 }
 
 impl Persistence {

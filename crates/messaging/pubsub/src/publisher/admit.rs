@@ -3,6 +3,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use sinew_core::{Batch, Interval};
+use sinew_observe::DropReason;
+use sinew_wire::retained::Stamp;
+
 use super::{Publisher, Sender};
 use crate::route::Route;
 use crate::run::Slice;
@@ -35,14 +39,36 @@ impl Publisher {
         }
         let (slices, duplicates) = match any_id {
             true => self.hub.dedup.lock().without_duplicates(&slice, via, now),
-            false => (vec![slice], 0),
+            false => (vec![slice.clone()], 0),
         };
-        if retain && let Some(last) = slices.last() {
-            let client = if let Sender::Client(client) = &self.sender { Some(&**client) } else { None };
-            self.hub.retain(last, client, &route, &mut state, now);
-            drop(state);
-            self.hub.bound_retained(now);
+        match (&self.sender, slices.last()) {
+            (Sender::Client(client), Some(last)) if retain => {
+                self.hub.retain(last, client, &route, &mut state, now);
+                drop(state);
+                self.hub.bound_retained(now);
+            }
+            (Sender::Node(remote), _) if retain => {
+                let stamp = Stamp { time: slice.stamp(), node: remote.node() };
+                if let Some(known) = self.hub.merge_message(&slice, stamp, &mut state, now) {
+                    drop(state);
+                    let replaced = slice.messages() as u64 - u64::from(known == stamp);
+                    return (self.overtaken(&route, replaced), slices, duplicates);
+                }
+            }
+            _ => {}
         }
         (route, slices, duplicates)
+    }
+
+    /// The route for messages that a copy of their value has overtaken. Those who got the copy miss the `replaced` ones.
+    #[cold]
+    fn overtaken(&self, route: &Route, replaced: u64) -> Arc<Route> {
+        for subscription in &route.direct {
+            if replaced > 0 && subscription.spec.last && subscription.every() == Interval::ZERO {
+                subscription.missed_elsewhere(replaced);
+                self.hub.shared.count_dropped(&route.topic, DropReason::Conflated, replaced);
+            }
+        }
+        route.without_retained_readers(self.matching(&route.topic))
     }
 }

@@ -102,15 +102,13 @@ impl Value {
         &self.encoded
     }
 
-    /// Appends its record, with the expiry time by today's clock. That may have been set since the publish.
-    pub(crate) fn export(&self, out: &mut BytesMut) {
-        let Some(left) = self.time_left(clock::now()).filter(|left| !left.is_zero()) else {
-            return out.extend_from_slice(&self.encoded);
-        };
-
+    /// Its record, with the expiry time by today's clock. That may have been set since the publish.
+    pub(crate) fn exported(&self) -> Record<'_> {
         let record = self.record();
+        let Some(left) = self.time_left(clock::now()).filter(|left| !left.is_zero()) else { return record };
+
         // A clock that was set back may be the wrong one, and must not end the value on other nodes.
-        Record { expires: redated(record.expires, left).max(record.expires), ..record }.encode(out);
+        Record { expires: redated(record.expires, left).max(record.expires), ..record }
     }
 
     pub(crate) fn record(&self) -> Record<'_> {

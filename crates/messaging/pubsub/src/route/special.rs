@@ -64,14 +64,24 @@ impl Route {
         Some(self.rebuild(matched))
     }
 
+    /// The route without the direct subscriptions that ask for retained values. It is never current.
+    pub(crate) fn without_retained_readers(&self, mut matched: Matched) -> Arc<Self> {
+        matched.local.retain(|local| !local.spec.last || local.group().is_some() || local.is_suspended());
+        self.rebuild_as(matched, u64::MAX)
+    }
+
     fn rebuild(&self, matched: Matched) -> Arc<Self> {
+        self.rebuild_as(matched, self.generation)
+    }
+
+    fn rebuild_as(&self, matched: Matched, generation: u64) -> Arc<Self> {
         let plan = Plan::new(&self.topic, Arc::clone(&self.shard), matched, self.starts.len() - 1);
         // A publisher that alternates between topics gets a new route each time, and must not always start with the
         // same member.
         let turn = self.counts.published.load(Ordering::Relaxed) as usize;
         plan.groups.iter().for_each(|group| group.set_turn(turn));
 
-        let plan = Arc::new(Plan { generation: self.generation, with_echo: None, ..plan });
+        let plan = Arc::new(Plan { generation, with_echo: None, ..plan });
         Arc::new(Self { topic: self.topic.clone(), counts: Arc::clone(&self.counts), plan })
     }
 

@@ -328,6 +328,7 @@ fn header(topic: &str) -> ForwardHeader<'_> {
     ForwardHeader {
         flags: Flags::DIRECT,
         hops: 0,
+        stamp: 0,
         topic,
         messages: 1,
         first_seq: 1,

@@ -1,0 +1,152 @@
+//! What the node calls to keep the values spreading.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sinew_connection::clock;
+use sinew_topic::Topic;
+use sinew_wire::PeerId;
+use sinew_wire::spread::Note;
+use tokio::task::yield_now;
+use tokio::time::timeout_at;
+
+use super::held::Version;
+use super::repairs::Offered;
+use super::state::{Contact, Replicas, Spread, is_gone};
+use crate::hub::{Hub, PubSub};
+use crate::retained::value::Value;
+
+/// How often a node looks whether the messages ahead of a flush have left.
+const FLUSH_POLL: Duration = Duration::from_millis(100);
+
+/// How often it looks for requests that have no answer.
+const WANTED_POLL: Duration = Duration::from_secs(1);
+
+impl PubSub {
+    /// Sets the nodes that keep persistent values. Returns the neighbours that are new or back, and so need a repair.
+    pub fn set_replicas(&self, replicas: &Replicas, now: Instant) -> Vec<PeerId> {
+        let remotes = self.remotes().into_iter().map(|remote| (remote.node(), remote)).collect();
+        self.0.spread.lock().set_replicas(replicas, &remotes, now)
+    }
+
+    /// Offers a repair to one of the [current](Replicas::current) neighbours. `with_recent` includes the updates that may
+    /// still be spreading. Returns the bytes that repairs have sent to that node since the last call.
+    pub fn offer_retained_repair(&self, peer: PeerId, with_recent: bool, now: Instant) -> u64 {
+        let mut spread = self.0.spread.lock();
+        let Some(contact) = spread.contacts.get_mut(&peer) else { return 0 };
+
+        contact.offer_repair(self.0.persistence.sums.total(), with_recent, now);
+        std::mem::take(&mut contact.outbox.repair_bytes)
+    }
+
+    /// Calls [`PubSub::advance_retained`] whenever that is due. It never returns, and only one task may run it.
+    pub async fn spread_retained(self) {
+        let work = Arc::clone(&self.0.spread.lock().work);
+        loop {
+            let now = clock::now();
+            match self.advance_retained(now) {
+                Some(at) if at <= now => yield_now().await,
+                Some(at) => _ = timeout_at(at.into(), work.notified()).await,
+                None => work.notified().await,
+            }
+        }
+    }
+
+    /// Sends the copies and repairs that are due and have room. Returns when to call it again at the latest.
+    pub fn advance_retained(&self, now: Instant) -> Option<Instant> {
+        let hub = &self.0;
+        let mut spread = hub.spread.lock();
+        let deadlines = [
+            hub.advance_contacts(&mut spread, now),
+            hub.advance_repairs(&mut spread, now),
+            advance_wanted(&mut spread, now),
+        ];
+        let released = std::mem::take(&mut spread.released);
+        drop(spread);
+
+        released.iter().for_each(|version| hub.accept(version, now));
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Queues all copies that wait for room, so that a drain delivers them. The node passes on no further updates.
+    pub fn hand_over_retained(&self, now: Instant) {
+        let mut spread = self.0.spread.lock();
+        spread.is_closing = true;
+
+        let read = self.0.reader(&spread);
+        spread.contacts.values_mut().for_each(|contact| contact.outbox.hand_over(&read, now));
+    }
+}
+
+impl Hub {
+    /// Reads a topic's value without the lock of its shard.
+    fn reader<'a>(&'a self, spread: &Spread) -> impl Fn(&Topic) -> Option<Value> + use<'a> {
+        let tables = Arc::clone(&spread.tables);
+        move |topic| tables[self.shard_index(topic.as_str())].get(topic.as_str().as_bytes())
+    }
+
+    fn advance_contacts(&self, spread: &mut Spread, now: Instant) -> Option<Instant> {
+        let read = self.reader(spread);
+        let is_missing = |version: &Version| read(&version.topic).is_none_or(|last| last.stamp() < version.stamp);
+        let Spread { contacts, last_flush, released, repairs, .. } = spread;
+
+        let mut next = None;
+        contacts.retain(|peer, contact| {
+            if is_gone(&contact.outbox.flight.remote) {
+                released.extend(contact.held.take_all());
+                repairs.end(*peer);
+                return false;
+            }
+
+            let deadlines = [
+                next,
+                confirm_flush(contact, now),
+                contact.held.advance(&contact.outbox.flight, is_missing, last_flush, released, now),
+                contact.outbox.advance(&read, now),
+            ];
+            next = deadlines.into_iter().flatten().min();
+            contact.is_needed()
+        });
+        next
+    }
+
+    fn advance_repairs(&self, spread: &mut Spread, now: Instant) -> Option<Instant> {
+        let sums = &self.persistence.sums;
+        let is_useful = |offered: &Offered| spread.current.contains_key(&offered.by) && offered.sum != sums.total();
+        if let Some(Offered { by, with_recent, .. }) = spread.repairs.begin(is_useful, now)
+            && let Some(contact) = spread.contact_of(by, now)
+        {
+            contact.outbox.flight.send_note(&Note::Digest { with_recent, sums: &sums.digest() }, now);
+        }
+
+        if spread.repairs.deadline().is_none() && spread.compare_at.take_if(|at| *at <= now).is_some() {
+            let neighbours = spread.contacts.values().filter(|contact| contact.is_neighbour);
+            neighbours.for_each(|contact| contact.offer_repair(sums.total(), false, now));
+        }
+        spread.repairs.deadline().or(spread.compare_at)
+    }
+}
+
+fn confirm_flush(contact: &mut Contact, now: Instant) -> Option<Instant> {
+    let (number, asked) = contact.owed_flush?;
+    let flight = &contact.outbox.flight;
+    if flight.remote.oldest_unsent().is_some_and(|oldest| oldest <= asked) {
+        return Some(now + FLUSH_POLL);
+    }
+
+    flight.send_note(&Note::Flushed(number), now);
+    contact.owed_flush = None;
+    None
+}
+
+fn advance_wanted(spread: &mut Spread, now: Instant) -> Option<Instant> {
+    if spread.check_wanted_at.take_if(|at| *at <= now).is_some() {
+        let offers = spread.wanted.give_up(|peer| spread.current.contains_key(peer), now);
+        spread.released.extend(offers);
+    }
+
+    if spread.wanted.len() > 0 {
+        spread.check_wanted_at.get_or_insert(now + WANTED_POLL);
+    }
+    spread.check_wanted_at
+}

@@ -1,0 +1,157 @@
+//! Queues notes for another node, and keeps track of those that the node has not acknowledged.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use sinew_connection::clock;
+use sinew_topic::Topic;
+use sinew_wire::entry::{Entry, FIXED_LEN, Summary};
+use sinew_wire::spread::Note;
+use tokio::sync::Notify;
+
+use crate::node::Remote;
+use crate::node_queue::Forwarded;
+use crate::reach::Recipients;
+use crate::run::{Origin, Priority, Run, Slice};
+use crate::subscriber::Shared;
+
+/// The topic of the messages that carry notes.
+pub(crate) const NOTES: &str = "$retained.spread";
+static TOPIC: LazyLock<Topic> = LazyLock::new(|| Topic::parse(NOTES).expect("is a valid topic"));
+
+/// One batch travels while the next one waits. More would only grow old in the queue.
+const MAX_BATCHES: usize = 2;
+
+/// Copies travel among the live messages only while they are too few to delay those.
+const MAX_PROMPT_BYTES: usize = 16 << 10;
+const SLOW: Duration = Duration::from_millis(250);
+
+/// The instances under which batches and single notes are sent. With one for both, a note would wait for the batches.
+const BATCHES: u64 = 0;
+const SINGLES: u64 = 1;
+
+#[derive(Debug)]
+pub(super) struct Flight {
+    pub(super) remote: Arc<Remote>,
+    shared: Arc<Shared>,
+    counts: Arc<Counts>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    batches: AtomicUsize,
+    bytes: AtomicUsize,
+    /// The last acknowledgement took longer than [`SLOW`].
+    is_slow: AtomicBool,
+    work: Arc<Notify>,
+}
+
+/// Owns the bytes of a message, so it is dropped when that message is acknowledged or lost.
+struct Tracked {
+    entries: Bytes,
+    is_batch: bool,
+    queued: Instant,
+    counts: Arc<Counts>,
+}
+
+impl AsRef<[u8]> for Tracked {
+    fn as_ref(&self) -> &[u8] {
+        &self.entries
+    }
+}
+
+impl Drop for Tracked {
+    fn drop(&mut self) {
+        self.counts.is_slow.store(clock::now() > self.queued + SLOW, Relaxed);
+        self.counts.bytes.fetch_sub(self.entries.len(), Relaxed);
+        if self.is_batch && self.counts.batches.fetch_sub(1, Relaxed) >= MAX_BATCHES {
+            self.counts.work.notify_one();
+        }
+    }
+}
+
+impl Flight {
+    /// `work` is notified when there is room for a batch again.
+    pub(super) fn new(remote: Arc<Remote>, shared: Arc<Shared>, work: Arc<Notify>) -> Self {
+        Self { remote, shared, counts: Arc::new(Counts { work, ..Counts::default() }) }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.counts.bytes.load(Relaxed) == 0
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.counts.batches.load(Relaxed) < MAX_BATCHES
+    }
+
+    pub(super) fn may_send_promptly(&self, bytes: usize) -> bool {
+        self.counts.bytes.load(Relaxed) + bytes <= MAX_PROMPT_BYTES
+            && (self.is_empty() || !self.counts.is_slow.load(Relaxed))
+    }
+
+    /// Sends a note ahead of the later messages of the publisher with this instance.
+    pub(super) fn send_promptly(&self, note: &Note<'_>, instance: u64, now: Instant) {
+        let mut notes = BytesMut::new();
+        note.encode(&mut notes);
+        self.send(&notes, instance, Priority::Normal, now);
+    }
+
+    /// Sends a note that the other node is waiting for.
+    pub(super) fn send_note(&self, note: &Note<'_>, now: Instant) {
+        self.send_promptly(note, SINGLES, now);
+    }
+
+    /// Sends notes that give way to live messages.
+    pub(super) fn send_batch(&self, notes: &[u8], now: Instant) {
+        self.send(notes, BATCHES, Priority::Background, now);
+    }
+
+    fn send(&self, notes: &[u8], instance: u64, priority: Priority, now: Instant) {
+        let entries = entry_of(notes);
+        let is_batch = priority == Priority::Background;
+        self.counts.bytes.fetch_add(entries.len(), Relaxed);
+        self.counts.batches.fetch_add(is_batch.into(), Relaxed);
+
+        let entries = Bytes::from_owner(Tracked { entries, is_batch, queued: now, counts: Arc::clone(&self.counts) });
+        if let Some(message) = message(TOPIC.clone(), entries, instance, priority, &self.shared, now) {
+            self.remote.push(message);
+        }
+    }
+}
+
+/// A message of this node. `None` if there is no memory for it, in which case a repair makes up for the loss.
+pub(crate) fn wrap(
+    topic: &str,
+    payload: &[u8],
+    instance: u64,
+    priority: Priority,
+    shared: &Shared,
+    now: Instant,
+) -> Option<Forwarded> {
+    message(Topic::parse(topic).ok()?, entry_of(payload), instance, priority, shared, now)
+}
+
+fn entry_of(payload: &[u8]) -> Bytes {
+    let mut entries = BytesMut::with_capacity(FIXED_LEN + payload.len());
+    Entry { id: &[], headers: &[], payload }.encode(&mut entries);
+    entries.freeze()
+}
+
+fn message(
+    topic: Topic,
+    entries: Bytes,
+    instance: u64,
+    priority: Priority,
+    shared: &Shared,
+    now: Instant,
+) -> Option<Forwarded> {
+    let origin = Arc::new(Origin { peer: *shared.node.get()?, instance });
+    let summary = Summary { messages: 1, any_id: false, any_headers: false };
+    let run = Run { priority, ..Run::new(topic, &origin, entries, summary, 1, now) }.admitted(0, &shared.budget);
+
+    let fits = run.memory.is_some();
+    let to = Recipients { direct: 1, ..Recipients::default() };
+    fits.then(|| Forwarded::new(Slice::whole(Arc::new(run)), Arc::new(to)))
+}

@@ -1,0 +1,221 @@
+//! The topics whose values one other node has yet to get. A value is read when it is sent, so it is always the newest.
+
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use lru::LruCache;
+use sinew_topic::Topic;
+use sinew_wire::retained::Stamp;
+use sinew_wire::spread::{Cause, Note};
+
+use super::flight::Flight;
+use crate::persistent::digest::Differences;
+use crate::retained::value::Value;
+
+/// The size at which a batch ends. A larger value travels alone.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// A larger value is offered first, because the node may get it from several neighbours.
+const SMALL_VALUE: usize = 1 << 10;
+
+/// Updates are passed on at most this often, so the number of frames does not grow with the number of updates.
+const PASS_ON_EVERY: Duration = Duration::from_secs(1);
+
+/// The pages of values that a repair searches before it lets other tasks run.
+const PAGES_PER_TURN: usize = 8;
+
+/// Why a topic is in the outbox.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reason {
+    /// This node has accepted the update, and the other node does not get the message.
+    Own(Stamp),
+    /// The other node gets the message, unless that is dropped or held back by an interval.
+    Forwarded(Stamp),
+    /// This node has got the update from a third node.
+    PassOn(Stamp),
+    Wanted(Cause),
+}
+
+impl Reason {
+    /// The version that it applies to. `None` for any.
+    const fn stamp(self) -> Option<Stamp> {
+        match self {
+            Self::Own(stamp) | Self::Forwarded(stamp) | Self::PassOn(stamp) => Some(stamp),
+            Self::Wanted(_) => None,
+        }
+    }
+
+    fn replaces(self, old: Self) -> bool {
+        self.stamp().is_none_or(|new| old.stamp().is_some_and(|old| old < new))
+    }
+
+    fn note(self, value: &Value) -> Note<'_> {
+        match self {
+            Self::Own(_) => Note::Value(Cause::Own, value.exported()),
+            Self::Forwarded(stamp) => Note::Offer(Cause::Update, stamp, value.topic()),
+            Self::PassOn(_) => value_or_offer(Cause::Update, value),
+            Self::Wanted(cause) => Note::Value(cause, value.exported()),
+        }
+    }
+}
+
+fn value_or_offer(cause: Cause, value: &Value) -> Note<'_> {
+    match value.entry_bytes() <= SMALL_VALUE {
+        true => Note::Value(cause, value.exported()),
+        false => Note::Offer(cause, value.stamp(), value.topic()),
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Outbox {
+    pub(super) flight: Flight,
+    /// Both are in the order of arrival. An update keeps its topic's place, so a busy topic is not starved.
+    due: LruCache<Topic, Reason>,
+    later: LruCache<Topic, Reason>,
+    /// When the topics of `later` become due.
+    later_at: Instant,
+    /// The bound of each list. Further topics are left to a repair.
+    max_topics: usize,
+    pub(super) repair: Option<Differences>,
+    /// Updates and a repair take turns.
+    is_repairs_turn: bool,
+    /// Bytes sent for repairs.
+    pub(super) repair_bytes: u64,
+}
+
+impl Outbox {
+    pub(super) fn new(flight: Flight, max_topics: usize, now: Instant) -> Self {
+        Self {
+            flight,
+            due: LruCache::unbounded(),
+            later: LruCache::unbounded(),
+            later_at: now,
+            max_topics,
+            repair: None,
+            is_repairs_turn: false,
+            repair_bytes: 0,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.due.len() + self.later.len()
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.len() == 0 && self.repair.is_none() && self.flight.is_empty()
+    }
+
+    /// Returns whether [`Self::advance`] must be called.
+    pub(super) fn add(&mut self, topic: &Topic, reason: Reason) -> bool {
+        let can_wait = matches!(reason, Reason::Forwarded(_) | Reason::PassOn(_));
+        let list = if can_wait { &mut self.later } else { &mut self.due };
+        let was_empty = list.is_empty();
+
+        insert(list, topic, reason, self.max_topics);
+        was_empty
+    }
+
+    /// As [`Self::add`] with [`Reason::Own`]. On an idle link, a small value stays ahead of its publisher's next message.
+    pub(super) fn add_own(&mut self, topic: &Topic, value: &Value, now: Instant) -> bool {
+        let record = value.record();
+        if self.due.is_empty() && self.flight.may_send_promptly(value.encoded().len()) {
+            self.flight.send_promptly(&Note::Value(Cause::Own, record), record.instance, now);
+            return false;
+        }
+        self.add(topic, Reason::Own(record.stamp))
+    }
+
+    /// The other node has this version.
+    pub(super) fn has(&mut self, topic: &Topic, stamp: Stamp) {
+        if self.later.peek(topic).is_some_and(|reason| reason.stamp() <= Some(stamp)) {
+            self.later.pop(topic);
+        }
+    }
+
+    /// Sends what there is room for. Returns when to call this again, if that does not depend on the link.
+    pub(super) fn advance(&mut self, read: &impl Fn(&Topic) -> Option<Value>, now: Instant) -> Option<Instant> {
+        if self.later_at <= now && !self.later.is_empty() {
+            self.later_at = now + PASS_ON_EVERY;
+            self.make_all_due();
+        }
+
+        if !self.flight.has_room() || (self.due.is_empty() && self.repair.is_none()) {
+            return (!self.later.is_empty()).then_some(self.later_at);
+        }
+
+        // The offers of a repair must not outrun the answers to them.
+        let is_answering = self.due.peek_lru().is_some_and(|(_, reason)| *reason == Reason::Wanted(Cause::Repair));
+        self.is_repairs_turn = self.repair.is_some() && !is_answering && (self.due.is_empty() || !self.is_repairs_turn);
+        if self.is_repairs_turn {
+            self.send_repair(now);
+        } else {
+            self.send_due(read, now);
+        }
+        Some(now)
+    }
+
+    /// Queues all that is due, whether or not there is room.
+    pub(super) fn hand_over(&mut self, read: &impl Fn(&Topic) -> Option<Value>, now: Instant) {
+        self.later.clear();
+        while !self.due.is_empty() {
+            self.send_due(read, now);
+        }
+    }
+
+    fn make_all_due(&mut self) {
+        while let Some((topic, reason)) = self.later.pop_lru() {
+            insert(&mut self.due, &topic, reason, self.max_topics);
+        }
+    }
+
+    fn send_due(&mut self, read: &impl Fn(&Topic) -> Option<Value>, now: Instant) {
+        let mut batch = BytesMut::new();
+        while let Some((topic, &reason)) = self.due.peek_lru() {
+            // A version that has replaced this one has a reason of its own, if this node has to send it.
+            if let Some(value) = read(topic).filter(|value| reason.stamp().is_none_or(|stamp| stamp == value.stamp())) {
+                if !batch.is_empty() && batch.len() + value.encoded().len() > BATCH_BYTES {
+                    break;
+                }
+                if reason == Reason::Wanted(Cause::Repair) {
+                    self.repair_bytes += value.encoded().len() as u64;
+                }
+                reason.note(&value).encode(&mut batch);
+            }
+            self.due.pop_lru();
+        }
+
+        if !batch.is_empty() {
+            self.flight.send_batch(&batch, now);
+        }
+    }
+
+    fn send_repair(&mut self, now: Instant) {
+        let mut batch = BytesMut::new();
+        for _ in 0..PAGES_PER_TURN {
+            let Some(page) = self.repair.as_mut().and_then(Iterator::next) else {
+                self.repair = None;
+                Note::Repaired.encode(&mut batch);
+                break;
+            };
+
+            page.iter().for_each(|value| value_or_offer(Cause::Repair, value).encode(&mut batch));
+            if batch.len() >= BATCH_BYTES {
+                break;
+            }
+        }
+
+        if !batch.is_empty() {
+            self.repair_bytes += batch.len() as u64;
+            self.flight.send_batch(&batch, now);
+        }
+    }
+}
+
+fn insert(list: &mut LruCache<Topic, Reason>, topic: &Topic, reason: Reason, max_topics: usize) {
+    let has_room = list.len() < max_topics;
+    match list.peek_mut(topic) {
+        Some(old) if reason.replaces(*old) => *old = reason,
+        None if has_room => _ = list.put(topic.clone(), reason),
+        _ => {}
+    }
+}

@@ -1,0 +1,59 @@
+//! The repairs that neighbours have offered. A node accepts one at a time, so it gets a missing value only once.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use sinew_wire::PeerId;
+
+/// The next repair begins if the current one is silent for this long.
+const SILENCE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Offered {
+    pub(super) by: PeerId,
+    pub(super) sum: u64,
+    pub(super) with_recent: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Repairs {
+    /// At most one for each member.
+    offered: VecDeque<Offered>,
+    current: Option<(PeerId, Instant)>,
+}
+
+impl Repairs {
+    pub(super) fn add(&mut self, new: Offered) {
+        match self.offered.iter_mut().find(|old| old.by == new.by) {
+            Some(old) => *old = Offered { with_recent: old.with_recent || new.with_recent, ..new },
+            None => self.offered.push_back(new),
+        }
+    }
+
+    pub(super) fn heard(&mut self, from: PeerId, now: Instant) {
+        if let Some((_, until)) = self.current.as_mut().filter(|(by, _)| *by == from) {
+            *until = now + SILENCE;
+        }
+    }
+
+    pub(super) fn end(&mut self, from: PeerId) {
+        self.current.take_if(|(by, _)| *by == from);
+    }
+
+    /// `None` unless a repair is under way.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.current.map(|(_, until)| until)
+    }
+
+    /// The repair to accept now. Offers that are not useful any more are dropped.
+    pub(super) fn begin(&mut self, is_useful: impl Fn(&Offered) -> bool, now: Instant) -> Option<Offered> {
+        self.current.take_if(|(_, until)| *until <= now);
+        if self.current.is_some() {
+            return None;
+        }
+
+        let next = std::iter::from_fn(|| self.offered.pop_front()).find(is_useful)?;
+        self.current = Some((next.by, now + SILENCE));
+        Some(next)
+    }
+}

@@ -1,0 +1,202 @@
+//! Which nodes get copies from this one, and what is under way with each.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hashbrown::HashMap;
+use sinew_topic::Topic;
+use sinew_wire::PeerId;
+use sinew_wire::retained::Stamp;
+use sinew_wire::spread::Note;
+use tokio::sync::Notify;
+
+use super::flight::Flight;
+use super::held::{Held, Version};
+use super::outbox::{Outbox, Reason};
+use super::repairs::Repairs;
+use super::wanted::Wanted;
+use crate::node::Remote;
+use crate::retained::value::Value;
+use crate::retained::values::Values;
+use crate::subscriber::Shared;
+
+/// The members that keep persistent values.
+#[derive(Debug, Clone, Default)]
+pub struct Replicas {
+    /// Those that spread values through their neighbours.
+    pub current: Vec<PeerId>,
+    /// Those of earlier releases, which get a copy of each update from the node that accepts it.
+    pub older: Vec<PeerId>,
+    /// This node's neighbours among both. `None` if all are, so that no node has to pass anything on.
+    pub neighbours: Option<Vec<PeerId>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Spread {
+    shared: Arc<Shared>,
+    max_topics: usize,
+    /// The persistent values of each shard.
+    pub(super) tables: Arc<[Values]>,
+    pub(super) work: Arc<Notify>,
+    pub(super) current: HashMap<PeerId, Arc<Remote>>,
+    pub(crate) older: HashMap<PeerId, Arc<Remote>>,
+    /// With the numbers of their queues, which change with a restart.
+    pub(super) neighbours: HashMap<PeerId, u64>,
+    pub(super) passes_on: bool,
+    /// The updates of other nodes must not keep a drain waiting. The nodes that become neighbours repair each other.
+    pub(super) is_closing: bool,
+    /// The current neighbours, and the other members with which something is under way.
+    pub(super) contacts: HashMap<PeerId, Contact>,
+    pub(super) wanted: Wanted,
+    pub(super) check_wanted_at: Option<Instant>,
+    pub(super) repairs: Repairs,
+    /// When to offer the neighbours a repair, because this node has got values that they may lack too.
+    pub(super) compare_at: Option<Instant>,
+    pub(super) last_flush: u64,
+    /// Versions that are not held back any more.
+    pub(super) released: Vec<Version>,
+}
+
+#[derive(Debug)]
+pub(super) struct Contact {
+    pub(super) outbox: Outbox,
+    pub(super) is_neighbour: bool,
+    pub(super) held: Held,
+    /// The number of the flush that the node has asked for, and when it did.
+    pub(super) owed_flush: Option<(u64, Instant)>,
+}
+
+impl Contact {
+    pub(super) fn is_needed(&self) -> bool {
+        self.is_neighbour || !self.outbox.is_idle() || self.held.len() > 0 || self.owed_flush.is_some()
+    }
+
+    pub(super) fn offer_repair(&self, sum: u64, with_recent: bool, now: Instant) {
+        if self.outbox.repair.is_none() {
+            self.outbox.flight.send_note(&Note::Compare { with_recent, sum }, now);
+        }
+    }
+}
+
+impl Spread {
+    pub(crate) fn new(shared: Arc<Shared>, tables: Arc<[Values]>) -> Self {
+        Self {
+            // Enough for all values and remembered deletions.
+            max_topics: shared.config.retained_values.saturating_mul(3).max(1_024),
+            shared,
+            tables,
+            work: Arc::default(),
+            current: HashMap::new(),
+            older: HashMap::new(),
+            neighbours: HashMap::new(),
+            passes_on: false,
+            is_closing: false,
+            contacts: HashMap::new(),
+            wanted: Wanted::default(),
+            check_wanted_at: None,
+            repairs: Repairs::default(),
+            compare_at: None,
+            last_flush: 0,
+            released: Vec::new(),
+        }
+    }
+
+    /// Returns the neighbours that are new, or have restarted.
+    pub(super) fn set_replicas(
+        &mut self,
+        replicas: &Replicas,
+        remotes: &HashMap<PeerId, Arc<Remote>>,
+        now: Instant,
+    ) -> Vec<PeerId> {
+        let find = |peer: &PeerId| Some((*peer, Arc::clone(remotes.get(peer)?)));
+        self.current = replicas.current.iter().filter_map(find).collect();
+        self.older = replicas.older.iter().filter_map(find).collect();
+        self.passes_on = replicas.neighbours.is_some();
+
+        let all = || [&replicas.current[..], &replicas.older].concat();
+        let numbered = |peer| Some((peer, self.current.get(&peer).or_else(|| self.older.get(&peer))?.number));
+        let neighbours = replicas.neighbours.clone().unwrap_or_else(all).into_iter().filter_map(numbered).collect();
+        let before = std::mem::replace(&mut self.neighbours, neighbours);
+
+        for (peer, contact) in &mut self.contacts {
+            contact.is_neighbour &= self.neighbours.contains_key(peer);
+        }
+        let mut joined = Vec::new();
+        for (peer, number) in self.neighbours.clone() {
+            // Without a contact, the node has been away in between.
+            let is_back =
+                self.contact_of(peer, now).is_some_and(|contact| !std::mem::replace(&mut contact.is_neighbour, true));
+            if is_back || before.get(&peer) != Some(&number) {
+                joined.push(peer);
+            }
+        }
+
+        self.work.notify_one();
+        joined
+    }
+
+    /// `None` unless the node is a member that spreads values.
+    pub(super) fn contact_of(&mut self, peer: PeerId, now: Instant) -> Option<&mut Contact> {
+        let remote = self.current.get(&peer).filter(|remote| !is_gone(remote)).cloned()?;
+        Some(self.contact(&remote, now))
+    }
+
+    pub(super) fn contact(&mut self, remote: &Arc<Remote>, now: Instant) -> &mut Contact {
+        let peer = remote.node();
+        if self.contacts.get(&peer).is_some_and(|old| old.outbox.flight.remote.number < remote.number) {
+            self.released.extend(self.contacts.remove(&peer).into_iter().flat_map(|mut old| old.held.take_all()));
+        }
+
+        self.contacts.entry(peer).or_insert_with(|| {
+            let flight = Flight::new(Arc::clone(remote), Arc::clone(&self.shared), Arc::clone(&self.work));
+            let outbox = Outbox::new(flight, self.max_topics, now);
+            Contact { outbox, is_neighbour: false, held: Held::default(), owed_flush: None }
+        })
+    }
+
+    /// Whether the node is a member that spreads values.
+    pub(crate) fn is_current(&self, peer: PeerId) -> bool {
+        self.current.contains_key(&peer)
+    }
+
+    /// Sends the neighbours an update that this node has accepted.
+    pub(crate) fn start(&mut self, topic: &Topic, value: &Value, gets_message: impl Fn(&Remote) -> bool, now: Instant) {
+        for Contact { outbox, .. } in self.contacts.values_mut().filter(|contact| contact.is_neighbour) {
+            let has_work = match gets_message(&outbox.flight.remote) {
+                true => outbox.add(topic, Reason::Forwarded(value.stamp())),
+                false => outbox.add_own(topic, value, now),
+            };
+            if has_work {
+                self.work.notify_one();
+            }
+        }
+    }
+
+    /// Sends the other neighbours an update that this node has got from another one.
+    pub(crate) fn pass_on(&mut self, topic: &Topic, stamp: Stamp, from: PeerId) {
+        if !self.passes_on || self.is_closing {
+            return;
+        }
+
+        for (peer, contact) in &mut self.contacts {
+            if contact.is_neighbour && *peer != from && contact.outbox.add(topic, Reason::PassOn(stamp)) {
+                self.work.notify_one();
+            }
+        }
+    }
+
+    /// How long an update takes to reach all nodes. A periodic repair leaves out younger ones.
+    pub(super) const fn transit_time(&self) -> Duration {
+        Duration::from_secs(if self.passes_on { 10 } else { 2 })
+    }
+
+    /// The number of values that are waiting to be sent, are held back, or were asked for.
+    pub(crate) fn pending(&self) -> usize {
+        let with_contacts = self.contacts.values().map(|contact| contact.outbox.len() + contact.held.len());
+        with_contacts.sum::<usize>() + self.wanted.len()
+    }
+}
+
+pub(super) fn is_gone(remote: &Remote) -> bool {
+    remote.is_away() || remote.is_closed()
+}

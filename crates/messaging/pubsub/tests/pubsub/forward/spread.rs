@@ -1,0 +1,242 @@
+//! Persistent retained values on their way through the neighbours.
+
+use std::time::Duration;
+
+use sinew_pubsub::Replicas;
+use sinew_wire::{Control, Features};
+
+use crate::support::mesh::{Mesh, node_id};
+use crate::support::{Client, Options, Seen};
+
+/// A large realm whose nodes are neighbours in a ring. Only neighbours have links.
+fn ring(size: usize) -> Mesh {
+    let mut mesh = Mesh::new(size);
+    for node in 0..size {
+        let replicas = Replicas {
+            current: (0..size).filter(|other| *other != node).map(node_id).collect(),
+            older: Vec::new(),
+            neighbours: Some(vec![node_id((node + 1) % size), node_id((node + size - 1) % size)]),
+        };
+        mesh.nodes[node].service.hub.persist_sdk_values();
+        mesh.nodes[node].service.hub.set_replicas(&replicas, mesh.now);
+        mesh.connect(node, (node + 1) % size);
+    }
+    mesh
+}
+
+fn advance(mesh: &Mesh) {
+    for node in &mesh.nodes {
+        while node.service.hub.advance_retained(mesh.now).is_some_and(|at| at <= mesh.now) {}
+    }
+}
+
+/// Returns the bytes that the last node has received.
+fn run(mesh: &mut Mesh, seconds: u32) -> usize {
+    let last = mesh.nodes.len() - 1;
+    let mut bytes = 0;
+    for _ in 0..seconds * 10 {
+        advance(mesh);
+        for from in 0..last {
+            while mesh.write(from, last, 64 << 10) {}
+            bytes += mesh.bytes_on_the_way(from, last);
+        }
+        mesh.flow();
+        mesh.now += Duration::from_millis(100);
+    }
+    bytes
+}
+
+fn retain(client: &mut Client, topic: &str, payload: &str) {
+    client.publish_with(topic, &[payload], Options { retain: true, ..Options::default() });
+}
+
+fn follow(mesh: &Mesh, node: usize) -> Client {
+    let client = mesh.nodes[node].service.client(99);
+    client.subscribe_with(1, "v.*", |spec| spec.last = true);
+    client
+}
+
+fn assert_all_have(mesh: &Mesh, values: usize) {
+    for node in &mesh.nodes {
+        let stats = node.service.hub.retained_stats();
+        assert_eq!((stats.values, stats.pending), (values, 0));
+        assert_eq!(node.service.hub.retained_digest(), mesh.nodes[0].service.hub.retained_digest());
+    }
+}
+
+#[tokio::test]
+async fn values_and_deletions_reach_all_nodes_over_the_links_between_neighbours() {
+    let mut mesh = ring(7);
+    let mut publisher = mesh.nodes[0].service.client(1);
+    retain(&mut publisher, "v.small", "1");
+    retain(&mut publisher, "v.large", &"x".repeat(100_000));
+    run(&mut mesh, 5);
+    assert_all_have(&mesh, 2);
+
+    retain(&mut publisher, "v.large", "");
+    run(&mut mesh, 5);
+    assert_all_have(&mesh, 1);
+    assert_eq!(follow(&mesh, 3).payloads(1), ["1"]);
+    assert!(mesh.nodes.iter().flat_map(|node| node.service.hub.remotes()).all(|remote| remote.is_idle()));
+}
+
+#[tokio::test]
+async fn a_node_that_is_behind_gets_only_the_newest_version() {
+    let mut mesh = ring(2);
+    let mut publisher = mesh.nodes[0].service.client(1);
+    for version in 10..50 {
+        retain(&mut publisher, "v.map", &version.to_string().repeat(25_000));
+        advance(&mesh);
+    }
+
+    // Two versions were queued before the link was known to be behind.
+    assert_eq!(run(&mut mesh, 2) / 50_000, 3);
+    assert!(follow(&mesh, 1).payloads(1)[0].starts_with("49"));
+}
+
+#[tokio::test]
+async fn a_large_value_reaches_a_node_once_with_or_without_a_subscriber() {
+    for has_subscriber in [false, true] {
+        let mut mesh = ring(4);
+        let _subscriber = has_subscriber.then(|| follow(&mesh, 3));
+        mesh.join();
+
+        retain(&mut mesh.nodes[1].service.client(1), "v.map", &"x".repeat(50_000));
+        assert_eq!(run(&mut mesh, 4) / 50_000, 1);
+        assert_all_have(&mesh, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_small_value_is_visible_before_its_publishers_next_message() {
+    let mut mesh = ring(2);
+    let subscriber = mesh.nodes[1].service.client(2);
+    subscriber.subscribe(1, "go");
+    mesh.join();
+
+    let mut publisher = mesh.nodes[0].service.client(1);
+    retain(&mut publisher, "v.a", "1");
+    publisher.publish("go", &["!"]);
+    mesh.write(0, 1, 64 << 10);
+    mesh.read(0, 1, 1);
+
+    assert_eq!(follow(&mesh, 1).payloads(1), ["1"]);
+    assert!(subscriber.payloads(1).is_empty());
+}
+
+/// Node 0 has queued three messages for a subscriber on node 2, and has no link to that node. The copies have arrived.
+fn overtaken() -> (Mesh, Client) {
+    let mut mesh = ring(4);
+    let subscriber = follow(&mesh, 2);
+    mesh.share_interest();
+
+    let mut publisher = mesh.nodes[0].service.client(1);
+    for version in ["1", "2", "3"] {
+        retain(&mut publisher, "v.a", version);
+    }
+    run(&mut mesh, 5);
+
+    assert!(subscriber.payloads(1).is_empty());
+    assert!(mesh.nodes[2].service.hub.retained_stats().pending > 0);
+    (mesh, subscriber)
+}
+
+#[tokio::test]
+async fn a_copy_waits_for_the_messages_that_it_has_overtaken() {
+    let (mut mesh, subscriber) = overtaken();
+    mesh.connect(0, 2);
+    run(&mut mesh, 5);
+
+    assert_eq!(subscriber.payloads(1), ["1", "2", "3"]);
+    assert_all_have(&mesh, 1);
+}
+
+#[tokio::test]
+async fn a_copy_replaces_messages_that_were_dropped() {
+    let (mut mesh, subscriber) = overtaken();
+    mesh.remote(0, 2).discard_queue();
+    mesh.connect(0, 2);
+    run(&mut mesh, 1);
+
+    assert_eq!(subscriber.payloads(1), ["3"]);
+}
+
+#[tokio::test]
+async fn a_copy_does_not_wait_for_a_node_that_has_gone() {
+    let (mut mesh, subscriber) = overtaken();
+    mesh.remove(0);
+    advance(&mesh);
+
+    assert_eq!(subscriber.payloads(1), ["3"]);
+}
+
+#[tokio::test]
+async fn messages_that_come_after_their_copy_are_reported_instead_of_delivered() {
+    let (mut mesh, subscriber) = overtaken();
+    let plain = mesh.nodes[2].service.client(3);
+    plain.subscribe(1, "v.*");
+    run(&mut mesh, 20);
+    assert_eq!(subscriber.payloads(1), ["3"]);
+
+    mesh.connect(0, 2);
+    run(&mut mesh, 1);
+    assert_eq!(subscriber.read(), [Seen::Control(Control::Lagged { subscription: 1, missed: 2 })]);
+    assert_eq!(plain.payloads(1), ["1", "2", "3"]);
+
+    retain(&mut mesh.nodes[0].service.client(1), "v.a", "4");
+    run(&mut mesh, 3);
+    assert_eq!(subscriber.payloads(1), ["4"]);
+}
+
+#[tokio::test]
+async fn a_repair_goes_on_from_neighbour_to_neighbour() {
+    let source = ring(2);
+    let mut mesh = ring(6);
+    for (topic, size) in [("v.small", 1), ("v.large", 5_000)] {
+        let mark = source.nodes[0].service.hub.retained_mark();
+        retain(&mut source.nodes[0].service.client(1), topic, &"x".repeat(size));
+
+        // A record starts with its time.
+        let mut old = source.nodes[0].service.hub.retained_since(&mark).next().expect("a value").to_vec();
+        old[..8].copy_from_slice(&1_u64.to_le_bytes());
+        mesh.nodes[0].service.hub.restore_retained(&old, mesh.now).expect("valid");
+    }
+    let subscriber = follow(&mesh, 3);
+
+    mesh.nodes[0].service.hub.offer_retained_repair(node_id(1), true, mesh.now);
+    run(&mut mesh, 10);
+
+    assert_all_have(&mesh, 2);
+    assert_eq!(subscriber.payloads(1).len(), 2);
+    assert!(mesh.remote(3, 0).is_idle(), "no message can be behind so old a value");
+}
+
+#[tokio::test]
+async fn a_closing_node_hands_over_the_copies_that_wait_for_room() {
+    let mut mesh = ring(2);
+    let mut publisher = mesh.nodes[0].service.client(1);
+    for number in 0..20 {
+        retain(&mut publisher, &format!("v.{number}"), &"x".repeat(100_000));
+    }
+
+    mesh.nodes[0].service.hub.hand_over_retained(mesh.now);
+    mesh.settle();
+    assert_all_have(&mesh, 20);
+}
+
+#[tokio::test]
+async fn older_nodes_get_each_update_directly() {
+    let mut mesh = Mesh::new(3);
+    mesh.features = Features::OURS.without(Features::NODES_0_1_6);
+    let replicas = Replicas { current: Vec::new(), older: vec![node_id(1), node_id(2)], neighbours: Some(Vec::new()) };
+    mesh.nodes[0].service.hub.persist_sdk_values();
+    mesh.nodes[0].service.hub.set_replicas(&replicas, mesh.now);
+    let subscriber = follow(&mesh, 1);
+    mesh.join();
+
+    retain(&mut mesh.nodes[0].service.client(1), "v.a", "1");
+    mesh.settle();
+
+    assert_all_have(&mesh, 1);
+    assert_eq!(subscriber.payloads(1), ["1"]);
+}
