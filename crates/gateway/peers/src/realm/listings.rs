@@ -19,6 +19,9 @@ use crate::realm::member::Member;
 /// How long a question waits on the overlay alone. An open connection may have died unnoticed.
 const OVERLAY_FIRST: Duration = Duration::from_secs(1);
 
+/// How long a question waits for a link alone. The pool may be full of busy links.
+const LINK_FIRST: Duration = Duration::from_secs(3);
+
 /// Weak, because the context holds discovery.
 struct Links(Weak<Context>);
 
@@ -56,7 +59,17 @@ impl Network for Links {
 
             let over_link = member.questions.ask(&question);
             if prefers_link(&context, &member) {
-                return timeout(limit, over_link).await.unwrap_or(Err(RequestError::TimedOut));
+                let without_link = async {
+                    sleep(LINK_FIRST).await;
+                    if member.link.lock().is_some() {
+                        return None;
+                    }
+                    context.overlay.ask(node, question.clone(), limit).await.ok()
+                };
+                return tokio::select! {
+                    answer = timeout(limit, over_link) => answer.unwrap_or(Err(RequestError::TimedOut)),
+                    Some(answer) = without_link => Ok(answer),
+                };
             }
             tokio::select! {
                 answer = context.overlay.ask(node, question.clone(), limit) => answer,

@@ -19,7 +19,7 @@ pub struct DiscoveryConfig {
     pub directory_entries: usize,
     /// Maximum local names published in the DHT. Further names wait until one is removed. Default 1,000.
     pub dht_names: usize,
-    /// Maximum concurrent DHT publications. Default 8.
+    /// Maximum concurrent DHT publications in a small realm. Default 8.
     pub dht_publications: usize,
     /// Maximum concurrent DHT queries. Further queries wait until their lookup times out. Default 32.
     pub dht_queries: usize,

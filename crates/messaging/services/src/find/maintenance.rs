@@ -15,6 +15,11 @@ use crate::find::state::DiscoveryState;
 /// Delay before the next publication after one has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// In a large realm all nodes start publishing at once, and each publication dials other nodes. So a node publishes one
+/// name at a time there, and then rests for a multiple of the time that it took, which grows with the load.
+const REST_FACTOR: u32 = 20;
+const MAX_REST: Duration = Duration::from_secs(5);
+
 /// How long a record may take to arrive. The DHT does not confirm it.
 const ARRIVAL_TIME: Duration = Duration::from_secs(1);
 
@@ -37,10 +42,17 @@ pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Recei
             if paused.is_some_and(|until| until <= Instant::now()) {
                 paused = None;
             }
-            while paused.is_none() && publishing.len() < shared.config.dht_publications {
+
+            let (at_once, rest_factor) =
+                if state.coverage.is_small_realm() { (shared.config.dht_publications, 0) } else { (1, REST_FACTOR) };
+            while paused.is_none() && publishing.len() < at_once {
                 let Some(name) = state.dht.next() else { break };
                 let key = dht_key(&shared.config.realm, &name);
-                publishing.push(async move { (overlay.provide(&key).await, name) });
+                let begun = Instant::now();
+                publishing.push(async move {
+                    let published = overlay.provide(&key).await;
+                    (published, name, MAX_REST.min(begun.elapsed() * rest_factor))
+                });
             }
 
             arriving = arriving.filter(|until| *until > Instant::now());
@@ -58,15 +70,18 @@ pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Recei
             () = sleep_until(paused) => {}
             () = sleep_until(arriving) => {}
             () = beats.due() => beats.beat().await,
-            Some((published, name)) = publishing.next() => match published {
-                Ok(()) => arriving = Some(Instant::now() + ARRIVAL_TIME),
+            Some((published, name, rest)) = publishing.next() => match published {
+                Ok(()) => {
+                    arriving = Some(Instant::now() + ARRIVAL_TIME);
+                    paused = paused.max(Some(Instant::now() + rest));
+                }
                 // The overlay has shut down.
                 Err(DhtError::Closed) => return,
                 Err(error) => {
                     debug!(%error, %name, "a service is not in the DHT yet");
                     shared.counts.dht_failed.inc();
                     shared.state.lock().dht.failed(&name);
-                    paused = Some(Instant::now() + RETRY_DELAY);
+                    paused = Some(Instant::now() + RETRY_DELAY.max(rest));
                 }
             }
         }
