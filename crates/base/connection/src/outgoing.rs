@@ -10,11 +10,13 @@ use sinew_wire::deliver::DeliverHeader;
 use sinew_wire::{Control, Goodbye, Limit, MeshControl, Refusal, encode_control, encode_mesh};
 use tokio::sync::Notify;
 
+use crate::pace::Capacity;
+
 /// Bytes of control frames that a peer may leave unread before its connection is closed.
 const MAX_CONTROL_BYTES: usize = 1 << 20;
 
 /// Most bytes that one source adds to a batch before the next source has its turn.
-pub(crate) const TURN_BYTES: usize = 64 << 10;
+const TURN_BYTES: usize = 64 << 10;
 
 /// A queue that writes its own frames when the connection has room for them.
 pub trait Source: Debug + Send + Sync {
@@ -70,6 +72,8 @@ pub struct WriteBatch {
     pub chunks: Vec<Bytes>,
     /// Set by a source that has worked for long, perhaps without anything to send. The writer then lets other tasks run.
     pub must_yield: bool,
+    /// Set by the writer, unless the link has no pace or is too fast for large frames to matter.
+    pub capacity: Option<Capacity>,
     scratch: BytesMut,
     /// Where the last deliver frame in `scratch` begins.
     last_run: Option<usize>,

@@ -11,13 +11,18 @@ use parking_lot::Mutex;
 use sinew_wire::{MeshControl, encode_mesh};
 
 use crate::end::End;
-use crate::outgoing::TURN_BYTES;
 
-/// How long a frame may wait behind others that were written before it, in seconds.
-const TARGET: f64 = 0.25;
+/// How long a frame may wait behind others that were written before it, in seconds: on a thin link, and on any link.
+const MIN_TARGET: f64 = 0.06;
+const MAX_TARGET: f64 = 0.25;
 
-const FIRST_WINDOW: u64 = 256 << 10;
-const MIN_WINDOW: u64 = 32 << 10;
+/// From this many bytes per second on, a link gets the longest target. It has to stay busy while either node pauses.
+const FAST_RATE: f64 = 10e6;
+
+const FIRST_WINDOW: u64 = 32 << 10;
+
+/// With fewer packets on their way, a transport would notice a loss only by a timeout.
+const MIN_WINDOW: u64 = 12 << 10;
 const MAX_WINDOW: u64 = 32 << 20;
 
 /// The most bytes between two markers, so that a fast link that turns thin is noticed soon.
@@ -25,6 +30,17 @@ const MAX_SPACING: u64 = 1 << 20;
 
 /// The delay of the empty link is measured this often, because clocks drift and routes change.
 const BASE_LIFE: Duration = Duration::from_secs(30);
+
+/// What a link's pace has measured, for the queue that feeds the link.
+#[derive(Debug, Clone, Copy)]
+pub struct Capacity {
+    /// A frame of more bytes would noticeably delay the frames behind it.
+    pub piece: usize,
+    /// The link's rate, roughly.
+    pub bytes_per_second: f64,
+    /// How long written frames have lately waited on their way, in seconds.
+    pub wait: f64,
+}
 
 /// Limits the bytes that one link to another node has written and the peer has not read.
 #[derive(Debug)]
@@ -36,6 +52,10 @@ pub struct Pace {
 #[derive(Debug)]
 struct State {
     window: u64,
+    /// The seconds of traffic that the window was chosen to hold.
+    span: f64,
+    /// See [`Capacity::wait`].
+    wait: f64,
     written: u64,
     /// `written` at the last marker.
     marked: u64,
@@ -67,6 +87,8 @@ impl Pace {
     pub const fn new(now: Instant) -> Self {
         let state = State {
             window: FIRST_WINDOW,
+            span: MIN_TARGET,
+            wait: 0.0,
             written: 0,
             marked: 0,
             read: Progress { bytes: 0, at: now },
@@ -89,6 +111,7 @@ impl Pace {
     pub fn answered(&self, at_us: u64, now: Instant) -> Result<(), End> {
         let mut state = self.state.lock();
         let marker = state.markers.pop_front().ok_or_else(|| End::violation("an answer to no marker"))?;
+        let newly_read = marker.written.bytes - state.read.bytes;
         state.read = Progress { bytes: marker.written.bytes, at: now };
 
         let delay = at_us as f64 / 1e6 - seconds(self.start, marker.written.at);
@@ -100,27 +123,46 @@ impl Pace {
         let round_trip = (seconds(marker.written.at, now) - waited).max(0.0);
         let rate = (marker.written.bytes - marker.read.bytes) as f64 / seconds(marker.read.at, now).max(1e-6);
 
+        // The repair of a lost packet holds frames back for a round trip, which is no sign of a backlog.
+        let target = round_trip.max(MAX_TARGET * rate / FAST_RATE).clamp(MIN_TARGET, MAX_TARGET);
+        state.wait = waited.min(target);
+
         // While little waits, the window at least doubles with each round trip.
-        let gain = if waited < TARGET / 4.0 { 2.0 } else { 1.0 };
-        let window = ((rate * (gain * round_trip + TARGET)) as u64).clamp(MIN_WINDOW, MAX_WINDOW);
+        let gain = if waited < target / 4.0 { 2.0 } else { 1.0 };
+        let span = gain * round_trip + target;
+
+        // A thin link may let a first burst through at once, so the window grows only with the bytes that were read.
+        let window = ((rate * span) as u64).min(state.window + 4 * newly_read).clamp(MIN_WINDOW, MAX_WINDOW);
 
         // A low rate without a wait means only that there was little to send.
-        if waited > TARGET || window > state.window {
-            state.window = window;
+        if waited > target || window > state.window {
+            // One late answer may be due to a lost packet or a pause, so the window shrinks in steps.
+            state.window = window.max(state.window - state.window / 4);
+            state.span = span;
         }
         Ok(())
     }
 
-    /// About how many bytes each queue may add to the next write.
-    pub(crate) fn room(&self, now: Instant) -> usize {
+    /// About how many bytes each queue may add to the next write, and the capacity of a link that has a noticeable limit.
+    pub(crate) fn room(&self, now: Instant) -> (usize, Option<Capacity>) {
         let state = self.state.lock();
-        // Less than a turn would split runs, which then travel uncompressed.
-        if state.is_open(now) { (state.spacing() as usize).max(TURN_BYTES) } else { 0 }
+        let room = if state.is_open(now) { state.spacing() as usize } else { 0 };
+        let capacity = (state.window < MAX_WINDOW).then(|| Capacity {
+            piece: (state.window / 8) as usize,
+            bytes_per_second: state.window as f64 / state.span,
+            wait: state.wait,
+        });
+        (room, capacity)
     }
 
     /// Counts a write of whole frames, and adds the markers that are due.
     pub(crate) fn add_markers(&self, chunks: &mut Vec<Bytes>, bytes: usize, now: Instant) {
         let mut state = self.state.lock();
+        // The idle time before a burst says nothing about the rate.
+        if state.markers.is_empty() && bytes as u64 >= state.spacing() {
+            state.read = Progress { bytes: state.written, at: now };
+        }
+
         let is_due = state.written + bytes as u64 - state.marked >= state.spacing() && state.is_open(now);
         if is_due && now >= state.base_expires {
             state.base_expires = now + BASE_LIFE;
@@ -147,7 +189,7 @@ impl State {
     }
 
     fn spacing(&self) -> u64 {
-        (self.window / 4).min(MAX_SPACING)
+        (self.window / 8).min(MAX_SPACING)
     }
 
     fn mark(&mut self, is_base: bool, now: Instant) -> Bytes {
@@ -181,7 +223,7 @@ mod tests {
         let mut longest = 0.0_f64;
 
         while now < 100.0 {
-            let bytes = pace.room(at(now));
+            let (bytes, _) = pace.room(at(now));
             if bytes == 0 {
                 let arrival: f64 = arrivals.pop_front().expect("a closed link awaits an answer");
                 now = arrival + way_back;
@@ -214,6 +256,12 @@ mod tests {
             let (used, wait) = flood(rate, one_way, one_way);
             assert!(used > 0.9 && wait < 1.5, "{rate} B/s, {one_way} s: {used} used, {wait} s of waiting");
         }
+    }
+
+    #[test]
+    fn little_waits_in_the_transport_of_a_radio() {
+        let (used, wait) = flood(625e3, 0.02, 0.02);
+        assert!(used > 0.95 && wait < 0.12, "{used} used, {wait} s of waiting");
     }
 
     #[test]

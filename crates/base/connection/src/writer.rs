@@ -68,7 +68,9 @@ pub async fn write_paced(
             tokio::task::yield_now().await;
             continue;
         }
-        let room = pace.as_ref().map_or(WRITE_BYTES, |pace| pace.room(now).min(WRITE_BYTES));
+        let (room, capacity) = pace.as_ref().map_or((WRITE_BYTES, None), |pace| pace.room(now));
+        let room = room.min(WRITE_BYTES);
+        batch.capacity = capacity;
         let next = outgoing.collect(now, &mut batch, room);
         if let Next::Finish(reason) = next {
             // The goodbye must be the last frame, so queued calls go first.

@@ -146,6 +146,12 @@ impl Features {
     /// nodes are unreachable, [`crate::Control::WatchNodes`], [`crate::call::Notice`] and [`crate::call::Flags::MOVABLE`].
     pub const RELEASE_0_1_5: Self = Self(1 << 60);
 
+    /// All that release 0.1.6 adds between nodes, such as [`crate::piece`].
+    pub const NODES_0_1_6: Self = Self(1 << 61);
+
+    /// All that release 0.1.6 adds between a client and its node, such as [`crate::publish::Flags::with_priority`].
+    pub const CLIENTS_0_1_6: Self = Self(1 << 62);
+
     /// In a large realm, the node stays in contact only with its neighbours, and passes on what others need.
     pub const NEIGHBOURS: Self = Self(1 << 43);
 
@@ -173,6 +179,8 @@ impl Features {
         .with(Self::COPY_HEALTH)
         .with(Self::SCHEDULES)
         .with(Self::RELEASE_0_1_5)
+        .with(Self::NODES_0_1_6)
+        .with(Self::CLIENTS_0_1_6)
         .with(Self::REPLIES)
         .with(Self::BACKUPS)
         .with(Self::IMPORTS)

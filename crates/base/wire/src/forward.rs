@@ -3,7 +3,7 @@
 //! ```text
 //! flags u8 | hops u8 | topic_len u16 | messages u32 | first_seq u64 | entries_len u32 | ttl_ms u32 | ack u64 |
 //! deadline_ms u32 | instance u64 | publisher [u8; 32] | groups u8 | topic | (len u8, name) for each group |
-//! entries, or entries packed by lz4
+//! stamp u64, if flag 7 is set | entries, or entries packed by lz4
 //! ```
 //!
 //! The receiving node delivers the run to one member of each listed group and, with [`Flags::DIRECT`], to all
@@ -24,6 +24,9 @@ pub const MAX_GROUPS: usize = 32;
 /// Maximum encoded size of the group names.
 pub(crate) const MAX_GROUPS_LEN: usize = MAX_GROUPS * (1 + MAX_GROUP);
 
+/// The bit of the flags that announces [`ForwardHeader::stamp`].
+const STAMPED: u8 = 1 << 7;
+
 flags! {
     /// Properties of a forwarded run: bits of the first byte.
     pub struct Flags {
@@ -40,6 +43,8 @@ flags! {
         PASSED_ON = 4,
         /// The publisher's node writes the run to its stream. Sent only to nodes with [`crate::Features::PLAIN_WRITES`].
         STORED = 5,
+        /// The entries have arrived in [pieces](crate::piece). In their place, the frame has the number of their slot.
+        IN_PIECES = 6,
     }
 }
 
@@ -145,6 +150,9 @@ pub struct ForwardHeader<'a> {
     pub publisher: PeerId,
     /// The queue groups to deliver to.
     pub groups: Groups<'a>,
+    /// Unless it is 0, the last message is its topic's retained value, with this [time](crate::retained::Stamp::time)
+    /// and the sender as its node. Always 0 for nodes without [`crate::Features::NODES_0_1_6`].
+    pub stamp: u64,
 }
 
 impl<'a> ForwardHeader<'a> {
@@ -153,7 +161,8 @@ impl<'a> ForwardHeader<'a> {
     /// The caller must still run [`crate::entry::validate`] and compare its count with [`ForwardHeader::messages`].
     pub fn decode(body: &'a [u8]) -> Result<(Self, &'a [u8]), DecodeError> {
         let mut cursor = Cursor::new(body, "forward header");
-        let flags = Flags::decode(cursor.u8()?, "forward flags")?;
+        let bits = cursor.u8()?;
+        let flags = Flags::decode(bits & !STAMPED, "forward flags")?;
         let hops = cursor.u8()?;
         let topic_len = cursor.u16()?;
         let messages = cursor.u32()?;
@@ -166,7 +175,8 @@ impl<'a> ForwardHeader<'a> {
         let publisher = PeerId::from_public_key(cursor.array()?);
         let count = cursor.u8()?;
         let topic = cursor.str(usize::from(topic_len), "topic")?;
-        let (groups, entries) = Groups::decode(count, cursor.rest())?;
+        let (groups, rest) = Groups::decode(count, cursor.rest())?;
+        let (stamp, entries) = if bits & STAMPED == 0 { (0, rest) } else { split_stamp(rest)? };
         if !flags.contains(Flags::DIRECT) && groups.is_empty() {
             return Err(DecodeError::invalid("forward flags", "name nobody"));
         }
@@ -174,7 +184,11 @@ impl<'a> ForwardHeader<'a> {
         if wants_result != (ack != 0) {
             return Err(DecodeError::invalid("forward token", "does not fit the flags"));
         }
-        if !flags.contains(Flags::PACKED) && entries.len() != entries_len as usize {
+        if flags.contains(Flags::IN_PIECES) {
+            if entries.len() != 1 {
+                return Err(DecodeError::invalid("piece slot", "is not one byte"));
+            }
+        } else if !flags.contains(Flags::PACKED) && entries.len() != entries_len as usize {
             return Err(DecodeError::invalid("entries length", "is not what the frame holds"));
         }
         if first_seq.checked_add(u64::from(messages)).is_none() {
@@ -193,6 +207,7 @@ impl<'a> ForwardHeader<'a> {
             instance,
             publisher,
             groups,
+            stamp,
         };
         Ok((header, entries))
     }
@@ -200,14 +215,15 @@ impl<'a> ForwardHeader<'a> {
     /// Appends frame header and run header to `out`, for `body_entries` bytes of (maybe packed) entries that follow.
     pub fn encode(&self, body_entries: usize, out: &mut BytesMut) {
         debug_assert!(u16::try_from(self.topic.len()).is_ok(), "a topic is bounded far below 64 KiB");
-        let head = FIXED_LEN + self.topic.len() + self.groups.names.len();
+        let is_stamped = self.stamp != 0;
+        let head = FIXED_LEN + self.topic.len() + self.groups.names.len() + if is_stamped { 8 } else { 0 };
         out.reserve(HEADER_LEN + head);
         FrameHeader { kind: FrameKind::Forward, len: head + body_entries }.encode(out);
 
         // Each write to `out` is a call and a copy, whereas these become single stores.
         let mut fixed = [0; FIXED_LEN];
         let mut rest = &mut fixed[..];
-        rest.put_u8(self.flags.0);
+        rest.put_u8(self.flags.0 | if is_stamped { STAMPED } else { 0 });
         rest.put_u8(self.hops);
         rest.put_u16_le(self.topic.len() as u16);
         rest.put_u32_le(self.messages);
@@ -223,5 +239,16 @@ impl<'a> ForwardHeader<'a> {
         out.put_slice(&fixed);
         out.put_slice(self.topic.as_bytes());
         out.put_slice(self.groups.names);
+        if is_stamped {
+            out.put_u64_le(self.stamp);
+        }
+    }
+}
+
+fn split_stamp(bytes: &[u8]) -> Result<(u64, &[u8]), DecodeError> {
+    let mut cursor = Cursor::new(bytes, "stamp");
+    match cursor.u64()? {
+        0 => Err(DecodeError::invalid("stamp", "is 0")),
+        stamp => Ok((stamp, cursor.rest())),
     }
 }

@@ -24,6 +24,8 @@ pub enum FrameKind {
     Call = 6,
     /// A request to durable streams, or its response: [`crate::stream`].
     Stream = 7,
+    /// A part of a large run towards another node: [`crate::piece`].
+    Piece = 8,
 }
 
 impl TryFrom<u8> for FrameKind {
@@ -38,6 +40,7 @@ impl TryFrom<u8> for FrameKind {
             5 => Ok(Self::Mesh),
             6 => Ok(Self::Call),
             7 => Ok(Self::Stream),
+            8 => Ok(Self::Piece),
             other => Err(DecodeError::UnknownKind(other)),
         }
     }

@@ -48,7 +48,7 @@ impl FrameLimits {
     pub const fn of(&self, kind: FrameKind) -> usize {
         match kind {
             FrameKind::Control | FrameKind::Mesh => self.control,
-            FrameKind::Publish | FrameKind::Deliver => self.run,
+            FrameKind::Publish | FrameKind::Deliver | FrameKind::Piece => self.run,
             FrameKind::Call => self.call,
             FrameKind::Stream if self.imports && self.run < Self::STORED_RUN => {
                 Self::STORED_RUN + crate::stream::MAX_REQUEST_HEAD

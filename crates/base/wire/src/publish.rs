@@ -29,6 +29,23 @@ flags! {
         REQUIRE_SUBSCRIBERS = 3,
         /// The entries are packed by lz4: [`crate::pack`].
         PACKED = 4,
+        /// The priority is below 128.
+        LOW = 5,
+        /// The priority is above 128.
+        HIGH = 6,
+    }
+}
+
+impl Flags {
+    /// Sets the class of a priority. A node without [`crate::Features::CLIENTS_0_1_6`] accepts only 128, the default.
+    #[must_use]
+    pub const fn with_priority(self, priority: u8) -> Self {
+        let others = self.without(Self::LOW).without(Self::HIGH);
+        match priority {
+            ..128 => others.with(Self::LOW),
+            128 => others,
+            129.. => others.with(Self::HIGH),
+        }
     }
 }
 
@@ -59,7 +76,7 @@ impl<'a> PublishHeader<'a> {
     pub fn decode(body: &'a [u8]) -> Result<(Self, &'a [u8]), DecodeError> {
         let mut cursor = Cursor::new(body, "publish header");
         let flags = Flags::decode(cursor.u8()?, "publish flags")?;
-        if cursor.u8()? != 0 {
+        if cursor.u8()? != 0 || flags.contains(Flags::LOW.with(Flags::HIGH)) {
             return Err(DecodeError::invalid("publish flags", "are reserved"));
         }
         let topic_len = cursor.u16()?;

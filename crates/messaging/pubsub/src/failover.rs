@@ -77,6 +77,26 @@ impl Hub {
         }
     }
 
+    /// Drops a node's backlog on the topics whose last subscriber there has left. Shares go to other members.
+    pub(crate) fn drop_unwanted(&self, remote: &Arc<Remote>, now: Instant) {
+        let mut topics = remote.deserted_topics(now);
+
+        // A newer subscription may want the same messages under another pattern.
+        topics.retain(|name| {
+            let is_unwanted = |topic| !self.route(&topic).remotes.iter().any(|to| Arc::ptr_eq(&to.remote, remote));
+            Topic::parse(name).is_ok_and(is_unwanted)
+        });
+        if topics.is_empty() {
+            return;
+        }
+
+        for item in remote.remove_topics(&topics, now) {
+            for group in item.to.groups.as_groups().iter() {
+                self.give_to_group(group, item.slice.clone(), DropReason::SubscriberGone);
+            }
+        }
+    }
+
     /// Handles a run queued for a lost node: group shares go to other members, and direct deliveries are dropped.
     pub(crate) fn reassign_from_node(&self, gone: &Remote, item: &Forwarded) {
         if item.to.direct > 0 {

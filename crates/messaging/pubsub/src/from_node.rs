@@ -11,6 +11,7 @@ use sinew_topic::{Pattern, Topic};
 use sinew_wire::MAX_LARGE_PAYLOAD;
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::forward::{Flags, ForwardHeader, GroupList};
+use sinew_wire::piece::PieceHeader;
 use sinew_wire::stream::is_stored_by_sender;
 use sinew_wire::{MeshControl, Refusal};
 use tokio::sync::Notify;
@@ -20,8 +21,11 @@ use crate::config::RunLimits;
 use crate::confirm::{Outcome, Wants};
 use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
+use crate::node::congestion::Congestion;
 use crate::persistent::merge::Source;
+use crate::persistent::spread::NOTES;
 use crate::publisher::{Publisher, Sender, Submission};
+use crate::reassembly::Reassembly;
 use crate::route::Audience;
 use crate::run::{Block, Origin};
 use crate::subscription::Subscription;
@@ -73,6 +77,9 @@ pub struct Inbound {
     searched: bool,
     /// The groups of the last frame, reused if the next frame names the same.
     groups: Arc<GroupList>,
+    pieces: Reassembly,
+    /// When the run of the next forward frame expires. The link's reader sets it before [`Inbound::forward`].
+    pub expiry: Option<sinew_connection::clock::Stamp>,
 }
 
 /// A publisher on the other node.
@@ -106,6 +113,8 @@ impl PubSub {
             woken: Arc::default(),
             searched: false,
             groups: Arc::default(),
+            pieces: Reassembly::default(),
+            expiry: None,
         }
     }
 }
@@ -131,8 +140,9 @@ impl Inbound {
     ///
     /// An error is the peer's fault and ends the link. The frame still counts as received, or the peer would resend it
     /// on the next link.
-    pub fn forward(&mut self, header: ForwardHeader<'_>, entries: Bytes, now: Instant) -> Result<(), Refusal> {
+    pub fn forward(&mut self, mut header: ForwardHeader<'_>, mut entries: Bytes, now: Instant) -> Result<(), Refusal> {
         self.count(header.entries_len.into(), now);
+        let is_kept = !header.flags.contains(Flags::IN_PIECES) || self.pieces.complete(&mut header, &mut entries)?;
         if header.ack != 0 {
             self.remote.check_controls()?;
         }
@@ -141,6 +151,10 @@ impl Inbound {
                 // A node may publish on internal topics only under its own id.
                 self.hub.shared.metrics.live_forged.inc_by(header.messages.into());
                 return Ok(());
+            }
+            if header.topic == NOTES {
+                self.searched = true;
+                return self.hub.receive_notes(&entries, &self.remote, self.is_blocked(), now);
             }
             if let Some(source) = Source::of_topic(header.topic) {
                 self.searched = true;
@@ -165,12 +179,16 @@ impl Inbound {
             first_seq: header.first_seq,
             ttl_ms: header.ttl_ms,
         };
-        let is_plain = wants(header.flags).is_none();
+        let retain = header.stamp != 0 && !sinew_topic::is_read_only(header.topic);
+        let is_plain = wants(header.flags).is_none() && !retain;
         // The other node may allow its clients larger payloads than this one does.
         let limits = EntryLimits { payload: MAX_LARGE_PAYLOAD, ..hub.shared.forwarding.limits.entry };
         let mut run =
             source.publisher.read_frame(header.topic, is_plain, block, &RunLimits::for_message(limits), now)?;
         run.hops = header.hops;
+        run.stamp = header.stamp.into();
+        run.memory.take_if(|_| !is_kept);
+        run.expire_by(self.expiry);
         let bytes = run.entries.len() as u64;
         if source.blocked && self.pending.saturating_add(bytes) > self.hub.shared.budget.limit() as u64 / BLOCKED_SHARE
         {
@@ -190,7 +208,7 @@ impl Inbound {
             run,
             wants: wants(header.flags),
             deadline: Duration::from_millis(header.deadline_ms.into()).min(MAX_DEADLINE),
-            retain: false,
+            retain,
             require_subscribers: false,
         };
         source.publisher.submit_to(submission, audience, header.ack, now);
@@ -207,6 +225,20 @@ impl Inbound {
         self.pending += bytes;
         self.update_publisher(&origin);
         Ok(())
+    }
+
+    /// Handles the body of a piece frame. An error is the peer's fault and ends the link.
+    pub fn piece(&mut self, body: &[u8], now: Instant) -> Result<(), Refusal> {
+        self.count(body.len() as u64, now);
+        let (header, data) = PieceHeader::decode(body)?;
+        self.pieces.add(header, data, &self.hub.shared.budget)
+    }
+
+    /// Looks after the queue towards the node: drops the backlog of topics that it no longer subscribes to, and
+    /// returns what to warn of, at most once a minute. Call it about twice a second.
+    pub fn review_backlog(&self, now: Instant) -> Option<Congestion> {
+        self.hub.drop_unwanted(&self.remote, now);
+        self.remote.congestion(now)
     }
 
     /// Handles any mesh frame except those of the handshake. An error is the peer's fault and ends the link.

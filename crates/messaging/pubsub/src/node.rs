@@ -2,6 +2,7 @@
 
 mod behind;
 pub(crate) mod closing;
+pub(crate) mod congestion;
 mod control;
 mod intervals;
 mod links;
@@ -9,6 +10,7 @@ mod losses;
 mod missed;
 mod pressure;
 mod queue;
+mod slots;
 pub(crate) mod stats;
 mod thinning;
 
@@ -17,23 +19,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
+use bytes::Bytes;
 use hashbrown::HashMap;
 use parking_lot::{Mutex, MutexGuard};
-use sinew_connection::{Outgoing, Source, WriteBatch, clock};
+use sinew_connection::{Capacity, Outgoing, Source, WriteBatch, clock};
 use sinew_core::{Batch, Limits, Overgranted};
 use sinew_observe::DropReason;
 use sinew_topic::Pattern;
+use sinew_wire::piece::PieceHeader;
 use sinew_wire::{Features, MeshControl, PeerId, encode_mesh};
 use tokio::sync::Notify;
 
 use crate::confirm::{PendingAck, PendingAcks};
+use crate::fair_queue::TURN_BYTES;
 use crate::node::intervals::{Requested, Throttles};
 use crate::node::losses::Losses;
 use crate::node::missed::MissedCounts;
 use crate::node::queue::NodeQueue;
+use crate::node::slots::Slots;
 use crate::node_queue::{Forwarded, InFlight, Sent, encode_forward};
 use crate::reach::{Listener, Recipients};
-use crate::run::Origin;
+use crate::run::{Origin, Priority};
 use crate::subscriber::{Backlog, Load, Shared, Waiters, wake_all};
 use crate::{oversized, reply};
 
@@ -42,7 +48,7 @@ const MAX_REPORTS: usize = 4_096;
 
 /// Another node of the realm, with the runs that are queued or in flight for it. It outlives the links to that node.
 ///
-/// Runs, results, holds, releases and missed counts are *counted frames*: the receiver acknowledges how many it has got
+/// Runs, pieces, results, holds, releases and missed counts are *counted frames*: the receiver acknowledges how many it has got
 /// ([`crate::Inbound::received`]). Unacknowledged frames are kept, up to the peer's window, and resent on the next
 /// link. A change of link therefore neither loses nor repeats anything.
 #[derive(Debug)]
@@ -62,6 +68,8 @@ pub struct Remote {
     state: Mutex<State>,
     /// Its patterns, with their keys in the shards. `None` after the node was removed.
     pub(crate) interests: Mutex<Option<HashMap<Pattern, u64>>>,
+    /// A pattern was removed, so the queue may hold runs that nobody wants.
+    pub(crate) has_lost_interest: AtomicBool,
     work: Notify,
     /// Locked before `state`.
     throttles: Mutex<Throttles>,
@@ -91,6 +99,9 @@ struct State {
     forwarded: u64,
     dropped: u64,
     losses: Losses,
+    slots: Slots,
+    /// When a backlog was last explained in the log.
+    warned: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -129,6 +140,8 @@ impl Remote {
             forwarded: 0,
             dropped: 0,
             losses: Losses::default(),
+            slots: Slots::default(),
+            warned: None,
         };
         Self {
             node,
@@ -141,6 +154,7 @@ impl Remote {
             known: AtomicU64::new(0),
             state: Mutex::new(state),
             interests: Mutex::new(Some(HashMap::new())),
+            has_lost_interest: AtomicBool::new(false),
             work: Notify::new(),
             throttles: Mutex::default(),
             has_throttles: AtomicBool::new(false),
@@ -217,18 +231,29 @@ impl Remote {
         rest
     }
 
-    fn set_byte_limit(&self, state: &mut State, arriving: &Forwarded) {
+    #[cold]
+    fn take_turns(&self, state: &mut State) {
+        let State { queue, missed, dropped, losses, .. } = state;
+        queue.take_turns(&self.shared.budget, self.count_evicted(missed, dropped, losses));
+    }
+
+    /// Gives the queue the order and the byte limit that a run needs.
+    fn prepare_for(&self, state: &mut State, arriving: &Forwarded) {
+        if arriving.slice.run().priority != Priority::Normal {
+            self.take_turns(state);
+        }
+
         let max = state.backlog.stretch(self.shared.forwarding.max_queue_bytes, arriving.bytes(), state.queue.bytes());
         state.queue.set_byte_limit(self.shared.byte_limit(max, arriving.bytes()));
     }
 
     fn fill_locked(&self, state: &mut State, item: Forwarded) -> Option<Forwarded> {
-        self.set_byte_limit(state, &item);
+        self.prepare_for(state, &item);
         state.queue.push_waiting(item).err()
     }
 
     fn push_locked(&self, state: &mut State, item: Forwarded) {
-        self.set_byte_limit(state, &item);
+        self.prepare_for(state, &item);
         let State { queue, missed, dropped, losses, .. } = state;
         queue.push(item, &self.shared.budget, self.count_evicted(missed, dropped, losses));
     }
@@ -275,7 +300,20 @@ impl Remote {
 
     /// Puts the next counted frame in flight, if there is one. Control frames go first, because they are small and the
     /// peer is waiting for them. Returns whether anything has left the queue.
-    fn refill(&self, state: &mut State, link: &CurrentLink, now: Instant, room: usize) -> bool {
+    fn refill(
+        &self,
+        state: &mut State,
+        link: &CurrentLink,
+        now: Instant,
+        room: usize,
+        capacity: Option<Capacity>,
+    ) -> bool {
+        let piece =
+            capacity.filter(|_| link.features.contains(Features::NODES_0_1_6)).map_or(usize::MAX, |link| link.piece);
+
+        // Less than a turn would split runs, which then travel uncompressed.
+        let room = if capacity.is_some() { TURN_BYTES } else { room };
+
         let mut popped = false;
         while state.in_flight.all_written() {
             if state.controls.is_empty() && state.has_reports() && state.in_flight.controls() < MAX_REPORTS {
@@ -286,30 +324,72 @@ impl Remote {
                 state.in_flight.push(Sent::Control(control));
                 break;
             }
+            if let Some(slot) = state.slots.next_abandoned() {
+                state.in_flight.push(Sent::Piece(PieceHeader::abandon(slot), Bytes::new()));
+                break;
+            }
             let available = link.window.saturating_sub(state.in_flight.bytes());
             if available == 0 {
                 break;
             }
-            let Some(item) = state.queue.pop(usize::try_from(available).unwrap_or(usize::MAX).min(room)) else { break };
+            let bytes = usize::try_from(available).unwrap_or(usize::MAX).min(room);
+            let Some(item) = state.queue.pop(bytes, piece) else { break };
             popped = true;
             if state.queue.has_fallen_behind(&item, now) {
-                let State { queue, missed, dropped, losses, .. } = &mut *state;
-                queue.take_turns(&self.shared.budget, self.count_evicted(missed, dropped, losses));
+                self.take_turns(state);
             }
-            if item.slice.is_expired(now) {
+            if state.queue.is_too_late(&item, capacity, now) {
+                state.slots.abandon(&item);
                 self.drop_locked(state, &item, DropReason::Expired);
             } else if item.slice.is_mixed() && !item.may_list_topics(link.features) {
                 for part in item.slice.unmixed(&self.shared.budget) {
                     let part = Forwarded::new(part, Arc::clone(&item.to));
-                    self.send_adapted(state, part, link.features, now);
+                    self.send_adapted(state, part, link.features, usize::MAX, now);
                 }
             } else if item.slice.is_requests() || oversized::is_any(&item.slice, link.features, &self.shared) {
-                self.send_adapted(state, item, link.features, now);
+                self.send_adapted(state, item, link.features, piece, now);
             } else {
-                self.send_run(state, item, now);
+                self.send(state, item, link.features, piece, now);
             }
         }
         popped
+    }
+
+    /// Sends a run that has just left the queue, or the next `piece` bytes of it.
+    #[inline]
+    fn send(&self, state: &mut State, item: Forwarded, features: Features, piece: usize, now: Instant) {
+        if item.bytes() > piece || item.has_started() {
+            self.send_piece(state, item, features, piece, now);
+        } else {
+            self.send_run(state, item, now);
+        }
+    }
+
+    /// Until its last piece, a run goes back into the queue. So it is counted once, like any queued run, if it is dropped.
+    #[inline(never)]
+    fn send_piece(&self, state: &mut State, mut item: Forwarded, features: Features, piece: usize, now: Instant) {
+        let packed = item.slice.packed(features).cloned();
+        let body = packed.unwrap_or_else(|| item.slice.run().entries.slice_ref(item.slice.block()));
+        if !item.has_started() {
+            let slot = if body.len() > piece { state.slots.take() } else { None };
+            let Some(slot) = slot else { return self.send_run(state, item, now) };
+            item.slot = slot;
+        }
+
+        let header = PieceHeader { slot: item.slot, total: body.len() as u32, offset: item.sent };
+        let mut data = body.slice(item.sent as usize..);
+        data.truncate(piece);
+        item.sent += data.len() as u32;
+        state.in_flight.push(Sent::Piece(header, data));
+        self.shared.metrics.forwarded_pieces.inc();
+
+        if item.sent < header.total {
+            self.take_turns(state);
+            state.queue.put_back(item);
+        } else {
+            state.slots.release(item.slot);
+            self.send_run(state, item, now);
+        }
     }
 
     #[inline]
@@ -328,13 +408,13 @@ impl Remote {
 
     /// Adds this node to the reply addresses, and drops the messages that the other node can't accept.
     #[inline(never)]
-    fn send_adapted(&self, state: &mut State, mut item: Forwarded, features: Features, now: Instant) {
-        if let Some(node) = self.shared.node.get().filter(|_| item.slice.is_requests()) {
+    fn send_adapted(&self, state: &mut State, mut item: Forwarded, features: Features, piece: usize, now: Instant) {
+        if let Some(node) = self.shared.node.get().filter(|_| item.slice.is_requests() && !item.has_started()) {
             let max_headers = self.shared.forwarding.limits.entry.headers;
             item.slice = reply::with_prefix(&item.slice, *node, max_headers, &self.shared.budget);
         }
         if !oversized::is_any(&item.slice, features, &self.shared) {
-            return self.send_run(state, item, now);
+            return self.send(state, item, features, piece, now);
         }
         for (part, reason) in oversized::split(&item.slice, features, &self.shared) {
             let part = Forwarded::new(part, Arc::clone(&item.to));
@@ -428,6 +508,7 @@ impl State {
 
     fn has_work(&self, link: &CurrentLink) -> bool {
         self.owed_ack.is_some()
+            || self.slots.has_abandoned()
             || !self.in_flight.all_written()
             || !self.controls.is_empty()
             || (self.has_reports() && self.in_flight.controls() < MAX_REPORTS)
@@ -452,13 +533,17 @@ impl Source for Remote {
             encode_mesh(&MeshControl::ForwardAck { received }, batch.head());
         }
         let mut popped = false;
-        while batch.gathered() < until {
+        while batch.gathered() < until || state.in_flight.completes_next() {
             if state.in_flight.all_written() {
                 let room = until - batch.gathered();
-                popped |= self.refill(state, &up, now, room);
+                popped |= self.refill(state, &up, now, room, batch.capacity);
             }
             match state.in_flight.write_next() {
                 Some(Sent::Run(item, token)) => encode_forward(item, *token, up.features, now, batch),
+                Some(Sent::Piece(header, data)) => {
+                    header.encode(data.len(), batch.head());
+                    batch.body(data.len(), |out| out.extend_from_slice(data), || data.clone());
+                }
                 Some(Sent::Control(control)) => encode_mesh(control, batch.head()),
                 // `link_up` has removed all abandoned runs.
                 Some(Sent::Abandoned(_)) | None => break,

@@ -9,6 +9,7 @@ use sinew_connection::WriteBatch;
 use sinew_core::{Batch, Limits, Overgranted, Policy, Queue};
 use sinew_topic::Topic;
 use sinew_wire::forward::{Flags, ForwardHeader};
+use sinew_wire::piece::PieceHeader;
 use sinew_wire::{Features, MeshControl};
 
 use crate::confirm::Wants;
@@ -22,6 +23,9 @@ pub(crate) struct Forwarded {
     pub(crate) to: Arc<Recipients>,
     /// Set by the queue, to recognise the parts of a run that it has split.
     pub(crate) serial: u64,
+    /// The bytes that have left in pieces, and the slot in which the other node collects them.
+    pub(crate) sent: u32,
+    pub(crate) slot: u8,
 }
 
 impl Forwarded {
@@ -35,7 +39,12 @@ impl Forwarded {
     }
 
     pub(crate) const fn new(slice: Slice, to: Arc<Recipients>) -> Self {
-        Self { slice, to, serial: 0 }
+        Self { slice, to, serial: 0, sent: 0, slot: 0 }
+    }
+
+    /// Whether a piece of it has left. It must then not be split.
+    pub(crate) const fn has_started(&self) -> bool {
+        self.sent > 0
     }
 
     /// The same messages, for the direct subscriptions only.
@@ -64,7 +73,7 @@ impl Batch for Forwarded {
     }
 
     fn split_front(&mut self, n: usize) -> Self {
-        Self { slice: self.slice.split_front(n), to: Arc::clone(&self.to), serial: self.serial }
+        Self { slice: self.slice.split_front(n), to: Arc::clone(&self.to), ..*self }
     }
 
     fn messages_within(&self, bytes: usize) -> usize {
@@ -150,6 +159,16 @@ impl ArrivalQueue {
         Some(item)
     }
 
+    pub(crate) fn newest(&self) -> Option<&Forwarded> {
+        let lasts = self.dropping.iter().next_back().into_iter().chain(self.waiting.iter().next_back());
+        lasts.max_by_key(|item| item.serial)
+    }
+
+    /// The runs of each kind, oldest first.
+    pub(crate) fn kinds(&self) -> [impl Iterator<Item = &Forwarded>; 2] {
+        [self.dropping.iter(), self.waiting.iter()]
+    }
+
     /// Whether the front run is of the waiting kind.
     pub(crate) fn is_next_waiting(&self) -> bool {
         self.turns.front().is_some_and(|turn| *turn <= self.left)
@@ -200,6 +219,8 @@ const RUN_OVERHEAD: u64 = 128;
 pub(crate) enum Sent {
     /// A run and the token for its result, or 0 if no result is wanted.
     Run(Forwarded, u64),
+    /// A piece of a run. The run itself follows its last piece, and only the run is counted if it is lost.
+    Piece(PieceHeader, Bytes),
     /// A run that will not be resent, because the node was away.
     Abandoned(RunSummary),
     Control(MeshControl),
@@ -222,6 +243,8 @@ impl From<Forwarded> for RunSummary {
 impl Sent {
     fn charge(&self) -> u64 {
         match self {
+            Self::Piece(_, data) => data.len() as u64,
+            Self::Run(item, _) if item.has_started() => RUN_OVERHEAD,
             Self::Run(item, _) => item.bytes() as u64 + RUN_OVERHEAD,
             Self::Abandoned(_) | Self::Control(_) => 0,
         }
@@ -254,6 +277,11 @@ impl InFlight {
         Some(sent)
     }
 
+    /// Whether the next frame is the small one that completes a run after its last piece.
+    pub(crate) fn completes_next(&self) -> bool {
+        matches!(self.frames.get(self.next), Some(Sent::Run(item, _)) if item.has_started())
+    }
+
     /// Whether all frames were written on the current link.
     pub(crate) fn all_written(&self) -> bool {
         self.next == self.frames.len()
@@ -271,6 +299,7 @@ impl InFlight {
         let given_up = |sent| match sent {
             Sent::Run(item, token) if fails_over(token) => Sent::Abandoned(item.outside_of_groups().into()),
             Sent::Run(item, _) => Sent::Abandoned(item.into()),
+            Sent::Piece(header, _) => Sent::Piece(PieceHeader::abandon(header.slot), Bytes::new()),
             other => other,
         };
         self.frames = std::mem::take(&mut self.frames).into_iter().map(given_up).collect();
@@ -371,8 +400,16 @@ pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, n
     if slice.is_stored() && features.contains(Features::PLAIN_WRITES) {
         flags = flags.with(Flags::STORED);
     }
+    if item.has_started() {
+        flags = flags.with(Flags::IN_PIECES);
+    }
     let (origin, first_seq) = slice.numbered_for(features);
     let counts_hops = slice.is_foreign() && features.contains(Features::HOPS);
+    let may_stamp = item.to.direct > 0 && !slice.is_foreign() && features.contains(Features::NODES_0_1_6);
+    if features.contains(Features::NODES_0_1_6) {
+        slice.write_expiry(now, batch);
+    }
+
     let header = ForwardHeader {
         flags,
         hops: if counts_hops { run.hops.saturating_add(1) } else { 0 },
@@ -380,13 +417,18 @@ pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, n
         messages: slice.messages() as u32,
         first_seq,
         entries_len: slice.bytes() as u32,
-        ttl_ms: run.expires.map_or(0, |at| millis(at.saturating_duration_since(now))),
+        ttl_ms: run.time_left(now).map_or(0, millis),
         ack: token,
         deadline_ms,
         instance: origin.instance,
         publisher: origin.peer,
         groups: item.to.groups.as_groups(),
+        stamp: if may_stamp { slice.stamp() } else { 0 },
     };
+    if item.has_started() {
+        header.encode(1, batch.head());
+        return batch.head().extend_from_slice(&[item.slot]);
+    }
     header.encode(packed.map_or_else(|| slice.bytes(), Bytes::len), batch.head());
     slice.write_body(packed, batch);
 }

@@ -126,6 +126,7 @@ impl PubSub {
             }
         };
         let Some(interest) = interest.filter(|interest| !interest.is_empty()) else {
+            remote.has_lost_interest.store(true, Ordering::Relaxed);
             notify_if(known.remove(announced).is_some_and(|key| self.remove_interest(key, announced)));
             return true;
         };

@@ -72,6 +72,7 @@ fn frame_headers() {
         (FrameKind::Mesh, [0x34, 0x12, 0, 0, 5]),
         (FrameKind::Call, [0x34, 0x12, 0, 0, 6]),
         (FrameKind::Stream, [0x34, 0x12, 0, 0, 7]),
+        (FrameKind::Piece, [0x34, 0x12, 0, 0, 8]),
     ] {
         let header = FrameHeader { kind, len: 0x1234 };
         let mut bytes = BytesMut::new();

@@ -4,6 +4,7 @@ use super::{hex, unhex};
 use crate::deliver::{self, DeliverHeader};
 use crate::entry::{Entries, Entry};
 use crate::forward::{self, ForwardHeader, GroupList};
+use crate::piece::PieceHeader;
 use crate::publish::{self, PublishHeader};
 use crate::{HEADER_LEN, Headers, PeerId, encode_header};
 
@@ -24,6 +25,8 @@ fn flags() {
         publish::Flags::PACKED,
     ];
     assert_eq!(flags.map(bit), [1, 2, 4, 8, 16]);
+    let classes = [0, 127, 128, 129, 255].map(|priority| bit(publish::Flags::LOW.with_priority(priority)));
+    assert_eq!(classes, [32, 32, 0, 64, 64]);
     // `deliver_frame` tests the deliver flags.
     let bit = |flags: forward::Flags| {
         let mut frame = BytesMut::new();
@@ -32,6 +35,25 @@ fn flags() {
     };
     let flags = [forward::Flags::DIRECT, forward::Flags::ACKED, forward::Flags::REPORT, forward::Flags::PACKED];
     assert_eq!(flags.map(bit), [1, 2, 4, 8]);
+    assert_eq!(bit(forward::Flags::IN_PIECES), 64);
+}
+
+#[test]
+fn piece_frames() {
+    for (header, data, golden) in [
+        (PieceHeader { slot: 63, total: 5, offset: 3 }, &b"ab"[..], "0b000000 08 3f 05000000 03000000 6162"),
+        (PieceHeader::abandon(1), &b""[..], "09000000 08 01 00000000 00000000"),
+    ] {
+        let mut frame = BytesMut::new();
+        header.encode(data.len(), &mut frame);
+        frame.extend_from_slice(data);
+        assert_eq!(hex(&frame), hex(&unhex(golden)));
+        assert_eq!(PieceHeader::decode(&frame[HEADER_LEN..]), Ok((header, data)));
+    }
+
+    for invalid in ["40 01000000 00000000", "00 ffffffff 00000000", "00 01000000 ffffffff 61", "00 01000000 00"] {
+        assert!(PieceHeader::decode(&unhex(invalid)).is_err(), "{invalid}");
+    }
 }
 
 const PUBLISH: &str = "28000000 02 05 00 0300 01000000 8877665544332211 02000000 03000000 09000000 612e62 01000000 0000 00 \
@@ -101,6 +123,7 @@ fn plain_forward() -> ForwardHeader<'static> {
     ForwardHeader {
         flags: forward::Flags::DIRECT,
         hops: 0,
+        stamp: 0,
         topic: "a.b",
         messages: 1,
         first_seq: 0x1122_3344_5566_7788,

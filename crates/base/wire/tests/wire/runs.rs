@@ -49,7 +49,7 @@ fn group_list() -> impl Strategy<Value = GroupList> {
 prop_compose! {
     fn forward_fields()(
         direct: bool, wants in 0..3_u8, messages: u32, first_seq in 0..=u64::MAX - u64::from(u32::MAX), ttl_ms: u32,
-        token in 1..=u64::MAX, deadline_ms: u32, instance: u64, key: [u8; 32],
+        token in 1..=u64::MAX, deadline_ms: u32, instance: u64, key: [u8; 32], stamp in 0..3_u64,
     ) -> ForwardHeader<'static> {
         use forward::Flags;
         let wanted = [Flags::default(), Flags::ACKED, Flags::REPORT][usize::from(wants)];
@@ -59,6 +59,7 @@ prop_compose! {
         ForwardHeader {
             flags, topic: "", messages, first_seq, entries_len: 0, ttl_ms, ack, deadline_ms, instance, publisher,
             hops: 0,
+            stamp,
             groups: Groups::NONE,
         }
     }
@@ -85,7 +86,7 @@ proptest! {
                 header.encode(&mut encoded);
                 prop_assert_eq!(&encoded[..], bytes);
             }
-            Err(DecodeError::UnknownKind(kind)) => prop_assert!(kind == bytes[4] && !(1..=7).contains(&kind)),
+            Err(DecodeError::UnknownKind(kind)) => prop_assert!(kind == bytes[4] && !(1..=8).contains(&kind)),
             Err(error) => {
                 let kind = FrameKind::try_from(bytes[4]).expect("was known");
                 let allowed = limits.of(kind) as u64;
@@ -146,7 +147,8 @@ proptest! {
         }
         if let Ok((header, entries)) = ForwardHeader::decode(&bytes) {
             let names: usize = header.groups.iter().map(|name| 1 + name.len()).sum();
-            prop_assert_eq!(forward::FIXED_LEN + header.topic.len() + names + entries.len(), bytes.len());
+            let stamp = if header.stamp == 0 { 0 } else { 8 };
+            prop_assert_eq!(forward::FIXED_LEN + header.topic.len() + names + stamp + entries.len(), bytes.len());
             let mut frame = BytesMut::new();
             header.encode(entries.len(), &mut frame);
             frame.extend_from_slice(entries);
@@ -291,6 +293,7 @@ fn forward_body(list: &GroupList) -> BytesMut {
     let header = ForwardHeader {
         flags: forward::Flags::DIRECT.with(forward::Flags::REPORT),
         hops: 0,
+        stamp: 0,
         topic: "grüße",
         messages: 1,
         first_seq: 1,
@@ -334,7 +337,7 @@ fn damaged_forward_headers() {
         ForwardHeader::decode(&body).map(drop)
     };
     assert_eq!(decode(1, 0), Ok(()));
-    assert_eq!(decode(0, 1 << 6), invalid("forward flags", "are reserved"));
+    assert_eq!(decode(0, 0b100_0101), invalid("piece slot", "is not one byte"));
     assert_eq!(decode(0, 1), invalid("forward token", "does not fit the flags"));
     let token = forward::FIXED_LEN - 1 - PeerId::LEN - 8 - 4 - 8;
     assert_eq!(decode(token, 0), invalid("forward token", "does not fit the flags"));
@@ -367,8 +370,11 @@ fn damaged_headers() {
     let invalid = |field, problem| Err(DecodeError::Invalid { field, problem });
     let reserved = [invalid("publish flags", "are reserved"), invalid("deliver flags", "are reserved")];
     assert_eq!(both(|_| ()), [Ok(()), Ok(())]);
-    for bit in 5..8 {
-        assert_eq!(both(|body| body[0] = 1 << bit), reserved);
+    for bit in 5..7 {
+        assert_eq!(both(|body| body[0] = 1 << bit), [Ok(()), reserved[1].clone()]);
+    }
+    for flags in [0b11 << 5, 1 << 7] {
+        assert_eq!(both(|body| body[0] = flags), reserved);
     }
     assert_eq!(both(|body| body[1] = 1), reserved);
     let not_text = || invalid("topic", "is not UTF-8");

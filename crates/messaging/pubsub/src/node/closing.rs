@@ -35,6 +35,7 @@ impl Remote {
     pub fn discard_queue(self: &Arc<Self>) {
         let mut state = self.state.lock();
         for item in state.queue.drain() {
+            state.slots.abandon(&item);
             self.drop_locked(&mut state, &item, DropReason::NodeGone);
         }
         self.after_push(state);
@@ -51,7 +52,7 @@ impl Remote {
             let (topic, count, to) = match sent {
                 Sent::Run(item, _) => (&item.slice.run().topic, item.messages() as u64, &*item.to),
                 Sent::Abandoned(run) => (&run.topic, run.messages, &*run.to),
-                Sent::Control(_) => continue,
+                Sent::Control(_) | Sent::Piece(..) => continue,
             };
             if is_of_clients(topic) {
                 messages += count;

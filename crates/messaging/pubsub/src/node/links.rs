@@ -11,6 +11,7 @@ use sinew_wire::{Features, Refusal};
 use super::{CurrentLink, Remote, State};
 use crate::confirm::PendingAck;
 use crate::node::missed::MissedCounts;
+use crate::node::slots::Slots;
 use crate::node_queue::{Forwarded, RunSummary, Sent};
 use crate::subscriber::wake_all;
 
@@ -77,6 +78,8 @@ impl Remote {
                 rest.slice.awaited().inspect(|ack| ack.unknown(rest.expected()));
             }
         }
+        state.queue.forget_pieces();
+        state.slots = Slots::default();
         state.controls.clear();
         state.requested.resend();
         wake_all(state.release_all());
@@ -128,6 +131,8 @@ impl Remote {
                 Sent::Control(control) => controls.push_back(control),
                 Sent::Run(item, _) => self.count_lost(state, &item.into()),
                 Sent::Abandoned(run) => self.count_lost(state, &run),
+                // `set_away` has abandoned all slots.
+                Sent::Piece(..) => {}
             }
         }
         controls.append(&mut state.controls);
@@ -142,6 +147,7 @@ impl Remote {
         if state.backlog.closed || self.away.swap(true, Ordering::Relaxed) {
             return Vec::new();
         }
+        state.slots.abandon_all();
         let mut left = self.abandon_results(state);
         left.append(&mut state.queue.drain());
         state.link = None;

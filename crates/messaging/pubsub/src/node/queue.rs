@@ -1,11 +1,12 @@
 //! The queue for one other node. Runs leave in the order of their arrival, which is the cheapest, until the link falls
-//! behind. Then publishers take turns until the queue is empty.
+//! behind, or a run has a priority or leaves in pieces. Then publishers take turns until the queue is empty.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashSet;
-use sinew_core::{Budget, Limits};
+use sinew_connection::Capacity;
+use sinew_core::{Batch, Budget, Limits};
 use sinew_observe::DropReason;
 use sinew_topic::Pattern;
 
@@ -13,7 +14,13 @@ use crate::fair_queue::{FairQueue, Kind, TURN_BYTES};
 use crate::node_queue::{ArrivalQueue, Forwarded};
 
 /// The link has fallen behind when a run has waited this long.
-const BEHIND: Duration = Duration::from_millis(500);
+pub(super) const BEHIND: Duration = Duration::from_millis(500);
+
+/// A run may take this many times as long as the link's measured capacity suggests.
+const TRAVEL_MARGIN: f64 = 2.0;
+
+/// The link counts as overloaded for this long after a run was too late.
+const OVERLOAD: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct NodeQueue {
@@ -22,12 +29,13 @@ pub(super) struct NodeQueue {
     fair: Option<Box<FairQueue>>,
     /// The node's patterns whose direct subscriptions all have the policy `latest`.
     pub(super) latest: HashSet<Pattern>,
+    overloaded_until: Option<Instant>,
 }
 
 impl NodeQueue {
     /// The limits apply separately to droppable and to waiting runs.
     pub(super) fn new(limits: Limits) -> Self {
-        Self { arrivals: ArrivalQueue::new(limits), fair: None, latest: HashSet::new() }
+        Self { arrivals: ArrivalQueue::new(limits), fair: None, latest: HashSet::new(), overloaded_until: None }
     }
 
     /// Queues a droppable run. Evicted and replaced messages, which may be its own, go to `dropped`.
@@ -61,13 +69,80 @@ impl NodeQueue {
         }
     }
 
-    /// Takes up to `bytes` of the next run, but at least one message.
+    /// Takes up to `bytes` of the next run, but at least one message. The caller sends at most `piece` bytes of it.
     #[inline]
-    pub(super) fn pop(&mut self, bytes: usize) -> Option<Forwarded> {
+    pub(super) fn pop(&mut self, bytes: usize, piece: usize) -> Option<Forwarded> {
         let Some(fair) = &mut self.fair else { return self.arrivals.pop(bytes) };
-        let item = fair.pop(bytes);
+        let item = fair.pop(bytes, piece);
         self.fair.take_if(|fair| fair.messages() == 0);
         item
+    }
+
+    /// Takes back the run that has just left, because it has more pieces. Call [`Self::take_turns`] first.
+    pub(super) fn put_back(&mut self, item: Forwarded) {
+        self.fair.get_or_insert_default().put_back(item);
+    }
+
+    /// Makes the started runs begin again, for a node that has lost their pieces.
+    pub(super) fn forget_pieces(&mut self) {
+        if let Some(fair) = &mut self.fair {
+            fair.forget_pieces();
+        }
+    }
+
+    /// Whether to drop the run that has just left because of its time to live.
+    #[inline]
+    pub(super) fn is_too_late(&mut self, left: &Forwarded, link: Option<Capacity>, now: Instant) -> bool {
+        // The capacity of a new or idle link is underestimated, so it counts only once a run has really expired.
+        let is_overloaded = self.overloaded_until.is_some_and(|until| now < until);
+        let is_late = left.slice.is_expired(now) || (is_overloaded && self.would_expire(left, link, now));
+        if is_late {
+            self.overloaded_until = Some(now + OVERLOAD);
+        }
+        is_late
+    }
+
+    /// Whether the run that has just left is likely to expire on its way, while newer ones wait behind it.
+    ///
+    /// On an overloaded link, the oldest run that is still valid is always about to expire. If such runs were sent,
+    /// none would ever arrive in time.
+    fn would_expire(&self, left: &Forwarded, link: Option<Capacity>, now: Instant) -> bool {
+        let run = left.slice.run();
+        let Some((expires, link)) = run.expires.zip(link) else { return false };
+        let (newest, lanes) = match &self.fair {
+            Some(fair) => (fair.newest_beside(left), fair.started_beside(left) + 1),
+            None => (self.arrivals.newest(), 1),
+        };
+
+        // A run that is part of one burst with the newest has as good a chance.
+        let gain =
+            newest.map_or(Duration::ZERO, |item| item.slice.run().received.saturating_duration_since(run.received));
+        let needed = link.wait + (left.bytes() * lanes) as f64 / link.bytes_per_second;
+        !left.has_started()
+            && self.bytes() > link.piece
+            && gain > expires.saturating_duration_since(run.received) / 8
+            && expires.saturating_duration_since(now).as_secs_f64() < TRAVEL_MARGIN * needed
+    }
+
+    /// Removes the runs that are unwanted. Call [`Self::take_turns`] first.
+    pub(super) fn remove(&mut self, is_unwanted: impl Fn(&Forwarded) -> bool) -> Vec<Forwarded> {
+        self.fair.as_mut().map_or_else(Vec::new, |fair| fair.remove(is_unwanted))
+    }
+
+    /// All runs, in no particular order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Forwarded> {
+        self.arrivals.kinds().into_iter().flatten().chain(self.fair.iter().flat_map(|fair| fair.iter()))
+    }
+
+    pub(super) fn longest_wait(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.oldest().unwrap_or(now))
+    }
+
+    /// When the oldest of the runs that are next was published, not counting those in the background.
+    pub(super) fn oldest(&self) -> Option<Instant> {
+        let fronts = self.arrivals.kinds().into_iter().filter_map(|mut runs| runs.next());
+        let in_lanes = self.fair.as_ref().and_then(|fair| fair.waiting_since());
+        fronts.map(|item| item.slice.run().received).chain(in_lanes).min()
     }
 
     /// Whether it is time for [`Self::take_turns`], judging by the run that has just left.
@@ -93,7 +168,7 @@ impl NodeQueue {
 
     /// Empties it, in order.
     pub(super) fn drain(&mut self) -> Vec<Forwarded> {
-        std::iter::from_fn(|| self.pop(usize::MAX)).collect()
+        std::iter::from_fn(|| self.pop(usize::MAX, usize::MAX)).collect()
     }
 
     pub(super) const fn set_byte_limit(&mut self, bytes: usize) {

@@ -54,6 +54,8 @@ pub struct Handles {
     pub delivered: Counter,
     /// Messages written towards other nodes: one for each node that got it.
     pub forwarded: Counter,
+    /// Pieces of large messages written towards other nodes.
+    pub forwarded_pieces: Counter,
     /// Messages discarded because their id had been seen before.
     pub duplicates: Counter,
     /// Messages skipped because a subscription or another node wanted them less often. They are not drops.
@@ -134,6 +136,7 @@ impl Metrics {
             published: register(registry, "published", "Messages accepted from publishers"),
             delivered: register(registry, "delivered", "Messages written to subscribers, one for each subscription"),
             forwarded: register(registry, "forwarded", "Messages written to other nodes, one for each node"),
+            forwarded_pieces: register(registry, "forwarded_pieces", "Pieces of large messages written to other nodes"),
             duplicates: register(registry, "duplicates", "Messages suppressed because their id had been seen before"),
             thinned: register(registry, "thinned", "Messages skipped because subscribers wanted them less often"),
             thinning_topics: register(registry, "thinning_topics", "Topics being thinned, per subscription or node"),

@@ -7,7 +7,9 @@ mod interest;
 mod live;
 mod lost;
 mod overlooked;
+mod priorities;
 mod properties;
+mod spread;
 mod thin;
 
 use std::collections::BTreeMap;

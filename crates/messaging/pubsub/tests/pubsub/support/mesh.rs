@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sinew_connection::{Next, Outgoing, WriteBatch};
+use sinew_connection::{Capacity, Next, Outgoing, WriteBatch};
 use sinew_pubsub::{ForwardConfig, Inbound, NodeInterest, Overlooked, PubSub, PubSubConfig, Remote};
 use sinew_topic::Pattern;
 use sinew_wire::forward::ForwardHeader;
@@ -18,6 +18,8 @@ pub(crate) struct Mesh {
     pub(crate) now: Instant,
     /// The features of new links.
     pub(crate) features: Features,
+    /// What the links are measured to carry. `None` for fast ones.
+    pub(crate) capacity: Option<Capacity>,
 }
 
 pub(crate) struct Node {
@@ -65,7 +67,12 @@ impl Mesh {
             peers: Vec::new(),
             version: 0,
         };
-        let mut mesh = Self { nodes: (0..nodes).map(node).collect(), now: Instant::now(), features: Features::OURS };
+        let mut mesh = Self {
+            nodes: (0..nodes).map(node).collect(),
+            now: Instant::now(),
+            features: Features::OURS,
+            capacity: None,
+        };
         for a in 0..nodes {
             mesh.nodes[a].service.hub.set_node(node_id(a));
             mesh.nodes[a].peers.resize_with(nodes, || None);
@@ -186,6 +193,7 @@ impl Mesh {
         let now = self.now;
         let Some(outgoing) = self.peer(a, b).outgoing.clone() else { return false };
         let mut batch = WriteBatch::default();
+        batch.capacity = self.capacity;
         let next = outgoing.collect(now, &mut batch, max_bytes);
         assert!(!matches!(next, Next::Finish(_)), "{next:?}");
         let bytes: Vec<u8> = batch.chunks.iter().flat_map(|chunk| chunk.iter().copied()).collect();
@@ -228,6 +236,9 @@ impl Mesh {
                     let (header, entries) = ForwardHeader::decode(&body).expect("valid");
                     inbound.forward(header, entries.to_vec().into(), now)?;
                 }
+                // These links have no clocks, so a time to live is that of its run's header.
+                Some((FrameKind::Control, _)) => {}
+                Some((FrameKind::Piece, body)) => inbound.piece(&body, now)?,
                 Some((FrameKind::Mesh, body)) => inbound.control(MeshControl::decode(&body).expect("valid"), now)?,
                 other => panic!("{other:?}"),
             }

@@ -80,6 +80,7 @@ pub(crate) enum Seen {
 
 #[derive(Default)]
 pub(crate) struct Options {
+    pub(crate) priority: sinew_pubsub::Priority,
     pub(crate) wants: Option<Wants>,
     pub(crate) retain: bool,
     pub(crate) require_subscribers: bool,
@@ -184,9 +185,12 @@ impl Client {
             any_id: !options.ids.is_empty(),
             received: now,
             expires: options.ttl.map(|ttl| now + ttl),
+            suspended_ms: 0,
             retained: false,
             is_stored: false,
+            stamp: 0.into(),
             hops: 0,
+            priority: options.priority,
             ack: None,
             packed: if options.pack { sinew_wire::pack::pack(&entries).map(Bytes::from) } else { None },
             memory: self.budget.try_reserve(entries.len() + Run::OVERHEAD),
