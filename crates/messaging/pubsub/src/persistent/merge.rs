@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use sinew_core::Interval;
 use sinew_topic::Topic;
 use sinew_wire::Refusal;
 use sinew_wire::entry::Entries;
@@ -136,9 +137,12 @@ impl Hub {
         let stored = self.store(value, source, &mut state, now);
         if stored == Stored::Visibly && source != Source::CopyBeforeMessage {
             // These subscriptions began with an older value, and the publisher's node could not send them the message.
-            let mut slice = None;
+            let mut slices = [None, None];
             for subscription in route.direct.iter().filter(|subscription| subscription.spec.last) {
-                let slice = slice.get_or_insert_with(|| value.to_slice(&self.shared.budget, now));
+                // With an interval, the copy stands in for a message that the publisher's node is holding back.
+                let retained = source == Source::Repair || subscription.every() == Interval::ZERO;
+                let slice = &mut slices[usize::from(retained)];
+                let slice = slice.get_or_insert_with(|| value.to_message(retained, &self.shared.budget, now));
                 if !route.count_thinned(slice, subscription.thin(slice)) {
                     subscription.push([slice.clone()]);
                 }

@@ -156,6 +156,11 @@ impl Value {
     /// The message for a subscriber. It shares the value's bytes, but may outlive it, and so reserves queue memory
     /// if that leaves at least as much to others.
     pub(crate) fn to_slice(&self, budget: &Arc<Budget>, now: Instant) -> Slice {
+        self.to_message(true, budget, now)
+    }
+
+    /// As [`Self::to_slice`]. Unless it is `retained`, the subscriber takes it for a new message.
+    pub(crate) fn to_message(&self, retained: bool, budget: &Arc<Budget>, now: Instant) -> Slice {
         let Record { publisher, instance, seq, topic, entry, .. } = self.record();
         let topic = Topic::parse(topic).expect("a value has a valid topic");
         let any_headers = Entries::new(entry).any(|(_, entry)| !entry.headers.is_empty());
@@ -164,6 +169,6 @@ impl Value {
         let run = Run::new(topic, &Arc::new(Origin { peer: publisher, instance }), entries, summary, seq, now);
         let bytes = entry.len() + Run::OVERHEAD;
         let memory = (bytes <= budget.free() / 2).then(|| budget.try_reserve(bytes)).flatten();
-        Slice::whole(Arc::new(Run { retained: true, expires: self.expires(), memory, ..run }))
+        Slice::whole(Arc::new(Run { retained, expires: self.expires(), memory, ..run }))
     }
 }

@@ -1,26 +1,32 @@
 //! What the node calls to keep the values spreading.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
 use sinew_topic::Topic;
 use sinew_wire::PeerId;
-use sinew_wire::spread::Note;
+use sinew_wire::spread::{Cause, Note};
 use tokio::task::yield_now;
 use tokio::time::timeout_at;
 
 use super::held::Version;
+use super::outbox::Reason;
 use super::repairs::Offered;
 use super::state::{Contact, Replicas, Spread, is_gone};
 use crate::hub::{Hub, PubSub};
-use crate::retained::value::Value;
+use crate::retained::value::{Value, wall_clock};
+use crate::retained::values::Values;
 
 /// How often a node looks whether the messages ahead of a flush have left.
 const FLUSH_POLL: Duration = Duration::from_millis(100);
 
 /// How often it looks for requests that have no answer.
 const WANTED_POLL: Duration = Duration::from_secs(1);
+
+/// By this age, the neighbours have asked for an update whose message was dropped: a minute, in microseconds.
+const RECENT: u64 = 60_000_000;
 
 impl PubSub {
     /// Sets the nodes that keep persistent values. Returns the neighbours that are new or back, and so need a repair.
@@ -70,11 +76,24 @@ impl PubSub {
 
     /// Queues all copies that wait for room, so that a drain delivers them. The node passes on no further updates.
     pub fn hand_over_retained(&self, now: Instant) {
+        let remotes = self.remotes().into_iter();
+        let with_drops: Vec<_> =
+            remotes.filter(|remote| remote.stats().dropped > 0).map(|remote| remote.node()).collect();
+
         let mut spread = self.0.spread.lock();
         spread.is_closing = true;
 
         let read = self.0.reader(&spread);
-        spread.contacts.values_mut().for_each(|contact| contact.outbox.hand_over(&read, now));
+        let tables = Arc::clone(&spread.tables);
+        let recent = LazyCell::new(|| recently_set(&tables, self.node()));
+
+        for Contact { outbox, is_neighbour, .. } in spread.contacts.values_mut() {
+            // The neighbour would ask for the values of dropped messages only when this node has gone.
+            if *is_neighbour && with_drops.contains(&outbox.flight.remote.node()) {
+                recent.iter().for_each(|topic| _ = outbox.add(topic, Reason::Wanted(Cause::Repair)));
+            }
+            outbox.hand_over(&read, now);
+        }
     }
 }
 
@@ -125,6 +144,14 @@ impl Hub {
         }
         spread.repairs.deadline().or(spread.compare_at)
     }
+}
+
+/// The topics whose last update is recent, and was accepted by this node.
+fn recently_set(tables: &[Values], node: PeerId) -> Vec<Topic> {
+    let since = wall_clock().saturating_sub(RECENT);
+    let is_recent = move |value: &Value| value.stamp().node == node && value.stamp().time >= since;
+    let values = tables.iter().flat_map(|values| values.walk().select(is_recent));
+    values.filter_map(|value| Topic::parse(value.topic()).ok()).collect()
 }
 
 fn confirm_flush(contact: &mut Contact, now: Instant) -> Option<Instant> {

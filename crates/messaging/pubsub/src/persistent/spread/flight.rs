@@ -1,6 +1,6 @@
 //! Queues notes for another node, and keeps track of those that the node has not acknowledged.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -24,8 +24,12 @@ static TOPIC: LazyLock<Topic> = LazyLock::new(|| Topic::parse(NOTES).expect("is 
 /// One batch travels while the next one waits. More would only grow old in the queue.
 const MAX_BATCHES: usize = 2;
 
-/// Copies travel among the live messages only while they are too few to delay those.
-const MAX_PROMPT_BYTES: usize = 16 << 10;
+/// Copies travel among the live messages only while they are too few to delay those. The bytes allowed for that grow with
+/// what the node acknowledges within [`FAST`], and fall to the least when it takes longer than [`SLOW`].
+const FIRST_PROMPT_BYTES: usize = 64 << 10;
+const LEAST_PROMPT_BYTES: usize = 4 << 10;
+const MOST_PROMPT_BYTES: usize = 2 << 20;
+const FAST: Duration = Duration::from_millis(60);
 const SLOW: Duration = Duration::from_millis(250);
 
 /// The instances under which batches and single notes are sent. With one for both, a note would wait for the batches.
@@ -43,8 +47,7 @@ pub(super) struct Flight {
 struct Counts {
     batches: AtomicUsize,
     bytes: AtomicUsize,
-    /// The last acknowledgement took longer than [`SLOW`].
-    is_slow: AtomicBool,
+    prompt_bytes: AtomicUsize,
     work: Arc<Notify>,
 }
 
@@ -53,6 +56,8 @@ struct Tracked {
     entries: Bytes,
     is_batch: bool,
     queued: Instant,
+    /// Its own bytes, and the unacknowledged ones that it was queued behind.
+    in_flight: usize,
     counts: Arc<Counts>,
 }
 
@@ -64,8 +69,14 @@ impl AsRef<[u8]> for Tracked {
 
 impl Drop for Tracked {
     fn drop(&mut self) {
-        self.counts.is_slow.store(clock::now() > self.queued + SLOW, Relaxed);
         self.counts.bytes.fetch_sub(self.entries.len(), Relaxed);
+        let taken = clock::now().saturating_duration_since(self.queued);
+        if taken > SLOW {
+            self.counts.prompt_bytes.store(LEAST_PROMPT_BYTES, Relaxed);
+        } else if taken < FAST {
+            self.counts.prompt_bytes.fetch_max((4 * self.in_flight).min(MOST_PROMPT_BYTES), Relaxed);
+        }
+
         if self.is_batch && self.counts.batches.fetch_sub(1, Relaxed) >= MAX_BATCHES {
             self.counts.work.notify_one();
         }
@@ -75,7 +86,8 @@ impl Drop for Tracked {
 impl Flight {
     /// `work` is notified when there is room for a batch again.
     pub(super) fn new(remote: Arc<Remote>, shared: Arc<Shared>, work: Arc<Notify>) -> Self {
-        Self { remote, shared, counts: Arc::new(Counts { work, ..Counts::default() }) }
+        let counts = Arc::new(Counts { work, prompt_bytes: FIRST_PROMPT_BYTES.into(), ..Counts::default() });
+        Self { remote, shared, counts }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -87,8 +99,7 @@ impl Flight {
     }
 
     pub(super) fn may_send_promptly(&self, bytes: usize) -> bool {
-        self.counts.bytes.load(Relaxed) + bytes <= MAX_PROMPT_BYTES
-            && (self.is_empty() || !self.counts.is_slow.load(Relaxed))
+        self.counts.bytes.load(Relaxed) + bytes <= self.counts.prompt_bytes.load(Relaxed)
     }
 
     /// Sends a note ahead of the later messages of the publisher with this instance.
@@ -111,10 +122,13 @@ impl Flight {
     fn send(&self, notes: &[u8], instance: u64, priority: Priority, now: Instant) {
         let entries = entry_of(notes);
         let is_batch = priority == Priority::Background;
-        self.counts.bytes.fetch_add(entries.len(), Relaxed);
-        self.counts.batches.fetch_add(is_batch.into(), Relaxed);
+        let earlier = self.counts.bytes.fetch_add(entries.len(), Relaxed);
+        // A prompt message overtakes the batches.
+        let has_batches = self.counts.batches.fetch_add(is_batch.into(), Relaxed) > 0;
+        let in_flight = entries.len() + if has_batches { 0 } else { earlier };
 
-        let entries = Bytes::from_owner(Tracked { entries, is_batch, queued: now, counts: Arc::clone(&self.counts) });
+        let entries =
+            Bytes::from_owner(Tracked { entries, is_batch, queued: now, in_flight, counts: Arc::clone(&self.counts) });
         if let Some(message) = message(TOPIC.clone(), entries, instance, priority, &self.shared, now) {
             self.remote.push(message);
         }

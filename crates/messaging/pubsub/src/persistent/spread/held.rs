@@ -64,7 +64,7 @@ impl Held {
     /// Returns `false` if it is full.
     pub(super) fn add(&mut self, version: &Version, memory: Reservation) -> bool {
         match self.next.get(&version.topic) {
-            Some((old, _)) if old.stamp >= version.stamp => {}
+            Some((old, _)) if (old.stamp, old.value.is_some()) >= (version.stamp, version.value.is_some()) => {}
             None if self.next.len() >= MAX_TOPICS => return false,
             _ => _ = self.next.insert(version.topic.clone(), (version.clone(), memory)),
         }

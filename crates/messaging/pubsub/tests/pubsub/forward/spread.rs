@@ -85,12 +85,12 @@ async fn a_node_that_is_behind_gets_only_the_newest_version() {
     let mut mesh = ring(2);
     let mut publisher = mesh.nodes[0].service.client(1);
     for version in 10..50 {
-        retain(&mut publisher, "v.map", &version.to_string().repeat(25_000));
+        retain(&mut publisher, "v.map", &version.to_string().repeat(50_000));
         advance(&mesh);
     }
 
     // Two versions were queued before the link was known to be behind.
-    assert_eq!(run(&mut mesh, 2) / 50_000, 3);
+    assert_eq!(run(&mut mesh, 2) / 100_000, 3);
     assert!(follow(&mesh, 1).payloads(1)[0].starts_with("49"));
 }
 
@@ -222,6 +222,22 @@ async fn a_closing_node_hands_over_the_copies_that_wait_for_room() {
     mesh.nodes[0].service.hub.hand_over_retained(mesh.now);
     mesh.settle();
     assert_all_have(&mesh, 20);
+}
+
+#[tokio::test]
+async fn a_closing_node_hands_over_the_values_of_dropped_messages() {
+    let mut mesh = ring(2);
+    let subscriber = follow(&mesh, 1);
+    mesh.join();
+    retain(&mut mesh.nodes[0].service.client(1), "v.a", "1");
+    mesh.remote(0, 1).discard_queue();
+    advance(&mesh);
+
+    mesh.nodes[0].service.hub.hand_over_retained(mesh.now);
+    mesh.settle();
+    mesh.remove(0);
+    advance(&mesh);
+    assert_eq!(subscriber.payloads(1), ["1"]);
 }
 
 #[tokio::test]
