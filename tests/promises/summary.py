@@ -166,6 +166,12 @@ def text(history: History, violations: list[Violation]) -> str:
         tables.append(table([["copy", "owed", "found", "missed"], *rows]))
     if history.peers.programs:
         tables.append(peers(history))
+    if holdings := history.peers.holdings:
+        counts = [len(history.peers.values), sum(map(len, history.peers.versions.values())), len(holdings), len(holdings[-1].values)]
+        tables.append(table([["values", "set", "received", "nodes read", "topics"], ["retained", *counts]]))
+    if history.peers.feeds:
+        feeds = [[topic, feed.sent, len(feed.numbers), feed.missed] for topic, feed in sorted(history.peers.feeds.items())]
+        tables.append(table([["thin link", "sent", "received", "reported"], *feeds]))
     if history.sessions:
         tables.append(sessions(history))
     if history.values:

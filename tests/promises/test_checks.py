@@ -29,7 +29,7 @@ from .history import (
     Value,
     Write,
 )
-from .peers.records import Change, Inbox, Message, Peers, Program, Question, Revocation, Sighting, Suspend
+from .peers.records import Burst, Change, Feed, Holding, Inbox, Message, Peers, Program, Question, Revocation, Sighting, Suspend
 from .setups import Setup
 
 
@@ -620,3 +620,42 @@ class Checks(unittest.TestCase):
 
         history.peers.programs["script"].has_saved_key = False
         self.expect(history, in_vain)
+
+    def test_each_node_has_the_last_retained_value(self) -> None:
+        for publisher, events, is_owed in [("laptop", ["partition"], True), ("script", ["quiet-minute"], True), ("script", ["partition"], False)]:
+            history = peers_with(*events)
+            history.peers.messages = []
+            history.peers.values = [Message(publisher, "s", "old", 11, 11), Message(publisher, "s", "new", 12, 12)]
+            history.peers.holdings = [Holding("robot", 30, {"s": "new"})]
+            self.expect(history)
+
+            history.peers.holdings = [Holding("robot", 30, {"s": "old"})]
+            self.expect(history, *["lacks a retained value"] * is_owed)
+
+    def test_the_versions_of_a_retained_value_only_rise(self) -> None:
+        history = History(peers=Peers(values=[Message("laptop", "s", "old", 1, 1), Message("laptop", "s", "new", 2, 2)]))
+        history.peers.versions["robot"] = ["old", "new"]
+        self.expect(history)
+
+        for versions in (["new", "old"], ["new", "new"]):
+            history.peers.versions["robot"] = versions
+            self.expect(history, "got a retained value twice or after a newer one")
+
+    def test_a_busy_pool_uses_all_its_workers(self) -> None:
+        def calling(answered: str, *errors: str) -> History:
+            return History(peers=Peers(bursts=[Burst("server", 1, ["a", "b"], dict.fromkeys(answered, 1), list(errors))]))
+
+        self.expect(calling("ab"))
+        self.expect(calling("a"), "a worker gets no call while calls wait")
+        self.expect(calling("abc"), "a worker outside the realm gets a call")
+        self.expect(calling("ab", "Overloaded"), "a call to the pool fails without a fault")
+
+    def test_the_counts_of_the_camera_add_up(self) -> None:
+        def viewing(numbers: list[int], missed: int) -> History:
+            return History(peers=Peers(feeds={"frames": Feed(3, numbers, missed)}))
+
+        self.expect(viewing([0, 2], 1))
+        self.expect(viewing([0, 2], 0), "received plus reported differs from sent")
+        self.expect(viewing([0, 2], 2), "received plus reported differs from sent")
+        self.expect(viewing([2, 2], 1), "received twice or out of order")
+        self.expect(viewing([], 3), "nothing crosses the thin link")

@@ -1,7 +1,7 @@
 """Which faults may have hit what a peer did."""
 
 from ..history import Event, History
-from ..peers.records import Message, Program, Question
+from ..peers.records import CALM_EVENTS, Message, Program, Question
 
 # How long a message may be on its way after its publisher is done with it.
 FLIGHT_SECS = 3
@@ -15,7 +15,7 @@ def faults_between(history: History, program: Program, began: float, ended: floa
 
     # A script's node may still be joining, so a fault at its start counts too.
     began = program.began if program.is_script else began
-    return [event for event in history.events if event.name != "rest" and event.began <= ended and began <= event.recovered]
+    return [event for event in history.events if event.name not in CALM_EVENTS and event.began <= ended and began <= event.recovered]
 
 
 def due(history: History, message: Message) -> float:

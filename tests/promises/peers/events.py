@@ -1,13 +1,20 @@
-"""The faults. Each function returns when its fault is over."""
+"""The faults, and the events in which nothing fails. Each function returns when its event is over."""
 
 import random
 from collections.abc import Callable
 
+from ..checks import peer_camera
 from ..history import now
+from .audit import audit_values
 from .internet import heal, split_off
-from .records import Suspend
-from .roles import HUB, LAPTOP, RESIDENTS, VISITORS
+from .records import Burst, Feed, Suspend
+from .roles import CAMERA, HUB, LAPTOP, RESIDENTS, SERVER, VIEWER, VISITORS
 from .world import World
+
+DROPOUT_SECS = 2
+FILM_SECS = 40
+# For the backlog of the thin link, and the reports of what was dropped from it.
+BACKLOG_SECS = 60
 
 
 def outage_secs(chance: random.Random) -> float:
@@ -73,6 +80,54 @@ def suspend(world: World, chance: random.Random) -> None:
         world.history.peers.suspends.append(Suspend(laptop.resident.program.name, began, now()))
 
 
+def dropouts(world: World, chance: random.Random) -> None:
+    """The camera sends more than its link carries, and the link keeps dropping out. As the only event, it lasts for the whole run."""
+    camera = world.machines[CAMERA]
+    feeds = world.history.peers.feeds
+    if not feeds:
+        world.order([world.machines[VIEWER]], "view")
+
+    secs = max(FILM_SECS, world.options.seconds if world.options.events == ["dropouts"] else 0)
+    end = now() + secs
+    camera.resident.order("film", secs)
+    while now() < end:
+        world.wait(chance.uniform(5, 12))
+        camera.tell("drops out")
+        split_off([camera.site])
+        world.wait(DROPOUT_SECS)
+        heal()
+
+    for topic, sent in world.answers([camera])[0].items():
+        feed = feeds.setdefault(topic, Feed())
+        feed.sent = sent
+        feed.ended = now()
+
+    world.wait_while(lambda: any(peer_camera.check(world.history)), BACKLOG_SECS, every=1)
+
+
+def pool(world: World, chance: random.Random) -> None:
+    """The server keeps more calls open than there are workers. Each long-lived program is a worker with one slot."""
+    caller = world.machines[SERVER]
+    workers = [machine.resident.program.name for machine in world.residents]
+    began = now()
+
+    [answer] = world.order([caller], "call-pool", workers)
+    world.history.peers.bursts.append(Burst(caller.resident.program.name, began, workers, **answer))
+    caller.tell(f"has had answers from {len(answer['answers'])} of {len(workers)} workers")
+
+
+def quiet_minute(world: World, chance: random.Random) -> None:
+    """No program does anything, so that idle connections close and NATs forget them. Then all work resumes at once."""
+    world.stop_work()
+    audit_values(world)
+    world.wait(60)
+
+    resumed = now()
+    world.working.touch()
+    pool(world, chance)
+    world.wait_for("messages to flow", lambda: world.silent_paths(resumed))
+
+
 def rest(world: World, chance: random.Random) -> None:
     """Nothing fails."""
 
@@ -82,5 +137,8 @@ EVENTS: dict[str, Callable[[World, random.Random], None]] = {
     "partition": partition,
     "restart-hub": restart_hub,
     "suspend": suspend,
+    "dropouts": dropouts,
+    "pool": pool,
+    "quiet-minute": quiet_minute,
     "rest": rest,
 }

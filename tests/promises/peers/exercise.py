@@ -12,8 +12,10 @@ from ..checks._faults import FLIGHT_SECS
 from ..exercise import noting_failure, say_cpu_use, schedule
 from ..history import Event, History, now
 from ..rig.cluster import panics
+from .audit import audit_values
 from .events import EVENTS
 from .milestones import add_device, revoke, switch_off
+from .records import CALM_EVENTS
 from .roles import VISITORS
 from .world import World
 
@@ -45,7 +47,7 @@ def happening(world: World, name: str) -> Iterator[None]:
     yield
     event.ended = now()
 
-    if name != "rest":
+    if name not in CALM_EVENTS:
         world.wait_for("the nodes to stay in touch", lambda: recover(world))
         say(f"{now():6.1f} s  the peers have recovered")
     event.recovered = now()
@@ -103,6 +105,8 @@ def exercise(run: Run, options: argparse.Namespace) -> History:
         world.create()
         with noting_failure(history):
             work(world, options)
+            world.stop_work()
+            audit_values(world)
 
         world.stop_work()
         world.wait_while(lambda: any(peer_messages.check(history)) or any(peer_suspends.check(history)), LAST_WAIT_SECS, every=1)

@@ -51,6 +51,9 @@ class Site:
         if role.delay_secs:
             script([], *(f"ip rule add {end} {self.subnet} lookup {DELAY_TABLE} pref 20" for end in ("from", "to")))
 
+        if role.uplink:
+            script(self.edge, f"tc qdisc add dev eth0 root tbf rate {role.uplink} burst 16k latency 50ms")
+
         self.plug_in()
 
     @property

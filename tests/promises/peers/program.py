@@ -2,10 +2,12 @@
 
 import argparse
 import asyncio
+import collections
 import contextlib
 import itertools
 import json
 import logging
+import os
 import pathlib
 import random
 import signal
@@ -23,11 +25,23 @@ STUCK_SECS = 90
 POLL_SECS = 0.5
 RESTART_SECS = 15
 
+POOL = "peer.work"
+WORK_SECS = 1
+# The retained values have all arrived when none has come for this long.
+VALUES_SECS = 1
+# The camera's topics, each with its messages per second, their size and their options.
+FEEDS: dict[str, tuple[int, int, dict[str, Any]]] = {
+    "camera.frames": (5, 200_000, {"priority": 50}),
+    "camera.position": (10, 100, {}),
+    "camera.steering": (10, 100, {"ttl": 0.2}),
+}
+
 
 class Program:
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
         self.numbers = itertools.count()
+        self.filmed: collections.Counter[str] = collections.Counter()
 
     def now(self) -> float:
         """The checker's time, from a clock that goes on during a suspend."""
@@ -53,7 +67,20 @@ class Program:
 
         topic = self.options.topic
         payload = f"{self.options.name} {step} {next(self.numbers)}"
+        if step == "retain":
+            topic = self.status_topic()
+            await self.attempt("value", retain(client, topic, payload), topic=topic, payload=payload)
+            return
+
         await self.attempt("message", PUBLISHES[step](client, topic, payload), topic=topic, payload=payload, is_acked=step == "acked")
+
+    def status_topic(self) -> str:
+        """Only the publishers' values have subscribers. The other values must spread without a message."""
+        options = self.options
+        if options.steps:
+            return f"status.script.{options.name}"
+
+        return f"status.{'followed' if 'publish' in options.duties else 'unfollowed'}.{options.topic}"
 
     async def repeat(self, client: sinew.Client, steps: list[str], pause: Callable[[], float]) -> None:
         for step in itertools.cycle(steps):
@@ -72,6 +99,51 @@ class Program:
                 self.tell("lagged", topic=topic, count=event.missed, at=self.now())
             elif isinstance(event, sinew.Resumed):
                 self.tell("resumed", topic=topic, at=self.now())
+
+    async def follow_values(self, subscription: sinew.Subscription) -> None:
+        async for event in subscription.events():
+            if isinstance(event, sinew.Message):
+                self.tell("version", payload=event.text)
+
+    async def work(self, _: bytes) -> str:
+        await asyncio.sleep(WORK_SECS)
+        return str(self.options.name)
+
+    async def film(self, client: sinew.Client, topic: str, secs: float) -> None:
+        rate, size, options = FEEDS[topic]
+        picture = os.urandom(size)
+        began = self.now()
+
+        for turn in range(int(secs * rate)):
+            await asyncio.sleep(began + turn / rate - self.now())
+            await client.publish(topic, self.filmed[topic].to_bytes(4) + picture, **options)
+            self.filmed[topic] += 1
+
+    async def view(self, topic: str, subscription: sinew.Subscription) -> None:
+        async for event in subscription.events():
+            if isinstance(event, sinew.Message):
+                self.tell("viewed", topic=topic, number=int.from_bytes(event.payload[:4]))
+            elif isinstance(event, sinew.Lagged):
+                self.tell("not-viewed", topic=topic, count=event.missed)
+
+    async def obey(self, client: sinew.Client, tasks: asyncio.TaskGroup) -> None:
+        """Carries out the order that the checker has just written."""
+        match json.loads(self.options.order_file.read_text()):
+            case ["read-values"]:
+                self.tell("answer", values=await read_values(client))
+            case ["call-pool", workers]:
+                self.tell("answer", **await call_pool(client, workers))
+            case ["film", secs]:
+                await asyncio.gather(*(self.film(client, topic, secs) for topic in FEEDS))
+                self.tell("answer", **self.filmed)
+            case ["view"]:
+                for topic in FEEDS:
+                    subscription = await client.subscribe(topic, policy="latest" if topic == "camera.frames" else None)
+                    tasks.create_task(self.view(topic, subscription))
+
+                while (await client.settle(DEADLINE_SECS)).missing:
+                    await asyncio.sleep(POLL_SECS)
+                self.tell("answer")
 
     async def watch_members(self, client: sinew.Client) -> None:
         known = None
@@ -105,8 +177,15 @@ class Program:
         options = self.options
         chance = random.Random(f"{options.seed}/{options.name}")
         await client.serve(SERVICE, version)
+        await client.serve(POOL, self.work, concurrency=1)
+        await self.do(client, "retain")
 
         async with asyncio.TaskGroup() as tasks:
+            asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, lambda: tasks.create_task(self.obey(client, tasks)))
+            tasks.create_task(self.repeat(client, ["retain"], lambda: 2 / options.rate if "publish" in options.duties else 45))
+            if "subscribe" in options.duties:
+                tasks.create_task(self.follow_values(await client.subscribe("status.followed.>", last_values=True)))
+
             for topic in options.topics if "subscribe" in options.duties else []:
                 tasks.create_task(self.read(topic, await client.subscribe(topic)))
                 self.tell("subscribed", topic=topic)
@@ -178,6 +257,41 @@ async def acked(client: sinew.Client, topic: str, payload: str) -> dict[str, Any
     return {"is_complete": report.complete, "delivered": report.delivered, "report": str(report)}
 
 
+async def retain(client: sinew.Client, topic: str, payload: str) -> dict[str, Any]:
+    await client.publish(topic, payload, retain=True)
+    await client.flush()
+    return {}
+
+
+async def read_values(client: sinew.Client) -> dict[str, str]:
+    values = {}
+    async with client.subscribe("status.>", last_values=True) as subscription:
+        with contextlib.suppress(TimeoutError):
+            while True:
+                message = await asyncio.wait_for(subscription.next(), VALUES_SECS)
+                values[message.topic] = message.text
+
+    return values
+
+
+async def call_pool(client: sinew.Client, workers: list[str]) -> dict[str, Any]:
+    """Keeps two calls open for each worker, until all workers have answered."""
+    answers: collections.Counter[str] = collections.Counter()
+    errors: list[str] = []
+    end = time.monotonic() + DEADLINE_SECS
+
+    async def keep_calling() -> None:
+        try:
+            while time.monotonic() < end and not answers.keys() >= set(workers):
+                answer = await client.call(POOL, timeout=DEADLINE_SECS)
+                answers[answer.decode()] += 1
+        except sinew.Error as error:
+            errors.append(f"{type(error).__name__}: {error}")
+
+    await asyncio.gather(*(keep_calling() for _ in range(2 * len(workers))))
+    return {"answers": answers, "errors": errors}
+
+
 async def call(client: sinew.Client) -> dict[str, Any]:
     await client.call(SERVICE, timeout=DEADLINE_SECS)
     return {}
@@ -214,11 +328,12 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--invite", help="the path or the text of a join file")
     parser.add_argument("--bootstrap")
     parser.add_argument("--no-mdns", action="store_true")
-    parser.add_argument("--steps", nargs="*", choices=[*PUBLISHES, *QUESTIONS], help="be a script, which does these and exits")
+    parser.add_argument("--steps", nargs="*", choices=[*PUBLISHES, *QUESTIONS, "retain"], help="be a script, which does these and exits")
     parser.add_argument("--duties", nargs="*", choices=["publish", "subscribe", "ask", "greet"], default=[])
     parser.add_argument("--topics", nargs="*", help="those that it subscribes to")
     parser.add_argument("--others", type=int, default=0, help="how many nodes must know it before it has settled")
     parser.add_argument("--while-exists", type=pathlib.Path, help="it publishes and asks only while this file exists")
+    parser.add_argument("--order-file", type=pathlib.Path, help="read on SIGUSR1")
     parser.add_argument("--rate", type=float, default=1)
     parser.add_argument("--seed", type=int, default=0)
     return parser.parse_args()

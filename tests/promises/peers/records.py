@@ -2,12 +2,15 @@
 
 import math
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, NamedTuple
 
 # The programs on the host `desk` form a realm of their own, which no fault reaches.
 Realm = Literal["fleet", "desk"]
 # Where a node finds its first member: at the invite's host, on its own host, on the LAN, or at the address of an embedded node or of the relay.
 Way = Literal["invite", "host", "mdns", "bootstrap", "relay"]
+
+# The events in which nothing fails, so that they excuse nothing.
+CALM_EVENTS = ("rest", "pool", "quiet-minute")
 
 
 @dataclass
@@ -114,6 +117,37 @@ class Revocation:
     ended: float = math.inf
 
 
+class Holding(NamedTuple):
+    """The retained values that a new subscription got, by topic."""
+
+    program: str
+    at: float
+    values: dict[str, str]
+
+
+@dataclass
+class Burst:
+    """One program has kept more calls open than the pool has workers."""
+
+    caller: str
+    began: float
+    workers: list[str]
+    # The number of calls that each worker has answered.
+    answers: dict[str, int]
+    errors: list[str]
+
+
+@dataclass
+class Feed:
+    """One topic of the camera."""
+
+    sent: int = 0
+    # Of the messages that the viewer has received.
+    numbers: list[int] = field(default_factory=list)
+    missed: int = 0
+    ended: float = 0
+
+
 @dataclass
 class Peers:
     programs: dict[str, Program] = field(default_factory=dict)
@@ -124,6 +158,12 @@ class Peers:
     sightings: list[Sighting] = field(default_factory=list)
     changes: list[Change] = field(default_factory=list)
     revocations: list[Revocation] = field(default_factory=list)
+    # The retained messages, and the payloads that each subscriber to them has got.
+    values: list[Message] = field(default_factory=list)
+    versions: dict[str, list[str]] = field(default_factory=dict)
+    holdings: list[Holding] = field(default_factory=list)
+    bursts: list[Burst] = field(default_factory=list)
+    feeds: dict[str, Feed] = field(default_factory=dict)
 
     def revoked_at(self, program: str) -> float:
         return next((one.began for one in self.revocations if one.device == self.programs[program].device), math.inf)

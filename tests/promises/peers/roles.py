@@ -26,6 +26,8 @@ class Role(NamedTuple):
     is_on_lan: bool = False
     # The name of the device's own invite. All other roles share the secret from `sinew realm new`.
     device: str = ""
+    # The rate at which it can send, for tc. Empty for no limit.
+    uplink: str = ""
 
     @property
     def host(self) -> str:
@@ -49,6 +51,12 @@ LAPTOP = Role("laptop.1", "home", 0.015, duties=("publish", "subscribe"), way="r
 SHARED_HOST = Role("robot.5")
 BOOTSTRAP = Role("robot.6", has_data_dir=False)
 
+# It keeps the pool of workers busy.
+SERVER = Role("server.1", is_daemon=True, duties=("publish", "ask"))
+# Its frames need 8 Mbit/s.
+CAMERA = Role("camera.1", delay_secs=0.02, uplink="5mbit")
+VIEWER = Role("viewer.1", has_data_dir=False)
+
 # The two programs of the device that is revoked.
 TABLET = [
     Role("tablet.1", "home", 0.015, duties=("subscribe", "ask"), way="relay", device="tablet"),
@@ -61,7 +69,7 @@ CLONE = Role("clone.1", duties=("publish", "subscribe", "ask"), has_data_dir=Fal
 RESIDENTS = [
     HUB,
     LAPTOP,
-    Role("server.1", is_daemon=True, duties=("publish", "ask")),
+    SERVER,
     Role("gateway.1", "home", 0.015, is_daemon=True, duties=("subscribe",), way="relay"),
     Role("robot.1", duties=("subscribe",)),
     Role("robot.2", "home", 0.015, duties=("publish", "ask")),
@@ -71,8 +79,10 @@ RESIDENTS = [
     BOOTSTRAP,
     Role("robot.7", is_on_lan=True),
     Role("robot.8", is_on_lan=True, has_data_dir=False),
-    *(Role(f"robot.{number}", has_data_dir=number % 2 == 1) for number in range(9, 18)),
-    Role("robot.18", "home", 0.015),
+    *(Role(f"robot.{number}", has_data_dir=number % 2 == 1) for number in range(9, 16)),
+    Role("robot.16", "home", 0.015),
+    CAMERA,
+    VIEWER,
     *TABLET,
 ]
 

@@ -6,7 +6,7 @@ from typing import Any
 from suite.process import Process, Run
 
 from ..history import History, Violation, now
-from .records import Inbox, Message, Program, Question, Sighting
+from .records import Feed, Inbox, Message, Program, Question, Sighting
 
 
 class Running:
@@ -19,9 +19,12 @@ class Running:
         # Whether its embedded node has started, or has failed to.
         self.has_tried = False
         self.bytes_read = 0
+        self.order_file = run.scratch / f"{program.name}.order"
+        # The answer to the last order, once it has come.
+        self.answer: dict[str, Any] | None = None
 
         history.peers.programs[program.name] = program
-        self.process = Process(command, run.scratch, label=f"peer-{program.name}-")
+        self.process = Process([*command, "--order-file", self.order_file], run.scratch, label=f"peer-{program.name}-")
         run.stack.callback(self.discard)
 
     def poll(self) -> bool:
@@ -79,9 +82,25 @@ class Running:
                 peers.messages.append(Message(name, **fields))
             case "question":
                 peers.questions.append(Question(name, **fields))
+            case "value":
+                peers.values.append(Message(name, **fields))
+            case "version":
+                peers.versions.setdefault(name, []).append(fields["payload"])
+            case "viewed":
+                peers.feeds.setdefault(fields["topic"], Feed()).numbers.append(fields["number"])
+            case "not-viewed":
+                peers.feeds.setdefault(fields["topic"], Feed()).missed += fields["count"]
+            case "answer":
+                self.answer = fields
             case "closed":
                 self.program.discarded = fields.get("discarded", 0)
                 self.program.close_error = fields.get("error", "")
+
+    def order(self, name: str, *arguments: object) -> None:
+        """Makes a long-lived program that has settled do something once."""
+        self.answer = None
+        self.order_file.write_text(json.dumps([name, *arguments]))
+        self.process.signal("SIGUSR1")
 
     def fail(self, what: str, at: float, detail: str) -> None:
         self.history.failures.append(Violation(self.program.name, what, at, detail))

@@ -9,7 +9,7 @@ from .machine import Machine
 from .running import Running
 
 # Each step is the first in one script, where it meets a node that is still joining. A publish is also the last, where it meets the exit.
-STEPS = [("plain",), ("lookup", "acked"), ("acked",), ("gather",), ("call", "plain")]
+STEPS = [("plain",), ("lookup", "acked"), ("acked",), ("gather", "retain"), ("call", "plain")]
 # Longer than the deadlines of two steps, of joining and of closing.
 STUCK_SECS = 150
 SPREAD_SECS = 0.5

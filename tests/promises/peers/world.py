@@ -5,7 +5,7 @@ import math
 import random
 import time
 from collections.abc import Callable, Iterator
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from suite.process import Failed, Run
 
@@ -74,6 +74,16 @@ class World:
     def wait_for(self, what: str, obstacles: Callable[[], list[str]]) -> None:
         if remaining := self.wait_while(obstacles, PATIENCE_SECS, every=0.5):
             raise Failed(f"waited {PATIENCE_SECS} s in vain for {what}: {'; '.join(remaining[:8])}")
+
+    def order(self, machines: list[Machine], name: str, *arguments: object) -> list[dict[str, Any]]:
+        for machine in machines:
+            machine.resident.order(name, *arguments)
+
+        return self.answers(machines)
+
+    def answers(self, machines: list[Machine]) -> list[dict[str, Any]]:
+        self.wait_for("the answers to an order", lambda: [machine.role.name for machine in machines if machine.resident.answer is None])
+        return [machine.resident.answer or {} for machine in machines]
 
     def create(self) -> None:
         first = self.machines[FIRST]
