@@ -152,6 +152,22 @@ def test_large_writes_are_paced(node: Node, name: str, tmp_path: Any, rate: int,
         camera.ok(f"PUT /kv/{name}/a", "x" * 2 * rate)
 
 
+@pytest.mark.parametrize(("rate", "size"), [(200_000, 600_000), (50_000, 125_000)])
+def test_large_arguments_are_paced(node: Node, name: str, tmp_path: Any, rate: int, size: int) -> None:
+    camera, worker = logins(node, name, f"rate={rate}")
+    (tmp_path / "photo").write_bytes(os.urandom(size))
+
+    with node.running("serve", name, "--exec", "wc -c", worker.identity) as provider:
+        assert provider.stdout.readline()
+        began = time.monotonic()
+        for _ in range(2):
+            done = camera.cli(f"call {name} --file {tmp_path}/photo")
+            assert done.stdout.split() == [b"%d" % size], done.stderr
+
+    unpaid = rate + min(size, 128 << 10)
+    assert time.monotonic() - began > (2 * size - unpaid) / rate - 0.2, "a busy machine only takes longer"
+
+
 async def test_nats_and_mqtt_clients_share_the_rate_and_lose_nothing(node: Node, name: str, mqtt: Any, connect: Connect) -> None:
     greedy, other = logins(node, name, "rate=10kB")
     subscriber = mqtt(node, login=other.pair)

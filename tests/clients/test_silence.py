@@ -83,6 +83,22 @@ def test_an_idempotent_call_moves_on(nodes, silent):
         assert answer(call) == b"x"
 
 
+@pytest.mark.parametrize("silent", ["provider", "node"])
+def test_the_answer_of_a_silent_provider_still_counts(nodes, silent):
+    near, far = nodes.mesh(2, IMPATIENT, listen=())
+    retry = nodes.home / "retry"
+    with open_call(near, far, "--idempotent") as (provider, call), near.running("serve", "slow", "--exec", f"touch {retry}; sleep 600") as other:
+        other.stdout.readline()
+        paused = provider if silent == "provider" else far.process
+        pause(paused)
+        wait_until(retry.exists, "the call is repeated")
+
+        paused.send_signal(signal.SIGCONT)
+        (nodes.home / "hold").unlink()
+        assert answer(call) == b"first"
+        assert (nodes.home / "runs").read_text() == "\n"
+
+
 def test_a_dead_member_of_a_queue_group_gets_no_share(nodes):
     node = nodes.node(listen=("quic",))
     member = [SINEW, "sub", "jobs", "--queue=w", "--server", node.url("quic")]

@@ -240,6 +240,7 @@ pub struct Request<'a> {
     /// The initial credit for data frames towards the caller, in bytes.
     pub window: u32,
     /// With [`Strategy::All`]: stop after this many answers, or wait for all if 0. Otherwise see [`ENDLESS`].
+    /// Between nodes with [`crate::Features::NODES_0_1_6`], any other value but 0 is a hash of the call's sticky key.
     pub answers: u16,
     /// The procedure, not yet validated as a name.
     pub name: &'a str,

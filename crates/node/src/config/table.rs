@@ -380,7 +380,7 @@ declare! {
         provider_concurrency: usize = 64, COUNT in 1..=1_024;
         /// Calls queued in arrival order per provider.
         provider_queue: usize = 1_000, COUNT in 1..;
-        /// Calls queued beyond `provider_queue`. At this limit the lowest priority is dropped first, then the oldest.
+        /// Calls queued beyond `provider_queue`. At this limit the lowest priority is dropped first.
         provider_overflow: usize = 10_000, COUNT;
         /// A provider that answers no ping for this long gets no new calls, and its idempotent calls are retried.
         provider_silence: Duration = secs(2), TIME in millis(500)..=DAY;

@@ -71,6 +71,12 @@ pub enum Notice<'a> {
         /// How many slots are occupied in this way. The number replaces that of the previous notice.
         slots: u32,
     },
+    /// Kind 8, from the provider's node, only to nodes of 0.1.6 or later: the provider of an idempotent call does not
+    /// answer pings. The call stays open, and the caller's node may also send it to another provider.
+    Silent {
+        /// Number of the call on this link.
+        call: u64,
+    },
 }
 
 impl<'a> Notice<'a> {
@@ -107,6 +113,7 @@ impl<'a> Notice<'a> {
             5 => Self::Offer { instance: subject, slots: count, after_ms: millis, name },
             6 => Self::Decline { instance: subject, slots: count },
             7 => Self::Held { lease: subject as u32, slots: count },
+            8 => Self::Silent { call: subject },
             _ => return Err(DecodeError::invalid("call notice", "is of an unknown kind")),
         };
 
@@ -140,6 +147,7 @@ impl<'a> Notice<'a> {
             Self::Offer { instance, slots, after_ms, name } => (5, instance, slots, after_ms, name),
             Self::Decline { instance, slots } => (6, instance, slots, 0, ""),
             Self::Held { lease, slots } => (7, lease as u64, slots, 0, ""),
+            Self::Silent { call } => (8, call, 0, 0, ""),
         }
     }
 }

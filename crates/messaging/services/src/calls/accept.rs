@@ -14,11 +14,13 @@ use tracing::debug;
 
 use crate::calls::entry::{Caching, CallEntry, CallRoute, Endless, ReplyTo};
 use crate::calls::id::CallId;
-use crate::calls::link::{CallLink, PeerKind};
+use crate::calls::link::CallLink;
+use crate::calls::pace;
 use crate::calls::provider::{Applicant, LocalProvider};
 use crate::calls::replies::{BUSY_MS, OUT_OF_MEMORY, TABLE_FULL, overloaded, refused};
 use crate::calls::router::Router;
 use crate::calls::span::CallSpan;
+use crate::calls::sticky::KeyHash;
 use crate::calls::wants::Asker;
 
 /// A client may have this many times more streams than other calls, because most of them are idle.
@@ -80,6 +82,8 @@ impl Router {
             true => (Some(self.check_client(link, request, timeout, now)?), None, link.peer, SpanKind::Call),
             false => (None, Some(self.target(request)?), request.caller, SpanKind::Serve),
         };
+        let delay =
+            pace::charge_request(link, request, timeout, now).map_err(|over| Rejection::Refused(over.into()))?;
         let Some(memory) = self.budget.try_reserve(frame.len()) else {
             self.metrics.limit_refused(Limit::QueueMemory).inc();
             return Err(Rejection::Overloaded(OUT_OF_MEMORY));
@@ -94,10 +98,22 @@ impl Router {
         let entry = CallEntry::new(reply_to, caller, flags, request.priority, frame, deadline, now);
         let out_credit = request.window.min(self.config.max_window);
         let login = login(link, request);
-        let is_balanced_elsewhere =
-            link.moves_calls && flags.contains(Flags::MOVABLE) && request.strategy == Strategy::Balanced;
+        let key = KeyHash::of_request(link, request);
+        let may_name_instance = request.strategy == Strategy::Sticky && key.is_none_or(|key| key == KeyHash::UNKNOWN);
+        let is_movable_elsewhere = link.moves_calls && flags.contains(Flags::MOVABLE) && !may_name_instance;
+        let is_balanced_elsewhere = is_movable_elsewhere && request.strategy == Strategy::Balanced;
         let _memory = Some(memory);
-        let entry = Box::new(CallEntry { login, route, span, _memory, out_credit, is_balanced_elsewhere, ..entry });
+        let entry = Box::new(CallEntry {
+            login,
+            key,
+            route,
+            span,
+            _memory,
+            out_credit,
+            is_balanced_elsewhere,
+            is_movable_elsewhere,
+            ..entry
+        });
         if link.is_client() && !request.is_endless() && entry.is_sent_once() {
             self.counts.sent_once.inc();
         }
@@ -111,10 +127,11 @@ impl Router {
             Some(instance) => {
                 let offered_to = request.flags.contains(Flags::OFFERED).then(|| Asker::OtherNode(Arc::downgrade(link)));
                 let is_endless = request.is_endless();
-                let call = Applicant { attempt, priority: request.priority, deadline, is_endless, offered_to };
+                let call = Applicant { attempt, priority: request.priority, key, deadline, is_endless, offered_to };
                 self.admit(&call, &instance, now);
             }
-            None => self.route(attempt, now),
+            None if delay.is_zero() => self.route(attempt, now),
+            None => self.route_at(attempt, now + delay),
         }
         Ok(())
     }
@@ -145,11 +162,6 @@ impl Router {
             Topic::parse(request.name).map_err(|error| Rejection::Refused(Refusal::InvalidName(error.to_string())))?;
         }
         link.permit.check(Verb::Call, request.name).map_err(|denied| Rejection::Refused(denied.into()))?;
-        // The other protocols count their bytes as they read them.
-        if matches!(link.kind, PeerKind::Client { .. }) {
-            let bytes = request.name.len() + request.body.len();
-            link.permit.spend(bytes, now).map_err(|over| Rejection::Refused(over.into()))?;
-        }
 
         let procedure = known.unwrap_or_else(|| self.procedures.get_or_insert(request.name, now));
         let names_instance = request.flags.contains(Flags::INSTANCE);

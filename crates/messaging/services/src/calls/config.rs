@@ -19,7 +19,7 @@ pub struct CallsConfig {
     pub max_concurrency: u32,
     /// Length of each provider's first-in, first-out queue.
     pub queue: usize,
-    /// Calls that may wait when that queue is full. Beyond this, the oldest call of the lowest priority is rejected.
+    /// Calls that may wait when that queue is full. Beyond this, a call of the lowest priority is rejected.
     pub overflow: usize,
     /// Largest window of a call, in bytes. It bounds how much of a stream the node buffers. A larger window in a
     /// request is reduced to it, and a client that grants more credit is disconnected.
@@ -52,8 +52,8 @@ pub struct CallsConfig {
 /// request.
 #[derive(Debug, Clone, Copy)]
 pub struct AttemptsConfig {
-    /// Maximum providers that reject the call as overloaded. After a provider that is merely busy, a call with the
-    /// default strategy goes on to providers that seem to have a free slot. An endless stream tries all providers.
+    /// Maximum providers that reject the call as overloaded. A call without a sticky key goes on after providers
+    /// that are merely too busy for its deadline. An endless stream tries all providers.
     pub refused: u8,
     /// Maximum providers lost while executing an idempotent call. This stops a request that crashes every provider.
     pub lost: u8,

@@ -13,6 +13,7 @@ use crate::calls::link::CallLink;
 use crate::calls::provider::LocalProvider;
 use crate::calls::replies::{BUSY_MS, CONGESTED};
 use crate::calls::router::Router;
+use crate::calls::sticky::KeyHash;
 
 /// The call queue copies bodies up to this size, so sharing them would gain nothing.
 const SMALL: usize = 2 << 10;
@@ -56,6 +57,7 @@ impl Router {
             Some((
                 entry.request.clone(),
                 onward_options(entry, link),
+                entry.key.filter(|_| link.is_0_1_6),
                 entry.caller,
                 entry.login.clone(),
                 target,
@@ -63,7 +65,7 @@ impl Router {
                 entry.deadline,
             ))
         });
-        let Some(Some((frame, (flags, strategy), caller, login, target, window, deadline))) = fields else {
+        let Some(Some((frame, (flags, strategy), key, caller, login, target, window, deadline))) = fields else {
             return false;
         };
         let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame) else {
@@ -78,7 +80,7 @@ impl Router {
             caller,
             deadline_ms,
             window,
-            answers: if request.is_endless() { ENDLESS } else { 0 },
+            answers: if request.is_endless() { ENDLESS } else { key.map_or(0, KeyHash::get) },
             key: &login,
             body: &[],
             ..request

@@ -11,7 +11,7 @@ use sinew_wire::Refusal;
 use crate::calls::entry::{CallEntry, Stage};
 use crate::calls::id::Attempt;
 use crate::calls::link::CallLink;
-use crate::calls::replies::FULL_OF_STREAMS;
+use crate::calls::replies::{FULL_OF_STREAMS, overloaded};
 use crate::calls::router::Router;
 use crate::calls::service_time::TimeSample;
 use crate::choice::{Outcome, Pick};
@@ -38,7 +38,7 @@ impl Router {
                 endless.slot = Some(instance.streams.mark());
             }
             entry.deadline = now + if endless.is_draining { DRAIN_TIME } else { FOREVER };
-            entry.timer = entry.deadline;
+            entry.timer = if entry.withheld > 0 { now } else { entry.deadline };
             entry.has_streamed = true;
 
             let picked = entry.route.as_mut().and_then(|route| {
@@ -56,7 +56,7 @@ impl Router {
         }
         if let Stage::AtProvider(instance) = stage {
             self.free_slot(&instance, TimeSample::Answered(took), now);
-            self.reject_queued(&instance, instance.take_excess_streams(), FULL_OF_STREAMS);
+            self.reject_queued(&instance, instance.take_excess_streams(), |after| overloaded(after, FULL_OF_STREAMS));
         }
         Ok(())
     }
@@ -73,7 +73,7 @@ impl Router {
                 endless.is_draining = true;
                 if endless.accepted.is_some() {
                     entry.deadline = entry.deadline.min(now + DRAIN_TIME);
-                    entry.timer = entry.deadline;
+                    entry.timer = entry.timer.min(entry.deadline);
                 }
             });
         }

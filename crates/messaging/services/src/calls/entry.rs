@@ -18,9 +18,10 @@ use crate::calls::procedure::Procedure;
 use crate::calls::provider::LocalProvider;
 use crate::calls::replies::MERELY_BUSY;
 use crate::calls::span::CallSpan;
+use crate::calls::sticky::KeyHash;
 use crate::calls::tally::Mark;
 use crate::calls::waiting::Listed;
-use crate::choice::{InstanceId, Pick};
+use crate::choice::{InstanceId, Pick, Urgency};
 
 /// The state of a call on one node, from its request to its end.
 #[derive(Debug)]
@@ -31,6 +32,7 @@ pub(crate) struct CallEntry {
     pub(crate) login: Bytes,
     pub(crate) flags: Flags,
     pub(crate) priority: u8,
+    pub(crate) key: Option<KeyHash>,
     /// Index of the current attempt. Frames and events of earlier attempts are ignored.
     pub(crate) attempt: u8,
     pub(crate) stage: Stage,
@@ -54,16 +56,22 @@ pub(crate) struct CallEntry {
     pub(crate) was_queued: bool,
     /// Whether the call came from another node, which would move it to a free provider.
     pub(crate) is_balanced_elsewhere: bool,
+    /// Whether the call came from another node, which would choose another provider if this one left.
+    pub(crate) is_movable_elsewhere: bool,
     /// Whether that node was told that the call is waiting.
     pub(crate) is_reported: bool,
     /// Whether the request is being queued on a link right now. Data from the caller is buffered until that is done.
     pub(crate) dispatching: bool,
     /// Whether data from the provider has been forwarded to the caller, which rules out a retry.
     pub(crate) has_streamed: bool,
+    /// Whether a silent attempt has begun to answer, which also rules out a retry.
+    pub(crate) is_final: bool,
     /// Whether the caller has sent its last data frame.
     pub(crate) in_ended: bool,
     /// Bytes of data frames that the caller may send.
     pub(crate) in_credit: u32,
+    /// Credit that the caller has not got yet, because of its quota `rate`.
+    pub(crate) withheld: u32,
     /// Bytes of data frames that the provider may send.
     pub(crate) out_credit: u32,
     /// Data that the caller sent before the request was dispatched.
@@ -109,6 +117,8 @@ pub(crate) enum ReplyTo {
 pub(crate) enum Stage {
     /// A task is choosing its next stage right now.
     Routing,
+    /// Waiting until the caller is within its quota `rate` again.
+    Paced,
     /// Waiting for a lookup of the providers.
     Resolving,
     /// Waiting for a link to `node`, which has the instance `target`.
@@ -140,6 +150,10 @@ pub(crate) struct CallRoute {
     pub(crate) losses: u8,
     /// Instances that were already tried.
     pub(crate) excluded: Vec<InstanceId>,
+    /// Instances that were asked in search of one that can meet the deadline. They may still offer a free slot.
+    pub(crate) asked: Vec<InstanceId>,
+    /// Earlier attempts that are still open. [`AttemptsConfig::lost`] bounds them.
+    pub(crate) silent: Vec<SilentAttempt>,
     /// How the previous attempt failed.
     pub(crate) last: Option<LastFailure>,
     /// Why the last provider that declined the call has done so.
@@ -150,9 +164,20 @@ pub(crate) struct CallRoute {
     pub(crate) offered: Option<InstanceId>,
     /// Whether a fresh lookup has already checked for further providers.
     pub(crate) resolved: bool,
+    /// Whether all nodes were asked for their providers, because the known providers were overloaded.
+    pub(crate) has_asked_all: bool,
     /// The child call to a second provider.
     pub(crate) hedge: Option<CallId>,
     pub(crate) caching: Caching,
+}
+
+/// An attempt whose provider has fallen silent, and may still answer.
+#[derive(Debug)]
+pub(crate) struct SilentAttempt {
+    pub(crate) index: u8,
+    pub(crate) stage: Stage,
+    pub(crate) sent: Instant,
+    pub(crate) pick: Pick,
 }
 
 /// How a call uses the result cache.
@@ -193,9 +218,9 @@ pub(crate) struct FailedAttempt {
 pub(crate) enum NextAttempt {
     /// The retry budget decides.
     Budgeted,
-    /// As many providers as allowed have rejected the call. It goes on only if a provider other than these seems to
-    /// have a free slot.
-    OnlyToFreeSlot(Vec<InstanceId>),
+    /// The provider cannot meet the deadline. The call goes on to those that have not just refused such a call, which
+    /// keeps these attempts from multiplying an overload.
+    InPool(Urgency),
     /// An endless stream tries all providers, because a full provider rejects it at no cost.
     Always,
 }
@@ -210,19 +235,40 @@ impl CallRoute {
             refusals: 0,
             losses: 0,
             excluded: Vec::new(),
+            asked: Vec::new(),
+            silent: Vec::new(),
             last: None,
             declined: None,
             listed: None,
             offered: None,
             resolved: false,
+            has_asked_all: false,
             hedge: None,
             caching: Caching::Never,
         }
     }
 
+    /// Whether the call looks for another provider with enough time after such a reply.
+    fn searches_after(&self, status: Status, code: u16) -> bool {
+        status == Status::Overloaded && code == MERELY_BUSY && self.strategy != Strategy::Sticky
+    }
+
+    /// If the call looks for a provider with enough time, those that it does not ask.
+    pub(crate) fn search(&self) -> Option<Vec<InstanceId>> {
+        self.last.filter(|last| self.searches_after(last.status, last.code))?;
+
+        // A provider that only had no link yet deserves a second try.
+        let has_failed = self.losses > 0 || self.refusals > 0 || self.declined.is_some();
+        Some([&self.asked[..], if has_failed { &self.excluded } else { &[] }].concat())
+    }
+
     /// The node of the current or most recent provider.
     pub(crate) fn provider(&self) -> Option<PeerId> {
-        self.pick.as_ref().map(|pick| pick.id).or_else(|| self.excluded.last().copied()).map(|id| id.node)
+        self.pick
+            .as_ref()
+            .map(|pick| pick.id)
+            .or_else(|| self.excluded.last().or(self.asked.last()).copied())
+            .map(|id| id.node)
     }
 }
 
@@ -243,6 +289,7 @@ impl CallEntry {
             login: Bytes::new(),
             flags,
             priority,
+            key: None,
             attempt: 0,
             stage: Stage::Routing,
             route: None,
@@ -256,11 +303,14 @@ impl CallEntry {
             maybe_executed: false,
             was_queued: false,
             is_balanced_elsewhere: false,
+            is_movable_elsewhere: false,
             is_reported: false,
             dispatching: false,
             has_streamed: false,
+            is_final: false,
             in_ended: !flags.contains(Flags::MORE),
             in_credit: INITIAL_WINDOW,
+            withheld: 0,
             out_credit: 0,
             early_data: None,
             stale_uploads: 0,
@@ -297,38 +347,54 @@ impl CallEntry {
         let Some(route) = &self.route else { return false };
         let fits = match status {
             Status::NotSent => true,
-            Status::Overloaded if self.endless.is_some() => true,
-            Status::Overloaded => route.refusals + 1 < attempts.refused,
+            Status::Overloaded if self.endless.is_some() || !route.silent.is_empty() => true,
+            Status::Overloaded => route.refusals.saturating_add(1) < attempts.refused,
             Status::Unknown => route.idempotent && route.losses + 1 < attempts.lost,
             _ => false,
         };
         fits && !(self.has_uploaded() && self.is_sent_once())
             && !self.has_streamed
+            && !self.is_final
             && now < self.deadline
             && self.attempt < u8::MAX
             && matches!(self.reply_to, ReplyTo::Peer { .. })
     }
 
     /// Like [`Self::may_retry`], after a reply. A few busy providers are no sign of overload in a pool of slow workers,
-    /// so a call with the default strategy may go on to look for an idle one.
+    /// so a call may go on to look for one that has time.
     pub(crate) fn may_retry_after(&self, reply: &Reply<'_>, attempts: AttemptsConfig, now: Instant) -> bool {
-        let is_balanced = self.route.as_ref().is_some_and(|route| route.strategy == Strategy::Balanced);
-        let is_merely_busy = reply.status == Status::Overloaded && reply.code == MERELY_BUSY;
-        let status = if is_balanced && is_merely_busy { Status::NotSent } else { reply.status };
+        let searches = |route: &CallRoute| route.searches_after(reply.status, reply.code);
+        let status = if self.route.as_deref().is_some_and(searches) { Status::NotSent } else { reply.status };
         self.may_retry(status, attempts, now)
     }
 
+    pub(crate) const fn urgency(&self) -> Urgency {
+        Urgency { priority: self.priority, deadline: self.deadline }
+    }
+
+    /// The earlier attempts that are still open.
+    pub(crate) fn silent(&self) -> &[SilentAttempt] {
+        self.route.as_ref().map_or(&[], |route| &route.silent)
+    }
+
     /// Records a failure and starts the next attempt.
-    pub(crate) fn fail(&mut self, reply: &Reply<'_>, attempts: AttemptsConfig) -> Option<FailedAttempt> {
+    pub(crate) fn fail(&mut self, reply: &Reply<'_>) -> Option<FailedAttempt> {
         if self.has_uploaded() {
             self.restart_upload();
         }
 
+        let urgency = self.urgency();
         let route = self.route.as_mut()?;
         let pick = route.pick.take();
+        let searches = route.searches_after(reply.status, reply.code);
         let is_returned = is_not_sent(reply, not_sent::RETURNED);
         // A provider that has returned a call is as good as before, and may be the only one.
-        route.excluded.extend(pick.filter(|_| !is_returned).map(|pick| pick.id));
+        let tried = if searches { &mut route.asked } else { &mut route.excluded };
+        tried.extend(pick.map(|pick| pick.id).filter(|id| !is_returned && !tried.contains(id)));
+        if is_returned {
+            route.asked.clear();
+        }
+
         route.offered = route.listed.take().and_then(Listed::into_offered);
         if is_not_sent(reply, not_sent::DECLINED) {
             let reason = &reply.body[..reply.body.len().min(MAX_TEXT)];
@@ -336,15 +402,13 @@ impl CallEntry {
         }
 
         route.last = Some(LastFailure { status: reply.status, code: reply.code, retry_after_ms: reply.retry_after_ms });
-        route.refusals = route.refusals.saturating_add((reply.status == Status::Overloaded).into());
+        route.refusals = route.refusals.saturating_add((reply.status == Status::Overloaded && !searches).into());
         route.losses += u8::from(reply.status == Status::Unknown);
         self.was_queued |= is_returned || is_not_sent(reply, not_sent::WAS_QUEUED);
 
         let next = match reply.status {
             Status::Overloaded if self.endless.is_some() => NextAttempt::Always,
-            Status::Overloaded if route.refusals >= attempts.refused => {
-                NextAttempt::OnlyToFreeSlot(route.excluded.clone())
-            }
+            Status::Overloaded if searches => NextAttempt::InPool(urgency),
             _ => NextAttempt::Budgeted,
         };
 

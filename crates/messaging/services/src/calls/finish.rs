@@ -11,12 +11,13 @@ use sinew_wire::{MAX_TEXT, PeerId, ProviderHealth, Refusal, live};
 use crate::calls::entry::{Caching, CallEntry, FailedAttempt, NextAttempt, ReplyTo, Stage, is_not_sent};
 use crate::calls::id::{Attempt, CallId};
 use crate::calls::link::{CallLink, PeerKind};
+use crate::calls::procedure::Procedure;
 use crate::calls::provider::LocalProvider;
-use crate::calls::replies::{TOO_LATE, refused};
+use crate::calls::replies::{refused, too_late};
 use crate::calls::router::Router;
 use crate::calls::service_time::TimeSample;
 use crate::calls::table::{Step, Stepped};
-use crate::choice::Outcome;
+use crate::choice::{Outcome, Pick};
 
 /// Replies up to this size are sent even if the call queue and its backlog are full.
 const SMALL: usize = 1 << 10;
@@ -121,13 +122,31 @@ impl Router {
             if !entry.may_retry_after(reply, self.config.attempts, now) {
                 return Step::Take;
             }
-            entry.fail(reply, self.config.attempts).map_or(Step::Take, Step::Keep)
+            entry.fail(reply).map_or(Step::Take, Step::Keep)
         });
         match stepped {
-            Stepped::Nothing => self.counts.late.inc(),
+            Stepped::Nothing => self.end_earlier_attempt(attempt, from, reply, now),
             Stepped::Taken(entry) => self.finish(attempt.call, entry, cause, reply, now),
             Stepped::Kept(failed) => self.try_again(attempt, failed, cause, reply, now),
         }
+    }
+
+    /// Handles the end of an attempt that is not the current one. Only the answer of a silent attempt still counts.
+    fn end_earlier_attempt(
+        self: &Arc<Self>,
+        attempt: Attempt,
+        from: Option<&CallLink>,
+        reply: &Reply<'_>,
+        now: Instant,
+    ) {
+        if let Some(link) = from {
+            let is_answer = matches!(reply.status, Status::Ok | Status::Application | Status::Panicked);
+            if is_answer && self.resume_silent(link, attempt, now) {
+                return self.end_call(attempt, reply, now);
+            }
+            self.cancel_silent(attempt.call, |one| one.index == attempt.index && one.stage.is_at(link), now);
+        }
+        self.counts.late.inc();
     }
 
     /// Ends a call with `reply`, without a retry.
@@ -153,14 +172,17 @@ impl Router {
         self.release(attempt, stage, Ending { dispatching, cause, sample: Some(TimeSample::Unknown) }, now);
         let attempt = attempt.call.attempt(attempt.index.wrapping_add(1));
         if let Some(pick) = pick {
-            procedure.finished(&pick, cause.outcome(reply, took), took, now);
+            procedure.finished(&pick, cause.outcome(reply, took), None, took, now);
         }
         let may_retry = match next {
             NextAttempt::Always => true,
-            NextAttempt::OnlyToFreeSlot(tried) if !procedure.has_free_slot(&tried, now) => {
-                return self.end_call(attempt, reply, now);
+            NextAttempt::InPool(urgency) => {
+                if let Some(pick) = pick {
+                    procedure.was_too_busy(&pick, urgency, Duration::from_millis(reply.retry_after_ms.into()), now);
+                }
+                return self.route(attempt, now);
             }
-            NextAttempt::OnlyToFreeSlot(_) | NextAttempt::Budgeted => procedure.may_retry(reply.status, now),
+            NextAttempt::Budgeted => procedure.may_retry(reply.status, now),
         };
         if may_retry {
             if !is_not_sent(reply, not_sent::RETURNED) {
@@ -169,7 +191,7 @@ impl Router {
             return self.route(attempt, now);
         }
         self.counts.retries_refused.inc();
-        self.end_call(attempt, reply, now);
+        self.give_up(attempt, &procedure, reply, now);
     }
 
     /// Ends a call that was taken out of the table.
@@ -193,12 +215,11 @@ impl Router {
             }
             _ => reply,
         };
-        match (&stage, &entry.route) {
-            (Stage::Resolving, Some(route)) => route.procedure.remove_waiting(attempt),
-            (Stage::AwaitingProvider { ticket, .. }, Some(route)) => {
-                _ = route.procedure.waiters.lock().calls.remove(ticket)
+        if let Some(route) = &mut entry.route {
+            unlist(&route.procedure, attempt, &stage);
+            while let Some(one) = route.silent.pop() {
+                self.abandon(&route.procedure, id.attempt(one.index), one.stage, Some(one.pick), false, now);
             }
-            _ => {}
         }
         if let Some(hedge) = entry.route.as_mut().and_then(|route| route.hedge.take()) {
             entry.maybe_executed = true;
@@ -219,12 +240,14 @@ impl Router {
             _ if entry.is_accepted() => Outcome::NotCounted,
             // The caller decides how long a stream lasts, unless the provider never answers.
             Outcome::Timeout if entry.has_streamed || !entry.in_ended => Outcome::NotCounted,
+            // The call has never left the queue on the provider's node.
+            Outcome::Timeout if entry.route.as_ref().is_some_and(|route| route.listed.is_some()) => Outcome::NotCounted,
             outcome => outcome,
         };
         if let Some(route) = &mut entry.route
             && let Some(pick) = route.pick.take()
         {
-            route.procedure.finished(&pick, outcome, took, now);
+            route.procedure.finished(&pick, outcome, entry.key, took, now);
         }
         let reply = &entry.end(reply);
         match &entry.reply_to {
@@ -246,6 +269,28 @@ impl Router {
         self.share_result(attempt, caching, entry.has_streamed, reply, now);
     }
 
+    /// Cancels an attempt that has lost to another one. This does not count against its provider.
+    pub(crate) fn abandon(
+        self: &Arc<Self>,
+        procedure: &Procedure,
+        attempt: Attempt,
+        stage: Stage,
+        pick: Option<Pick>,
+        dispatching: bool,
+        now: Instant,
+    ) {
+        unlist(procedure, attempt, &stage);
+        self.release(
+            attempt,
+            stage,
+            Ending { dispatching, cause: Cause::Cancelled, sample: Some(TimeSample::Unknown) },
+            now,
+        );
+        if let Some(pick) = pick {
+            procedure.not_used(&pick, now);
+        }
+    }
+
     /// Releases the queue position or slot of an attempt, and cancels it at the provider if necessary.
     fn release(self: &Arc<Self>, attempt: Attempt, stage: Stage, ending: Ending, now: Instant) {
         if let Some(link) = stage.link() {
@@ -256,7 +301,7 @@ impl Router {
             }
         }
         match stage {
-            Stage::Routing | Stage::Resolving | Stage::Parent | Stage::AwaitingProvider { .. } => {}
+            Stage::Routing | Stage::Paced | Stage::Resolving | Stage::Parent | Stage::AwaitingProvider { .. } => {}
             Stage::AwaitingLink { node, .. } => {
                 self.nodes.remove_waiting(&node, attempt);
             }
@@ -276,7 +321,7 @@ impl Router {
     /// Passes a provider's slot to its next queued call, or offers it to calls that wait for other providers.
     pub(crate) fn free_slot(self: &Arc<Self>, instance: &Arc<LocalProvider>, sample: TimeSample, now: Instant) {
         let done = instance.done(sample, now);
-        self.reject_queued(instance, done.late, TOO_LATE);
+        self.reject_queued(instance, done.late, too_late);
         if let Some(next) = done.next {
             self.start(instance, next, now);
         }
@@ -292,6 +337,9 @@ impl Router {
         // Only the caller's node counts a call.
         let Some(route) = &entry.route else { return };
         self.metrics.calls(status).inc();
+        if matches!(status, Status::NoProvider | Status::NoPeers) {
+            self.unserved.count(&route.procedure.name, now);
+        }
         if status != Status::Cancelled && !entry.is_accepted() {
             self.metrics.call_seconds.observe(took, 1);
         }
@@ -360,6 +408,20 @@ impl Router {
                 self.end_attempt(attempt, Some(link), cause, &reply, now);
             }
         }
+        if link.in_flight() > 0 {
+            for attempt in self.table.find(|entry| entry.silent().iter().any(|one| one.stage.is_at(link))) {
+                self.cancel_silent(attempt.call, |one| one.stage.is_at(link), now);
+            }
+        }
+    }
+}
+
+/// Removes an attempt from the calls that wait for a lookup or for a provider.
+fn unlist(procedure: &Procedure, attempt: Attempt, stage: &Stage) {
+    match stage {
+        Stage::Resolving => procedure.remove_waiting(attempt),
+        Stage::AwaitingProvider { ticket, .. } => _ = procedure.waiters.lock().calls.remove(ticket),
+        _ => {}
     }
 }
 

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,7 @@ use crate::calls::directory::Directory;
 use crate::calls::endpoint::CallEndpoint;
 use crate::calls::finish::Cause;
 use crate::calls::link::PeerKind;
+use crate::calls::load::{self, ProcedureLoad};
 use crate::calls::router::Router;
 use crate::calls::timers::run_timers;
 use crate::calls::unary::UnaryCaller;
@@ -109,6 +111,7 @@ impl Calls {
         let router = self.router();
         let mut link = router.plain_link(peer, PeerKind::Node, Permit::unrestricted(), queue);
         link.moves_calls = features.contains(Features::RELEASE_0_1_5);
+        link.is_0_1_6 = features.contains(Features::NODES_0_1_6);
 
         let link = Arc::new(link);
         router.attach(&link, Instant::now());
@@ -172,9 +175,11 @@ impl Calls {
     }
 
     /// Stops accepting calls. Clients get [`Refusal::Draining`], and other nodes try elsewhere. Open calls continue,
-    /// but endless streams only for a second.
+    /// but endless streams only for a second. Queued calls move to providers on other nodes, if there are any. Must be
+    /// called in a tokio runtime.
     pub fn drain(&self) {
         self.router().drain();
+        self.router().hand_over_queues();
         self.router().drain_endless(|_| true, Instant::now());
     }
 
@@ -188,6 +193,11 @@ impl Calls {
         CallsView::of(self.router(), Instant::now())
     }
 
+    /// The load of each procedure that has providers, waiting calls or unserved calls on this node.
+    pub fn load(&self) -> BTreeMap<Arc<str>, ProcedureLoad> {
+        load::by_procedure(self.router())
+    }
+
     /// The heartbeat of the timer task, for health checks.
     pub fn pulse(&self) -> Pulse {
         self.0.pulse.clone()
@@ -195,6 +205,8 @@ impl Calls {
 
     /// Registers the metrics of calls.
     pub fn export(&self, readings: &Readings) {
+        load::export(self.router(), readings);
+
         let router = Arc::downgrade(self.router());
         let counters = router.clone();
         readings.counters("calls_work", "What calls have made the node do, by kind", move || {

@@ -25,6 +25,8 @@ pub(crate) struct CallLink {
     pub(crate) queue: Arc<CallQueue>,
     /// Whether the peer is a node that knows the notices and codes for moving calls.
     pub(crate) moves_calls: bool,
+    /// Whether the peer is a node of 0.1.6 or later, which knows [`Notice::Silent`] and the hashes of sticky keys.
+    pub(crate) is_0_1_6: bool,
     /// Whether the peer stands for all providers of another realm, whose slots are not known here.
     pub(crate) is_bridge: bool,
     /// Calls that the peer has opened.
@@ -68,6 +70,7 @@ impl CallLink {
             permit,
             queue,
             moves_calls: false,
+            is_0_1_6: false,
             is_bridge: false,
             incoming: Mutex::default(),
             endless_served: Tally::default(),
@@ -80,6 +83,11 @@ impl CallLink {
 
     pub(crate) fn is_client(&self) -> bool {
         self.kind != PeerKind::Node
+    }
+
+    /// The quota `rate` for the calls of an SDK. The other protocols count their bytes as they read them.
+    pub(crate) fn rate(&self) -> Option<u64> {
+        self.permit.rate().filter(|_| matches!(self.kind, PeerKind::Client { .. }))
     }
 
     /// Sends a want, an offer or a decline. If the link is congested, the notice is dropped, and a later want makes up

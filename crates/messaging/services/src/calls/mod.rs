@@ -18,11 +18,12 @@
 //! ```
 //!
 //! These files, and `timers`, `hedge`, `gather`, `coalesce`, `no_provider`, `endless`, `instance`, `serve`,
-//! `silence`, `moving`, `offer`, `notices` and `access`, add methods to one `Router`. The other files define the state that it holds.
+//! `silence`, `moving`, `offer`, `drain`, `pace`, `notices` and `access`, add methods to one `Router`. The other files
+//! define the state that it holds.
 //!
 //! **Each call ends once.** A call has one entry in the call table, and the task that removes the entry ends the call.
-//! Attempts are numbered, so a late reply to an earlier attempt is ignored. A hedge, or one part of a call to all
-//! providers, is a child call with an entry of its own.
+//! Attempts are numbered, so a late reply to an earlier attempt is ignored, unless `silence` has kept that attempt
+//! open. A hedge, or one part of a call to all providers, is a child call with an entry of its own.
 //!
 //! **Statuses are reliable.** `NotSent`, `Overloaded` and `NoProvider` guarantee that no attempt was executed. A call
 //! that may have been executed ends as `Unknown`, and is retried only if it is idempotent.
@@ -43,6 +44,7 @@ mod coalesce;
 mod config;
 mod directory;
 mod dispatch;
+mod drain;
 mod early_data;
 mod endless;
 mod endpoint;
@@ -54,13 +56,16 @@ mod hedge;
 mod id;
 mod instance;
 mod link;
+mod load;
 mod moving;
 mod no_provider;
 mod node_links;
 mod notices;
 mod offer;
+mod pace;
 mod procedure;
 mod provider;
+mod queue;
 mod replies;
 mod resend;
 mod route;
@@ -69,12 +74,14 @@ mod serve;
 mod service_time;
 mod silence;
 mod span;
+mod sticky;
 mod stream;
 mod table;
 mod tally;
 mod timers;
 mod unary;
 mod unary_stream;
+mod unserved;
 mod view;
 mod waiting;
 mod wants;
@@ -85,6 +92,7 @@ pub use config::{AttemptsConfig, CacheConfig, CallsConfig, HedgeConfig};
 pub use directory::{Directory, DirectoryFuture};
 pub use endpoint::CallEndpoint;
 pub use handle::Calls;
+pub use load::ProcedureLoad;
 pub use unary::{UnaryCaller, UnaryOptions, UnaryReply};
 pub use unary_stream::StreamedAnswers;
 pub use view::{CallsView, ProcedureView, ProviderView};

@@ -178,7 +178,13 @@ async fn move_calls(router: Weak<Router>, procedure: Arc<Procedure>) {
             Demand::Over => return,
             Demand::Nothing => {}
             Demand::Slots { calls, waited } => match procedure.takers(router.node_and_directory(), now) {
-                Some(providers) => router.ask(providers, calls, waited, &mut asked, now),
+                Some(providers) => {
+                    // The short waits of fast calls are no reason to contact further nodes.
+                    if waited >= ROUND {
+                        router.list_others(&procedure);
+                    }
+                    router.ask(providers, calls, waited, &mut asked, now);
+                }
                 // The next round uses the result.
                 None => _ = router.directory.providers(&procedure.name, LOOKUP_TIMEOUT).await,
             },

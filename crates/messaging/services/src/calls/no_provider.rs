@@ -102,6 +102,20 @@ impl Router {
         }
     }
 
+    /// Ends a call that no further provider takes. While a silent provider may still answer, the call waits instead.
+    pub(crate) fn give_up(
+        self: &Arc<Self>,
+        attempt: Attempt,
+        procedure: &Arc<Procedure>,
+        reply: &Reply<'_>,
+        now: Instant,
+    ) {
+        match self.table.with(attempt, |entry| entry.silent().first().map(|_| entry.deadline)).flatten() {
+            Some(deadline) => self.wait_for_provider(attempt, procedure, Status::NotSent, deadline),
+            None => self.end_call(attempt, reply, now),
+        }
+    }
+
     /// Ends waiting calls because the node drains. Calls that are safe to repeat get [`Refusal::Draining`], so that the
     /// SDK tries another node.
     fn refuse_waiting(self: &Arc<Self>, calls: BTreeMap<u64, Attempt>, now: Instant) {
@@ -121,7 +135,11 @@ impl Router {
         let waits = self.table.with(attempt, |entry| {
             let waits = matches!(entry.stage, Stage::AwaitingProvider { .. });
             if let Some(route) = entry.route.as_mut().filter(|_| waits) {
-                route.excluded.clear();
+                route.excluded = route.silent.iter().map(|one| one.pick.id).collect();
+                // Repeated searches would use up the attempts of a call whose first provider may still answer.
+                if route.silent.is_empty() {
+                    route.asked.clear();
+                }
             }
             waits
         });
@@ -146,6 +164,10 @@ async fn look_for_providers(router: Weak<Router>, procedure: Arc<Procedure>) {
             continue;
         }
         let Ok(set) = router.directory.providers(&procedure.name, LOOKUP_TIMEOUT).await else { continue };
+        if !set.unlisted.is_empty() {
+            router.list_others(&procedure);
+        }
+
         let now = Instant::now();
         let is_new = tried != Some(set.revision);
         if !(is_new || now >= again) || !procedure.any_available(router.node_and_directory(), |_| true, now) {

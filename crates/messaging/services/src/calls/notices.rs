@@ -30,6 +30,7 @@ impl Router {
             }
             (PeerKind::Node, Notice::Waiting { call }) => self.set_waiting(link, Attempt::of_number(call), true, now),
             (PeerKind::Node, Notice::Started { call }) => self.set_waiting(link, Attempt::of_number(call), false, now),
+            (PeerKind::Node, Notice::Silent { call }) => self.repeat(link, Attempt::of_number(call), now),
             (PeerKind::Node, Notice::Recall { call }) => {
                 if let Some(id) = link.call(call) {
                     self.recalled(link, id, now);

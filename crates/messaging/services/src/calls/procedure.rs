@@ -12,9 +12,11 @@ use sinew_wire::{CachePolicy, PeerId, ProviderHealth};
 
 use crate::calls::directory::Directory;
 use crate::calls::id::Attempt;
+use crate::calls::sticky::KeyHash;
 use crate::calls::waiting::WaitingCalls;
 use crate::choice::{
     BalanceConfig, Balancer, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, RetryBudget, RetryConfig,
+    Urgency,
 };
 use crate::find::{Provider, Providers, Scope};
 
@@ -59,6 +61,8 @@ impl ProviderWaiters {
 #[derive(Debug)]
 struct State {
     balancer: Balancer,
+    /// What the balancer was given last.
+    candidates: Vec<Candidate>,
     retries: RetryBudget,
     set: Option<Arc<Providers>>,
     /// Discovery's revision when `set` was read.
@@ -128,6 +132,7 @@ impl Procedure {
             waiting: Arc::default(),
             state: Mutex::new(State {
                 balancer: Balancer::new(balance, seed),
+                candidates: Vec::new(),
                 retries: RetryBudget::new(retry, now),
                 set: None,
                 seen: 0,
@@ -220,9 +225,32 @@ impl Procedure {
         Some((pick, state.properties.idempotent))
     }
 
-    /// See [`Balancer::has_free_slot`].
-    pub(crate) fn has_free_slot(&self, exclude: &[InstanceId], now: Instant) -> bool {
-        self.state.lock().balancer.has_free_slot(exclude, now)
+    /// Like [`Self::choose`], with [`Balancer::choose_in_time`].
+    pub(crate) fn choose_in_time(
+        &self,
+        (node, directory): (PeerId, &dyn Directory),
+        urgency: Urgency,
+        exclude: &[InstanceId],
+        now: Instant,
+    ) -> Option<(Pick, bool)> {
+        let mut state = self.state.lock();
+        // Without a fresh set, the balancer still has the previous one.
+        state.refresh(&self.name, node, directory, now);
+
+        let pick = state.balancer.choose_in_time(urgency, exclude, now)?;
+        state.balancer.started(&pick, now);
+        Some((pick, state.properties.idempotent))
+    }
+
+    /// See [`Balancer::was_too_busy`].
+    pub(crate) fn was_too_busy(&self, pick: &Pick, urgency: Urgency, wait: Duration, now: Instant) {
+        self.state.lock().balancer.was_too_busy(pick, urgency, wait, now);
+    }
+
+    /// Whether a lookup of all providers might find further ones.
+    pub(crate) fn lacks_others(&self) -> bool {
+        let state = self.state.lock();
+        state.set.is_none() || state.lacks_others()
     }
 
     /// Whether the providers allow results to be cached.
@@ -305,12 +333,15 @@ impl Procedure {
     }
 
     /// Records the outcome of an attempt.
-    pub(crate) fn finished(&self, pick: &Pick, outcome: Outcome, took: Duration, now: Instant) {
+    pub(crate) fn finished(&self, pick: &Pick, outcome: Outcome, key: Option<KeyHash>, took: Duration, now: Instant) {
         let mut state = self.state.lock();
         // A deadline shorter than the usual latency is not the provider's fault.
         let was_too_short = outcome == Outcome::Timeout && took < state.balancer.p95().unwrap_or(ASSUMED_P95);
-        let outcome = if was_too_short { Outcome::NotCounted } else { outcome };
-        state.balancer.finished(pick, outcome, now);
+        match (outcome, key) {
+            _ if was_too_short => state.balancer.finished(pick, Outcome::NotCounted, now),
+            (Outcome::Timeout, Some(key)) => state.balancer.key_timed_out(pick, key.get(), now),
+            _ => state.balancer.finished(pick, outcome, now),
+        }
     }
 
     /// See [`Balancer::accepted`].
@@ -349,11 +380,11 @@ impl Procedure {
         self.state.lock().balancer.p95()
     }
 
-    /// Adds a call to those that wait for a lookup. Returns `true` if no lookup is running yet.
-    pub(crate) fn wait(&self, attempt: Attempt, scope: Scope) -> bool {
+    /// Registers a lookup, and the call that waits for it, if any. Returns `true` if no lookup is running yet.
+    pub(crate) fn wait(&self, attempt: Option<Attempt>, scope: Scope) -> bool {
         let mut state = self.state.lock();
         let is_first = !state.lookups.contains_key(&scope);
-        state.lookups.entry(scope).or_default().insert(attempt);
+        state.lookups.entry(scope).or_default().extend(attempt);
         is_first
     }
 
@@ -443,8 +474,16 @@ impl State {
         if self.set.as_ref().is_some_and(|known| known.revision == set.revision) {
             return;
         }
-        let candidates: Vec<Candidate> = set.instances.iter().map(|provider| candidate(provider, node)).collect();
+        let mut candidates: Vec<Candidate> = set.instances.iter().map(|provider| candidate(provider, node)).collect();
+
+        // While a node is asked again, its providers get no calls, but keep their breakers and statistics.
+        let mut awaited: HashSet<&PeerId> = set.unlisted.iter().collect();
+        set.instances.iter().for_each(|provider| _ = awaited.remove(&provider.node));
+        let kept = self.candidates.iter().filter(|former| awaited.contains(&former.id.node));
+        candidates.extend(kept.map(|former| Candidate { health: ProviderHealth::Down, ..*former }));
         self.balancer.set(&candidates, now);
+        self.candidates = candidates;
+
         let results = match self.last_set.replace(Arc::clone(set)) {
             Some(before) if all_remain(&before, set) => self.properties.results,
             _ => set.revision,

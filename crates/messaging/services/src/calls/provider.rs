@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use sinew_core::Overflow;
 use sinew_wire::ProviderHealth;
 
 use crate::calls::id::Attempt;
 use crate::calls::link::CallLink;
+use crate::calls::queue::{Place, Queue, Waiting};
 use crate::calls::service_time::{ServiceTime, TimeSample};
+use crate::calls::sticky::KeyHash;
 use crate::calls::tally::Tally;
 use crate::calls::wants::{Asker, Grant, Wants};
 
@@ -44,19 +45,10 @@ struct State {
     running: usize,
     /// Slots with handlers that are still running, although their calls have ended.
     held: usize,
-    queue: Overflow<Waiting>,
+    queue: Queue,
     wants: Wants,
     closed: bool,
     service_time: ServiceTime,
-}
-
-/// A call in the queue of an instance.
-#[derive(Debug, Clone, Copy)]
-struct Waiting {
-    call: Attempt,
-    since: Instant,
-    deadline: Instant,
-    is_endless: bool,
 }
 
 /// A call that asks a provider for a slot.
@@ -64,6 +56,7 @@ struct Waiting {
 pub(crate) struct Applicant {
     pub(crate) attempt: Attempt,
     pub(crate) priority: u8,
+    pub(crate) key: Option<KeyHash>,
     pub(crate) deadline: Instant,
     pub(crate) is_endless: bool,
     /// The caller's node, if the call comes from another queue to take up an offer.
@@ -77,10 +70,10 @@ pub(crate) enum Admission {
     Start,
     /// The call is queued, and may have evicted another one.
     Queued { ticket: u64, evicted: Option<Attempt> },
-    /// The queue is full, or too long for the call's deadline.
-    Overloaded,
-    /// The queue is empty, but the running calls take too long for the call's deadline.
-    Busy,
+    /// The queue is full.
+    Full,
+    /// The call would miss its deadline.
+    TooLate,
     /// The call is an endless stream, and would wait for other streams that may never end.
     FullOfStreams,
     /// The instance takes no calls any more, or is silent.
@@ -123,7 +116,7 @@ impl LocalProvider {
         let state = State {
             running: 0,
             held: 0,
-            queue: Overflow::new(in_order, more),
+            queue: Queue::new(in_order, more),
             wants: Wants::default(),
             closed: false,
             service_time: ServiceTime::new(now),
@@ -144,7 +137,7 @@ impl LocalProvider {
     }
 
     pub(crate) fn admit(&self, applicant: &Applicant, now: Instant) -> Admission {
-        let &Applicant { attempt: call, priority, deadline, is_endless, ref offered_to } = applicant;
+        let &Applicant { attempt: call, priority, key, deadline, is_endless, ref offered_to } = applicant;
         let mut state = self.state.lock();
         if let Some(asker) = offered_to {
             state.wants.settle(asker, 1);
@@ -156,48 +149,47 @@ impl LocalProvider {
         if self.free(&state) > 0 {
             state.running += 1;
             state.service_time.started(now);
+            state.queue.started(priority);
             return Admission::Start;
         }
         if is_endless && self.is_full_of_streams() {
             return Admission::FullOfStreams;
         }
 
-        let waiting = Waiting { call, since: now, deadline, is_endless };
-        let (ticket, evicted) = if offered_to.is_some() {
+        let waiting = Waiting { call, priority, key, since: now, deadline, is_endless };
+        let forecast = state.service_time.for_new_call(self.concurrency(), now);
+        let place = match offered_to {
             // The call has given up its place in another queue for this offer.
-            state.queue.push_first(priority, waiting)
-        } else {
-            // Keep a margin, because a late answer is wasted work.
-            let left = deadline.saturating_duration_since(now);
-            if state.service_time.until_answered(state.queue.len(), self.concurrency()) > left / 4 * 3 {
-                return if state.queue.is_empty() { Admission::Busy } else { Admission::Overloaded };
-            }
-            state.queue.push(priority, waiting)
+            Some(_) => (!forecast.is_late(0, deadline)).then_some(Place::First),
+            None => state.queue.place_for(&waiting, &forecast),
         };
-        match evicted.map(|waiting| waiting.call) {
-            Some(itself) if itself == call => Admission::Overloaded,
-            evicted => Admission::Queued { ticket, evicted },
+        let Some(place) = place else { return Admission::TooLate };
+
+        match state.queue.push(waiting, place) {
+            (_, Some(evicted)) if evicted == call => Admission::Full,
+            (ticket, evicted) => Admission::Queued { ticket, evicted },
         }
     }
 
     /// Frees the slot of a dispatched call that has ended.
     pub(crate) fn done(&self, sample: TimeSample, now: Instant) -> Done {
         let mut state = self.state.lock();
+        state.running = state.running.saturating_sub(1);
+
         let has_slowed = state.service_time.ended(sample);
-        let next = self.pass(&mut state, now);
-        let late = if has_slowed { self.late(&mut state, now) } else { Vec::new() };
+        let needs_scan = has_slowed || (state.queue.is_contested() && state.service_time.may_scan(now));
+        let late = if needs_scan { self.late(&mut state, now) } else { Vec::new() };
+
+        let next = self.take_next(&mut state, now);
         let offers = self.grant(&mut state, next.as_ref(), now);
         Done { next: next.map(|waiting| waiting.call), late, offers }
     }
 
     /// Passes an unused slot to the next queued call.
     pub(crate) fn pass_on(&self, now: Instant) -> Option<Attempt> {
-        self.pass(&mut self.state.lock(), now).map(|waiting| waiting.call)
-    }
-
-    fn pass(&self, state: &mut State, now: Instant) -> Option<Waiting> {
+        let mut state = self.state.lock();
         state.running = state.running.saturating_sub(1);
-        self.take_next(state, now)
+        self.take_next(&mut state, now).map(|waiting| waiting.call)
     }
 
     /// Takes the next queued call, if a slot is free.
@@ -209,6 +201,7 @@ impl LocalProvider {
         let next = if self.free(state) > 0 { state.queue.pop() } else { None }?;
         state.running += 1;
         state.service_time.started(now);
+        state.queue.started(next.priority);
         Some(next)
     }
 
@@ -229,8 +222,7 @@ impl LocalProvider {
             return Vec::new();
         }
 
-        let excess = self.state.lock().queue.extract(|_, waiting| waiting.is_endless);
-        excess.into_iter().map(|waiting| waiting.call).collect()
+        self.state.lock().queue.extract(|waiting| waiting.is_endless)
     }
 
     /// See [`Wants::add`].
@@ -262,9 +254,19 @@ impl LocalProvider {
             wait_here.saturating_mul(2).max(MIN_OVERDUE)
         });
 
-        let takes_calls = !state.closed && !self.link.is_silent() && self.health() != ProviderHealth::Down;
+        let takes_calls = self.takes_calls(state);
         let free = if takes_calls { self.free(state) } else { 0 };
         state.wants.grant(free, overdue.filter(|_| takes_calls), now)
+    }
+
+    fn takes_calls(&self, state: &State) -> bool {
+        !state.closed && !self.link.is_silent() && self.health() != ProviderHealth::Down
+    }
+
+    /// How many new calls would start at once.
+    pub(crate) fn free_slots(&self) -> usize {
+        let state = self.state.lock();
+        if self.takes_calls(&state) { self.free(&state) } else { 0 }
     }
 
     pub(crate) fn set_held(&self, slots: usize) {
@@ -278,13 +280,9 @@ impl LocalProvider {
     }
 
     fn late(&self, state: &mut State, now: Instant) -> Vec<Attempt> {
-        let State { queue, service_time, .. } = state;
-        let concurrency = self.concurrency();
-        service_time.scanned(now);
-        let is_late = |ahead, waiting: &Waiting| {
-            service_time.expected_latency(ahead, concurrency, now) > waiting.deadline.saturating_duration_since(now)
-        };
-        queue.extract(is_late).into_iter().map(|waiting| waiting.call).collect()
+        let forecast = state.service_time.for_queue(self.concurrency(), self.free(state) > 0, now);
+        state.service_time.scanned(now);
+        state.queue.take_late(&forecast)
     }
 
     /// Returns whether the call was still in the queue.
@@ -292,14 +290,13 @@ impl LocalProvider {
         self.state.lock().queue.remove(ticket).is_some()
     }
 
-    /// Stops accepting calls and returns the queued ones.
-    pub(crate) fn close(&self) -> Vec<Attempt> {
+    /// Stops accepting calls. The queued calls stay.
+    pub(crate) fn close(&self) {
         self.state.lock().closed = true;
-        self.take_queued()
     }
 
     pub(crate) fn take_queued(&self) -> Vec<Attempt> {
-        self.state.lock().queue.drain().map(|waiting| waiting.call).collect()
+        self.state.lock().queue.extract(|_| true)
     }
 
     pub(crate) fn is_idempotent(&self) -> bool {

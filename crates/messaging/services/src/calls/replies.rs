@@ -7,17 +7,22 @@ use sinew_wire::call::{Reply, Status};
 /// The retry delay suggested to callers when the node itself is overloaded.
 pub(crate) const BUSY_MS: u32 = 100;
 
-/// The code of an `Overloaded` reply from a provider that has no queue, but is too busy to meet the call's deadline.
+/// The code of an `Overloaded` reply from a provider that is too busy to meet the call's deadline. Another provider
+/// of the pool may still have time.
 pub(crate) const MERELY_BUSY: u16 = 1;
 
 pub(crate) const CONGESTED: &str = "the link to the provider is congested";
 pub(crate) const FULL_OF_STREAMS: &str = "endless streams occupy all slots of the provider";
 pub(crate) const OUT_OF_MEMORY: &str = "the node is at its memory budget";
 pub(crate) const TABLE_FULL: &str = "the node is at its limit of open calls";
-pub(crate) const TOO_LATE: &str = "the provider's queue is too long to meet the deadline";
 
 pub(crate) fn overloaded(retry_after_ms: u32, text: &str) -> Reply<'_> {
     Reply { retry_after_ms, ..Reply::failure(0, Status::Overloaded, text) }
+}
+
+/// The reply of a provider that cannot meet a call's deadline.
+pub(crate) fn too_late(retry_after_ms: u32) -> Reply<'static> {
+    Reply { code: MERELY_BUSY, ..overloaded(retry_after_ms, "the provider is too busy to meet the deadline") }
 }
 
 /// A time as the frames carry it.

@@ -26,10 +26,20 @@ impl CallEntry {
         self.ask_for_argument(None);
     }
 
+    /// Ignores the rest of a repeated argument, because an attempt that has the whole argument is answering.
+    pub(crate) fn ignore_upload(&mut self) {
+        self.in_ended = true;
+        self.early_data = None;
+        self.withheld = 0;
+        // The caller was not asked, so it never sends the answer that would end this.
+        self.stale_uploads = self.stale_uploads.saturating_add(1);
+    }
+
     /// Asks the caller to send the argument again. Its data frames go to `hedge` from now on, or to this call.
     pub(crate) fn ask_for_argument(&mut self, hedge: Option<CallId>) {
         let ReplyTo::Peer { link, number } = &self.reply_to else { return };
         self.upload_to = hedge;
+        self.withheld = 0;
         self.stale_uploads = self.stale_uploads.saturating_add(1);
 
         // Credit for the previous upload must not arrive after this frame. No answer has begun, so only credit is lost.

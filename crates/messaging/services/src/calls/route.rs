@@ -11,14 +11,17 @@ use crate::calls::id::Attempt;
 use crate::calls::node_links::LinkLookup;
 use crate::calls::procedure::{Chosen, Procedure, Unavailable};
 use crate::calls::provider::{Admission, Applicant, LocalProvider};
-use crate::calls::replies::{BUSY_MS, FULL_OF_STREAMS, MERELY_BUSY, overloaded};
+use crate::calls::replies::{BUSY_MS, FULL_OF_STREAMS, overloaded, too_late};
 use crate::calls::router::Router;
 use crate::calls::wants::Asker;
-use crate::choice::{Choice, InstanceId, Pick};
+use crate::choice::{Choice, InstanceId, Pick, Urgency};
 use crate::find::{Providers, ProvidersError, Scope};
 
 /// Queued calls rejected before the task yields.
 const BATCH: usize = 256;
+
+/// The most providers that a call asks in search of one that can meet its deadline.
+const MAX_ASKED: usize = 32;
 
 impl Router {
     /// Chooses a provider for an attempt and sends the attempt there.
@@ -35,12 +38,18 @@ impl Router {
             let request = (route.strategy == Strategy::Sticky).then(|| entry.request.clone());
             let may_use_cache = matches!(route.caching, Caching::Allowed) && entry.is_unary();
             let procedure = Arc::clone(&route.procedure);
-            Some((procedure, route.strategy, request, route.excluded.clone(), may_use_cache, route.offered))
+            let search = route.search().map(|asked| (entry.urgency(), asked));
+            Some((procedure, route.strategy, request, route.excluded.clone(), may_use_cache, route.offered, search))
         });
-        let Some(Some((procedure, strategy, request, excluded, may_use_cache, offered))) = inputs else { return };
+        let Some(Some((procedure, strategy, request, excluded, may_use_cache, offered, search))) = inputs else {
+            return;
+        };
         if let Some(chosen) = offered.and_then(|id| procedure.choose_taker(&id, now)) {
             self.counts.moved.inc();
             return self.send(attempt, &procedure, chosen, now);
+        }
+        if let Some((urgency, asked)) = search {
+            return self.search_pool(attempt, &procedure, urgency, &asked, now);
         }
         if strategy == Strategy::All {
             return self.gather(attempt, &procedure, all, now);
@@ -63,6 +72,25 @@ impl Router {
         }
     }
 
+    /// Sends a call for which some providers were too busy to the most promising of the others.
+    fn search_pool(
+        self: &Arc<Self>,
+        attempt: Attempt,
+        procedure: &Arc<Procedure>,
+        urgency: Urgency,
+        asked: &[InstanceId],
+        now: Instant,
+    ) {
+        let choose = || procedure.choose_in_time(self.node_and_directory(), urgency, asked, now);
+        let Some((pick, idempotent)) = (asked.len() < MAX_ASKED).then(choose).flatten() else {
+            return self.none_available(attempt, procedure, procedure.unavailable(now), now);
+        };
+
+        self.table.with(attempt, |entry| entry.route.iter_mut().for_each(|route| route.asked.push(pick.id)));
+        self.counts.retried.inc();
+        self.send(attempt, procedure, (pick, idempotent), now);
+    }
+
     /// Sends a call to the instance that was chosen.
     pub(crate) fn send(
         self: &Arc<Self>,
@@ -82,8 +110,14 @@ impl Router {
             }
 
             let is_endless = entry.endless.is_some();
-            let call =
-                Applicant { attempt, priority: entry.priority, deadline: entry.deadline, is_endless, offered_to };
+            let call = Applicant {
+                attempt,
+                priority: entry.priority,
+                key: entry.key,
+                deadline: entry.deadline,
+                is_endless,
+                offered_to,
+            };
             Some((call, entry.wants_hedge()))
         });
         // Cancelled meanwhile.
@@ -131,16 +165,14 @@ impl Router {
             Admission::Queued { ticket, evicted } => {
                 self.counts.queued.inc();
                 self.queued(attempt, instance, ticket, now);
-                self.reject_queued(instance, evicted.into_iter().collect(), "evicted from the provider's full queue");
+                self.reject_queued(instance, evicted.into_iter().collect(), |after| {
+                    overloaded(after, "evicted from the provider's full queue")
+                });
             }
-            Admission::Overloaded => {
+            Admission::Full => {
                 self.overloaded(attempt, instance.retry_after_ms(now), "the provider's queue is too long", now);
             }
-            Admission::Busy => {
-                let reply = overloaded(instance.retry_after_ms(now), "the provider is too busy to meet the deadline");
-                self.counts.overloaded.inc();
-                self.end_attempt(attempt, None, Cause::Replied, &Reply { code: MERELY_BUSY, ..reply }, now);
-            }
+            Admission::TooLate => self.reject(attempt, &too_late(instance.retry_after_ms(now)), now),
             Admission::FullOfStreams => self.overloaded(attempt, BUSY_MS, FULL_OF_STREAMS, now),
             Admission::Closed => self.provider_gone(attempt, now),
         }
@@ -170,12 +202,12 @@ impl Router {
         }
     }
 
-    /// Fails attempts that were removed from a local provider's queue as overloaded.
+    /// Fails attempts that were removed from a local provider's queue as overloaded. `reply` gets the retry delay.
     pub(crate) fn reject_queued(
         self: &Arc<Self>,
         instance: &Arc<LocalProvider>,
         calls: Vec<Attempt>,
-        text: &'static str,
+        reply: fn(u32) -> Reply<'static>,
     ) {
         if calls.is_empty() {
             return;
@@ -185,7 +217,7 @@ impl Router {
         tokio::spawn(async move {
             for batch in calls.chunks(BATCH) {
                 let now = Instant::now();
-                batch.iter().for_each(|attempt| router.overloaded(*attempt, after_ms, text, now));
+                batch.iter().for_each(|attempt| router.reject(*attempt, &reply(after_ms), now));
                 tokio::task::yield_now().await;
             }
         });
@@ -196,6 +228,17 @@ impl Router {
         if self.table.with(attempt, |entry| entry.stage = Stage::Resolving).is_none() {
             return;
         }
+        self.look_up(Some(attempt), procedure, scope);
+    }
+
+    /// Asks the nodes whose providers are not listed yet, in the background.
+    pub(crate) fn list_others(self: &Arc<Self>, procedure: &Arc<Procedure>) {
+        if procedure.lacks_others() {
+            self.look_up(None, procedure, Scope::All);
+        }
+    }
+
+    fn look_up(self: &Arc<Self>, attempt: Option<Attempt>, procedure: &Arc<Procedure>, scope: Scope) {
         if procedure.wait(attempt, scope) {
             let (router, procedure) = (Arc::clone(self), Arc::clone(procedure));
             tokio::spawn(async move {
@@ -254,12 +297,23 @@ impl Router {
             let first = !std::mem::replace(&mut route.resolved, true);
             let last = route.last;
             let declined = route.declined.clone();
-            Some((missed && first, last, declined, entry.waits_for_provider(unreachable).then_some(entry.deadline)))
+            // A draining node does not wait for providers, so it asks for them now.
+            let is_busy = self.is_draining() || last.is_some_and(|last| last.status == Status::Overloaded);
+            Some((
+                missed && first,
+                is_busy && !std::mem::replace(&mut route.has_asked_all, true),
+                last,
+                declined,
+                entry.waits_for_provider(unreachable).then_some(entry.deadline),
+            ))
         });
-        let Some(Some((is_stale, last, declined, waits))) = is_stale else { return };
+        let Some(Some((is_stale, may_ask_all, last, declined, waits))) = is_stale else { return };
         if is_stale {
             self.directory.forget(&procedure.name);
             return self.resolve(attempt, procedure, Scope::Sample);
+        }
+        if may_ask_all && procedure.lacks_others() {
+            return self.resolve(attempt, procedure, Scope::All);
         }
         if let Some(deadline) = waits {
             return self.wait_for_provider(attempt, procedure, Status::NotSent, deadline);
@@ -279,7 +333,7 @@ impl Router {
                 overloaded(next, "all providers have failed recently")
             }
         };
-        self.end_call(attempt, &reply, now);
+        self.give_up(attempt, procedure, &reply, now);
     }
 
     fn provider_gone(self: &Arc<Self>, attempt: Attempt, now: Instant) {
@@ -288,7 +342,11 @@ impl Router {
     }
 
     pub(crate) fn overloaded(self: &Arc<Self>, attempt: Attempt, after_ms: u32, text: &str, now: Instant) {
+        self.reject(attempt, &overloaded(after_ms, text), now);
+    }
+
+    fn reject(self: &Arc<Self>, attempt: Attempt, reply: &Reply<'_>, now: Instant) {
         self.counts.overloaded.inc();
-        self.end_attempt(attempt, None, Cause::Replied, &overloaded(after_ms, text), now);
+        self.end_attempt(attempt, None, Cause::Replied, reply, now);
     }
 }

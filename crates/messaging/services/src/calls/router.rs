@@ -22,6 +22,7 @@ use crate::calls::procedure::Procedures;
 use crate::calls::provider::LocalProvider;
 use crate::calls::table::Table;
 use crate::calls::tally::Tally;
+use crate::calls::unserved::Unserved;
 use crate::counter::Counter;
 
 /// Maximum bytes in the backlog of the call queue to a client, and to another node.
@@ -43,6 +44,7 @@ pub(crate) struct Router {
     pub(crate) instances: RwLock<LocalProviders>,
     pub(crate) sessions: RwLock<HashMap<u64, Arc<CallLink>>>,
     pub(crate) counts: Counts,
+    pub(crate) unserved: Unserved,
     pub(crate) results: ResultCache,
     pub(crate) access: OnceLock<SharedAccess>,
     /// Increases before each check of the open calls against a new access list.
@@ -120,6 +122,7 @@ impl Router {
             instances: RwLock::default(),
             sessions: RwLock::default(),
             counts: Counts::default(),
+            unserved: Unserved::default(),
             results: ResultCache::new(&config.cache, metrics.cache("calls")),
             access: OnceLock::new(),
             rechecks: AtomicU64::new(0),

@@ -95,7 +95,8 @@ impl Router {
         }
         drop(instances);
         let reply = Reply::failure(0, Status::NotSent, "the provider left while the call was queued");
-        for attempt in instance.close() {
+        instance.close();
+        for attempt in instance.take_queued() {
             self.end_attempt(attempt, None, Cause::Gone, &reply, now);
         }
     }

@@ -26,6 +26,38 @@ pub(crate) struct ServiceTime {
     scanned: (Instant, Duration),
 }
 
+/// When the calls in a provider's queue are expected to be answered.
+#[derive(Debug)]
+pub(crate) struct Forecast {
+    pub(crate) has_free_slot: bool,
+    now: Instant,
+    per_call: Duration,
+    /// The time until the next start, and between two further starts.
+    first: Duration,
+    interval: Duration,
+}
+
+impl Forecast {
+    /// Whether a call with `ahead` calls before it would miss its deadline.
+    pub(crate) fn is_late(&self, ahead: usize, deadline: Instant) -> bool {
+        !self.is_in_time(self.wait(ahead), deadline)
+    }
+
+    /// Whether it would meet its deadline even after a slightly longer wait. A late answer is wasted work.
+    pub(crate) fn is_safe(&self, ahead: usize, deadline: Instant) -> bool {
+        let wait = self.wait(ahead);
+        self.is_in_time(wait.saturating_add(wait / 8), deadline)
+    }
+
+    fn wait(&self, ahead: usize) -> Duration {
+        self.interval.saturating_mul(u32::try_from(ahead).unwrap_or(u32::MAX)).saturating_add(self.first)
+    }
+
+    fn is_in_time(&self, wait: Duration, deadline: Instant) -> bool {
+        wait.saturating_add(self.per_call) <= deadline.saturating_duration_since(self.now)
+    }
+}
+
 impl ServiceTime {
     pub(crate) const fn new(now: Instant) -> Self {
         Self { average: Duration::ZERO, started: now, scanned: (now, Duration::ZERO) }
@@ -46,19 +78,25 @@ impl ServiceTime {
         self.average > self.scanned.1 + self.scanned.1 / 8
     }
 
-    /// Time until the answer to a call with `ahead` calls before it, judging by finished calls only.
-    pub(crate) fn until_answered(&self, ahead: usize, concurrency: usize) -> Duration {
-        wait(self.average, ahead, concurrency).saturating_add(self.average)
+    /// The forecast for a call that finds all slots taken, judging by finished calls only.
+    pub(crate) fn for_new_call(&self, concurrency: usize, now: Instant) -> Forecast {
+        self.forecast(self.average, concurrency, false, now)
     }
 
-    /// Expected time until a call with `ahead` calls before it starts.
+    /// The forecast for the calls that are waiting.
+    pub(crate) fn for_queue(&self, concurrency: usize, has_free_slot: bool, now: Instant) -> Forecast {
+        self.forecast(self.per_call(now), concurrency, has_free_slot, now)
+    }
+
+    fn forecast(&self, per_call: Duration, concurrency: usize, has_free_slot: bool, now: Instant) -> Forecast {
+        let interval = wait(per_call, 0, concurrency);
+        let passed = if has_free_slot { interval } else { now.saturating_duration_since(self.started) };
+        Forecast { has_free_slot, now, per_call, first: interval.saturating_sub(passed), interval }
+    }
+
+    /// Expected time until a call with `ahead` calls before it starts, if the running calls have only just begun.
     pub(crate) fn expected_wait(&self, ahead: usize, concurrency: usize, now: Instant) -> Duration {
         wait(self.per_call(now), ahead, concurrency)
-    }
-
-    /// Expected time until a call with `ahead` calls before it is answered.
-    pub(crate) fn expected_latency(&self, ahead: usize, concurrency: usize, now: Instant) -> Duration {
-        self.expected_wait(ahead, concurrency, now).saturating_add(self.per_call(now))
     }
 
     /// Expected time per call. Until the first call ends, the age of the newest running call serves as a lower bound.
@@ -87,19 +125,33 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
+    fn latency(forecast: &Forecast, ahead: usize) -> Duration {
+        forecast.wait(ahead) + forecast.per_call
+    }
+
+    #[test]
+    fn the_time_that_a_call_has_run_shortens_the_wait() {
+        let now = Instant::now();
+        let mut service_time = ServiceTime::new(now);
+        service_time.ended(TimeSample::Answered(4 * SECOND));
+        assert!(service_time.for_new_call(1, now).is_safe(0, now + 10 * SECOND));
+        assert!(service_time.for_new_call(1, now).is_late(1, now + 10 * SECOND));
+        assert_eq!(latency(&service_time.for_new_call(1, now + 3 * SECOND), 1), 9 * SECOND);
+    }
+
     #[test]
     fn the_wait_is_the_queue_length_divided_by_the_concurrency() {
         let now = Instant::now();
         let mut service_time = ServiceTime::new(now);
-        assert_eq!(service_time.until_answered(10_000, 1), Duration::ZERO, "nothing is known");
+        assert_eq!(latency(&service_time.for_new_call(1, now), 10_000), Duration::ZERO, "nothing is known");
         assert!(service_time.ended(TimeSample::Answered(SECOND)), "it is worth a look");
         assert_eq!(service_time.expected_wait(63, 64, now), SECOND);
-        assert_eq!(service_time.until_answered(127, 64), 3 * SECOND);
+        assert_eq!(latency(&service_time.for_new_call(64, now), 127), 3 * SECOND);
         service_time.scanned(now);
         assert!(
             !service_time.ended(TimeSample::Answered(SECOND)) && !service_time.ended(TimeSample::AtLeast(SECOND / 2))
         );
-        assert_eq!(service_time.until_answered(63, 64), 2 * SECOND);
+        assert_eq!(latency(&service_time.for_new_call(64, now), 63), 2 * SECOND);
         assert!(service_time.ended(TimeSample::AtLeast(9 * SECOND)), "it has become slower");
     }
 
@@ -107,10 +159,14 @@ mod tests {
     fn before_the_first_answer_the_running_time_is_the_estimate() {
         let now = Instant::now();
         let mut service_time = ServiceTime::new(now);
-        assert_eq!(service_time.expected_latency(63, 64, now + SECOND), 2 * SECOND);
+        assert_eq!(latency(&service_time.for_queue(64, false, now + SECOND), 64), 2 * SECOND);
         service_time.started(now + SECOND);
-        assert_eq!(service_time.expected_latency(63, 64, now + SECOND), Duration::ZERO);
+        assert_eq!(latency(&service_time.for_queue(64, false, now + SECOND), 64), Duration::ZERO);
         service_time.ended(TimeSample::Answered(SECOND));
-        assert_eq!(service_time.expected_latency(63, 64, now + 9 * SECOND), 2 * SECOND, "then its answers say it");
+        assert_eq!(
+            latency(&service_time.for_queue(64, false, now + 9 * SECOND), 64),
+            2 * SECOND,
+            "then its answers say it"
+        );
     }
 }

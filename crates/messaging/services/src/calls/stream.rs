@@ -39,6 +39,10 @@ impl Router {
         data: &Data<'_>,
         now: Instant,
     ) -> Result<(), Refusal> {
+        if link.rate().is_some() {
+            link.permit.charge(data.body.len(), now);
+        }
+
         let Some(id) = link.call(data.call) else { return Ok(()) };
         self.data_for(id, &|entry| entry.came_from(link), data, now)
     }
@@ -96,8 +100,8 @@ impl Router {
         if entry.awaits_acceptance() {
             return Action::Violation(Refusal::Protocol("a data frame before its stream was accepted".to_owned()));
         }
-        let Some(credit) = u32::try_from(data.body.len()).ok().and_then(|bytes| entry.in_credit.checked_sub(bytes))
-        else {
+        let credit = u32::try_from(data.body.len()).ok().and_then(|bytes| entry.in_credit.checked_sub(bytes));
+        let Some(credit) = credit.filter(|credit| *credit >= entry.withheld) else {
             return Action::Violation(self.beyond_credit());
         };
         entry.in_credit = credit;
@@ -134,18 +138,28 @@ impl Router {
             is_sender.then(|| {
                 let first = entry.first_answer();
                 (
+                    !entry.silent().is_empty(),
                     first,
                     self.check_provider_data(entry, data),
                     entry.route.as_mut().and_then(|route| route.hedge.take()),
                 )
             })
         });
-        let Some(Some((first, action, hedge))) = checked else { return Ok(()) };
+        let Some(Some((has_silent, first, action, hedge))) = checked else {
+            return if self.resume_silent(link, attempt, now) {
+                self.data_from_provider(link, data, now)
+            } else {
+                Ok(())
+            };
+        };
         if let Some((procedure, pick)) = first {
             procedure.streaming(&pick, now);
         }
         if let Some(hedge) = hedge {
             self.cancel_call(hedge, now);
+        }
+        if has_silent {
+            self.cancel_silent(attempt.call, |_| true, now);
         }
         match action {
             Action::Forward(to, number) => {
@@ -235,14 +249,14 @@ impl Router {
             if let ReplyTo::Hedge { parent } = entry.reply_to {
                 return Step::Keep(Ok(Some((parent, granted))));
             }
-            credit_to_caller(entry, None, granted);
+            credit_to_caller(entry, None, granted, now);
             Step::Keep(Ok(None))
         });
 
         match stepped {
             Stepped::Kept(Ok(Some((parent, granted)))) => {
                 self.table.step(parent, |entry| {
-                    credit_to_caller(entry, Some(attempt.call), granted);
+                    credit_to_caller(entry, Some(attempt.call), granted, now);
                     Step::Keep(())
                 });
                 Ok(())
@@ -266,11 +280,9 @@ impl Router {
 }
 
 /// Forwards the credit of a call's provider, or that of its `hedge`, if the caller's data is going to that provider.
-fn credit_to_caller(entry: &CallEntry, hedge: Option<CallId>, bytes: u32) {
-    if let ReplyTo::Peer { link, number } = &entry.reply_to
-        && entry.upload_to == hedge
-    {
-        link.queue.send_credit((*number, false), bytes);
+fn credit_to_caller(entry: &mut CallEntry, hedge: Option<CallId>, bytes: u32, now: Instant) {
+    if entry.upload_to == hedge {
+        entry.credit_caller(bytes, now);
     }
 }
 

@@ -11,7 +11,7 @@ use crate::calls::finish::Cause;
 use crate::calls::gather::name_silent_providers;
 use crate::calls::id::{Attempt, CallId};
 use crate::calls::provider::LocalProvider;
-use crate::calls::replies::TOO_LATE;
+use crate::calls::replies::too_late;
 use crate::calls::router::Router;
 use crate::calls::table::{Step, Stepped};
 use crate::choice::InstanceId;
@@ -21,6 +21,7 @@ const BATCH: usize = 256;
 
 /// What a call was waiting for when its timer fired.
 enum WaitsFor {
+    Quota,
     NodeLink,
     Turn(Arc<LocalProvider>),
     Other,
@@ -71,10 +72,14 @@ impl Router {
                 return Step::Take;
             }
             entry.timer = entry.deadline;
+            if entry.withheld > 0 {
+                entry.credit_caller(0, now);
+            }
             if matches!(entry.stage, Stage::Queued { .. }) {
                 self.report_waiting(id.attempt(entry.attempt), entry, now);
             }
             let waits_for = match &entry.stage {
+                Stage::Paced => WaitsFor::Quota,
                 Stage::AwaitingLink { .. } => WaitsFor::NodeLink,
                 Stage::Queued { instance, .. } => WaitsFor::Turn(Arc::clone(instance)),
                 _ => WaitsFor::Other,
@@ -83,11 +88,12 @@ impl Router {
         });
         match stepped {
             Stepped::Taken(entry) => self.time_out(id, entry, now),
+            Stepped::Kept((attempt, WaitsFor::Quota, _)) => self.route(attempt, now),
             Stepped::Kept((attempt, WaitsFor::NodeLink, _)) if self.reroute(attempt, now) => {}
             Stepped::Kept((attempt, _, true)) => self.hedge(attempt, now),
             Stepped::Kept((attempt, WaitsFor::NodeLink, false)) => self.keep_waiting(attempt, now),
             Stepped::Kept((attempt, WaitsFor::Turn(instance), false)) => {
-                self.reject_queued(&instance, instance.take_late(now), TOO_LATE);
+                self.reject_queued(&instance, instance.take_late(now), too_late);
                 self.keep_waiting(attempt, now);
             }
             Stepped::Kept((_, WaitsFor::Other, false)) => self.send_gathered(id, now),
@@ -99,6 +105,7 @@ impl Router {
         let was_dispatched = entry.stage.is_dispatched();
         let code = u16::from(was_dispatched);
         let reply = match entry.stage {
+            _ if !entry.silent().is_empty() => Reply::failure(0, Status::TimedOut, "the deadline has passed"),
             Stage::AwaitingProvider { status: Status::NotSent, .. } => {
                 Reply::failure(0, Status::NotSent, "no provider could be reached before the deadline")
             }
@@ -138,7 +145,7 @@ impl Router {
             let Stage::AwaitingLink { node, .. } = entry.stage else { return None };
             let may = entry.may_retry(Status::NotSent, self.config.attempts, now);
             let route = entry.route.as_ref().filter(|route| may && route.strategy != Strategy::Sticky)?;
-            Some((node, Arc::clone(&route.procedure), route.excluded.clone()))
+            Some((node, Arc::clone(&route.procedure), [&route.excluded[..], &route.asked].concat()))
         });
         let Some(Some((node, procedure, excluded))) = waits else { return false };
         let can_be_reached = |at| at == self.node || self.nodes.has_link(&at);

@@ -11,7 +11,7 @@ use crate::choice::pool::{Pool, permit};
 use crate::choice::ring::Ring;
 use crate::choice::rng::Rng;
 use crate::choice::stats::{InstanceStats, List, Position};
-use crate::choice::{BalanceConfig, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick};
+use crate::choice::{BalanceConfig, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, Urgency};
 
 /// How many instances are sampled for [`Strategy::Fastest`], and to replace an outlier.
 const SAMPLE_SIZE: usize = 8;
@@ -132,9 +132,29 @@ impl Balancer {
         self.pool.get(slot).map(|instance| instance.pick(slot, is_probe))
     }
 
-    /// Whether an instance that is not in `exclude` seems to have a free slot.
-    pub fn has_free_slot(&mut self, exclude: &[InstanceId], now: Instant) -> bool {
-        self.with_room(self.best_lists(), exclude, now).is_some()
+    /// Picks the instance that is most likely to meet a call's deadline, after another one was too busy. Returns `None`
+    /// if all others have just refused such a call. Visits every instance.
+    pub fn choose_in_time(&self, call: Urgency, exclude: &[InstanceId], now: Instant) -> Option<Pick> {
+        let all = self.choose_all(now).filter_map(|pick| Some((pick, self.pool.get(pick.slot)?)));
+        let open = all.filter(|(pick, one)| !one.is_too_busy_for(call, now) && !exclude.contains(&pick.id));
+        let (pick, _) = open.min_by_key(|(pick, one)| {
+            let is_failing = one.failures.far_exceed(Failures::NONE);
+            (pick.forced, one.health as u8, is_failing, one.rounds(&self.config, now), one.turn)
+        })?;
+        Some(pick)
+    }
+
+    /// Records that an instance has refused a call, which would have had to `wait` for too long.
+    pub fn was_too_busy(&mut self, pick: &Pick, call: Urgency, wait: Duration, now: Instant) {
+        self.pool.change_picked(pick, |instance| instance.was_too_busy(call, wait, now));
+    }
+
+    /// [Finishes](Balancer::finished) a sticky call that has timed out. `key` is a hash of its key. Repeated timeouts
+    /// of one key count once, because they say nothing about the instance's other keys.
+    pub fn key_timed_out(&mut self, pick: &Pick, key: u16, now: Instant) {
+        let mut outcome = Outcome::Timeout;
+        self.pool.change_picked(pick, |instance| outcome = instance.key_timed_out(key));
+        self.finished(pick, outcome, now);
     }
 
     /// Records that a call was sent to the instance.

@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sinew_wire::call::Strategy;
 use sinew_wire::{PeerId, ProviderHealth};
@@ -41,6 +41,15 @@ pub struct Choice<'a> {
     pub strategy: Strategy,
     /// With [`Strategy::Sticky`], equal keys go to the same instance as long as it is available.
     pub key: &'a [u8],
+}
+
+/// What decides whether a busy instance accepts a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Urgency {
+    /// A higher priority may overtake a lower one.
+    pub priority: u8,
+    /// When the answer is due.
+    pub deadline: Instant,
 }
 
 /// A chosen instance. Pass it to [`Balancer::started`](crate::choice::Balancer::started), and then once to

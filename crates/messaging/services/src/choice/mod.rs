@@ -12,8 +12,8 @@
 //! - *Slow start*: a new instance begins with a small share of the calls.
 //! - [`RetryBudget`] limits retries to a fraction of the calls, so that they cannot multiply an overload.
 //!
-//! A choice allocates nothing, and takes constant time unless all breakers are open. This module does no I/O and reads
-//! no clock. The current time and the random seed are passed in.
+//! A choice allocates nothing, and takes constant time unless all breakers are open or an instance was too busy for the
+//! call. This module does no I/O and reads no clock. The current time and the random seed are passed in.
 //!
 //! ```
 //! use std::time::{Duration, Instant};
@@ -49,5 +49,6 @@ mod stats;
 
 pub use balancer::Balancer;
 pub use budget::{RetryBudget, RetryConfig};
-pub use candidate::{BreakerState, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick};
+pub use candidate::{BreakerState, Candidate, Choice, InstanceId, InstanceView, Outcome, Pick, Urgency};
 pub use config::{BalanceConfig, BreakerConfig};
+pub(crate) use ring::hash as hash_key;

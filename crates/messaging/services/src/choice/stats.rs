@@ -6,7 +6,7 @@ use sinew_wire::ProviderHealth;
 use crate::choice::breaker::{Breaker, Verdict};
 use crate::choice::failures::Failures;
 use crate::choice::latency::Latency;
-use crate::choice::{BalanceConfig, Candidate, InstanceView, Outcome, Pick};
+use crate::choice::{BalanceConfig, Candidate, InstanceView, Outcome, Pick, Urgency};
 
 /// The minimum share of an instance in slow start.
 const LEAST_SHARE: f32 = 0.02;
@@ -16,6 +16,9 @@ const OVERLOAD_PENALTY: f32 = 16.0;
 
 /// Upper bound on that delay.
 const MAX_PENALTY_TIME: Duration = Duration::from_secs(5);
+
+/// The shortest time for which the refusal of one call stands for similar calls.
+const MIN_REFUSAL_TIME: Duration = Duration::from_millis(20);
 
 /// Half-life of the load that an instance reported.
 const LOAD_HALF_LIFE: Duration = Duration::from_secs(1);
@@ -63,6 +66,10 @@ pub(crate) struct InstanceStats {
     foreign: u32,
     reported: Instant,
     overloaded_until: Option<Instant>,
+    /// Until when it is assumed to be too busy for calls with at most this priority and deadline.
+    too_busy: Option<(Instant, Urgency)>,
+    /// The hash of the sticky key that has timed out last.
+    slow_key: Option<u16>,
     /// Sequence number of its latest call, among all calls to the procedure.
     pub(crate) turn: u64,
     /// When that call began.
@@ -112,6 +119,8 @@ impl InstanceStats {
             foreign: 0,
             reported: now,
             overloaded_until: None,
+            too_busy: None,
+            slow_key: None,
             turn: 0,
             called: now,
             started: 0,
@@ -172,6 +181,32 @@ impl InstanceStats {
         self.breaker.ended(verdict, pick, &config.breaker, now);
     }
 
+    /// Records the timeout of a sticky call, and returns the outcome to [finish](Self::finish) the call with.
+    pub(crate) fn key_timed_out(&mut self, key: u16) -> Outcome {
+        if self.slow_key.replace(key) != Some(key) {
+            return Outcome::Timeout;
+        }
+        self.failed = self.failed.saturating_add(1);
+        Outcome::NotCounted
+    }
+
+    /// The refusal stands while the queue advances by an eighth, which is also the margin of the provider's estimate.
+    pub(crate) fn was_too_busy(&mut self, call: Urgency, wait: Duration, now: Instant) {
+        let time = (wait.min(MAX_PENALTY_TIME) / 8).max(MIN_REFUSAL_TIME);
+        self.too_busy = Some((now + time, Urgency { deadline: call.deadline + time, ..call }));
+    }
+
+    pub(crate) fn is_too_busy_for(&self, call: Urgency, now: Instant) -> bool {
+        self.too_busy.is_some_and(|(until, refused)| {
+            now < until && call.priority <= refused.priority && call.deadline <= refused.deadline
+        })
+    }
+
+    /// The full rounds of calls that a new call would wait for.
+    pub(crate) fn rounds(&self, config: &BalanceConfig, now: Instant) -> u32 {
+        self.load(now) / self.concurrency(config)
+    }
+
     /// Records the first item of a stream.
     pub(crate) fn streaming(&mut self, pick: &Pick, config: &BalanceConfig, now: Instant) {
         self.failures.succeeded();
@@ -213,7 +248,7 @@ impl InstanceStats {
 
     /// The factor by which queueing lengthens a call: 1 with a free slot, plus 1 for each full round of calls ahead.
     fn waiting(&self, config: &BalanceConfig, now: Instant) -> f32 {
-        let waves = self.load(now) / self.concurrency(config);
+        let waves = self.rounds(config, now);
         let rest = if self.is_overloaded(now) { OVERLOAD_PENALTY } else { 1.0 };
         waves.saturating_add(1) as f32 * rest
     }

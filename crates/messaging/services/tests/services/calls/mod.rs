@@ -6,6 +6,8 @@ mod hostile;
 mod lost;
 mod moving;
 mod other_protocols;
+mod pools;
+mod silence;
 mod simulation;
 mod streams;
 mod stress;

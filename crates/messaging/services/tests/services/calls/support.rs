@@ -336,6 +336,22 @@ impl World {
         client
     }
 
+    /// Does what the node does when a provider answers no ping.
+    pub(crate) fn silence(&mut self, provider: usize) {
+        let endpoint = self.clients[provider].endpoint.as_ref().expect("is connected");
+        endpoint.detach();
+        endpoint.fail_over();
+        self.pump();
+    }
+
+    /// Sends a frame that the node takes to arrive at `now`.
+    pub(crate) fn send_at(&mut self, client: usize, frame: &CallFrame<'_>, now: Instant) {
+        let mut out = BytesMut::new();
+        frame.encode(&mut out);
+        let endpoint = self.clients[client].endpoint.as_mut().expect("is connected");
+        endpoint.frame(&out[HEADER_LEN..], now).expect("breaks no rule");
+    }
+
     pub(crate) fn try_send(&mut self, client: usize, frame: &CallFrame<'_>) -> Result<(), Refusal> {
         let mut out = BytesMut::new();
         frame.encode(&mut out);

@@ -279,13 +279,13 @@ async fn concurrency_and_queue_hold() {
     }
     assert_eq!(world.got(provider).await.len(), 2);
     assert!(world.got(caller).await.is_empty());
-    // Beyond the queue the lowest priority goes, then the oldest.
+    // A full queue gives up its newest call of a lower priority.
     world.ask(caller, call(7, 1));
     let answer = world.next(caller).await;
     assert_eq!((answer.reply().call, answer.reply().status), (6, Status::Overloaded));
     assert!(answer.reply().retry_after_ms > 0);
     world.ask(caller, call(8, 1));
-    assert_eq!(world.next(caller).await.reply().call, 5);
+    assert_eq!(world.next(caller).await.reply().call, 4);
     world.ask(caller, call(9, 0));
     assert_eq!(world.next(caller).await.reply().call, 9);
     world.leave(provider);
