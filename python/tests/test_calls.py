@@ -249,6 +249,17 @@ async def test_a_function_that_is_defined_again_replaces_itself(client: sinew.Cl
         assert {await client.call("price") for _ in range(30)} == {answer}
 
 
+async def test_calls_that_wait_in_the_client_are_warned_of_once(caplog):
+    async def slow(text: str) -> str:
+        await asyncio.sleep(0.05)
+        return text
+
+    async with sinew.embedded(max_calls=2) as client, client.serve("slow", slow):
+        await asyncio.gather(*[client.call("slow", "x") for _ in range(10)])
+        await until(lambda: "it has 2 open calls: raise max_calls" in caplog.text)
+    assert caplog.text.count("calls wait in this client") == 1
+
+
 async def test_an_option_that_the_node_overrides_is_warned_of(caplog):
     settings = {"limits": {"call_window": "64KiB"}}
     async with sinew.embedded(settings=settings, max_calls=1_000, max_in_flight=1_000_000) as client:

@@ -136,6 +136,8 @@ test('more calls than the limits allow wait for their turn', async (t) => {
 
   const limited = open(t, node, { maxCalls: 20 });
   assert.deepEqual(await Promise.all(range(400).map((number) => limited.call('counted', number))), range(400));
+  assert.equal(limited.warnings.length, 1);
+  assert.match(limited.warnings[0].message, /20 open calls: raise maxCalls/);
   assert.equal(await caller.call('counted', 1), 1);
 });
 

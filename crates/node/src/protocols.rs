@@ -128,13 +128,14 @@ impl Protocols {
         // A node without these listeners answers the consoles of the others.
         let survey = Survey::start(&handles.gateway, handles.node, handles.name.clone());
         survey.export(readings);
+        let mut routes = vec![survey.load_route()];
 
         let tls = self.tls;
         let help = "When tls.certificate expires, in seconds since 1970, or 0 if no listener uses it";
         readings
             .gauge("tls_certificate_until", help, move || tls.as_ref().and_then(TlsConfig::valid_until).unwrap_or(0));
 
-        let Some(server) = self.server else { return Vec::new() };
+        let Some(server) = self.server else { return routes };
         server.export(readings);
         let entrance = WebEntrance::new(handles.gateway.clone(), self.acceptor, handles.leaves.on_leaf(), handles.open);
         let console = Arc::new(Console {
@@ -147,7 +148,8 @@ impl Protocols {
         for (listener, address) in self.listeners.into_iter().zip(&handles.protocol_addresses) {
             tasks.add_listener(&handles.health, address, server.serve(listener, Arc::clone(&console)));
         }
-        server.admin_routes()
+        routes.extend(server.admin_routes());
+        routes
     }
 }
 

@@ -8,6 +8,7 @@ use clap::builder::ArgPredicate;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use sinew_node::parse_duration;
 
+use super::common::AdminFlags;
 use super::values::{parse_count, parse_header, parse_pair, parse_short_header, parse_topic};
 
 const CALL_HELP: &str = "\
@@ -77,7 +78,7 @@ pub(crate) struct Call {
     /// With --strategy all: stop after N results [default: wait for all]
     #[arg(long, value_name = "N")]
     pub(crate) answers: Option<u16>,
-    /// Under overload, calls of lower priority are rejected first
+    /// A call overtakes waiting calls of lower priority if it would miss its deadline
     #[arg(long, value_name = "0-255")]
     pub(crate) priority: Option<u8>,
     /// The call is safe to repeat: retry even if it may have been executed
@@ -241,6 +242,14 @@ pub(crate) enum Svc {
         /// Name of the service
         #[arg(value_parser = parse_topic)]
         name: String,
+    },
+    /// Show the running calls, free slots and waiting calls of each procedure in the realm
+    Load {
+        /// Show only this procedure, even if nobody provides or calls it
+        #[arg(value_parser = parse_topic)]
+        name: Option<String>,
+        #[command(flatten)]
+        admin: AdminFlags,
     },
     /// Announce a service for as long as the program runs
     #[command(after_help = ANNOUNCE_HELP)]

@@ -7,7 +7,7 @@ use sinew_client::defaults::contexts::{Contexts, NONE, SavedContext};
 use sinew_node::Address;
 
 use super::table::Listing;
-use crate::cli::{AdminFlags, Check, Clients, Command, Common, ContextCommand, Drain, Top, Topics};
+use crate::cli::{AdminFlags, Check, Clients, Command, Common, ContextCommand, Drain, Svc, Top, Topics};
 use crate::contexts;
 use crate::exit::{Code, failure, usage};
 use crate::output::Output;
@@ -34,7 +34,7 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
         | Command::Serve(_)
         | Command::Forward(_)
         | Command::Find(_)
-        | Command::Svc(_)
+        | Command::Svc(Svc::Ls | Svc::Get { .. } | Svc::Announce { .. })
         | Command::Store(_)
         | Command::Bench(_) => &mut AdminFlags::default(),
         Command::Peers(admin)
@@ -42,6 +42,7 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
         | Command::Healthcheck(admin)
         | Command::Clients(Clients { admin, .. })
         | Command::Topics(Topics { admin, .. })
+        | Command::Svc(Svc::Load { admin, .. })
         | Command::Top(Top { admin, .. })
         | Command::Check(Check { admin, .. })
         | Command::Drain(Drain { admin, .. }) => admin,

@@ -1,4 +1,4 @@
-//! Services of the realm: list them, find one, announce one.
+//! Services of the realm: list them, find one, announce one, show their load.
 
 use std::time::Duration;
 
@@ -7,32 +7,84 @@ use futures::future::{select_all, try_join_all};
 use serde_json::{Value, json};
 use sinew_client::{Client, ListError, LookupError, Reconnect, Service, ServiceInstance, ServiceSummaryRow};
 
+use super::admin::{self, Admin};
 use super::connect::{close_on_error, connect, ensure_responsive, lease_refused, within};
 use super::signals::Signals;
 use super::table::Listing;
-use crate::cli::{Common, Svc};
+use crate::cli::{AdminFlags, Common, Svc};
 use crate::exit::Code;
 use crate::output::Output;
 
 pub(crate) async fn run(command: Svc, common: Common, output: Output) -> anyhow::Result<Code> {
-    let reconnect = if matches!(command, Svc::Announce { .. }) { Reconnect::default() } else { Reconnect::never() };
-    let client = connect(&common, "sinew svc", reconnect).await?;
+    let common = &common;
+    match command {
+        Svc::Ls => with_client(common, Reconnect::never(), async |client| list(client, common, output).await).await,
+        Svc::Get { name } => {
+            with_client(common, Reconnect::never(), async |client| get(client, &name, common, output).await).await
+        }
+        Svc::Load { name, admin } => load(name, admin, common, output).await,
+        Svc::Announce { name, ttl, about, metadata } => {
+            let services = name.into_iter().map(|name| {
+                let service = about.iter().fold(Service::new(name).ttl(ttl), Service::about);
+                metadata.iter().fold(service, |service, (key, value)| service.metadata(key, value))
+            });
+            let work = async |client: &Client| announce(client, services, ttl, common, output).await;
+            with_client(common, Reconnect::default(), work).await
+        }
+    }
+}
+
+async fn with_client(
+    common: &Common,
+    reconnect: Reconnect,
+    work: impl AsyncFnOnce(&Client) -> anyhow::Result<Code>,
+) -> anyhow::Result<Code> {
+    let client = connect(common, "sinew svc", reconnect).await?;
     let work = async {
-        let code = match command {
-            Svc::Ls => list(&client, &common, output).await?,
-            Svc::Get { name } => get(&client, &name, &common, output).await?,
-            Svc::Announce { name, ttl, about, metadata } => {
-                let services = name.into_iter().map(|name| {
-                    let service = about.iter().fold(Service::new(name).ttl(ttl), Service::about);
-                    metadata.iter().fold(service, |service, (key, value)| service.metadata(key, value))
-                });
-                announce(&client, services, ttl, &common, output).await?
-            }
-        };
+        let code = work(&client).await?;
         client.close().await?;
         Ok(code)
     };
     close_on_error(std::slice::from_ref(&client), work).await
+}
+
+async fn load(name: Option<String>, admin: AdminFlags, common: &Common, output: Output) -> anyhow::Result<Code> {
+    const COUNTS: [&str; 4] = ["running", "free", "waiting", "no_provider"];
+
+    let admin = Admin::find(admin, common).await?;
+    let view = admin::view(&admin, "/api/v1/load", common.timeout()).await?;
+    let missing: Vec<_> = view["missing"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let procedures = &view["procedures"];
+    let names: Vec<&String> = match &name {
+        Some(name) => vec![name],
+        None => procedures.as_object().into_iter().flat_map(|all| all.keys()).collect(),
+    };
+
+    let counts = |name: &str| COUNTS.map(|key| procedures[name][key].as_u64().unwrap_or(0));
+    let json = |name: &&String| {
+        let mut row = json!({ "name": name, "complete": missing.is_empty() });
+        for (key, count) in COUNTS.into_iter().zip(counts(name)) {
+            row[key] = count.into();
+        }
+        row
+    };
+    let cells = |name: &&String| {
+        let [running, free, waiting, no_provider] = counts(name).map(|count| count.to_string());
+        [running, free, waiting, no_provider, (*name).clone()]
+    };
+
+    let head = ["RUNNING", "FREE", "WAITING", "NO-PROVIDER", "NAME"];
+    Listing { head, nothing: "no procedure is served or called" }.print(output, names, json, cells)?;
+    if let Some(name) = name.filter(|name| procedures.get(name).is_none()) {
+        output.say(format_args!("no node reports a provider of {name}, or a call to it"));
+    }
+    if !missing.is_empty() {
+        output.say_always(format_args!(
+            "not counted, because they are silent or older than 0.1.6: {}",
+            missing.join(", ")
+        ));
+    }
+    Ok(Code::Ok)
 }
 
 async fn list(client: &Client, common: &Common, output: Output) -> anyhow::Result<Code> {

@@ -41,6 +41,7 @@ export class Caller implements Part {
   /** The open calls without a stream, and the node's limit for them. The node has a separate limit for streams. */
   #slots = 0;
   #allowed = Infinity;
+  #hasWarned = false;
 
   constructor(connection: Connection) {
     this.#connection = connection;
@@ -122,6 +123,8 @@ export class Caller implements Part {
       const send = (): boolean => {
         if (now() >= until) throw connection.timeoutError();
         const hasSlot = isStream || this.#slots < Math.min(connection.config.maxCalls, this.#allowed);
+        if (!hasSlot) this.#warnOfWait();
+
         const link = hasSlot ? connection.usableLink() : undefined;
         if (!link) return false;
 
@@ -143,6 +146,16 @@ export class Caller implements Part {
 
       if (!gate.isEmpty || signal?.aborted || !send()) gate.wait(send, { until, signal }).catch(reject);
     });
+  }
+
+  /** No node can count a call that waits here, or apply its priority. */
+  #warnOfWait(): void {
+    if (this.#hasWarned) return;
+    this.#hasWarned = true;
+
+    const advice = 'raise maxCalls, and limits.max_calls_per_client on the node';
+    const text = `calls wait in this client, because it has ${this.#slots} open calls: ${advice}`;
+    this.#connection.warn(new SinewError('overloaded', text));
   }
 
   #lost({ wasSent, cause }: End & { type: 'lost' }): SinewError {

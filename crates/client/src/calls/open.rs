@@ -202,6 +202,12 @@ impl CallSpec<'_> {
         {
             return Ok(self.opened(client, pipe, slot));
         }
+
+        // An endless stream needs its slot only until it is accepted.
+        if !self.options.endless {
+            slots.warn_if_full();
+        }
+
         // Only this slow path needs a timer. The session's tick covers open calls.
         let opening = async {
             let slot = slots.take().await;

@@ -1,5 +1,5 @@
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -19,6 +19,7 @@ pub(crate) struct CallSlots {
     size: Mutex<usize>,
     /// How many slots in use must be discarded on release, because the limit was lowered.
     surplus: AtomicUsize,
+    has_warned: AtomicBool,
 }
 
 /// A permit for one open call, released on drop.
@@ -32,7 +33,13 @@ impl CallSlots {
     pub(crate) fn new(max: usize) -> Arc<Self> {
         let max = max.min(Semaphore::MAX_PERMITS);
         let free = Arc::new(Semaphore::new(max));
-        Arc::new(Self { free, max, size: Mutex::new(max), surplus: AtomicUsize::new(0) })
+        Arc::new(Self {
+            free,
+            max,
+            size: Mutex::new(max),
+            surplus: AtomicUsize::new(0),
+            has_warned: AtomicBool::new(false),
+        })
     }
 
     /// Applies the node's limit.
@@ -57,6 +64,17 @@ impl CallSlots {
     pub(crate) fn try_take(self: &Arc<Self>) -> Option<CallSlot> {
         let permit = Arc::clone(&self.free).try_acquire_owned().ok()?;
         Some(CallSlot { slots: Arc::clone(self), permit: Some(permit) })
+    }
+
+    /// Warns once if a call has to wait here, where no node can count it or apply its priority.
+    pub(crate) fn warn_if_full(&self) {
+        if self.free.available_permits() == 0 && !self.has_warned.swap(true, Ordering::Relaxed) {
+            let open = *self.size.lock();
+            tracing::warn!(
+                "calls wait in this client, because it has {open} open calls: \
+                 raise max_calls, and limits.max_calls_per_client on the node"
+            );
+        }
     }
 
     /// Waits for a slot, in FIFO order. Cancel safe.

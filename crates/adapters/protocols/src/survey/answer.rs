@@ -1,6 +1,7 @@
 //! Answers questions about this node.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,9 +11,9 @@ use serde_json::{Value, json};
 use sinew_access::report::DeniedRow;
 use sinew_peers::{ClientInfo, Gateway, Line};
 use sinew_pubsub::Recording;
-use sinew_services::calls::{BreakerState, InstanceView};
+use sinew_services::calls::{BreakerState, InstanceView, ProcedureLoad};
 
-use super::question::{Calls, Changes, Last, Mark, Question, Rows, Sent};
+use super::question::{Calls, Changes, Last, Load, Mark, Question, Rows, Sent};
 use crate::shown;
 
 /// A recording costs every publish a copy, so it ends this long after the last question about topics.
@@ -53,6 +54,7 @@ impl Answerer {
             Question::Disconnect { session } => encode(this.gateway.disconnect(session)),
             Question::Denials { limit } => encode(rows(this.gateway.denials(), limit, denial)),
             Question::Calls { service } => encode(this.calls(&service)),
+            Question::Load => encode(this.load()),
         });
         answering.await.ok()?
     }
@@ -112,6 +114,15 @@ impl Answerer {
         });
         clients.sort_by_key(|client| Reverse((client.missed, client.queued)));
         rows(clients, limit, client)
+    }
+
+    fn load(&self) -> BTreeMap<String, Load> {
+        let loads = self.gateway.services().calls.load().into_iter();
+        loads
+            .map(|(name, ProcedureLoad { running, free, waiting, no_provider })| {
+                (name.to_string(), Load { running, free, waiting, no_provider })
+            })
+            .collect()
     }
 
     fn calls(&self, service: &str) -> Calls {

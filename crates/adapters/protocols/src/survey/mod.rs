@@ -7,19 +7,22 @@ mod links;
 pub(crate) mod question;
 mod topics;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use serde::de::DeserializeOwned;
-use sinew_observe::Readings;
+use serde_json::{Value, json};
+use sinew_observe::{Readings, Route};
 use sinew_peers::Gateway;
 use sinew_wire::PeerId;
+use tokio::runtime::Handle;
 
 use self::answer::Answerer;
 use self::links::Links;
 pub(crate) use self::links::Member;
-use self::question::Question;
+use self::question::{Load, Question};
 use self::topics::Topics;
 
 /// How often the node frees what nobody has asked for in a while.
@@ -68,6 +71,26 @@ impl Survey {
         let topics = Arc::clone(&self.topics);
         let help = "Times that a topic was left out of the full listing of topics";
         readings.counter("topics_unlisted", help, move || topics.unlisted());
+    }
+
+    /// The admin route with the load of each procedure, summed over the realm.
+    pub fn load_route(&self) -> Route {
+        let survey = self.clone();
+        Route::with_query("/api/v1/load", move |_| Ok(Handle::current().block_on(survey.load())))
+    }
+
+    async fn load(&self) -> Value {
+        let answers = self.ask::<BTreeMap<String, Load>>(self.members(), &Question::Load).await;
+
+        let mut sums: BTreeMap<String, Load> = BTreeMap::new();
+        for (name, part) in answers.given.into_iter().flat_map(|(_, loads)| loads) {
+            let sum = sums.entry(name).or_default();
+            sum.running = sum.running.saturating_add(part.running);
+            sum.free = sum.free.saturating_add(part.free);
+            sum.waiting = sum.waiting.saturating_add(part.waiting);
+            sum.no_provider = sum.no_provider.saturating_add(part.no_provider);
+        }
+        json!({ "procedures": sums, "missing": answers.missing })
     }
 
     /// This node first.

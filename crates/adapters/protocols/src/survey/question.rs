@@ -18,6 +18,8 @@ pub(crate) enum Question {
     Denials { limit: usize },
     /// Answered by [`Calls`].
     Calls { service: String },
+    /// Answered by the [`Load`] of each procedure, by name. Since 0.1.6.
+    Load,
 }
 
 /// A moment in a node's recording.
@@ -71,4 +73,13 @@ pub(crate) struct Sent {
     pub(crate) latency_us: Option<u64>,
     /// The node's circuit breaker keeps calls from it.
     pub(crate) is_avoided: bool,
+}
+
+/// See [`sinew_services::calls::ProcedureLoad`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Load {
+    pub(crate) running: u64,
+    pub(crate) free: u64,
+    pub(crate) waiting: u64,
+    pub(crate) no_provider: u64,
 }
