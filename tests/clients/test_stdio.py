@@ -116,6 +116,26 @@ def test_the_output_of_a_command_that_ends_first_is_complete(mesh, name, serve, 
     assert (done.returncode, b"exit status: 3" in done.stderr) == ((1, True) if code else (0, False)), done.stderr
 
 
+def test_the_caller_ends_with_the_command_and_not_with_its_output(serve, forward, tmp_path):
+    serve(f"echo bye; exec >&-; head -n 1 >{tmp_path}/late")
+    caller = forward()
+    assert caller.stdout.read() == b"bye\n"
+
+    caller.stdin.write(b"still heard\n")
+    assert caller.wait(PATIENCE) == 0, "although its input is open"
+    assert (tmp_path / "late").read_text() == "still heard\n"
+
+
+def test_the_command_of_a_call_ends_with_a_killed_provider(mesh, name, tmp_path):
+    pid = tmp_path / "pid"
+    with mesh[0].running("serve", name, "--exec", f"cat; echo $$ >{pid}; exec sleep 600") as provider:
+        assert provider.stdout.readline()
+        with mesh[0].running("call", name, "x", "--deadline=100s"):
+            wait_until(lambda: pid.exists() and pid.read_text(), "the command runs")
+            provider.kill()
+            wait_until(lambda: not is_running(pid.read_text()), "the command has ended")
+
+
 def test_both_commands_can_wait_for_their_node(nodes, name, start, tmp_path):
     url = f"unix://{tmp_path}/node.sock"
     commands = [("serve", name, "--stdio=cat"), ("forward", name, "--listen=0")]

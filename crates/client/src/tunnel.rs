@@ -109,22 +109,34 @@ impl Tunnel {
 
     /// Resolves when the connection is reset, even while nobody reads or writes. Cancel safe.
     pub fn broken(&self) -> impl Future<Output = io::Error> + Send + use<> {
+        let ended = self.ended();
+        async move {
+            match ended.await {
+                Ok(()) => std::future::pending().await,
+                Err(error) => error,
+            }
+        }
+    }
+
+    /// Resolves when the call has ended, so that nobody reads further writes. Received bytes may still be unread. The
+    /// end of one direction does not end the call. Cancel safe.
+    ///
+    /// # Errors
+    /// The connection was reset. In a handler that is the only outcome, since the call otherwise ends with the handler.
+    pub fn ended(&self) -> impl Future<Output = io::Result<()>> + Send + use<> {
         match &self.side {
             Side::Caller(_, _, call) => {
                 let call = Arc::clone(call);
                 Either::Left(async move {
                     call.open.pipe.ended().await;
-                    match call.outcome() {
-                        Ok(_) => std::future::pending().await,
-                        Err(error) => error,
-                    }
+                    call.outcome().map(drop)
                 })
             }
             Side::Provider(reader, _) => {
                 let pipe = Arc::clone(&reader.pipe);
                 Either::Right(async move {
                     pipe.ended().await;
-                    reset(SendError::Ended)
+                    Err(reset(SendError::Ended))
                 })
             }
         }

@@ -174,7 +174,7 @@ async fn relay(
 
 async fn forward_stdio(call: CallBuilder) -> anyhow::Result<()> {
     let tunnel = call.tunnel().await?;
-    let broken = tunnel.broken();
+    let ended = tunnel.ended();
     let (mut from, mut to) = tokio::io::split(tunnel);
     let (received, has_received) = oneshot::channel();
 
@@ -187,7 +187,7 @@ async fn forward_stdio(call: CallBuilder) -> anyhow::Result<()> {
         let interrupted = async {
             let _has_failed = has_received.await;
             // A person need not end the input after the other side has hung up.
-            if io::stdin().is_terminal() { Ok(()) } else { Err(broken.await) }
+            if io::stdin().is_terminal() { Ok(()) } else { ended.await }
         };
 
         let mut stdin = tokio::io::stdin();

@@ -9,17 +9,22 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::ChildStdin;
 
 use super::process::{Group, MAX_RESULT, code, for_call};
+use super::watchdog::Watchdog;
 
 /// How many trailing bytes of the command's stderr the caller receives.
 const MAX_STDERR: usize = 4 << 10;
 
-#[derive(Debug)]
 pub(super) struct Exec {
-    pub(super) command: String,
-    pub(super) name: String,
+    command: String,
+    name: String,
+    watchdog: Watchdog,
 }
 
 impl Exec {
+    pub(super) fn new(command: &str, name: &str) -> io::Result<Self> {
+        Ok(Self { command: command.to_owned(), name: name.to_owned(), watchdog: Watchdog::start()? })
+    }
+
     /// Runs the command with the argument on stdin and returns its stdout. Dropping the future kills its process group.
     pub(super) async fn run(&self, request: Request) -> Result<Bytes, AppError> {
         let mut command = for_call(&self.command, &self.name, &request);
@@ -28,6 +33,10 @@ impl Exec {
         // Declared after the child so that it is dropped first: the process id can't be reused until the child is
         // reaped.
         let group = Group::of(&child);
+        let _watched = self.watchdog.watch(&child).inspect_err(|error| {
+            tracing::warn!(%error, "the command will run on if this provider is killed");
+        });
+
         let (Some(stdin), Some(stdout), Some(stderr)) = (child.stdin.take(), child.stdout.take(), child.stderr.take())
         else {
             return Err(io::Error::other("the command has no pipes").into());

@@ -54,11 +54,13 @@ async fn provide(
     }
     let workers = command.zip(serve.workers).map(|(command, count)| Workers::start(command, &serve.name, count));
     let workers = workers.transpose().context("can't start the workers")?;
+    let exec = command.filter(|_| workers.is_none()).map(|command| exec::Exec::new(command, &serve.name));
+    let exec = exec.transpose().context("can't run sh")?;
 
     let log = ConnectionLog::start(common)?;
     let commands = serve.stdio.as_ref().map(|line| Commands::new(line, &serve.name, serve.concurrency, log.clone()));
     let commands = commands.transpose().context("can't run sh")?;
-    let begin = begin(client.serve(&serve.name), serve, workers, commands.clone(), log.clone())
+    let begin = begin(client.serve(&serve.name), serve, exec, workers, commands.clone(), log.clone())
         .map_err(|error| lease_refused(error, serve.ttl));
     let serving = signals.unless(within(common.timeout(), "serve", begin)).await?;
     let words = format!("serving {}, until interrupted", serving.name());
@@ -100,6 +102,7 @@ async fn serve_until_interrupted(
 async fn begin(
     mut builder: ServeBuilder,
     serve: &Serve,
+    exec: Option<exec::Exec>,
     workers: Option<Workers>,
     commands: Option<Arc<Commands>>,
     log: ConnectionLog,
@@ -129,9 +132,6 @@ async fn begin(
         raise_file_limit();
         return builder.accept_late().stream_handler_with(commands, Commands::serve).await;
     }
-    let Some(command) = serve.exec.as_ref().filter(|_| !serve.echo) else {
-        return builder.endless().stream_handler(echo).await;
-    };
     if let Some(workers) = workers.map(Arc::new) {
         let handler = move |request: Request| {
             let workers = Arc::clone(&workers);
@@ -139,7 +139,9 @@ async fn begin(
         };
         return builder.handler(handler).await;
     }
-    let command = Arc::new(exec::Exec { command: command.clone(), name: serve.name.clone() });
+    let Some(command) = exec.map(Arc::new) else {
+        return builder.endless().stream_handler(echo).await;
+    };
     builder
         .handler(move |request| {
             let command = Arc::clone(&command);
