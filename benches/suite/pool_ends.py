@@ -1,6 +1,7 @@
 """The programs of `benches/pool`: SYSTEM `work` ADDRESS, or SYSTEM `call` FILE ADDRESS...
 
 A worker prints the number of each call that it runs. The caller reads the calls from FILE, and prints their outcomes as JSON.
+A call is its arrival and its work in seconds. If a priority follows, the call has that priority and the default deadline.
 """
 
 import asyncio
@@ -43,11 +44,13 @@ async def work(address: str) -> None:
     await asyncio.Event().wait()
 
 
-async def call(client: Any, number: int, due: float, secs: float) -> float | str:
+async def call(client: Any, number: int, due: float, secs: float, priority: int | None = None) -> float | str:
     """The response time, or else the error. The time counts from `due`, so a caller that falls behind hides nothing."""
     argument = f"{number} {secs}".encode()
     try:
-        if SYSTEM == "sinew":
+        if priority is not None:
+            answer = await client.call(NAME, argument, priority=priority)
+        elif SYSTEM == "sinew":
             answer = await client.call(NAME, argument, timeout=DEADLINE_SECS)
         else:
             answer = (await client.request(NAME, argument, timeout=DEADLINE_SECS)).data
@@ -64,9 +67,9 @@ async def call_all(file: str, *addresses: str) -> None:
 
     start = time.monotonic()
     tasks = []
-    for number, (arrival, secs) in enumerate(calls):
+    for number, (arrival, *details) in enumerate(calls):
         await asyncio.sleep(start + arrival - time.monotonic())
-        tasks.append(asyncio.create_task(call(clients[number % len(clients)], number, start + arrival, secs)))
+        tasks.append(asyncio.create_task(call(clients[number % len(clients)], number, start + arrival, *details)))
 
     print(json.dumps(await asyncio.gather(*tasks)), flush=True)
     for client in clients:

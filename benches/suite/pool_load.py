@@ -40,6 +40,27 @@ def shared_queue(calls: Sequence[Call], workers: int) -> list[float]:
     return times
 
 
+def draw_equal(seed: int, count: int, workers: int, load: float, work: float) -> list[Call]:
+    """Like `draw`, with calls that all take the same time."""
+    calls = draw(seed, count, workers, load)
+    scale = work * count / sum(call.work for call in calls)
+    return [Call(call.arrival * scale, work) for call in calls]
+
+
+def refused_by_shared_queue(calls: Sequence[Call], workers: int, deadline: float) -> int:
+    """How many calls fail in a shared queue that refuses exactly the calls which would miss the deadline."""
+    free_at = [0.0] * workers
+    refused = 0
+    for call in calls:
+        end = max(call.arrival, free_at[0]) + call.work
+        if end - call.arrival > deadline:
+            refused += 1
+        else:
+            heapq.heapreplace(free_at, end)
+
+    return refused
+
+
 def percentile(times: Sequence[float], percent: int) -> float:
     """By the nearest rank."""
     return sorted(times)[math.ceil(len(times) * percent / 100) - 1]

@@ -3,7 +3,7 @@
 import statistics
 import unittest
 
-from .pool_load import Call, draw, percentile, shared_queue
+from .pool_load import Call, draw, draw_equal, percentile, refused_by_shared_queue, shared_queue
 
 
 class PoolLoad(unittest.TestCase):
@@ -21,6 +21,12 @@ class PoolLoad(unittest.TestCase):
         calls = [Call(0, 10), Call(0, 2), Call(1, 3), Call(1, 1), Call(20, 1)]
 
         self.assertEqual(shared_queue(calls, 2), [10, 2, 4, 5, 1])
+
+    def test_equal_calls_have_the_stated_load(self):
+        self.assertAlmostEqual(draw_equal(1, 720, 24, 2, 4)[-1].arrival, 60)
+
+    def test_a_refused_call_occupies_no_worker(self):
+        self.assertEqual(refused_by_shared_queue([Call(0, 4), Call(0, 4), Call(0, 4), Call(2, 4)], 1, 10), 1)
 
     def test_one_in_a_hundred_is_above_the_99th_percentile(self):
         self.assertEqual(percentile(range(3000, 0, -1), 99), 2970)
