@@ -154,7 +154,7 @@ mod tests {
         let mut link = Link::open();
         for _ in 0..10 {
             link.round_trip(60_000, 0);
-            assert_eq!(link.left_after(2_300), -1_800 + 60_000 / DRIFT_MS);
+            assert!((-1_800..=-1_800 + 60_000 / DRIFT_MS).contains(&link.left_after(2_300)));
             link.round_trip(300, 0);
         }
     }

@@ -99,7 +99,7 @@ async fn an_invalid_frame_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn lengths_take_the_shortest_of_three_forms() {
+async fn all_forms_of_lengths_are_read_and_written_frames_have_at_most_16_kib() {
     let forms: [(usize, &[u8]); 4] = [
         (125, b"\x82\x7d"),
         (126, b"\x82\x7e\0\x7e"),
@@ -113,9 +113,15 @@ async fn lengths_take_the_shortest_of_three_forms() {
         socket.write_all(&payload).await.unwrap();
         socket.flush().await.unwrap();
 
-        let mut written = vec![0; header.len()];
-        client.read_exact(&mut written).await.unwrap();
-        assert_eq!(written, header);
+        for part in payload.chunks(16 << 10) {
+            let [high, low] = u16::try_from(part.len()).unwrap().to_be_bytes();
+            let mut expected = if part.len() < 126 { vec![0x82, low] } else { vec![0x82, 0x7e, high, low] };
+            expected.extend_from_slice(part);
+
+            let mut written = vec![0; expected.len()];
+            client.read_exact(&mut written).await.unwrap();
+            assert_eq!(written, expected);
+        }
 
         let mut masked = [header, &[0; 4], &payload, &frame(0x88, b"")].concat();
         masked[1] |= 0x80;
