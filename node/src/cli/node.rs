@@ -43,7 +43,7 @@ pub(crate) struct NodeFlags {
     /// Configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Name of the node in the dashboard, `top`, `peers` and logs [default: the host name]
+    /// Name of the node in the console, `top`, `peers` and logs [default: the host name]
     #[arg(long)]
     pub(crate) name: Option<String>,
     /// Directory for the identity and the client socket

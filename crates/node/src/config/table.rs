@@ -99,7 +99,7 @@ declare! {
     /// ```
     #[non_exhaustive]
     pub struct Settings {
-        /// Name of the node in the dashboard, command output, logs and metrics. If unset, the host name.
+        /// Name of the node in the console, command output, logs and metrics. If unset, the host name.
         name: Option<String> = None, NAME;
         /// File with an invite to a realm, as `sinew realm new --dir` writes it. If unset, the invite that `sinew realm
         /// join` has stored in the data directory. A node with an invite listens on all interfaces by default.
@@ -223,7 +223,7 @@ declare! {
         data_dir: Option<PathBuf> = None, PATH;
         /// File of the identity key, created if missing. If unset, `identity` in the data directory.
         identity: Option<PathBuf> = None, PATH, effective Config::identity_file;
-        /// Address of the admin server (health, metrics, dashboard). `off`, or `None` in Rust, disables it.
+        /// Address of the admin server (health, metrics, console). `off`, or `None` in Rust, disables it.
         admin: Option<SocketAddr> = Some(SocketAddr::from(([127, 0, 0, 1], ADMIN_PORT))), ADMIN;
         /// Token that other hosts need for the admin server, except for health and metrics. If unset and other hosts
         /// can reach the server, one is generated and stored in the data directory.
