@@ -60,7 +60,7 @@ def test_the_runbooks_in_a_row_replace_a_dead_node_back_up_lose_all_hosts_and_re
     as_owner(first, "pub", "config.mode", "eco", "--retain")
     wait_for_voters(*old)
 
-    # runbooks/node-loss.md, "Replace a dead node"
+    # troubleshooting.md, "Replace a dead node"
     dead.kill()
     invite = json.loads(operate(nodes, "invite", "--json", codes=(0, NOT_ALL_NODES)).stdout)["invite"]
     successor = host(nodes, invite)

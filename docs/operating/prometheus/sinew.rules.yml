@@ -11,7 +11,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          runbook: docs/operating/runbooks/node-loss.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A node is down or not ready"
 
       # The readiness page is asked through the blackbox exporter, see prometheus.yml.
       - alert: SinewNodeNotReady
@@ -20,7 +21,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} is not ready; its /readyz says why"
-          runbook: docs/operating/runbooks/node-loss.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A node is down or not ready"
 
       # Without the exporter the alert above would be silent for ever.
       - alert: SinewReadinessUnknown
@@ -29,14 +31,16 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "nobody asks whether {{ $labels.instance }} is ready: is the blackbox exporter down?"
-          runbook: docs/operating/runbooks/node-loss.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A node is down or not ready"
 
       - alert: SinewNodeRestarts
         expr: changes(sinew_start_time_seconds[15m]) >= 3
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has started {{ $value }} times within 15 minutes"
-          runbook: docs/operating/runbooks/node-loss.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A node is down or not ready"
 
       # A node that was told to stay alone has no overlay, and this metric neither.
       - alert: SinewNodeAlone
@@ -47,7 +51,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} is connected to no other node"
-          runbook: docs/operating/runbooks/partition.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A network partition"
 
       # Each node that answers here should see all others that do; who sees nobody is told of above.
       - alert: SinewPartition
@@ -58,7 +63,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} sees {{ $value }} nodes, fewer than answer to Prometheus"
-          runbook: docs/operating/runbooks/partition.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A network partition"
 
       - alert: SinewPeersLost
         expr: max_over_time(sinew_peers[30m]) - sinew_peers > 0
@@ -66,7 +72,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} sees {{ $value }} nodes fewer than within the last 30 minutes"
-          runbook: docs/operating/runbooks/node-loss.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A node is down or not ready"
 
   - name: sinew-queues
     rules:
@@ -76,7 +83,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: queue {{ $labels.queue }} is {{ $value | humanizePercentage }} full"
-          runbook: docs/operating/runbooks/full-queue.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A full queue, or refusals at a limit"
 
       # Where memory_bytes is concerned, /readyz turns red here.
       - alert: SinewQueueFull
@@ -85,7 +93,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }}: queue {{ $labels.queue }} is {{ $value | humanizePercentage }} full"
-          runbook: docs/operating/runbooks/full-queue.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A full queue, or refusals at a limit"
 
       - alert: SinewSlowSubscriber
         expr: sum by (job, instance, reason) (rate(sinew_dropped_total{reason=~"queue_full|block_timeout"}[2m])) > 1
@@ -93,7 +102,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} drops {{ $value | humanize }} deliveries/s ({{ $labels.reason }})"
-          runbook: docs/operating/runbooks/slow-subscriber.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A slow subscriber"
 
       - alert: SinewDropsForMemory
         expr: rate(sinew_dropped_total{reason="queue_memory"}[2m]) > 0
@@ -101,7 +111,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} drops {{ $value | humanize }} deliveries/s: all queues together are full"
-          runbook: docs/operating/runbooks/full-queue.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A full queue, or refusals at a limit"
 
       - alert: SinewDropsBetweenNodes
         expr: |
@@ -111,7 +122,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} drops {{ $value | humanize }} deliveries/s to other nodes ({{ $labels.reason }})"
-          runbook: docs/operating/runbooks/partition.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A network partition"
 
       - alert: SinewLosesMuch
         expr: |
@@ -126,7 +138,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} drops more than one delivery in twenty"
-          runbook: docs/operating/runbooks/slow-subscriber.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A slow subscriber"
 
       - alert: SinewDeliveriesLate
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(sinew_deliver_seconds_bucket[5m]))) > 1
@@ -134,7 +147,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: one delivery in a hundred takes longer than {{ $value | humanizeDuration }}"
-          runbook: docs/operating/runbooks/slow-subscriber.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A slow subscriber"
 
   # Why a node is slow.
   - name: sinew-process
@@ -145,7 +159,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanize }} processors, all that it may"
-          runbook: docs/operating/runbooks/slow-node.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A slow node"
 
       # Threads that are ready to run get no processor.
       - alert: SinewProcessorsTaken
@@ -154,7 +169,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} waits for processors: other programs use them, or its CPU limit throttles it"
-          runbook: docs/operating/runbooks/slow-node.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A slow node"
 
       - alert: SinewTasksWait
         expr: sinew_runtime_longest_wait_seconds > 0.5
@@ -162,7 +178,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: work that is ready waits up to {{ $value | humanizeDuration }} for a worker"
-          runbook: docs/operating/runbooks/slow-node.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A slow node"
 
       # The kernel ends a process that takes more than it may.
       - alert: SinewMemoryNearLimit
@@ -171,14 +188,16 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of memory, nearly all that it may"
-          runbook: docs/operating/runbooks/slow-node.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A slow node"
 
       - alert: SinewLogLost
         expr: increase(sinew_log_lost_total[5m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} can't write its log: a full disk, or a stalled reader"
-          runbook: docs/operating/runbooks/slow-node.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A slow node"
 
   - name: sinew-limits
     rules:
@@ -191,7 +210,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $value | humanize }}/s because of limits.{{ $labels.limit }}"
-          runbook: docs/operating/runbooks/full-queue.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A full queue, or refusals at a limit"
 
       - alert: SinewHandshakesFail
         expr: rate(sinew_handshakes_failed_total[5m]) > 1
@@ -206,7 +226,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize }} service leases ran out: a provider died or hangs"
-          runbook: docs/operating/runbooks/node-loss.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A node is down or not ready"
 
       # A link that is evicted says the same: who has so few that no share of them is near.
       - alert: SinewPoolNearMaximum
@@ -215,7 +236,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: the pool of links to other nodes is near mesh.pool_max"
-          runbook: docs/operating/runbooks/full-queue.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A full queue, or refusals at a limit"
 
   - name: sinew-overlay
     rules:
@@ -224,14 +246,16 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} lost {{ $value | humanize }} links to other nodes within 10 minutes"
-          runbook: docs/operating/runbooks/partition.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A network partition"
 
       - alert: SinewDialsFail
         expr: increase(sinew_pool_dials_failed_total[10m]) > 5
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: members can't be reached for messages: is port 4400 open between the nodes?"
-          runbook: docs/operating/runbooks/partition.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A network partition"
 
       # Longer than it takes to learn that a node is gone.
       - alert: SinewPeerBlocked
@@ -240,7 +264,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has work for {{ $value }} nodes to which no link comes up: `sinew doctor` says why"
-          runbook: docs/operating/runbooks/partition.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A network partition"
 
       - alert: SinewOverlayFails
         expr: |
@@ -253,7 +278,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: the overlay fails to reach other nodes"
-          runbook: docs/operating/runbooks/partition.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A network partition"
 
       - alert: SinewDirectoryFails
         expr: increase(sinew_discovery_total{count=~"dht_failed|directory_refused"}[10m]) > 0
@@ -261,7 +287,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: services can't be entered where others look for them ({{ $labels.count }})"
-          runbook: docs/operating/runbooks/partition.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A network partition"
 
   - name: sinew-calls
     rules:
@@ -273,7 +300,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize }} calls/s find their providers overloaded"
-          runbook: docs/operating/runbooks/full-queue.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A full queue, or refusals at a limit"
 
       # Nobody knows whether these were executed.
       - alert: SinewCallsUnknown
@@ -281,7 +309,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: of {{ $value | humanize }} calls nobody knows whether they were executed"
-          runbook: docs/operating/runbooks/node-loss.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A node is down or not ready"
 
       - alert: SinewCallsFail
         expr: |
@@ -292,7 +321,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: more than one call in twenty fails"
-          runbook: docs/operating/runbooks/node-loss.md
+          runbook: docs/operating/troubleshooting.md
+          section: "A node is down or not ready"
 
   - name: sinew-store
     rules:
@@ -304,7 +334,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} reaches no majority of replicas with room, so it cannot store messages"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       - alert: SinewReplicasBehind
         expr: sinew_replicas_behind > 0
@@ -312,7 +343,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: {{ $value }} replicas are down or behind"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       - alert: SinewTimeUnconfirmed
         expr: max by (job, instance) (sinew_store_health{count="time_unconfirmed"}) > 0
@@ -320,7 +352,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: retention by age waits, because the clock has jumped ahead"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       - alert: SinewReplicasDiffer
         expr: sinew_store_now{count="differing"} > 0
@@ -328,7 +361,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }}: {{ $value }} replicas have another history, so acknowledged writes are missing on one side"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       # A replica takes no messages below 1 GiB.
       - alert: SinewStoreDiskLow
@@ -339,7 +373,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: the disk of its replica has {{ $value | humanize1024 }}B left"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       - alert: SinewStoreUnreachable
         expr: |
@@ -349,7 +384,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} reaches no store that can take messages"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       - alert: SinewReplicasMissing
         expr: max by (job) (sinew_store_health{count="replicas_missing"}) > 0
@@ -357,7 +393,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the store lacks {{ $value }} of its wanted replicas"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       - alert: SinewSecondLog
         expr: max by (job) (sinew_store_health{count="second_log"}) > 0
@@ -365,7 +402,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the realm has a second log, whose nodes refuse writes"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       - alert: SinewStoreDiskHangs
         expr: max by (job) (sinew_store_health{count="stalled_disks"}) > 0
@@ -373,7 +411,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the disk of a replica does not finish its writes"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       - alert: SinewStreamFull
         expr: max by (job, stream) (sinew_stream_full) > 0
@@ -381,7 +420,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the stream {{ $labels.stream }} is full, and refuses messages"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       - alert: SinewDeadLetters
         expr: max by (job, stream) (delta(sinew_stream_dead_letters[10m])) > 0
@@ -389,7 +429,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "consumers of {{ $labels.stream }} have given up messages"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       - alert: SinewStreamTableFilling
         expr: sinew_stream_table_entries / sinew_stream_table_limit >= 0.8
@@ -397,14 +438,16 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: the streams use {{ $value | humanizePercentage }} of the realm's limit on {{ $labels.table }}"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
       - alert: SinewPublishesNotStored
         expr: increase(sinew_not_stored_total[5m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: plain publishes are missing from their streams ({{ $labels.reason }})"
-          runbook: docs/operating/runbooks/store.md
+          runbook: docs/operating/troubleshooting.md
+          section: "Messages cannot be stored, or a replica is missing"
 
   - name: sinew-leaves
     rules:
@@ -415,7 +458,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has no link to its hub: `sinew uplinks` says why"
-          runbook: docs/operating/runbooks/uplink.md
+          runbook: docs/operating/troubleshooting.md
+          section: "An uplink is offline, or a copy does not advance"
 
       - alert: SinewRetainedLost
         expr: sinew_uplinks_with_lost_retained > 0
@@ -423,7 +467,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: one end of an uplink has lost retained values"
-          runbook: docs/operating/runbooks/uplink.md
+          runbook: docs/operating/troubleshooting.md
+          section: "An uplink is offline, or a copy does not advance"
 
       - alert: SinewCopyStalled
         expr: sinew_copy_stalled > 0
@@ -431,7 +476,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: the copy of {{ $labels.stream }} does not advance on the link to {{ $labels.name }}"
-          runbook: docs/operating/runbooks/uplink.md
+          runbook: docs/operating/troubleshooting.md
+          section: "An uplink is offline, or a copy does not advance"
 
       # The count is stored with the copy, so an alert on its value would never end.
       - alert: SinewCopyMissed
@@ -439,4 +485,5 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: retention removed {{ $value }} messages of {{ $labels.stream }} before they were copied"
-          runbook: docs/operating/runbooks/uplink.md
+          runbook: docs/operating/troubleshooting.md
+          section: "An uplink is offline, or a copy does not advance"

@@ -26,7 +26,7 @@ tests:
         eval_time: 2m
         exp_alerts:
           - exp_labels: { severity: critical, job: sinew, instance: a }
-            exp_annotations: { summary: "a does not answer", runbook: docs/operating/runbooks/node-loss.md }
+            exp_annotations: { summary: "a does not answer", runbook: docs/operating/troubleshooting.md, section: "A node is down or not ready" }
       - alertname: SinewNodeDown
         eval_time: 10m
         exp_alerts: [] # and clears
@@ -36,7 +36,8 @@ tests:
           - exp_labels: { severity: critical, job: sinew-ready, instance: a }
             exp_annotations:
               summary: "a is not ready; its /readyz says why"
-              runbook: docs/operating/runbooks/node-loss.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A node is down or not ready"
       - alertname: SinewNodeNotReady
         eval_time: 10m
         exp_alerts: []
@@ -49,14 +50,16 @@ tests:
           - exp_labels: { severity: warning, job: sinew-ready, instance: a }
             exp_annotations:
               summary: "nobody asks whether a is ready: is the blackbox exporter down?"
-              runbook: docs/operating/runbooks/node-loss.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A node is down or not ready"
       - alertname: SinewNodeRestarts
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a has started 3 times within 15 minutes"
-              runbook: docs/operating/runbooks/node-loss.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A node is down or not ready"
 
   - # three nodes, of which one is cut off from one, and one from all; a fourth stays alone
     interval: 15s
@@ -83,25 +86,29 @@ tests:
           - exp_labels: { severity: critical, job: sinew, instance: b }
             exp_annotations:
               summary: "b sees 1 nodes, fewer than answer to Prometheus"
-              runbook: docs/operating/runbooks/partition.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A network partition"
       - alertname: SinewNodeAlone
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: critical, job: sinew, instance: c, count: peers }
             exp_annotations:
               summary: "c is connected to no other node"
-              runbook: docs/operating/runbooks/partition.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A network partition"
       - alertname: SinewPeersLost
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: b }
             exp_annotations:
               summary: "b sees 1 nodes fewer than within the last 30 minutes"
-              runbook: docs/operating/runbooks/node-loss.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A node is down or not ready"
           - exp_labels: { severity: warning, job: sinew, instance: c }
             exp_annotations:
               summary: "c sees 2 nodes fewer than within the last 30 minutes"
-              runbook: docs/operating/runbooks/node-loss.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A node is down or not ready"
 
   - # queues that fill
     interval: 15s
@@ -119,18 +126,21 @@ tests:
           - exp_labels: { severity: warning, instance: a, queue: memory_bytes }
             exp_annotations:
               summary: "a: queue memory_bytes is 95% full"
-              runbook: docs/operating/runbooks/full-queue.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A full queue, or refusals at a limit"
           - exp_labels: { severity: warning, instance: b, queue: memory_bytes }
             exp_annotations:
               summary: "b: queue memory_bytes is 80% full"
-              runbook: docs/operating/runbooks/full-queue.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A full queue, or refusals at a limit"
       - alertname: SinewQueueFull
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: critical, instance: a, queue: memory_bytes }
             exp_annotations:
               summary: "a: queue memory_bytes is 95% full"
-              runbook: docs/operating/runbooks/full-queue.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A full queue, or refusals at a limit"
 
   - # drops, by reason
     interval: 15s
@@ -151,28 +161,32 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a, reason: queue_full }
             exp_annotations:
               summary: "a drops 10 deliveries/s (queue_full)"
-              runbook: docs/operating/runbooks/slow-subscriber.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A slow subscriber"
       - alertname: SinewDropsForMemory
         eval_time: 4m
         exp_alerts:
           - exp_labels: { severity: critical, job: sinew, instance: b, reason: queue_memory }
             exp_annotations:
               summary: "b drops 100 deliveries/s: all queues together are full"
-              runbook: docs/operating/runbooks/full-queue.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A full queue, or refusals at a limit"
       - alertname: SinewDropsBetweenNodes
         eval_time: 4m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: c, reason: node_gone }
             exp_annotations:
               summary: "c drops 1 deliveries/s to other nodes (node_gone)"
-              runbook: docs/operating/runbooks/partition.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A network partition"
       - alertname: SinewLosesMuch
         eval_time: 9m
         exp_alerts:
           - exp_labels: { severity: critical, job: sinew, instance: b }
             exp_annotations:
               summary: "b drops more than one delivery in twenty"
-              runbook: docs/operating/runbooks/slow-subscriber.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A slow subscriber"
 
   - # deliveries that come late
     interval: 15s
@@ -190,7 +204,8 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a: one delivery in a hundred takes longer than 3.94s"
-              runbook: docs/operating/runbooks/slow-subscriber.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A slow subscriber"
 
   - # limits that refuse
     interval: 15s
@@ -216,7 +231,8 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a, limit: max_clients }
             exp_annotations:
               summary: "a refuses 1/s because of limits.max_clients"
-              runbook: docs/operating/runbooks/full-queue.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A full queue, or refusals at a limit"
       - alertname: SinewHandshakesFail
         eval_time: 10m
         exp_alerts:
@@ -230,18 +246,21 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a: 3 service leases ran out: a provider died or hangs"
-              runbook: docs/operating/runbooks/node-loss.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A node is down or not ready"
       - alertname: SinewPoolNearMaximum
         eval_time: 5m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a: the pool of links to other nodes is near mesh.pool_max"
-              runbook: docs/operating/runbooks/full-queue.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A full queue, or refusals at a limit"
           - exp_labels: { severity: warning, job: sinew, instance: c, reason: evicted }
             exp_annotations:
               summary: "c: the pool of links to other nodes is near mesh.pool_max"
-              runbook: docs/operating/runbooks/full-queue.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A full queue, or refusals at a limit"
 
   - # paths between nodes that fail
     interval: 15s
@@ -271,43 +290,50 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a, reason: lost }
             exp_annotations:
               summary: "a lost 40 links to other nodes within 10 minutes"
-              runbook: docs/operating/runbooks/partition.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A network partition"
       - alertname: SinewDialsFail
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a: members can't be reached for messages: is port 4400 open between the nodes?"
-              runbook: docs/operating/runbooks/partition.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A network partition"
       - alertname: SinewPeerBlocked
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a has work for 2 nodes to which no link comes up: `sinew doctor` says why"
-              runbook: docs/operating/runbooks/partition.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A network partition"
       - alertname: SinewOverlayFails
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a: the overlay fails to reach other nodes"
-              runbook: docs/operating/runbooks/partition.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A network partition"
           - exp_labels: { severity: warning, job: sinew, instance: c }
             exp_annotations:
               summary: "c: the overlay fails to reach other nodes"
-              runbook: docs/operating/runbooks/partition.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A network partition"
           - exp_labels: { severity: warning, job: sinew, instance: d, count: dropped_queue_full }
             exp_annotations:
               summary: "d: the overlay fails to reach other nodes"
-              runbook: docs/operating/runbooks/partition.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A network partition"
       - alertname: SinewDirectoryFails
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: a, count: dht_failed }
             exp_annotations:
               summary: "a: services can't be entered where others look for them (dht_failed)"
-              runbook: docs/operating/runbooks/partition.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A network partition"
 
   - # calls that end badly
     interval: 15s
@@ -330,21 +356,24 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a: 20 calls/s find their providers overloaded"
-              runbook: docs/operating/runbooks/full-queue.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A full queue, or refusals at a limit"
       - alertname: SinewCallsUnknown
         eval_time: 10m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: b }
             exp_annotations:
               summary: "b: of 20 calls nobody knows whether they were executed"
-              runbook: docs/operating/runbooks/node-loss.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A node is down or not ready"
       - alertname: SinewCallsFail
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: c }
             exp_annotations:
               summary: "c: more than one call in twenty fails"
-              runbook: docs/operating/runbooks/node-loss.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A node is down or not ready"
 
   - # what makes nodes slow: a has too much to do, b a busy neighbour, c little memory, d is well
     interval: 15s
@@ -379,21 +408,24 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a uses 1.9 processors, all that it may"
-              runbook: docs/operating/runbooks/slow-node.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A slow node"
       - alertname: SinewProcessorsTaken
         eval_time: 10m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: b }
             exp_annotations:
               summary: "b waits for processors: other programs use them, or its CPU limit throttles it"
-              runbook: docs/operating/runbooks/slow-node.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A slow node"
       - alertname: SinewTasksWait
         eval_time: 10m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: b }
             exp_annotations:
               summary: "b: work that is ready waits up to 1.5s for a worker"
-              runbook: docs/operating/runbooks/slow-node.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A slow node"
       - alertname: SinewMemoryNearLimit
         eval_time: 3m
         exp_alerts: []
@@ -403,14 +435,16 @@ tests:
           - exp_labels: { severity: critical, job: sinew, instance: c }
             exp_annotations:
               summary: "c has 240MiB of memory, nearly all that it may"
-              runbook: docs/operating/runbooks/slow-node.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A slow node"
       - alertname: SinewLogLost
         eval_time: 10m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: c }
             exp_annotations:
               summary: "c can't write its log: a full disk, or a stalled reader"
-              runbook: docs/operating/runbooks/slow-node.md
+              runbook: docs/operating/troubleshooting.md
+              section: "A slow node"
 
   - # the store: a has lost its majority, b is well, and c has no replica
     interval: 15s
@@ -447,56 +481,64 @@ tests:
           - exp_labels: { severity: critical, job: sinew, instance: c }
             exp_annotations:
               summary: "c reaches no store that can take messages"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewReplicasMissing
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew }
             exp_annotations:
               summary: "the store lacks 1 of its wanted replicas"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewSecondLog
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew }
             exp_annotations:
               summary: "the realm has a second log, whose nodes refuse writes"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewStoreDiskHangs
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew }
             exp_annotations:
               summary: "the disk of a replica does not finish its writes"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewStreamFull
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, stream: log }
             exp_annotations:
               summary: "the stream log is full, and refuses messages"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewDeadLetters
         eval_time: 12m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, stream: log }
             exp_annotations:
               summary: "consumers of log have given up messages"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewStreamTableFilling
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: a, table: keys }
             exp_annotations:
               summary: "a: the streams use 85% of the realm's limit on keys"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewStoreNotWritable
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: critical, job: sinew, instance: a }
             exp_annotations:
               summary: "a reaches no majority of replicas with room, so it cannot store messages"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewReplicasBehind
         eval_time: 3m
         exp_alerts: [] # long enough for a restart
@@ -506,28 +548,32 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a: 2 replicas are down or behind"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewReplicasDiffer
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: critical, job: sinew, instance: b, count: differing }
             exp_annotations:
               summary: "b: 1 replicas have another history, so acknowledged writes are missing on one side"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewStoreDiskLow
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a: the disk of its replica has 1.5GiB left"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewPublishesNotStored
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: a, reason: no_leader }
             exp_annotations:
               summary: "a: plain publishes are missing from their streams (no_leader)"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
 
   - # the leaves a and b, and their hub c
     interval: 1m
@@ -549,14 +595,16 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a: one end of an uplink has lost retained values"
-              runbook: docs/operating/runbooks/uplink.md
+              runbook: docs/operating/troubleshooting.md
+              section: "An uplink is offline, or a copy does not advance"
       - alertname: SinewTimeUnconfirmed
         eval_time: 11m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: a }
             exp_annotations:
               summary: "a: retention by age waits, because the clock has jumped ahead"
-              runbook: docs/operating/runbooks/store.md
+              runbook: docs/operating/troubleshooting.md
+              section: "Messages cannot be stored, or a replica is missing"
       - alertname: SinewUplinkOffline
         eval_time: 14m
         exp_alerts: []
@@ -566,7 +614,8 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a, to: hub, state: offline }
             exp_annotations:
               summary: "a has no link to its hub: `sinew uplinks` says why"
-              runbook: docs/operating/runbooks/uplink.md
+              runbook: docs/operating/troubleshooting.md
+              section: "An uplink is offline, or a copy does not advance"
       - alertname: SinewUplinkOffline
         eval_time: 22m
         exp_alerts: []
@@ -579,14 +628,16 @@ tests:
           - exp_labels: { severity: warning, job: sinew, instance: a, name: default, stream: log }
             exp_annotations:
               summary: "a: the copy of log does not advance on the link to default"
-              runbook: docs/operating/runbooks/uplink.md
+              runbook: docs/operating/troubleshooting.md
+              section: "An uplink is offline, or a copy does not advance"
       - alertname: SinewCopyMissed
         eval_time: 6m
         exp_alerts:
           - exp_labels: { severity: warning, job: sinew, instance: a, name: default, stream: log }
             exp_annotations:
               summary: "a: retention removed 7 messages of log before they were copied"
-              runbook: docs/operating/runbooks/uplink.md
+              runbook: docs/operating/troubleshooting.md
+              section: "An uplink is offline, or a copy does not advance"
       - alertname: SinewCopyMissed
         eval_time: 70m
         exp_alerts: [] # an old loss
