@@ -18,9 +18,9 @@ PAGES_WITH_PROGRAMS = [
     "README.md",
     "python/README.md",
     "docs/guides/embedding.md",
-    "docs/guides/transactions.md",
+    "docs/guides/buckets.md",
     "docs/guides/python.md",
-    "docs/guides/python-worker.md",
+    "docs/guides/queues.md",
     "docs/start/python-tutorial.md",
 ]
 

@@ -120,8 +120,6 @@ mod manual {
     struct Schedules;
     #[doc = include_str!("../../../docs/guides/queues.md")]
     struct Queues;
-    #[doc = include_str!("../../../docs/guides/transactions.md")]
-    struct Transactions;
     #[doc = include_str!("../../../docs/guides/buckets.md")]
     struct Buckets;
     #[doc = include_str!("../../../docs/guides/streams.md")]
