@@ -1,4 +1,4 @@
-//! The `sinew-ledger` command. The manual is `docs/guides/ledger.md`.
+//! The `sinew-ledger` command. The manual is `crates/ledger/GUIDE.md`.
 
 mod appends;
 mod demo;
