@@ -10,7 +10,7 @@ import {
   IDEMPOTENT,
   ITEMS_IN,
   ITEMS_OUT,
-  readCallFrame,
+  readCallerFrame,
   type ReplyFrame,
   Status,
 } from '../wire/calls.js';
@@ -33,6 +33,9 @@ export class Caller implements Part {
   /** Gets the frames of other clients' calls, once this client serves a procedure. */
   onIncoming: ((frame: CallFrame, link: Link) => void) | undefined;
 
+  /** A provider replaces it with a function that also reads requests. */
+  readFrame = readCallerFrame;
+
   readonly #open = new Map<Id, Outgoing>();
   readonly #connection: Connection;
   readonly #turn: Gate;
@@ -53,7 +56,7 @@ export class Caller implements Part {
 
     // Each side numbers the calls that it opens, so a frame's number alone does not tell the call.
     connection.onFrame(CALL, (body, link) => {
-      const frame = readCallFrame(body);
+      const frame = this.readFrame(body);
       const isOwn =
         frame.type === 'Reply' || ((frame.type === 'Data' || frame.type === 'Credit') && !(frame.flags & CALLER));
       if (isOwn) this.#open.get(frame.call)?.handle(frame);

@@ -4,7 +4,7 @@ import type { Link } from '../core/link.js';
 import { SinewError } from '../errors.js';
 import { EMPTY, utf8, Writer } from '../wire/bytes.js';
 import { type CallFrame, END, END_ITEM, ENDLESS, INITIAL_WINDOW, ITEMS_IN, ITEMS_OUT, MORE } from '../wire/calls.js';
-import { type RequestFrame, Status } from '../wire/calls.js';
+import { type RequestFrame, Status, writeCallFrame } from '../wire/calls.js';
 import { type Refusal, refusal } from '../wire/control.js';
 import { DEFAULT_WINDOW, Pipe } from './pipe.js';
 
@@ -132,7 +132,8 @@ export class Incoming extends Pipe {
 
     const { load, health } = this.#host;
     const retryAfterMs = status === Status.overloaded ? RETRY_AFTER : 0;
-    this.write({ type: 'Reply', status, code, call: this.call, load, retryAfterMs, health, headers, body });
+    const frame = { type: 'Reply', status, code, call: this.call, load, retryAfterMs, health, headers, body } as const;
+    writeCallFrame(this.link.batch(), frame);
   }
 
   #end(): void {

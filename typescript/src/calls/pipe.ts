@@ -3,8 +3,8 @@ import type { Connection } from '../core/connection.js';
 import type { Link } from '../core/link.js';
 import { Queue } from '../core/queue.js';
 import { concat, detached, EMPTY, type Id } from '../wire/bytes.js';
-import { type CallFrame, MAX_CHUNK, writeCallFrame } from '../wire/calls.js';
-import type { Items } from './types.js';
+import { type CallFrame, MAX_CHUNK, type ReplyFrame, writeCallerFrame } from '../wire/calls.js';
+import type { Items } from './items.js';
 
 /** A node may reduce a window to 64 KiB, so a higher threshold for returning credit might never be reached. */
 const GRANT_BYTES = 32 << 10;
@@ -72,8 +72,8 @@ export class Pipe {
     this.#threshold = Math.min(window / 2, GRANT_BYTES);
   }
 
-  write(frame: CallFrame): void {
-    writeCallFrame(this.link.batch(), frame);
+  write(frame: Exclude<CallFrame, ReplyFrame>): void {
+    writeCallerFrame(this.link.batch(), frame);
   }
 
   /** Adds a received part. Returns false if the item or the body has become too large. */

@@ -5,7 +5,7 @@ import type { Link } from '../core/link.js';
 import { invalid, type SinewError } from '../errors.js';
 import { Announcement, Leases, SERVICE_OPTIONS } from '../services/lease.js';
 import { EMPTY, type Id } from '../wire/bytes.js';
-import { ACCEPTED, type RequestFrame, Status, writeHeld } from '../wire/calls.js';
+import { ACCEPTED, readCallFrame, type RequestFrame, Status, writeHeld } from '../wire/calls.js';
 import { type ControlOf, HEALTHS } from '../wire/control.js';
 import { Caller } from './caller.js';
 import { execute } from './execute.js';
@@ -161,7 +161,10 @@ export class Provider implements Part {
   constructor(connection: Connection) {
     this.leases = connection.use(Leases);
     connection.parts.add(this);
-    connection.use(Caller).onIncoming = (frame, link) => {
+
+    const caller = connection.use(Caller);
+    caller.readFrame = readCallFrame;
+    caller.onIncoming = (frame, link) => {
       if (frame.type !== 'Request') {
         this.open.get(frame.call)?.handle(frame);
         return;

@@ -4,6 +4,8 @@ import type { Instance, ServiceOptions } from '../services/types.js';
 import type { Timed } from '../topics/types.js';
 import type { Request } from './request.js';
 
+export type { Items } from './items.js';
+
 /** The options of a call. Its `timeout` covers the whole call, streams included. Default: 10 s. */
 export interface CallOptions extends Timed {
   /** Up to 4 KiB of headers. */
@@ -59,9 +61,6 @@ export type Answer = {
 } & (
   { readonly result: Body; readonly error?: undefined } | { readonly result?: undefined; readonly error: SinewError }
 );
-
-/** The payloads that a caller sends as a stream. */
-export type Items = Iterable<unknown> | AsyncIterable<unknown>;
 
 /**
  * Executes a call. It returns a payload, a {@link Reply}, or a promise of one of them. To answer with a stream, it

@@ -3,8 +3,8 @@
 import type { Reader, Writer } from './bytes.js';
 import type { Control } from './control.js';
 import { beginFrame, CONTROL, endFrame } from './frames.js';
-import { bool, choice, id64, type Layout, list, named, optional, peer, text } from './layout.js';
-import { u8, u16, u32, u64, UnknownVariant, type Value } from './layout.js';
+import { bool, choice, id64, type Layout, named, optional, peer, text } from './layout.js';
+import { u16, u32, u64, UnknownVariant, type Value } from './layout.js';
 
 export const PROTOCOL_VERSION = 1;
 
@@ -79,7 +79,20 @@ export const refusal = choice({
   Unavailable: [13, { text }],
 });
 
-const address = choice({ V4: [0, { ip: list(u8, 4), port: u16 }], V6: [1, { ip: list(u8, 16), port: u16 }] });
+/** Its last field, the address of the admin listener, is of no use to this client and stays unread. */
+export const welcome = {
+  version: u16,
+  session: id64,
+  node: peer,
+  features: id64,
+  publishWindow: u64,
+  maxOpenAcks: u64,
+  maxMessageBytes: u64,
+  maxHeaderBytes: u64,
+  keepAliveMs: u64,
+  idleTimeoutMs: u64,
+};
+
 const login = { user: optional(text), secret: text };
 
 const subscribe = {
@@ -100,22 +113,7 @@ const timing = choice({
 
 export const BASIC_MESSAGES = {
   Hello: [0, { version: u16, role: named(['client']), realm: text, instance: id64, name: text, features: id64 }],
-  Welcome: [
-    1,
-    {
-      version: u16,
-      session: id64,
-      node: peer,
-      features: id64,
-      publishWindow: u64,
-      maxOpenAcks: u64,
-      maxMessageBytes: u64,
-      maxHeaderBytes: u64,
-      keepAliveMs: u64,
-      idleTimeoutMs: u64,
-      admin: optional(address),
-    },
-  ],
+  Welcome: [1, welcome],
   Goodbye: [2, { reason: refusal }],
   Ping: [3, { nonce: id64 }],
   Pong: [4, { nonce: id64 }],

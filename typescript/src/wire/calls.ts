@@ -80,6 +80,19 @@ export type CallFrame =
   | { readonly type: 'Cancel'; readonly call: Id };
 
 export function writeCallFrame(out: Writer, frame: CallFrame): void {
+  if (frame.type !== 'Reply') {
+    writeCallerFrame(out, frame);
+    return;
+  }
+
+  const start = beginFrame(out, CALL);
+  out.u8(2).u8(frame.status).u16(frame.code).u64(frame.call).u32(frame.load).u32(frame.retryAfterMs);
+  out.u16(frame.health).u16(frame.headers.length).bytes(frame.headers).bytes(frame.body);
+  endFrame(out, start);
+}
+
+/** Writes any frame but a reply. A page that serves nothing loads only this part. */
+export function writeCallerFrame(out: Writer, frame: Exclude<CallFrame, ReplyFrame>): void {
   const start = beginFrame(out, CALL);
   switch (frame.type) {
     case 'Request':
@@ -87,10 +100,6 @@ export function writeCallFrame(out: Writer, frame: CallFrame): void {
       out.bytes(frame.caller).u32(frame.deadlineMs).u32(frame.window).u16(frame.answers);
       out.u16(frame.name.length).u16(frame.key.length).u16(frame.headers.length);
       out.bytes(frame.name).bytes(frame.key).bytes(frame.headers).bytes(frame.body);
-      break;
-    case 'Reply':
-      out.u8(2).u8(frame.status).u16(frame.code).u64(frame.call).u32(frame.load).u32(frame.retryAfterMs);
-      out.u16(frame.health).u16(frame.headers.length).bytes(frame.headers).bytes(frame.body);
       break;
     case 'Data':
       out.u8(3).u8(frame.flags).u16(0).u64(frame.call).bytes(frame.body);
@@ -112,13 +121,16 @@ export function writeHeld(out: Writer, lease: number, slots: number): void {
 }
 
 export function readCallFrame(from: Reader): CallFrame {
+  return from.buffer[from.at] === 1 ? readRequest(from) : readCallerFrame(from);
+}
+
+/** Reads any frame but a request. A page that serves nothing loads only this part. */
+export function readCallerFrame(from: Reader): CallFrame {
   const kind = from.u8();
   const flags = from.u8();
   const detail = from.u16();
   const call = from.u64();
   switch (kind) {
-    case 1:
-      return readRequest(from, flags, detail, call);
     case 2: {
       const load = from.u32();
       const retryAfterMs = from.u32();
@@ -138,7 +150,11 @@ export function readCallFrame(from: Reader): CallFrame {
   }
 }
 
-function readRequest(from: Reader, flags: number, routing: number, call: Id): RequestFrame {
+function readRequest(from: Reader): RequestFrame {
+  from.skip(1);
+  const flags = from.u8();
+  const routing = from.u16();
+  const call = from.u64();
   const target = from.u64();
   const caller = from.bytes(32);
   const deadlineMs = from.u32();

@@ -1,13 +1,14 @@
 // All control messages. Those about services are defined here, so that a page without services does not load them.
 
-import { BASIC_MESSAGES, codec, codecOf, refusal } from './basic.js';
+import { BASIC_MESSAGES, codec, codecOf, refusal, welcome } from './basic.js';
 import { bool, choice, id64, list, named, optional, pair, peer, struct, text } from './layout.js';
-import { u16, u32, u64, type Value, type Variant } from './layout.js';
+import { u8, u16, u32, u64, type Value, type Variant } from './layout.js';
 
 export * from './basic.js';
 
 export const HEALTHS = ['good', 'degraded', 'down'] as const;
 
+const address = choice({ V4: [0, { ip: list(u8, 4), port: u16 }], V6: [1, { ip: list(u8, 16), port: u16 }] });
 const metadata = list(pair(text, text));
 const announce = { lease: u32, name: text, ttlMs: u64, metadata };
 const cache = struct({ ttlMs: u32, negativeTtlMs: u32, maxBytes: u32, vary: list(text) });
@@ -28,6 +29,7 @@ const searchOutcome = choice({
 
 export const control = choice({
   ...BASIC_MESSAGES,
+  Welcome: [1, { ...welcome, admin: optional(address) }],
   Settle: [14, { nonce: id64 }],
   Settled: [15, { nonce: id64, nodes: u32, missing: u32 }],
   Announce: [16, announce],
@@ -49,7 +51,9 @@ export const control = choice({
   LookupReported: [45, { request: u32, outcome: lookupOutcome, missing: list(peer), isCut: bool }],
 });
 
-export type Control = Value<typeof control>;
+/** A welcome has the fields that `BASIC_MESSAGES` reads. */
+export type Control =
+  Exclude<Value<typeof control>, { type: 'Welcome' }> | Omit<Variant<Value<typeof control>, 'Welcome'>, 'admin'>;
 export type ControlOf<K extends Control['type']> = Variant<Control, K>;
 
 export const { readControl, writeControl } = codecOf(control);

@@ -1,0 +1,55 @@
+// Compiles src into dist, as `tsc` would, but writes the value of each numeric constant where the constant is used.
+// Rollup, and so Vite, keeps each constant as a variable, which would add about 400 bytes gzipped to every page.
+
+import ts from 'typescript';
+
+const config = ts.getParsedCommandLineOfConfigFile('tsconfig.build.json', undefined, ts.sys);
+const program = ts.createProgram(config.fileNames, config.options);
+const checker = program.getTypeChecker();
+
+/** The number that a name stands for, if it is declared as in `const LIMIT = 64 << 10` at the top of a module. */
+function constantOf(node) {
+  if (!ts.isIdentifier(node) && !ts.isPropertyAccessExpression(node)) return undefined;
+
+  let symbol = checker.getSymbolAtLocation(node);
+  if (symbol?.flags & ts.SymbolFlags.Alias) symbol = checker.getAliasedSymbol(symbol);
+
+  const declaration = symbol?.valueDeclaration;
+  if (!declaration || !ts.isVariableDeclaration(declaration) || declaration.name === node) return undefined;
+
+  const { initializer, parent: list } = declaration;
+  const isConstant = list.flags & ts.NodeFlags.Const && ts.isSourceFile(list.parent.parent);
+  return isConstant && initializer ? valueOf(initializer) : undefined;
+}
+
+function valueOf(node) {
+  if (ts.isNumericLiteral(node)) return Number(node.text);
+  if (!ts.isBinaryExpression(node) || node.operatorToken.getText() !== '<<') return undefined;
+
+  const operands = [node.left, node.right].map(valueOf);
+  return operands.includes(undefined) ? undefined : operands[0] << operands[1];
+}
+
+function inlineConstants(context) {
+  const visit = (node) => {
+    // These need the name itself.
+    if (ts.isImportDeclaration(node) || ts.isExportDeclaration(node) || ts.isTypeNode(node)) return node;
+    if (ts.isShorthandPropertyAssignment(node)) return node;
+
+    const value = constantOf(node);
+    if (value === undefined) return ts.visitEachChild(node, visit, context);
+
+    const literal = ts.factory.createNumericLiteral(value);
+    return ts.addSyntheticTrailingComment(literal, ts.SyntaxKind.MultiLineCommentTrivia, ` ${node.getText()} `);
+  };
+  return visit;
+}
+
+const problems = [...config.errors, ...ts.getPreEmitDiagnostics(program)];
+if (problems.length === 0) {
+  problems.push(...program.emit(undefined, undefined, undefined, false, { before: [inlineConstants] }).diagnostics);
+}
+
+const host = { getCanonicalFileName: String, getCurrentDirectory: process.cwd, getNewLine: () => '\n' };
+process.stderr.write(ts.formatDiagnostics(problems, host));
+process.exitCode = problems.length > 0 ? 1 : 0;

@@ -1,0 +1,2 @@
+/** The payloads that a caller sends as a stream. */
+export type Items = Iterable<unknown> | AsyncIterable<unknown>;
