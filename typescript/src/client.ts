@@ -129,36 +129,34 @@ export class Client extends Resource {
   call(name: string, argument: unknown, options: CallOptions & { readonly raw: true }): Promise<Body>;
   call<T = unknown>(name: string, argument?: unknown, options?: CallOptions): Promise<T>;
   async call(name: string, argument?: unknown, options: CallOptions & { raw?: boolean } = {}): Promise<unknown> {
-    const { body, headers } = await this.#caller.perform(specify(this.connection.config, name, argument, options, 0));
+    const { body, headers } = await this.#caller.perform(specify(this.connection, name, argument, options, 0));
     return options.raw ? new Body(body, headers) : decode(body, headers);
   }
 
   /** Sends one argument, and receives a stream of answers. */
   callStream(name: string, argument?: unknown, options: CallOptions = {}): Answers {
-    const spec = specify(this.connection.config, name, argument, options, ITEMS_OUT);
+    const spec = specify(this.connection, name, argument, options, ITEMS_OUT);
     return new Answers(this.#caller, spec, undefined, toBody);
   }
 
   /** Sends items, and receives answers at the same time. An exception in `items` cancels the call, and is rethrown. */
   exchange(name: string, items: Items, options: CallOptions = {}): Answers {
-    const { config } = this.connection;
-    const spec = specify(config, name, undefined, options, ITEMS_IN | ITEMS_OUT);
-    return new Answers(this.#caller, spec, new Input(items, config.maxCallBytes), toBody);
+    const spec = specify(this.connection, name, undefined, options, ITEMS_IN | ITEMS_OUT);
+    return new Answers(this.#caller, spec, new Input(items, this.connection), toBody);
   }
 
   /** Sends items, and returns the one result, as {@link call} does. */
   upload(name: string, items: Items, options: CallOptions & { readonly raw: true }): Promise<Body>;
   upload<T = unknown>(name: string, items: Items, options?: CallOptions): Promise<T>;
   async upload(name: string, items: Items, options: CallOptions & { raw?: boolean } = {}): Promise<unknown> {
-    const { config } = this.connection;
-    const spec = specify(config, name, undefined, options, ITEMS_IN);
-    const { body, headers } = await this.#caller.perform(spec, new Input(items, config.maxCallBytes));
+    const spec = specify(this.connection, name, undefined, options, ITEMS_IN);
+    const { body, headers } = await this.#caller.perform(spec, new Input(items, this.connection));
     return options.raw ? new Body(body, headers) : decode(body, headers);
   }
 
   /** Calls all providers, and yields their answers as they arrive. */
   gather(name: string, argument?: unknown, options: GatherOptions = {}): Answers<Answer> {
-    const spec = specify(this.connection.config, name, argument, options, ITEMS_OUT, options.answers ?? 0);
+    const spec = specify(this.connection, name, argument, options, ITEMS_OUT, options.answers ?? 0);
     return new Answers(this.#caller, spec, undefined, (item) => toAnswer(name, item));
   }
 

@@ -1,10 +1,21 @@
-import { toBytes } from './encode.js';
+import { type Sender, toBytes } from './encode.js';
 import { invalid, messageOf } from './errors.js';
 import { detached, EMPTY, textAt, utf8, Writer } from './wire/bytes.js';
 import { type Entry, readHeaders, writeHeader } from './wire/runs.js';
 
 /** Headers to send. A key has 1 to 255 bytes. */
-export type HeadersInit = Readonly<Record<string, string | Uint8Array>>;
+export type HeadersInit = HeaderRecord | HeadersLike;
+
+type HeaderRecord = Readonly<Record<string, string | Uint8Array>>;
+
+/** A `Headers` object, described without the types of the DOM. It turns its keys into lower case. */
+interface HeadersLike {
+  forEach(callback: (value: string, key: string) => void): void;
+
+  // Only with `any` does `Headers` fit, while a program can still read a `HeadersInit` by key.
+  // eslint-disable-next-line @typescript-eslint/no-explicit-any
+  readonly [key: string]: any;
+}
 
 /** Marks a text that could be taken for JSON, such as "42". The Python package has the same rule. */
 const TEXT_HEADER = 'Sinew-Text';
@@ -116,24 +127,30 @@ export function decode(bytes: Uint8Array, headers: Uint8Array): unknown {
 }
 
 /** @internal */
-export function encode(value: unknown): Uint8Array {
+export function encode(value: unknown, sender?: Sender): Uint8Array {
   try {
-    return value instanceof Payload ? value.payload : toBytes(value);
+    return value instanceof Payload ? value.payload : toBytes(value, sender);
   } catch (error) {
     throw invalid(`cannot encode the payload: ${messageOf(error)}`, error);
   }
 }
 
+/** @internal `Headers` and `Map` have no entries that spreading or `Object.entries` would find. */
+export function toRecord(headers: HeadersInit | undefined): HeaderRecord | undefined {
+  const isIterable = headers && Symbol.iterator in headers;
+  return isIterable ? Object.fromEntries(headers as Iterable<[string, string]>) : headers;
+}
+
 /** @internal The headers for a value that a handler or a caller will read. */
 export function markText(value: unknown, headers: HeadersInit | undefined): HeadersInit | undefined {
-  return typeof value === 'string' && LIKE_JSON.test(value) ? { ...headers, [TEXT_HEADER]: '1' } : headers;
+  return typeof value === 'string' && LIKE_JSON.test(value) ? { ...toRecord(headers), [TEXT_HEADER]: '1' } : headers;
 }
 
 /** @internal */
 export function encodeHeaders(headers: HeadersInit | undefined, limit: number): Uint8Array {
   if (!headers) return EMPTY;
 
-  const encoded = Object.entries(headers).map(([key, value]) => [utf8(key), encode(value)] as const);
+  const encoded = Object.entries(toRecord(headers) ?? {}).map(([key, value]) => [utf8(key), encode(value)] as const);
   let size = 0;
   for (const [key, value] of encoded) {
     if (key.length < 1 || key.length > 255) throw invalid(`the key of a header has 1 to 255 bytes, not ${key.length}`);
@@ -146,8 +163,8 @@ export function encodeHeaders(headers: HeadersInit | undefined, limit: number): 
 }
 
 /** @internal */
-export function encodeEntry(payload: unknown, headers?: HeadersInit, id?: string | Uint8Array): Entry {
-  const entry = { id: encode(id), headers: encodeHeaders(headers, 32 << 10), payload: encode(payload) };
+export function encodeEntry(sender: Sender, payload: unknown, headers?: HeadersInit, id?: string | Uint8Array): Entry {
+  const entry = { id: encode(id), headers: encodeHeaders(headers, 32 << 10), payload: encode(payload, sender) };
   checkSize('the id', entry.id.length, 255);
   return entry;
 }

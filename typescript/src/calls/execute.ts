@@ -34,12 +34,12 @@ export async function execute(connection: Connection, name: string, handler: Han
   try {
     let result: unknown = await handler(new Request(call, argument));
     if (isStream(result)) {
-      await sendItems(call, name, result, limit);
+      await sendItems(call, name, result, connection);
     } else {
       const given = result instanceof Reply ? result.headers : undefined;
       if (result instanceof Reply) result = result.body;
       headers = encodeHeaders(markText(result, given), MAX_CALL_HEADER_BYTES);
-      body = encodeWithin(result, limit);
+      body = encodeWithin(result, connection);
     }
   } catch (cause) {
     status = Status.application;
@@ -75,7 +75,7 @@ function isStream(result: unknown): result is Items {
   return Symbol.asyncIterator in result || (result as Record<symbol, unknown>)[Symbol.toStringTag] === 'Generator';
 }
 
-async function sendItems(call: Incoming, name: string, stream: Items, limit: number): Promise<void> {
+async function sendItems(call: Incoming, name: string, stream: Items, connection: Connection): Promise<void> {
   const items = iterate(stream);
   const stop = (): void => {
     dismiss(items);
@@ -89,15 +89,16 @@ async function sendItems(call: Incoming, name: string, stream: Items, limit: num
     while (call.isOpen) {
       const { done, value } = await items.next();
       if (done) return;
-      await call.send(encodeWithin(value, limit), END_ITEM);
+      await call.send(encodeWithin(value, connection), END_ITEM);
     }
   } finally {
     stop();
   }
 }
 
-function encodeWithin(value: unknown, limit: number): Uint8Array {
-  const bytes = encode(value);
+function encodeWithin(value: unknown, connection: Connection): Uint8Array {
+  const limit = connection.config.maxCallBytes;
+  const bytes = encode(value, connection);
   if (bytes.length > limit) {
     throw new AppError(TOO_LARGE, `the result has ${bytes.length} bytes, and its provider's maxCallBytes is ${limit}`);
   }

@@ -1,3 +1,4 @@
+import type { Connection } from '../core/connection.js';
 import { invalid } from '../errors.js';
 import { checkSize, encode } from '../payload.js';
 import { EMPTY } from '../wire/bytes.js';
@@ -11,15 +12,15 @@ const MAX_KEPT = 4096;
 /** The stream that a caller sends. It keeps its first items, so that a call which was not executed can be repeated. */
 export class Input {
   readonly #items: ReturnType<typeof iterate>;
-  readonly #limit: number;
+  readonly #connection: Connection;
   #kept: Promise<Uint8Array | undefined>[] | undefined = [];
 
-  constructor(items: Items, limit: number) {
+  constructor(items: Items, connection: Connection) {
     if (typeof items !== 'object' || ArrayBuffer.isView(items)) {
       throw invalid('the items are an iterable of payloads, and not one payload');
     }
     this.#items = iterate(items);
-    this.#limit = limit;
+    this.#connection = connection;
   }
 
   get isRepeatable(): boolean {
@@ -55,9 +56,10 @@ export class Input {
     const { done, value } = await this.#items.next();
     if (done) return undefined;
 
+    const item = encode(value, this.#connection);
+    checkSize('an item', item.length, this.#connection.config.maxCallBytes);
+
     // The source may reuse its buffer for the next item.
-    const item = this.#kept ? new Uint8Array(encode(value)) : encode(value);
-    checkSize('an item', item.length, this.#limit);
-    return item;
+    return this.#kept ? new Uint8Array(item) : item;
   }
 }

@@ -2,9 +2,9 @@
 
 import { checkChoice, checkNumber, checkTopic } from '../check.js';
 import { now } from '../core/alarms.js';
+import type { Connection } from '../core/connection.js';
 import { AppError, type ErrorCode, type Executed, invalid, refused, SinewError } from '../errors.js';
-import type { Config } from '../options.js';
-import { checkSize, encode, encodeHeaders, markText } from '../payload.js';
+import { checkSize, encode, encodeHeaders, markText, toRecord } from '../payload.js';
 import { type Id, Reader, textAt } from '../wire/bytes.js';
 import { DECLINED, ENDLESS, FRESH, HEDGE, IDEMPOTENT, INSTANCE, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
 import { MAX_CALL_HEADER_BYTES, type Outcome, Status, STRATEGIES } from '../wire/calls.js';
@@ -39,13 +39,14 @@ export interface Spec {
  * @param answers - For a call to all providers, how many answers are wanted.
  */
 export function specify(
-  config: Config,
+  connection: Connection,
   procedure: string,
   argument: unknown,
   options: CallOptions,
   streams: number,
   answers?: number,
 ): Spec {
+  const { config } = connection;
   const { instance, key, parent, window } = options;
   const isEndless = options.endless === true && (streams & (ITEMS_IN | ITEMS_OUT)) !== 0 && answers === undefined;
   if (instance && answers !== undefined) throw invalid('a call to all providers cannot name an instance');
@@ -54,7 +55,7 @@ export function specify(
   const hasOwnTimeout = !parent || options.timeout !== undefined || parent.timeLeft === Infinity;
   const timeout = hasOwnTimeout ? checkNumber('timeout', options.timeout ?? config.callTimeout, 1) : Infinity;
 
-  let { headers } = options;
+  let headers = toRecord(options.headers);
   if (parent && headers?.traceparent === undefined) {
     const { traceparent, tracestate } = parent.headers;
     headers = { ...(traceparent && { traceparent }), ...(tracestate && { tracestate }), ...headers };
@@ -76,7 +77,7 @@ export function specify(
     window: window === undefined ? undefined : checkNumber('window', window, 4 << 10, 1 << 20),
     key: instance ? keyOf(instance.provider) : encode(key),
     headers: encodeHeaders(markText(argument, headers), MAX_CALL_HEADER_BYTES),
-    body: encode(argument),
+    body: encode(argument, connection),
     until: now() + Math.min(timeout, parent?.timeLeft ?? Infinity),
     isEndless,
     isPatient: options.patient === true,

@@ -1,4 +1,4 @@
-import { type Executed, messageOf, refused, SinewError } from '../errors.js';
+import { type Executed, invalid, messageOf, refused, SinewError } from '../errors.js';
 import type { Config } from '../options.js';
 import type { Reader } from '../wire/bytes.js';
 import { codec, type Control, type ControlOf, LAST_PING, RELEASE_016 } from '../wire/control.js';
@@ -60,6 +60,7 @@ export class Connection {
   failedRounds = 0;
 
   readonly #features = new Map<unknown, unknown>();
+  readonly #emptyTypes = new Set<string>();
   readonly #gates: Gate[] = [];
   readonly #controlHandlers = new Map<string, ControlHandler>();
   readonly #frameHandlers: (((body: Reader, link: Link) => void) | undefined)[] = [];
@@ -184,6 +185,14 @@ export class Connection {
     } catch (error) {
       console.error(error);
     }
+  }
+
+  /** Warns once of each type of value that JSON has turned into `{}`. */
+  sentAsEmpty(type: string): void {
+    if (this.#emptyTypes.has(type)) return;
+
+    this.#emptyTypes.add(type);
+    this.warn(invalid(`${type} has no form in JSON, and is sent as {}`));
   }
 
   readonly listenerFailed = (cause: unknown): void => {

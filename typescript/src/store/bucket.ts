@@ -33,12 +33,12 @@ export class Bucket extends Managed {
 
   /** Sets the key's value, and returns its new revision. */
   async put(key: string, value: unknown, options: PutOptions & Abortable = {}): Promise<number> {
-    return this.#store(keyDraft(this.name, key, value, options), options.signal);
+    return this.#store(keyDraft(this.session, this.name, key, value, options), options.signal);
   }
 
   /** Deletes the key, and returns the revision of that. */
   async delete(key: string, { ifRevision, signal }: Omit<PutOptions, 'ttl'> & Abortable = {}): Promise<number> {
-    return this.#store(keyDraft(this.name, key, undefined, { ifRevision }, true), signal);
+    return this.#store(keyDraft(this.session, this.name, key, undefined, { ifRevision }, true), signal);
   }
 
   /** Returns the current values of the keys that match, sorted by key. */

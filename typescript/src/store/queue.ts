@@ -18,7 +18,7 @@ export function queue(client: Client, name: string): Queue {
 export class Queue extends Managed {
   /** Adds a job, and waits until it is on disk. Jobs are stored in the order of these calls. */
   async push(payload: unknown, options: PushOptions & Abortable = {}): Promise<Stored> {
-    const draft = jobDraft(this.name, payload, options);
+    const draft = jobDraft(this.session, this.name, payload, options);
     await ensure(this.session, 'queue', this.name, options.signal);
     return store(this.session, draft, options.signal, (stored) => stored);
   }

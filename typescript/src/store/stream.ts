@@ -36,12 +36,8 @@ export async function publishDurable(
   payload?: unknown,
   options: DurableOptions & Abortable = {},
 ): Promise<Stored> {
-  return store(
-    connectionOf(client).use(Session),
-    messageDraft(topic, payload, options),
-    options.signal,
-    (stored) => stored,
-  );
+  const session = connectionOf(client).use(Session);
+  return store(session, messageDraft(session, topic, payload, options), options.signal, (stored) => stored);
 }
 
 /**

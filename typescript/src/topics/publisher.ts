@@ -152,7 +152,7 @@ export class Publisher implements Part {
     if (options?.requireSubscribers) return this.report(topic, payload, options, false).then(nothing);
 
     try {
-      const publication = prepare(topic, payload, options, 0, 0);
+      const publication = prepare(this.#connection, topic, payload, options, 0, 0);
       if (this.#turn.isEmpty && !options?.signal?.aborted && this.#trySend(publication)) return QUEUED;
 
       const until = now() + this.#connection.config.sendTimeout;
@@ -166,7 +166,8 @@ export class Publisher implements Part {
     const { config, alarms } = this.#connection;
     const { signal } = options;
     const timeout = isAcked ? checkNumber('timeout', options.timeout ?? 5000, 1) : config.sendTimeout;
-    const publication = prepare(topic, payload, options, isAcked ? ACKED : REPORT, isAcked ? timeout : 0);
+    const flags = isAcked ? ACKED : REPORT;
+    const publication = prepare(this.#connection, topic, payload, options, flags, isAcked ? timeout : 0);
 
     // The result is expected from the moment of sending, because the link may end before this function goes on.
     let settle: (result: Result | SinewError) => void = nothing;
@@ -285,6 +286,7 @@ export class Publisher implements Part {
 }
 
 function prepare(
+  connection: Connection,
   topic: string,
   payload: unknown,
   options: PublishOptions | undefined,
@@ -296,7 +298,7 @@ function prepare(
 
   return {
     topic: checkTopic(topic),
-    entry: encodeEntry(payload, options?.headers, options?.id),
+    entry: encodeEntry(connection, payload, options?.headers, options?.id),
     flags: flags | (options?.retain ? RETAIN : 0) | (options?.requireSubscribers ? REQUIRE_SUBSCRIBERS : 0),
     ttlMs: options?.ttl === undefined ? 0 : checkNumber('ttl', options.ttl, 1),
     fromMs: options?.ttl ? stamp() : 0,

@@ -7,5 +7,6 @@ void client
   .subscribe('images')
   .next()
   .then(({ value }) => value && new Blob([value.payload]));
+void client.publish('visits', 1, { headers: new Headers({ tenant: 'a' }) });
 attend(document.body, client.subscribe('tiles.>'));
 document.body.textContent = await talk(client, 'page').catch(String);
