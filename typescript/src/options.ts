@@ -84,8 +84,8 @@ export interface ConnectOptions {
   readonly maxCallBytes?: number | undefined;
 
   /**
-   * Gets the problems that no operation can throw, such as dropped messages or an exception in a handler. By default
-   * they are written to the console.
+   * Gets the problems that no operation can throw, such as dropped messages, an exception in a handler, a revoked
+   * login, or an outage that lasts for twice the `connectTimeout`. By default they are written to the console.
    */
   readonly onWarning?: ((warning: SinewError) => void) | undefined;
 }

@@ -181,3 +181,20 @@ test('an exception in a listener of the status disturbs nothing', async (t) => {
   await client.flush();
   assert.equal(client.warnings.length, 2);
 });
+
+test('a client that stays disconnected warns once in each outage', async (t) => {
+  const link = Object.assign(await relay(t, node), { isDown: true });
+  const client = open(t, link, { connectTimeout: 1000 });
+  const warned = () => client.warnings.filter(({ message }) => /is not connected: cannot connect/.test(message)).length;
+
+  await until(() => warned() > 0);
+  await assert.rejects(client.ready());
+  await assert.rejects(client.ready());
+  assert.equal(warned(), 1);
+
+  link.isDown = false;
+  await client.ready({ wait: true });
+  link.isDown = true;
+  link.cut();
+  await until(() => warned() === 2);
+});

@@ -148,3 +148,12 @@ test('a revoked client ends, and its loops say why', async (t) => {
   await until(() => client.status.get().state === 'closed');
   await assert.rejects(client.publish('open.news'), { code: 'denied' });
 });
+
+test('a backend that is shut out warns, although none of its operations fails', async (t) => {
+  const granted = await sinew('grant', 'former', '--secret', '--serve', 'former', '--yes', '--json');
+  const client = open(t, node, { user: 'former', password: JSON.parse(granted).secret });
+  await serve(client, 'former', () => 1);
+
+  await sinew('revoke', 'former', '--yes');
+  await until(() => client.warnings.some(({ code, message }) => code === 'denied' && /is closed/.test(message)));
+});

@@ -1,4 +1,4 @@
-import { type Executed, invalid, messageOf, refused, SinewError } from '../errors.js';
+import { type ErrorCode, type Executed, invalid, messageOf, refused, SinewError } from '../errors.js';
 import type { Config } from '../options.js';
 import type { Reader } from '../wire/bytes.js';
 import { codec, type Control, type ControlOf, LAST_PING, RELEASE_016 } from '../wire/control.js';
@@ -68,6 +68,11 @@ export class Connection {
   readonly #stopWatching: Cancel;
   #liveness: Liveness | undefined;
   #stopRoomTimer: Cancel | undefined;
+
+  /** When the first attempt of this outage has failed, and the kind of failure that the client has warned of. */
+  #failingSince: number | undefined;
+  #warnedOf: ErrorCode | undefined;
+
   #isLeaving = false;
   #isClosed = false;
 
@@ -228,6 +233,9 @@ export class Connection {
 
     for (const part of this.parts) part.closed?.(error);
     this.wake();
+
+    // A program that only serves has no operation that could fail.
+    if (error) this.warn(new SinewError(error.code, `the client is closed: ${error.message}`));
   }
 
   /** Ends the link without waiting for the node. The client connects again, to the next server. */
@@ -245,9 +253,16 @@ export class Connection {
   }
 
   #failed(error: SinewError, isLast: boolean): void {
+    this.#failingSince ??= now();
     if (isLast) {
       this.failure = error;
       this.failedRounds++;
+
+      // A node that restarts is back sooner, and is not worth a warning.
+      if (now() - this.#failingSince > 2 * this.config.connectTimeout && this.#warnedOf !== error.code) {
+        this.#warnedOf = error.code;
+        this.warn(new SinewError(error.code, `the client is not connected: ${error.message}`));
+      }
     }
 
     const status = this.status.get();
@@ -287,6 +302,8 @@ export class Connection {
     this.welcome = welcome;
     this.id = id;
     this.#liveness = liveness;
+    this.#failingSince = undefined;
+    this.#warnedOf = undefined;
     for (const part of this.parts) part.up?.(link, welcome);
     this.wake();
     this.status.set({ state: 'connected', server, node: welcome.node });
