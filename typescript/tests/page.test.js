@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { lookupReport, serve } from 'sinew';
+import { bucket, outcome, publishDurable, stream } from 'sinew/store';
 import { Node, open, relay, take, texts, until } from './nodes.js';
 
 const node = await new Node().start();
@@ -22,6 +23,58 @@ test('a page in the back/forward cache has no connection, and is told of the gap
   page.dispatchEvent(new Event('pageshow'));
   assert.deepEqual(texts(await take(events, 1)), ['resumed']);
   assert.equal(await other.call('tab', 0, { patient: true }), 'shown');
+});
+
+test('what a page writes while it is left arrives, without any answer of the node', async (t) => {
+  // This client is outside the page.
+  const listening = t.mock.method(globalThis, 'addEventListener', () => {});
+  const other = open(t, node);
+  listening.mock.restore();
+
+  const drafts = bucket(other, 'drafts').watch();
+  const farewells = other.subscribe('farewell');
+  await Promise.all([drafts.ready(), farewells.ready()]);
+
+  // Ordinarily a write waits for the lookup of its bucket, and after a reconnect also for the write before it.
+  const link = await relay(t, node);
+  const client = open(t, link);
+  await stream(client, 'used').create();
+  const first = client.status.get();
+  link.cut();
+  await until(() => client.status.get() !== first && client.status.get().state === 'connected');
+
+  let revisions;
+  const save = () => {
+    void client.publish('farewell', 'bye');
+    revisions = ['title', 'text'].map((key) => bucket(client, 'drafts').put(key, key).catch(outcome));
+  };
+  link.dropsAnswers = true;
+  page.addEventListener('pagehide', save, { once: true });
+  page.dispatchEvent(new Event('pagehide'));
+  assert.deepEqual(texts([...(await take(farewells, 1)), ...(await take(drafts, 2))]), ['bye', 'title', 'text']);
+
+  await until(() => client.status.get().state === 'reconnecting');
+  page.dispatchEvent(new Event('pageshow'));
+  assert.deepEqual(await Promise.all(revisions), [1, 2]);
+});
+
+test('a page that leaves with an unanswered write has the store remember that write', async (t) => {
+  const link = await relay(t, node);
+  const client = open(t, link);
+  await stream(client, 'left').create();
+  const send = t.mock.method(client.connection.link, 'send');
+
+  link.dropsAnswers = true;
+  const write = publishDurable(client, 'left.a').catch(outcome);
+  page.dispatchEvent(new Event('pagehide'));
+  await until(() => client.status.get().state === 'reconnecting');
+
+  // After the reason 'Closed', a page that returns a minute later would store its message again.
+  const goodbye = send.mock.calls.map((call) => call.arguments[0]).find(({ type }) => type === 'Goodbye');
+  assert.equal(goodbye.reason.type, 'Replaced');
+
+  page.dispatchEvent(new Event('pageshow'));
+  assert.equal((await write).seq, 1);
 });
 
 test('going online ends the pause between two attempts', async (t) => {

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { lookupReport } from 'sinew';
-import { publishDurable } from 'sinew/store';
+import { lookupReport, settle } from 'sinew';
+import { bucket, publishDurable } from 'sinew/store';
 import { pause } from '../mesh.js';
 import { TOKEN_SECS } from './site.js';
 
@@ -79,6 +79,34 @@ async function withGap(world, happen) {
   assert.ok((await isWhole(world)).gaps > before.gaps, 'live messages were lost');
 }
 
+/** Leaves the page for the back/forward cache, checks that its writes in these events arrive once, and returns. */
+async function leaveWithDrafts({ tab, origin, get, backend }, name, events) {
+  const drafts = bucket(backend.client, 'drafts');
+  const farewells = backend.client.subscribe(`left.${name}.>`);
+  await settle(backend.client);
+
+  const heard = [];
+  const hearing = (async () => {
+    for await (const { topic } of farewells) heard.push(topic);
+  })();
+
+  const restorations = await tab.run(`seen.lifecycle.filter((event) => event === 'restored').length`);
+  await tab.send('Page.navigate', { url: `${origin}/elsewhere` });
+  await eventually('the farewells', () => heard.length === events.length);
+  await eventually('the drafts', async () => (await drafts.entries(`${name}.>`)).length === events.length);
+  await eventually('the page to disconnect', async () => (await get('/clients?q=page')).clients.length === 0);
+
+  await farewells.close();
+  await hearing;
+
+  // The page repeats its unanswered writes before this one.
+  await holds(tab, `document.title === 'Elsewhere'`);
+  await tab.run('setTimeout(() => history.back())');
+  await holds(tab, `seen.lifecycle.filter((event) => event === 'restored').length > ${restorations}`);
+  await tab.run(`bucket(client, 'drafts').put('returned', '${name}')`);
+  for (const event of events) assert.equal((await drafts.history(`${name}.${event}`)).length, 1);
+}
+
 export const STEPS = {
   async 'the token is renewed on the open connection'({ tab, address }) {
     await tab.send('Page.navigate', { url: address });
@@ -152,6 +180,13 @@ export const STEPS = {
       await tab.run('setTimeout(() => history.back())');
       await holds(tab, `seen.lifecycle.includes('restored')`);
     }),
+
+  async 'it saves drafts while it is left'(world) {
+    const { tab } = world;
+    await holds(tab, '!document.hidden');
+    await tab.run(`saveOnLeaving('visible')`);
+    await leaveWithDrafts(world, 'visible', ['pagehide', 'visibilitychange']);
+  },
 
   async 'a component mounts twice'(world) {
     const { tab, backend, get } = world;

@@ -1,7 +1,7 @@
 // The application under test. It has no code for reconnecting or resuming, and writes down what it is told.
 
 import { connect, serve } from 'sinew';
-import { read } from 'sinew/store';
+import { bucket, read } from 'sinew/store';
 
 const options = {
   servers: new URLSearchParams(location.search).getAll('server'),
@@ -41,6 +41,17 @@ function mount(shared) {
   return component;
 }
 
+/** Saves a draft and says goodbye in the events of leaving. These listeners come after those of the client. */
+function saveOnLeaving(name) {
+  const save = ({ type }) => {
+    client.publish(`left.${name}.${type}`);
+    bucket(client, 'drafts').put(`${name}.${type}`, 'my text').catch(() => {});
+  };
+
+  addEventListener('pagehide', save, { once: true });
+  if (!document.hidden) addEventListener('visibilitychange', save, { once: true });
+}
+
 client.status.subscribe(({ state, error }) => seen.statuses.push({ state, error: error?.message }));
 record(read(client, 'orders.ticks'), seen.stored);
 record(client.subscribe('live.ticks'), seen.live);
@@ -54,4 +65,4 @@ setInterval(() => {
   lastTick = Date.now();
 }, 200);
 
-Object.assign(globalThis, { client, seen, mount, read, record });
+Object.assign(globalThis, { client, seen, mount, bucket, read, record, saveOnLeaving });

@@ -8,7 +8,7 @@ import { createServer } from 'node:http';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { connect, serve } from 'sinew';
-import { publishDurable, stream } from 'sinew/store';
+import { bucket, publishDurable, stream } from 'sinew/store';
 import { WebSocket } from 'ws';
 import { pause } from '../mesh.js';
 
@@ -72,6 +72,7 @@ class Backend {
   async start() {
     await this.client.ready({ wait: true });
     await stream(this.client, 'orders').create({ replicas: 3 });
+    await bucket(this.client, 'drafts').create({ keepLast: 5 });
     await serve(this.client, 'shop.whoami', (request) => request.login);
   }
 
@@ -97,7 +98,7 @@ export async function openSite(mesh) {
   process.env.SINEW_JOIN_FILE = join(mesh.directory, 'secrets/join');
   await Promise.all([1, 2, 3].map(startNode));
 
-  await operator('role', 'user', '--subscribe=orders.>', '--subscribe=live.>', '--call=shop.>', '--serve=tab.>', '--yes');
+  await operator('role', 'user', '--subscribe=orders.>', '--subscribe=live.>', '--call=shop.>', '--serve=tab.>', '--publish=left.>', '--publish=$kv.drafts.>', '--yes');
   await writeFile(join(mesh.directory, 'list'), (await operator('acl')) + issuer.line);
   await operator('acl', 'apply', 'list', '--yes');
   await operator('grant', 'app', '--everything', '--yes');

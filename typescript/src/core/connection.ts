@@ -26,11 +26,17 @@ export interface Part {
   /** The link has ended, with everything that was open on it. */
   down?(link: Link, error: SinewError): void;
 
+  /** The user is leaving the page. The part sends what it has held back. */
+  leaving?(): void;
+
   /** The client is about to close. The part completes its work, and takes no more. */
   finish?(until: number): Promise<unknown>;
 
   /** Whether the node has confirmed all that the part has accepted from the application. Closing waits for that. */
   readonly isSettled?: boolean;
+
+  /** Whether the part will repeat writes on the next link, which the store must then recognise. */
+  readonly mayRepeat?: boolean;
 
   /** Whether a change to another node would interrupt something. */
   readonly isBusy?: boolean;
@@ -54,6 +60,9 @@ export class Connection {
   link: Link | undefined;
   welcome: Welcome | undefined;
   id: string | undefined;
+
+  /** No answer of the node can be awaited any more, because the user is leaving the page. */
+  isPageLeaving = false;
 
   /** Why the last round over all servers has failed, and how many rounds have failed. */
   failure: SinewError | undefined;
@@ -95,11 +104,17 @@ export class Connection {
     this.#reconnector.start();
 
     this.#stopWatching = watchPage({
+      leaving: () => {
+        this.isPageLeaving = true;
+        for (const part of this.parts) part.leaving?.();
+        this.wake();
+      },
       hide: () => {
         this.#reconnector.stop();
         this.leave(new SinewError('connection', 'the page was hidden'));
       },
       show: () => {
+        this.isPageLeaving = false;
         this.#reconnector.start();
       },
       doubt: () => {
@@ -211,7 +226,7 @@ export class Connection {
     const { link } = this;
     if (link) {
       this.#isLeaving = true;
-      this.#sayGoodbye(link);
+      this.#sayGoodbye(link, 'Closed');
       await this.linger(() => link.hasEnded, until);
     }
     this.close();
@@ -241,14 +256,17 @@ export class Connection {
   /** Ends the link without waiting for the node. The client connects again, to the next server. */
   leave(error: SinewError): void {
     const { link } = this;
-    if (link) this.#sayGoodbye(link);
+
+    // After the reason 'Closed', the store remembers the client's writes for only a minute.
+    const mayRepeat = [...this.parts].some((part) => part.mayRepeat);
+    if (link) this.#sayGoodbye(link, mayRepeat ? 'Replaced' : 'Closed');
     link?.end(error);
   }
 
-  #sayGoodbye(link: Link): void {
+  #sayGoodbye(link: Link, type: 'Closed' | 'Replaced'): void {
     link.flush();
     link.isDraining = true;
-    link.send({ type: 'Goodbye', reason: { type: 'Closed' } });
+    link.send({ type: 'Goodbye', reason: { type } });
     link.flush();
   }
 

@@ -1,7 +1,10 @@
 import type { Cancel } from './alarms.js';
 
 export interface PageEvents {
-  /** The page is unloaded, or goes into the back/forward cache, which takes no page with an open WebSocket. */
+  /** The page is unloaded, or goes into the back/forward cache. The application's listeners may still write. */
+  readonly leaving: () => void;
+
+  /** Those listeners have run. The back/forward cache takes no page with an open WebSocket. */
   readonly hide: () => void;
   readonly show: () => void;
 
@@ -14,20 +17,48 @@ export function isPage(): boolean {
 }
 
 /** Follows the life of the page or worker. It does nothing on a platform without these events. */
-export function watchPage({ hide, show, doubt }: PageEvents): Cancel {
+export function watchPage({ leaving, hide, show, doubt }: PageEvents): Cancel {
   const stop = new AbortController();
-  const on = (target: Partial<EventTarget>, type: string, listener: () => void): void => {
+  const on = (target: Partial<EventTarget>, type: string, listener: (event: Event) => void): void => {
     target.addEventListener?.(type, listener, { signal: stop.signal });
   };
 
-  on(globalThis, 'pagehide', hide);
-  on(globalThis, 'pageshow', show);
+  let isLeaving = false;
+  const hideIfLeaving = (): void => {
+    if (isLeaving) hide();
+  };
+
+  // A page that is left gets 'pagehide' and becomes hidden, in either order, and runs no timer after that. So the first
+  // of these events puts this listener behind the application's listeners for the second.
+  const afterListeners = (event: Event): void => {
+    // Without the cache the browser closes the WebSocket itself, after even the listeners that were added later.
+    if (document.hidden && (event as Partial<PageTransitionEvent>).persisted !== false) hideIfLeaving();
+  };
+  const listenLast = (type: string): void => {
+    removeEventListener(type, afterListeners);
+    on(globalThis, type, afterListeners);
+  };
+
+  on(globalThis, 'pagehide', () => {
+    isLeaving = true;
+    leaving();
+    if (isPage()) listenLast('visibilitychange');
+
+    // This is for platforms that imitate only some events of a page.
+    setTimeout(hideIfLeaving);
+  });
+  on(globalThis, 'pageshow', () => {
+    isLeaving = false;
+    show();
+  });
   on(globalThis, 'online', doubt);
   on(globalThis, 'offline', doubt);
   if (isPage()) {
     on(document, 'resume', doubt);
+    on(document, 'freeze', hideIfLeaving);
     on(document, 'visibilitychange', () => {
-      if (!document.hidden) doubt();
+      if (document.hidden) listenLast('pagehide');
+      else doubt();
     });
   }
 

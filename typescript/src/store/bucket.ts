@@ -2,7 +2,7 @@ import { checkOptions, checkPattern, checkTopic } from '../check.js';
 import { type Client, connectionOf } from '../client.js';
 import type { Abortable, Lifetime } from '../core/feed.js';
 import { cancelled } from '../errors.js';
-import { ensure } from './catalog.js';
+import { ensure, ensureWritable } from './catalog.js';
 import { Managed } from './managed.js';
 import { Entry, slotsOf } from './message.js';
 import { type Draft, keyDraft, keyTopic, store } from './parts.js';
@@ -75,7 +75,7 @@ export class Bucket extends Managed {
     ensure(this.session, 'bucket', this.name, signal);
 
   async #store(draft: Draft, signal: AbortSignal | undefined): Promise<number> {
-    await this.#ensure(signal);
+    await ensureWritable(this.session, 'bucket', this.name, signal);
     return store(this.session, draft, signal, ({ seq }) => seq);
   }
 

@@ -1,13 +1,14 @@
 // Finds and creates streams, buckets and queues.
 
 import { checkChoice, checkNumber, checkOptions, checkPattern, checkText } from '../check.js';
+import { nothing } from '../core/abort.js';
 import { now } from '../core/alarms.js';
 import type { Patience } from '../core/gate.js';
 import { hasCode, invalid, SinewError } from '../errors.js';
 import { type Info, type KINDS, type RequestOf, WHEN_FULL } from '../wire/streams.js';
 import { isUnreachable, rejected } from './errors.js';
 import { abortable, execute } from './parts.js';
-import { LEADER_WAIT, type Session } from './session.js';
+import { type Known, LEADER_WAIT, type Session } from './session.js';
 import type { StreamOptions } from './types.js';
 
 export type Kind = (typeof KINDS)[number];
@@ -135,14 +136,43 @@ function deny(error: unknown): never {
     : error;
 }
 
-/** Creates a bucket or queue unless it exists. Callers go on in the order of their calls. */
-export function ensure(session: Session, kind: Kind, name: string, signal: AbortSignal | undefined): Promise<void> {
+function know(session: Session, kind: Kind, name: string): Known {
   const key = PREFIXES[kind] + name;
-  let known = session.known.get(key);
-  if (!known) {
-    known = findOrCreate(session, kind, name);
-    session.known.set(key, known);
-    known.catch(() => session.known.delete(key));
-  }
-  return abortable(known, signal, 'no');
+  const earlier = session.known.get(key);
+  if (earlier) return earlier;
+
+  const { connection } = session;
+  const exists = findOrCreate(session, kind, name);
+  let isAnswered = false;
+
+  // A page that is being left gets no answer any more. Its write is sent now, and is stored if the bucket exists.
+  const leaving = connection.linger(() => isAnswered || connection.isPageLeaving, Infinity);
+  const writable = Promise.race([exists, leaving.then(() => (connection.isPageLeaving ? undefined : exists))]);
+  writable.catch(nothing);
+
+  void exists
+    .catch(() => session.known.delete(key))
+    .then(() => {
+      isAnswered = true;
+      connection.changed.wake();
+    });
+
+  const known = { exists, writable };
+  session.known.set(key, known);
+  return known;
+}
+
+/** Creates a bucket or queue unless it exists. */
+export function ensure(session: Session, kind: Kind, name: string, signal: AbortSignal | undefined): Promise<void> {
+  return abortable(know(session, kind, name).exists, signal, 'no');
+}
+
+/** Like `ensure`, before a write. Callers go on in the order of their calls. */
+export function ensureWritable(
+  session: Session,
+  kind: Kind,
+  name: string,
+  signal: AbortSignal | undefined,
+): Promise<void> {
+  return abortable(know(session, kind, name).writable, signal, 'no');
 }

@@ -1,7 +1,7 @@
 import { checkOptions } from '../check.js';
 import { type Client, connectionOf } from '../client.js';
 import type { Abortable } from '../core/feed.js';
-import { ensure } from './catalog.js';
+import { ensure, ensureWritable } from './catalog.js';
 import { Managed } from './managed.js';
 import type { JobHandler } from './job.js';
 import { jobDraft, store } from './parts.js';
@@ -19,7 +19,7 @@ export class Queue extends Managed {
   /** Adds a job, and waits until it is on disk. Jobs are stored in the order of these calls. */
   async push(payload: unknown, options: PushOptions & Abortable = {}): Promise<Stored> {
     const draft = jobDraft(this.session, this.name, payload, options);
-    await ensure(this.session, 'queue', this.name, options.signal);
+    await ensureWritable(this.session, 'queue', this.name, options.signal);
     return store(this.session, draft, options.signal, (stored) => stored);
   }
 

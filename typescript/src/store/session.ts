@@ -32,6 +32,14 @@ export function headBytes(head: Request): number {
   return scratch.take().length;
 }
 
+/** The lookup or creation of a bucket or queue. */
+export interface Known {
+  readonly exists: Promise<void>;
+
+  /** Like `exists`, but it does not wait for the node's answer while the user is leaving the page. */
+  readonly writable: Promise<void>;
+}
+
 /** A client's requests to the store. They are repeated through reconnects and elections. */
 export class Session implements Part {
   readonly writes: Writes;
@@ -40,7 +48,7 @@ export class Session implements Part {
   readonly turn: Gate;
 
   /** The buckets and queues that exist or are being created, by the start of their topics. */
-  readonly known = new Map<string, Promise<void>>();
+  readonly known = new Map<string, Known>();
 
   readonly #answered: Gate;
   readonly #reads = new Map<Id, { response?: Response }>();
@@ -77,6 +85,10 @@ export class Session implements Part {
     return this.turn.isEmpty && this.writes.isSettled;
   }
 
+  get mayRepeat(): boolean {
+    return this.writes.oldest <= this.writes.last;
+  }
+
   /** Whether answers may wait behind a large response. A timeout then says nothing about the leader. */
   get isBacklogged(): boolean {
     return this.connection.link?.frames.arriving !== undefined;
@@ -88,6 +100,10 @@ export class Session implements Part {
 
   down(): void {
     this.writes.down();
+  }
+
+  leaving(): void {
+    this.writes.sendSoon();
   }
 
   closed(error: SinewError | undefined): void {

@@ -5,7 +5,7 @@ import { invalid, SinewError } from '../errors.js';
 import { checkSize } from '../payload.js';
 import { checkEntry } from '../topics/publisher.js';
 import type { Bucket } from './bucket.js';
-import { checkName, ensure, type Kind } from './catalog.js';
+import { checkName, ensureWritable, type Kind } from './catalog.js';
 import { expect } from './errors.js';
 import { Job } from './job.js';
 import { type Draft, enqueue, jobDraft, keyDraft, MAX_STORED_PAYLOAD, messageDraft } from './parts.js';
@@ -82,7 +82,7 @@ export class Transaction {
   async commit({ signal }: Abortable = {}): Promise<Stored[]> {
     this.#checkOpen();
     this.#hasEnded = true;
-    for (const [name, kind] of this.#needs) await ensure(this.#session, kind, name, signal);
+    for (const [name, kind] of this.#needs) await ensureWritable(this.#session, kind, name, signal);
 
     for (const job of this.#jobs) job.isFinishing = true;
     try {

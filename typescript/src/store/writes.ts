@@ -130,7 +130,7 @@ export class Writes {
       this.close(closed);
     } else {
       this.#stopTicking ??= this.#connection.alarms.after(TICK, this.#tick);
-      this.#sendSoon();
+      this.sendSoon();
     }
     return write;
   }
@@ -159,13 +159,13 @@ export class Writes {
       this.#failures = 0;
       this.#problem = undefined;
     }
-    this.#sendSoon();
+    this.sendSoon();
   }
 
   up(): void {
     this.#stopPause();
     this.#pause = 'over';
-    this.#sendSoon();
+    this.sendSoon();
   }
 
   down(): void {
@@ -184,7 +184,7 @@ export class Writes {
     this.#unsent.clear();
   }
 
-  #sendSoon(): void {
+  sendSoon(): void {
     this.#connection.link?.beforeFlush(this.#send);
   }
 
@@ -211,6 +211,9 @@ export class Writes {
 
   #isHeld(write: Write): boolean {
     if (write.number - this.oldest >= MAX_OPEN) return true;
+
+    // The answer that the write would wait for is never read.
+    if (this.#connection.isPageLeaving) return false;
     return this.#failures > 0 ? this.#inFlight > 0 : write === this.#growing && this.#inFlight >= BUSY;
   }
 
@@ -247,7 +250,7 @@ export class Writes {
   readonly #tick = (): void => {
     this.#stopTicking = this.#connection.alarms.after(TICK, this.#tick);
     this.#expire();
-    this.#sendSoon();
+    this.sendSoon();
 
     const oldest = this.#open.get(this.oldest);
     if (oldest && now() - oldest.created > 5 * TICK) this.#onTrouble();
