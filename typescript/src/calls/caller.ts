@@ -64,10 +64,6 @@ export class Caller implements Part {
     });
   }
 
-  get isBusy(): boolean {
-    return this.#open.size > 0;
-  }
-
   down(_: Link, error: SinewError): void {
     this.#allowed = Infinity;
     for (const call of this.#open.values()) call.lose(error);

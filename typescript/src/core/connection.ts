@@ -38,9 +38,6 @@ export interface Part {
   /** Whether the part will repeat writes on the next link, which the store must then recognise. */
   readonly mayRepeat?: boolean;
 
-  /** Whether a change to another node would interrupt something. */
-  readonly isBusy?: boolean;
-
   /** The client is closed. There is an error unless the application has closed it. */
   closed?(error: SinewError | undefined): void;
 }
@@ -53,6 +50,7 @@ export class Connection {
   readonly alarms = new Alarms();
   readonly status: Cell<Status>;
   readonly parts = new Set<Part>();
+  readonly reconnector: Reconnector;
 
   /** For waits that are rare. It is woken after each message from the node, and after each change of the link. */
   readonly changed: Gate;
@@ -73,7 +71,6 @@ export class Connection {
   readonly #gates: Gate[] = [];
   readonly #controlHandlers = new Map<string, ControlHandler>();
   readonly #frameHandlers: (((body: Reader, link: Link) => void) | undefined)[] = [];
-  readonly #reconnector: Reconnector;
   readonly #stopWatching: Cancel;
   #liveness: Liveness | undefined;
   #stopRoomTimer: Cancel | undefined;
@@ -90,7 +87,7 @@ export class Connection {
     this.changed = this.gate(false);
     this.status = new Cell<Status>({ state: 'connecting' }, this.listenerFailed);
 
-    this.#reconnector = new Reconnector(config, this.alarms, {
+    this.reconnector = new Reconnector(config, this.alarms, {
       welcome: (...greeting) => {
         this.#attach(...greeting);
       },
@@ -101,7 +98,7 @@ export class Connection {
         this.close(error);
       },
     });
-    this.#reconnector.start();
+    this.reconnector.start();
 
     this.#stopWatching = watchPage({
       leaving: () => {
@@ -110,16 +107,16 @@ export class Connection {
         this.wake();
       },
       hide: () => {
-        this.#reconnector.stop();
+        this.reconnector.stop();
         this.leave(new SinewError('connection', 'the page was hidden'));
       },
       show: () => {
         this.isPageLeaving = false;
-        this.#reconnector.start();
+        this.reconnector.start();
       },
       doubt: () => {
         this.#liveness?.probe();
-        this.#reconnector.hurry();
+        this.reconnector.hurry();
       },
     });
   }
@@ -237,7 +234,7 @@ export class Connection {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.#stopWatching();
-    this.#reconnector.stop();
+    this.reconnector.stop();
     this.#stopRoomTimer?.();
 
     // Nothing may be sent from here on, not even by a listener of the status.
@@ -334,7 +331,7 @@ export class Connection {
     if (this.#isLeaving) this.close();
     if (this.#isClosed) return;
 
-    this.#reconnector.lost();
+    this.reconnector.lost();
     this.status.set({ state: 'reconnecting', error });
     this.wake();
   }

@@ -22,12 +22,15 @@ export interface ReconnectEvents {
 
 /** Tries the servers in turn, for ever. After each round it pauses for a growing, random time. */
 export class Reconnector {
+  readonly identity: Identity = { secret: randomBytes(32), instance: randomId() };
+
+  /** Selects the server, modulo their number. */
+  turn = 0;
+
   readonly #config: Config;
   readonly #alarms: Alarms;
   readonly #events: ReconnectEvents;
-  readonly #identity: Identity = { secret: randomBytes(32), instance: randomId() };
   #state: 'stopped' | 'pausing' | 'dialing' | 'connected' = 'stopped';
-  #turn = 0;
   #failures = 0;
   #connectedAt = 0;
 
@@ -67,9 +70,17 @@ export class Reconnector {
     this.#tryNext();
   }
 
+  /** Makes this link the client's connection. No attempt may be under way. */
+  adopt(link: Link, server: string, welcome: Welcome, id: string): void {
+    this.#state = 'connected';
+    this.#connectedAt = now();
+    this.#denial = undefined;
+    this.#events.welcome(link, server, welcome, id);
+  }
+
   #tryNext(): void {
     const { servers, minReconnectDelay, maxReconnectDelay } = this.#config;
-    this.#turn++;
+    this.turn++;
     this.#failures++;
 
     const rounds = this.#failures / servers.length;
@@ -86,7 +97,7 @@ export class Reconnector {
 
   #attempt(): void {
     const { servers, secret, connectTimeout } = this.#config;
-    const server = servers[this.#turn % servers.length] ?? '';
+    const server = servers[this.turn % servers.length] ?? '';
     let link: Link | undefined;
     let isOver = false;
     let stopTimer = nothing;
@@ -126,14 +137,11 @@ export class Reconnector {
     const open = (login: Login | undefined): void => {
       if (isOver) return;
       limitTime('no answer');
-      link = dial(this.#config, server, this.#identity, login, {
+      link = dial(this.#config, server, this.identity, login, {
         failed,
         welcome: (opened, welcome, id) => {
           finish();
-          this.#state = 'connected';
-          this.#connectedAt = now();
-          this.#denial = undefined;
-          this.#events.welcome(opened, server, welcome, id);
+          this.adopt(opened, server, welcome, id);
         },
       });
     };

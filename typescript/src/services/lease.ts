@@ -187,10 +187,6 @@ export class Leases implements Part {
     connection.onControl('LeaseEnded', ({ lease, refusal }, link) => this.all.get(lease)?.lost(refusal, link));
   }
 
-  get isBusy(): boolean {
-    return this.all.size > 0;
-  }
-
   up(link: Link): void {
     for (const lease of this.all.values()) lease.request(link);
   }

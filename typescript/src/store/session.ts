@@ -1,4 +1,3 @@
-import { nothing } from '../core/abort.js';
 import { now } from '../core/alarms.js';
 import type { Connection, Part } from '../core/connection.js';
 import type { Gate, Patience } from '../core/gate.js';
@@ -9,6 +8,7 @@ import { EMPTY, type Id, Reader, Writer } from '../wire/bytes.js';
 import { STREAM } from '../wire/frames.js';
 import { readResponse, type Request, request, type Response, type ResponseOf, writeRequest } from '../wire/streams.js';
 import { backoff, expect, NO_ANSWER, rejected, SLOW_LINK } from './errors.js';
+import { PROBE, Relocation } from './relocation.js';
 import { WRITE_ID, Writes } from './writes.js';
 
 /** How long a read waits for the leader before any replica will do. */
@@ -21,9 +21,6 @@ export const MAX_HEAD_BYTES = (64 << 10) - 64;
 const ID_END = 9;
 
 const INTERRUPTED: Response = { type: 'Interrupted', entries: EMPTY };
-
-/** A read that the leader must confirm, and whose answer is empty. */
-export const PROBE: Request = { type: 'List', name: undefined, pattern: undefined, after: '\u{10ffff}', stale: false };
 
 const scratch = new Writer();
 
@@ -51,15 +48,16 @@ export class Session implements Part {
   readonly known = new Map<string, Known>();
 
   readonly #answered: Gate;
+  readonly #relocation: Relocation;
   readonly #reads = new Map<Id, { response?: Response }>();
   #lastRead = 0;
-  #isInDoubt = false;
 
   /** Counts the writes that the store has answered. */
   #executed = 0;
 
   constructor(readonly connection: Connection) {
-    this.writes = new Writes(connection, this.#doubt);
+    this.#relocation = new Relocation(connection, this.#lacksStore);
+    this.writes = new Writes(connection, this.#relocation.doubt);
     this.turn = connection.gate(true);
     this.#answered = connection.gate(false);
     connection.parts.add(this);
@@ -135,7 +133,7 @@ export class Session implements Part {
         if ('rejection' in response) {
           if (response.rejection.type !== 'Unavailable') throw rejected(response.rejection);
           problem = response.rejection.text;
-          this.#doubt();
+          this.#relocation.doubt();
         } else if (response.type !== 'Interrupted') {
           return expect(type, response);
         }
@@ -147,6 +145,8 @@ export class Session implements Part {
       }
     } catch (error) {
       if (!hasCode(error, 'timed-out')) throw error;
+
+      this.#relocation.doubt();
       if (problem === NO_ANSWER && this.isBacklogged) problem = SLOW_LINK;
       throw rejected({ type: 'Unavailable', text: this.connection.link ? problem : error.message });
     }
@@ -185,23 +185,15 @@ export class Session implements Part {
     }
   }
 
-  /** Moves to the next server if this node reaches no leader, unless that would interrupt anything else. */
-  readonly #doubt = (): void => {
-    const { connection } = this;
-    const { link } = connection;
-    const mayLeave = (): boolean => ![...connection.parts].some((part) => part.isBusy);
-    if (this.#isInDoubt || !link || connection.config.servers.length < 2 || !mayLeave()) return;
-
+  /** Why the node does not reach the store's leader, or `undefined` if it does or that cannot be told. */
+  readonly #lacksStore = async (): Promise<SinewError | undefined> => {
     const executed = this.#executed;
-    const judge = (error: unknown): void => {
+    try {
+      await this.ask('Streams', PROBE, this.within(undefined, LEADER_WAIT));
+      return undefined;
+    } catch (error) {
       // A node that is merely busy refuses too, but it also executes writes.
-      const isCutOff = hasCode(error, 'unavailable') && executed === this.#executed && !this.isBacklogged;
-      if (isCutOff && link === connection.link && mayLeave()) connection.leave(error);
-    };
-
-    this.#isInDoubt = true;
-    void this.ask('Streams', PROBE, this.within(undefined, LEADER_WAIT))
-      .then(nothing, judge)
-      .finally(() => (this.#isInDoubt = false));
+      return hasCode(error, 'unavailable') && executed === this.#executed && !this.isBacklogged ? error : undefined;
+    }
   };
 }

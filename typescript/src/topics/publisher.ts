@@ -144,10 +144,6 @@ export class Publisher implements Part {
     return this.#turn.isEmpty && this.#confirmed === this.#published && this.#results.size === 0;
   }
 
-  get isBusy(): boolean {
-    return !this.isSettled;
-  }
-
   publish(topic: string, payload: unknown, options: PublishOptions | undefined): Promise<void> {
     if (options?.requireSubscribers) return this.report(topic, payload, options, false).then(nothing);
 

@@ -300,10 +300,6 @@ export class Subscriptions implements Part {
     });
   }
 
-  get isBusy(): boolean {
-    return this.all.size > 0;
-  }
-
   subscribe(pattern: string, options: SubscribeOptions): Subscription {
     do this.#last = (this.#last % MAX_U32) + 1;
     while (this.all.has(this.#last));
