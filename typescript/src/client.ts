@@ -30,7 +30,9 @@ import { ITEMS_IN, ITEMS_OUT } from './wire/calls.js';
  * ```
  */
 export function connect(options: ConnectOptions = {}): Client {
-  return new Client(options);
+  const client = new Client(options);
+  client.connection.reconnector.start();
+  return client;
 }
 
 /** @internal The connection of the client that a function has got as its first argument. */

@@ -99,6 +99,11 @@ export interface Secret {
 /** @internal */
 export type Config = ReturnType<typeof configure>;
 
+/** @internal */
+export const NO_WEBSOCKET =
+  'this platform has no global WebSocket. On Node.js 20, install the package "ws" and pass its class: ' +
+  'import { WebSocket } from "ws"; connect({ WebSocket })';
+
 const LOOPBACK = /^(localhost|.+\.localhost|127(\.\d+){3}|\[::1\])$/;
 
 /** @internal Checks the options, and fills in the defaults. */
@@ -108,12 +113,7 @@ export function configure(options: ConnectOptions) {
   }
 
   const WebSocket = options.WebSocket ?? (globalThis as { WebSocket?: WebSocketConstructor }).WebSocket;
-  if (!WebSocket) {
-    throw invalid(
-      'this platform has no global WebSocket. On Node.js 20, install the package "ws" and pass its class: ' +
-        'import { WebSocket } from "ws"; connect({ WebSocket })',
-    );
-  }
+  if (!WebSocket) throw invalid(NO_WEBSOCKET);
 
   const servers = [options.servers ?? 'ws://127.0.0.1:4700']
     .flat()

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
-import { connect, serve, settle } from 'sinew';
+import { connect, createClient, renewToken, serve, settle } from 'sinew';
 import { bucket, queue } from 'sinew/store';
 import { aborted, all, latch, Node, open, relay, take, texts, until } from './nodes.js';
 
@@ -197,4 +197,25 @@ test('a client that stays disconnected warns once in each outage', async (t) => 
   link.isDown = true;
   link.cut();
   await until(() => warned() === 2);
+});
+
+test('a client that is never started needs no WebSocket, and lets its process end', async () => {
+  const program = `
+    import { createClient } from 'sinew';
+    import { bucket } from 'sinew/store';
+    delete globalThis.WebSocket;
+    const client = createClient();
+    console.log(client.status.get().isPaused, bucket(client, 'board').view().get().state);`;
+  const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '--eval', program]);
+  assert.equal(stdout.trim(), 'true loading');
+  assert.throws(() => createClient('ws://127.0.0.1:4700'), /takes an object/);
+});
+
+test('if the node names no expiry, a new token takes a new connection', async (t) => {
+  const token = t.mock.fn(() => 'any');
+  const client = open(t, node, { token });
+  await client.ready();
+
+  await renewToken(client);
+  assert.deepEqual([token.mock.callCount(), client.status.get().state], [2, 'connected']);
 });

@@ -5,8 +5,9 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { serve } from 'sinew';
-import { bucket, publishDurable, queue } from 'sinew/store';
+import { createClient, disconnect, renewToken, serve, start } from 'sinew';
+import { bucket, publishDurable, queue, stream, transaction } from 'sinew/store';
+import { WebSocket } from 'ws';
 import { all, Node, open, path, relay, sinew, take, texts, until } from './nodes.js';
 
 const { publicKey, privateKey } = generateKeyPairSync('ed25519');
@@ -156,4 +157,137 @@ test('a backend that is shut out warns, although none of its operations fails', 
 
   await sinew('revoke', 'former', '--yes');
   await until(() => client.warnings.some(({ code, message }) => code === 'denied' && /is closed/.test(message)));
+});
+
+test('a token is renewed at once on the open connection, and a refusal is thrown', async (t) => {
+  let current = token('ann', 600);
+  const source = t.mock.fn(() => current);
+  const client = open(t, node, { token: source });
+  await until(() => client.connection.renewal);
+  const status = client.status.get();
+
+  // The node closes the connection of a client that sends a token before the answer to the last one.
+  await Promise.all([renewToken(client), renewToken(client), renewToken(client)]);
+  assert.equal(source.mock.callCount(), 4);
+
+  current = token('ben', 600);
+  await assert.rejects(renewToken(client), { code: 'denied', message: /another login/ });
+  assert.equal(client.status.get(), status);
+  await assert.rejects(renewToken(open(t, node, { token: current })), { code: 'invalid-argument' });
+});
+
+test('a new token ends the pause after a refused one', async (t) => {
+  let current = 'wrong';
+  const client = open(t, node, { token: () => current, minReconnectDelay: 3_600_000, maxReconnectDelay: 3_600_000 });
+  await assert.rejects(client.ready(), { code: 'denied' });
+  await assert.rejects(renewToken(client), { code: 'denied' });
+
+  current = token('ann', 600);
+  await renewToken(client);
+  assert.equal(client.status.get().state, 'connected');
+});
+
+/** A backend that records the logins of its callers, and the messages on `open.NAME.>`. */
+async function witness(t, name) {
+  const backend = open(t, node, { user: 'backend', password });
+  const callers = [];
+  await serve(backend, 'who', (request) => (callers.push(request.login), request.login));
+  await stream(backend, name).create({ topics: `open.${name}.>` });
+
+  const messages = backend.subscribe(`open.${name}.>`);
+  await messages.ready();
+  return { callers, messages };
+}
+
+/** Starts each kind of write and call, and returns the codes of their errors. */
+async function writeEverything(client, name) {
+  const results = await Promise.allSettled([
+    client.publish(`open.${name}.live`),
+    client.publishReported(`open.${name}.reported`),
+    client.call('who', 0, { patient: true, idempotent: true }),
+    client.upload('who', ['item']),
+    publishDurable(client, `open.${name}.durable`),
+    transaction(client).publish(`open.${name}.committed`).commit(),
+    transaction(client).put('board', 'key', 1).commit(),
+    bucket(client, 'board').put('key', 1),
+    queue(client, 'mail').push(1),
+  ]);
+  return [...new Set(results.map(({ reason }) => `${reason?.code}, ${reason?.executed}: ${reason?.message}`))];
+}
+
+const LOGGED_OUT = ['denied, no: the user has logged out'];
+const PATIENT = { callTimeout: 60_000, streamTimeout: 60_000, sendTimeout: 60_000 };
+
+test('what one user has queued is not sent after a reconnect as another user', async (t) => {
+  const { callers, messages } = await witness(t, 'switched');
+  const link = await relay(t, node);
+  let user = 'ann';
+  const client = open(t, link, { ...PATIENT, token: () => token(user, 600) });
+  await client.ready();
+
+  link.isDown = true;
+  link.cut();
+  await until(() => client.status.get().state === 'reconnecting');
+  const queued = writeEverything(client, 'switched');
+
+  // An attempt that still has the old token must be over before the node can be reached.
+  user = 'ben';
+  await assert.rejects(client.ready());
+  link.isDown = false;
+  assert.deepEqual(await queued, LOGGED_OUT);
+
+  assert.equal((await publishDurable(client, 'open.switched.new', 'of ben')).seq, 1);
+  assert.deepEqual([texts(await take(messages, 1)), await client.call('who')], [['of ben'], 'acme:ben']);
+  assert.deepEqual(callers, ['acme:ben']);
+});
+
+test('what a user has queued is sent after a reconnect with a newer token', async (t) => {
+  await witness(t, 'same');
+  const link = await relay(t, node);
+  let seconds = 600;
+  const client = open(t, link, { ...PATIENT, token: () => token('ann', seconds++) });
+  await client.ready();
+
+  link.isDown = true;
+  link.cut();
+  await until(() => client.status.get().state === 'reconnecting');
+  const write = publishDurable(client, 'open.same.a');
+
+  link.isDown = false;
+  assert.equal((await write).seq, 1);
+});
+
+test('a client connects only between start and disconnect, and a logout ends its queued writes', async (t) => {
+  const { callers, messages } = await witness(t, 'paused');
+  let user = 'ann';
+  const source = t.mock.fn(() => token(user, 600));
+  const client = createClient({ ...PATIENT, WebSocket, servers: node.url, token: source, onWarning() {} });
+  t.after(() => client.close());
+
+  const news = client.subscribe('open.greeting').events();
+  const early = client.call('who');
+  await assert.rejects(client.ready({ timeout: 50 }), { code: 'timed-out' });
+  assert.deepEqual([client.status.get(), source.mock.callCount()], [{ state: 'connecting', isPaused: true }, 0]);
+
+  start(client);
+  assert.equal(await early, 'acme:ann');
+
+  disconnect(client);
+  assert.deepEqual(await writeEverything(client, 'paused'), LOGGED_OUT);
+  assert.deepEqual(client.status.get(), { state: 'connecting', isPaused: true });
+
+  // This user logs out before the client has learned who it is.
+  start(client);
+  const queued = writeEverything(client, 'paused');
+  disconnect(client);
+  user = 'ben';
+  start(client);
+  const write = publishDurable(client, 'open.paused.new', 'of ben');
+  assert.deepEqual(await queued, LOGGED_OUT);
+
+  assert.deepEqual([(await write).seq, texts(await take(messages, 1))], [1, ['of ben']]);
+  assert.deepEqual([await client.call('who'), callers], ['acme:ben', ['acme:ann', 'acme:ben']]);
+
+  await client.publish('open.greeting', 'hello');
+  assert.deepEqual(texts(await take(news, 2)), ['resumed', 'hello']);
 });

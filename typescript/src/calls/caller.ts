@@ -73,12 +73,13 @@ export class Caller implements Part {
   async perform(spec: Spec, input?: Input, onOpen?: (call: Outgoing) => void): Promise<ReplyFrame> {
     const connection = this.#connection;
     const { procedure, until, signal } = spec;
+    const { user } = connection;
     let earlier: SinewError | undefined;
     let pause = FIRST_PAUSE;
 
     try {
       for (;;) {
-        const [end, call, slots] = await this.#attempt(spec, input, onOpen);
+        const [end, call, slots] = await this.#attempt(spec, user, input, onOpen);
         if (end.type === 'failed') throw end.error;
         if (end.type === 'Reply' && end.status === Status.ok) return end;
 
@@ -112,7 +113,12 @@ export class Caller implements Part {
   }
 
   /** Sends the request as soon as there is room. Returns its end, and how many slots were in use with it. */
-  #attempt(spec: Spec, input?: Input, onOpen?: (call: Outgoing) => void): Promise<[End, Outgoing, number]> {
+  #attempt(
+    spec: Spec,
+    user: object | undefined,
+    input?: Input,
+    onOpen?: (call: Outgoing) => void,
+  ): Promise<[End, Outgoing, number]> {
     const connection = this.#connection;
     const { until, signal, isEndless } = spec;
     const isStream = (spec.flags & (ITEMS_IN | ITEMS_OUT)) !== 0;
@@ -120,7 +126,9 @@ export class Caller implements Part {
 
     return new Promise((resolve, reject) => {
       const send = (): boolean => {
+        connection.checkUser(user);
         if (now() >= until) throw connection.timeoutError();
+
         const hasSlot = isStream || this.#slots < Math.min(connection.config.maxCalls, this.#allowed);
         if (!hasSlot) this.#warnOfWait();
 

@@ -29,6 +29,9 @@ export interface Part {
   /** The user is leaving the page. The part sends what it has held back. */
   leaving?(): void;
 
+  /** The user has logged out. The part fails the writes that it still holds. */
+  loggedOut?(): void;
+
   /** The client is about to close. The part completes its work, and takes no more. */
   finish?(until: number): Promise<unknown>;
 
@@ -40,6 +43,15 @@ export interface Part {
 
   /** The client is closed. There is an error unless the application has closed it. */
   closed?(error: SinewError | undefined): void;
+}
+
+/** The next renewal of the token. The node takes one token for each expiry that it names. */
+export interface Renewal {
+  /** Begins the renewal at once. It is absent once the renewal has begun. */
+  begin: (() => void) | undefined;
+
+  /** Why the previous renewal has failed. */
+  readonly problem: SinewError | undefined;
 }
 
 type ControlHandler = (message: Control, link: Link) => void;
@@ -58,6 +70,10 @@ export class Connection {
   link: Link | undefined;
   welcome: Welcome | undefined;
   id: string | undefined;
+  renewal: Renewal | undefined;
+
+  /** Stands for the current user. It is replaced when the login changes, and absent after a logout. */
+  user: object | undefined = {};
 
   /** No answer of the node can be awaited any more, because the user is leaving the page. */
   isPageLeaving = false;
@@ -98,7 +114,6 @@ export class Connection {
         this.close(error);
       },
     });
-    this.reconnector.start();
 
     this.#stopWatching = watchPage({
       leaving: () => {
@@ -112,7 +127,7 @@ export class Connection {
       },
       show: () => {
         this.isPageLeaving = false;
-        this.reconnector.start();
+        if (!this.status.get().isPaused) this.reconnector.start();
       },
       doubt: () => {
         this.#liveness?.probe();
@@ -194,6 +209,18 @@ export class Connection {
   loginError(executed: Executed = 'no'): SinewError | undefined {
     const { error } = this.status.get();
     return error?.code === 'denied' ? new SinewError('denied', error.message, { executed, cause: error }) : undefined;
+  }
+
+  /** Makes all writes and calls fail that the former user has queued. */
+  changeUser(user: object | undefined): void {
+    this.user = user;
+    for (const part of this.parts) part.loggedOut?.();
+    this.wake();
+  }
+
+  /** Throws unless this user, who has queued a write or a call, is still logged in. */
+  checkUser(user: object | undefined, executed: Executed = 'no'): void {
+    if (!user || user !== this.user) throw new SinewError('denied', 'the user has logged out', { executed });
   }
 
   warn(warning: SinewError): void {
@@ -313,6 +340,9 @@ export class Connection {
       });
     }
 
+    // The function for the token has returned the token of another user.
+    if (this.id && this.id !== id) this.changeUser({});
+
     this.link = link;
     this.welcome = welcome;
     this.id = id;
@@ -329,7 +359,7 @@ export class Connection {
     this.#liveness = undefined;
     for (const part of this.parts) part.down?.(link, error);
     if (this.#isLeaving) this.close();
-    if (this.#isClosed) return;
+    if (this.#isClosed || !this.user) return;
 
     this.reconnector.lost();
     this.status.set({ state: 'reconnecting', error });

@@ -21,6 +21,8 @@ export interface Patience {
 /** What a gate needs from its connection. */
 export interface Owner {
   readonly alarms: Alarms;
+  readonly user: object | undefined;
+  checkUser(user: object | undefined, executed?: Executed): void;
   closedError(executed?: Executed): SinewError | undefined;
   timeoutError(executed?: Executed): SinewError;
 }
@@ -34,7 +36,10 @@ export class Gate {
   readonly #owner: Owner;
   readonly #isOrdered: boolean;
 
-  /** @param isOrdered - Whether an operation also waits for all earlier operations. */
+  /**
+   * @param isOrdered - Whether an operation also waits for all earlier operations. These are the queues of writes and
+   * calls, so their operations also fail once their user has logged out.
+   */
   constructor(owner: Owner, isOrdered: boolean) {
     this.#owner = owner;
     this.#isOrdered = isOrdered;
@@ -47,11 +52,14 @@ export class Gate {
   /** Repeats `attempt` until it throws, or returns neither `undefined` nor `false`. It may be called at once. */
   wait<T>(attempt: () => T | undefined | false, patience: Patience = {}): Promise<T> {
     const { until, extension, signal, executed = 'no' } = patience;
+    const { user } = this.#owner;
     return new Promise((resolve, reject) => {
       if (signal?.aborted) throw cancelled(signal, executed);
 
       const settle = (): boolean => {
         try {
+          if (this.#isOrdered) this.#owner.checkUser(user, executed);
+
           const result = attempt();
           if (result !== undefined && result !== false) {
             resolve(result);

@@ -11,11 +11,15 @@ export type Status =
       /** The id of the node. */
       readonly node: string;
       readonly error?: undefined;
+      readonly isPaused?: undefined;
     }
   | {
-      /** `'connecting'` lasts until the first connection, and `'closed'` is final. */
+      /** `'connecting'` lasts until the first connection after a start, and `'closed'` is final. */
       readonly state: 'connecting' | 'reconnecting' | 'closed';
 
       /** Why the connection or the last attempt has failed. It is absent if the application has closed the client. */
       readonly error?: SinewError;
+
+      /** The client waits for {@link start}, after {@link createClient} or {@link disconnect}. */
+      readonly isPaused?: true;
     };

@@ -1,7 +1,7 @@
 import { messageOf, refused, SinewError } from '../errors.js';
 import { nothing } from './abort.js';
 import { now } from './alarms.js';
-import type { Connection } from './connection.js';
+import type { Connection, Renewal } from './connection.js';
 import { currentLogin } from './dial.js';
 import type { Link } from './link.js';
 
@@ -16,45 +16,48 @@ export function renewTokens(connection: Connection): void {
   const { secret, connectTimeout } = connection.config;
   if (typeof secret?.source !== 'function') return;
 
-  // Only the latest step may act. So a slow token cannot be sent twice, or on a later link.
-  let step = 0;
   let stopTimer = nothing;
 
-  const schedule = (delay: number, act: (isCurrent: () => boolean) => void): void => {
-    const own = ++step;
-    stopTimer();
-    stopTimer = connection.alarms.after(delay, () => {
-      act(() => own === step);
-    });
-  };
+  const renewBefore = (expiry: number, link: Link, problem: SinewError | undefined): void => {
+    // Only the latest renewal may act. So a slow token cannot be sent twice, or on a later link.
+    const isCurrent = (): boolean => connection.renewal === renewal;
 
-  const renewBefore = (expiry: number, link: Link): void => {
-    schedule(Math.max((expiry - now()) / 2, MIN_PAUSE), (isCurrent) => {
-      const failed = (cause: unknown): void => {
-        if (!isCurrent()) return;
-        renewBefore(expiry, link);
-        connection.warn(new SinewError('connection', `cannot renew the token: ${messageOf(cause)}`, { cause }));
-      };
+    const failed = (cause: unknown): void => {
+      if (!isCurrent()) return;
+      renewBefore(expiry, link, new SinewError('connection', `cannot renew the token: ${messageOf(cause)}`, { cause }));
+    };
 
+    const begin = (): void => {
+      renewal.begin = undefined;
+      stopTimer();
       stopTimer = connection.alarms.after(connectTimeout, () => {
         failed(`no answer within ${connectTimeout} ms`);
       });
+
       currentLogin(secret).then((login) => {
         if (!isCurrent()) return;
         stopTimer();
         link.send({ type: 'RenewToken', ...login });
       }, failed);
-    });
+    };
+
+    const renewal: Renewal = { begin, problem };
+    connection.renewal = renewal;
+    stopTimer();
+    stopTimer = connection.alarms.after(Math.max((expiry - now()) / 2, MIN_PAUSE), begin);
+
+    if (problem) connection.warn(problem);
+    connection.wake();
   };
 
   connection.onControl('TokenExpires', ({ inMs, refusal }, link) => {
-    renewBefore(now() + inMs, link);
-    if (refusal) connection.warn(new SinewError('denied', `the new token was refused: ${refused(refusal).message}`));
+    const problem = refusal && new SinewError('denied', `the new token was refused: ${refused(refusal).message}`);
+    renewBefore(now() + inMs, link, problem);
   });
 
   connection.parts.add({
     down() {
-      step++;
+      connection.renewal = undefined;
       stopTimer();
     },
   });

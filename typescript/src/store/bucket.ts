@@ -75,7 +75,11 @@ export class Bucket extends Managed {
     ensure(this.session, 'bucket', this.name, signal);
 
   async #store(draft: Draft, signal: AbortSignal | undefined): Promise<number> {
+    const { connection } = this.session;
+    const { user } = connection;
     await ensureWritable(this.session, 'bucket', this.name, signal);
+
+    connection.checkUser(user);
     return store(this.session, draft, signal, ({ seq }) => seq);
   }
 

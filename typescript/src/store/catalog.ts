@@ -114,7 +114,10 @@ export async function create(session: Session, kind: Kind, name: string, options
   };
 
   // A new store must know that it is to have one replica, before it takes three by itself.
+  const { user } = session.connection;
   await prepare(replicas === 1 ? 1 : 0);
+
+  session.connection.checkUser(user);
   await execute(session, { type: 'Create', config }, signal);
   if (replicas > 1) await prepare(replicas);
 }
@@ -142,16 +145,20 @@ function know(session: Session, kind: Kind, name: string): Known {
   if (earlier) return earlier;
 
   const { connection } = session;
+  const { user } = connection;
   const exists = findOrCreate(session, kind, name);
   let isAnswered = false;
 
   // A page that is being left gets no answer any more. Its write is sent now, and is stored if the bucket exists.
-  const leaving = connection.linger(() => isAnswered || connection.isPageLeaving, Infinity);
-  const writable = Promise.race([exists, leaving.then(() => (connection.isPageLeaving ? undefined : exists))]);
+  const isDecided = (): boolean => {
+    connection.checkUser(user);
+    return isAnswered || connection.isPageLeaving;
+  };
+  const writable = connection.changed.wait(isDecided).then(() => (isAnswered ? exists : undefined));
   writable.catch(nothing);
 
   void exists
-    .catch(() => session.known.delete(key))
+    .catch(() => session.known.get(key) === known && session.known.delete(key))
     .then(() => {
       isAnswered = true;
       connection.changed.wake();
@@ -167,7 +174,7 @@ export function ensure(session: Session, kind: Kind, name: string, signal: Abort
   return abortable(know(session, kind, name).exists, signal, 'no');
 }
 
-/** Like `ensure`, before a write. Callers go on in the order of their calls. */
+/** Like `ensure`, before a write. Callers go on in the order of their calls, and must then check their user. */
 export function ensureWritable(
   session: Session,
   kind: Kind,

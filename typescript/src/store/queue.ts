@@ -19,7 +19,11 @@ export class Queue extends Managed {
   /** Adds a job, and waits until it is on disk. Jobs are stored in the order of these calls. */
   async push(payload: unknown, options: PushOptions & Abortable = {}): Promise<Stored> {
     const draft = jobDraft(this.session, this.name, payload, options);
+    const { connection } = this.session;
+    const { user } = connection;
     await ensureWritable(this.session, 'queue', this.name, options.signal);
+
+    connection.checkUser(user);
     return store(this.session, draft, options.signal, (stored) => stored);
   }
 

@@ -96,6 +96,11 @@ export class Session implements Part {
     this.writes.up();
   }
 
+  loggedOut(): void {
+    this.known.clear();
+    this.writes.close(new SinewError('denied', 'the user has logged out'));
+  }
+
   down(): void {
     this.writes.down();
   }

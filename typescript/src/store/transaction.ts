@@ -82,7 +82,11 @@ export class Transaction {
   async commit({ signal }: Abortable = {}): Promise<Stored[]> {
     this.#checkOpen();
     this.#hasEnded = true;
+
+    const { connection } = this.#session;
+    const { user } = connection;
     for (const [name, kind] of this.#needs) await ensureWritable(this.#session, kind, name, signal);
+    connection.checkUser(user);
 
     for (const job of this.#jobs) job.isFinishing = true;
     try {
