@@ -6,7 +6,7 @@ import { ensure, ensureWritable } from './catalog.js';
 import { Managed } from './managed.js';
 import { Entry, slotsOf } from './message.js';
 import { type Draft, keyDraft, keyTopic, store } from './parts.js';
-import { Reader } from './reader.js';
+import { Reader, type Source } from './reader.js';
 import { Session } from './session.js';
 import type { PutOptions, ReadOptions } from './types.js';
 import { View } from './view.js';
@@ -52,7 +52,7 @@ export class Bucket extends Managed {
     return this.#collect(key, false, signal);
   }
 
-  /** Yields the current values of the keys that match, and then each change. */
+  /** Yields the current values of the keys that match, and then each change. Unlike a view, it misses a purge. */
   watch(pattern = '>', options: Lifetime = {}): Reader<Entry> {
     checkOptions(options, ['signal']);
     return this.#read(pattern, true, options);
@@ -68,7 +68,8 @@ export class Bucket extends Managed {
    */
   view(pattern = '>', options: Lifetime = {}): View {
     checkOptions(options, ['signal']);
-    return new View(this.session.connection, () => this.watch(pattern), options.signal);
+    checkPattern(pattern);
+    return new View(this.session, (onChecked) => this.#read(pattern, true, {}, onChecked), options.signal);
   }
 
   readonly #ensure = (signal: AbortSignal | undefined): Promise<void> =>
@@ -83,9 +84,16 @@ export class Bucket extends Managed {
     return store(this.session, draft, signal, ({ seq }) => seq);
   }
 
-  #read(pattern: string, currentOnly: boolean, options: ReadOptions): Reader<Entry> {
+  #read(pattern: string, currentOnly: boolean, options: ReadOptions, onChecked?: Source['onChecked']): Reader<Entry> {
     const filter = [keyTopic(this.name, checkPattern(pattern))];
-    const source = { query: { name: this.name }, filter, kind: 'bucket', currentOnly, prepare: this.#ensure } as const;
+    const source = {
+      query: { name: this.name },
+      filter,
+      kind: 'bucket',
+      currentOnly,
+      prepare: this.#ensure,
+      onChecked,
+    } as const;
     return new Reader(this.session, source, options, (slot) => new Entry(slot));
   }
 

@@ -67,6 +67,27 @@ export async function describe(
   return ask(false);
 }
 
+/** Returns the number of the last message up to `through` on each topic that matches, and how many pages that took. */
+export async function listTopics(
+  session: Session,
+  fetch: RequestOf<'Fetch'>,
+  through: number,
+  patience: () => Patience,
+): Promise<{ lastSeqs: Map<string, number>; pages: number }> {
+  const lastSeqs = new Map<string, number>();
+  let pages = 0;
+  let after: RequestOf<'Topics'>['after'];
+
+  do {
+    const page = await session.ask('Topics', { ...fetch, type: 'Topics', after, through, counted: false }, patience());
+    for (const { topic, lastSeq } of page.topics) lastSeqs.set(topic, Math.max(lastSeq, lastSeqs.get(topic) ?? 0));
+    after = page.after;
+    pages++;
+  } while (after);
+
+  return { lastSeqs, pages };
+}
+
 export function checkKind({ config }: Info, kind: Kind): void {
   if (config.kind !== kind) throw new SinewError('conflict', `${config.name} is a ${config.kind}, not a ${kind}`);
 }

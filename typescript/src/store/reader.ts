@@ -7,7 +7,7 @@ import { invalid, SinewError } from '../errors.js';
 import type { Lagged, Resumed, Timed } from '../topics/types.js';
 import type { Info, RequestOf, ResponseOf } from '../wire/streams.js';
 import { isUnreachable } from './errors.js';
-import { checkKind, describe, type Kind, listing, type Query } from './catalog.js';
+import { checkKind, describe, type Kind, listing, listTopics, type Query } from './catalog.js';
 import { type Slot, slotsOf } from './message.js';
 import { LEADER_WAIT, type Session } from './session.js';
 import type { CaughtUp, ReadOptions, Stale } from './types.js';
@@ -32,6 +32,9 @@ export interface Source {
 
   /** Runs first. */
   readonly prepare?: (signal: AbortSignal) => Promise<void>;
+
+  /** Gets the stream's description each time that the leader has answered the reader's check. */
+  readonly onChecked?: ((info: Info, fetch: Fetch, signal: AbortSignal) => void) | undefined;
 }
 
 type Fetch = RequestOf<'Fetch'>;
@@ -153,7 +156,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
     const session = this.#session;
     let fetch = await this.#open(from);
     const hasResumed = typeof from === 'number' || isPosition(from);
-    if (this.#follows) void this.#watchLeader().catch(nothing);
+    if (this.#follows) void this.#watchLeader(fetch).catch(nothing);
     if (from === 'last') await this.#readLastOfEach(fetch);
 
     for (let isLive = false; this.#follows || !isLive;) {
@@ -256,14 +259,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   }
 
   async #readLastOfEach(fetch: Fetch): Promise<void> {
-    const lastSeqs = new Map<string, number>();
-    let after: RequestOf<'Topics'>['after'];
-    do {
-      const head = { ...fetch, type: 'Topics', after, through: fetch.liveAfter, counted: false } as const;
-      const page = await this.#session.ask('Topics', head, this.#patience());
-      for (const { topic, lastSeq } of page.topics) lastSeqs.set(topic, Math.max(lastSeq, lastSeqs.get(topic) ?? 0));
-      after = page.after;
-    } while (after);
+    const { lastSeqs } = await listTopics(this.#session, fetch, fetch.liveAfter, () => this.#patience());
 
     for (const left = [...lastSeqs.values()].sort((a, b) => a - b); left.length > 0;) {
       const numbers = left.slice(0, SELECT_NUMBERS);
@@ -275,7 +271,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   }
 
   /** A fetch cannot tell a quiet stream from a replica that is cut off. So this sends reads that need the leader. */
-  async #watchLeader(): Promise<void> {
+  async #watchLeader(fetch: Fetch): Promise<void> {
     const session = this.#session;
     const { signal } = this.#stop;
     const head = { type: 'List', ...listing({ name: this.#name }, false) } as const;
@@ -285,7 +281,10 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
 
       // The reader's own request reports any other error.
       this.#isStale = await session.ask('Streams', head, session.within(signal, LEADER_WAIT)).then(
-        () => false,
+        ({ streams: [info] }) => {
+          if (info) this.#source.onChecked?.(info, fetch, signal);
+          return false;
+        },
         (error: unknown) => (session.isBacklogged ? this.#isStale : isUnreachable(error)),
       );
       this.wake();

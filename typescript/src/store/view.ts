@@ -1,10 +1,14 @@
 import { nothing, onAbort } from '../core/abort.js';
-import type { Connection } from '../core/connection.js';
 import { Resource } from '../core/feed.js';
 import { Cell, type Observable } from '../core/observable.js';
 import type { SinewError } from '../errors.js';
 import type { Entry } from './message.js';
-import type { Reader } from './reader.js';
+import type { Reader, Source } from './reader.js';
+import { Removals } from './removals.js';
+import type { Session } from './session.js';
+
+/** @internal */
+type Watch = (onChecked: Source['onChecked']) => Reader<Entry>;
 
 /** The current entries of some keys, by key. A snapshot never changes. */
 export interface Snapshot extends ReadonlyMap<string, Entry> {
@@ -24,32 +28,32 @@ export class View extends Resource implements Observable<Snapshot> {
   readonly subscribe: (listener: (snapshot: Snapshot) => void) => () => void;
 
   readonly #cell: Cell<Snapshot>;
-  #reader: Reader<Entry>;
+  #reader: Reader<Entry> | undefined;
   #stopListening = nothing;
 
   /** @internal */
-  constructor(connection: Connection, watch: () => Reader<Entry>, signal: AbortSignal | undefined) {
+  constructor(session: Session, watch: Watch, signal: AbortSignal | undefined) {
     super();
+    const { connection } = session;
     this.#cell = new Cell<Snapshot>(Object.assign(new Map(), { state: 'loading' as const }), connection.listenerFailed);
     this.get = this.#cell.get;
     this.subscribe = this.#cell.subscribe;
-    this.#reader = watch();
 
-    if (signal?.aborted) void this.close();
-    else this.#stopListening = onAbort(signal, () => void this.close());
-
-    this.#follow(watch).then(
+    this.#follow(session, watch).then(
       () => this.close(),
       (error: unknown) => {
         this.#end(error as SinewError);
         connection.warn(error as SinewError);
       },
     );
+
+    if (signal?.aborted) void this.close();
+    else this.#stopListening = onAbort(signal, () => void this.close());
   }
 
-  close(): Promise<void> {
+  async close(): Promise<void> {
     this.#end(undefined);
-    return this.#reader.close();
+    await this.#reader?.close();
   }
 
   #end(error: SinewError | undefined): void {
@@ -61,32 +65,47 @@ export class View extends Resource implements Observable<Snapshot> {
     if (this.get().state !== 'closed') this.#cell.set(Object.assign(new Map(entries), { state, error }));
   }
 
-  async #follow(watch: () => Reader<Entry>): Promise<void> {
+  async #follow(session: Session, watch: Watch): Promise<void> {
     // Deletions may be among the missed changes, so only reading everything again gives the right keys.
-    while (await this.#copy(this.#reader)) {
+    while (await this.#copy(session, watch)) {
       if (this.get().state === 'live') this.#show(this.get(), 'stale');
       if (this.get().state === 'closed') return;
-      this.#reader = watch();
     }
   }
 
-  /** Returns whether the reader has missed changes. */
-  async #copy(reader: Reader<Entry>): Promise<boolean> {
+  /** Returns whether the keys have to be read again. */
+  async #copy(session: Session, watch: Watch): Promise<boolean> {
     const entries = new Map<string, Entry>();
     let isComplete = false;
     let isStale = false;
+    let mustReload = false;
+
+    const show = (): void => {
+      // One snapshot for each page keeps a burst of changes cheap.
+      if (isComplete && reader.isDrained) this.#show(entries, isStale ? 'stale' : 'live');
+    };
+
+    const removals = new Removals(session, entries, (removed, hasOlderValues) => {
+      for (const { key } of removed) entries.delete(key);
+      mustReload = hasOlderValues;
+      if (mustReload) void reader.close();
+      else show();
+    });
+
+    const reader = watch(removals.check);
+    this.#reader = reader;
 
     for await (const event of reader.events()) {
       if (event.type === 'lagged' && (isComplete || entries.size > 0)) return true;
+      if (event.type === 'message') removals.added(event);
 
       if (event.type === 'message' && event.deleted) entries.delete(event.key);
       else if (event.type === 'message') entries.set(event.key, event);
       else if (event.type === 'caught-up') isComplete = true;
       else if (event.type !== 'lagged') isStale = event.type === 'stale';
 
-      // One snapshot for each page keeps a burst of changes cheap.
-      if (isComplete && reader.isDrained) this.#show(entries, isStale ? 'stale' : 'live');
+      show();
     }
-    return false;
+    return mustReload;
   }
 }
