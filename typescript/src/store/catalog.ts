@@ -67,6 +67,21 @@ export async function describe(
   return ask(false);
 }
 
+/** The end of a position. It tells apart the streams that have had this name, and the restores of one stream. */
+export async function incarnationOf(
+  session: Session,
+  { config, id, isStale }: Info & { isStale: boolean },
+  signal: AbortSignal | undefined,
+): Promise<string> {
+  const head = { type: 'Copies', ...listing({ name: config.name }, isStale) } as const;
+  const [found] = (await session.ask('Copies', head, session.within(signal))).copies;
+  if (found && found.stream.id !== id) throw new SinewError('unavailable', `${config.name} was just created again`);
+
+  // A first entry with the id 0 is no restore, but marks a stream that was created again.
+  const last = found?.restores.at(-1);
+  return last ? `-${last[0] === 0n ? last[1] : id}` : '';
+}
+
 /** Returns the number of the last message up to `through` on each topic that matches, and how many pages that took. */
 export async function listTopics(
   session: Session,

@@ -7,7 +7,7 @@ import { invalid, SinewError } from '../errors.js';
 import type { Lagged, Resumed, Timed } from '../topics/types.js';
 import type { Info, RequestOf, ResponseOf } from '../wire/streams.js';
 import { isUnreachable } from './errors.js';
-import { checkKind, describe, type Kind, listing, listTopics, type Query } from './catalog.js';
+import { checkKind, describe, incarnationOf, type Kind, listing, listTopics, type Query } from './catalog.js';
 import { type Slot, slotsOf } from './message.js';
 import { LEADER_WAIT, type Session } from './session.js';
 import type { CaughtUp, ReadOptions, Stale } from './types.js';
@@ -212,7 +212,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
         if (kind) checkKind(info, kind);
         this.#name = info.config.name;
         this.#isStale = info.isStale;
-        if (!kind) this.#incarnation = await this.#incarnationOf(info);
+        if (!kind) this.#incarnation = await incarnationOf(session, info, this.#stop.signal);
 
         const filtered = filter.length > 0;
         return {
@@ -232,17 +232,6 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
         await session.connection.sleep(LEADER_WAIT / 4, this.#stop.signal);
       }
     }
-  }
-
-  /** The end of a position. It tells apart the streams that have had this name, and the restores of one stream. */
-  async #incarnationOf({ config, id, isStale }: Info & { isStale: boolean }): Promise<string> {
-    const head = { type: 'Copies', ...listing({ name: config.name }, isStale) } as const;
-    const [found] = (await this.#session.ask('Copies', head, this.#session.within(this.#stop.signal))).copies;
-    if (found && found.stream.id !== id) throw new SinewError('unavailable', `${config.name} was just created again`);
-
-    // A first entry with the id 0 is no restore, but marks a stream that was created again.
-    const last = found?.restores.at(-1);
-    return last ? `-${last[0] === 0n ? last[1] : id}` : '';
   }
 
   #firstSeq(from: Start, { firstSeq, lastSeq, isStale }: Info & { isStale: boolean }): number {
