@@ -1,3 +1,4 @@
+import { Opaque } from './core/opaque.js';
 import { type Sender, toBytes } from './encode.js';
 import { invalid, messageOf } from './errors.js';
 import { detached, EMPTY, textAt, utf8, Writer } from './wire/bytes.js';
@@ -25,7 +26,7 @@ const strictDecoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 const headerWriter = new Writer();
 
 /** Received bytes, which can be read as they are, as text or as JSON. */
-export abstract class Payload {
+export abstract class Payload extends Opaque {
   /** The bytes, which may be a part of a larger `buffer`. */
   abstract get payload(): Uint8Array<ArrayBuffer>;
 
@@ -44,7 +45,7 @@ export abstract class Payload {
   }
 
   /** The same as {@link text}. */
-  toString(): string {
+  override toString(): string {
     return this.text;
   }
 }

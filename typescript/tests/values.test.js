@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Reply, serve } from 'sinew';
+import { inspect } from 'node:util';
+import { announce, Reply, serve } from 'sinew';
 import { bucket, publishDurable, queue, stream, transaction } from 'sinew/store';
 import { all, Node, open, take } from './nodes.js';
 
@@ -64,4 +65,27 @@ test('a Headers object works wherever headers do', async (t) => {
   await stream(client, 'conditions').create();
   const condition = new Headers({ 'Nats-Expected-Last-Sequence': '7' });
   await assert.rejects(publishDurable(client, 'conditions.a', 1, { headers: condition }), { code: 'wrong-revision' });
+});
+
+test('a message shows its payload in the console, and Vue leaves the objects of the package alone', async (t) => {
+  const client = open(t, node);
+  const subscription = client.subscribe('shown');
+  await client.publish('shown', 'the payload');
+  const [message] = await take(subscription, 1);
+  assert.match(inspect(message), /the payload.*shown/s);
+
+  // Vue wraps an object in a proxy only if this names a plain object, an array or a collection.
+  for (const object of [client, subscription, message, bucket(client, 'shown'), transaction(client)]) {
+    assert.equal(Object.prototype.toString.call(object), `[object ${object.constructor.name}]`);
+  }
+});
+
+test('a file in place of items, and an aborted announcement, are named', async (t) => {
+  const client = open(t, node);
+  await assert.rejects(client.upload('any', new File([], 'a.txt')), { code: 'invalid-argument', message: /iterable/ });
+
+  const aborter = new AbortController();
+  const announcing = announce(client, 'aborted', { signal: aborter.signal });
+  aborter.abort();
+  await assert.rejects(announcing, { code: 'cancelled' });
 });

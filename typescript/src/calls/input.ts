@@ -16,7 +16,7 @@ export class Input {
   #kept: Promise<Uint8Array | undefined>[] | undefined = [];
 
   constructor(items: Items, connection: Connection) {
-    if (typeof items !== 'object' || ArrayBuffer.isView(items)) {
+    if (typeof items !== 'object' || ArrayBuffer.isView(items) || items instanceof Blob) {
       throw invalid('the items are an iterable of payloads, and not one payload');
     }
     this.#items = iterate(items);

@@ -1,6 +1,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { nothing, onAbort } from './abort.js';
+import { Opaque } from './opaque.js';
 
 /** The option of everything that waits. */
 export interface Abortable {
@@ -15,7 +16,7 @@ export interface Lifetime {
 }
 
 /** Something that is closed by `close()`, or at the end of the block that has declared it with `await using`. */
-export abstract class Resource implements AsyncDisposable {
+export abstract class Resource extends Opaque implements AsyncDisposable {
   /** Closes it. This is safe at any moment and more than once, and never fails. */
   abstract close(): Promise<void>;
 

@@ -5,7 +5,7 @@ import type { Connection, Part } from '../core/connection.js';
 import { Resource } from '../core/feed.js';
 import type { Link } from '../core/link.js';
 import { isPage } from '../core/page.js';
-import { invalid, refused, SinewError } from '../errors.js';
+import { cancelled, invalid, refused, SinewError } from '../errors.js';
 import { checkSize } from '../payload.js';
 import { utf8 } from '../wire/bytes.js';
 import { type Control, type ControlOf, type Refusal, useAllMessages } from '../wire/control.js';
@@ -73,6 +73,7 @@ export class Announcement extends Resource {
   async open(signal: AbortSignal | undefined): Promise<this> {
     const { connection } = this;
     const isGranted = (): boolean => {
+      if (signal?.aborted) throw cancelled(signal);
       if (this.#phase === 'ended') throw this.#failure ?? new SinewError('closed', 'the client is closed');
       return this.#phase !== 'asked';
     };

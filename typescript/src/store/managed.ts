@@ -1,10 +1,11 @@
 import type { Abortable } from '../core/feed.js';
+import { Opaque } from '../core/opaque.js';
 import { checkName, create, describe, type Kind } from './catalog.js';
 import type { Session } from './session.js';
 import type { StreamInfo, StreamOptions } from './types.js';
 
 /** What streams, buckets and queues have in common. */
-export abstract class Managed {
+export abstract class Managed extends Opaque {
   /** Its name, which is unique among the streams, buckets and queues of the realm. */
   readonly name: string;
 
@@ -14,6 +15,7 @@ export abstract class Managed {
 
   /** @internal */
   constructor(session: Session, kind: Kind, name: string) {
+    super();
     this.name = checkName(name);
     this.session = session;
     this.#kind = kind;

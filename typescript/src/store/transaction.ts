@@ -1,6 +1,7 @@
 import { type Client, connectionOf } from '../client.js';
 import type { Welcome } from '../core/dial.js';
 import type { Abortable } from '../core/feed.js';
+import { Opaque } from '../core/opaque.js';
 import { invalid, SinewError } from '../errors.js';
 import { checkSize } from '../payload.js';
 import { checkEntry } from '../topics/publisher.js';
@@ -34,7 +35,7 @@ export function transaction(client: Client): Transaction {
  * Messages, keys and jobs that are stored together or not at all. It holds up to 1,000 of them, which together may be
  * as large as one message. Conditions are about the state before the transaction.
  */
-export class Transaction {
+export class Transaction extends Opaque {
   readonly #session: Session;
   readonly #parts: Draft[] = [];
   readonly #jobs: Job[] = [];
@@ -43,6 +44,7 @@ export class Transaction {
 
   /** @internal */
   constructor(session: Session) {
+    super();
     this.#session = session;
   }
 

@@ -40,6 +40,11 @@ export abstract class BaseMessage extends Envelope {
     return readHeaders(readEntry(new Reader(this.#bytes, this.#at)).headers.slice());
   }
 
+  /** @internal What `console.log` shows in Node.js, which leaves getters out. */
+  [Symbol.for('nodejs.util.inspect.custom')](): object {
+    return Object.assign({ text: this.text }, this);
+  }
+
   /** The id that the publisher has given the message, as text. */
   get id(): string | undefined {
     const { id } = readEntry(new Reader(this.#bytes, this.#at));

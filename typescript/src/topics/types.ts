@@ -6,7 +6,10 @@ export interface MessageOptions {
   /** Up to 32 KiB of headers. */
   readonly headers?: HeadersInit | undefined;
 
-  /** A second message with this id on the same topic is suppressed for two minutes. It has at most 255 bytes. */
+  /**
+   * A second message with this id on the same topic is suppressed for two minutes. The id of a durable message holds
+   * for its whole stream, within the stream's `dedup` time. An id has at most 255 bytes.
+   */
   readonly id?: string | Uint8Array | undefined;
 
   /** Drops the message if it waits on its way, or is stored, for longer than this many milliseconds. */

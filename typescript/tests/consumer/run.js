@@ -75,6 +75,13 @@ describe('the tarball', { concurrency: true }, () => {
     assert.equal(await run(directory, process.execPath, 'program.js', node.url), '[3,"42","HELLO PROGRAM",true]');
   });
 
+  test('has types that a CommonJS project finds', async () => {
+    const directory = await project('commonjs', [], [], { module: 'commonjs', types: [], noEmit: true });
+    const imports = ['sinew', 'sinew/store', 'sinew/attention'].map((name) => `export * from '${name}';`);
+    writeFileSync(join(directory, 'index.ts'), imports.join('\n'));
+    await typeCheck(directory);
+  });
+
   test('works in a Vite project, and adds little to a page', async (t) => {
     const options = { module: 'preserve', lib: ['es2022', 'dom'], types: [], noEmit: true };
     const directory = await project('page', ['talk.ts', 'page.ts', 'small.ts'], [], options);
