@@ -91,6 +91,7 @@ async function leaveWithDrafts({ tab, origin, get, backend }, name, events) {
   })();
 
   const restorations = await tab.run(`seen.lifecycle.filter((event) => event === 'restored').length`);
+  await tab.run(`saveOnLeaving('${name}')`);
   await tab.send('Page.navigate', { url: `${origin}/elsewhere` });
   await eventually('the farewells', () => heard.length === events.length);
   await eventually('the drafts', async () => (await drafts.entries(`${name}.>`)).length === events.length);
@@ -183,9 +184,15 @@ export const STEPS = {
 
   async 'it saves drafts while it is left'(world) {
     const { tab } = world;
+
+    // The page has been hidden since it was frozen, so leaving it changes no visibility.
+    await holds(tab, 'document.hidden');
+    await leaveWithDrafts(world, 'hidden', ['pagehide']);
+
+    await tab.send('Emulation.setFocusEmulationEnabled', { enabled: true });
     await holds(tab, '!document.hidden');
-    await tab.run(`saveOnLeaving('visible')`);
     await leaveWithDrafts(world, 'visible', ['pagehide', 'visibilitychange']);
+    await tab.send('Emulation.setFocusEmulationEnabled', { enabled: false });
   },
 
   async 'a component mounts twice'(world) {

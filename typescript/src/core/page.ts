@@ -19,8 +19,8 @@ export function isPage(): boolean {
 /** Follows the life of the page or worker. It does nothing on a platform without these events. */
 export function watchPage({ leaving, hide, show, doubt }: PageEvents): Cancel {
   const stop = new AbortController();
-  const on = (target: Partial<EventTarget>, type: string, listener: (event: Event) => void): void => {
-    target.addEventListener?.(type, listener, { signal: stop.signal });
+  const on = (target: Partial<EventTarget>, type: string, listener: () => void, once = false): void => {
+    target.addEventListener?.(type, listener, { signal: stop.signal, once });
   };
 
   let isLeaving = false;
@@ -28,21 +28,14 @@ export function watchPage({ leaving, hide, show, doubt }: PageEvents): Cancel {
     if (isLeaving) hide();
   };
 
-  // A page that is left gets 'pagehide' and becomes hidden, in either order, and runs no timer after that. So the first
-  // of these events puts this listener behind the application's listeners for the second.
-  const afterListeners = (event: Event): void => {
-    // Without the cache the browser closes the WebSocket itself, after even the listeners that were added later.
-    if (document.hidden && (event as Partial<PageTransitionEvent>).persisted !== false) hideIfLeaving();
-  };
-  const listenLast = (type: string): void => {
-    removeEventListener(type, afterListeners);
-    on(globalThis, type, afterListeners);
-  };
-
+  // A page that is left runs no timer any more. After 'pagehide' it becomes hidden, unless it is hidden already, and is
+  // then frozen for the cache. Without the cache, the browser closes the WebSocket itself.
   on(globalThis, 'pagehide', () => {
     isLeaving = true;
     leaving();
-    if (isPage()) listenLast('visibilitychange');
+
+    // A listener that is added only now runs after those of the application.
+    on(globalThis, 'visibilitychange', hideIfLeaving, true);
 
     // This is for platforms that imitate only some events of a page.
     setTimeout(hideIfLeaving);
@@ -57,8 +50,7 @@ export function watchPage({ leaving, hide, show, doubt }: PageEvents): Cancel {
     on(document, 'resume', doubt);
     on(document, 'freeze', hideIfLeaving);
     on(document, 'visibilitychange', () => {
-      if (document.hidden) listenLast('pagehide');
-      else doubt();
+      if (!document.hidden) doubt();
     });
   }
 
