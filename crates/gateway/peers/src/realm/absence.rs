@@ -86,9 +86,12 @@ impl Absence {
     }
 
     /// Whether the others have declared this node down since the last call, after it had really lost contact.
-    pub(crate) fn was_declared_down(&mut self, life: u32, now: Instant) -> bool {
+    pub(crate) fn was_declared_down(&mut self, life: u32, longest_silence: Duration, now: Instant) -> bool {
         let has_verdict = std::mem::replace(&mut self.life, life) < life;
-        has_verdict && self.cut_off.is_some_and(|at| now < at + VERDICT_DELAY)
+
+        // The answer to a comparison can bring the verdict before any message has ended the silence.
+        let is_silent = self.heard + longest_silence <= now;
+        has_verdict && (is_silent || self.cut_off.is_some_and(|at| now < at + VERDICT_DELAY))
     }
 
     /// Call it for each new connection. Returns whether it ends an absence that the others have forgotten.
@@ -102,6 +105,7 @@ mod tests {
     use super::*;
 
     const FORGET_TIME: Duration = Duration::from_secs(900);
+    const SILENCE: Duration = Duration::from_secs(4);
 
     #[test]
     fn each_suspend_is_noticed_once_and_a_long_one_again_at_the_return() {
@@ -123,21 +127,34 @@ mod tests {
         let mut absence = Absence::new();
         let now = absence.started;
         absence.note_cut_off(now);
-        assert_eq!([0, 1, 1, 0, 1].map(|life| absence.was_declared_down(life, now)), [false, true, false, false, true]);
+
+        let verdicts = [0, 1, 1, 0, 1].map(|life| absence.was_declared_down(life, SILENCE, now));
+        assert_eq!(verdicts, [false, true, false, false, true]);
     }
 
     #[test]
     fn a_verdict_counts_only_soon_after_a_loss_of_contact() {
-        let silence = Duration::from_secs(4);
         let mut absence = Absence::new();
         let start = absence.started;
 
-        absence.heard(silence, start + silence / 2);
-        assert!(!absence.was_declared_down(1, start + silence / 2));
+        absence.heard(SILENCE, start + SILENCE / 2);
+        assert!(!absence.was_declared_down(1, SILENCE, start + SILENCE / 2));
 
-        let returned = start + 2 * silence;
-        absence.heard(silence, returned);
-        assert!(absence.was_declared_down(2, returned));
-        assert!(!absence.was_declared_down(3, returned + VERDICT_DELAY));
+        let returned = start + 2 * SILENCE;
+        absence.heard(SILENCE, returned);
+        assert!(absence.was_declared_down(2, SILENCE, returned));
+
+        for second in 1..=VERDICT_DELAY.as_secs() {
+            absence.heard(SILENCE, returned + Duration::from_secs(second));
+        }
+        assert!(!absence.was_declared_down(3, SILENCE, returned + VERDICT_DELAY));
+    }
+
+    #[test]
+    fn a_verdict_counts_before_the_first_message_after_a_silence() {
+        let mut absence = Absence::new();
+        let resumed = absence.started + 10 * SILENCE;
+
+        assert!(absence.was_declared_down(1, SILENCE, resumed));
     }
 }

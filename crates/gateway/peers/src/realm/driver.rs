@@ -374,7 +374,8 @@ impl Driver {
     fn review_absence(&mut self) {
         let has_others = self.context.members.len() > 0 || !self.away.is_empty();
         let has_slept = self.absence.has_slept(self.context.config.membership.forget_down) && has_others;
-        let was_declared_down = self.absence.was_declared_down(self.membership.life(), Instant::now());
+        let longest_silence = self.context.config.membership.suspicion;
+        let was_declared_down = self.absence.was_declared_down(self.membership.life(), longest_silence, Instant::now());
 
         if has_slept || was_declared_down {
             info!(has_slept, "this node was away from its realm, so its subscribers may have missed messages");
