@@ -170,7 +170,11 @@ impl Outbox {
 
     fn send_due(&mut self, read: &impl Fn(&Topic) -> Option<Value>, now: Instant) {
         let mut batch = BytesMut::new();
-        while let Some((topic, &reason)) = self.due.peek_lru() {
+        while let Some((topic, &listed)) = self.due.peek_lru() {
+            // A newer version takes this turn. Otherwise a busy topic would be out of date whenever the link has room.
+            let newer = self.later.peek(topic).copied().filter(|newer| newer.replaces(listed));
+            let reason = newer.unwrap_or(listed);
+
             // A version that has replaced this one has a reason of its own, if this node has to send it.
             if let Some(value) = read(topic).filter(|value| reason.stamp().is_none_or(|stamp| stamp == value.stamp())) {
                 if !batch.is_empty() && batch.len() + value.encoded().len() > BATCH_BYTES {
@@ -180,6 +184,10 @@ impl Outbox {
                     self.repair_bytes += value.encoded().len() as u64;
                 }
                 reason.note(&value).encode(&mut batch);
+            }
+
+            if newer.is_some() {
+                self.later.pop(topic);
             }
             self.due.pop_lru();
         }
