@@ -22,7 +22,7 @@ const MAX_SENDING: usize = 4;
 const SEND_RATE: u64 = 256 << 10;
 const SEND_AHEAD: Duration = Duration::from_secs(3_600);
 
-/// The tag of a node that has refused a value within [`FULL_FOR`]. It cannot pass that value on, so others bypass it.
+/// The tag of a node that has refused a copy within [`FULL_FOR`]. It cannot pass that value on, so others bypass it.
 const FULL: &str = "retained-full";
 const FULL_FOR: Duration = Duration::from_secs(600);
 
@@ -138,7 +138,10 @@ impl Neighbours {
 
     fn announce_fullness(&mut self) {
         let now = Instant::now();
-        let refused = self.pubsub.retained_stats().refused;
+
+        // A node that refuses only its own clients still has headroom for copies. If such nodes were bypassed, a realm
+        // at its limit would connect every node to every other.
+        let refused = self.pubsub.retained_stats().refused_copies;
         let has_refused = std::mem::replace(&mut self.refused, refused) < refused;
 
         if has_refused && self.mesh.is_large() && self.full_until.replace(now + FULL_FOR).is_none() {

@@ -27,6 +27,8 @@ pub struct RetainedStats {
     pub changes: u64,
     /// Updates that a limit kept out.
     pub refused: u64,
+    /// Those of the refused updates that another node had accepted.
+    pub refused_copies: u64,
     /// Copies that this node has yet to send, holds back, or has asked for.
     pub pending: usize,
 }
@@ -56,6 +58,7 @@ impl PubSub {
             record_bytes: all.record_bytes.load(Relaxed),
             changes: all.changes.load(Relaxed),
             refused: all.refused.load(Relaxed),
+            refused_copies: all.refused_copies.load(Relaxed),
             pending: self.0.spread.lock().pending(),
         }
     }

@@ -38,6 +38,7 @@ pub(crate) struct Persistence {
     pub(super) sums: Sums,
     pub(super) changes: AtomicU64,
     pub(super) refused: AtomicU64,
+    pub(super) refused_copies: AtomicU64,
     /// Whether the values of SDK clients are persistent too.
     pub(super) includes_sdk: AtomicBool,
 }
@@ -120,6 +121,10 @@ impl Table {
         let growth = value.entry_bytes().saturating_sub(old.unwrap_or(0));
         let too_many = old.is_none() && all.values.load(Relaxed) >= allowance.of(all.max_values);
         if too_many || (growth > 0 && all.bytes.load(Relaxed) + growth > allowance.of(all.max_bytes)) {
+            if matches!(allowance, Allowance::Headroom) {
+                all.refused_copies.fetch_add(1, Relaxed);
+            }
+
             let (topic, refused) = (value.topic(), all.refused.fetch_add(1, Relaxed) + 1);
             // Ever less often. An MQTT 3.1.1 client gets no error, so the operator has to see it.
             if refused.is_power_of_two() {
