@@ -7,9 +7,12 @@ use super::Mesh;
 use crate::realm::tags;
 
 impl Mesh {
-    /// The live members and their features.
+    /// The live members and their features, in the order in which the members have started.
     pub fn members_features(&self) -> Vec<(PeerId, Features)> {
-        self.records().iter().map(|record| (record.peer(), Features(record.info.features))).collect()
+        let mut records = self.records();
+        records.sort_unstable_by_key(|record| record.info.epoch);
+
+        records.iter().map(|record| (record.peer(), Features(record.info.features))).collect()
     }
 
     /// This node's neighbours, and the members behind each neighbour that lacks the features or has the tag `unless`.

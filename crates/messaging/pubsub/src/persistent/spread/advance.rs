@@ -14,7 +14,7 @@ use tokio::time::timeout_at;
 use super::held::Version;
 use super::outbox::Reason;
 use super::repairs::Offered;
-use super::state::{Contact, Replicas, Spread, is_gone};
+use super::state::{Contact, PASS_ON_TIME, Replicas, Spread, is_gone};
 use crate::hub::{Hub, PubSub};
 use crate::retained::value::{Value, wall_clock};
 use crate::retained::values::Values;
@@ -25,8 +25,8 @@ const FLUSH_POLL: Duration = Duration::from_millis(100);
 /// How often it looks for requests that have no answer.
 const WANTED_POLL: Duration = Duration::from_secs(1);
 
-/// By this age, the neighbours have asked for an update whose message was dropped: a minute, in microseconds.
-const RECENT: u64 = 60_000_000;
+/// By this age, the neighbours have asked for an update whose message was dropped.
+const RECENT: Duration = Duration::from_secs(60);
 
 impl PubSub {
     /// Sets the nodes that keep persistent values. Returns the neighbours that are new or back, and so need a repair.
@@ -85,12 +85,23 @@ impl PubSub {
 
         let read = self.0.reader(&spread);
         let tables = Arc::clone(&spread.tables);
-        let recent = LazyCell::new(|| recently_set(&tables, self.node()));
+        let recent = LazyCell::new(|| recently_set(&tables, self.node(), RECENT));
 
         for Contact { outbox, is_neighbour, .. } in spread.contacts.values_mut() {
             // The neighbour would ask for the values of dropped messages only when this node has gone.
             if *is_neighbour && with_drops.contains(&outbox.flight.remote.node()) {
                 recent.iter().for_each(|topic| _ = outbox.add(topic, Reason::Wanted(Cause::Repair)));
+            }
+            outbox.hand_over(&read, now);
+        }
+
+        // The neighbours may be closing too, and then pass nothing on. The eldest member is the likeliest to stay.
+        let is_spreading = spread.bypassed_eldest.is_some_and(|at| now < at + PASS_ON_TIME);
+        if let Some(eldest) = spread.eldest.filter(|_| is_spreading)
+            && let Some(Contact { outbox, .. }) = spread.contact_of(eldest, now)
+        {
+            for topic in recently_set(&tables, self.node(), PASS_ON_TIME) {
+                outbox.add(&topic, Reason::Wanted(Cause::Update));
             }
             outbox.hand_over(&read, now);
         }
@@ -146,9 +157,9 @@ impl Hub {
     }
 }
 
-/// The topics whose last update is recent, and was accepted by this node.
-fn recently_set(tables: &[Values], node: PeerId) -> Vec<Topic> {
-    let since = wall_clock().saturating_sub(RECENT);
+/// The topics whose last update is at most `max_age` old, and was accepted by this node.
+fn recently_set(tables: &[Values], node: PeerId, max_age: Duration) -> Vec<Topic> {
+    let since = wall_clock().saturating_sub(max_age.as_micros() as u64);
     let is_recent = move |value: &Value| value.stamp().node == node && value.stamp().time >= since;
     let values = tables.iter().flat_map(|values| values.walk().select(is_recent));
     values.filter_map(|value| Topic::parse(value.topic()).ok()).collect()

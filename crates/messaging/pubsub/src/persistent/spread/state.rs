@@ -20,10 +20,13 @@ use crate::retained::value::Value;
 use crate::retained::values::Values;
 use crate::subscriber::Shared;
 
+/// How long an update takes to reach all nodes of a large realm.
+pub(super) const PASS_ON_TIME: Duration = Duration::from_secs(10);
+
 /// The members that keep persistent values.
 #[derive(Debug, Clone, Default)]
 pub struct Replicas {
-    /// Those that spread values through their neighbours.
+    /// Those that spread values through their neighbours, in the order in which they have started.
     pub current: Vec<PeerId>,
     /// Those of earlier releases, which get a copy of each update from the node that accepts it.
     pub older: Vec<PeerId>,
@@ -43,6 +46,10 @@ pub(crate) struct Spread {
     /// With the numbers of their queues, which change with a restart.
     pub(super) neighbours: HashMap<PeerId, u64>,
     pub(super) passes_on: bool,
+    /// Of the `current` members, the one that has been running longest.
+    pub(super) eldest: Option<PeerId>,
+    /// When this node last accepted an update of which it sent `eldest` neither the message nor a copy.
+    pub(super) bypassed_eldest: Option<Instant>,
     /// The updates of other nodes must not keep a drain waiting. The nodes that become neighbours repair each other.
     pub(super) is_closing: bool,
     /// The current neighbours, and the other members with which something is under way.
@@ -90,6 +97,8 @@ impl Spread {
             older: HashMap::new(),
             neighbours: HashMap::new(),
             passes_on: false,
+            eldest: None,
+            bypassed_eldest: None,
             is_closing: false,
             contacts: HashMap::new(),
             wanted: Wanted::default(),
@@ -112,6 +121,7 @@ impl Spread {
         self.current = replicas.current.iter().filter_map(find).collect();
         self.older = replicas.older.iter().filter_map(find).collect();
         self.passes_on = replicas.neighbours.is_some();
+        self.eldest = replicas.current.first().copied();
 
         let all = || [&replicas.current[..], &replicas.older].concat();
         let numbered = |peer| Some((peer, self.current.get(&peer).or_else(|| self.older.get(&peer))?.number));
@@ -170,6 +180,11 @@ impl Spread {
                 self.work.notify_one();
             }
         }
+
+        let distant = self.eldest.filter(|eldest| self.passes_on && !self.neighbours.contains_key(eldest));
+        if distant.and_then(|eldest| self.current.get(&eldest)).is_some_and(|remote| !gets_message(remote)) {
+            self.bypassed_eldest = Some(now);
+        }
     }
 
     /// Sends the other neighbours an update that this node has got from another one.
@@ -187,7 +202,7 @@ impl Spread {
 
     /// How long an update takes to reach all nodes. A periodic repair leaves out younger ones.
     pub(super) const fn transit_time(&self) -> Duration {
-        Duration::from_secs(if self.passes_on { 10 } else { 2 })
+        if self.passes_on { PASS_ON_TIME } else { Duration::from_secs(2) }
     }
 
     /// The number of values that are waiting to be sent, are held back, or were asked for.

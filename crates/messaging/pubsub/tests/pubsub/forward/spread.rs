@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sinew_pubsub::Replicas;
+use sinew_pubsub::{ForwardConfig, PubSubConfig, Replicas, RetainedMark};
 use sinew_wire::{Control, Features};
 
 use crate::support::mesh::{Mesh, node_id};
@@ -92,6 +92,54 @@ async fn a_node_that_is_behind_gets_only_the_newest_version() {
     // Two versions were queued before the link was known to be behind.
     assert_eq!(run(&mut mesh, 2) / 100_000, 3);
     assert!(follow(&mesh, 1).payloads(1)[0].starts_with("49"));
+}
+
+#[tokio::test]
+async fn a_topic_that_changes_while_it_waits_for_room_keeps_its_turn() {
+    let mut mesh = ring(4);
+    mesh.disconnect(1, 2);
+    mesh.disconnect(2, 3);
+
+    // Two batches take all the room between the nodes 1 and 2.
+    let mut publisher = mesh.nodes[0].service.client(1);
+    for version in ["1", "2"] {
+        retain(&mut publisher, "v.a", version);
+        run(&mut mesh, 2);
+    }
+    for version in ["3", "4"] {
+        retain(&mut publisher, "v.a", version);
+        mesh.flow();
+        advance(&mesh);
+    }
+
+    mesh.connect(1, 2);
+    mesh.settle();
+    advance(&mesh);
+    mesh.flow();
+    assert_eq!(follow(&mesh, 2).payloads(1), ["4"]);
+}
+
+#[tokio::test]
+async fn refused_copies_are_counted_apart_from_the_refused_values_of_clients() {
+    let config = PubSubConfig { retained_values: 1, ..PubSubConfig::default() };
+    let mesh = Mesh::with(1, &config, &ForwardConfig::default(), 256 << 20);
+    let full = &mesh.nodes[0].service;
+    full.hub.persist_sdk_values();
+
+    let mut client = full.client(1);
+    retain(&mut client, "v.a", "1");
+    retain(&mut client, "v.b", "1");
+    assert_eq!((full.hub.retained_stats().refused, full.hub.retained_stats().refused_copies), (1, 0));
+
+    // The headroom takes one of the two.
+    let source = ring(2);
+    let mut client = source.nodes[1].service.client(1);
+    retain(&mut client, "v.c", "1");
+    retain(&mut client, "v.d", "1");
+    for records in source.nodes[1].service.hub.retained_since(&RetainedMark::default()) {
+        full.hub.repair_retained(&records, mesh.now).expect("valid");
+    }
+    assert_eq!((full.hub.retained_stats().refused, full.hub.retained_stats().refused_copies), (2, 1));
 }
 
 #[tokio::test]
@@ -238,6 +286,22 @@ async fn a_closing_node_hands_over_the_values_of_dropped_messages() {
     mesh.remove(0);
     advance(&mesh);
     assert_eq!(subscriber.payloads(1), ["1"]);
+}
+
+#[tokio::test]
+async fn a_value_outlives_a_node_that_closes_together_with_its_neighbours() {
+    let mut mesh = ring(6);
+    mesh.connect(3, 0);
+    retain(&mut mesh.nodes[3].service.client(1), "v.a", "1");
+
+    for closing in 2..=4 {
+        mesh.nodes[closing].service.hub.hand_over_retained(mesh.now);
+    }
+    run(&mut mesh, 3);
+
+    for staying in [0, 1, 5] {
+        assert_eq!(follow(&mesh, staying).payloads(1), ["1"]);
+    }
 }
 
 #[tokio::test]
