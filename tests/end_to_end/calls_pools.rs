@@ -62,6 +62,38 @@ async fn large_calls_reach_an_added_worker_and_survive_the_loss_of_the_first() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_draining_node_finds_another_worker_for_its_waiting_calls() -> Result<()> {
+    let mut cluster = Cluster::joined(2, &["--set", "drain_timeout=10m"]).await?;
+    let leaving = cluster.nodes.remove(1);
+    let staying = &cluster.nodes[0];
+    let first = sinew_client::connect(leaving.url("quic")).await?;
+    let (_stuck, started) = stuck_worker(&first).await?;
+    staying.knows(NAME, 1).await?;
+
+    // Calls with a key do not move to a free worker by themselves.
+    let caller = sinew_client::connect(staying.url("quic")).await?;
+    let call = caller.calling(NAME).key("scene").deadline(DEADLINE);
+    let running = tokio::spawn(call.clone().send("first"));
+    soon("the first call", started.notified()).await?;
+
+    let waiting = tokio::spawn(try_join_all((0..3).map(|_| call.clone().send("later"))));
+    leaving.metric_becomes(r#"sinew_calls_now{count="queued"}"#, |queued| queued == 3.0).await?;
+
+    // The leaving node has no caller, so it has never listed the providers of other nodes.
+    let echo = async |request: Request| Ok::<_, AppError>(request.body);
+    let _added = caller.serve(NAME).concurrency(1).handler(echo).await?;
+    leaving.knows(NAME, 2).await?;
+
+    let ended = tokio::spawn(leaving.terminate());
+    soon("the waiting calls", waiting).await???;
+
+    // The drain lasts until the running call ends.
+    running.abort();
+    ensure!(ended.await?? == Some(0));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn calls_take_turns_on_the_links_of_a_full_pool() -> Result<()> {
     let cluster = Cluster::joined(5, &["--set", "mesh.pool_max=2", "--set", "mesh.pool_min=1"]).await?;
     let mut workers = Vec::new();

@@ -145,6 +145,10 @@ impl Node {
         let closing = self.handles.realm.begin_closing();
         self.serving.fail("draining");
         self.tasks.end();
+
+        // The next steps can take seconds, and a queued call that started meanwhile might be cut off.
+        self.handles.realm.calls.hand_over();
+
         self.live.leave().await;
         info!(name = self.handles.name, clients = self.client_count(), "draining");
 

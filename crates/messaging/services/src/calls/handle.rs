@@ -175,12 +175,17 @@ impl Calls {
     }
 
     /// Stops accepting calls. Clients get [`Refusal::Draining`], and other nodes try elsewhere. Open calls continue,
-    /// but endless streams only for a second. Queued calls move to providers on other nodes, if there are any. Must be
-    /// called in a tokio runtime.
+    /// but endless streams only for a second. Includes [`Calls::hand_over`], so it must be called in a tokio runtime.
     pub fn drain(&self) {
         self.router().drain();
-        self.router().hand_over_queues();
+        self.hand_over();
         self.router().drain_endless(|_| true, Instant::now());
+    }
+
+    /// Moves the queued calls of each procedure to its providers on other nodes, if there are any. This node's
+    /// providers of such a procedure then get no further calls. Must be called in a tokio runtime.
+    pub fn hand_over(&self) {
+        self.router().hand_over_queues();
     }
 
     /// The number of open calls.

@@ -105,6 +105,23 @@ async fn a_draining_node_hands_over_the_calls_that_can_move() {
     }
 }
 
+#[tokio::test]
+async fn after_the_hand_over_a_node_passes_new_calls_to_other_nodes() {
+    let mut world = World::new(2, &CallsConfig::default());
+    let (leaving, running) = busy_worker(&mut world, 1, 1).await;
+    let caller = world.client(1);
+    world.ask(caller, Request { strategy: Strategy::Sticky, body: b"queued", ..within(1, 300) });
+
+    let staying = world.provider(0, NAME, Procedure::default());
+    world.nodes[1].calls.hand_over();
+    assert_eq!(world.next(staying).await.request().body, b"queued");
+
+    world.answer(leaving, running, Status::Ok, b"");
+    world.call(caller, 2, NAME, b"new");
+    assert_eq!(world.next(staying).await.request().body, b"new");
+    assert!(world.got(leaving).await.is_empty());
+}
+
 #[test]
 fn a_draining_node_starts_the_calls_that_nobody_else_can_take() {
     both(async |mut world, node| {
