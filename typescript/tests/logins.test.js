@@ -6,7 +6,7 @@ import { createServer } from 'node:net';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { createClient, disconnect, renewToken, serve, start } from 'sinew';
-import { bucket, publishDurable, queue, stream, transaction } from 'sinew/store';
+import { bucket, publishDurable, queue, readLast, stream, transaction } from 'sinew/store';
 import { WebSocket } from 'ws';
 import { all, Node, open, path, relay, sinew, take, texts, until } from './nodes.js';
 
@@ -290,4 +290,23 @@ test('a client connects only between start and disconnect, and a logout ends its
 
   await client.publish('open.greeting', 'hello');
   assert.deepEqual(texts(await take(news, 2)), ['resumed', 'hello']);
+});
+
+test('the permission to read one topic is enough for its last messages, and for a view to follow a purge', async (t) => {
+  const admin = open(t, node, { user: 'backend', password });
+  await stream(admin, 'rooms').create();
+  for (const room of ['a', 'b', 'a', 'b']) await publishDurable(admin, `rooms.${room}`, room);
+  for (const key of ['own.a', 'own.b', 'other']) await bucket(admin, 'shared').put(key, 1);
+
+  const rights = ['--read', 'rooms.a', '--read', '$kv.shared.own.>'];
+  const granted = await sinew('grant', 'member', '--secret', ...rights, '--yes', '--json');
+  const client = open(t, node, { user: 'member', password: JSON.parse(granted).secret });
+  assert.deepEqual(texts(await readLast(client, 'rooms.a', 5)), ['a', 'a']);
+  await assert.rejects(readLast(client, 'rooms.b', 5), { code: 'denied' });
+
+  const view = bucket(client, 'shared').view('own.>');
+  await until(() => view.get().size === 2);
+  await sinew('grant', 'cleaner', '--everything', '--yes');
+  await node.sinew('stream', 'purge', 'shared', '--match', '$kv.shared.own.a', '--identity', 'cleaner.id');
+  await until(() => view.get().size === 1);
 });

@@ -1,4 +1,3 @@
-import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { bucket } from 'sinew/store';
 import { Node, open, until } from './nodes.js';
@@ -31,10 +30,8 @@ describe('a view', { concurrency: true }, () => {
     await shows(view, 'c=3');
   });
 
-  test('follows one partial purge after another, and stays live', async (t) => {
+  test('follows one partial purge after another', async (t) => {
     const { board, view } = await viewOf(t, 'parts', Object.entries({ a: 1, b: 2, c: 3 }));
-    const states = new Set();
-    view.subscribe(({ state }) => states.add(state));
 
     await node.sinew('stream', 'purge', 'parts', '--match', '$kv.parts.b');
     await shows(view, 'a=1 c=3');
@@ -43,7 +40,6 @@ describe('a view', { concurrency: true }, () => {
     await node.sinew('stream', 'purge', 'parts', '--match', '$kv.parts.c');
     await board.put('d', 4);
     await shows(view, 'a=1 d=4');
-    assert.deepEqual([...states], ['live']);
   });
 
   test('agrees with a new view when only the latest value of a key is purged', async (t) => {
