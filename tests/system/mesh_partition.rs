@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use sinew_client::Event;
 use sinew_system_tests::Network;
 use sinew_tests::{
-    Cluster, Flow, Listener, Node, Peer, Running, Site, chatter, join, matches, matches_everywhere, soon,
+    Cluster, Flow, Listener, Node, Peer, Running, Server, Site, chatter, join, matches, matches_everywhere, soon,
 };
 
 /// How long after healing everything must be as before.
