@@ -193,7 +193,8 @@ class Client(Closing):
     @opens
     async def subscribe(self, pattern: str, **options: Unpack[SubscribeOptions]) -> Subscription:
         """Subscribes to topics: `*` matches one token, and a final `>` one or more."""
-        return Subscription(self._session, pattern, await self._run(_native.subscribe(self._native, pattern, options)))
+        source = await self._run(_native.subscribe(self._native, pattern, options))
+        return Subscription(self._session, pattern, source, is_latest=options.get("policy") == "latest")
 
     async def settle(self, timeout: Time = 5.0) -> Settled:
         """Waits until all nodes know the subscriptions and services of this client."""

@@ -108,8 +108,20 @@ class Subscription(Feed[Message]):
 
     _source: _native.Subscription
 
-    def __init__(self, session: Session, pattern: str, source: _native.Subscription) -> None:
+    def __init__(self, session: Session, pattern: str, source: _native.Subscription, is_latest: bool) -> None:
         super().__init__(session, pattern, source, lambda message: message)
+        self._is_latest = is_latest
+        self._has_skipped = False
+
+    def _report(self, event: Event | None) -> None:
+        # The program has asked for these gaps, and a warning for each would bury all others.
+        if self._is_latest and isinstance(event, Lagged):
+            if self._has_skipped:
+                log.debug("%s: missed %d messages", self._name, event.missed)
+                return
+            self._has_skipped = True
+
+        super()._report(event)
 
     async def __anext__(self) -> Message:
         self._left = left = self._left - 1

@@ -1,4 +1,5 @@
 import asyncio
+import logging
 import math
 from datetime import timedelta
 
@@ -82,6 +83,22 @@ def test_a_gap_is_logged_otherwise(sinew_client, caplog):
         if message.text == "999":
             break
     assert seen + sum(record.args[1] for record in caplog.records if "missed" in record.msg) == 1000 > seen
+
+
+def test_only_the_first_gap_of_the_policy_latest_is_a_warning(sinew_client, caplog):
+    caplog.set_level(logging.DEBUG, logger="sinew")
+    messages = sinew_client.subscribe("a", policy="latest", buffer=10, window=64)
+
+    for _ in range(2):
+        for number in range(200):
+            sinew_client.publish("a", str(number))
+        sinew_client.flush()
+
+        while messages.next().text != "199":
+            pass
+
+    first, *later = [record.levelname for record in caplog.records if "missed" in record.msg]
+    assert (first, set(later)) == ("WARNING", {"DEBUG"})
 
 
 async def test_cancelled_waits_lose_no_message(client):
