@@ -83,6 +83,7 @@ def test_the_runbooks_in_a_row_replace_a_dead_node_back_up_lose_all_hosts_and_re
     # recovery.md, "Restore a backup"
     signed = operate(nodes, "invite", "--dir=fresh", "--backup=monday", "--at", ",".join(map(address, (4, 5, 6))))
     assert b"revocations from other machines may be missing" in signed.stderr
+    assert f"plant.key still names {address(0)}".encode() in signed.stderr
     restored = host(nodes, "fresh/join", "--set=store.expected=restore", backup="monday")
     operate(nodes, "realm", "--server", address(4), codes=(0, NOT_ALL_NODES))
     as_owner(restored, "store", "recover", "--force", "--skip-ahead")

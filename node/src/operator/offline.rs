@@ -71,7 +71,8 @@ pub(crate) fn sign(
 
     output.say_always(format_args!(
         "warning: no node has confirmed this machine's access list, version {} of {}. Later revocations from other \
-         machines may be missing: after the restore, check `sinew acl`, and revoke those logins again",
+         machines may be missing, and so may those that were made after this copy of the lists: after the restore, \
+         check `sinew acl`, and revoke those logins and invites again",
         version.list,
         newest.head().note().at
     ));

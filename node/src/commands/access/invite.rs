@@ -124,13 +124,25 @@ fn for_restore(new: &NewInvite, path: &Path, backup: &Path, invocation: &Invocat
 
     let action = format!("invite {}", pending.name);
     let signed = offline::sign(&file, backup, &action, invocation.output, |list| pending.add_to(list))?;
+    let has_moved = !file.nodes.is_empty() && !file.nodes.iter().any(|host| hosts.contains(host));
     write_join_file(path, pending.finish(file.key.realm(), &signed, hosts)?, &signed)?;
+
+    // The key's file is not rewritten, because it may be a read-only secret.
+    if has_moved {
+        invocation.output.say_always(format_args!(
+            "warning: {} still names {}. `sinew grant` and `sinew invite` copy their addresses from that file, so put \
+             the new hosts into its `node` and `server` lines",
+            file.path.display(),
+            file.nodes.join(", ")
+        ));
+    }
 
     let result = json!({
         "name": pending.name.as_str(), "until": pending.until.map(|until| until.to_string()), "file": path,
         "version": signed.head().version().list,
     });
     let path = path.display();
+    invocation.output.say(format_args!("the new invite is named {}", pending.name));
     invocation.output.result(&result, format_args!("wrote {path}; on each new host: sinew realm join {path}"))?;
     Ok(Code::Ok)
 }
