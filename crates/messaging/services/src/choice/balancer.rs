@@ -1,8 +1,8 @@
 use std::time::{Duration, Instant};
 
 use hashbrown::HashSet;
-use sinew_wire::PeerId;
 use sinew_wire::call::Strategy;
+use sinew_wire::{PeerId, ProviderHealth};
 
 use crate::choice::breaker::Permit;
 use crate::choice::failures::Failures;
@@ -220,9 +220,11 @@ impl Balancer {
         self.pool.instances().any(|(_, instance)| instance.breaker.unreachable)
     }
 
-    /// Whether all instances are local, and would leave their calls to a sound one.
+    /// Whether all instances that get calls are local, and would leave their calls to a sound one.
     pub fn has_only_failing_locals(&self) -> bool {
-        self.pool.instances().all(|(_, one)| one.candidate.local && one.failures.far_exceed(Failures::NONE))
+        // The instances of a node that is being asked again are marked as down.
+        let mut usable = self.pool.instances().filter(|(_, one)| one.candidate.health != ProviderHealth::Down);
+        usable.all(|(_, one)| one.candidate.local && one.failures.far_exceed(Failures::NONE))
     }
 
     /// The smoothed 95th percentile of the latency, for hedging. `None` until there are 20 answers.
