@@ -157,8 +157,9 @@ async def test_the_default_listener_serves_a_page_until_the_node_drains(nodes: N
     await stopping
 
 
-@pytest.mark.parametrize(("size", "messages"), [(20_000, 1), (200_000, 4)])
+@pytest.mark.parametrize(("size", "messages"), [(15_000, 1), (20_000, 2), (200_000, 13)])
 async def test_a_large_message_arrives_in_few_websocket_messages(plain: Node, name: str, size: int, messages: int) -> None:
+    """Each has up to 16 KiB, so that a page on a slow link sees the bytes arrive."""
     payload = os.urandom(size)
     async with opened(plain.url("http")) as reader, opened(plain.url("http")) as writer:
         await reader.enter()
