@@ -20,6 +20,7 @@ pub fn since(earlier: Instant) -> Duration {
 const MIN_SUSPEND_MS: u64 = 50;
 
 /// The first reading of both clocks. In this order, a pause between the readings cannot look like a suspend.
+#[allow(clippy::disallowed_methods, reason = "only the real clock can show a suspend")]
 static START: LazyLock<(Instant, Duration)> = LazyLock::new(|| (Instant::now(), running_time()));
 
 static SUSPENDED_MS: AtomicU64 = AtomicU64::new(0);
@@ -43,6 +44,7 @@ pub fn running_time() -> Duration {
 }
 
 /// The milliseconds that [`Instant`] has missed since the first call, because the machine was suspended.
+#[allow(clippy::disallowed_methods, reason = "only the real clock can show a suspend")]
 pub fn suspended_ms() -> u64 {
     let (start, running_at_start) = *START;
     let running = running_time().saturating_sub(running_at_start);
