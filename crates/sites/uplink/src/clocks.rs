@@ -66,7 +66,7 @@ impl Clocks {
         let Ok((Reading { at_ms, asks, answers }, _)) = decode(body) else { return };
 
         self.is_supported = true;
-        self.asked_at = self.asked_at.or(asks.then_some(now));
+        self.asked_at = self.asked_at.or_else(|| asks.then_some(now));
         self.peer.observe(at_ms, now);
         if answers {
             self.peer.answered(at_ms, now, self.received_bytes);

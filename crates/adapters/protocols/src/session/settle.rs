@@ -28,6 +28,7 @@ const MAX_BATCHES: usize = 64;
 const MAX_INBOXES: usize = 256;
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "most are runs, and a box would cost each an allocation")]
 pub(super) enum Held {
     Run(Submission),
     Barrier(u64),

@@ -264,11 +264,8 @@ impl CallRoute {
 
     /// The node of the current or most recent provider.
     pub(crate) fn provider(&self) -> Option<PeerId> {
-        self.pick
-            .as_ref()
-            .map(|pick| pick.id)
-            .or_else(|| self.excluded.last().or(self.asked.last()).copied())
-            .map(|id| id.node)
+        let earlier = self.excluded.last().or_else(|| self.asked.last());
+        self.pick.as_ref().map(|pick| &pick.id).or(earlier).map(|id| id.node)
     }
 }
 
@@ -352,9 +349,9 @@ impl CallEntry {
             Status::Unknown => route.idempotent && route.losses + 1 < attempts.lost,
             _ => false,
         };
-        fits && !(self.has_uploaded() && self.is_sent_once())
-            && !self.has_streamed
-            && !self.is_final
+
+        let is_bound = self.has_streamed || self.is_final || (self.has_uploaded() && self.is_sent_once());
+        fits && !is_bound
             && now < self.deadline
             && self.attempt < u8::MAX
             && matches!(self.reply_to, ReplyTo::Peer { .. })
