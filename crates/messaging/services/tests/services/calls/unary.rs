@@ -189,8 +189,10 @@ fn deadlines_end_calls_wherever_they_are() {
     both(async |mut world, at| {
         let provider = world.provider(at, "a", Procedure { concurrency: 1, ..Procedure::default() });
         let caller = world.client(0);
-        for number in 1..=2 {
-            world.ask(caller, Request { deadline_ms: 30, ..request(number, "a") });
+
+        // The waiting call ends first. Otherwise it could take the slot that the end of the running call frees.
+        for (number, deadline_ms) in [(1, 200), (2, 30)] {
+            world.ask(caller, Request { deadline_ms, ..request(number, "a") });
         }
         let asked = world.next(provider).await.request().call;
         assert_eq!(world.nodes[at].calls.view().queued, 1);
