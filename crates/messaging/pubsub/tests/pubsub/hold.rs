@@ -140,7 +140,7 @@ async fn who_never_reads_costs_its_publisher_its_patience_and_learns_what_it_mis
     }
     assert!(held.publisher.is_blocked());
     // Both block timeouts pass, one after the other.
-    let later = mesh.now + PATIENCE;
+    let later = mesh.after(PATIENCE);
     held.publisher.advance(later);
     assert!(!held.publisher.is_blocked(), "it lags");
     for payload in &numbers(50..60) {
@@ -195,7 +195,7 @@ async fn a_full_forward_queue_makes_only_those_wait_who_may() {
     let stats = mesh.remote(0, 1).stats();
     assert_eq!((stats.queued_messages, stats.max_messages, stats.dropped), (8, 8, 6));
 
-    acked.publisher.advance(mesh.now + PATIENCE);
+    acked.publisher.advance(mesh.after(PATIENCE));
     let given_up = result(acked);
     assert_eq!((given_up.matched, given_up.dropped), (1, 1));
     mesh.join();

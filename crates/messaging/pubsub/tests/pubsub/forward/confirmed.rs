@@ -35,7 +35,7 @@ async fn acknowledgements_cross_nodes_and_correct_what_was_expected() {
     mesh.settle();
     confirm_all(&here);
     there.read();
-    mesh.now += Duration::from_secs(2);
+    mesh.now = mesh.after(Duration::from_secs(2));
     let now = mesh.now;
     mesh.inbound(1, 0).advance(now);
     mesh.settle();
@@ -82,7 +82,7 @@ async fn a_report_waits_for_room_on_the_other_node_until_its_deadline() {
     publisher.publish_with("a", &["too late"], within(2));
     mesh.settle();
     mesh.disconnect(0, 1);
-    publisher.publisher.advance(mesh.now + Duration::from_secs(2));
+    publisher.publisher.advance(mesh.after(Duration::from_secs(2)));
     assert_eq!(results(&publisher).into_iter().map(tally).collect::<Vec<_>>(), [(1, 0, 1)]);
 }
 

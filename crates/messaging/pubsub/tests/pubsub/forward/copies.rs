@@ -83,14 +83,14 @@ async fn a_time_to_live_travels_along() {
     let ttl = || Options { ttl: Some(Duration::from_secs(1)), ..Options::default() };
     publisher.publish_with("a", &["late"], ttl());
     mesh.settle();
-    let later = mesh.now + Duration::from_secs(2);
+    let later = mesh.after(Duration::from_secs(2));
     assert_eq!(there.read_at(later), [Seen::Control(Control::Lagged { subscription: 1, missed: 1 })]);
     assert_eq!(mesh.nodes[1].service.dropped(DropReason::Expired), 1);
 
     mesh.disconnect(0, 1);
     publisher.publish_with("a", &["old"], ttl());
     publisher.publish("a", &["new"]);
-    mesh.now += Duration::from_secs(2);
+    mesh.now = mesh.after(Duration::from_secs(2));
     mesh.join();
     let seen = there.read();
     assert_eq!(seen[0], Seen::Control(Control::Lagged { subscription: 1, missed: 1 }), "the gap comes first");

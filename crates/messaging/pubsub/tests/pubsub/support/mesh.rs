@@ -60,6 +60,11 @@ impl Mesh {
         Self::with(nodes, &PubSubConfig::default(), &ForwardConfig::default(), 256 << 20)
     }
 
+    /// A time that is `wait` after all that has happened. Clients publish by the real clock, which may be ahead of `now`.
+    pub(crate) fn after(&self, wait: Duration) -> Instant {
+        self.now.max(Instant::now()) + wait
+    }
+
     /// All know each other, and no links are up.
     pub(crate) fn with(nodes: usize, config: &PubSubConfig, forwarding: &ForwardConfig, memory: usize) -> Self {
         let node = |_| Node {
