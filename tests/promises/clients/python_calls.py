@@ -1,6 +1,7 @@
 """Provides a service on its node, and calls all providers. Only a call that all have answered counts as progress."""
 
 import asyncio
+from typing import Any
 
 import sinew
 
@@ -13,6 +14,10 @@ SERVICE = "where"
 
 class Calls(SdkClient, Client):
     on_ordinary_days = False
+
+    def options(self, deadline: float) -> dict[str, Any]:
+        """The check tells callers and providers by their nodes, so the client must not move to a node that it has learned of."""
+        return {**super().options(deadline), "discover_servers": False}
 
     async def where(self, _: bytes) -> str:
         return self.host.name
