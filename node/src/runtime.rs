@@ -2,7 +2,6 @@
 
 use anyhow::Context;
 use futures::future::LocalBoxFuture;
-use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::exit::Code;
 
@@ -21,11 +20,9 @@ fn block_on_boxed(work: LocalBoxFuture<'_, anyhow::Result<Code>>) -> anyhow::Res
     ended
 }
 
-/// Raises the limit on open files to the hard limit.
+/// Raises the limit on open files to the hard limit, or to the kernel's own maximum on macOS, which has no hard limit.
 pub(crate) fn raise_file_limit() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+    if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::warn!(%error, "can't raise the limit on open files");
     }
 }

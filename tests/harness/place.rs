@@ -2,14 +2,12 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::process::Command;
@@ -27,7 +25,12 @@ pub(crate) fn own_address() -> Ipv4Addr {
     // Each process has 16 rows of 250 addresses. None is in 127.0.0.0/16, which everything else uses.
     let process = std::process::id();
     let octets = [127, 1 + process / 16 % 254, process % 16 * 16 + number / 250, 1 + number % 250];
-    Ipv4Addr::from(octets.map(|octet| octet as u8))
+    let address = Ipv4Addr::from(octets.map(|octet| octet as u8));
+
+    // macOS has only 127.0.0.1. A node would fail with an error that does not say why.
+    let is_local = std::net::UdpSocket::bind((address, 0)).is_ok();
+    assert!(is_local, "{address} is not an address of this host: this test needs all of 127.0.0.0/8, as on Linux");
+    address
 }
 
 /// Keeps a process away from the saved contexts, the state and the local nodes of the developer and of other tests.
@@ -78,7 +81,7 @@ impl Place {
         let file = std::fs::File::open(format!("/run/netns/{name}"))?;
         let connecting = tokio::task::spawn_blocking(move || {
             let there = std::thread::spawn(move || {
-                move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;
+                enter_namespace(&file)?;
                 std::net::TcpStream::connect_timeout(&address, CONNECT)
             });
             there.join().map_err(|_| io::Error::other("the thread in the namespace panicked"))?
@@ -87,4 +90,19 @@ impl Place {
         stream.set_nonblocking(true)?;
         TcpStream::from_std(stream)
     }
+}
+
+/// Moves the calling thread into a network namespace.
+#[cfg(target_os = "linux")]
+fn enter_namespace(namespace: &std::fs::File) -> io::Result<()> {
+    use std::os::fd::AsFd;
+
+    use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+    Ok(move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn enter_namespace(_: &std::fs::File) -> io::Result<()> {
+    Err(io::Error::other("only Linux has network namespaces"))
 }

@@ -84,7 +84,7 @@ pub use race::{ATTEMPT_DELAY, race};
 pub use reader::{Fill, LinkReader};
 pub use server_tls::{ServerTls, listen_tcp};
 pub use signs::Signs;
-pub use socket::resolve;
+pub use socket::{granted_udp_buffer, resolve};
 pub use web::dial::{Plane, REFUSAL_HEADER, connect_to_web, open_websocket};
 pub use web::http::HttpConnection;
 pub use web::stream::{WebSocketStream, websocket_accept};

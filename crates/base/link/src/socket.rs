@@ -12,6 +12,10 @@ const BACKLOG: u32 = 1024;
 /// Maximum number of resolved addresses to try for one host name.
 const MAX_ADDRESSES: usize = 32;
 
+/// The kernel settings that limit the size of a socket's buffers.
+const BUFFER_LIMITS: &str =
+    if cfg!(target_os = "macos") { "kern.ipc.maxsockbuf" } else { "net.core.rmem_max and wmem_max" };
+
 /// Up to 32 addresses of a host, in the order in which to try them. Never empty. It has no timeout.
 pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut addresses = alternate_families(lookup_host((host, port)).await?.collect());
@@ -87,15 +91,36 @@ impl Families {
 pub(crate) fn udp(address: SocketAddr, families: Families, buffer: usize) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     families.apply(SockRef::from(&socket), address)?;
-    socket.set_recv_buffer_size(buffer)?;
-    socket.set_send_buffer_size(buffer)?;
+    let granted = size_buffers(&socket, buffer)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    let granted = granted(socket.recv_buffer_size()?.min(socket.send_buffer_size()?));
     if granted < buffer {
-        info!(wanted = buffer, granted, "UDP buffers are smaller than wanted: raise net.core.rmem_max and wmem_max");
+        info!(wanted = buffer, granted, "UDP buffers are smaller than wanted: raise {BUFFER_LIMITS}");
     }
     Ok(socket.into())
+}
+
+/// The bytes that the system grants for each buffer of a UDP socket that asks for `wanted`. Fails if no socket can be
+/// opened.
+pub fn granted_udp_buffer(wanted: usize) -> io::Result<usize> {
+    let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP))?;
+    size_buffers(&socket, wanted)
+}
+
+/// Asks for both buffers, and returns the size of the smaller one.
+fn size_buffers(socket: &Socket, wanted: usize) -> io::Result<usize> {
+    halve_until_accepted(wanted, |size| socket.set_recv_buffer_size(size));
+    halve_until_accepted(wanted, |size| socket.set_send_buffer_size(size));
+
+    let reported = socket.recv_buffer_size()?.min(socket.send_buffer_size()?);
+    Ok(granted(reported))
+}
+
+/// Linux silently caps a buffer size that is above its limit, but macOS refuses it.
+fn halve_until_accepted(mut size: usize, mut set: impl FnMut(usize) -> io::Result<()>) {
+    while size > 0 && set(size).is_err() {
+        size /= 2;
+    }
 }
 
 /// The usable size of a socket buffer. Linux reports twice that, to include its bookkeeping.
@@ -142,6 +167,16 @@ mod tests {
 
         let ordered = alternate_families(parse("[::1]:1 [::1]:2 127.0.0.1:3 127.0.0.1:4 127.0.0.1:5"));
         assert_eq!(ordered, parse("[::1]:1 127.0.0.1:3 [::1]:2 127.0.0.1:4 127.0.0.1:5"));
+    }
+
+    #[test]
+    fn a_refused_buffer_size_is_halved_until_it_is_accepted() {
+        let mut tried = Vec::new();
+        halve_until_accepted(4096, |size| {
+            tried.push(size);
+            if size > 1500 { Err(io::ErrorKind::OutOfMemory.into()) } else { Ok(()) }
+        });
+        assert_eq!(tried, [4096, 2048, 1024]);
     }
 
     #[test]

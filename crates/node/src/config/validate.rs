@@ -6,7 +6,7 @@ use super::values::quoted;
 use super::{Config, Invalid, KEYS, Mesh, Settings, format_duration, format_size};
 
 /// Maximum bytes in a Unix socket path: the size of `sun_path` without its terminating zero.
-pub(super) const MAX_SOCKET_PATH: usize = 107;
+pub(super) const MAX_SOCKET_PATH: usize = if cfg!(target_os = "macos") { 103 } else { 107 };
 
 fn ensure(ok: bool, key: &'static str, problem: impl FnOnce() -> String) -> Result<(), Invalid> {
     if ok { Ok(()) } else { Err(Invalid { key, problem: problem() }) }

@@ -213,8 +213,13 @@ impl DiskFile for File {
         self.metadata().is_ok_and(|metadata| std::os::unix::fs::MetadataExt::nlink(&metadata) > 1)
     }
 
-    #[cfg(target_os = "linux")]
+    #[cfg(any(target_os = "linux", target_os = "macos"))]
     fn allocate(&self, size: u64) {
+        // On macOS, rustix sets the length after it has allocated, which would cut off a longer file.
+        if !self.size().is_ok_and(|len| len < size) {
+            return;
+        }
+
         // If this fails, the file grows with each write instead.
         let _ = rustix::fs::fallocate(self, rustix::fs::FallocateFlags::empty(), 0, size);
     }

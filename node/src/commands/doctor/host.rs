@@ -1,9 +1,8 @@
 //! Checks the host's limits on socket buffers and open files.
 
-use std::io;
 use std::path::Path;
 
-use socket2::{Domain, Protocol, Socket, Type};
+use sinew_link::granted_udp_buffer;
 
 use super::report::Line;
 
@@ -12,7 +11,7 @@ const OTHER_FILES: u64 = 256;
 
 /// Checks that the kernel grants UDP buffers of the requested size.
 pub(super) fn udp_buffers(asked: usize) -> Line {
-    match granted(asked) {
+    match granted_udp_buffer(asked) {
         Ok(granted) => judge_buffers(asked, granted),
         Err(error) => Line::unknown("udp buffers", format!("no UDP socket to try them with: {error}")),
     }
@@ -23,21 +22,18 @@ fn judge_buffers(asked: usize, granted: usize) -> Line {
     if granted >= asked {
         return Line::passed("udp buffers", format!("{} KiB, as a node asks for", kib(asked)));
     }
+
+    let mend = if cfg!(target_os = "macos") {
+        // The limit includes the kernel's bookkeeping.
+        format!("sysctl -w kern.ipc.maxsockbuf={}", asked.saturating_mul(2))
+    } else {
+        format!("sysctl -w net.core.rmem_max={asked} net.core.wmem_max={asked}, and the same in /etc/sysctl.d")
+    };
     Line::failed(
         "udp buffers",
         format!("a node asks for {} KiB and gets {}: bursts on busy QUIC links get lost", kib(asked), kib(granted)),
-        format!("sysctl -w net.core.rmem_max={asked} net.core.wmem_max={asked}, and the same in /etc/sysctl.d"),
+        mend,
     )
-}
-
-/// The smaller of the send and receive buffers, in payload bytes.
-fn granted(asked: usize) -> io::Result<usize> {
-    let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP))?;
-    socket.set_recv_buffer_size(asked)?;
-    socket.set_send_buffer_size(asked)?;
-    let granted = socket.recv_buffer_size()?.min(socket.send_buffer_size()?);
-    // Linux reports twice what it grants, for its own book-keeping.
-    Ok(if cfg!(target_os = "linux") { granted / 2 } else { granted })
 }
 
 /// Files that the clients and the links to other nodes may need at once.
@@ -87,7 +83,8 @@ mod tests {
     fn small_buffers_fail_and_large_ones_pass() {
         let small = judge_buffers(4 << 20, 208 << 10);
         assert_eq!(small.verdict, Verdict::Failed);
-        assert!(small.mend.is_some_and(|mend| mend.contains("net.core.rmem_max=4194304")));
+        let setting = if cfg!(target_os = "macos") { "maxsockbuf=8388608" } else { "net.core.rmem_max=4194304" };
+        assert!(small.mend.is_some_and(|mend| mend.contains(setting)));
         assert_eq!(judge_buffers(4 << 20, 4 << 20).verdict, Verdict::Passed);
         assert_eq!(udp_buffers(16 << 10).verdict, Verdict::Passed, "every system has so much");
         assert_eq!(udp_buffers(1 << 30).verdict, Verdict::Failed, "and no one so much");

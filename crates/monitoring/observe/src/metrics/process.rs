@@ -31,7 +31,14 @@ impl Collector for Memory {
     }
 }
 
+/// Bytes of this process in RAM; `None` if the system does not report them.
+#[cfg(target_os = "macos")]
+pub fn resident_bytes() -> Option<u64> {
+    memory_stats::memory_stats().map(|stats| stats.physical_mem as u64)
+}
+
 /// Bytes of this process in RAM, from `/proc`; `None` where there is none.
+#[cfg(not(target_os = "macos"))]
 pub fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
