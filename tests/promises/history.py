@@ -58,6 +58,8 @@ class Write:
     topic: int = 0
     # Whether its publisher sends it at QoS 1 in a persistent MQTT session.
     is_in_session: bool = False
+    # Whether the client's own log shows that it may have sent later messages first.
+    is_sent_late: bool = False
 
     @property
     def key(self) -> tuple[str, int]:
@@ -393,7 +395,7 @@ class History:
             if copies[write.key]:
                 newest[topic] = max(newest[topic], write.number)
 
-        return [write for topic, write in last.items() if write.number < newest[topic]]
+        return [write for topic, write in last.items() if write.number < newest[topic] and not write.is_sent_late]
 
     def large_calls_at_stops(self) -> list[Answer]:
         """The large calls to the pool that were waiting when one of its workers got SIGTERM."""

@@ -338,6 +338,11 @@ class Checks(unittest.TestCase):
         self.expect(stored(0, 1, 2, 1, 2))
         self.expect(stored(0, 1, 2, 1), "the stream's topic ends on an old message")
 
+        history = stored(0, 2, 1)
+        self.expect(history, "the stream's topic ends on an old message", "stored after a later message")
+        history.writes[1].is_sent_late = True
+        self.expect(history)
+
         history = stored(0, 1, 0, 2)
         history.writes[2].topic = 1
         self.expect(history, "the stream's topic ends on an old message")

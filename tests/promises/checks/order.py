@@ -20,7 +20,7 @@ def check(history: History) -> Iterator[Violation]:
             event = history.event_at(write.sent)
             lacks_room = event is not None and event.name in WITHOUT_ROOM
 
-            if number < (highest_on_topic.get(topic, 0) if lacks_room else highest.get(publisher, 0)):
+            if number < (highest_on_topic.get(topic, 0) if lacks_room else highest.get(publisher, 0)) and not write.is_sent_late:
                 yield write.violation("stored after a later message")
             highest[publisher] = max(number, highest.get(publisher, 0))
             highest_on_topic[topic] = max(number, highest_on_topic.get(topic, 0))

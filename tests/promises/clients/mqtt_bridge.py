@@ -2,6 +2,7 @@
 
 import itertools
 import shutil
+from collections.abc import Iterator
 
 from paho.mqtt import client as paho
 from paho.mqtt.subscribeoptions import SubscribeOptions
@@ -15,6 +16,19 @@ from .mqtt_session import Persistent
 
 # The checker has a network of its own, in which nothing else listens here.
 LOCAL_IP = "127.0.0.1"
+
+
+def arrivals_while_resolving(log: str) -> Iterator[bool]:
+    """Says for each message of the local client whether Mosquitto got it while it resolved the name of a node.
+
+    Mosquitto 2.0.11 sends such a message only after those that arrive before the node's CONNACK.
+    """
+    is_resolving = False
+    for line in log.splitlines():
+        if "Connecting bridge" in line:
+            is_resolving = "(step 1)" in line
+        elif "Received PUBLISH from" in line and "from local." not in line:
+            yield is_resolving
 
 
 class Bridge(Persistent):
@@ -44,6 +58,7 @@ class Bridge(Persistent):
             "allow_anonymous true",
             "user root",
             "max_queued_messages 0",
+            "log_type all",
             "connection sinew",
             "addresses " + " ".join(f"{host.ip}:{PORTS['mqtt']}" for host in self.hosts()),
             "round_robin true",
@@ -118,10 +133,14 @@ class Bridge(Persistent):
         return any(row.get("payload") == last.payload for row in stored)
 
     def conclude(self) -> None:
+        log = self.broker.text(self.broker.err) if self.broker else ""
+
         # Each connection of the bridge may have repeated a message.
-        connections = self.broker.text(self.broker.err).count("Connecting bridge") if self.broker else 0
         for write in self.written:
-            write.sends = max(1, connections)
+            write.sends = max(1, log.count("Connecting bridge"))
+
+        for write, is_late in zip(self.written, arrivals_while_resolving(log), strict=False):
+            write.is_sent_late = is_late
 
 
 CLIENT = Bridge
