@@ -2,11 +2,13 @@
 # Three of them hold the streams, so any one may stop. See docs/operating/containers.md.
 #
 # Clients on the host connect to quic://127.0.0.1:4401 ... 4405 (or tls://), admin servers are on 127.0.0.1:4601 ... 4605.
-# The service `demo` prints the console's address and a login, which also works for NATS (4222), MQTT (1883) and HTTP (4700).
+# The first three nodes also publish NATS (4222, 4232, 4233), MQTT (1883, 1892, 1893) and HTTP (4700, 4702, 4703).
+# The service `demo` prints the console's address and a login, which works for these protocols too.
 # The first start creates the realm's key and access list. A client on the host needs an identity:
-#   (umask 077; docker compose run --rm -T operator grant me --everything --at 127.0.0.1:4401 --out - > me.id)
+#   (umask 077; docker compose run --rm -T operator grant me --everything \
+#     --at 127.0.0.1:4401,127.0.0.1:4402,127.0.0.1:4403 --out - > me.id)
 #
-# Three more: docker compose --profile more up --detach --scale more=3
+# Three more: docker compose up --detach --scale more=3
 # With Grafana (port 3000), Prometheus (9090) and Jaeger (16686): docker compose --profile monitoring up (docs/operating)
 
 x-node: &node
@@ -21,7 +23,8 @@ x-node: &node
     - --listen=nats://0.0.0.0:4222
     - --listen=mqtt://0.0.0.0:1883
     - --listen=http://0.0.0.0:4700
-    - --set=protocols.advertise=http://127.0.0.1:${SINEW_HTTP_PORT:-4700}
+    # The host names that other containers use.
+    - --set=http.origins=node1,node2,node3,node4,node5,more
     - --mesh=/ip4/0.0.0.0/udp/4500/quic-v1
     - --mesh=/ip4/0.0.0.0/tcp/4500
     - --admin=0.0.0.0:4600
@@ -32,6 +35,8 @@ x-node: &node
     # The admin servers need a token because requests from the host do not arrive on the container's loopback address.
     # Choose a secret one before you publish the ports on other addresses.
     SINEW_ADMIN_TOKEN: ${SINEW_ADMIN_TOKEN:-sinew-on-this-host}
+    # The address to which the admin pages link. A node that publishes its own ports names those instead.
+    SINEW_PROTOCOLS_ADVERTISE: http://127.0.0.1:${SINEW_HTTP_PORT:-4700}
     # Only messages and calls with a `traceparent` header make spans. Without Jaeger these are counted as failed.
     SINEW_TRACE_OTLP: ${SINEW_TRACE_OTLP:-http://jaeger:4318}
   healthcheck:
@@ -73,10 +78,16 @@ services:
   node2:
     <<: *node
     hostname: node2
+    environment:
+      <<: *environment
+      SINEW_PROTOCOLS_ADVERTISE: http://127.0.0.1:${SINEW_HTTP_PORT_2:-4702}
     ports:
       - "127.0.0.1:4402:4400/udp"
       - "127.0.0.1:4402:4400/tcp"
       - "127.0.0.1:4602:4600/tcp"
+      - "127.0.0.1:${SINEW_NATS_PORT_2:-4232}:4222/tcp"
+      - "127.0.0.1:${SINEW_MQTT_PORT_2:-1892}:1883/tcp"
+      - "127.0.0.1:${SINEW_HTTP_PORT_2:-4702}:4700/tcp"
     volumes:
       - node2:/data
       - secrets:/secrets:ro
@@ -84,10 +95,16 @@ services:
   node3:
     <<: *node
     hostname: node3
+    environment:
+      <<: *environment
+      SINEW_PROTOCOLS_ADVERTISE: http://127.0.0.1:${SINEW_HTTP_PORT_3:-4703}
     ports:
       - "127.0.0.1:4403:4400/udp"
       - "127.0.0.1:4403:4400/tcp"
       - "127.0.0.1:4603:4600/tcp"
+      - "127.0.0.1:${SINEW_NATS_PORT_3:-4233}:4222/tcp"
+      - "127.0.0.1:${SINEW_MQTT_PORT_3:-1893}:1883/tcp"
+      - "127.0.0.1:${SINEW_HTTP_PORT_3:-4703}:4700/tcp"
     volumes:
       - node3:/data
       - secrets:/secrets:ro
@@ -121,11 +138,16 @@ services:
     entrypoint: ["bash", "-ec"]
     command:
       - |
-        login=$$(sinew grant console --secret --plain --everything --yes)
-        printf 'The console is at http://127.0.0.1:${SINEW_HTTP_PORT:-4700}/\n%s\n' "$$login"
+        # Another grant would replace the password.
+        [ -s /data/console-login ] || (umask 077; sinew grant console --secret --plain --everything --yes >/data/console-login)
+        printf 'The console is at http://127.0.0.1:${SINEW_HTTP_PORT:-4700}/\n%s\n' "$$(</data/console-login)"
         SINEW_IDENTITY=/data/default.key exec bash /demo quic://node{1,2,3,4,5}:4400
     environment:
       SINEW_REALM_KEY: /data/default.key
+      # Leaves names such as `orders` to the examples of the manual.
+      DEMO_PREFIX: demo-
+    # `docker compose restart` does not wait for the nodes, and the demo fails until they are back.
+    restart: on-failure
     depends_on:
       node1: { condition: service_healthy }
       node2: { condition: service_healthy }
@@ -139,7 +161,9 @@ services:
   # Additional nodes, for --scale. Each keeps its identity in an anonymous volume and publishes no port.
   more:
     <<: *node
-    profiles: ["more"]
+    # Not a profile, because `down` leaves the containers of a profile that it is not told of.
+    deploy:
+      replicas: 0
     environment:
       <<: *environment
       # Scaling down removes several at once, with their data.

@@ -1,15 +1,20 @@
-//! The cluster of `docker-compose.yml`, in containers of nothing but the binary.
+//! The cluster of `docker-compose.yml`, in containers of the binary under test.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use sinew_system_tests::Compose;
-use sinew_tests::{Peer, Running, signal, sinew};
+use sinew_tests::{Peer, Running, signal, sinew, soon};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 const NODES: usize = 5;
+
+/// The ports for NATS, MQTT and HTTP that the first three nodes publish.
+const PORTS: [[u16; 3]; 3] = [[4222, 1883, 4700], [4232, 1892, 4702], [4233, 1893, 4703]];
 
 /// How long after the last ready line a message from any node must reach any other.
 const JOINED: Duration = Duration::from_secs(2);
@@ -55,7 +60,27 @@ async fn messages_go_everywhere(identity: &str, from: &[usize], to: &[usize], to
     Ok(())
 }
 
-/// Without asking for replicas. Each stop must also end well, and be known to the others.
+/// Publishes through a node as soon as the subscriber is back, which must then get the message.
+async fn still_receives(subscriber: &mut Running, identity: &str, through: usize, payload: &str) -> Result<()> {
+    let server = Compose::server(through);
+    let arguments = ["pub", "survivor", payload, "--json", "--server", &server, "--identity", identity];
+    let publishing = async {
+        loop {
+            let published = sinew(&arguments).await?.ok()?;
+            if published.first().context("a result")?["matched"] == 1 {
+                return anyhow::Ok(());
+            }
+        }
+    };
+    soon("the return of the subscriber", publishing).await??;
+
+    // Notices of the reconnect have no payload.
+    while subscriber.json().await?["payload"] != payload {}
+    Ok(())
+}
+
+/// Without asking for replicas. Each stop must also end well, and be known to the others. A subscriber that has only the
+/// addresses of its identity file goes on.
 async fn keys_work_without_any_one_node(compose: &Compose, identity: &str) -> Result<()> {
     let ask = async |number: usize, line: &str| {
         let server = Compose::server(number);
@@ -64,6 +89,10 @@ async fn keys_work_without_any_one_node(compose: &Compose, identity: &str) -> Re
         sinew(&words).await?.ok()?.pop().context("a result")
     };
     ask(1, "kv put config/stopped 0").await?;
+
+    // Without discovery, because Docker Desktop has no route to the containers' own addresses.
+    let mut survivor = Running::start(&["sub", "survivor", "--json", "--no-discovery", "--identity", identity])?;
+    survivor.ready().await?;
 
     for stopped in 1..=NODES {
         let service = format!("node{stopped}");
@@ -81,6 +110,7 @@ async fn keys_work_without_any_one_node(compose: &Compose, identity: &str) -> Re
             ask(number, &format!("kv put config/stopped {stopped}")).await?;
         }
         messages_go_everywhere(identity, &others, &others, &format!("without.{service}")).await?;
+        still_receives(&mut survivor, identity, others[0], &service).await?;
 
         compose.run(&["start", &service])?;
         Compose::sees(stopped, |peers| up(peers) == NODES - 1).await?;
@@ -90,6 +120,92 @@ async fn keys_work_without_any_one_node(compose: &Compose, identity: &str) -> Re
     let status = ask(1, "store").await?;
     ensure!(status["replicas"].as_array().map(Vec::len) == Some(3), "{status}");
     Ok(())
+}
+
+/// Waits until the demo's last publisher and one of its services work.
+async fn demo_runs(compose: &Compose) -> Result<()> {
+    compose.succeeds_inside("node3", &["sub", "demo-sensors.press.cycles", "--count=1", "--timeout=2s"]).await?;
+
+    let answer = compose.succeeds_inside("node3", &["call", "demo-text.upper", "hello"]).await?;
+    ensure!(answer.trim() == "HELLO", "the demo answered {answer:?}");
+    Ok(())
+}
+
+/// Sends a request to a published port, and waits until the answer contains `expected`.
+async fn answers(port: u16, request: &[u8], expected: &[u8]) -> Result<()> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
+    stream.write_all(request).await?;
+
+    let mut answer = Vec::new();
+    while !answer.windows(expected.len()).any(|part| part == expected) {
+        let read = soon("an answer", stream.read_buf(&mut answer)).await??;
+        ensure!(read > 0, "port {port} answered {:?}", String::from_utf8_lossy(&answer));
+    }
+    Ok(())
+}
+
+/// The CONNECT packet of MQTT 3.1.1 for the user `console`, with a clean session and no client id.
+fn mqtt_connect(password: &str) -> Result<Vec<u8>> {
+    let mut body = b"\0\x04MQTT\x04\xc2\0\x3c\0\0\0\x07console".to_vec();
+    body.extend(u16::try_from(password.len())?.to_be_bytes());
+    body.extend(password.bytes());
+    ensure!(body.len() < 128, "the length must fit into one byte");
+
+    Ok([&[0x10, body.len() as u8], &body[..]].concat())
+}
+
+/// Logs in on each published port with the login in the demo's log.
+async fn login_works_on_all_ports(log: &str) -> Result<()> {
+    let field = |name: &str| {
+        let mut words = log.split_whitespace().skip_while(|word| *word != name);
+        words.nth(1).with_context(|| format!("no {name} in {log:?}"))
+    };
+    let password = field("password")?;
+    let token = field("token")?;
+
+    for (number, [nats, mqtt, http]) in (1..).zip(PORTS) {
+        let connect = json!({ "user": "console", "pass": password });
+        answers(nats, format!("CONNECT {connect}\r\nPING\r\n").as_bytes(), b"PONG").await?;
+
+        answers(mqtt, &mqtt_connect(password)?, &[0x20, 2, 0, 0]).await?;
+
+        // With the host name that other containers use.
+        let headers = format!("Host: node{number}:4700\r\nAuthorization: Bearer {token}\r\nConnection: close");
+        answers(http, format!("GET /whoami HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes(), b"HTTP/1.1 200").await?;
+    }
+    Ok(())
+}
+
+/// Begins with the demo and three added nodes.
+async fn survives_daily_use(compose: &Compose) -> Result<()> {
+    demo_runs(compose).await?;
+    let first_log = compose.run(&["logs", "--no-color", "--no-log-prefix", "demo"])?;
+
+    // The names and topics of the manual are free.
+    compose.inside("node1", &["stream", "create", "orders", "--topics", "orders.>"])?;
+    compose.inside("node1", &["pub", "orders.new", "7", "--level", "durable"])?;
+
+    compose.run(&["up", "--detach", "--no-build", "--no-deps", "--scale", "more=1", "more"])?;
+    Compose::sees(1, |peers| up(peers) == NODES).await?;
+
+    compose.run(&["restart"])?;
+    for number in 1..=NODES {
+        Compose::sees(number, |peers| up(peers) == NODES).await?;
+    }
+    demo_runs(compose).await?;
+    login_works_on_all_ports(&first_log).await?;
+
+    let replay = ["sub", "orders.>", "--from", "first", "--no-follow", "--quiet"];
+    let orders = compose.succeeds_inside("node1", &replay).await?;
+    ensure!(orders == "7\n", "the stream has {orders:?}");
+
+    compose.run(&["down", "--volumes"])?;
+    let left = compose.containers_and_volumes()?;
+    ensure!(left.is_empty(), "`down` has left {left:?}");
+
+    compose.run(&["up", "--detach", "--no-build"])?;
+    Compose::sees(1, |peers| up(peers) == NODES - 1).await?;
+    demo_runs(compose).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,7 +223,7 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
     }
     let joined = ready.elapsed();
     let mut file = tempfile::NamedTempFile::new()?;
-    let grant = "run --rm -T operator grant me --everything --at 127.0.0.1:4401 --out -";
+    let grant = "run --rm -T operator grant me --everything --at 127.0.0.1:4401,127.0.0.1:4402,127.0.0.1:4403 --out -";
     file.write_all(compose.run(&grant.split(' ').collect::<Vec<_>>())?.as_bytes())?;
     let (identity_file, granted) = (file.path().to_str().context("a plain path")?, Instant::now());
     messages_go_everywhere(identity_file, &all, &all, "fresh").await?;
@@ -142,13 +258,15 @@ async fn five_containers_are_a_mesh_that_mends_itself_and_grows() -> Result<()> 
 
     keys_work_without_any_one_node(&compose, identity_file).await?;
 
-    // Three more.
-    compose.run(&["up", "--detach", "--no-build", "--scale", "more=3", "--scale=demo=0"])?;
+    // Three more, and the demo.
+    compose.run(&["up", "--detach", "--no-build", "--scale", "more=3"])?;
     ensure!(compose.containers("more")?.len() == 3);
     for &number in &all {
         Compose::sees(number, |peers| up(peers) == NODES - 1 + 3).await?;
     }
     messages_go_everywhere(identity_file, &all, &all, "grown").await?;
+
+    survives_daily_use(&compose).await?;
 
     // Last, so that a slow machine does not hide the other results.
     ensure!(first_took <= JOINED, "the first messages took {first_took:?}, allowed are {JOINED:?}");

@@ -17,6 +17,9 @@ const IMAGE: &str = "sinew-test";
 /// What the cluster's admin servers want to see, unless the environment says otherwise.
 const ADMIN_TOKEN: &str = "sinew-on-this-host";
 
+/// The programs that `examples/demo` runs.
+const DEMO_PROGRAMS: [&str; 6] = ["/bin/bash", "/bin/sh", "/bin/cat", "/bin/date", "/bin/sleep", "/usr/bin/tr"];
+
 /// How often a container is looked at while a test waits for something.
 const LOOK: Duration = Duration::from_millis(50);
 
@@ -40,7 +43,7 @@ impl Compose {
         image()?;
         let project = format!("sinew-test-{}", std::process::id());
         let mut compose = Self { program: program()?, project, starting: None };
-        // The demo needs a shell, which this image lacks.
+        // The demo's traffic would disturb the times that are measured at the start.
         let mut command = compose.command(&["up", "--detach", "--no-build", "--scale=demo=0"])?;
         compose.starting = Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
         Ok(compose)
@@ -64,10 +67,6 @@ impl Compose {
         let [program, words @ ..] = &self.program[..] else { bail!("no Compose") };
         let mut command = Command::new(program);
         command.args(words).arg("--file").arg(repository().join("docker-compose.yml"));
-        // A profile has to be named to end what was started with it.
-        if !arguments.starts_with(&["up"]) || arguments.contains(&"--scale") {
-            command.args(["--profile", "more"]);
-        }
         command.args(["--project-name", &self.project]).args(arguments).env("SINEW_IMAGE", IMAGE);
         Ok(command)
     }
@@ -78,6 +77,15 @@ impl Compose {
         let service = format!("label=com.docker.compose.service={service}");
         let list = run(Command::new("docker").args(["ps", "--quiet", "--filter", &project, "--filter", &service]))?;
         Ok(list.lines().map(str::to_owned).collect())
+    }
+
+    /// The cluster's containers, also the stopped ones, and its named volumes.
+    pub fn containers_and_volumes(&self) -> Result<Vec<String>> {
+        let project = format!("label=com.docker.compose.project={}", self.project);
+        let containers =
+            run(Command::new("docker").args(["ps", "--all", "--format={{.Names}}", "--filter", &project]))?;
+        let volumes = run(Command::new("docker").args(["volume", "ls", "--quiet", "--filter", &project]))?;
+        Ok(containers.lines().chain(volumes.lines()).map(str::to_owned).collect())
     }
 
     /// The only container of a service.
@@ -111,6 +119,18 @@ impl Compose {
     pub fn inside(&self, service: &str, arguments: &[&str]) -> Result<String> {
         let container = self.container(service)?;
         run(Command::new("docker").args(["exec", &container, "/usr/local/bin/sinew"]).args(arguments))
+    }
+
+    /// As [`Compose::inside`], but repeats the command until it succeeds.
+    pub async fn succeeds_inside(&self, service: &str, arguments: &[&str]) -> Result<String> {
+        let start = Instant::now();
+        loop {
+            let outcome = self.inside(service, arguments);
+            if outcome.is_ok() || start.elapsed() > PATIENCE {
+                return outcome;
+            }
+            tokio::time::sleep(LOOK).await;
+        }
     }
 
     /// How long ago the node of a service said that it is ready. Waits until it does.
@@ -203,14 +223,21 @@ fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Makes the image from scratch: the binary, and what it is linked to.
+/// Makes the image from scratch: the binary, the programs of the demo, and what they are linked to.
 fn image() -> Result<()> {
     let context = tempfile::tempdir()?;
     let (root, binary) = (context.path().join("root"), binary());
     copy(&binary, &root.join("usr/local/bin/sinew"))?;
-    for library in libraries(&binary)? {
-        copy(&library, &root.join(library.strip_prefix("/")?))?;
+
+    let mut files = libraries(&binary)?;
+    for program in DEMO_PROGRAMS.map(PathBuf::from) {
+        files.extend(libraries(&program)?);
+        files.push(program);
     }
+    for file in files {
+        copy(&file, &root.join(file.strip_prefix("/")?))?;
+    }
+
     std::fs::create_dir(context.path().join("data"))?;
     let file = repository().join("packaging/Dockerfile");
     run(Command::new("docker").args(["build", "--quiet", "--tag", IMAGE, "--file"]).arg(file).arg(context.path()))?;
