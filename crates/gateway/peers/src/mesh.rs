@@ -100,6 +100,10 @@ impl Mesh {
             Driver::new(Arc::clone(&context), membership, services, parts.client_addresses, join.on_first_member());
         context.tasks.spawn(driver.run(events, receiver));
         context.tasks.spawn(crate::pool::task::run(Arc::clone(&context), requests));
+
+        let shared = Arc::clone(&context);
+        context.tasks.spawn(async move { shared.stop.run_until_cancelled(shared.members.signal_watchers()).await });
+
         Self { context, commands, join, pubsub }
     }
 
@@ -218,7 +222,8 @@ impl Mesh {
         members.all(|member| tags::get(&member.record.load().info, key).is_some()).then(|| neighbours.to_vec())
     }
 
-    /// Signals whenever a member comes up, goes down, or changes its addresses or tags.
+    /// Signals whenever a member comes up, goes down, or changes its addresses or tags. In a large realm, a burst of
+    /// changes is signalled with pauses of 2 ms for each member.
     pub fn members_changed(&self) -> watch::Receiver<()> {
         self.context.members.watchers.subscribe()
     }

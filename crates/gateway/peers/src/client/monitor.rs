@@ -394,13 +394,13 @@ fn replaced<T: PartialEq>(old: &mut T, new: T) -> bool {
 }
 
 async fn run(shared: Arc<Shared>) {
-    let [mut checks, mut passes] = [CHECK_INTERVAL, shared.limits.interval].map(tokio::time::interval);
-    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut checks = sinew_observe::ticks(CHECK_INTERVAL);
+    let mut passes = tokio::time::interval(shared.limits.interval);
     passes.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         if shared.is_empty() {
             shared.added.notified().await;
-            checks.reset();
+            checks = sinew_observe::ticks(CHECK_INTERVAL);
             passes.reset();
         }
         tokio::select! {

@@ -18,7 +18,7 @@ use sinew_wire::{
     Control, Features, Frame, FrameKind, FrameLimits, HEADER_LEN, Limit, MAX_LARGE_PAYLOAD, MeshControl, Refusal,
 };
 use tokio::sync::Notify;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::node::greet::{self, Position};
@@ -250,9 +250,8 @@ impl Session<'_> {
         close: &Close,
     ) -> Result<Infallible, End> {
         let (config, unblocked) = (&self.context.config, self.inbound.woken());
-        let mut checks = interval(CHECK_INTERVAL.min(config.ping_after.min(config.call_ping_after) / 2));
-        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        checks.reset();
+        // All links are checked in one wake-up, since a collector may have hundreds.
+        let mut checks = sinew_observe::ticks(CHECK_INTERVAL.min(config.ping_after.min(config.call_ping_after) / 2));
         loop {
             let deadline = self.inbound.deadline();
             tokio::select! {

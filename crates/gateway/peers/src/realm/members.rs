@@ -9,6 +9,12 @@ use tokio::sync::{Notify, watch};
 
 use crate::realm::member::Member;
 
+/// Up to this many members, watchers learn of each change at once.
+const FEW_MEMBERS: usize = 16;
+
+/// With more, the least time between two signals to the watchers grows by this much for each member.
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(2);
+
 /// The members that are up. Only the membership task writes it.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
@@ -17,8 +23,10 @@ pub(crate) struct Members {
     changed: Notify,
     pending: Mutex<MemberChanges>,
     has_changes: Notify,
-    /// Signals each change to watchers outside the pool.
+    /// Signals changes to watchers outside the pool.
     pub(crate) watchers: watch::Sender<()>,
+    /// Wakes [`Self::signal_watchers`].
+    is_signal_due: Notify,
     /// Counts the failures of members, and their returns.
     pub(crate) faults: AtomicU64,
 }
@@ -58,11 +66,29 @@ impl Members {
         self.mark_changed(*peer);
     }
 
-    /// Notifies the pool that a member has changed.
+    /// Notifies the pool and the watchers that a member has changed.
     pub(crate) fn mark_changed(&self, peer: PeerId) {
         self.pending.lock().changed.insert(peer);
-        self.watchers.send_replace(());
         self.has_changes.notify_one();
+
+        if self.len() <= FEW_MEMBERS {
+            self.watchers.send_replace(());
+        } else {
+            self.is_signal_due.notify_one();
+        }
+    }
+
+    /// Signals the changes of a large realm in batches. Never returns.
+    ///
+    /// Each watcher reads all members at a signal. While many nodes join, a signal for each change would therefore cost
+    /// every node time in the square of their number.
+    pub(crate) async fn signal_watchers(&self) {
+        loop {
+            self.is_signal_due.notified().await;
+            self.watchers.send_replace(());
+
+            tokio::time::sleep(PAUSE_PER_MEMBER * self.len() as u32).await;
+        }
     }
 
     /// Notifies the pool that the overlay has a new path to a member.
