@@ -41,17 +41,32 @@ jobs:
 
   macos:
     runs-on: macos-latest
-    timeout-minutes: 45
+    timeout-minutes: 120
+    env:
+      # The default is so long that the paths of Unix sockets in it can exceed the limit of 103 bytes.
+      TMPDIR: /tmp
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
+      - uses: ./.github/actions/gnu-tools
       - name: Build the node, and send a message over each transport
         run: |
           cargo build --locked --package sinew
           .ci/lib/try-binary target/debug/sinew
-      - name: Build the Python package, and start a node in it
+      - name: Run the commands and the Rust program of the README
+        run: .ci/pages --sinew target/debug/sinew README.md
+      - name: Test the store
+        run: cargo test --locked --package sinew-store --features simulation
+      - name: Build the Python package, and run the programs of the README and the tutorial
         run: |
-          pip install ./python --config-settings maturin.build-args='--profile dev'
-          python -c 'import sinew; sinew.blocking.embedded().close()'
+          pip install --requirement python/tests/requirements.txt
+          maturin build --locked --manifest-path python/Cargo.toml --out dist
+          .ci/wheel try dist/*.whl
+      - name: Test the Python package
+        run: |
+          pip install --no-index dist/*.whl
+          # Where `import sinew` finds the installed package.
+          cd "$RUNNER_TEMP"
+          pytest --quiet "$GITHUB_WORKSPACE/python/tests"

@@ -13,9 +13,8 @@ jobs:
     strategy:
       matrix:
         include:
-          # A wheel needs a C library that is as new as that of its build host, so these are the oldest runners.
-          - { runner: ubuntu-22.04, target: x86_64-unknown-linux-gnu }
-          - { runner: ubuntu-22.04-arm, target: aarch64-unknown-linux-gnu }
+          - { runner: ubuntu-24.04, target: x86_64-unknown-linux-gnu }
+          - { runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-gnu }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 240
     env:
@@ -43,15 +42,97 @@ jobs:
           fi
 
       - name: Build the packages
-        run: packaging/release --target "$TARGET" --out dist
+        run: packaging/release --target "$TARGET" --no-wheel --out dist
 
-      - name: Try the image and the wheel
-        run: .ci/install dist 'image wheel'
+      - name: Try the image
+        run: .ci/install dist image
 
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.target }}
           path: dist/sinew*
+          if-no-files-found: error
+
+  wheel:
+    strategy:
+      matrix:
+        include:
+          # The source archive is the same everywhere, so only one job uploads it.
+          - { runner: ubuntu-24.04, processor: x86_64, files: "sinew-*" }
+          - { runner: ubuntu-24.04-arm, processor: aarch64, files: "*.whl" }
+    runs-on: ${{ matrix.runner }}
+    # A wheel needs a C library that is as new as that of its build host. This image has glibc 2.28.
+    container: quay.io/pypa/manylinux_2_28_${{ matrix.processor }}
+    timeout-minutes: 240
+    env:
+      TARGET: ${{ matrix.processor }}-unknown-linux-gnu
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+
+      - name: Install Rust, and choose Python
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal
+          printf '%s\n' "$HOME/.cargo/bin" /opt/python/cp311-cp311/bin >>"$GITHUB_PATH"
+
+      - name: Build the wheel and the source archive
+        run: packaging/wheel dist "$TARGET"
+
+      - name: Try the wheel
+        run: |
+          (cd dist && sha256sum sinew* >SHA256SUMS)
+          .ci/install dist wheel
+
+      - uses: actions/upload-artifact@v4
+        with:
+          name: wheel-${{ matrix.processor }}
+          path: dist/${{ matrix.files }}
+          if-no-files-found: error
+
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 240
+    env:
+      TARGET: aarch64-apple-darwin
+      TMPDIR: /tmp
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+
+      - uses: ./.github/actions/gnu-tools
+
+      - name: Install Rust
+        run: |
+          rustup toolchain install --profile minimal stable
+          rustup default stable
+
+      - name: Build the archive and the wheel
+        run: |
+          packaging/macos dist
+          packaging/wheel dist "$TARGET"
+
+      - name: Try both
+        run: |
+          tar -xzf dist/sinew-*-"$TARGET".tar.gz -C "$RUNNER_TEMP" --strip-components=1
+          .ci/lib/try-binary "$RUNNER_TEMP/bin/sinew"
+          .ci/wheel try dist/*.whl
+
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos
+          path: |
+            dist/*.whl
+            dist/sinew-*-${{ env.TARGET }}.tar.gz
           if-no-files-found: error
 
   npm:
@@ -82,7 +163,7 @@ jobs:
           if-no-files-found: error
 
   attach:
-    needs: [build, npm]
+    needs: [build, wheel, macos, npm]
     runs-on: ubuntu-latest
     permissions:
       contents: write
@@ -91,13 +172,8 @@ jobs:
         with:
           persist-credentials: false
 
-      # Both builds contain the same source archive, so they are downloaded one after the other.
       - uses: actions/download-artifact@v5
-        with: { name: aarch64-unknown-linux-gnu, path: dist }
-      - uses: actions/download-artifact@v5
-        with: { name: x86_64-unknown-linux-gnu, path: dist }
-      - uses: actions/download-artifact@v5
-        with: { name: npm, path: dist }
+        with: { path: dist, merge-multiple: true }
 
       - name: Create the release
         env:
@@ -112,14 +188,38 @@ jobs:
           if [[ $GITHUB_REF_NAME == *-* ]]; then flags+=(--prerelease); fi
           gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --title "Sinew ${GITHUB_REF_NAME#v}" --notes-file notes.md "${flags[@]}"
 
-  publish:
+  # Apart from `publish`, because it installs tools and must not have that job's credentials.
+  registry-copies:
     needs: attach
-    if: vars.PUBLISH_TO_PYPI == 'true' || vars.PUBLISH_IMAGE != ''
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+
+      - uses: actions/download-artifact@v5
+        with: { path: dist, merge-multiple: true }
+
+      - name: Copy the Python and npm packages under their published name, and try a wheel
+        run: |
+          packaging/registry-copies dist
+          .ci/wheel try dist/registries/*manylinux*x86_64.whl
+
+      - uses: actions/upload-artifact@v4
+        with:
+          name: registries
+          path: dist/registries
+          if-no-files-found: error
+
+  publish:
+    needs: registry-copies
+    if: vars.PUBLISH_TO_PYPI == 'true' || vars.PUBLISH_TO_NPM == 'true' || vars.PUBLISH_IMAGE != ''
     runs-on: ubuntu-latest
     environment: registries
     permissions:
       contents: read
-      id-token: write # PyPI's trusted publishing
+      id-token: write # the trusted publishing of PyPI and npm
     env:
       VERSION_TAG: ${{ github.ref_name }}
     steps:
@@ -129,9 +229,14 @@ jobs:
         run: |
           gh release download "$VERSION_TAG" --repo "$GITHUB_REPOSITORY" --dir dist
           (cd dist && sha256sum --check SHA256SUMS)
-          mkdir python
-          cp dist/*.whl dist/sinew-*[0-9].tar.gz python
-          rm -f python/sinew-image-*
+
+      - uses: actions/download-artifact@v5
+        with: { name: registries, path: python }
+
+      - name: Separate the npm package from the Python packages
+        run: |
+          mkdir npm
+          mv python/*.tgz npm
 
       - name: Publish the Python package
         if: vars.PUBLISH_TO_PYPI == 'true'
@@ -139,6 +244,18 @@ jobs:
         with:
           packages-dir: python
           skip-existing: true
+
+      - uses: actions/setup-node@v4
+        if: vars.PUBLISH_TO_NPM == 'true'
+        with:
+          node-version: 24 # whose npm has trusted publishing
+
+      - name: Publish the npm package
+        if: vars.PUBLISH_TO_NPM == 'true'
+        run: |
+          tag=latest
+          if [[ $VERSION_TAG == *-* ]]; then tag=next; fi
+          npm publish ./npm/*.tgz --tag "$tag"
 
       - name: Publish the image for both processors under one tag
         if: vars.PUBLISH_IMAGE != ''

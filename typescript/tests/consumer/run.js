@@ -5,6 +5,7 @@ import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
+import { createInterface } from 'node:readline';
 import { after, describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -36,7 +37,7 @@ const [packed] = JSON.parse(
   await run(root, 'npm', 'pack', '--json', '--ignore-scripts', '--pack-destination', path('.')),
 );
 
-async function project(name, files, packages, compilerOptions) {
+async function project(name, files, packages, compilerOptions, sinew = path(packed.filename)) {
   const directory = path(name);
   mkdirSync(directory);
   for (const file of files) cpSync(join(here, file), join(directory, file));
@@ -47,7 +48,7 @@ async function project(name, files, packages, compilerOptions) {
   );
 
   const versions = packages.map((each) => `${each}@${devDependencies[each]}`);
-  await run(directory, 'npm', 'install', '--prefer-offline', '--no-audit', path(packed.filename), ...versions);
+  await run(directory, 'npm', 'install', '--prefer-offline', '--no-audit', sinew, ...versions);
   return directory;
 }
 
@@ -73,6 +74,25 @@ describe('the tarball', { concurrency: true }, () => {
     const directory = await project('program', ['talk.ts', 'program.ts'], ['ws', '@types/ws', '@types/node'], options);
     await typeCheck(directory);
     assert.equal(await run(directory, process.execPath, 'program.js', node.url), '[3,"42","HELLO PROGRAM",true]');
+  });
+
+  test('runs the program of the README under its published name', async (t) => {
+    const copy = await run(root, '../packaging/registry-copies', path('.'));
+    const options = { module: 'nodenext', lib: ['es2022', 'dom'], types: [] };
+    const directory = await project('published', [], [], options, `sinew@file:${path(`registries/${copy}`)}`);
+    const installed = JSON.parse(readFileSync(join(directory, 'node_modules/sinew/package.json')));
+    assert.notEqual(installed.name, 'sinew');
+
+    const [, code] = readFileSync(join(root, '../README.md'), 'utf8').match(/^```ts\n(.*?)^```/ms);
+    writeFileSync(join(directory, 'readme.ts'), code.replace('ws://127.0.0.1:4700', node.url));
+    await typeCheck(directory);
+
+    // Node.js 20 has a global WebSocket only with this flag. The program never ends.
+    const flags = globalThis.WebSocket ? [] : ['--experimental-websocket', '--no-warnings'];
+    const program = spawn(process.execPath, [...flags, 'readme.js'], { cwd: directory, stdio: ['ignore', 'pipe', 2] });
+    t.after(() => program.kill());
+    const { value } = await createInterface(program.stdout)[Symbol.asyncIterator]().next();
+    assert.equal(value, 'results.root 3');
   });
 
   test('has types that a CommonJS project finds', async () => {
