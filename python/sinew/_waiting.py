@@ -25,11 +25,16 @@ P = ParamSpec("P")
 # Python handles signals only on its main thread, which sleeps on if the kernel gives one to another thread.
 # That happens when a stopped process continues. So the main thread wakes this often.
 SIGNAL_SECONDS = 0.5
+# A port takes two descriptors, and macOS allows a process 256. So further threads share a port, which is slower.
+MAX_PRIVATE_PORTS = 16
 
 _tokens = itertools.count()
 _loops: dict[asyncio.AbstractEventLoop, _LoopPort] = {}
 # Not one for each thread: a signal handler may wait while the code that it interrupted does.
 _idle_ports: list[tuple[Port, select.poll]] = []
+_private_ports: list[Port] = []
+_shared_port: _SharedPort | None = None
+_shared_port_lock = threading.RLock()
 _descriptors: weakref.WeakKeyDictionary[Port, tuple[int, int]] = weakref.WeakKeyDictionary()
 _inherited: list[object] = []
 # The event loop holds its tasks only weakly.
@@ -65,18 +70,73 @@ def _port_of(loop: asyncio.AbstractEventLoop) -> _LoopPort:
     return port
 
 
-def _idle_port() -> tuple[Port, select.poll]:
+def _polled_port() -> tuple[Port, select.poll]:
+    (port, descriptor), poller = _new_port(), select.poll()
+    poller.register(descriptor, select.POLLIN)
+    return port, poller
+
+
+class _SharedPort:
+    """One port for any number of threads. A thread of its own waits for the port, and wakes them."""
+
+    def __init__(self) -> None:
+        self.port, self.poller = _polled_port()
+        self.waiting: dict[int, threading.Event] = {}
+        threading.Thread(target=self._wake, name="sinew", daemon=True).start()
+
+    def _wake(self) -> None:
+        while True:
+            self.poller.poll()
+            for token in self.port.take():
+                if woken := self.waiting.get(token):
+                    woken.set()
+
+    def block(self, operation: Operation[T]) -> T:
+        token = next(_tokens)
+        woken = self.waiting[token] = threading.Event()
+        try:
+            while (result := operation.poll(self.port, token)) is operation:
+                woken.wait()
+                woken.clear()
+            return result  # type: ignore[return-value]
+        except BaseException:
+            operation.cancel()
+            raise
+        finally:
+            del self.waiting[token]
+
+
+def _get_shared_port() -> _SharedPort:
+    global _shared_port
+    with _shared_port_lock:
+        if _shared_port is None:
+            _shared_port = _SharedPort()
+        return _shared_port
+
+
+def _idle_port() -> tuple[Port, select.poll] | None:
+    """A port for this thread alone, or None if too many are in use."""
     try:
         return _idle_ports.pop()
     except IndexError:
-        (port, descriptor), poller = _new_port(), select.poll()
-        poller.register(descriptor, select.POLLIN)
-        return port, poller
+        pass
+
+    # The main thread always gets one, because it must wake for signals, whose handlers may wait too.
+    if len(_private_ports) >= MAX_PRIVATE_PORTS and threading.current_thread() is not threading.main_thread():
+        return None
+
+    port, poller = _polled_port()
+    _private_ports.append(port)
+    return port, poller
 
 
 def block(operation: Operation[T]) -> T:
     """Waits in `poll`, where Python handles signals."""
-    port, poller = _idle_port()
+    idle = _idle_port()
+    if idle is None:
+        return _get_shared_port().block(operation)
+
+    port, poller = idle
     pid = _pid
     try:
         while (result := operation.poll(port, 0)) is operation:
@@ -200,14 +260,18 @@ _pid = os.getpid()
 
 def forget_parent() -> None:
     """In a forked child. The parent's loops stay referenced: closing one would change the selector that both share."""
-    global _pid
+    global _pid, _shared_port, _shared_port_lock
     _pid = os.getpid()
     _inherited.append((dict(_loops), set(_tasks)))
     for pair in list(_descriptors.values()):
         for descriptor in pair:
             os.close(descriptor)
-    for table in (_loops, _tasks, _idle_ports, _descriptors):
+    for table in (_loops, _tasks, _idle_ports, _private_ports, _descriptors):
         table.clear()
+
+    # The child lacks the port's thread, and any thread that held the lock.
+    _shared_port = None
+    _shared_port_lock = threading.RLock()
 
 
 class Closing:

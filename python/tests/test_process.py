@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -180,8 +181,9 @@ def test_ctrl_c_interrupts_a_wait(hub, start, wait):
 
 
 def is_asleep(process):
-    with open(f"/proc/{process.pid}/stat") as status:
-        return status.read().rpartition(")")[2].split()[0] == "S"
+    state = subprocess.check_output(["ps", "-o", "state=", "-p", str(process.pid)], text=True)
+    # macOS calls a process idle when it has slept for long.
+    return state.strip().startswith(("S", "I"))
 
 
 def test_a_signal_handler_may_close_the_client_that_it_interrupts(hub, start):
@@ -249,3 +251,35 @@ SIGNALS_ANOTHER_THREAD = """
 def test_a_signal_that_another_thread_gets_stops_a_runner(hub, start, style):
     hub.queue("jobs").push("one")
     assert output(start(*program(SIGNALS_ANOTHER_THREAD), style)) == "stopped\n"
+
+
+def test_200_threads_wait_at_once_with_256_open_files_also_in_a_forked_child(start):
+    calls = """
+        import resource, threading, warnings
+        from concurrent.futures import ThreadPoolExecutor
+
+        # The default of macOS. The hard limit too, so that nothing can raise it.
+        resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256))
+
+        def call_from_threads():
+            with sinew.blocking.embedded() as client, ThreadPoolExecutor(200) as pool:
+                # No call is answered before all threads wait.
+                all_waiting = threading.Barrier(200, timeout=50)
+
+                @client.serve("double", concurrency=200)
+                def double(number: int) -> int:
+                    all_waiting.wait()
+                    return 2 * number
+
+                results = pool.map(lambda number: client.call("double", number, result=int, timeout=50), range(200))
+                print(list(results) == list(range(0, 400, 2)))
+
+        call_from_threads()
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+            child = os.fork()
+        if child == 0:
+            call_from_threads()
+        else:
+            os.waitpid(child, 0)
+    """
+    assert output(start(*program(calls))) == "True\nTrue\n"
