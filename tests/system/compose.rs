@@ -91,7 +91,8 @@ async fn keys_work_without_any_one_node(compose: &Compose, identity: &str) -> Re
     ask(1, "kv put config/stopped 0").await?;
 
     // Without discovery, because Docker Desktop has no route to the containers' own addresses.
-    let mut survivor = Running::start(&["sub", "survivor", "--json", "--no-discovery", "--identity", identity])?;
+    let arguments = ["sub", "survivor", "--settle", "--json", "--no-discovery", "--identity", identity];
+    let mut survivor = Running::start(&arguments)?;
     survivor.ready().await?;
 
     for stopped in 1..=NODES {
