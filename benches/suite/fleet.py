@@ -81,8 +81,16 @@ class Fleet:
                 await asyncio.sleep(0.2)
         await asyncio.sleep(2)
 
-        rows = [await self.judge(await self.run(name)) for name in PHASE_SECS]
+        phases = []
+        rows = []
+        for name in PHASE_SECS:
+            phases.append(await self.run(name))
+            rows.append(await self.judge(phases[-1]))
         self.said.text(tables.table(COLUMNS, rows))
+
+        # A phase counts a message only if it is at most LATE_SECS late. This tells later messages from lost ones.
+        lost = sum(phase.due - len(self.latencies[phase.name]) for phase in phases if not phase.frozen)
+        self.said.at_most("messages of the phases without faults that have never arrived", lost, 0)
 
         for reader in self.readers:
             reader.cancel()
