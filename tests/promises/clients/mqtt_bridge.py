@@ -136,8 +136,9 @@ class Bridge(Persistent):
         log = self.broker.text(self.broker.err) if self.broker else ""
 
         # Each connection of the bridge may have repeated a message.
+        connections = log.count("Connecting bridge")
         for write in self.written:
-            write.sends = max(1, log.count("Connecting bridge"))
+            write.sends = max(1, connections)
 
         for write, is_late in zip(self.written, arrivals_while_resolving(log), strict=False):
             write.is_sent_late = is_late
