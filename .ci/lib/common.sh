@@ -20,9 +20,9 @@ export PACKAGING_PROFILE=release
 export PATH=$repository/.ci/lib/unoptimised:$CARGO_TARGET_DIR/conda/bin:${CARGO_HOME:-${HOME:-/root}/.cargo}/bin:$PATH
 export SINEW_CONTEXT=none # ignore the saved contexts of the user who runs this
 static_target=x86_64-unknown-linux-gnu
-# The commits of 0.1.0 to 0.1.4, and that of 0.1.5.
-older_releases=(c45bf61 ef1b4b9 b4de42d5 32a112e0 991584fe)
-last_release=bdf61652
+# The commits of 0.1.0 to 0.1.5, and that of 0.1.6, whose binary calls itself 0.1.5.
+older_releases=(c45bf61 ef1b4b9 b4de42d5 32a112e0 991584fe bdf61652)
+last_release=3f805cf1
 # The directory with the programs of the checked build.
 checked=$CARGO_TARGET_DIR/checked/debug
 # Cargo's messages from the build of the tests.
