@@ -5,3 +5,4 @@ mod builds;
 mod circles;
 mod dead_tests;
 mod docs;
+mod version;
