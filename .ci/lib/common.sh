@@ -25,7 +25,9 @@ older_releases=(c45bf61 ef1b4b9 b4de42d5 32a112e0 991584fe bdf61652)
 last_release=3f805cf1
 # The directory with the programs of the checked build.
 checked=$CARGO_TARGET_DIR/checked/debug
-# Cargo's messages from the build of the tests.
+# With these arguments cargo builds test programs, and prints their list for nextest.
+list_programs=(nextest list --list-type binaries-only --message-format json)
+# That list for the unoptimised tests.
 built_tests=$CARGO_TARGET_DIR/tests.json
 
 # cargo_into DIR ARGUMENT...: runs cargo with the dependencies that the tests have compiled, but puts the programs into DIR.
@@ -36,7 +38,9 @@ cargo_into() {
 
 # .ci/run builds the tests once, and then sets SINEW_CI_HAS_TESTS.
 build_tests() {
-  [ -n "${SINEW_CI_HAS_TESTS:-}" ] || cargo test --workspace --no-run --message-format json-render-diagnostics >"$built_tests"
+  [ -z "${SINEW_CI_HAS_TESTS:-}" ] || return 0
+  need_nextest
+  cargo "${list_programs[@]}" --workspace >"$built_tests"
 }
 
 # Builds everything that the checks at real rates run; see checked.toml. Selecting the workspace and a test gives the
@@ -95,6 +99,10 @@ conda_tool() {
     micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge "${1/@/=}" &&
     mkdir -p "$CARGO_TARGET_DIR/conda/bin" &&
     ln -sf "$prefix/bin/$name" "$CARGO_TARGET_DIR/conda/bin"
+}
+
+need_nextest() {
+  conda_tool cargo-nextest@0.9.132 || tool cargo-nextest@0.9.132
 }
 
 # Starts a private Docker daemon if none is running. Call it in a subshell: the daemon ends with that shell.

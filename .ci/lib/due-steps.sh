@@ -9,7 +9,8 @@
 declare -A covers=(
   ['system tests']='tests/system tests/harness Dockerfile docker-compose.yml crates/base/link/src crates/base/connection/src
     crates/mesh/overlay/src crates/mesh/membership/src crates/gateway/peers/src crates/client/src crates/storage/store/src crates/storage/replica/src
-    crates/base/access/src crates/monitoring/observe/src crates/node/src node/src tests/end_to_end/access/stored'
+    crates/base/access/src crates/monitoring/observe/src crates/node/src node/src tests/end_to_end/access/stored
+    :(glob)crates/messaging/*/src/** crates/base/wire/src crates/base/core/src'
   ['dashboard in a browser']='tests/browser examples/wall typescript/src typescript/compile.js crates/monitoring crates/node/src/live
     crates/node/src/snapshots.rs'
   ['console in a browser']='tests/browser crates/monitoring/console/web crates/adapters/protocols/src/http crates/adapters/protocols/src/survey'

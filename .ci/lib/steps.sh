@@ -8,6 +8,7 @@ idle_group=/sys/fs/cgroup/cpu/sinew-ci-$$
 declare -A lanes=()
 mkdir -p "$logs" "$scratch/ended"
 : >"$scratch/table"
+: >"$scratch/written"
 
 stop_lanes() {
   local lane
@@ -57,6 +58,7 @@ prepare() {
   esac
   read -r user system < <(tail -n 1 "$scratch/$name.cpu") || true
   record "$name" "$outcome" "$begin" $((user + system))
+  echo "$logs/$name" >>"$scratch/written"
   printf '<== %s: %s\n' "$name" "$outcome"
 }
 
@@ -140,6 +142,9 @@ report() {
   printf '\n%6s %6s %6s\n' start time CPU
   sort --numeric-sort --stable "$scratch/table"
   printf '%12ss  in all\n' $SECONDS
+
+  # Pytest names the tests that could not run in its output. The Rust tests have added theirs to the notes.
+  xargs --no-run-if-empty --delimiter '\n' grep --text --no-filename '^SKIPPED ' <"$scratch/written" | sort -u >>"$scratch/notes" || true
   if [ -s "$scratch/notes" ]; then
     printf '\n'
     cat "$scratch/notes"

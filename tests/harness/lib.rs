@@ -6,6 +6,7 @@
 
 mod aim;
 mod cluster;
+mod cores;
 mod load;
 mod node;
 mod place;
@@ -19,10 +20,10 @@ pub mod workload;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use tokio::sync::Mutex;
 
 pub use aim::aim;
 pub use cluster::{Cluster, Peer, Site, join, read_peers};
+pub use cores::{CORES, Cores};
 pub use load::{Flow, Heard, Listener, Report, Server, chatter, matches, matches_everywhere, publish};
 pub use node::{COLLECTOR_KEY, Launch, Node, fetch, fetch_with};
 pub use place::{Place, isolate, own_directory};
@@ -32,9 +33,6 @@ pub use user::User;
 
 /// How long any single event may take before a test says what it waited for. Generous: a passing test never sees it.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Held by the tests that keep the cores busy, so that only one of them runs at a time.
-pub static CORES: Mutex<()> = Mutex::const_new(());
 
 /// Waits for something that should come, and says what was missing when it does not.
 pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> Result<T> {

@@ -1,11 +1,11 @@
 //! Where a process runs: on this host, or in a network namespace of its own.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -15,22 +15,38 @@ use tokio::process::Command;
 /// How long a connection to an admin server may take. A server that is there answers at once.
 const CONNECT: Duration = Duration::from_secs(5);
 
+/// The number of blocks of loopback addresses.
+const BLOCKS: u32 = 254 * 16;
+
+/// A process binds this port at the first address of its block. No node uses it, and the system never chooses it.
+const CLAIM_PORT: u16 = 4399;
+
 /// A loopback address that no other test has: all of 127.0.0.0/8 is this host, so that every node can have the ports it
 /// has in real life, and keep them when it starts again. Another test could meanwhile get a port that the system chose.
 pub(crate) fn own_address() -> Ipv4Addr {
     static USED: AtomicU32 = AtomicU32::new(0);
+    static BLOCK: LazyLock<(u32, UdpSocket)> = LazyLock::new(claim_block);
+
     let number = USED.fetch_add(1, Ordering::Relaxed);
     assert!(number < 16 * 250, "one test program uses too many addresses");
 
-    // Each process has 16 rows of 250 addresses. None is in 127.0.0.0/16, which everything else uses.
-    let process = std::process::id();
-    let octets = [127, 1 + process / 16 % 254, process % 16 * 16 + number / 250, 1 + number % 250];
-    let address = Ipv4Addr::from(octets.map(|octet| octet as u8));
+    address_in(BLOCK.0, number)
+}
+
+/// A block has 16 rows of 250 addresses. None is in 127.0.0.0/16, which everything else uses.
+fn address_in(block: u32, number: u32) -> Ipv4Addr {
+    let octets = [127, 1 + block / 16, block % 16 * 16 + number / 250, 1 + number % 250];
+    Ipv4Addr::from(octets.map(|octet| octet as u8))
+}
+
+/// Finds a block of addresses that no other process has. The block is taken for as long as the socket is open.
+fn claim_block() -> (u32, UdpSocket) {
+    // Under nextest each test is a process, so the process id alone would sometimes give two tests the same block.
+    let mut blocks = (0..BLOCKS).map(|offset| (std::process::id() + offset) % BLOCKS);
+    let claimed = blocks.find_map(|block| Some((block, UdpSocket::bind((address_in(block, 0), CLAIM_PORT)).ok()?)));
 
     // macOS has only 127.0.0.1. A node would fail with an error that does not say why.
-    let is_local = std::net::UdpSocket::bind((address, 0)).is_ok();
-    assert!(is_local, "{address} is not an address of this host: this test needs all of 127.0.0.0/8, as on Linux");
-    address
+    claimed.expect("this test needs all of 127.0.0.0/8 as addresses of this host, as on Linux")
 }
 
 /// The directory for the state and the sockets of this test's processes.

@@ -4,6 +4,8 @@ use std::net::{Ipv6Addr, TcpListener, UdpSocket};
 
 use sinew_link::{Address, BindError, Dialer, Identity, LinkConfig, Listener};
 
+use crate::skip::skip;
+
 const SCHEMES: [&str; 2] = ["quic", "tls"];
 
 /// A port that is free for both TCP and UDP.
@@ -38,7 +40,7 @@ async fn is_reached(listener: &mut Listener, at: &Address) {
 #[tokio::test]
 async fn both_wildcards_share_a_port_in_any_order() {
     if UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        return eprintln!("this host has no IPv6");
+        return skip("this host has no IPv6");
     }
     for scheme in SCHEMES {
         for hosts in [["0.0.0.0", "[::]"], ["[::]", "0.0.0.0"], ["[::]", "127.0.0.1"]] {
@@ -55,7 +57,7 @@ async fn both_wildcards_share_a_port_in_any_order() {
 #[tokio::test]
 async fn a_lone_ipv6_wildcard_serves_both_and_does_not_give_way_to_strangers() {
     if UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        return eprintln!("this host has no IPv6");
+        return skip("this host has no IPv6");
     }
     for scheme in SCHEMES {
         let port = free_port();

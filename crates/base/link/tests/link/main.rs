@@ -10,5 +10,7 @@ mod handshake;
 mod links;
 mod memory;
 mod signs;
+#[path = "../../../../../tests/harness/skip.rs"]
+mod skip;
 mod unix;
 mod web;
