@@ -20,6 +20,7 @@ use tokio_util::sync::DropGuard;
 use crate::access::AccessSetup;
 use crate::handles::Handles;
 use crate::health::Tasks;
+use crate::lifetime::Lifetime;
 use crate::protocols::ProtocolListeners;
 use crate::realm::Realm;
 use crate::retained::RetainedValues;
@@ -67,6 +68,7 @@ impl Components {
         access: AccessSetup,
         admin: Option<SocketAddr>,
         monitoring: &mut Monitoring,
+        lifetime: &mut Lifetime,
     ) -> Result<Self, StartError> {
         let Monitoring { registry, health, readings, tasks, metrics, queues } = monitoring;
         let peer = identity.peer_id();
@@ -83,11 +85,13 @@ impl Components {
         pubsub.set_node(peer);
         let mut retained = RetainedValues::load(config, &pubsub).await?;
         let realm = Realm::start(config, identity, &addresses, &pubsub, &access.control, (&budget, metrics)).await?;
+        lifetime.owned.realm = Some(realm.clone());
         let log = replicated_log::log(config, peer, &realm, access.control.shared(), access.invite());
         let streams = replicated_log::streams(&log, &pubsub, &budget, &realm);
         let services = services(&pubsub, &realm, &streams);
         let gateway =
             Gateway::new(component_config::gateway(config, peer, admin, &access.control), services, metrics.clone());
+        lifetime.owned.gateway = Some(gateway.clone());
 
         tasks.add(health, "delivery workers", pubsub.pulses().to_vec());
         tasks.add_realm(health, &realm);
@@ -100,6 +104,7 @@ impl Components {
         let log_guard = replicated_log::start(&log, &streams, &realm, health, readings);
         replicated_log::check_leader(&streams, &pubsub, health);
         let leaves = uplinks::start(config, &gateway, &streams, &budget, &protocols)?;
+        lifetime.owned.leaves = Some(Arc::clone(&leaves));
         leaves.export(readings);
         for listener in listeners {
             tasks.add_listener(health, listener.address(), gateway.serve(listener, leaves.on_leaf()));

@@ -14,8 +14,8 @@
 //! The node runs in the caller's tokio runtime, which has to have its time and I/O drivers on. Any number of nodes may
 //! live in one process.
 //!
-//! The embedding program is an ordinary client. With a listener such as `memory://my-app` it connects without a socket,
-//! file or port: `sinew_client::connect("memory://my-app")`. The name must be unique within the process.
+//! The embedding program is an ordinary client, which it gets from [`Node::client`]. With a listener such as
+//! `memory://my-app` it connects without a socket, file or port. The name must be unique within the process.
 //! [`Settings::embedded`] has only that listener and opens no port. Each key of the configuration file is a field of
 //! [`Settings`]. This node has a name, and also serves other processes and MQTT devices:
 //!
@@ -55,6 +55,7 @@ mod handles;
 mod health;
 mod join_addresses;
 mod leaving;
+mod lifetime;
 mod link_sockets;
 mod live;
 mod meeting;

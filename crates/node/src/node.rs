@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use sinew_client::{Client, ConnectError};
 use sinew_link::Address;
 use sinew_observe::{Admin, AdminConfig, Check, Jam, Scope};
 use sinew_peers::{AccessService, PeerInfo};
 use sinew_protocols::{ListenAddress, Server};
 use sinew_wire::PeerId;
 use tokio::net::TcpListener;
-use tokio::runtime::Handle;
 use tokio_util::sync::DropGuard;
 use tracing::info;
 
@@ -23,6 +23,7 @@ use crate::data_dir::{Storage, check_identity};
 use crate::fixed_ports::fixed_udp_ports;
 use crate::handles::Handles;
 use crate::health::{HealthMonitor, Tasks};
+use crate::lifetime::Lifetime;
 use crate::live::{Live, LiveProbe};
 use crate::optimisation::warn_if_unoptimised;
 #[cfg(feature = "otlp")]
@@ -32,9 +33,11 @@ use crate::{Config, Settings, StartError, format_size, former_store, memory, sna
 
 /// A running node.
 ///
-/// Stop it with [`Node::close`] or [`Node::shutdown`]. Dropping it disconnects its clients without draining.
+/// Stop it with [`Node::close`] or [`Node::shutdown`]. Dropping it, on any thread, disconnects its clients without
+/// draining, and ends its tasks.
 #[derive(Debug)]
 pub struct Node {
+    _lifetime: Lifetime,
     peer: PeerId,
     handles: Arc<Handles>,
     protocol_server: Option<Server>,
@@ -81,11 +84,13 @@ impl Node {
         let (storage, (access, config)) = open_storage(config).await?;
         let peer = storage.identity.peer_id();
         let mut monitoring = Monitoring::new(&config, peer);
+        let mut lifetime = Lifetime::new(&monitoring.health);
         let serving = monitoring.health.check("serving", Scope::Ready);
         let admin_listener = bind_admin(config.admin).await?;
         let admin_address = admin_listener.as_ref().map(|(address, _)| *address);
         let Components { handles, protocol_server, protocol_routes, retained, access, log_guard } =
-            Components::start(&config, &storage.identity, access, admin_address, &mut monitoring).await?;
+            Components::start(&config, &storage.identity, access, admin_address, &mut monitoring, &mut lifetime)
+                .await?;
 
         let Monitoring { registry, health, readings, mut tasks, .. } = monitoring;
         let live = Live::start(&handles, &readings, &mut tasks);
@@ -124,6 +129,7 @@ impl Node {
         info!(name = handles.name, node = %peer, realm = config.realm, open = config.open, "serving");
         let fixed_udp_ports = fixed_udp_ports(&config, &handles.realm);
         Ok(Self {
+            _lifetime: lifetime,
             peer,
             handles,
             protocol_server,
@@ -142,6 +148,35 @@ impl Node {
             _monitor: monitor,
             _storage: storage,
         })
+    }
+
+    /// Connects a new client to this node, in the node's realm. It uses a `memory://` listener if the node has one, or
+    /// else the Unix socket or a port, and it ignores the environment. Cancel safe.
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = sinew_node::Node::start_with(sinew_node::Settings::embedded("shop")).await?;
+    /// let client = node.client().await?;
+    /// client.publish("shop.opened", "now").await?;
+    ///
+    /// client.close().await?;
+    /// node.close().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The node has no listener for clients, is draining or full, or needs a login on that listener.
+    pub async fn client(&self) -> Result<Client, ConnectError> {
+        let nearest = self.client_addresses().iter().min_by_key(|address| match address {
+            Address::Memory(_) => 0,
+            Address::Unix(_) => 1,
+            Address::Quic { .. } | Address::Tls { .. } => 2,
+        });
+
+        let builder = Client::builder().ignore_environment().realm(self.realm_name());
+        builder.servers(nearest.map(ToString::to_string)).connect().await
     }
 
     /// The node's identity.
@@ -228,22 +263,6 @@ impl Node {
         match &self.admin {
             Some(admin) => admin.drain_requested().await,
             None => std::future::pending().await,
-        }
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // Disconnect the clients and leave the realm, unless the runtime is already gone. After `shutdown`, both are
-        // no-ops.
-        if let Ok(runtime) = Handle::try_current() {
-            let (gateway, realm) = (self.handles.gateway.clone(), self.handles.realm.clone());
-            self.handles.leaves.stop();
-            runtime.spawn(async move {
-                gateway.drain(Duration::ZERO).await;
-                realm.deliver(realm.begin_closing(), Duration::ZERO, Duration::ZERO).await;
-                realm.leave().await;
-            });
         }
     }
 }

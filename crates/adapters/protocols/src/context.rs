@@ -86,7 +86,7 @@ impl Context {
             slow: HandshakeLimiter::new(gateway.config().max_pending_handshakes / 4),
             started: Instant::now(),
             tasks: gateway.tasks(),
-            joined: crate::joining::join(gateway.services(), expected_peers),
+            joined: crate::joining::join(gateway, expected_peers),
             draining: gateway.draining(),
             abort: gateway.abort(),
         }

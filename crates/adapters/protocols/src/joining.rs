@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use sinew_peers::{JOIN_TIMEOUT, Services};
+use sinew_peers::{Gateway, JOIN_TIMEOUT, Services};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -12,11 +12,14 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Returns a token that is cancelled once the node has joined, or has stopped waiting for that. A node that
 /// `expected` others also waits for their election.
-pub(crate) fn join(Services { mesh, streams, .. }: Services, expected: usize) -> CancellationToken {
+pub(crate) fn join(gateway: &Gateway, expected: usize) -> CancellationToken {
+    let Services { mesh, streams, .. } = gateway.services();
     let joined = CancellationToken::new();
     let done = joined.clone().drop_guard();
     let Some(mesh) = mesh else { return joined };
-    tokio::spawn(async move {
+
+    // The streams never open if the start of the node is cancelled.
+    tokio::spawn(gateway.abort().run_until_cancelled_owned(async move {
         let _done = done;
         let meet = async {
             mesh.joined(JOIN_TIMEOUT).await;
@@ -36,6 +39,6 @@ pub(crate) fn join(Services { mesh, streams, .. }: Services, expected: usize) ->
             };
             let _no_majority = timeout(ELECTION_TIMEOUT, elect).await;
         }
-    });
+    }));
     joined
 }

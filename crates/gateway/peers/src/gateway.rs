@@ -138,7 +138,7 @@ impl Gateway {
         self.0.draining.child_token()
     }
 
-    /// Cancelled when the drain times out.
+    /// Cancelled when the drain times out, or the node has ended.
     pub fn abort(&self) -> CancellationToken {
         self.0.abort.child_token()
     }
@@ -200,6 +200,13 @@ impl Gateway {
         cut
     }
 
+    /// Ends all sessions and tasks at once, without waiting for them. Needs no runtime.
+    pub fn cancel(&self) {
+        self.0.draining.cancel();
+        self.0.abort.cancel();
+        self.0.monitor.wake_all();
+    }
+
     async fn close_clients(&self, limit: Duration) -> usize {
         self.0.draining.cancel();
         self.0.monitor.wake_all();
@@ -208,8 +215,7 @@ impl Gateway {
             return 0;
         }
         let cut = self.client_count();
-        self.0.abort.cancel();
-        self.0.monitor.wake_all();
+        self.cancel();
         self.0.tasks.wait().await;
         cut
     }

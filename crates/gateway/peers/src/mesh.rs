@@ -399,10 +399,15 @@ impl Mesh {
 
     /// Stops at once, without a goodbye. The other members detect it as a failure.
     pub async fn stop(&self) {
+        self.cancel();
+        self.context.tasks.close();
+        self.context.tasks.wait().await;
+    }
+
+    /// Like [`Mesh::stop`], but does not wait for the tasks, and needs no runtime.
+    pub fn cancel(&self) {
         self.context.stop.cancel();
         // A handler may hold a clone of the mesh.
         self.context.channels.0.write().clear();
-        self.context.tasks.close();
-        self.context.tasks.wait().await;
     }
 }

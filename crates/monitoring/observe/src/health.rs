@@ -154,6 +154,20 @@ impl Health {
         self.add(name.into(), scope, Source::Probe(Box::new(probe)));
     }
 
+    /// Drops all probes, whose checks fail from now on. A probe may hold a component whose tasks hold these checks.
+    pub fn end_probes(&self) {
+        let mut rows = self.0.rows.lock();
+        let mut probes = Vec::new();
+        for row in rows.iter_mut().filter(|row| matches!(row.source, Source::Probe(_))) {
+            row.state.lock().set(Some("the node has stopped".into()));
+            probes.push(std::mem::replace(&mut row.source, Source::Reported));
+        }
+
+        // The destructor of a component must not run under the lock.
+        drop(rows);
+        drop(probes);
+    }
+
     /// Sets an informational field, such as `open`, that every report includes.
     pub fn state_fact(&self, name: &'static str, value: impl Into<Value>) {
         self.0.facts.lock().insert(name, value.into());
