@@ -8,8 +8,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
-use sinew_client::{AppError, Client, Request, Response};
+use sinew_client::{AppError, Client, HandlerError, Procedure, ProcedureError, Request};
 use tokio_util::sync::CancellationToken;
+
+/// In a larger project, this declaration and its types are in a crate that the service and its callers share.
+const RESIZE: Procedure<Resize, Resized, ResizeError> = Procedure::new("images.resize").error_code(1000);
 
 #[derive(Serialize, Deserialize)]
 struct Resize {
@@ -46,16 +49,15 @@ fn resize(job: Resize, cancelled: &CancellationToken) -> Result<Resized, ResizeE
     Ok(Resized { name: job.name, width: job.width, took_ms: job.work_ms })
 }
 
-async fn handle_resize(request: Request) -> Result<Response, AppError> {
-    let job: Resize = request.json()?;
+async fn handle_resize(job: Resize, request: Request) -> Result<Resized, HandlerError<ResizeError>> {
     if request.time_left() < Duration::from_millis(job.work_ms) {
-        return Err(AppError::new(408, "cannot finish before the deadline"));
+        return Err(AppError::new(408, "cannot finish before the deadline").into());
     }
     // A cancelled call drops this future, and the guard then signals the worker thread.
     let cancelled = CancellationToken::new();
     let _guard = cancelled.clone().drop_guard();
     let result = tokio::task::spawn_blocking(move || resize(job, &cancelled)).await?;
-    Response::json(&result.map_err(|error| AppError::json(1000, &error))?)
+    result.map_err(HandlerError::Declared)
 }
 
 /// Sends a stream back, part by part.
@@ -70,7 +72,7 @@ async fn handle_mirror(mut request: Request) -> Result<(), AppError> {
 }
 
 async fn serve(client: &Client) -> Result<()> {
-    let resizer = client.serve("images.resize").concurrency(4).idempotent().handler(handle_resize).await?;
+    let resizer = RESIZE.serve(client).concurrency(4).idempotent().handler(handle_resize).await?;
     let mirror = client.serve("images.mirror").concurrency(2).stream_handler(handle_mirror).await?;
     tokio::spawn(client.events().for_each(async |event| println!("connection: {event}")));
     println!("serving");
@@ -86,10 +88,10 @@ async fn call(client: &Client, count: u64, work_ms: u64) {
     let jobs = stream::iter(0..count).map(async |n| {
         let job = Resize { name: format!("job-{n}"), width: if n == 3 { 20_000 } else { 200 }, work_ms };
         // `patient` retries while no process serves this name, or all that do are overloaded.
-        let call = client.calling("images.resize").deadline(Duration::from_secs(20)).idempotent().patient();
-        call.send_typed::<_, Resized>(&job).await.map_err(|error| match error.application::<ResizeError>() {
-            Some(typed) => println!("job-{n} was rejected: {typed:?}"),
-            None => println!("job-{n} failed: {error}"),
+        let call = RESIZE.calling(client).deadline(Duration::from_secs(20)).idempotent().patient();
+        call.send(&job).await.map_err(|error| match error {
+            ProcedureError::Declared { error, .. } => println!("job-{n} was rejected: {error:?}"),
+            ProcedureError::Call(error) => println!("job-{n} failed: {error}"),
         })
     });
     let good = jobs.buffer_unordered(16).filter_map(async |result| result.ok()).count().await;
@@ -109,7 +111,7 @@ async fn file(client: &Client, mib: u64) -> Result<()> {
 /// Dropping a call's future, here by a timeout, cancels the job at its provider, the process that runs `serve`.
 async fn cancel(client: &Client) {
     let job = Resize { name: "unwanted".into(), width: 1, work_ms: 5_000 };
-    let call = client.call_typed::<_, Resized>("images.resize", &job);
+    let call = RESIZE.call(client, &job);
     println!("{:?}", tokio::time::timeout(Duration::from_millis(300), call).await);
 }
 

@@ -36,6 +36,7 @@
 //! | store and replay messages, use keys and work queues | the module [`streams`] |
 //! | call | [`Client::call`]; [`Client::calling`] for deadlines, headers, retries and streamed bodies |
 //! | serve | [`Client::serve`] |
+//! | let the compiler check both sides of a call | [`Procedure`] |
 //! | carry bytes, as TCP does | [`CallBuilder::tunnel`], [`Request::tunnel`] |
 //! | announce and find services | [`Client::announce`], [`Client::lookup`], [`Client::services`], [`Client::watch_services`] |
 //! | see who is here, and share state | [`Client::presence`], [`Client::retained`] |
@@ -137,8 +138,8 @@ mod manual {
 
 /// Implements `Debug` with only the listed fields or getters, so that a handle does not print the client's whole state.
 macro_rules! debug_fields {
-    ($name:ident $(<$generic:tt>)? $(, $field:ident $(($($none:tt)*))?)*) => {
-        impl $(<$generic>)? std::fmt::Debug for $name $(<$generic>)? {
+    ($name:ident $(<$($generic:tt),+>)? $(, $field:ident $(($($none:tt)*))?)*) => {
+        impl $(<$($generic),+>)? std::fmt::Debug for $name $(<$($generic),+>)? {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.debug_struct(stringify!($name))
                     $(.field(stringify!($field), &self.$field $(($($none)*))?))*
@@ -146,6 +147,16 @@ macro_rules! debug_fields {
             }
         }
     };
+}
+
+/// Gives a typed builder the options of the untyped builder in its field `builder`.
+macro_rules! forward_options {
+    ($builder:ident: $($option:ident($($name:ident: $kind:ty),*);)*) => {$(
+        #[doc = concat!("See [`", stringify!($builder), "::", stringify!($option), "`].")]
+        pub fn $option(self, $($name: $kind),*) -> Self {
+            Self { builder: self.builder.$option($($name),*), ..self }
+        }
+    )*};
 }
 
 mod access;
@@ -196,6 +207,7 @@ mod subscribe;
 mod subscription;
 mod token_renewal;
 mod tunnel;
+mod typed;
 mod views;
 
 pub use attention::Attention;
@@ -221,6 +233,7 @@ pub use services::{
 pub use subscribe::SubscriptionBuilder;
 pub use subscription::{Event, RunEvent, Subscription};
 pub use tunnel::Tunnel;
+pub use typed::{HandlerError, NoError, Procedure, ProcedureAnswer, ProcedureCall, ProcedureError, ProcedureServer};
 pub use views::{View, ViewChange};
 
 // Types of other crates that appear in this API.

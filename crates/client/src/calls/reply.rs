@@ -23,12 +23,15 @@ impl Reply {
         self.body
     }
 
-    /// Parses the result as JSON.
+    /// Parses the result as JSON. The empty result of a handler that returns `Ok(())` can be read as `()`.
     ///
     /// # Errors
     /// [`CallError::Decode`] if it is not valid JSON for a `T`.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, CallError> {
-        serde_json::from_slice(&self.body).map_err(|error| CallError::Decode(error.to_string()))
+        // Only for a type without content. For an `Option` or a `Value`, an empty result is still an error.
+        let is_unit = self.body.is_empty() && size_of::<T>() == 0;
+        let json = if is_unit { b"null" } else { &self.body[..] };
+        serde_json::from_slice(json).map_err(|error| CallError::Decode(error.to_string()))
     }
 
     /// Headers of the result.

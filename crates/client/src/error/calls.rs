@@ -224,6 +224,20 @@ impl<E: std::error::Error> From<E> for AppError {
     }
 }
 
+impl fmt::Display for AppError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "application error {}: {}", self.code, String::from_utf8_lossy(&self.body))
+    }
+}
+
+/// Boxes the error as the [`CallError::Application`] that a caller would get. `AppError` itself cannot implement
+/// `Error`, because every error converts to it.
+impl From<AppError> for Box<dyn std::error::Error + Send + Sync> {
+    fn from(AppError { code, body }: AppError) -> Self {
+        Box::new(CallError::Application { code, body })
+    }
+}
+
 /// Why an item of a stream was not sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

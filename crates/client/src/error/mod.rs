@@ -3,9 +3,11 @@
 pub(crate) mod calls;
 pub(crate) mod messages;
 pub(crate) mod services;
+pub(crate) mod text;
 
-use sinew_link::AddressError;
+use sinew_link::{AddressError, IdentityError};
 use sinew_topic::NameError;
+use sinew_wire::DecodeError;
 
 pub use calls::{AppError, CallError, Executed, SendError};
 pub use messages::{ConnectError, FlushError, PublishError, SubscribeError};
@@ -85,7 +87,27 @@ pub enum Error {
     /// A request to a stream, a bucket or a queue failed.
     #[error(transparent)]
     Stream(#[from] crate::streams::error::StreamError),
+    /// An object was not stored or read.
+    #[error(transparent)]
+    Object(#[from] crate::streams::objects::ObjectError),
+    /// A lock is lost.
+    #[error("the lock is lost: {0}")]
+    LockLost(crate::streams::lock::LockLost),
+    /// An identity could not be loaded or created.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// An address is invalid.
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    /// A topic or a pattern is invalid.
+    #[error(transparent)]
+    Name(#[from] NameError),
+    /// A header or another value cannot be encoded.
+    #[error(transparent)]
+    Encoding(#[from] DecodeError),
 }
+
+from_cause!(Error::LockLost(crate::streams::lock::LockLost));
 
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, StreamExt};
 use sinew_topic::validate_topic;
 use sinew_wire::stream::{Fetch, Rejection, Request, Start, StreamConfig, StreamKind, check_name};
 
@@ -322,6 +323,11 @@ impl Watch {
             ReadEvent::Stale => WatchEvent::Stale,
             ReadEvent::Resumed => WatchEvent::Resumed,
         })
+    }
+
+    /// Turns the watch into a `Stream` of the results of [`Watch::next`]. The stream ends after an error.
+    pub fn into_stream(self) -> BoxStream<'static, Result<WatchEvent, StreamError>> {
+        stream::try_unfold(self, async |mut watch| Ok(Some((watch.next().await?, watch)))).boxed()
     }
 
     async fn until_caught_up(mut self) -> Result<Vec<Entry>, StreamError> {

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::message::StoredMessage;
 use crate::clock::wait_for;
+use crate::error::text::with_sources;
 
 type Cause = Box<dyn Error + Send + Sync>;
 
@@ -166,14 +167,7 @@ impl JobError {
 
     /// The text that is stored with the job: the cause and its sources.
     pub fn reason(&self) -> String {
-        let mut reason = self.cause.to_string();
-        for source in std::iter::successors(self.cause.source(), |&error| error.source()) {
-            let text = source.to_string();
-            if !reason.contains(&text) {
-                reason = format!("{reason}: {text}");
-            }
-        }
-        reason
+        with_sources(&*self.cause)
     }
 }
 

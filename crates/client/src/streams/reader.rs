@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use futures::future::OptionFuture;
+use futures::stream::{self, BoxStream, StreamExt};
 use sinew_wire::stream::{Fetch, Request, Scope, Start, StreamInfo, Which};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -213,6 +214,11 @@ impl Reader {
             }
             self.wait().await?;
         }
+    }
+
+    /// Turns the reader into a `Stream` of the results of [`Reader::next`]. The stream ends after an error.
+    pub fn into_stream(self) -> BoxStream<'static, Result<ReadEvent, StreamError>> {
+        stream::try_unfold(self, async |mut reader| Ok(Some((reader.next().await?, reader)))).boxed()
     }
 
     /// Waits for the next page, or until `is_stale` changes.

@@ -1,15 +1,18 @@
 //! Receives and acknowledges the messages of a consumer.
 
 use std::ops::Deref;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use futures::FutureExt;
+use futures::{FutureExt, Stream};
 use parking_lot::Mutex;
 use sinew_wire::stream::{
     ConsumerConfig, ConsumerRef, JobInfo, JobPage, JobQuery, JobState, Operation, OrderBy, Rejection, Request,
     Response, Start, Verdict, bounded_error,
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use super::error::{StreamError, Ticket};
 use super::lease::{Lease, Pulling};
@@ -125,6 +128,7 @@ impl Consumer {
             max_deliveries: max_deliveries.unwrap_or(stored_max),
             single_pulls: 0,
             request: None,
+            resolving: None,
             returned: None,
             page_at: Instant::now(),
             handed_out: 0,
@@ -199,7 +203,7 @@ struct Resolved {
     max_deliveries: u32,
 }
 
-/// Receives a share of a consumer's messages, each at least once. Dropping it returns the unread ones.
+/// A [`Stream`] with a share of a consumer's messages, each at least once. Dropping it returns the unread ones.
 ///
 /// ```no_run
 /// # use sinew_client::streams::{Queue, StreamError};
@@ -219,6 +223,8 @@ struct Resolved {
 pub struct Worker {
     pub(super) consumer: Consumer,
     request: Option<Pulling>,
+    /// Reads the consumer again, after topics were added to its stream.
+    resolving: Option<AbortOnDropHandle<Result<Resolved, StreamError>>>,
     lease: Arc<Lease>,
     pulls: u64,
     /// The consumer's setting when this worker started.
@@ -281,6 +287,12 @@ impl Worker {
     }
 
     async fn pull(&mut self) -> Result<(), StreamError> {
+        if let Some(resolving) = &mut self.resolving {
+            let resolved = resolving.await.unwrap_or(Err(StreamError::Closed));
+            self.resolving = None;
+            self.lease = Lease::new(&self.consumer.client, resolved?.consumer);
+        }
+
         let request = match self.request.take() {
             Some(request) => request,
             None => self.start_pull().await,
@@ -289,7 +301,8 @@ impl Worker {
         self.request = None;
         if let Err(StreamError::Rejected(Rejection::Conflict(_))) = answer {
             // Topics were added to the stream, and the permissions have to be checked for them.
-            self.lease = Lease::new(&self.consumer.client, self.consumer.resolve().await?.consumer);
+            let consumer = self.consumer.clone();
+            self.resolving = Some(self.client().shared().clock.spawn(async move { consumer.resolve().await }));
             return Ok(());
         }
 
@@ -336,6 +349,15 @@ impl Worker {
         self.single_pulls = self.single_pulls.saturating_sub(1);
         self.pulls += 1;
         self.lease.pull(self.pulls, max, self.lateness, after)
+    }
+}
+
+impl Stream for Worker {
+    type Item = Delivery;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
+        // `next` waits only for futures that the worker stores, so a new future goes on where the last one has stopped.
+        pin!(Self::next(self.get_mut())).poll(cx)
     }
 }
 

@@ -11,6 +11,8 @@ mod node;
 mod scripted;
 #[path = "../../../../tests/harness/soon.rs"]
 mod soon;
+mod support;
+mod typed;
 
 /// How long `soon` waits.
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);

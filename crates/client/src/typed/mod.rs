@@ -1,0 +1,12 @@
+//! Procedures that are declared once, with their types.
+
+mod call;
+mod error;
+mod json;
+mod procedure;
+mod serve;
+
+pub use call::{ProcedureAnswer, ProcedureCall};
+pub use error::{HandlerError, NoError, ProcedureError};
+pub use procedure::Procedure;
+pub use serve::ProcedureServer;

@@ -1,0 +1,86 @@
+//! Serves a declared procedure.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sinew_wire::CachePolicy;
+
+use super::error::HandlerError;
+use super::json::decode;
+use super::procedure::Procedure;
+use crate::client::Client;
+use crate::error::calls::AppError;
+use crate::error::services::AnnounceError;
+use crate::serve::builder::ServeBuilder;
+use crate::serve::request::Request;
+use crate::serve::response::Response;
+use crate::serve::serving::Serving;
+
+impl<A, R, E> Procedure<A, R, E> {
+    /// Returns a builder for serving the procedure, as [`Client::serve`] does.
+    pub fn serve(self, client: &Client) -> ProcedureServer<A, R, E> {
+        ProcedureServer { procedure: self, builder: client.serve(self.name()) }
+    }
+}
+
+/// The options for serving a [`Procedure`]. Created by [`Procedure::serve`].
+#[must_use = "does nothing until it has a handler"]
+pub struct ProcedureServer<A, R, E> {
+    procedure: Procedure<A, R, E>,
+    builder: ServeBuilder,
+}
+
+impl<A, R, E> ProcedureServer<A, R, E> {
+    forward_options! {
+        ServeBuilder:
+        concurrency(calls: u32);
+        ttl(ttl: Duration);
+        metadata(key: impl Into<String>, value: impl Into<String>);
+        about(sentence: impl AsRef<str>);
+        idempotent();
+        cache(policy: CachePolicy);
+    }
+}
+
+impl<A: DeserializeOwned + 'static, R: Serialize + 'static, E: Serialize + 'static> ProcedureServer<A, R, E> {
+    /// Serves the procedure. The handler gets the argument, and the [`Request`] with the caller's login, the deadline
+    /// and the headers. An argument that cannot be parsed gets application error 400.
+    ///
+    /// Otherwise it behaves like [`ServeBuilder::handler`].
+    ///
+    /// # Errors
+    /// As [`Client::announce`].
+    pub async fn handler<F, Fut>(self, handler: F) -> Result<Serving, AnnounceError>
+    where
+        F: Fn(A, Request) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<R, HandlerError<E>>> + Send + 'static,
+    {
+        let code = self.procedure.error_code;
+        let handler = move |request: Request| {
+            let argument = decode(&request.body, request.headers());
+            let started = argument.map(|argument| handler(argument, request));
+
+            async move {
+                let handling = started.map_err(|error| AppError::new(400, error.to_string()))?;
+                Response::json(&handling.await.map_err(|error| error.encode(code))?)
+            }
+        };
+        self.builder.handler(handler).await
+    }
+
+    /// Like [`ProcedureServer::handler`], but passes a clone of `shared` to each call.
+    ///
+    /// # Errors
+    /// As [`Client::announce`].
+    pub async fn handler_with<S, F, Fut>(self, shared: S, handler: F) -> Result<Serving, AnnounceError>
+    where
+        S: Clone + Send + Sync + 'static,
+        F: Fn(S, A, Request) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<R, HandlerError<E>>> + Send + 'static,
+    {
+        self.handler(move |argument, request| handler(shared.clone(), argument, request)).await
+    }
+}
+
+debug_fields!(ProcedureServer<A, R, E>, procedure);
