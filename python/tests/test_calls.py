@@ -251,6 +251,18 @@ async def test_a_function_that_is_defined_again_replaces_itself(client: sinew.Cl
         assert {await client.call("price") for _ in range(30)} == {answer}
 
 
+async def test_a_burst_of_calls_to_an_own_procedure_leaves_slots_for_nested_calls():
+    async def reserve(count: int) -> int:
+        return count
+
+    async def place(count: int, request: sinew.Request) -> int:
+        return await client.call("stock.reserve", count, parent=request, result=int)
+
+    async with sinew.embedded() as client, client.serve("stock.reserve", reserve), client.serve("orders.place", place):
+        calls = [client.call("orders.place", count, result=int, timeout=PATIENCE) for count in range(400)]
+        assert await asyncio.gather(*calls) == list(range(400))
+
+
 async def test_calls_that_wait_in_the_client_are_warned_of_once(caplog):
     async def slow(text: str) -> str:
         await asyncio.sleep(0.05)

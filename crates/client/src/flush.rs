@@ -48,6 +48,9 @@ impl Client {
     /// buffered items are read. Open calls end, including those being served: call
     /// [`Serving::stop`](crate::Serving::stop) first to let them finish.
     ///
+    /// It waits until the locks that were dropped before are released. The unread messages of a queue group member go to
+    /// the other members, if there are any.
+    ///
     /// Not cancel safe: the client refuses new work, but the connection may stay open.
     ///
     /// # Errors
@@ -70,7 +73,11 @@ impl Client {
 impl Shared {
     /// Refuses new work from now on, and flushes. A second call fails.
     pub(crate) async fn close(&self) -> Result<(), FlushError> {
+        self.cleanups.close();
+        self.cleanups.wait().await;
         self.settle_writes().await;
+
+        self.leave_groups();
         let ping = self.with(State::begin_close);
         // Blocked senders must see that the client is closed.
         self.wake_senders();

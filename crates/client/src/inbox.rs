@@ -1,6 +1,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -67,6 +67,17 @@ pub(crate) enum InboxPoll {
     Ended,
 }
 
+/// Who has the unread messages of a queue group member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Membership {
+    /// The application, which has read `offset` bytes of an unfinished run that arrived on `link`.
+    Reading { link: u64, offset: u64 },
+    /// The closing client has offered them to the group. They are the application's again once the inbox has ended.
+    Leaving,
+    /// The other members.
+    HandedOver,
+}
+
 /// The queue of runs between the session and one subscription.
 ///
 /// It holds at most one delivery window from the current link, and one from earlier links. A subscriber that stops
@@ -75,6 +86,8 @@ pub(crate) enum InboxPoll {
 pub(crate) struct Inbox {
     pub(crate) number: u32,
     pub(crate) options: SubscribeOptions,
+    /// Locked while a member takes a message, and before any other lock.
+    pub(crate) membership: Mutex<Membership>,
     state: Mutex<InboxState>,
 }
 
@@ -123,7 +136,8 @@ impl Inbox {
             touched: false,
             waker: None,
         };
-        Self { number, options, state: Mutex::new(state) }
+        let membership = Mutex::new(Membership::Reading { link: 0, offset: 0 });
+        Self { number, options, membership, state: Mutex::new(state) }
     }
 
     /// The frame that subscribes on the current link. Call [`Inbox::begin_link`] first.
@@ -198,6 +212,21 @@ impl Inbox {
     /// Why it has ended, if it has.
     pub(crate) fn ended(&self) -> Option<SubscribeError> {
         self.state.lock().standing.end_reason.clone()
+    }
+
+    /// Waits until the subscription has ended.
+    pub(crate) fn poll_ended(&self, cx: &Context<'_>) -> Poll<()> {
+        let mut state = self.state.lock();
+        if state.standing.phase == Phase::Ended {
+            return Poll::Ready(());
+        }
+        state.waker = Some(cx.waker().clone());
+        Poll::Pending
+    }
+
+    /// Whether the application has read all messages, and waits for more.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.state.lock().waker.is_some()
     }
 
     /// Parses a topic, or reuses the previous one if the name is the same.

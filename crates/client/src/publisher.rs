@@ -184,7 +184,9 @@ impl Shared {
             match self.with(|state| state.attempt(publication))? {
                 Attempt::Done => return Ok(()),
                 Attempt::Yield => tokio::task::yield_now().await,
-                Attempt::Wait => return self.in_turn(|state| state.append(publication)).await.map(drop),
+                Attempt::Wait => {
+                    return self.publish_in_turn(publication.topic, |state| state.append(publication)).await.map(drop);
+                }
             }
         }
     }

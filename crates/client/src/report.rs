@@ -168,7 +168,7 @@ impl Shared {
                 }
                 Ok(state.append(publication)?.map(|seq| permit.take().map(|permit| state.results.expect(seq, permit))))
             };
-            if let Some(result) = self.in_turn(append).await? {
+            if let Some(result) = self.publish_in_turn(publication.topic, append).await? {
                 return Ok(result);
             }
         }

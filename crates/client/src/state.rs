@@ -13,6 +13,7 @@ use sinew_wire::{Control, Features, PeerId, Refusal, encode_control};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, Semaphore, broadcast, oneshot};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::calls::slots::{CallSlots, STREAMS_PER_CALL};
 use crate::calls::table::CallTable;
@@ -71,6 +72,9 @@ pub(crate) struct Shared {
     pub(crate) ticks_needed: Notify,
     /// Members of queue groups have credit to return.
     pub(crate) credit_due: AtomicBool,
+    pub(crate) has_warned_of_block: AtomicBool,
+    /// The work that dropped handles have left to tasks, such as the release of a lock. Closing waits for it.
+    pub(crate) cleanups: TaskTracker,
     /// One permit per lookup or page of a listing.
     pub(crate) lookup_permits: Semaphore,
     /// One permit per `settle` request.
@@ -190,6 +194,8 @@ impl Shared {
             call_room: Notify::new(),
             ticks_needed: Notify::new(),
             credit_due: AtomicBool::new(false),
+            has_warned_of_block: AtomicBool::new(false),
+            cleanups: TaskTracker::new(),
             lookup_permits: Semaphore::new(MAX_LOOKUPS),
             settle_permits: Semaphore::new(MAX_SETTLING),
             closing: CancellationToken::new(),

@@ -167,6 +167,9 @@ impl Shared {
             // The application dropped the subscription while this frame was in transit.
             return;
         }
+        if inbox.finish_leaving(refusal.is_none()) {
+            return;
+        }
         let reason = reason_for_end(refusal);
         let was = inbox.end(SubscribeError::Refused(reason.clone()));
         if was != Phase::Asked {

@@ -14,7 +14,7 @@ use crate::client::Client;
 use crate::clock::deadline_in;
 use crate::error::messages::SubscribeError;
 use crate::events::ConnectionEvent;
-use crate::inbox::{Inbox, InboxItem, InboxPoll};
+use crate::inbox::{Inbox, InboxItem, InboxPoll, Membership};
 use crate::received::{Message, Run, RunData};
 use crate::standing::Phase;
 use crate::state::{LinkPhase, Shared};
@@ -67,7 +67,8 @@ pub enum RunEvent {
 /// queue at the node, under the subscription's policy. A subscription keeps the client connected.
 ///
 /// Dropping it unsubscribes, and the unread messages of a [queue group](crate::SubscriptionBuilder::queue_group) member
-/// go to the other members. [`Client::close`] does not hand them over, so drop members first or read them to the end.
+/// go to the other members. [`Client::close`] hands them over too. If the group has no other member, they can still be
+/// read after the close.
 pub struct Subscription {
     pub(crate) inbox: Arc<Inbox>,
     client: Client,
@@ -93,7 +94,7 @@ impl Subscription {
     ///
     /// A message of level acked is confirmed when the last message of its run is returned. Cancel safe.
     pub async fn next(&mut self) -> Option<Event> {
-        poll_fn(|cx| self.poll_event(cx)).await
+        poll_fn(|cx| self.poll_unread(cx, Self::poll_event)).await
     }
 
     /// The next run of messages, or the rest of the one that [`Subscription::next`] has begun; `None` when the
@@ -102,7 +103,7 @@ impl Subscription {
     /// At millions of messages per second this is cheaper than `next`. A run is confirmed when it is returned. Cancel
     /// safe.
     pub async fn next_run(&mut self) -> Option<RunEvent> {
-        poll_fn(|cx| self.poll_run(cx)).await
+        poll_fn(|cx| self.poll_unread(cx, Self::poll_run)).await
     }
 
     /// Unsubscribes gracefully: the stream yields the messages received so far, and then ends. The client stays open.
@@ -186,6 +187,38 @@ impl Subscription {
 
     pub(crate) fn shared(&self) -> &Shared {
         self.client.shared()
+    }
+
+    /// Runs `poll`, unless the unread messages are with the other members of a queue group.
+    #[inline]
+    fn poll_unread<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(&mut Self, &mut Context<'_>) -> Poll<Option<T>>,
+    ) -> Poll<Option<T>> {
+        if !self.inbox.is_member() {
+            return poll(self, cx);
+        }
+
+        // The client may be closed on another thread, which must know exactly how much was read.
+        let inbox = Arc::clone(&self.inbox);
+        let mut membership = inbox.membership.lock();
+        match *membership {
+            Membership::Reading { .. } => {
+                let polled = poll(self, cx);
+                let (link, offset) = self.current.as_ref().map_or((0, 0), |run| (run.data.link, run.offset as u64));
+                *membership = Membership::Reading { link, offset };
+                polled
+            }
+            Membership::Leaving => {
+                ready!(inbox.poll_ended(cx));
+                poll(self, cx)
+            }
+            Membership::HandedOver => {
+                ready!(inbox.poll_ended(cx));
+                Poll::Ready(None)
+            }
+        }
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event>> {
@@ -327,7 +360,7 @@ impl Stream for Subscription {
     type Item = Event;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Event>> {
-        self.get_mut().poll_event(cx)
+        self.get_mut().poll_unread(cx, Self::poll_event)
     }
 }
 

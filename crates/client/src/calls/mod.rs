@@ -8,6 +8,7 @@ pub(crate) mod open;
 pub(crate) mod parent;
 pub(crate) mod pipe;
 pub(crate) mod reply;
+pub(crate) mod shares;
 pub(crate) mod slots;
 pub(crate) mod stream;
 pub(crate) mod table;

@@ -1,4 +1,5 @@
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tracing::Span;
 
 use crate::calls::pipe::Pipe;
 use crate::calls::reply::Reply;
-use crate::calls::slots::CallSlot;
+use crate::calls::slots::{CallSlot, CallSlots};
 use crate::calls::table::{CallEnd, CallEntry, CallerPipe};
 use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
 use crate::calls::window::{CallWindow, first_window};
@@ -27,6 +28,9 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// A lookup waits for silent nodes, although a call needs only one provider. So a patient stream makes short lookups.
 const PATIENT_LOOKUP: Duration = Duration::from_millis(500);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// After this wait for a slot, a call suspects that it is nested in the calls that hold the slots.
+const STALL: Duration = Duration::from_secs(1);
 
 /// The fixed-size options of a call.
 #[derive(Debug, Clone, Copy)]
@@ -197,7 +201,10 @@ impl CallSpec<'_> {
         }
 
         let slots = shared.slots(self.options.is_stream() && !self.options.endless);
-        if let Some(slot) = slots.try_take()
+        // Streams have 16 times as many slots, and may last for so long that none can be held back.
+        let is_own = !self.options.is_stream() && shared.state.lock().serves(self.name);
+        let own = is_own.then_some(self.name);
+        if let Some(slot) = slots.try_take(own)
             && let Some(pipe) = self.try_send(shared)?
         {
             return Ok(self.opened(client, pipe, slot));
@@ -205,17 +212,31 @@ impl CallSpec<'_> {
 
         // An endless stream needs its slot only until it is accepted.
         if !self.options.endless {
-            slots.warn_if_full();
+            slots.warn_if_full(own);
         }
 
         // Only this slow path needs a timer. The session's tick covers open calls.
         let opening = async {
-            let slot = slots.take().await;
+            let slot = self.wait_for_slot(shared, slots, own).await;
             let pipe = wait_for(&shared.call_room, || self.try_send(shared).transpose()).await?;
             Ok(self.opened(client, pipe, slot))
         };
+        // Boxed, so that the timers do not enlarge the future of every call.
+        let opening = Box::pin(opening);
         let timed_out = |_| Err(CallError::TimedOut { maybe_executed: false });
         shared.clock.timeout_at(self.until, opening).await.unwrap_or_else(timed_out)
+    }
+
+    async fn wait_for_slot(&self, shared: &Shared, slots: &Arc<CallSlots>, own: Option<&str>) -> CallSlot {
+        let mut taking = pin!(slots.take(own));
+
+        if let Some(progress) = slots.shares.progress() {
+            match shared.clock.timeout_at(deadline_in(STALL).min(self.until), &mut taking).await {
+                Ok(slot) => return slot,
+                Err(_) => slots.warn_if_stalled(progress),
+            }
+        }
+        taking.await
     }
 
     fn opened(&self, client: &Client, pipe: Arc<CallerPipe>, slot: CallSlot) -> Arc<OpenCall> {
@@ -337,6 +358,11 @@ impl Drop for OpenCall {
 }
 
 impl State {
+    /// Whether this client is a provider of the procedure.
+    fn serves(&self, name: &str) -> bool {
+        self.serving.procedures.keys().any(|number| self.leases.get(number).is_some_and(|lease| lease.name() == name))
+    }
+
     fn begin_call(&mut self, spec: &CallSpec<'_>, now: Instant) -> Result<Option<Arc<CallerPipe>>, CallError> {
         match self.phase {
             LinkPhase::Closing | LinkPhase::Closed => return Err(CallError::Closed),

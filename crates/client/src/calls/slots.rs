@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::calls::shares::{Share, Shares};
+
 /// A node allows a client this many times more streams than other calls.
 pub(crate) const STREAMS_PER_CALL: usize = 16;
 
@@ -19,7 +21,9 @@ pub(crate) struct CallSlots {
     size: Mutex<usize>,
     /// How many slots in use must be discarded on release, because the limit was lowered.
     surplus: AtomicUsize,
+    pub(crate) shares: Arc<Shares>,
     has_warned: AtomicBool,
+    has_warned_of_handlers: AtomicBool,
 }
 
 /// A permit for one open call, released on drop.
@@ -27,6 +31,7 @@ pub(crate) struct CallSlots {
 pub(crate) struct CallSlot {
     slots: Arc<CallSlots>,
     permit: Option<OwnedSemaphorePermit>,
+    _share: Option<Share>,
 }
 
 impl CallSlots {
@@ -38,7 +43,9 @@ impl CallSlots {
             max,
             size: Mutex::new(max),
             surplus: AtomicUsize::new(0),
+            shares: Shares::new(max),
             has_warned: AtomicBool::new(false),
+            has_warned_of_handlers: AtomicBool::new(false),
         })
     }
 
@@ -58,29 +65,58 @@ impl CallSlots {
             self.free.add_permits(more);
         }
         *size = slots;
+        self.shares.set_slots(slots);
     }
 
-    /// Takes a slot if one is free.
-    pub(crate) fn try_take(self: &Arc<Self>) -> Option<CallSlot> {
+    /// Takes a slot if one is free. `own` is the name of the procedure, if this client serves it.
+    pub(crate) fn try_take(self: &Arc<Self>, own: Option<&str>) -> Option<CallSlot> {
+        let share = match own {
+            Some(procedure) => Some(self.shares.try_take(procedure)?),
+            None => None,
+        };
+
         let permit = Arc::clone(&self.free).try_acquire_owned().ok()?;
-        Some(CallSlot { slots: Arc::clone(self), permit: Some(permit) })
+        Some(CallSlot { slots: Arc::clone(self), permit: Some(permit), _share: share })
     }
 
     /// Warns once if a call has to wait here, where no node can count it or apply its priority.
-    pub(crate) fn warn_if_full(&self) {
-        if self.free.available_permits() == 0 && !self.has_warned.swap(true, Ordering::Relaxed) {
+    pub(crate) fn warn_if_full(&self, own: Option<&str>) {
+        let reason = match own {
+            _ if self.free.available_permits() == 0 => "because",
+            Some(procedure) if !self.shares.has_room(procedure) => {
+                "which keeps slots for its handlers and is full once"
+            }
+            _ => return,
+        };
+
+        if !self.has_warned.swap(true, Ordering::Relaxed) {
             let open = *self.size.lock();
             tracing::warn!(
-                "calls wait in this client, because it has {open} open calls: \
+                "calls wait in this client, {reason} it has {open} open calls: \
                  raise max_calls, and limits.max_calls_per_client on the node"
             );
         }
     }
 
-    /// Waits for a slot, in FIFO order. Cancel safe.
-    pub(crate) async fn take(self: &Arc<Self>) -> CallSlot {
+    /// Warns once if no call to this client's own procedures has ended since [`Shares::progress`] was `progress`.
+    pub(crate) fn warn_if_stalled(&self, progress: u64) {
+        if self.shares.progress() == Some(progress) && !self.has_warned_of_handlers.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "calls of this client wait behind calls to procedures that it serves itself: \
+                 if their handlers make the waiting calls, give the handlers a second client"
+            );
+        }
+    }
+
+    /// Waits for a slot, in FIFO order. `own` is as for [`CallSlots::try_take`]. Cancel safe.
+    pub(crate) async fn take(self: &Arc<Self>, own: Option<&str>) -> CallSlot {
+        let share = match own {
+            Some(procedure) => Some(self.shares.take(procedure).await),
+            None => None,
+        };
+
         let permit = Arc::clone(&self.free).acquire_owned().await.expect("is never closed");
-        CallSlot { slots: Arc::clone(self), permit: Some(permit) }
+        CallSlot { slots: Arc::clone(self), permit: Some(permit), _share: share }
     }
 
     /// Decrements the surplus. Returns `false` if it was zero.
@@ -117,7 +153,7 @@ mod tests {
                 match step {
                     0 => {
                         let before = taken.len();
-                        taken.extend(slots.try_take());
+                        taken.extend(slots.try_take(None));
                         prop_assert!(taken.len() == before || taken.len() <= allowed, "{} of {allowed}", taken.len());
                     }
                     1 if !taken.is_empty() => drop(taken.swap_remove(n % taken.len())),
@@ -129,7 +165,7 @@ mod tests {
                 }
             }
             taken.clear();
-            taken.extend(std::iter::from_fn(|| slots.try_take()));
+            taken.extend(std::iter::from_fn(|| slots.try_take(None)));
             prop_assert_eq!(taken.len(), allowed);
         }
     }

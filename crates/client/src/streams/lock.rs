@@ -8,7 +8,8 @@ use sinew_wire::stream::Rejection;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::bucket::{Bucket, Put, WatchEvent};
 use super::error::StreamError;
@@ -82,8 +83,8 @@ impl Locking {
 
         let (answer, answered) = oneshot::channel();
         let (sender, standing) = watch::channel(Ok(Instant::now()));
-        let released = CancellationToken::new();
-        let release = released.clone().drop_guard();
+        let (signal, released) = oneshot::channel();
+        let release = Release { cleanups: self.client.shared().cleanups.clone(), signal: Some(signal) };
 
         // A task does all the writing, so that it can clean up after a caller that was cancelled.
         let runtime = self.client.shared().clock.runtime().clone();
@@ -135,7 +136,7 @@ pub enum LockLost {
 /// Until when the holder may rely on the lock.
 type Standing = Result<Instant, LockLost>;
 
-/// A lock that renews itself. Dropping it releases it in the background.
+/// A lock that renews itself. Dropping it releases it in the background, and [`Client::close`] waits for that.
 ///
 /// ```no_run
 /// # use sinew_client::{Client, streams::StreamError};
@@ -155,7 +156,21 @@ pub struct Lock {
     fence: u64,
     standing: watch::Receiver<Standing>,
     keeper: JoinHandle<Result<(), StreamError>>,
-    release: DropGuard,
+    release: Release,
+}
+
+/// Tells the task of a lock to release it. From that moment, closing the client waits for the task.
+struct Release {
+    cleanups: TaskTracker,
+    signal: Option<oneshot::Sender<TaskTrackerToken>>,
+}
+
+impl Drop for Release {
+    fn drop(&mut self) {
+        if let Some(signal) = self.signal.take() {
+            let _task_has_ended = signal.send(self.cleanups.token());
+        }
+    }
 }
 
 impl Lock {
@@ -224,18 +239,25 @@ impl Claim {
         mut self,
         deadline: Instant,
         answer: oneshot::Sender<Result<Option<u64>, StreamError>>,
-        released: CancellationToken,
+        mut released: oneshot::Receiver<TaskTrackerToken>,
     ) -> Result<(), StreamError> {
         let hold = async {
             let taken = self.take(deadline).await;
             let _cancelled = answer.send(taken.clone().map(|until| until.map(|_| self.revision)));
             Some(self.keep(taken.ok()??).await)
         };
-        let lost = released.run_until_cancelled(hold).await.flatten();
+        let (lost, cleanup) = tokio::select! {
+            biased;
+            cleanup = &mut released => (None, Some(cleanup)),
+            lost = hold => (lost, None),
+        };
         self.standing.send_modify(|standing| *standing = Err(lost.unwrap_or(LockLost::Released)));
 
         // After a loss the holder may still be stopping.
-        released.cancelled().await;
+        let _cleanup = match cleanup {
+            Some(cleanup) => cleanup,
+            None => released.await,
+        };
         if self.may_hold {
             self.write(|claim| claim.bucket.delete(&claim.lock.name)).await?;
         }

@@ -5,9 +5,11 @@ mod calls;
 mod conveniences;
 mod embedded;
 mod endless;
+mod idioms;
 mod mesh;
 mod nested;
 mod node;
+mod one_client;
 mod scripted;
 #[path = "../../../../tests/harness/soon.rs"]
 mod soon;

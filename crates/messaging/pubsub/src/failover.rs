@@ -69,6 +69,11 @@ impl Hub {
         }
     }
 
+    /// Whether a group has a member for any topic of a slice.
+    pub(crate) fn has_member(&self, group: &str, slice: &Slice) -> bool {
+        slice.clone().split_topics().any(|part| self.route(&part.to_topic()).group(group).is_some())
+    }
+
     /// Hands a slice of a closed subscription to another member of its queue group, if there is one.
     pub(crate) fn reassign(&self, group: Option<&Arc<str>>, slice: Slice) {
         match group {

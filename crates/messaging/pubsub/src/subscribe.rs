@@ -218,6 +218,17 @@ impl PubSub {
         self.retire(subscription, CloseCause::Unsubscribed);
     }
 
+    /// Like [`PubSub::unsubscribe`]. Returns `true` if a group member leaves messages behind, and all of them are
+    /// dropped because the group has no other member.
+    pub fn leave_group(&self, subscription: &Arc<Subscription>) -> bool {
+        let untaken = self.uninstall(subscription, CloseCause::Unsubscribed);
+        let is_last = |name: &Arc<str>| !untaken.iter().any(|slice| self.0.has_member(name, slice));
+        let are_stranded = !untaken.is_empty() && subscription.group().is_some_and(is_last);
+
+        self.pass_on(subscription, untaken);
+        are_stranded
+    }
+
     /// Ends a subscription because its connection has ended. Unlike [`PubSub::unsubscribe`], it leaves sent messages to
     /// the client. If the client is dead ([`PubSub::set_silent`]), they fail over at level acked and drop at level
     /// fire.
@@ -226,7 +237,11 @@ impl PubSub {
     }
 
     fn retire(&self, subscription: &Arc<Subscription>, cause: CloseCause) {
-        for slice in self.uninstall(subscription, cause) {
+        self.pass_on(subscription, self.uninstall(subscription, cause));
+    }
+
+    fn pass_on(&self, subscription: &Subscription, untaken: Vec<Slice>) {
+        for slice in untaken {
             self.0.reassign(subscription.group(), slice);
         }
         self.count_ended();

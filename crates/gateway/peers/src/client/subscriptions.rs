@@ -118,13 +118,17 @@ impl Subscriptions {
         self.remove(number, None);
     }
 
-    fn remove(&mut self, number: u32, refusal: Option<Refusal>) {
+    fn remove(&mut self, number: u32, mut refusal: Option<Refusal>) {
         if let Some(subscription) = self.active.remove(&number) {
             if let Some(subscription) = self.client.subscriptions.lock().remove(&number) {
                 match refusal {
                     // The application may still take what has arrived, so that must not go to another group member.
                     Some(_) => self.context.pubsub.end(&subscription),
-                    None => self.context.pubsub.unsubscribe(&subscription),
+                    None => {
+                        // A closing client then keeps the messages that it has, because nobody else will get them.
+                        let are_stranded = self.context.pubsub.leave_group(&subscription);
+                        refusal = are_stranded.then_some(Refusal::Closed);
+                    }
                 }
             }
             self.in_groups -= usize::from(subscription.group().is_some());

@@ -1,0 +1,72 @@
+//! A program that does everything through one client.
+
+use futures::future::try_join_all;
+use sinew_client::{Client, Error, Policy, Procedure, Serving};
+
+use crate::PATIENCE;
+use crate::support::{Warnings, embedded};
+
+const STALLED: &str = "give the handlers a second client";
+const HELD_UP: &str = "own subscription to raw, which has the policy block: publish on raw with a second client";
+
+type Step = Procedure<u32, u32>;
+
+const PLACE: Step = Procedure::new("orders.place");
+const CHECK: Step = Procedure::new("orders.check");
+const RESERVE: Step = Procedure::new("stock.reserve");
+
+/// Serves `step` with a handler that calls `next`.
+async fn relay(client: &Client, step: Step, next: Step) -> Result<Serving, Error> {
+    let serving = step.serve(client).handler_with(client.clone(), move |client, number, request| async move {
+        Ok(next.calling(&client).parent(&request).send(&number).await?)
+    });
+    Ok(serving.await?)
+}
+
+async fn burst(client: &Client, calls: u32) -> Result<Vec<u32>, Error> {
+    let call = async |number| PLACE.calling(client).deadline(PATIENCE).send(&number).await;
+    Ok(try_join_all((0..calls).map(call)).await?)
+}
+
+#[tokio::test]
+async fn a_burst_of_calls_leaves_slots_for_two_levels_of_nested_calls() -> Result<(), Error> {
+    for node_limit in [256, 16] {
+        let (node, app) = embedded(|settings| settings.limits.max_calls_per_client = node_limit).await;
+        let _reserve = RESERVE.serve(&node.client().await?).handler(async |number, _| Ok(number)).await?;
+        let _check = relay(&app, CHECK, RESERVE).await?;
+        let _place = relay(&app, PLACE, CHECK).await?;
+
+        assert_eq!(burst(&app, 400).await?, Vec::from_iter(0..400));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn nested_calls_that_still_wait_cause_a_warning() -> Result<(), Error> {
+    let warnings = Warnings::record();
+    let (_node, app) = embedded(|settings| settings.limits.max_calls_per_client = 1).await;
+    let _place = relay(&app, PLACE, RESERVE).await?;
+
+    tokio::select! {
+        answered = burst(&app, 3) => panic!("{answered:?}"),
+        () = warnings.wait_for(STALLED) => assert_eq!(warnings.count(STALLED), 1),
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn publishes_that_wait_for_an_own_subscription_cause_a_warning() -> Result<(), Error> {
+    let warnings = Warnings::record();
+    let (_node, client) = embedded(|_| {}).await;
+    let _unread = client.subscription("raw").policy(Policy::Block).subscribe().await?;
+
+    let flood = async {
+        loop {
+            client.publish("raw", [0; 32 << 10]).await?;
+        }
+    };
+    tokio::select! {
+        failed = flood => failed,
+        () = warnings.wait_for(HELD_UP) => Ok(()),
+    }
+}
