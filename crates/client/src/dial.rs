@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sinew_connection::{CLOSE_TIMEOUT, End, Greeting, Handler};
+use sinew_connection::{CLOSE_TIMEOUT, End, Greeting, Handler, clock};
 use sinew_link::{Address, Dialer, LinkError, LinkReader, LinkWriter};
 use sinew_wire::{
     Control, Frame, FrameKind, Hello, PROTOCOL_VERSION, PeerId, Refusal, SecretLogin, Welcome, encode_control,
@@ -52,14 +52,14 @@ pub(crate) async fn establish(connector: &Connector, server: &Address) -> Result
         secret = Some(timeout(connector.limit, login.current()).await.map_err(too_late)??);
     }
 
-    let (begun, timed_out) = (Instant::now(), |limit| ConnectError::Timeout { server: server.clone(), limit });
+    let (begun, timed_out) = (clock::now(), |limit| ConnectError::Timeout { server: server.clone(), limit });
     let link =
         timeout(connector.limit, connector.dialer.dial(server)).await.map_err(|_| timed_out(connector.limit))??;
     let is_embedded = matches!(server, Address::Memory(_));
     let greeting = Greeting::new(link, if is_embedded { connector.limit.max(EMBEDDED_JOIN) } else { connector.limit });
     let limit = greeting.timeout();
     let greeted =
-        timeout(limit.saturating_sub(begun.elapsed()), greet(connector, server.clone(), greeting, secret)).await;
+        timeout(limit.saturating_sub(clock::since(begun)), greet(connector, server.clone(), greeting, secret)).await;
     greeted.map_err(|_| timed_out(limit))?
 }
 
@@ -75,9 +75,9 @@ async fn greet(
         return Err(ConnectError::UntrustedNode { server, realm: hello.realm.clone(), problem });
     }
 
-    let started = Instant::now();
+    let started = clock::now();
     let mut answer = exchange(&mut greeting, &server, &Control::Hello(hello.clone())).await?;
-    let round_trip = started.elapsed();
+    let round_trip = clock::since(started);
 
     if let Some((login, secret)) = login.as_ref().zip(secret) {
         let takes_logins = matches!(answer, Control::LoginWanted { .. });
@@ -184,9 +184,9 @@ pub(crate) fn writer_end(written: Result<(), LinkError>) -> End {
 /// Lets the writer finish and discards incoming frames meanwhile: closing a link with unread data can lose the last
 /// write.
 pub(crate) async fn hang_up(connection: &mut sinew_connection::Connection) {
-    let begun = Instant::now();
+    let begun = clock::now();
     connection.read_to_end(&mut Discard, CLOSE_TIMEOUT).await;
-    connection.close(CLOSE_TIMEOUT.saturating_sub(begun.elapsed())).await;
+    connection.close(CLOSE_TIMEOUT.saturating_sub(clock::since(begun))).await;
 }
 
 struct Discard;

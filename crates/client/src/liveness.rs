@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use sinew_connection::Liveness;
+use sinew_connection::{Liveness, clock};
 use sinew_link::{LinkReader, Signs};
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep_until};
@@ -112,7 +112,7 @@ impl NodeMonitor {
     pub(crate) fn new(reader: &LinkReader, activity: Arc<WriteActivity>) -> Self {
         let mut liveness = Liveness::default();
         liveness.enable_probe(reader, None);
-        Self { signs: reader.signs(), activity, liveness, asked: None, next_check: Instant::now() }
+        Self { signs: reader.signs(), activity, liveness, asked: None, next_check: clock::now() }
     }
 
     /// Whether a probe is unanswered.
@@ -171,7 +171,7 @@ impl NodeMonitor {
         if is_closed {
             return LivenessEvent::Gone;
         }
-        let now = Instant::now();
+        let now = clock::now();
         self.next_check = now + CHECK_INTERVAL;
         self.liveness.set_probing(true);
         LivenessEvent::Silent(self.silence(now))

@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use sinew_connection::clock;
 use sinew_wire::round_trip::patience;
 use sinew_wire::{Control, Goodbye, PeerId, Refusal, encode_control};
 
@@ -84,7 +85,7 @@ impl<'a> Standby<'a> {
         let Some(search) = &mut self.search else { return std::future::pending().await };
         let found = search.found().await;
         self.search = None;
-        self.next = Some(Instant::now() + PAUSE.mul_f64(1.0 + rand::random::<f64>()));
+        self.next = Some(clock::now() + PAUSE.mul_f64(1.0 + rand::random::<f64>()));
         self.found = found.ok();
         self.same_since = None;
     }

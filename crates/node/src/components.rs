@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
 
+use sinew_connection::clock;
 use sinew_core::Budget;
 use sinew_link::{Address, Identity, Listener};
 use sinew_observe::{
@@ -119,7 +119,7 @@ impl Components {
             protocol_addresses: protocols.addresses(),
             console,
             epoch: wall_clock_ms(),
-            started: Instant::now(),
+            started: clock::now(),
             metrics: metrics.clone(),
             usage,
             health: health.clone(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 use sinew_access::Permit;
+use sinew_connection::clock;
 use sinew_observe::{Route, Views};
 use sinew_peers::pool::Closed;
 use sinew_peers::{LostPeer, Path, PeerInfo};
@@ -60,7 +61,7 @@ fn node(handles: &Handles) -> Value {
         "protocols": handles.protocol_addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "console": handles.console,
         "mesh": handles.realm.others.as_ref().map(overlay),
-        "uptime_seconds": handles.started.elapsed().as_secs(),
+        "uptime_seconds": clock::since(handles.started).as_secs(),
         "clients": handles.gateway.client_count(),
         "subscriptions": metrics.subscriptions.get(),
         "retained_values": handles.pubsub.retained_values(),

@@ -1,7 +1,7 @@
 use std::collections::VecDeque;
-use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
+use sinew_connection::clock;
 use sinew_core::Overrun;
 
 use crate::calls::window::CallWindow;
@@ -79,7 +79,7 @@ impl Inflow {
             self.block = BytesMut::new();
         }
         // The part fitted the window, so its length fits a `u32`.
-        let credit = self.window.consume(bytes.len() as u32, Instant::now);
+        let credit = self.window.consume(bytes.len() as u32, clock::now);
         Some(Taken { bytes, ends_item, credit })
     }
 

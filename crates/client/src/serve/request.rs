@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
+use sinew_connection::clock;
 use sinew_wire::call::Flags;
 use sinew_wire::{Headers, PeerId, TRACEPARENT, encode_call_header};
 use tokio::sync::{mpsc, oneshot};
@@ -121,7 +122,7 @@ impl Request {
 
     /// Time until [`Request::deadline`].
     pub fn time_left(&self) -> Duration {
-        self.deadline().saturating_duration_since(Instant::now())
+        self.deadline().saturating_duration_since(clock::now())
     }
 
     /// Whether the caller asked for a stream of items.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_wire::stream::{ConsumerRef, Operation, Page, Pull, Request};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
@@ -101,7 +102,7 @@ impl Lease {
     }
 
     fn hold(&self, unread: Unread, page: &Page, time: Duration) -> Arrival {
-        let at = Instant::now();
+        let at = clock::now();
         let arrival = Arrival {
             at,
             ack_wait: Duration::from_millis(page.ack_wait_ms),
@@ -117,7 +118,7 @@ impl Lease {
     pub(super) fn pop(&self) -> Option<StoredMessage> {
         let mut held = self.held.lock();
         // The task is late if the process was suspended. And a node redelivers the messages of a lost link.
-        if held.until.is_some_and(|until| Instant::now() < until) && held.lost_links == self.lost_links() {
+        if held.until.is_some_and(|until| clock::now() < until) && held.lost_links == self.lost_links() {
             return held.unread.pop();
         }
 
@@ -148,7 +149,7 @@ impl Lease {
     /// It needs no room, because the node limits the messages that a worker holds.
     pub(super) fn write(&self, operation: Operation) -> Receipt {
         let shared = self.client.shared();
-        shared.with(|state| shared.write(state, |writes| writes.push(operation, None, false, Instant::now())))
+        shared.with(|state| shared.write(state, |writes| writes.push(operation, None, false, clock::now())))
     }
 
     fn lost_links(&self) -> u64 {
@@ -166,11 +167,11 @@ impl Drop for Lease {
 }
 
 async fn fetch(shared: &Shared, pull: &Request) -> Result<(Unread, Page), StreamError> {
-    let asked = Instant::now();
+    let asked = clock::now();
     let (unread, page) = ask(shared, pull).await?;
 
     // After a long wait, nobody knows how long the answer was under way. Repeating a pull renews its messages.
-    if !unread.is_empty() && asked.elapsed() > Duration::from_millis(page.ack_wait_ms) / 4 {
+    if !unread.is_empty() && clock::since(asked) > Duration::from_millis(page.ack_wait_ms) / 4 {
         return ask(shared, pull).await;
     }
     Ok((unread, page))

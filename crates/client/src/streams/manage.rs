@@ -1,7 +1,8 @@
 //! Creates and lists streams.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use sinew_connection::clock;
 use sinew_topic::validate_topic;
 use sinew_wire::Features;
 use sinew_wire::entry::{Entry, EntryLimits};
@@ -263,7 +264,7 @@ impl Client {
         if let Some(append) = operation.append() {
             validate_topic(&append.topic).map_err(PublishError::from)?;
         }
-        self.shared().write_when_room(|writes| writes.push(operation, entry.as_ref(), false, Instant::now())).await
+        self.shared().write_when_room(|writes| writes.push(operation, entry.as_ref(), false, clock::now())).await
     }
 
     /// How many listings and reads have started from a replica that no leader had confirmed, or from a copy that lags,

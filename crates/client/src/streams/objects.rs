@@ -12,6 +12,7 @@ use rand::distr::{Alphanumeric, SampleString};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use sinew_connection::clock;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
     Append, Operation, Put, Rejection, Rollup, Start, StreamConfig, StreamDefinition, StreamRules, WhenFull,
@@ -228,7 +229,7 @@ impl Objects {
             hash.update(&chunk);
             (info.size, info.chunks) = (info.size + chunk.len() as u64, info.chunks + 1);
 
-            let sent = Instant::now();
+            let sent = clock::now();
             if receipts.is_empty() && quick < 2 {
                 // Only a chunk that is alone can be sent again without changing the order.
                 self.at_rate(|| publisher.send_durable(&chunk)).await?;
@@ -413,5 +414,5 @@ debug_fields!(Objects, bucket);
 
 /// The receipts in a row that were not [`SLOW`]. As many chunks may be open.
 fn count_quick(before: usize, sent: Instant) -> usize {
-    if sent.elapsed() < SLOW { MAX_OPEN.min(before + 1) } else { 0 }
+    if clock::since(sent) < SLOW { MAX_OPEN.min(before + 1) } else { 0 }
 }

@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use sinew_connection::clock;
 use sinew_wire::stream::Response;
 use tokio::sync::mpsc;
 
@@ -49,9 +50,9 @@ pub(super) fn channel(count: u8) -> (PageSender, Pages) {
 impl Pages {
     /// The next page, or `None` if no more will come. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<(Response, Bytes)> {
-        self.awaited.get_or_insert_with(Instant::now);
+        self.awaited.get_or_insert_with(clock::now);
         let page = self.responses.recv().await?;
-        self.begun.get_or_insert_with(Instant::now);
+        self.begun.get_or_insert_with(clock::now);
         self.left -= 1;
         Some(page)
     }
@@ -60,7 +61,7 @@ impl Pages {
     pub(super) fn next_count(&self) -> u8 {
         match self.awaited.zip(self.begun) {
             Some((awaited, begun)) if begun - awaited >= FAR => {
-                let fitting = f64::from(self.count - 1) * REQUEST_TIME.div_duration_f64(begun.elapsed());
+                let fitting = f64::from(self.count - 1) * REQUEST_TIME.div_duration_f64(clock::since(begun));
                 (fitting as u8).clamp(PAGES, MAX_PAGES)
             }
             _ => PAGES,

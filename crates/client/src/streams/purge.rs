@@ -1,9 +1,9 @@
 //! Removes messages from a stream.
 
 use std::ops::RangeInclusive;
-use std::time::Instant;
 
 use futures::future::BoxFuture;
+use sinew_connection::clock;
 use sinew_wire::stream::{self as wire, Operation, Response, Scope, StreamInfo};
 use tokio::sync::oneshot;
 
@@ -112,7 +112,7 @@ impl Client {
             let step = operation(wire::Purge { scope: scope.clone(), from, through, limit: limit - removed });
             check_size(&step)?;
             let (sender, response) = oneshot::channel();
-            self.shared().write_when_room(|writes| writes.push_asking(step, sender, Instant::now())).await?.await?;
+            self.shared().write_when_room(|writes| writes.push_asking(step, sender, clock::now())).await?.await?;
             let Ok(Response::Purged { messages, next }) = response.await else { return Err(StreamError::Protocol) };
             removed = removed.saturating_add(messages);
             match next {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::OptionFuture;
 use futures::stream::{self, BoxStream, StreamExt};
+use sinew_connection::clock;
 use sinew_wire::stream::{Fetch, Request, Scope, Start, StreamInfo, Which};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -258,7 +259,7 @@ impl Reader {
 
     /// Makes sure that the next page is on its way. `previous` has brought the current one.
     fn read_ahead(&mut self, previous: Option<Requested>) {
-        let is_quick = self.page_begun.replace(Instant::now()).is_some_and(|begun| begun.elapsed() < QUICK_PAGE);
+        let is_quick = self.page_begun.replace(clock::now()).is_some_and(|begun| clock::since(begun) < QUICK_PAGE);
         let count = if let Some(Requested::Pages(pages)) = &previous { pages.next_count() } else { PAGES };
         self.request = match previous {
             Some(Requested::Pages(pages)) if !pages.are_taken() => Some(pages),

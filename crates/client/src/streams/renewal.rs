@@ -1,8 +1,9 @@
 //! Keeps a worker's leases: through a long job, a reconnect and an outage.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use sinew_connection::clock;
 use sinew_wire::stream::{Operation, Rejection, Response, Verdict};
 use tokio::sync::oneshot;
 
@@ -34,7 +35,7 @@ impl Lease {
         let (sender, response) = oneshot::channel();
         let shared = self.client.shared();
         let receipt =
-            shared.with(|state| shared.write(state, |writes| writes.push_asking(renewal, sender, Instant::now())));
+            shared.with(|state| shared.write(state, |writes| writes.push_asking(renewal, sender, clock::now())));
 
         async move {
             match receipt.await {
@@ -55,7 +56,7 @@ impl Shared {
         self.with(|state| {
             for (worker, consumer) in state.streams.workers.clone() {
                 let nothing = Operation::Ack { consumer, worker, verdict: Verdict::Progress, ranges: Vec::new() };
-                drop(self.write(state, |writes| writes.push(nothing, None, false, Instant::now())));
+                drop(self.write(state, |writes| writes.push(nothing, None, false, clock::now())));
             }
         });
     }

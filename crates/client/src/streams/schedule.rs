@@ -1,9 +1,10 @@
 //! Schedules, by which the store adds jobs itself.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
+use sinew_connection::clock;
 use sinew_wire::stream::{
     BadSchedule, Operation, Rejection, Request, Response, Schedule, ScheduleInfo, SchedulePage, Timing, job_topic,
 };
@@ -96,7 +97,7 @@ impl Stream {
 
         let (sender, response) = oneshot::channel();
         let shared = self.client.shared();
-        shared.write_when_room(|writes| writes.push_asking(operation, sender, Instant::now())).await?.await?;
+        shared.write_when_room(|writes| writes.push_asking(operation, sender, clock::now())).await?.await?;
         match response.await {
             Ok(Response::Purged { messages, .. }) => Ok(messages > 0),
             _ => Err(StreamError::Protocol),

@@ -1,10 +1,10 @@
 //! The open stream requests of a client.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
+use sinew_connection::clock;
 use sinew_link::Signs;
 use sinew_wire::Features;
 use sinew_wire::stream::{ConsumerRef, Rejection, Request, Response};
@@ -75,7 +75,7 @@ impl StreamTable {
         self.signs = None;
         self.lost_links += 1;
         self.reads.clear();
-        self.writes.on_disconnect(Instant::now());
+        self.writes.on_disconnect(clock::now());
     }
 
     /// Whether requests are open, and another link could take over without causing redeliveries.
@@ -147,7 +147,7 @@ impl StreamTable {
         }
 
         if id & WRITE_ID != 0 {
-            self.writes.on_response(id & !WRITE_ID, response, Instant::now());
+            self.writes.on_response(id & !WRITE_ID, response, clock::now());
             self.update_due();
             self.signals.ended.notify_waiters();
             return;

@@ -1,8 +1,7 @@
 //! Several writes of which all take effect, or none.
 
-use std::time::Instant;
-
 use bytes::BytesMut;
+use sinew_connection::clock;
 use sinew_wire::Limit;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{self as wire, Conditions, ConsumerRef, MAX_REQUEST_HEAD, Operation, Part, Response};
@@ -161,7 +160,7 @@ impl Transaction {
 
         let (asking, response) = oneshot::channel();
         let queued = shared.write_when_room(|writes| {
-            let receipt = writes.push_asking(Operation::Commit(transaction), asking, Instant::now());
+            let receipt = writes.push_asking(Operation::Commit(transaction), asking, clock::now());
             writes.attach(entries);
             receipt
         });

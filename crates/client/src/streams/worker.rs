@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures::{FutureExt, Stream};
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_wire::stream::{
     ConsumerConfig, ConsumerRef, JobInfo, JobPage, JobQuery, JobState, Operation, OrderBy, Rejection, Request,
     Response, Start, Verdict, bounded_error,
@@ -130,7 +131,7 @@ impl Consumer {
             request: None,
             resolving: None,
             returned: None,
-            page_at: Instant::now(),
+            page_at: clock::now(),
             handed_out: 0,
             lateness: Duration::ZERO,
             ack_wait: Duration::ZERO,
@@ -307,9 +308,9 @@ impl Worker {
         }
 
         let arrival = answer?;
-        self.page_at = Instant::now();
+        self.page_at = clock::now();
         self.handed_out = 0;
-        self.lateness = arrival.at.elapsed();
+        self.lateness = clock::since(arrival.at);
         self.ack_wait = arrival.ack_wait;
         self.is_suspect = arrival.is_suspect;
 
@@ -341,7 +342,7 @@ impl Worker {
         }
         self.returned = None;
 
-        let growth = PREFETCH_TIME.div_duration_f64(self.page_at.elapsed()).min(4.0);
+        let growth = PREFETCH_TIME.div_duration_f64(clock::since(self.page_at)).min(4.0);
         let is_single = self.max_deliveries == 1 || self.single_pulls > 0;
         let limit = if is_single { 1 } else { self.consumer.prefetch };
         let max = ((f64::from(self.handed_out) * growth) as u32).clamp(1, limit);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use futures::FutureExt;
+use sinew_connection::clock;
 use sinew_wire::Features;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
@@ -216,7 +217,7 @@ impl Writes {
         }
 
         let ack = Operation::verdict(consumer.clone(), worker, attempt, verdict, vec![(seq, seq)]);
-        let receipt = self.push(ack, None, true, Instant::now());
+        let receipt = self.push(ack, None, true, clock::now());
         self.pace = pace;
         receipt
     }

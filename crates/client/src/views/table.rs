@@ -1,8 +1,8 @@
 //! The views of a client, by the numbers that they have at the node.
 
 use std::sync::Arc;
-use std::time::Instant;
 
+use sinew_connection::clock;
 use sinew_wire::view::ViewEvent;
 use sinew_wire::{Control, Features, Refusal};
 
@@ -15,7 +15,7 @@ impl Shared {
     /// Fails if the node breaks the protocol.
     pub(crate) fn on_view_events(&self, number: u32, events: Vec<ViewEvent>) -> Result<(), String> {
         let Some(view) = self.state.lock().views.get(&number).cloned() else { return Ok(()) };
-        let now = Instant::now();
+        let now = clock::now();
 
         let has_ended = view.update(|copy| {
             copy.entries.expire(now);
@@ -36,7 +36,7 @@ impl Shared {
         self.with(|state| {
             let Some(view) = state.views.remove(&number) else { return };
             if matches!(refusal, Refusal::Unavailable(_)) {
-                view.update(|copy| copy.suspend(Instant::now()));
+                view.update(|copy| copy.suspend(clock::now()));
                 state.add_view(&view);
             } else {
                 view.update(|copy| copy.end(WatchError::Refused(refusal)));

@@ -73,7 +73,7 @@ impl UsageMeter {
     /// Outside of a tokio runtime, and in one without a time driver.
     pub fn start(allowance: Allowance) -> Self {
         let runtime = Handle::current().metrics();
-        let (now, totals) = (Instant::now(), Totals::read(&runtime));
+        let (now, totals) = (runtime_now(), Totals::read(&runtime));
         let inner = Arc::new(Inner { runtime, allowance, history: Mutex::new(History::new(now, totals)) });
         tokio::spawn(probe(Arc::downgrade(&inner)));
         Self(inner)
@@ -87,7 +87,7 @@ impl UsageMeter {
     /// The usage over the last ten seconds.
     pub fn now(&self) -> Usage {
         let Inner { runtime, allowance, history } = &*self.0;
-        let (now, totals) = (Instant::now(), Totals::read(runtime));
+        let (now, totals) = (runtime_now(), Totals::read(runtime));
         let Averages { cpu, cpu_wait, busy, wait } = history.lock().span(SHORT, now, totals);
         let thousandths = |share: f64| (share * 1000.0).round() as u64;
         Usage {
@@ -105,11 +105,16 @@ impl UsageMeter {
 /// Sleeps repeatedly and records how late it wakes. It waits for a worker just like a task woken by a socket.
 async fn probe(meter: Weak<Inner>) {
     loop {
-        let Some(due) = meter.upgrade().map(|inner| inner.history.lock().schedule(Instant::now())) else { return };
+        let Some(due) = meter.upgrade().map(|inner| inner.history.lock().schedule(runtime_now())) else { return };
         tokio::time::sleep_until(due.into()).await;
         let Some(inner) = meter.upgrade() else { return };
-        inner.history.lock().record(Instant::now(), || Totals::read(&inner.runtime));
+        inner.history.lock().record(runtime_now(), || Totals::read(&inner.runtime));
     }
+}
+
+/// The time by the runtime's clock, which a test can pause.
+fn runtime_now() -> Instant {
+    tokio::time::Instant::now().into_std()
 }
 
 /// Time used since the start.
@@ -223,7 +228,7 @@ impl Collector for UsageMeter {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let Inner { runtime, allowance, history } = &*self.0;
         let totals = Totals::read(runtime);
-        let wait = history.lock().span(LONG, Instant::now(), totals).wait;
+        let wait = history.lock().span(LONG, runtime_now(), totals).wait;
         let mut add = |name, help, unit: Option<Unit>, figure: &dyn EncodeMetric| {
             figure.encode(encoder.encode_descriptor(name, help, unit.as_ref(), figure.metric_type())?)
         };

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_access::Permit;
+use sinew_connection::clock;
 use sinew_live::frame::{MAX_SERVICES, MAX_TOPICS, Service, Topic};
 use sinew_live::{Aggregate, Local};
 use sinew_observe::{Beats, wall_clock_ms};
@@ -90,7 +91,7 @@ impl ViewTask {
                 }
                 _ = frames.tick() => {
                     let viewers = *count.borrow();
-                    if view.is_over(viewers, Instant::now()) {
+                    if view.is_over(viewers, clock::now()) {
                         break;
                     }
                     view = self.frame(view).await;
@@ -105,7 +106,7 @@ impl ViewTask {
     async fn frame(&self, mut view: ActiveView) -> ActiveView {
         let handles = Arc::clone(&self.handles);
         let work = move || {
-            let now = Instant::now();
+            let now = clock::now();
             view.sync_members(&handles, now);
             let local = view.local(&handles, handles.viewers.count());
             let frame = view.aggregate.frame(&local, now, wall_clock_ms());
@@ -123,7 +124,7 @@ impl ViewTask {
 
 impl ActiveView {
     fn open(handles: &Handles) -> Self {
-        let now = Instant::now();
+        let now = clock::now();
         let tap = |pattern| handles.pubsub.tap(Pattern::parse(pattern).expect("a valid pattern"), INTAKE, now);
         Self {
             tap: tap("$live.>"),
@@ -137,7 +138,7 @@ impl ActiveView {
     }
 
     fn read_reports(&mut self) {
-        let now = Instant::now();
+        let now = clock::now();
         let Self { tap, inventories, aggregate, malformed, .. } = self;
         // The queue's drop count is not needed: the aggregate detects losses from sequence numbers.
         for tap in [tap, inventories] {

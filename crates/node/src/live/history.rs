@@ -1,8 +1,9 @@
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use sinew_connection::clock;
 use sinew_live::MAX_NODES;
 use sinew_live::history::RealmHistory;
 use sinew_observe::{View, wall_clock_ms};
@@ -28,11 +29,11 @@ async fn collect_history(handles: &Handles) -> Value {
     let mut missing: HashSet<_> = peers.map(|peer| peer.info.peer).chain([handles.node]).collect();
     let (mut sum, wall_ms) = (RealmHistory::default(), wall_clock_ms());
     let pattern = Pattern::parse(History::TOPIC).expect("a valid pattern");
-    let mut tap = handles.pubsub.tap(pattern, MAX_NODES, Instant::now());
+    let mut tap = handles.pubsub.tap(pattern, MAX_NODES, clock::now());
     let collect = async {
         while !missing.is_empty() {
             tap.ready().await;
-            tap.take(Instant::now(), |report| {
+            tap.take(clock::now(), |report| {
                 if let Ok(history) = History::decode(&report.payload)
                     && missing.remove(&report.from)
                 {

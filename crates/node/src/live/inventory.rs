@@ -1,5 +1,6 @@
 use std::cmp::Reverse;
 
+use sinew_connection::clock;
 use sinew_peers::ClientInfo;
 use sinew_pubsub::TopicInfo;
 use sinew_replica::ReplicaStatus;
@@ -65,7 +66,7 @@ fn clients(mut clients: Vec<ClientInfo>) -> Vec<Client> {
         name: client.name,
         transport: client.transport.to_owned(),
         remote: client.remote,
-        connected_s: client.since.elapsed().as_secs(),
+        connected_s: clock::since(client.since).as_secs(),
         subscriptions: client.subscriptions as u64,
         queued: client.queued as u64,
         missed: client.missed,

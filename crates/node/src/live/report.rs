@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
 use sinew_live::history::Recorder;
 use sinew_live::{Batcher, Routed};
 use sinew_observe::{Beats, Recorded, next_tick};
@@ -32,7 +33,7 @@ struct Schedule {
 
 impl Schedule {
     fn new(topic: &str, interval: Duration) -> Self {
-        Self { topic: Topic::parse(topic).expect("a valid topic"), interval, next: Instant::now() }
+        Self { topic: Topic::parse(topic).expect("a valid topic"), interval, next: clock::now() }
     }
 
     /// The topic, if a report is to be sent now.
@@ -84,12 +85,12 @@ impl ReportTask {
     }
 
     pub(super) async fn run(mut self, mut left: watch::Receiver<bool>, mut beats: Beats) {
-        let mut due = Instant::now();
+        let mut due = clock::now();
         loop {
             tokio::select! {
                 () = sleep_until(due.into()) => {
                     self.tick().await;
-                    due = next_tick(self.pause(), Instant::now());
+                    due = next_tick(self.pause(), clock::now());
                 }
                 leaves = drain_started(&mut left), if !self.leaving => {
                     if !leaves {
@@ -112,7 +113,7 @@ impl ReportTask {
 
     /// Records the history, and publishes the reports that are due and have a subscriber.
     async fn tick(&mut self) {
-        let (handles, now) = (&self.handles, Instant::now());
+        let (handles, now) = (&self.handles, clock::now());
         self.recorder.advance(now - handles.started, || (handles.totals(), handles.metrics.call_seconds.buckets()));
         if let Some(topic) = self.history.due(handles, now) {
             let mut history = self.recorder.history();
@@ -170,7 +171,7 @@ impl ReportTask {
     }
 
     fn send(&mut self, topic: &Topic, headers: &[u8], payload: &[u8]) {
-        if let Err(refusal) = self.announcer.publish_with(topic, headers, payload, Instant::now()) {
+        if let Err(refusal) = self.announcer.publish_with(topic, headers, payload, clock::now()) {
             self.handles.metrics.live_lost.inc();
             debug!(%topic, %refusal, "a live view report was dropped");
         }

@@ -1,3 +1,4 @@
+use sinew_connection::clock;
 use sinew_observe::{Scope, resident_bytes};
 use sinew_peers::{ClientInfo, PeerInfo, SlowSubscription};
 use sinew_wire::live::{LinkState, MAX_LIST, MAX_SLOW, Queue, Slow, State, Totals};
@@ -17,7 +18,7 @@ impl Handles {
         };
         State {
             epoch: self.epoch,
-            uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            uptime_ms: u64::try_from(clock::since(self.started).as_millis()).unwrap_or(u64::MAX),
             region: self.region.clone(),
             leaving: false,
             ready: report.ok,

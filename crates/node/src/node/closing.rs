@@ -1,8 +1,9 @@
 //! The orderly end of a node.
 
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use sinew_connection::clock;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
@@ -116,7 +117,7 @@ impl Node {
     }
 
     async fn close_with(mut self, limits: Limits, port_release: Duration) -> Closed {
-        let begun = Instant::now();
+        let begun = clock::now();
 
         // First, so that `sinew check` does not take a script that is ending for a node that is not ready.
         if let Some(socket) = self.admin_socket.take() {
@@ -132,15 +133,15 @@ impl Node {
         let ports = std::mem::take(&mut self.fixed_udp_ports);
         drop(self);
         let _still_bound =
-            timeout(port_release.min(limits.longest.saturating_sub(begun.elapsed())), released(&ports)).await;
+            timeout(port_release.min(limits.longest.saturating_sub(clock::since(begun))), released(&ports)).await;
         closed
     }
 
     async fn wind_down(&self, limits: Limits) -> Closed {
-        let begun = Instant::now();
+        let begun = clock::now();
         let budget = DrainBudget::new(limits.usual, begun);
-        let left = |step| budget.left(step, Instant::now());
-        let longest_left = || limits.longest.saturating_sub(begun.elapsed());
+        let left = |step| budget.left(step, clock::now());
+        let longest_left = || limits.longest.saturating_sub(clock::since(begun));
 
         let closing = self.handles.realm.begin_closing();
         self.serving.fail("draining");
@@ -205,7 +206,7 @@ impl Node {
 
     /// Waits for the store for up to `usual`, and for up to `longest` while other nodes may still answer for it.
     async fn flush_store(&self, usual: Duration, longest: Duration) {
-        let begun = Instant::now();
+        let begun = clock::now();
         let is_promising = || {
             self.handles.realm.others.as_ref().is_some_and(|others| {
                 let knows_streams = !self.handles.pubsub.intake().is_in_doubt();
@@ -216,7 +217,7 @@ impl Node {
         let mut flush = pin!(self.handles.streams.flush());
         let mut wait = usual;
         while timeout(wait, &mut flush).await.is_err() {
-            if begun.elapsed() >= longest || !is_promising() {
+            if clock::since(begun) >= longest || !is_promising() {
                 return warn!("the drain timed out with unacknowledged messages still waiting for the store");
             }
             wait = POLL_INTERVAL;

@@ -9,9 +9,10 @@ mod repair;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_observe::{Counter, Readings};
 use sinew_peers::Mesh;
 use sinew_pubsub::{PubSub, RetainedStats};
@@ -75,7 +76,7 @@ impl RetainedValues {
 
     /// Queues the last copies of a drain, and waits up to `limit` until a member that stays has the recent updates.
     pub(crate) async fn hand_over(&self, mesh: Option<&Mesh>, limit: Duration) {
-        self.pubsub.hand_over_retained(Instant::now());
+        self.pubsub.hand_over_retained(clock::now());
 
         // A realm that has just become small may still have nodes that wait, and these must not wait for each other.
         if let Some(mesh) = mesh.filter(|mesh| mesh.is_large() || self.pubsub.retained_to_hand_over() > 0) {
@@ -120,7 +121,7 @@ impl RetainedValues {
         );
         let pubsub = self.pubsub.clone();
         let help = "1 while this node has been catching up on the retained values for 3 s or longer";
-        readings.gauge("retained_catching_up", help, move || pubsub.is_catching_up_on_retained(Instant::now()).into());
+        readings.gauge("retained_catching_up", help, move || pubsub.is_catching_up_on_retained(clock::now()).into());
 
         let was_damaged = self.saver.as_ref().is_some_and(|saver| saver.file.lock().was_damaged);
         let help = "1 if the file of retained values was damaged at the start";
@@ -182,7 +183,7 @@ async fn sweep(pubsub: PubSub) {
         tokio::time::sleep(SWEEP).await;
         if pubsub.retained_stats().record_bytes > 0 {
             let pubsub = pubsub.clone();
-            let _ended_with_the_runtime = spawn_blocking(move || pubsub.sweep_retained(Instant::now())).await;
+            let _ended_with_the_runtime = spawn_blocking(move || pubsub.sweep_retained(clock::now())).await;
         }
         let RetainedStats { values, bytes, refused, .. } = pubsub.retained_stats();
         if refused > logged {

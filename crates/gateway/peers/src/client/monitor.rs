@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use sinew_connection::Outgoing;
+use sinew_connection::{Outgoing, clock};
 use sinew_link::Signs;
 use sinew_wire::Control;
 use tokio::sync::{Notify, Semaphore};
@@ -139,7 +139,7 @@ impl Monitor {
     /// Starts monitoring a client. Needs a tokio runtime.
     pub(crate) fn register(&self, outgoing: Arc<Outgoing>, signs: Signs) -> Registration {
         let known = LastCheck {
-            liveness: ClientLiveness::new(Instant::now()),
+            liveness: ClientLiveness::new(clock::now()),
             writes: 0,
             bytes: 0,
             room: 0,
@@ -176,7 +176,7 @@ impl Monitor {
     /// Probes the ports of the QUIC clients that have been silent longest. Returns whether any is dead; its session
     /// then ends soon.
     pub(crate) async fn find_dead(&self) -> bool {
-        let called = Instant::now();
+        let called = clock::now();
         let mut searched = self.searched.lock().await;
         if let Some(last) = *searched {
             if last.begun >= called {
@@ -184,14 +184,14 @@ impl Monitor {
             }
             tokio::time::sleep_until((last.begun + SEARCH_PAUSE).into()).await;
         }
-        let begun = Instant::now();
+        let begun = clock::now();
         let mut asked = JoinSet::new();
         for client in self.shared.most_silent(begun) {
             let probes = Arc::clone(&self.shared.probes);
             asked.spawn(async move {
                 let _permit = probes.acquire().await;
                 // Consume earlier signs of life first, or they would contradict the probe.
-                client.check(&probes, Instant::now());
+                client.check(&probes, clock::now());
                 client.probe_port().await
             });
         }
@@ -411,7 +411,7 @@ async fn run(shared: Arc<Shared>) {
                 }
             }
             _ = checks.tick() => {
-                let now = Instant::now();
+                let now = clock::now();
                 let active = std::mem::take(&mut *shared.active.lock());
                 for portion in active.chunks(PORTION) {
                     portion.iter().for_each(|client| client.check(&shared.probes, now));

@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hashbrown::HashMap;
-use sinew_connection::{End, Outgoing, TIME_SLICE};
+use sinew_connection::{End, Outgoing, TIME_SLICE, clock};
 use sinew_core::Interval;
 use sinew_pubsub::{ClientState, Origin, Subscription, SubscriptionSpec};
 use sinew_topic::Pattern;
@@ -60,7 +60,7 @@ impl Subscriptions {
             if previous.session < self.client.session
                 && let Some(subscription) = previous.subscriptions.lock().remove(&number)
             {
-                self.context.pubsub.suspend(&subscription, &self.origin, Instant::now());
+                self.context.pubsub.suspend(&subscription, &self.origin, clock::now());
             }
         }
     }
@@ -138,7 +138,7 @@ impl Subscriptions {
 
     /// Ends all subscriptions, or suspends them if the client may come back and ask what it has missed.
     pub(super) async fn end(&mut self, suspend: bool) {
-        let mut begun = Instant::now();
+        let mut begun = clock::now();
         for number in std::mem::take(&mut self.active).into_keys() {
             match self.client.subscriptions.lock().remove(&number) {
                 Some(subscription) if suspend => self.context.pubsub.suspend(&subscription, &self.origin, begun),
@@ -146,9 +146,9 @@ impl Subscriptions {
                 None => {}
             }
             // A thousand full queues take long to empty.
-            if begun.elapsed() >= TIME_SLICE {
+            if clock::since(begun) >= TIME_SLICE {
                 tokio::task::yield_now().await;
-                begun = Instant::now();
+                begun = clock::now();
             }
         }
     }

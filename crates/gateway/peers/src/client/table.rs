@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::Permit;
+use sinew_connection::clock;
 use sinew_pubsub::{Lagging, Subscription};
 use sinew_topic::Pattern;
 use sinew_wire::{PeerId, Refusal};
@@ -107,7 +108,7 @@ impl Client {
         endpoint: Endpoint,
         admission: Admission,
     ) -> Arc<Self> {
-        let (since, subscriptions, listing) = (Instant::now(), Mutex::default(), Listing::default());
+        let (since, subscriptions, listing) = (clock::now(), Mutex::default(), Listing::default());
         let dismissed = CancellationToken::new();
         Arc::new(Self {
             session,
@@ -233,9 +234,8 @@ impl ClientInfo {
     pub fn set_shared_queue(&mut self, subscriptions: &[Arc<Subscription>], queue: Lagging) {
         (self.subscriptions, self.queued, self.missed) = (subscriptions.len(), queue.queued, queue.missed);
         (self.busiest, self.patterns) = (busiest(subscriptions), patterns(subscriptions));
-        self.slow.extend(
-            self.busiest.as_ref().and_then(|(pattern, _)| SlowSubscription::of(pattern, queue, Instant::now())),
-        );
+        self.slow
+            .extend(self.busiest.as_ref().and_then(|(pattern, _)| SlowSubscription::of(pattern, queue, clock::now())));
     }
 }
 
@@ -348,7 +348,7 @@ impl ClientTable {
     }
 
     pub(crate) fn list(&self) -> Vec<ClientInfo> {
-        let now = Instant::now();
+        let now = clock::now();
         let mut clients = Vec::with_capacity(self.count());
         for stripe in &self.stripes {
             // Copied, so that the stripe is not locked while subscriptions are read.

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::{Permissions, Permit};
-use sinew_connection::{Outgoing, Source, WriteBatch, sleep_until};
+use sinew_connection::{Outgoing, Source, WriteBatch, clock, sleep_until};
 use sinew_core::{Completeness, Progress};
 use sinew_pubsub::RetainedView;
 use sinew_services::find::PresenceView;
@@ -103,7 +103,7 @@ impl View {
             }
             ViewSource::Retained(pattern) => {
                 let pattern = Pattern::parse(pattern).map_err(|error| Refusal::InvalidName(error.to_string()))?;
-                Ok(Self::Retained(Box::new(context.pubsub.retained_view(permit, &pattern, Instant::now())?)))
+                Ok(Self::Retained(Box::new(context.pubsub.retained_view(permit, &pattern, clock::now())?)))
             }
         }
     }
@@ -111,7 +111,7 @@ impl View {
     fn take(&mut self) -> Option<(Vec<ViewEvent>, Progress)> {
         match self {
             Self::Presence(view) => view.take(),
-            Self::Retained(view) => view.take(Instant::now()),
+            Self::Retained(view) => view.take(clock::now()),
         }
     }
 
@@ -126,7 +126,7 @@ impl View {
 async fn send_view(mut view: View, sender: Sender, permit_changed: Arc<Notify>) {
     let mut completeness = Completeness::default();
     while let Some((mut events, progress)) = view.take() {
-        let state = completeness.update(progress, Instant::now());
+        let state = completeness.update(progress, clock::now());
         events.extend(state.map(|is_complete| ViewEvent::State { is_complete }));
         sender.send(events).await;
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
 use sinew_wire::ProviderHealth;
 use sinew_wire::call::{Reply, Status, Strategy};
 
@@ -23,7 +24,7 @@ impl Router {
             let router = Arc::clone(self);
             tokio::spawn(async move {
                 if router.is_provided_elsewhere(&instance.name).await {
-                    router.hand_over(&instance, Instant::now());
+                    router.hand_over(&instance, clock::now());
                 }
             });
         }

@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use sinew_connection::clock;
 use sinew_wire::Refusal;
 use sinew_wire::call::{CallFrame, DataFlags, Notice};
 
@@ -75,7 +76,7 @@ impl CallEndpoint {
 
     /// Gives other providers those calls to a detached peer that were not sent yet or are idempotent.
     pub fn fail_over(&self) {
-        self.router.fail_over(&self.link, Instant::now());
+        self.router.fail_over(&self.link, clock::now());
     }
 
     /// Sends a detached peer new calls again. Does nothing for any other.
@@ -99,6 +100,6 @@ impl CallEndpoint {
 
 impl Drop for CallEndpoint {
     fn drop(&mut self) {
-        self.router.link_down(&self.link, Instant::now());
+        self.router.link_down(&self.link, clock::now());
     }
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
 use hashbrown::HashSet;
+use sinew_connection::clock;
 use sinew_wire::PeerId;
 use sinew_wire::call::{CallFrame, Data, DataFlags, Flags, MAX_CHUNK, Reply, Status, Strategy};
 use tokio::time::sleep;
@@ -163,7 +164,7 @@ impl Router {
             sleep(pause).await;
             pause = LONGEST_POLL.min(pause * 2);
 
-            let now = Instant::now();
+            let now = clock::now();
             let moving = self.directory.moving(&procedure.name);
 
             // A provider that moves is listed at its new node only by a change that came after the call began.

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_access::{Permit, SharedAccess};
-use sinew_connection::CallQueue;
+use sinew_connection::{CallQueue, clock};
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Pulse, Readings};
 use sinew_wire::call::{Reply, Status};
@@ -102,7 +102,7 @@ impl Calls {
     /// Ends the open calls whose caller has lost its permission, or whose provider has lost its permission and its
     /// lease. Scans all open calls.
     pub fn recheck(&self) {
-        self.router().recheck(Instant::now());
+        self.router().recheck(clock::now());
     }
 
     /// Registers a connection to another node. Call frames for that node go to `queue`. Calls on an older connection to
@@ -114,7 +114,7 @@ impl Calls {
         link.is_0_1_6 = features.contains(Features::NODES_0_1_6);
 
         let link = Arc::new(link);
-        router.attach(&link, Instant::now());
+        router.attach(&link, clock::now());
         CallEndpoint::new(Arc::clone(router), link)
     }
 
@@ -128,7 +128,7 @@ impl Calls {
     pub fn unreachable(&self, peer: PeerId) {
         let router = self.router();
         let reply = Reply::failure(0, Status::NotSent, "the provider's node can't be reached");
-        let now = Instant::now();
+        let now = clock::now();
         for attempt in router.nodes.unreachable(&peer) {
             router.end_attempt(attempt, None, Cause::Unreachable, &reply, now);
         }
@@ -179,7 +179,7 @@ impl Calls {
     pub fn drain(&self) {
         self.router().drain();
         self.hand_over();
-        self.router().drain_endless(|_| true, Instant::now());
+        self.router().drain_endless(|_| true, clock::now());
     }
 
     /// Moves the queued calls of each procedure to its providers on other nodes, if there are any. This node's
@@ -195,7 +195,7 @@ impl Calls {
 
     /// A snapshot for the admin API. Takes time proportional to the number of procedures and providers.
     pub fn view(&self) -> CallsView {
-        CallsView::of(self.router(), Instant::now())
+        CallsView::of(self.router(), clock::now())
     }
 
     /// The load of each procedure that has providers, waiting calls or unserved calls on this node.

@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
+use sinew_connection::clock;
 use sinew_wire::PeerId;
 use sinew_wire::call::{Notice, Status, Strategy};
 
@@ -169,7 +170,7 @@ async fn move_calls(router: Weak<Router>, procedure: Arc<Procedure>) {
     let mut asked = Asked::default();
     loop {
         let Some(router) = router.upgrade() else { return };
-        let now = Instant::now();
+        let now = clock::now();
         for offer in procedure.waiting.take_offers() {
             router.use_offer(&procedure, offer, &mut asked, now);
         }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
 use sinew_wire::Refusal;
 use sinew_wire::call::{Reply, Status, Strategy, not_sent, refused_body};
 
@@ -151,7 +152,7 @@ impl Router {
 
 /// Looks for providers of a procedure, until no call waits for one.
 async fn look_for_providers(router: Weak<Router>, procedure: Arc<Procedure>) {
-    let (mut tried, mut again, mut backoff) = (None, Instant::now(), BACKOFF.0);
+    let (mut tried, mut again, mut backoff) = (None, clock::now(), BACKOFF.0);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let Some(router) = router.upgrade() else { return };
@@ -160,7 +161,7 @@ async fn look_for_providers(router: Weak<Router>, procedure: Arc<Procedure>) {
         }
         if router.is_draining() {
             let calls = std::mem::take(&mut procedure.waiters.lock().calls);
-            router.refuse_waiting(calls, Instant::now());
+            router.refuse_waiting(calls, clock::now());
             continue;
         }
         let Ok(set) = router.directory.providers(&procedure.name, LOOKUP_TIMEOUT).await else { continue };
@@ -168,7 +169,7 @@ async fn look_for_providers(router: Weak<Router>, procedure: Arc<Procedure>) {
             router.list_others(&procedure);
         }
 
-        let now = Instant::now();
+        let now = clock::now();
         let is_new = tried != Some(set.revision);
         if !(is_new || now >= again) || !procedure.any_available(router.node_and_directory(), |_| true, now) {
             continue;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
 use sinew_wire::call::{CallFrame, Flags, Reply, Status, Strategy, not_sent};
 
 use crate::calls::entry::{Caching, LastFailure, Stage};
@@ -212,11 +213,11 @@ impl Router {
         if calls.is_empty() {
             return;
         }
-        let (router, after_ms) = (Arc::clone(self), instance.retry_after_ms(Instant::now()));
+        let (router, after_ms) = (Arc::clone(self), instance.retry_after_ms(clock::now()));
         // A new task avoids recursion, since each retry may evict calls from another queue.
         tokio::spawn(async move {
             for batch in calls.chunks(BATCH) {
-                let now = Instant::now();
+                let now = clock::now();
                 batch.iter().for_each(|attempt| router.reject(*attempt, &reply(after_ms), now));
                 tokio::task::yield_now().await;
             }
@@ -246,7 +247,7 @@ impl Router {
                     Scope::All => router.directory.all_providers(&procedure.name).await,
                     _ => router.directory.providers(&procedure.name, Duration::ZERO).await,
                 };
-                let now = Instant::now();
+                let now = clock::now();
                 let waiting = procedure.resolved(scope, found.as_ref().ok(), router.node, now);
                 for attempt in waiting {
                     match &found {

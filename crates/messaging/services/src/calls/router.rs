@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
 
 use hashbrown::HashMap;
 use parking_lot::RwLock;
 use sinew_access::{Permit, SharedAccess};
-use sinew_connection::CallQueue;
+use sinew_connection::{CallQueue, clock};
 use sinew_core::Budget;
 use sinew_observe::Metrics;
 use sinew_wire::PeerId;
@@ -113,7 +112,7 @@ impl Router {
         budget: Arc<Budget>,
         metrics: Metrics,
     ) -> Self {
-        let now = Instant::now();
+        let now = clock::now();
         Self {
             table: Table::new(config.stripes, config.max_calls, now),
             endless: Tally::default(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use sinew_connection::clock;
 use sinew_observe::Beats;
 use sinew_wire::call::{Reply, Status, Strategy};
 
@@ -47,7 +48,7 @@ pub(crate) async fn run_timers(router: &Arc<Router>, mut beats: Beats) {
 
 impl Router {
     fn fire_timers(self: &Arc<Self>, stripe: usize, due: &mut Vec<CallId>) {
-        let now = Instant::now();
+        let now = clock::now();
         loop {
             due.clear();
             self.table.due(stripe, now, BATCH, due);

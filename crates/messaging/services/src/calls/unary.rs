@@ -1,11 +1,11 @@
 //! Calls with one argument and one result, for clients of protocols that have no call frames.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use sinew_access::Permit;
-use sinew_connection::CallQueue;
+use sinew_connection::{CallQueue, clock};
 use sinew_topic::validate_topic;
 use sinew_wire::call::{CallFrame, Flags, MAX_KEY, Reply, Request, Status, Strategy};
 use sinew_wire::{HEADER_LEN, Headers, Limit, MAX_PAYLOAD, MAX_SMALL_HEADERS, PeerId, Refusal};
@@ -197,7 +197,7 @@ impl UnaryCaller {
         let mut frame = BytesMut::new();
         request.encode(&mut frame);
         let link = router.link(self.peer, PeerKind::Unary, self.permit.clone(), CallQueue::new(QUEUE_BYTES));
-        router.request(&link, request, &frame[HEADER_LEN..], Instant::now())?;
+        router.request(&link, request, &frame[HEADER_LEN..], clock::now())?;
         Ok(OpenCall { router: Arc::clone(router), link, input: Bytes::new(), _slot: slot })
     }
 }
@@ -235,7 +235,7 @@ impl OpenCall {
 
     /// Returns the credit for the body of a data frame.
     pub(super) fn grant(&self, bytes: usize) -> Result<(), String> {
-        let granted = self.router.credit_from_caller(&self.link, NUMBER, bytes as u32, Instant::now());
+        let granted = self.router.credit_from_caller(&self.link, NUMBER, bytes as u32, clock::now());
         granted.map_err(|refusal| refusal.to_string())
     }
 
@@ -258,7 +258,7 @@ impl OpenCall {
 
 impl Drop for OpenCall {
     fn drop(&mut self) {
-        self.router.link_down(&self.link, Instant::now());
+        self.router.link_down(&self.link, clock::now());
     }
 }
 

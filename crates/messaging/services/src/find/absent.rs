@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use sinew_connection::clock;
 use sinew_wire::PeerId;
 use tracing::debug;
 
@@ -56,7 +57,7 @@ impl DiscoveryState {
         };
         let Ok(absent) = Answer::decode_absent(&answer) else { return self.counts.answers_refused.inc() };
 
-        let now = Instant::now();
+        let now = clock::now();
         self.view.send_modify(|view| {
             for Absent { node, services, age_ms } in absent {
                 let age = Duration::from_millis(age_ms.into());

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use hashbrown::HashMap;
+use sinew_connection::clock;
 use sinew_overlay::Ask;
 use sinew_wire::PeerId;
 use tokio::sync::{mpsc, watch};
@@ -31,7 +32,7 @@ pub(crate) async fn answer_all(
             ask = asks.recv() => ask,
         };
         let Some(ask) = ask else { return };
-        let now = Instant::now();
+        let now = clock::now();
         match rates.allow(ask.from, now).then(|| Question::decode(&ask.body)).flatten() {
             Some(Question::Search(search)) => shared.answer_search(ask, search),
             Some(question) => {

@@ -2,9 +2,9 @@
 //! the gossip.
 
 use std::cmp::Reverse;
-use std::time::Instant;
 
 use hashbrown::HashMap;
+use sinew_connection::clock;
 use sinew_wire::PeerId;
 
 use crate::find::table::Table;
@@ -45,7 +45,7 @@ impl Cache {
             self.added_names += 1;
             create()
         });
-        table.used = Instant::now();
+        table.used = clock::now();
         table
     }
 

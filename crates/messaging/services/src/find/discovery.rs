@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use sinew_access::{Permit, Verb};
+use sinew_connection::clock;
 use sinew_observe::{Metrics, Pulse};
 use sinew_overlay::{Ask, Overlay};
 use sinew_wire::find::FoundRows;
@@ -111,7 +112,7 @@ impl Discovery {
     pub fn answer_lookup(&self, question: &[u8]) -> Option<Bytes> {
         let shared = self.shared();
         let answer = Question::decode(question)
-            .and_then(|question| shared.answer(question, MeshControl::MAX_BODY, Instant::now()));
+            .and_then(|question| shared.answer(question, MeshControl::MAX_BODY, clock::now()));
         if answer.is_none() {
             shared.counts.asks_refused.inc();
         }
@@ -172,7 +173,7 @@ impl Discovery {
         let shared = self.shared();
         let mut state = shared.state.lock();
         let offer = Offer { lease, name: &name, ttl, metadata, procedure };
-        let announced = state.registry.announce_as(owner, login, offer, Instant::now());
+        let announced = state.registry.announce_as(owner, login, offer, clock::now());
         let announced = announced.map_err(|why| refusal_of(why, lease))?;
         shared.note_ended(&mut state, announced.ended.iter().map(|ended| ended.number));
         let ended = announced.ended.iter().map(|ended| (&ended.name, ended.instances));
@@ -187,7 +188,7 @@ impl Discovery {
     pub fn renew(&self, session: u64, lease: u32) -> Result<Duration, Refusal> {
         let shared = self.shared();
         let mut state = shared.state.lock();
-        let ttl = state.registry.renew(LeaseId { session, lease }, Instant::now()).map_err(no_such_lease)?;
+        let ttl = state.registry.renew(LeaseId { session, lease }, clock::now()).map_err(no_such_lease)?;
         shared.snapshot.store(Arc::new(state.registry.snapshot()));
         Ok(ttl)
     }
@@ -254,7 +255,7 @@ impl Discovery {
     pub fn session_ended(&self, session: u64, parting: Parting) {
         let shared = self.shared();
         let state = &mut *shared.state.lock();
-        let now = Instant::now();
+        let now = clock::now();
 
         for (name, instance) in state.registry.instances_of(session).filter(|_| parting != Parting::Final) {
             let is_awaited = parting == Parting::Moving && instance.procedure.is_some();
@@ -279,7 +280,7 @@ impl Discovery {
     pub fn moving(&self, name: &str) -> Vec<(PeerId, u64)> {
         let shared = self.shared();
         let state = shared.state.lock();
-        let departures = state.departures.of(name, Instant::now());
+        let departures = state.departures.of(name, clock::now());
 
         let awaited = departures.filter(|(_, departure, age)| departure.is_awaited && *age < shared.config.return_time);
         awaited.map(|(node, departure, _)| (node, departure.instance)).collect()
@@ -462,7 +463,7 @@ impl Discovery {
         }
         shared.had_peers.store(true, Ordering::Relaxed);
         let state = &mut *shared.state.lock();
-        if state.departures.add_gossiped(node, name, instances.is_some(), Instant::now()) {
+        if state.departures.add_gossiped(node, name, instances.is_some(), clock::now()) {
             return;
         }
 
@@ -528,12 +529,12 @@ impl Discovery {
         let services = own.flat_map(|(_, names)| names).map(|name| name.to_string()).collect();
         drop(state);
 
-        shared.view.send_modify(|view| view.restart(node, services, until, Instant::now()));
+        shared.view.send_modify(|view| view.restart(node, services, until, clock::now()));
     }
 
     /// The nodes that may have instances of this service which the directory lacks.
     pub fn unseen(&self, name: &str) -> Vec<PeerId> {
-        self.shared().view.borrow().unseen(Some(name), Instant::now())
+        self.shared().view.borrow().unseen(Some(name), clock::now())
     }
 
     /// The nodes whose services are [on their way](Unseen::Arriving). A node that is catching up names itself.

@@ -1,10 +1,11 @@
 //! Fills the rows of a table. Each node has at most one open question about a service, which all readers share.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rand::RngExt;
+use sinew_connection::clock;
 use sinew_overlay::RequestError;
 use sinew_wire::{Limit, PeerId, Refusal};
 use tokio::sync::{OnceCell, Semaphore};
@@ -107,7 +108,7 @@ impl DiscoveryState {
         let shortest_lease = instances.iter().map(|remote| Duration::from_millis(remote.instance.ttl_ms)).min();
         let ttl = shortest_lease.map_or(self.config.absent_ttl, |lease| lease.min(self.config.cache_ttl));
         let is_lasting = origin == Origin::Gossip && !instances.is_empty() && network.gossips_changes(&node);
-        let fetched = Instant::now();
+        let fetched = clock::now();
         Ok(Listing { instances, limit, is_whole, fetched, expires: fetched + ttl, is_lasting })
     }
 
@@ -119,7 +120,7 @@ impl DiscoveryState {
         node: PeerId,
         limit: usize,
     ) -> Result<(Vec<RemoteInstance>, bool), FetchError> {
-        let begun = Instant::now();
+        let begun = clock::now();
         let mut instances = Vec::new();
         let mut bytes = 0;
 
@@ -130,7 +131,7 @@ impl DiscoveryState {
                 true => Question::Listing { name: name.to_owned(), start, max: max as u32 },
                 false => Question::Instances { name: name.to_owned(), start, max: max as u32 },
             };
-            let left = self.config.fetch_timeout.saturating_sub(begun.elapsed());
+            let left = self.config.fetch_timeout.saturating_sub(clock::since(begun));
             let answer =
                 request_with_retry(network, node, question.encode(), left).await.map_err(FetchError::Request)?;
             let page = Answer::decode(&answer, node, name, max).map_err(|bad| {
@@ -141,7 +142,7 @@ impl DiscoveryState {
 
             for (departure, age_ms) in page.departures {
                 let age = Duration::from_millis(age_ms.into());
-                self.state.lock().departures.add_listed(node, name, departure, age, Instant::now());
+                self.state.lock().departures.add_listed(node, name, departure, age, clock::now());
             }
 
             let is_last = !page.more || page.instances.is_empty();
@@ -190,7 +191,7 @@ fn failure(cause: &FetchError, origin: Origin) -> Failure {
         _ => unavailable("the nodes that have the service did not answer"),
     };
     let is_final = origin == Origin::Dht || matches!(cause, FetchError::Invalid);
-    Failure { error, at: Instant::now(), is_final, retry_at: time::Instant::now() + RETRY_PAUSE }
+    Failure { error, at: clock::now(), is_final, retry_at: time::Instant::now() + RETRY_PAUSE }
 }
 
 pub(crate) fn unavailable(why: &str) -> ProvidersError {
@@ -205,13 +206,13 @@ pub(crate) async fn request_with_retry(
     question: Bytes,
     limit: Duration,
 ) -> Result<Bytes, RequestError> {
-    let begun = Instant::now();
+    let begun = clock::now();
     let mut backoff = FIRST_BACKOFF;
     loop {
-        let left = limit.saturating_sub(begun.elapsed());
+        let left = limit.saturating_sub(clock::since(begun));
         let answer = network.ask(node, question.clone(), left).await;
         let Err(RequestError::Refused | RequestError::Busy | RequestError::Lost) = answer else { return answer };
-        if backoff >= limit.saturating_sub(begun.elapsed()) {
+        if backoff >= limit.saturating_sub(clock::since(begun)) {
             return answer;
         }
         // Jitter spreads out questions that were refused together.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
 use sinew_overlay::DhtError;
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
@@ -112,7 +113,7 @@ impl DiscoveryState {
             DhtError::TimedOut => Some(ProvidersError::TimedOut),
             error => Some(unavailable(&error.to_string())),
         });
-        table.located = Some((Instant::now(), error));
+        table.located = Some((clock::now(), error));
         table.locating = None;
         table.changed();
     }
@@ -125,12 +126,12 @@ impl DiscoveryState {
     /// Some of the other nodes that have or had a service. The DHT keeps only 64 for a name, and may lose records.
     async fn query_dht(&self, name: &str, limit: Duration) -> Result<Vec<PeerId>, DhtError> {
         let overlay = self.overlay.as_ref().ok_or(DhtError::NoPeers)?;
-        let begun = Instant::now();
+        let begun = clock::now();
         let Ok(Ok(_permit)) = timeout(limit, self.dht_queries.acquire()).await else { return Err(DhtError::TimedOut) };
 
         self.counts.dht_queries.inc();
         let key = dht_key(&self.config.realm, name);
-        let mut nodes = overlay.providers(&key, limit.saturating_sub(begun.elapsed())).await?;
+        let mut nodes = overlay.providers(&key, limit.saturating_sub(clock::since(begun))).await?;
 
         // DHT records outlive their nodes. Skip nodes that are known to have left.
         let peers = overlay.peers();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashSet;
+use sinew_connection::clock;
 use sinew_wire::{LookupOutcome, LookupReport, PeerId};
 use tokio::sync::watch;
 use tokio::time::{self, sleep_until};
@@ -50,7 +51,7 @@ impl DiscoveryState {
         let until = time::Instant::now() + limit;
         let mut view = self.view.subscribe();
         let mut lookup =
-            Lookup { shared: self, name, since: Instant::now(), expected: HashSet::new(), is_learning: true };
+            Lookup { shared: self, name, since: clock::now(), expected: HashSet::new(), is_learning: true };
 
         let mut reading = lookup.read();
         let counter = if reading.may_improve { &self.cached.misses } else { &self.cached.hits };
@@ -78,7 +79,7 @@ impl Lookup<'_> {
 
         // A node that fails or returns is always in the table or in the view, so both are read under the lock.
         let view = shared.view.borrow();
-        let unreachable = view.unreachable(Some(name), Instant::now());
+        let unreachable = view.unreachable(Some(name), clock::now());
         let is_joining = view.is_joining();
         let mut silent = view.arriving();
         drop(view);
@@ -126,7 +127,7 @@ impl Lookup<'_> {
 
     fn report(&self, Reading { mut listings, silent, unreachable, nothing, .. }: Reading) -> LookupReport {
         let Self { shared, name, .. } = *self;
-        let now = Instant::now();
+        let now = clock::now();
         let per_node = shared.config.instances_taken;
 
         listings.sort_unstable_by_key(|(node, _)| *node);

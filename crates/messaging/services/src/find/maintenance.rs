@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use sinew_connection::sleep_until;
+use sinew_connection::{clock, sleep_until};
 use sinew_observe::Beats;
 use sinew_overlay::DhtError;
 use tokio::sync::watch;
@@ -39,7 +39,7 @@ pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Recei
             for name in state.dht.stops() {
                 overlay.stop_providing(&dht_key(&shared.config.realm, &name));
             }
-            if paused.is_some_and(|until| until <= Instant::now()) {
+            if paused.is_some_and(|until| until <= clock::now()) {
                 paused = None;
             }
 
@@ -48,14 +48,14 @@ pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Recei
             while paused.is_none() && publishing.len() < at_once {
                 let Some(name) = state.dht.next() else { break };
                 let key = dht_key(&shared.config.realm, &name);
-                let begun = Instant::now();
+                let begun = clock::now();
                 publishing.push(async move {
                     let published = overlay.provide(&key).await;
-                    (published, name, MAX_REST.min(begun.elapsed() * rest_factor))
+                    (published, name, MAX_REST.min(clock::since(begun) * rest_factor))
                 });
             }
 
-            arriving = arriving.filter(|until| *until > Instant::now());
+            arriving = arriving.filter(|until| *until > clock::now());
             let is_complete = state.dht.waiting() == 0 && publishing.is_empty() && arriving.is_none();
             shared.set_flag(&mut state, COMPLETE, is_wanted && is_complete);
 
@@ -72,8 +72,8 @@ pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Recei
             () = beats.due() => beats.beat().await,
             Some((published, name, rest)) = publishing.next() => match published {
                 Ok(()) => {
-                    arriving = Some(Instant::now() + ARRIVAL_TIME);
-                    paused = paused.max(Some(Instant::now() + rest));
+                    arriving = Some(clock::now() + ARRIVAL_TIME);
+                    paused = paused.max(Some(clock::now() + rest));
                 }
                 // The overlay has shut down.
                 Err(DhtError::Closed) => return,
@@ -81,7 +81,7 @@ pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Recei
                     debug!(%error, %name, "a service is not in the DHT yet");
                     shared.counts.dht_failed.inc();
                     shared.state.lock().dht.failed(&name);
-                    paused = Some(Instant::now() + RETRY_DELAY.max(rest));
+                    paused = Some(clock::now() + RETRY_DELAY.max(rest));
                 }
             }
         }

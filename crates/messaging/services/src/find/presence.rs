@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use hashbrown::{HashMap, HashSet};
 use sinew_access::{Permit, Verb};
-use sinew_connection::sleep_until;
+use sinew_connection::{clock, sleep_until};
 use sinew_core::Progress;
 use sinew_wire::PeerId;
 use sinew_wire::view::{Presence, ViewEvent};
@@ -106,7 +106,7 @@ impl PresenceView {
             number,
             permit,
             by_name,
-            opened: Instant::now(),
+            opened: clock::now(),
             listing: Some(None),
             is_catching_up: true,
             shown: HashMap::new(),
@@ -127,7 +127,7 @@ impl PresenceView {
             return;
         }
 
-        let review_at = (self.progress != Progress::Complete).then(|| Instant::now() + REVIEW_INTERVAL);
+        let review_at = (self.progress != Progress::Complete).then(|| clock::now() + REVIEW_INTERVAL);
         tokio::select! {
             () = self.watcher.wake.notified() => {}
             _ = self.unseen.changed() => {}
@@ -138,7 +138,7 @@ impl PresenceView {
     /// The next events, and the progress of the view once they are applied. `None` if the view has missed changes or
     /// is denied, and must be opened again. Call it also after a change of the permit, and in a tokio runtime.
     pub fn take(&mut self) -> Option<(Vec<ViewEvent>, Progress)> {
-        let now = Instant::now();
+        let now = clock::now();
         let mut events = Vec::new();
 
         let generation = self.permit.generation();
@@ -291,7 +291,7 @@ impl PresenceView {
             }
 
             let same = old.filter(|old| (old.node, old.number) == (node, number));
-            let since = same.map_or_else(Instant::now, |old| old.since);
+            let since = same.map_or_else(clock::now, |old| old.since);
             after.push(Shown { provider, instance, node, number, since, digest });
         }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
 use sinew_wire::{PeerId, ProviderHealth};
 use tokio::sync::watch;
 use tokio::time::{self, sleep_until};
@@ -48,7 +49,7 @@ impl DiscoveryState {
     ) -> Result<Arc<Providers>, ProvidersError> {
         check_name(name).map_err(|error| ProvidersError::Refused(refusal_of(error, 0)))?;
         let limit = if deadline.is_zero() { self.config.lookup_timeout } else { deadline };
-        let since = Instant::now();
+        let since = clock::now();
         let begun = time::Instant::now();
         let mut view = self.view.subscribe();
 
@@ -74,7 +75,7 @@ impl DiscoveryState {
 
     /// See [`crate::find::Discovery::providers_now`].
     pub(crate) fn callable_now(self: &Arc<Self>, name: &str) -> Option<Arc<Providers>> {
-        let now = Instant::now();
+        let now = clock::now();
         match self.state.lock().cache.get(name) {
             Some(table) if table.reuse_until.is_some_and(|until| now < until) => return table.set.clone(),
             None if !self.is_callable_here(name, now) => return None,
@@ -88,7 +89,7 @@ impl DiscoveryState {
     /// Reads the table for a call that began at `since`, and asks the nodes that the scope needs.
     pub(crate) fn read_providers(self: &Arc<Self>, name: &str, scope: Scope, since: Instant) -> Reading {
         let mut state = self.state.lock();
-        let now = Instant::now();
+        let now = clock::now();
         let is_local = self.is_callable_here(name, now);
         let (table, located) = self.locate(&mut state, name, is_local, since);
 
@@ -157,7 +158,7 @@ impl DiscoveryState {
 
         asked.is_some_and(|at| {
             at.elapsed() < self.patience(COMPLETION_TIMEOUT, nodes)
-                || listings.any(|listing| listing.fetched.elapsed() < STRAGGLER_TIMEOUT)
+                || listings.any(|listing| clock::since(listing.fetched) < STRAGGLER_TIMEOUT)
         })
     }
 
@@ -165,7 +166,7 @@ impl DiscoveryState {
     fn nobody(&self, name: &str, table: &Table) -> ProvidersError {
         // The providers are probably moving to other nodes, and the gossip lags behind.
         if !table.has_instances() && table.rows.values().any(|row| row.origin == Origin::Gossip) {
-            self.returning.insert(name.into(), Instant::now() + self.config.return_time);
+            self.returning.insert(name.into(), clock::now() + self.config.return_time);
         }
 
         if self.view.borrow().is_joining() { ProvidersError::NoPeers } else { ProvidersError::NotFound }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
+use sinew_connection::clock;
 use sinew_wire::PeerId;
 
 use crate::find::listing::Listing;
@@ -55,7 +56,7 @@ impl DiscoveryState {
     /// so that a service that keeps changing is still shown.
     pub(crate) fn roster(self: &Arc<Self>, name: &str, since: Instant) -> Roster {
         let mut state = self.state.lock();
-        let now = Instant::now();
+        let now = clock::now();
         let local = self.snapshot.load().get(name).cloned();
 
         // The departures of a node are in the order of their numbers, so the greatest is inserted last.

@@ -1,8 +1,8 @@
 //! Ranks the local services for a search.
 
 use std::sync::Arc;
-use std::time::Instant;
 
+use sinew_connection::clock;
 use sinew_overlay::Ask;
 use sinew_search::{Question, Ranking, Shortlist};
 use sinew_topic::Pattern;
@@ -19,7 +19,7 @@ impl DiscoveryState {
         keep: Box<dyn Fn(&str) -> bool + Send>,
     ) -> Option<Shortlist> {
         let turn = Arc::clone(&self.scans).acquire_owned().await.ok()?;
-        let (snapshot, now) = (self.snapshot.load_full(), Instant::now());
+        let (snapshot, now) = (self.snapshot.load_full(), clock::now());
         let scan = move || {
             let _turn = turn;
             let mut ranking = Ranking::new(&question);

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_observe::{CacheCounters, Metrics};
 use sinew_overlay::Overlay;
 use sinew_wire::{PeerId, ServiceInstance};
@@ -241,7 +242,7 @@ impl DiscoveryState {
     /// Starts expecting a restart if the service has no instance left.
     fn note_return(&self, state: &Tables, name: &Arc<str>) {
         if state.directory.instances(name) == 0 {
-            self.returning.insert(Arc::clone(name), Instant::now() + self.config.return_time);
+            self.returning.insert(Arc::clone(name), clock::now() + self.config.return_time);
         }
     }
 
@@ -273,11 +274,11 @@ impl DiscoveryState {
     pub(crate) fn expire(&self) -> Option<Instant> {
         loop {
             let mut state = self.state.lock();
-            let ended = state.registry.expire(Instant::now(), BATCH);
+            let ended = state.registry.expire(clock::now(), BATCH);
             self.ended(&mut state, &ended);
             ended.iter().for_each(|_| self.counts.expired.inc());
             if ended.len() < BATCH {
-                let next_departure = state.departures.expire(Instant::now());
+                let next_departure = state.departures.expire(clock::now());
                 if !state.departures.unpublished.is_empty() {
                     self.changed.notify_one();
                 }

@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
+use sinew_connection::clock;
 use sinew_wire::PeerId;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::AbortHandle;
@@ -123,7 +124,7 @@ impl Table {
             fetch: Weak::new(),
             set: None,
             reuse_until: None,
-            used: Instant::now(),
+            used: clock::now(),
             changes: watch::Sender::new(()),
         }
     }
@@ -133,7 +134,7 @@ impl Table {
         if has_instances {
             let row = self.rows.entry(node).or_default();
             row.origin = Origin::Gossip;
-            row.outdate(Instant::now());
+            row.outdate(clock::now());
         } else {
             self.rows.remove(&node);
         }
@@ -145,7 +146,7 @@ impl Table {
 
     /// Makes the next reader ask every node again.
     pub(crate) fn outdate(&mut self) {
-        let now = Instant::now();
+        let now = clock::now();
         self.rows.values_mut().for_each(|row| row.outdate(now));
         self.located = None;
         self.changed();

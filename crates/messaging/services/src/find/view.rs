@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
 use sinew_wire::PeerId;
 
 /// Why the directory may lack services of a node.
@@ -45,7 +46,7 @@ pub(crate) struct View {
 impl View {
     pub(crate) fn set(&mut self, node: PeerId, why: Option<Unseen>) {
         match why {
-            Some(why) => self.nodes.insert(node, (why, Instant::now())),
+            Some(why) => self.nodes.insert(node, (why, clock::now())),
             None => self.nodes.remove(&node),
         };
     }
