@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 
 use crate::book::AddressBook;
 use crate::codec::Codec;
+use crate::kademlia::Kademlia;
 use crate::status::AtomicCounters;
 use crate::store::{Quotas, Store};
 use crate::{OverlayConfig, OverlayError, Purpose, address, agent, gate, introductions, limits, streams};
@@ -100,7 +101,7 @@ pub(crate) struct Behaviour {
     pub(crate) streams: streams::Behaviour,
     pub(crate) membership: request_response::Behaviour<Codec>,
     pub(crate) discovery: request_response::Behaviour<Codec>,
-    pub(crate) kad: kad::Behaviour<Store>,
+    pub(crate) kad: Kademlia,
     pub(crate) relay_client: relay::client::Behaviour,
     pub(crate) relay_server: Toggle<relay::Behaviour>,
     pub(crate) dcutr: dcutr::Behaviour,
@@ -135,7 +136,7 @@ impl Behaviour {
             streams: streams::Behaviour::new(names.streams.clone()),
             membership: requests(names, Purpose::Membership, counters),
             discovery: requests(names, Purpose::Discovery, counters),
-            kad: kademlia(peer, names, config),
+            kad: Kademlia::new(kademlia(peer, names, config)),
             relay_client,
             relay_server: config.relay_server.then(|| relay_server(peer)).into(),
             dcutr: dcutr::Behaviour::new(peer),

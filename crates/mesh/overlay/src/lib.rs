@@ -31,6 +31,7 @@ mod gate;
 mod handle;
 mod handshakes;
 mod introductions;
+mod kademlia;
 mod lazy;
 mod limits;
 mod mailbox;
