@@ -154,9 +154,9 @@ impl FrameBuffer {
         self.was_full = self.end == self.bytes.len();
     }
 
-    /// Frees the memory if the buffer is empty.
+    /// Frees the memory if the buffer is empty and has grown. The next read would allocate the initial size again.
     pub(crate) fn shrink(&mut self) {
-        if self.start == self.end {
+        if self.start == self.end && self.bytes.len() > INITIAL_SIZE {
             self.bytes = Vec::new();
             (self.start, self.end) = (0, 0);
         }

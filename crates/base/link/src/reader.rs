@@ -174,7 +174,7 @@ impl LinkReader {
         }
     }
 
-    /// Frees the buffer if it is empty. Call it periodically: it keeps idle links small and costs busy ones little.
+    /// Frees a grown buffer if it is empty. Call it periodically: it keeps idle links small and costs busy ones little.
     pub fn shrink(&mut self) {
         self.buffer.shrink();
     }
