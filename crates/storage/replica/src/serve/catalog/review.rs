@@ -1,5 +1,6 @@
 //! Applies the rule of `presence` to this node, and tells the members and the operator of the result.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -30,13 +31,23 @@ pub(super) struct Review {
     health: Health,
     opinion: Option<Opinion>,
     all_answer_since: Option<Instant>,
+    /// The members that were up when this node had met all its addresses.
+    first_members: Option<BTreeSet<String>>,
     in_doubt_since: Option<Instant>,
     reported: Option<String>,
 }
 
 impl Review {
     pub(super) const fn new(catalog: Arc<Catalog>, health: Health) -> Self {
-        Self { catalog, health, opinion: None, all_answer_since: None, in_doubt_since: None, reported: None }
+        Self {
+            catalog,
+            health,
+            opinion: None,
+            all_answer_since: None,
+            first_members: None,
+            in_doubt_since: None,
+            reported: None,
+        }
     }
 
     /// Never returns.
@@ -111,12 +122,22 @@ impl Review {
         let all_answer = !network.is_joining() && network.silent_bootstrap().is_empty();
         self.all_answer_since = all_answer.then(|| self.all_answer_since.unwrap_or_else(clock::now));
 
-        Facts {
-            joins: self.joins(),
-            has_met_all: self.all_answer_since.is_some_and(|since| clock::since(since) >= INTRODUCTION),
-            members: self.catalog.opinions(),
-            ..facts
+        let has_met_all = self.all_answer_since.is_some_and(|since| clock::since(since) >= INTRODUCTION);
+        Facts { joins: self.joins(), has_met_all, members: self.opinions(has_met_all), ..facts }
+    }
+
+    /// Leaves out the undecided members that have come after this node had met all its addresses. Each new node is
+    /// undecided for a moment, so this node would otherwise wait for as long as nodes keep joining.
+    fn opinions(&mut self, has_met_all: bool) -> Vec<(String, Option<Opinion>)> {
+        let mut members = self.catalog.opinions();
+        if !has_met_all {
+            self.first_members = None;
+            return members;
         }
+
+        let first = self.first_members.get_or_insert_with(|| members.iter().map(|(name, _)| name.clone()).collect());
+        members.retain(|(name, opinion)| opinion.is_some() || first.contains(name));
+        members
     }
 
     /// A node without a data directory is left out, because it would wait after every start, and not just the first.
