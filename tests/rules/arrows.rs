@@ -20,7 +20,7 @@ const LAYERS: &[&[&str]] = &[
     &["sinew-protocols", "sinew-leaves"],
     &["sinew-node"],
     &["sinew", "sinew-examples", "sinew-tests", "sinew-benches"],
-    &["sinew-python", "sinew-system-tests"],
+    &["sinew-python", "sinew-system-tests", "sinew-field"],
 ];
 
 /// The folders of `crates`, from the lowest. `client`, `ledger` and `node` hold one crate each.

@@ -1,0 +1,103 @@
+//! The operator of a secured realm, who has given each host an invite of its own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use parking_lot::Mutex;
+use sinew_access::{
+    Invite, InviteScope, JoinFile, List, Note, RealmKey, RecoveryCode, SecretKey, SignedList, Spread, Timestamp,
+    Version,
+};
+use sinew_link::{Address, Dialer, Identity, LinkConfig};
+use sinew_peers::AccessClient;
+use tokio::time::sleep;
+
+use crate::kernel::clock::now;
+use crate::kernel::host_name;
+use crate::network::HostId;
+use crate::truth::truth;
+
+pub(crate) const REALM: &str = "field";
+
+/// The operator asks this often which nodes have a revocation, with a pause in between.
+const SURVEYS: usize = 3;
+const PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(crate) struct Operator {
+    key: RealmKey,
+    first: SignedList,
+    newest: Mutex<Spread>,
+}
+
+impl Operator {
+    pub(crate) fn new(hosts: usize) -> Result<Self> {
+        let key = RecoveryCode::from_seed(rand::random()).realm_key(REALM, 1, rand::random())?;
+
+        let mut list: List = format!("version = 0\nrealm = '{REALM}'\n").parse()?;
+        for host in 0..hosts {
+            let invite = secret_of(host).public();
+            list = list.add_invite(&host_name(host).parse()?, invite, &InviteScope::Nodes, None)?;
+            list = list.mark_device_invite(invite)?;
+        }
+
+        let first = key.sign_first(&list, &Note::new("operator", today(), "realm new"))?;
+        let mut newest = Spread::new(key.realm().root(), key.realm().clone(), Version::default());
+        newest.offer(&first.head().to_string(), &first.list().to_string())?;
+        Ok(Self { key, first, newest: Mutex::new(newest) })
+    }
+
+    /// The text of a host's join file. It has the first list, as a file that was written before any revocation.
+    pub(crate) fn join_file(&self, host: HostId) -> Result<String> {
+        let invite = Invite::new(secret_of(host), self.key.realm().clone(), Version::default(), Vec::new())?;
+        let list = Some((self.first.head().to_string(), self.first.list().to_string()));
+
+        Ok(JoinFile { invite, list }.reveal())
+    }
+
+    /// Revokes a device through a node, and records which nodes confirm that.
+    pub(crate) async fn revoke(self: Arc<Self>, device: HostId, node: Address) -> Result<()> {
+        let link = Dialer::new(Identity::generate(), LinkConfig::default()).dial(&node).await?;
+        let mut client = AccessClient::open(link, REALM).await?;
+
+        let list = self.sign_revocation(device)?;
+        truth().revoked.insert(device);
+        client.offer(&list).await?;
+
+        let head = list.head().to_string();
+        for _ in 0..SURVEYS {
+            let asked = now();
+            for report in client.status().await?.iter().filter(|report| report.head.as_ref() == Some(&head)) {
+                let mut truth = truth();
+                let has_answered =
+                    |run: &&mut crate::truth::Run| run.key == Some(report.key) && run.serving_since <= Some(asked);
+                for run in truth.runs.iter_mut().filter(has_answered) {
+                    run.knows_revoked.entry(device).or_insert_with(now);
+                }
+            }
+            sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    fn sign_revocation(&self, device: HostId) -> Result<SignedList> {
+        let mut newest = self.newest.lock();
+        let access = newest.access();
+
+        let list = access.revoke(&access.draft()?, &host_name(device), &[], today())?;
+        let signed = access.sign_next(&self.key, &list, &Note::new("operator", today(), "revoke"))?;
+        newest.offer(&signed.head().to_string(), &signed.list().to_string())?;
+        Ok(signed)
+    }
+}
+
+fn secret_of(host: HostId) -> SecretKey {
+    let mut seed = [1; 32];
+    seed[..8].copy_from_slice(&(host as u64).to_le_bytes());
+    SecretKey::from_seed(seed)
+}
+
+fn today() -> Timestamp {
+    Timestamp::from_unix(sinew_observe::wall_clock_ms() / 1_000)
+}

@@ -1,0 +1,156 @@
+//! The program of each host. It embeds a node, uses it through the SDK, and records what it does and sees.
+
+mod calls;
+mod messages;
+mod presence;
+mod values;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use futures::FutureExt;
+use rand::RngExt;
+use sinew_client::{Client, View};
+use sinew_node::{Node, Settings};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+use crate::kernel::clock::now;
+use crate::kernel::host_name;
+use crate::network::HostId;
+use crate::operator::Operator;
+use crate::rules::{Rule, broken};
+use crate::truth::{Phase, RunId, truth};
+
+/// How often a program looks at its node's members, and has its views judged.
+const LOOK: Duration = Duration::from_secs(2);
+
+/// What a story asks of a running program.
+#[derive(Debug)]
+pub(crate) enum Command {
+    Drain,
+    Revoke(Arc<Operator>, HostId),
+}
+
+#[derive(Debug, Clone)]
+struct Program {
+    run: RunId,
+    host: HostId,
+    client: Client,
+}
+
+pub(crate) async fn main(run: RunId, settings: Settings, commands: mpsc::Receiver<Command>) {
+    truth().runs[run].started_ms = sinew_observe::wall_clock_ms();
+
+    let Err(error) = start_and_serve(run, settings, commands).await else { return };
+    let mut truth = truth();
+    if truth.is_member(run) {
+        broken(Rule::Runs, || format!("the program of {} has failed: {error:#}", host_name(truth.runs[run].host)));
+    }
+    truth.runs[run].ended.get_or_insert_with(now);
+}
+
+async fn start_and_serve(run: RunId, settings: Settings, mut commands: mpsc::Receiver<Command>) -> Result<()> {
+    let node = Node::start_with(settings).await.context("the node does not start")?;
+    let host = truth().runs[run].host;
+    truth().runs[run].key = Some(node.peer_id());
+    truth().hosts_by_key.insert(node.peer_id(), host);
+
+    let own_node = node.client_addresses()[0].clone();
+    let builder = Client::builder().ignore_environment().server(own_node.to_string()).realm(node.realm_name());
+    let connecting = builder.connect();
+    let client = tokio::select! {
+        client = connecting => client.context("the client does not connect")?,
+        never = watch_members(run, &node) => never,
+    };
+
+    let obeying = async {
+        while let Some(Command::Revoke(operator, device)) = commands.recv().await {
+            tokio::spawn(operator.revoke(device, own_node.clone()));
+        }
+    };
+
+    let program = Program { run, host, client: client.clone() };
+    tokio::select! {
+        () = obeying => {}
+        failed = program.work() => failed?,
+        never = watch_members(run, &node) => never,
+    }
+
+    let _unflushed = client.close().await;
+    node.close().await;
+    Ok(())
+}
+
+async fn watch_members<Never>(run: RunId, node: &Node) -> Never {
+    loop {
+        let members = node.peers();
+        {
+            let mut truth = truth();
+            let peers = members.iter().filter_map(|member| truth.run_of(member.info.peer, member.info.epoch)).collect();
+            let run = &mut truth.runs[run];
+            run.peers = peers;
+            run.last_listed.extend(run.peers.iter().map(|peer| (*peer, now())));
+        }
+        sleep(LOOK).await;
+    }
+}
+
+impl Program {
+    /// Ends only if something fails that no fault of the network can explain.
+    async fn work(self) -> Result<()> {
+        let host = truth().plan.hosts[self.host].clone();
+        let mut parts = vec![
+            self.clone().publish().boxed(),
+            self.clone().publish_acked().boxed(),
+            self.clone().steer().boxed(),
+            self.clone().set_values().boxed(),
+            self.clone().follow_values().boxed(),
+            self.clone().announce().boxed(),
+            self.clone().follow_presence().boxed(),
+            self.clone().serve().boxed(),
+            self.clone().call().boxed(),
+            self.clone().ask_all().boxed(),
+        ];
+
+        for source in host.sources {
+            parts.extend([self.clone().read(source).boxed(), self.clone().confirm(source).boxed()]);
+        }
+        parts.extend(host.steered_by.map(|_| self.clone().obey().boxed()));
+
+        // Each part has a task of its own, so that an event polls only the part that it concerns.
+        let mut tasks = tokio::task::JoinSet::from_iter(parts);
+        while let Some(ended) = tasks.join_next().await {
+            ended??;
+        }
+        Ok(())
+    }
+}
+
+/// Waits for about this long. Returns whether the story is still before this phase.
+async fn pause_before(phase: Phase, about: Duration) -> bool {
+    let pause = about.mul_f64(rand::rng().random_range(0.5..1.5));
+    sleep(pause).await;
+
+    truth().phase < phase
+}
+
+/// Waits until the view has changed, or it is time to judge it again. Returns whether it has changed.
+async fn changes<T: Clone>(view: &mut View<T>) -> Result<bool> {
+    let Ok(change) = timeout(LOOK, view.next()).await else { return Ok(false) };
+    change.with_context(|| format!("a view has ended: {:?}", view.end_reason()))?;
+
+    while view.next().now_or_never().flatten().is_some() {}
+    Ok(true)
+}
+
+/// Payloads consist of numbers.
+fn encode(numbers: &[u64]) -> Vec<u8> {
+    numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
+}
+
+fn decode<const N: usize>(payload: &[u8]) -> [u64; N] {
+    let (numbers, _) = payload.as_chunks();
+    std::array::from_fn(|index| u64::from_le_bytes(numbers[index]))
+}

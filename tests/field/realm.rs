@@ -1,0 +1,266 @@
+//! A realm on simulated hosts, and all that a story can do to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use sinew_node::{Secret, Settings};
+use tokio::sync::mpsc;
+
+use crate::kernel::clock::now;
+use crate::kernel::{self, ProcessId, home_of, host_name};
+use crate::log::note;
+use crate::network::{HostId, Link};
+use crate::operator::{Operator, REALM};
+use crate::plan::Plan;
+use crate::program::{self, Command};
+use crate::rules::{self, Rule, recovery};
+use crate::truth::{self, Phase, Run, RunId, truth};
+use crate::world::World;
+
+/// The time between the starts of two hosts of a new realm.
+const START_INTERVAL: Duration = Duration::from_millis(500);
+
+/// No drain and no call takes longer.
+const LONGEST_ENDING: Duration = Duration::from_secs(45);
+
+#[derive(Debug, Clone)]
+struct Process {
+    id: ProcessId,
+    run: RunId,
+    commands: mpsc::Sender<Command>,
+}
+
+pub(crate) struct Realm {
+    world: World,
+    plan: Plan,
+    operator: Option<Arc<Operator>>,
+    /// The last process of each host.
+    processes: Vec<Option<Process>>,
+}
+
+impl Realm {
+    /// Sets the hosts up. No program runs yet.
+    pub(crate) fn new(plan: Plan) -> Self {
+        let mut world = World::new();
+        for site in &plan.sites {
+            world.add_site(site.nat, site.distance);
+        }
+
+        for (id, host) in plan.hosts.iter().enumerate() {
+            world.add_host(host.site, host.link);
+            kernel::with(|kernel| kernel.hosts[id].wall_clock_error_ms = host.wall_clock_error_ms);
+            note(format_args!("{} is {host:?}", host_name(id)));
+        }
+
+        let operator = plan.is_secured.then(|| Arc::new(Operator::new(plan.hosts.len()).expect("the list is valid")));
+        truth::begin(plan.clone());
+        Self { world, processes: vec![None; plan.hosts.len()], plan, operator }
+    }
+
+    /// Starts all programs, and lets them work for a minute.
+    pub(crate) fn running(plan: Plan) -> Self {
+        let mut realm = Self::new(plan);
+        realm.start_all(0..realm.plan.hosts.len());
+        realm.wait(60);
+        realm
+    }
+
+    pub(crate) fn start_all(&mut self, hosts: impl IntoIterator<Item = HostId>) {
+        for host in hosts {
+            self.start(host);
+            self.run_for(START_INTERVAL);
+        }
+    }
+
+    pub(crate) fn wait(&mut self, seconds: u64) {
+        self.run_for(Duration::from_secs(seconds));
+    }
+
+    pub(crate) fn run_for(&mut self, duration: Duration) {
+        self.world.run_for(duration);
+    }
+
+    /// Starts a host's program, unless it is running. Waits for a program that is draining.
+    pub(crate) fn start(&mut self, host: HostId) {
+        if self.working(host).is_some() {
+            return;
+        }
+        self.await_exit(host);
+        note(format_args!("{} starts", host_name(host)));
+
+        let run = truth().runs.len();
+        truth().runs.push(Run { host, ..Run::default() });
+
+        let settings = self.settings(host, run).expect("the settings are valid");
+        let (commands, received) = mpsc::channel(8);
+        let id = self.world.spawn(host, program::main(run, settings, received));
+        self.processes[host] = Some(Process { id, run, commands });
+    }
+
+    /// `kill -9`.
+    pub(crate) fn kill(&mut self, host: HostId) {
+        if let Some(process) = self.end(host, "is killed") {
+            self.world.kill(process.id);
+        }
+    }
+
+    pub(crate) fn cut_power(&mut self, host: HostId) {
+        self.end(host, "loses power");
+        self.world.cut_power(host);
+    }
+
+    /// Lets the program close its client and its node.
+    pub(crate) fn drain(&mut self, host: HostId) {
+        self.freeze(host, false);
+
+        if let Some(process) = self.end(host, "drains") {
+            let _has_ended = process.commands.try_send(Command::Drain);
+        }
+    }
+
+    pub(crate) fn freeze(&mut self, host: HostId, is_frozen: bool) {
+        let Some(process) = self.working(host) else { return };
+        let was_frozen = truth().runs[process.run].thawed == Some(Duration::MAX);
+        if was_frozen == is_frozen {
+            return;
+        }
+
+        fault(format_args!("{} {}", host_name(host), if is_frozen { "freezes" } else { "thaws" }));
+        truth().runs[process.run].thawed = Some(if is_frozen { Duration::MAX } else { now() });
+        kernel::with(|kernel| kernel.freeze(process.id, is_frozen));
+    }
+
+    /// Begins or ends a dropout of the host's link.
+    pub(crate) fn set_in_range(&mut self, host: HostId, is_in_range: bool) {
+        fault(format_args!("{} is {} range", host_name(host), if is_in_range { "in" } else { "out of" }));
+        kernel::with(|kernel| kernel.network.ports[host].is_in_range = is_in_range);
+    }
+
+    pub(crate) fn set_link(&mut self, host: HostId, link: Link) {
+        fault(format_args!("{} has {link:?}", host_name(host)));
+        kernel::with(|kernel| kernel.network.ports[host].link = link);
+    }
+
+    /// Drops all packets from some hosts to other hosts, in this direction only.
+    pub(crate) fn cut(&mut self, senders: &[HostId], receivers: &[HostId]) {
+        fault(format_args!("no packet goes from the hosts {senders:?} to {receivers:?}"));
+
+        let pairs = senders.iter().flat_map(|sender| receivers.iter().map(move |receiver| (*sender, *receiver)));
+        kernel::with(|kernel| kernel.network.cuts.extend(pairs));
+    }
+
+    /// Separates these hosts from all others.
+    pub(crate) fn partition(&mut self, side: &[HostId]) {
+        let others = self.all_but(side);
+        self.cut(side, &others);
+        self.cut(&others, side);
+    }
+
+    pub(crate) fn all_but(&self, hosts: &[HostId]) -> Vec<HostId> {
+        (0..self.plan.hosts.len()).filter(|host| !hosts.contains(host)).collect()
+    }
+
+    /// Ends all cuts and partitions.
+    pub(crate) fn heal(&mut self) {
+        note(format_args!("the network heals"));
+        kernel::with(|kernel| kernel.network.cuts.clear());
+    }
+
+    /// Revokes a device's invite through the node of another host, if that host's program is working.
+    pub(crate) fn revoke(&mut self, device: HostId, through: HostId) {
+        let Some((operator, process)) = self.operator.clone().zip(self.working(through)) else { return };
+
+        fault(format_args!("{} is revoked through {}", host_name(device), host_name(through)));
+        let _has_ended = process.commands.try_send(Command::Revoke(operator, device));
+    }
+
+    /// Ends all faults, starts all programs, waits for the realm to recover, and applies the rules for a whole run.
+    pub(crate) fn finish(mut self) {
+        self.heal();
+        for host in 0..self.plan.hosts.len() {
+            kernel::with(|kernel| kernel.network.ports[host].is_in_range = true);
+            self.freeze(host, false);
+            self.start(host);
+        }
+
+        truth().phase = Phase::Recovery;
+        let faults_ended = now();
+        while !recovery::has_ended(&truth(), faults_ended) {
+            self.wait(2);
+        }
+
+        truth().phase = Phase::Ending;
+        self.run_for(LONGEST_ENDING);
+        rules::messages::check_accounts(&truth());
+        rules::calls::check_executions(&truth());
+
+        for host in 0..self.plan.hosts.len() {
+            let (sent, received) = kernel::with(|kernel| kernel.network.ports[host].bytes());
+            note(format_args!("{} has sent {sent} bytes, and received {received}", host_name(host)));
+        }
+    }
+
+    /// The host's process, unless it has ended or is draining.
+    fn working(&self, host: HostId) -> Option<Process> {
+        self.processes[host].clone().filter(|process| truth().runs[process.run].ended.is_none())
+    }
+
+    fn end(&mut self, host: HostId, how: &str) -> Option<Process> {
+        fault(format_args!("{} {how}", host_name(host)));
+
+        let process = self.processes[host].clone()?;
+        truth().runs[process.run].ended.get_or_insert_with(now);
+        Some(process)
+    }
+
+    fn await_exit(&mut self, host: HostId) {
+        let Some(process) = self.processes[host].take() else { return };
+
+        // A program reads its commands only once its client has connected, which can take as long as a drain.
+        let deadline = now() + 2 * LONGEST_ENDING;
+        while self.world.is_running(process.id) && now() < deadline {
+            self.run_for(Duration::from_millis(100));
+        }
+
+        if self.world.is_running(process.id) {
+            rules::broken(Rule::Runs, || format!("the drain of {} does not end", host_name(host)));
+            self.world.kill(process.id);
+        }
+    }
+
+    /// The settings that the guide to embedding recommends, and otherwise the defaults.
+    fn settings(&self, id: HostId, run: RunId) -> Result<Settings> {
+        let host = &self.plan.hosts[id];
+        let mut settings = Settings::embedded(&format!("run{run}"));
+        settings.data_dir = host.has_data_dir.then(|| home_of(id).join("data"));
+        settings.mesh.relay_server = host.is_relay;
+
+        if host.is_daemon {
+            let listeners = ["quic://0.0.0.0:4400".parse()?, "tls://0.0.0.0:4400".parse()?];
+            settings.listen.get_or_insert_default().extend(listeners);
+            settings.mesh.listen = Some(multiaddresses("0.0.0.0").to_vec());
+        } else {
+            settings.meet = true;
+        }
+
+        match &self.operator {
+            Some(operator) => settings.invite = Some(Secret::new(operator.join_file(id)?)),
+            None => settings.open = true,
+        }
+        settings.realm = REALM.to_owned();
+
+        let address = |host: &HostId| kernel::with(|kernel| kernel.network.ports[*host].address).to_string();
+        settings.mesh.bootstrap = self.plan.bootstrap.iter().flat_map(|host| multiaddresses(&address(host))).collect();
+        Ok(settings)
+    }
+}
+
+fn multiaddresses(ip: &str) -> [String; 2] {
+    [format!("/ip4/{ip}/udp/4500/quic-v1"), format!("/ip4/{ip}/tcp/4500")]
+}
+
+fn fault(what: std::fmt::Arguments<'_>) {
+    note(what);
+    truth().has_had_fault = true;
+}

@@ -1,0 +1,6 @@
+//! The tests: random stories, scripted stories, and tests of the simulator itself.
+
+mod faults;
+mod known_faults;
+mod machine;
+mod seeds;

@@ -1,0 +1,23 @@
+//! Random stories.
+
+use crate::runner::{play_if_asked, play_seeds, run};
+use crate::size::size;
+use crate::story;
+
+/// These seeds have small realms, and stories without a known fault.
+const QUICK: &[u64] = &[0];
+const FULL: &[u64] = &[0];
+
+#[test]
+fn random_stories_keep_the_rules() {
+    play_seeds(size(QUICK, FULL).iter().copied(), story::play);
+}
+
+#[test]
+fn a_seed_gives_the_same_trace_in_a_second_process() {
+    play_if_asked(story::play);
+
+    let first = run(QUICK[0]);
+    assert!(first.trace.contains("trace"), "{first:?}");
+    assert_eq!(first, run(QUICK[0]));
+}

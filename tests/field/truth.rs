@@ -1,0 +1,180 @@
+//! What has really happened in a run, and what each program has seen of it. The [rules](crate::rules) compare the two.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use sinew_client::{Executed, PeerId};
+
+use crate::kernel::clock::now;
+use crate::network::HostId;
+use crate::plan::Plan;
+
+/// Numbers the starts of programs, over all hosts.
+pub(crate) type RunId = usize;
+
+/// The version of a retained value that is deleted. A deleted topic is never used again.
+pub(crate) const DELETED: u64 = u64::MAX;
+
+static TRUTH: Mutex<Option<Truth>> = Mutex::new(None);
+
+/// Only one thread runs at a time, so the lock is free unless this thread holds it.
+pub(crate) fn truth() -> MappedMutexGuard<'static, Truth> {
+    let guard = TRUTH.try_lock().expect("nobody else holds the truth");
+    MutexGuard::map(guard, |truth| truth.as_mut().expect("a realm exists"))
+}
+
+pub(crate) fn begin(plan: Plan) {
+    *TRUTH.lock() = Some(Truth {
+        has_had_fault: false,
+        phase: Phase::Story,
+        plan,
+        runs: Vec::new(),
+        hosts_by_key: BTreeMap::new(),
+        revoked: BTreeSet::new(),
+        values: BTreeMap::new(),
+        instances: BTreeMap::new(),
+        calls: Vec::new(),
+        acked: Vec::new(),
+    });
+}
+
+/// Whether anything that goes wrong now is the product's fault.
+pub(crate) fn is_undisturbed() -> bool {
+    let truth = TRUTH.try_lock().expect("nobody else holds the truth");
+    truth.as_ref().is_some_and(Truth::is_undisturbed)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    Story,
+    /// The faults have ended, and the programs change no more values and announcements.
+    Recovery,
+    /// The programs have stopped publishing and calling too.
+    Ending,
+}
+
+#[derive(Debug)]
+pub(crate) struct Truth {
+    pub(crate) plan: Plan,
+    pub(crate) has_had_fault: bool,
+    pub(crate) phase: Phase,
+    pub(crate) runs: Vec<Run>,
+    pub(crate) hosts_by_key: BTreeMap<PeerId, HostId>,
+    pub(crate) revoked: BTreeSet<HostId>,
+    /// The last write of each retained topic. Only one host writes a topic.
+    pub(crate) values: BTreeMap<String, Write>,
+    pub(crate) instances: BTreeMap<String, Instance>,
+    pub(crate) calls: Vec<Call>,
+    pub(crate) acked: Vec<Acked>,
+}
+
+/// One program, from its start until it ends or begins to drain.
+#[derive(Debug, Default)]
+pub(crate) struct Run {
+    pub(crate) host: HostId,
+    /// By its host's wall clock. No record of its node has an earlier epoch.
+    pub(crate) started_ms: u64,
+    pub(crate) key: Option<PeerId>,
+    pub(crate) ended: Option<Duration>,
+    /// When its last freeze has ended, or `Duration::MAX` while it is frozen.
+    pub(crate) thawed: Option<Duration>,
+    pub(crate) serving_since: Option<Duration>,
+    /// When its node was seen to know that these hosts are revoked.
+    pub(crate) knows_revoked: BTreeMap<HostId, Duration>,
+
+    /// The nodes that its node lists now, and when it has last listed each node.
+    pub(crate) peers: BTreeSet<RunId>,
+    pub(crate) last_listed: BTreeMap<RunId, Duration>,
+    /// When it has sent each of its live messages.
+    pub(crate) sent: Vec<Duration>,
+    pub(crate) feeds: Vec<Feed>,
+    /// When it has begun the last call that has succeeded.
+    pub(crate) last_good_call: Option<Duration>,
+
+    pub(crate) are_values_complete: bool,
+    /// The versions of each retained value that its view has shown, and since when.
+    pub(crate) values: BTreeMap<String, Vec<(u64, Duration)>>,
+    pub(crate) is_presence_complete: bool,
+    pub(crate) presence: BTreeMap<String, u64>,
+}
+
+/// A subscription to the live messages of one host.
+#[derive(Debug, Default)]
+pub(crate) struct Feed {
+    pub(crate) source: HostId,
+    pub(crate) since: Duration,
+    /// The numbers of the messages of each run, in the order of their arrival.
+    pub(crate) received: BTreeMap<RunId, Vec<usize>>,
+    pub(crate) lagged: u64,
+    pub(crate) last_gap_notice: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Write {
+    pub(crate) run: RunId,
+    pub(crate) version: u64,
+}
+
+/// An announcement.
+#[derive(Debug)]
+pub(crate) struct Instance {
+    pub(crate) run: RunId,
+    /// When the node has confirmed each state. The states are numbered from 0.
+    pub(crate) states: Vec<Duration>,
+    /// When the program has begun to withdraw it.
+    pub(crate) withdrawn: Option<Duration>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Call {
+    pub(crate) executions: u32,
+    /// What the caller was told.
+    pub(crate) outcome: Option<Executed>,
+}
+
+/// A message at the level `acked`.
+#[derive(Debug, Default)]
+pub(crate) struct Acked {
+    pub(crate) readers: u64,
+    /// How many subscribers have confirmed it, by its report.
+    pub(crate) delivered: u64,
+}
+
+impl Run {
+    /// The version that its view shows, or 0 if the view has never had the value.
+    pub(crate) fn version_of(&self, topic: &str) -> u64 {
+        self.values.get(topic).and_then(|versions| versions.last()).map_or(0, |(version, _)| *version)
+    }
+
+    /// Whether it has not been frozen for this long.
+    pub(crate) fn has_run_for(&self, duration: Duration) -> bool {
+        self.thawed.is_none_or(|thawed| thawed.saturating_add(duration) <= now())
+    }
+}
+
+impl Truth {
+    pub(crate) fn is_undisturbed(&self) -> bool {
+        !self.has_had_fault && self.plan.has_good_links()
+    }
+
+    /// Whether the program is running, and its host belongs to the realm.
+    pub(crate) fn is_member(&self, run: RunId) -> bool {
+        self.runs[run].ended.is_none() && !self.revoked.contains(&self.runs[run].host)
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = (RunId, &Run)> {
+        self.runs.iter().enumerate().filter(|(id, _)| self.is_member(*id))
+    }
+
+    /// The run that has made a node's record.
+    pub(crate) fn run_of(&self, key: PeerId, epoch: u64) -> Option<RunId> {
+        let host = *self.hosts_by_key.get(&key)?;
+        self.runs.iter().rposition(|run| run.host == host && run.started_ms <= epoch)
+    }
+
+    /// When the instance has ended, with its program or before.
+    pub(crate) fn end_of(&self, instance: &Instance) -> Option<Duration> {
+        instance.withdrawn.or(self.runs[instance.run].ended)
+    }
+}
