@@ -141,6 +141,30 @@ test('more calls than the limits allow wait for their turn', async (t) => {
   assert.equal(await caller.call('counted', 1), 1);
 });
 
+test('a burst of calls to an own procedure leaves slots for two levels of nested calls', async (t) => {
+  for (const maxCalls of [256, 16]) {
+    const [stock, app] = pair(t, { maxCalls });
+    const relayTo = (next) => (request) => app.call(next, request.value(), { parent: request });
+    await serve(stock, `reserve.${maxCalls}`, (request) => request.value());
+    await serve(app, `check.${maxCalls}`, relayTo(`reserve.${maxCalls}`));
+    await serve(app, `place.${maxCalls}`, relayTo(`check.${maxCalls}`));
+
+    const place = (number) => app.call(`place.${maxCalls}`, number, { timeout: 60_000 });
+    assert.deepEqual(await Promise.all(range(400).map(place)), range(400));
+  }
+});
+
+test('nested calls that still wait cause a warning, and end with the client', async (t) => {
+  const app = open(t, node, { maxCalls: 1, closeTimeout: 100 });
+  await serve(app, 'stuck', (request) => app.call('other', 1, { parent: request }));
+
+  const calls = Promise.allSettled(range(3).map((number) => app.call('stuck', number, { timeout: 300_000 })));
+  await until(() => app.warnings.some(({ message }) => message.includes('give the handlers a second client')));
+
+  await app.close();
+  assert.ok((await calls).every(({ status }) => status === 'rejected'));
+});
+
 test('a patient call waits for its provider, and loses no item meanwhile', async (t) => {
   const [caller, provider] = pair(t);
   const calls = [caller.call('late', 'a', { patient: true }), caller.upload('late', ['b', 'c'], { patient: true })];

@@ -36,14 +36,16 @@ export class Caller implements Part {
   /** A provider replaces it with a function that also reads requests. */
   readFrame = readCallerFrame;
 
+  /** The node's limit for calls without a stream. The node has a separate limit for streams. */
+  allowed = Infinity;
+
   readonly #open = new Map<Id, Outgoing>();
   readonly #connection: Connection;
   readonly #turn: Gate;
   #last = 0;
 
-  /** The open calls without a stream, and the node's limit for them. The node has a separate limit for streams. */
+  /** The open calls without a stream. */
   #slots = 0;
-  #allowed = Infinity;
   #hasWarned = false;
 
   constructor(connection: Connection) {
@@ -51,7 +53,7 @@ export class Caller implements Part {
     this.#turn = connection.gate(true);
     connection.parts.add(this);
     connection.onControl('Limit', ({ limit, allowed }) => {
-      if (limit === 'max_calls_per_client') this.#allowed = allowed;
+      if (limit === 'max_calls_per_client') this.allowed = allowed;
     });
 
     // Each side numbers the calls that it opens, so a frame's number alone does not tell the call.
@@ -65,11 +67,15 @@ export class Caller implements Part {
   }
 
   down(_: Link, error: SinewError): void {
-    this.#allowed = Infinity;
+    this.allowed = Infinity;
     for (const call of this.#open.values()) call.lose(error);
   }
 
-  /** Returns the reply of a call that has succeeded. `onOpen` gets each attempt, for reading its items. */
+  /**
+   * Returns the reply of a call that has succeeded. `onOpen` gets each attempt, for reading its items.
+   *
+   * A provider wraps it, to keep slots free for the calls of its handlers.
+   */
   async perform(spec: Spec, input?: Input, onOpen?: (call: Outgoing) => void): Promise<ReplyFrame> {
     const connection = this.#connection;
     const { procedure, until, signal } = spec;
@@ -129,7 +135,7 @@ export class Caller implements Part {
         connection.checkUser(user);
         if (now() >= until) throw connection.timeoutError();
 
-        const hasSlot = isStream || this.#slots < Math.min(connection.config.maxCalls, this.#allowed);
+        const hasSlot = isStream || this.#slots < Math.min(connection.config.maxCalls, this.allowed);
         if (!hasSlot) this.#warnOfWait();
 
         const link = hasSlot ? connection.usableLink() : undefined;

@@ -10,6 +10,7 @@ import { type ControlOf, HEALTHS } from '../wire/control.js';
 import { Caller } from './caller.js';
 import { execute } from './execute.js';
 import { type Host, Incoming } from './incoming.js';
+import { Shares } from './shares.js';
 import type { Cache, Handler, Health, ServeOptions } from './types.js';
 
 const MAX_VARY = 8;
@@ -168,6 +169,12 @@ export class Provider implements Part {
     connection.parts.add(this);
 
     const caller = connection.use(Caller);
+    const serves = (name: string): boolean =>
+      [...this.leases.all.values()].some((lease) => lease.name === name && lease instanceof Serving);
+    const shares = new Shares(connection, caller, serves);
+    const perform = caller.perform.bind(caller);
+
+    caller.perform = (spec, ...rest) => shares.admit(spec, () => perform(spec, ...rest));
     caller.readFrame = readCallFrame;
     caller.onIncoming = (frame, link) => {
       if (frame.type !== 'Request') {
