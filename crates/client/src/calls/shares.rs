@@ -1,8 +1,9 @@
 //! Keeps slots free for the calls that a client's own handlers make.
 //!
 //! A call to a procedure that the same client serves holds its slot while the handler runs. If such calls held all
-//! slots, no handler could make a call of its own, and none would end. So the calls to one such procedure must leave
-//! half as many slots as they hold to other procedures. That also leaves room at each level of a chain of handlers.
+//! slots, no handler could make a call of its own, and none would end. So for every four slots that the calls to one
+//! such procedure hold, they leave one to other procedures. That also leaves room at each level of a chain of handlers.
+//! A larger reserve would stop programs that rely on 200 simultaneous calls.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -48,7 +49,7 @@ pub(crate) struct Share {
 
 impl Counts {
     fn has_room(&self, lane: &Lane) -> bool {
-        let must_stay_free = lane.open.load(Ordering::Relaxed).div_ceil(2);
+        let must_stay_free = lane.open.load(Ordering::Relaxed).div_ceil(4);
         self.open + must_stay_free < self.slots
     }
 }
@@ -135,12 +136,12 @@ mod tests {
     #[test]
     fn each_procedure_of_a_chain_leaves_room_for_the_next() {
         let shares = Shares::new(256);
-        let chain = ["a", "b", "c", "d", "e"].map(|procedure| take_all(&shares, procedure));
-        assert_eq!(chain.each_ref().map(Vec::len), [171, 57, 19, 6, 2]);
+        let chain = ["a", "b", "c", "d"].map(|procedure| take_all(&shares, procedure));
+        assert_eq!(chain.each_ref().map(Vec::len), [205, 41, 8, 1]);
 
         drop(chain);
         assert_eq!(shares.progress(), None);
-        assert_eq!(take_all(&shares, "e").len(), 171);
+        assert_eq!(take_all(&shares, "d").len(), 205);
     }
 
     #[test]
