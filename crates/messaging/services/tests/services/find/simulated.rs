@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_observe::{Metrics, Registry};
 use sinew_overlay::RequestError;
 use sinew_services::find::{AnnounceSpec, Discovery, DiscoveryConfig, Network, Owner, ProvidersError, Unseen};
@@ -113,8 +114,8 @@ async fn a_node_that_is_away_counts_for_the_services_that_it_may_have() {
     let node = realm(1, &[]);
     let unknown = |until| Unseen::Away { services: BTreeSet::new(), unknown_until: Some(until) };
     node.set_unseen(id(1), Some(Unseen::Away { services: [NAME.to_owned()].into(), unknown_until: None }));
-    node.set_unseen(id(2), Some(unknown(Instant::now() + Duration::from_secs(3_600))));
-    node.set_unseen(id(3), Some(unknown(Instant::now())));
+    node.set_unseen(id(2), Some(unknown(clock::now() + Duration::from_secs(3_600))));
+    node.set_unseen(id(3), Some(unknown(clock::now())));
 
     assert_eq!(node.unseen(NAME), [id(1), id(2)]);
     assert_eq!(node.unseen("other"), [id(2)]);
@@ -129,7 +130,7 @@ async fn a_node_that_has_crashed_counts_while_its_providers_may_reconnect() {
     }
 
     for (other, seconds) in [(id(1), 3_600), (id(2), 3_600), (id(3), 0)] {
-        node.remote_restarted(other, Instant::now() + Duration::from_secs(seconds));
+        node.remote_restarted(other, clock::now() + Duration::from_secs(seconds));
         node.set_unseen(other, None);
     }
 
@@ -311,6 +312,8 @@ async fn only_older_nodes_and_those_that_have_changed_are_asked_again() {
     assert_eq!(look_up(&node, NAME).await.0, 40);
     assert_eq!(network.take_asked(), [id(1)]);
 
+    // Under the paused clock, the last answer would be as new as the next reader.
+    tokio::time::advance(Duration::from_millis(1)).await;
     network.nodes[&id(7)].set_health(1, 1, ProviderHealth::Down).expect("is held");
     node.remote_changed(id(7), NAME, Some(1));
     node.remote_changed(id(8), NAME, None);
@@ -346,7 +349,7 @@ async fn an_ordinary_call_asks_some_nodes_and_names_the_rest() {
 #[tokio::test(start_paused = true)]
 async fn a_call_to_all_sees_each_provider_as_soon_as_it_is_listed() {
     let (_, node) = Recorded::start(2..12, DiscoveryConfig::default());
-    let since = Instant::now();
+    let since = clock::now();
     assert_eq!(node.providers_so_far(NAME, since), None);
 
     tokio::time::sleep(Duration::from_millis(45)).await;
