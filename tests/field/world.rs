@@ -51,7 +51,7 @@ impl World {
 
         let process = as_process(id, || {
             let mut builder = Builder::new_current_thread();
-            builder.enable_all().max_blocking_threads(1).thread_keep_alive(Duration::ZERO);
+            builder.enable_all().thread_keep_alive(Duration::ZERO);
 
             let runtime = builder.build().expect("the runtime starts");
             Process { host, main: runtime.spawn(main), runtime }
@@ -101,7 +101,7 @@ impl World {
 fn as_process<T>(id: ProcessId, work: impl FnOnce() -> T) -> T {
     kernel::with(|kernel| kernel.switch_to(Some(id)));
     let result = work();
-    threads::run_started();
+    threads::run_ready(id);
 
     kernel::with(|kernel| kernel.switch_to(None));
     result

@@ -5,7 +5,7 @@ use std::{ptr, slice};
 
 use libc::{c_char, c_int, c_long, c_uint, c_void, clockid_t, cpu_set_t, pid_t, timespec};
 
-use super::threads::is_simulated;
+use super::threads::{self, is_simulated};
 use super::{returned, set_errno};
 use crate::kernel::{self, clock};
 
@@ -24,7 +24,7 @@ unsafe fn is_hidden(path: *const c_char) -> bool {
     is_simulated() && is_of_machine && !path.starts_with(kernel::FILES.as_bytes())
 }
 
-/// Whether the system call needs the simulator. No other thread runs that could end a wait for a futex.
+/// Whether the system call needs the simulator. A real wait for a futex would stop the one thread that may run.
 const fn is_simulated_call(number: c_long, operation: c_long) -> bool {
     let command = operation as c_int & libc::FUTEX_CMD_MASK;
     let waits = number == libc::SYS_futex && (command == libc::FUTEX_WAIT || command == libc::FUTEX_WAIT_BITSET);
@@ -58,8 +58,13 @@ replace! {
             return getrandom(ptr::with_exposed_provenance_mut(a as usize), b as usize, 0) as c_long;
         }
 
-        assert!(d != 0, "a thread waits without a timeout, as those of a store's replica do, and cannot be simulated");
-        returned(Err(libc::ETIMEDOUT))
+        // Only an idle thread of the blocking pool waits with a timeout, and that thread should end.
+        if d != 0 {
+            return returned(Err(libc::ETIMEDOUT));
+        }
+
+        threads::wait_for(a as usize, c as u32);
+        0
     }
 
     fn getpid() -> pid_t, if is_simulated() => { 1_000 }

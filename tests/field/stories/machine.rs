@@ -200,3 +200,19 @@ fn each_host_has_its_own_wall_clock_and_home_also_on_a_blocking_thread() {
         assert!(first.1.ends_with("host0") && second.1.ends_with("host1"), "{first:?} {second:?}");
     });
 }
+
+#[test]
+fn a_blocking_thread_can_wait_for_its_runtime() {
+    scripted(|| {
+        let mut world = World::new();
+        let host = add_host(&mut world, None, Link::CABLE);
+
+        let waited = result_of(&mut world, host, async {
+            let start = Instant::now();
+            let runtime = tokio::runtime::Handle::current();
+            tokio::task::spawn_blocking(move || runtime.block_on(sleep(60 * SECOND))).await.unwrap();
+            start.elapsed()
+        });
+        assert_eq!(waited.as_secs(), 60);
+    });
+}
