@@ -126,25 +126,26 @@ impl Realm {
             return;
         }
 
-        fault(format_args!("{} {}", host_name(host), if is_frozen { "freezes" } else { "thaws" }));
+        fault(&[host], format_args!("{} {}", host_name(host), if is_frozen { "freezes" } else { "thaws" }));
         truth().runs[process.run].thawed = Some(if is_frozen { Duration::MAX } else { now() });
         kernel::with(|kernel| kernel.freeze(process.id, is_frozen));
     }
 
     /// Begins or ends a dropout of the host's link.
     pub(crate) fn set_in_range(&mut self, host: HostId, is_in_range: bool) {
-        fault(format_args!("{} is {} range", host_name(host), if is_in_range { "in" } else { "out of" }));
+        fault(&[host], format_args!("{} is {} range", host_name(host), if is_in_range { "in" } else { "out of" }));
         kernel::with(|kernel| kernel.network.ports[host].is_in_range = is_in_range);
     }
 
     pub(crate) fn set_link(&mut self, host: HostId, link: Link) {
-        fault(format_args!("{} has {link:?}", host_name(host)));
+        fault(&[host], format_args!("{} has {link:?}", host_name(host)));
         kernel::with(|kernel| kernel.network.ports[host].link = link);
     }
 
     /// Drops all packets from some hosts to other hosts, in this direction only.
     pub(crate) fn cut(&mut self, senders: &[HostId], receivers: &[HostId]) {
-        fault(format_args!("no packet goes from the hosts {senders:?} to {receivers:?}"));
+        let smaller_side = if senders.len() <= receivers.len() { senders } else { receivers };
+        fault(smaller_side, format_args!("no packet goes from the hosts {senders:?} to {receivers:?}"));
 
         let pairs = senders.iter().flat_map(|sender| receivers.iter().map(move |receiver| (*sender, *receiver)));
         kernel::with(|kernel| kernel.network.cuts.extend(pairs));
@@ -171,7 +172,7 @@ impl Realm {
     pub(crate) fn revoke(&mut self, device: HostId, through: HostId) {
         let Some((operator, process)) = self.operator.clone().zip(self.working(through)) else { return };
 
-        fault(format_args!("{} is revoked through {}", host_name(device), host_name(through)));
+        fault(&[device], format_args!("{} is revoked through {}", host_name(device), host_name(through)));
         let _has_ended = process.commands.try_send(Command::Revoke(operator, device));
     }
 
@@ -207,7 +208,7 @@ impl Realm {
     }
 
     fn end(&mut self, host: HostId, how: &str) -> Option<Process> {
-        fault(format_args!("{} {how}", host_name(host)));
+        fault(&[host], format_args!("{} {how}", host_name(host)));
 
         let process = self.processes[host].clone()?;
         truth().runs[process.run].ended.get_or_insert_with(now);
@@ -260,7 +261,7 @@ fn multiaddresses(ip: &str) -> [String; 2] {
     [format!("/ip4/{ip}/udp/4500/quic-v1"), format!("/ip4/{ip}/tcp/4500")]
 }
 
-fn fault(what: std::fmt::Arguments<'_>) {
+fn fault(hosts: &[HostId], what: std::fmt::Arguments<'_>) {
     note(what);
-    truth().has_had_fault = true;
+    truth().troubled.extend(hosts);
 }

@@ -26,7 +26,7 @@ pub(crate) fn truth() -> MappedMutexGuard<'static, Truth> {
 
 pub(crate) fn begin(plan: Plan) {
     *TRUTH.lock() = Some(Truth {
-        has_had_fault: false,
+        troubled: BTreeSet::new(),
         phase: Phase::Story,
         plan,
         runs: Vec::new(),
@@ -57,7 +57,8 @@ pub(crate) enum Phase {
 #[derive(Debug)]
 pub(crate) struct Truth {
     pub(crate) plan: Plan,
-    pub(crate) has_had_fault: bool,
+    /// The hosts that a fault has hit. Of a partition, these are the hosts of the smaller side.
+    pub(crate) troubled: BTreeSet<HostId>,
     pub(crate) phase: Phase,
     pub(crate) runs: Vec<Run>,
     pub(crate) hosts_by_key: BTreeMap<PeerId, HostId>,
@@ -155,7 +156,14 @@ impl Run {
 
 impl Truth {
     pub(crate) fn is_undisturbed(&self) -> bool {
-        !self.has_had_fault && self.plan.has_good_links()
+        self.troubled.is_empty() && self.plan.has_good_links()
+    }
+
+    /// Whether these two hosts have had no fault, and at most one other host has, which they do not need.
+    pub(crate) fn are_undisturbed(&self, hosts: [HostId; 2]) -> bool {
+        // In a realm behind NATs, any node may carry the traffic of others.
+        let is_bystander = |host: &HostId| !hosts.contains(host) && self.plan.sites.len() == 1;
+        self.troubled.len() <= 1 && self.troubled.iter().all(is_bystander) && self.plan.has_good_links()
     }
 
     /// Whether the program is running, and its host belongs to the realm.

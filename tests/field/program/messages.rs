@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use sinew_client::Event;
+use sinew_client::{Event, PublishError, Report};
 use tokio::time::sleep;
 
 use super::{Program, decode, encode, pause_before};
 use crate::kernel::clock::now;
 use crate::network::HostId;
-use crate::rules::messages::{TIME_TO_LIVE, check_age, check_order};
+use crate::rules::messages::{TIME_TO_LIVE, check_age, check_notice, check_order, check_report};
 use crate::rules::{check_revoked, disturbance};
 use crate::truth::{Acked, Feed, Phase, truth};
 
@@ -42,7 +42,7 @@ impl Program {
                 }
                 notice => {
                     crate::log::note(format_args!("{notice:?} for the messages of host{source}"));
-                    disturbance(&truth, self.run, || format!("{notice:?} for the messages of host{source}"));
+                    check_notice(&truth, self.run, source, &notice);
 
                     let feed = &mut truth.runs[self.run].feeds[index];
                     match notice {
@@ -58,20 +58,32 @@ impl Program {
     pub(super) async fn publish_acked(self) -> Result<()> {
         let topic = format!("acked.{}", self.host);
 
-        while pause_before(Phase::Ending, Duration::from_secs(30)).await {
+        loop {
             let number = truth().acked.len();
             truth().acked.push(Acked::default());
 
+            let sent = now();
             let message = self.client.message(&topic).payload(encode(&[number as u64]));
-            let report = message.acked(Duration::from_secs(5)).await;
+            self.record_report(number, sent, &message.acked(Duration::from_secs(5)).await);
 
-            let mut truth = truth();
-            truth.acked[number].delivered = report.as_ref().map_or(0, |report| report.delivered);
-            if !report.as_ref().is_ok_and(|report| report.is_complete()) {
-                disturbance(&truth, self.run, || format!("{report:?}"));
+            if !pause_before(Phase::Ending, Duration::from_secs(30)).await {
+                return Ok(());
             }
         }
-        Ok(())
+    }
+
+    fn record_report(&self, number: usize, sent: Duration, report: &Result<Report, PublishError>) {
+        let mut truth = truth();
+        if let Ok(report) = report {
+            truth.acked[number].delivered = report.delivered;
+            check_report(&truth, self.run, sent, report);
+        }
+
+        // The first node of a realm cannot know that it is the first.
+        let has_met_others = !truth.runs[self.run].last_listed.is_empty();
+        if has_met_others && !report.as_ref().is_ok_and(Report::is_complete) {
+            disturbance(&truth, self.run, || format!("{report:?}"));
+        }
     }
 
     pub(super) async fn confirm(self, source: HostId) -> Result<()> {

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use sinew_client::{Event, Report};
+
 use super::{Rule, broken, name};
 use crate::kernel::clock::now;
 use crate::kernel::host_name;
+use crate::network::HostId;
 use crate::truth::{Feed, RunId, Truth};
 
 pub(crate) const TIME_TO_LIVE: Duration = Duration::from_millis(500);
@@ -29,6 +32,28 @@ pub(crate) fn check_age(truth: &Truth, id: RunId, sent: Duration) {
         let host = name(truth, id);
         broken(Rule::TimeToLive, || {
             format!("{host} got a command {age:.1?} old, with a time to live of {TIME_TO_LIVE:?}")
+        });
+    }
+}
+
+/// The fault of one node causes no gap notice between other nodes.
+pub(crate) fn check_notice(truth: &Truth, id: RunId, source: HostId, notice: &Event) {
+    if truth.are_undisturbed([truth.runs[id].host, source]) {
+        let (host, source) = (name(truth, id), host_name(source));
+        broken(Rule::Undisturbed, || format!("{host} got {notice:?} for {source}, and neither has had a fault"));
+    }
+}
+
+/// A complete report counts all subscribers that the node can reach, also in the node's first moments.
+pub(crate) fn check_report(truth: &Truth, id: RunId, sent: Duration, report: &Report) {
+    let host = truth.runs[id].host;
+    let is_subscribed = |feed: &Feed| feed.source == host && feed.since + FIRST_MOMENTS <= sent;
+    let subscribers = truth.members().filter(|(_, run)| run.feeds.iter().any(is_subscribed)).count() as u64;
+
+    if truth.troubled.is_empty() && report.is_complete() && report.matched < subscribers {
+        let (host, matched) = (name(truth, id), report.matched);
+        broken(Rule::CompleteReport, || {
+            format!("a complete report of {host} has {matched} of {subscribers} subscribers")
         });
     }
 }

@@ -25,6 +25,7 @@ pub(crate) enum Rule {
     CompleteValues,
     CompletePresence,
     CompleteProviders,
+    CompleteReport,
     Confirmed,
     Accounted,
     Order,

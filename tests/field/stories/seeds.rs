@@ -5,8 +5,8 @@ use crate::size::size;
 use crate::story;
 
 /// These seeds have small realms, and stories without a known fault.
-const QUICK: &[u64] = &[0];
-const FULL: &[u64] = &[0];
+const QUICK: &[u64] = &[72, 27];
+const FULL: &[u64] = &[72, 27, 10, 40, 44, 51, 53];
 
 #[test]
 fn random_stories_keep_the_rules() {
