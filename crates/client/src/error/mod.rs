@@ -88,8 +88,8 @@ pub enum Error {
     #[error(transparent)]
     Stream(#[from] crate::streams::error::StreamError),
     /// An object was not stored or read.
-    #[error(transparent)]
-    Object(#[from] crate::streams::objects::ObjectError),
+    #[error("{0}")]
+    Object(crate::streams::objects::ObjectError),
     /// A lock is lost.
     #[error("the lock is lost: {0}")]
     LockLost(crate::streams::lock::LockLost),
@@ -107,7 +107,7 @@ pub enum Error {
     Encoding(#[from] DecodeError),
 }
 
-from_cause!(Error::LockLost(crate::streams::lock::LockLost));
+from_cause!(Error::Object(crate::streams::objects::ObjectError), Error::LockLost(crate::streams::lock::LockLost));
 
 #[cfg(test)]
 mod tests;

@@ -52,7 +52,10 @@ impl<E> ProcedureError<E> {
 impl<E> fmt::Display for ProcedureError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.call_error() {
-            CallError::Application { body, .. } if !body.is_empty() => f.write_str(&String::from_utf8_lossy(body)),
+            CallError::Application { body, .. } if body.is_empty() => {
+                f.write_str("the procedure has returned an error")
+            }
+            CallError::Application { body, .. } => f.write_str(&String::from_utf8_lossy(body)),
             other => other.fmt(f),
         }
     }
