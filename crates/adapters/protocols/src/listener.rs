@@ -195,7 +195,7 @@ impl Accepted {
     /// Runs the TLS handshake if the listener has TLS. A failure is counted and logged. Also returns the connection's
     /// place among those that have not logged in, and the names of a certificate that is a login.
     pub(crate) async fn into_stream(self, context: &Context) -> Option<(Box<dyn ByteStream>, Queued, Option<Names>)> {
-        let Some(tls) = self.tls else { return Some((Box::new(self.stream), self.pending, None)) };
+        let Some(tls) = self.tls else { return Some((sinew_link::byte_stream(self.stream), self.pending, None)) };
         let remote = self.remote.address;
         // Boxed, so that an idle session does not keep the memory of its handshake.
         let stream = self.stream;

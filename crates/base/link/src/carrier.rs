@@ -10,6 +10,8 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use crate::no_sigpipe;
+
 thread_local! {
     static HAS_READ: Cell<bool> = const { Cell::new(false) };
 }
@@ -32,6 +34,11 @@ impl fmt::Debug for dyn ByteStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ByteStream")
     }
+}
+
+/// Wraps a socket so that no write to it raises SIGPIPE.
+pub fn byte_stream(socket: TcpStream) -> Box<dyn ByteStream> {
+    Box::new(Carrier::Tcp(socket))
 }
 
 #[derive(Debug)]
@@ -95,7 +102,10 @@ impl AsyncWrite for Carrier {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().stream()?.poll_write_vectored(cx, parts)
+        match self.get_mut() {
+            Self::Tcp(socket) => no_sigpipe::poll_send(socket, cx, parts),
+            nested => nested.stream()?.poll_write_vectored(cx, parts),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -40,6 +40,7 @@ mod listener;
 mod memory;
 #[cfg(all(test, unix))]
 mod narrow;
+mod no_sigpipe;
 mod over;
 mod pipe;
 mod probe;
@@ -70,7 +71,7 @@ mod writability;
 mod writer;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, Transport, WebAddress};
-pub use carrier::ByteStream;
+pub use carrier::{ByteStream, byte_stream};
 #[cfg(feature = "fuzzing")]
 pub use certificate::fuzz_certificate;
 pub use config::LinkConfig;

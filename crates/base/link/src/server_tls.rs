@@ -79,7 +79,7 @@ impl ServerTls {
             renewal.await?;
         }
         let acceptor = TlsAcceptor::from(Arc::clone(&self.loaded.lock().config));
-        let stream = acceptor.accept(stream).await?;
+        let stream = acceptor.accept(crate::carrier::Carrier::Tcp(stream)).await?;
 
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|own| own.to_vec());
         Ok((Box::new(stream), certificate))

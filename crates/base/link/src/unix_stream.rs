@@ -18,9 +18,9 @@ use tokio::net::UnixStream;
 use tokio::net::unix::pipe::Receiver;
 use tokio::task::coop::poll_proceed;
 
-use crate::LinkError;
 use crate::tcp::write_chunks;
 use crate::writability::Writability;
+use crate::{LinkError, no_sigpipe};
 
 /// Slices per vectored write: the kernel's limit.
 const SLICES: usize = 1024;
@@ -84,7 +84,7 @@ impl UnixWriter {
         loop {
             ready!(self.poller.as_mut().poll_writable(cx))?;
 
-            let sent = self.writability.try_send(|socket| SockRef::from(socket).send_vectored(slices));
+            let sent = self.writability.try_send(|socket| no_sigpipe::send(&socket.into(), slices));
             if !sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
                 budget.made_progress();
                 return Poll::Ready(sent);

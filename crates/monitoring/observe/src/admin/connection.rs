@@ -157,6 +157,8 @@ pub(crate) async fn serve(
     let (reading, writing) = tokio::io::split(stream);
     let stream = tokio::io::join(std::io::Cursor::new(head).chain(reading), writing);
     let connection = http1::Builder::new()
+        // A vectored write to a client that is gone would raise SIGPIPE in a program that embeds the node.
+        .writev(false)
         .timer(TokioTimer::new())
         .header_read_timeout(config.head_timeout)
         // An idle keep-alive connection would hold a slot that others need.
