@@ -7,11 +7,13 @@ use crate::head::{FORMAT, Head};
 use crate::invite::Invite;
 use crate::signed::SignedList;
 use crate::text::lines;
+use crate::unwrap;
 
 /// The number of lines in `access.sig`.
 const HEAD_LINES: usize = 6;
 
-/// An invite for nodes, optionally followed by `access.sig` and `access.toml`. Parsing verifies the list.
+/// An invite for nodes, optionally followed by `access.sig` and `access.toml`. Parsing verifies the list, and
+/// accepts a text that was indented, quoted or wrapped on its way.
 #[derive(Debug, Clone)]
 pub struct JoinFile {
     /// The invite.
@@ -51,9 +53,19 @@ impl FromStr for JoinFile {
     fn from_str(text: &str) -> Result<Self, Error> {
         // Copying from a terminal can add spaces at the end of each line. But a signed line may end with spaces too, so
         // the text is first tried as it is.
-        Self::parse_exactly(text).or_else(|_| {
-            let trimmed: String = lines(text).flat_map(|line| [line.trim_end(), "\n"]).collect();
-            Self::parse_exactly(&trimmed)
+        let parse = |text: &str| {
+            Self::parse_exactly(text).or_else(|_| {
+                let trimmed: String = lines(text).flat_map(|line| [line.trim_end(), "\n"]).collect();
+                Self::parse_exactly(&trimmed)
+            })
+        };
+        let repaired = |error| unwrap::guesses(text).find_map(|guess| parse(&guess).ok()).ok_or(error);
+
+        // Users know the join file, but not the files that it consists of.
+        parse(text).or_else(repaired).map_err(|error| match error {
+            Error::Damaged(part) if part != "invite" => Error::Damaged("join file"),
+            Error::NotAuthentic(_) => Error::NotAuthentic("join file"),
+            error => error,
         })
     }
 }

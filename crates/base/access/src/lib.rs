@@ -79,6 +79,7 @@ mod spread;
 mod text;
 mod token_claims;
 mod tree;
+mod unwrap;
 mod users;
 mod verifier;
 

@@ -6,6 +6,7 @@ mod decoders;
 mod devices;
 mod formats;
 mod issuers;
+mod join_files;
 mod lists;
 mod logins;
 mod operations;
