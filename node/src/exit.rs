@@ -109,7 +109,7 @@ pub fn sdk_code(error: &(dyn std::error::Error + 'static)) -> Option<Code> {
     let look_up = || error.downcast_ref().map(lookup_code);
     let call = || error.downcast_ref().map(call_code);
     let settle = || error.downcast_ref().map(settle_code);
-    let list = || error.downcast_ref::<ListError>().map(|_| Code::CannotConnect);
+    let list = || error.downcast_ref().map(list_code);
     let flush = || error.downcast_ref().map(flush_code);
     let stream = || error.downcast_ref().map(stream_code);
     let known = connect().or_else(publish).or_else(subscribe).or_else(announce).or_else(look_up);
@@ -184,8 +184,16 @@ const fn stream_code(error: &StreamError) -> Code {
     }
 }
 
+const fn list_code(error: &ListError) -> Code {
+    match error {
+        ListError::Denied => Code::Denied,
+        _ => Code::CannotConnect,
+    }
+}
+
 const fn settle_code(error: &SettleError) -> Code {
     match error {
+        SettleError::Denied => Code::Denied,
         SettleError::TimedOut(_) => Code::TimedOut,
         _ => Code::CannotConnect,
     }

@@ -33,6 +33,10 @@ class Denied(Error, PermissionError):
     """Access control refused. The text names the line of the access list."""
 
 
+class _ShutOut(Denied, ConnectError):
+    """Access control has closed the client. Older programs catch that as a `ConnectError`."""
+
+
 class TimedOut(Error, TimeoutError):
     """The time ran out."""
 

@@ -101,7 +101,12 @@ impl Client {
 
 /// Adds the node's reason to a denial, because it names the line of the access list.
 pub(crate) fn explained(client: &sinew_client::Client, failure: Failure, is_denial: bool) -> Failure {
-    client.last_denial().filter(|_| is_denial).map_or(failure, |reason| Failure::new("Denied", reason.to_string()))
+    if !is_denial {
+        return failure;
+    }
+
+    let class = if client.shut_out().is_some() { "_ShutOut" } else { "Denied" };
+    client.last_denial().map_or(failure, |reason| Failure::new(class, reason.to_string()))
 }
 
 fn flushed(client: &sinew_client::Client, result: Result<(), FlushError>) -> Outcome {

@@ -33,12 +33,9 @@ impl Failure {
     /// Why a worker has ended. If access control has closed its client, the text says so.
     pub(crate) fn of_worker(error: StreamError, shut_out: Option<Refusal>) -> Self {
         let reason = shut_out.filter(|_| matches!(error, StreamError::Closed));
-        let failure = Self::from(error);
         match reason {
-            Some(reason) => {
-                Self { text: format!("the client is closed, because it was shut out: {reason}"), ..failure }
-            }
-            None => failure,
+            Some(reason) => Self::new("_ShutOut", format!("the client is closed, because it was shut out: {reason}")),
+            None => Self::from(error),
         }
     }
 
@@ -137,7 +134,9 @@ fn class_of(error: &(dyn Error + 'static)) -> &'static str {
 impl<E: Error + 'static> From<E> for Failure {
     fn from(error: E) -> Self {
         let error: &(dyn Error + 'static) = &error;
-        let failure = Self::new(class_of(error), error.to_string());
+        let (class, text) = (class_of(error), error.to_string());
+        let is_shut_out = class == "Denied" && text.contains("the client is closed");
+        let failure = Self::new(if is_shut_out { "_ShutOut" } else { class }, text);
         if let Some(error) = error.downcast_ref() {
             failure.of_call(error)
         } else if let Some(error) = error.downcast_ref() {

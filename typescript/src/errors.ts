@@ -158,6 +158,10 @@ export function messageOf(error: unknown): string {
 export function refused(refusal: Refusal = { type: 'Closed' }): SinewError {
   switch (refusal.type) {
     case 'Limit':
+      if (refusal.limit === 'max_watches') {
+        const text = `too many views or watches: the limit is ${refusal.allowed}, and max_watches is no setting`;
+        return new SinewError('refused', text);
+      }
       return new SinewError('refused', `the limit ${refusal.limit} is ${refusal.allowed}`);
     case 'Denied':
       return new SinewError('denied', `denied: ${refusal.text}`);

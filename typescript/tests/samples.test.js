@@ -17,7 +17,7 @@ const samples = JSON.parse(file('crates/base/wire/tests/samples/frames.json'));
 
 /** What the package never sends or receives. Every other sample must match. */
 const UNUSED = {
-  Control: ['NodeProof', 'Certificate', 'WatchNodes', 'Nodes'],
+  Control: ['NodeProof', 'Certificate', 'WatchNodes', 'Nodes', 'LeasesPaced'],
   StreamRequest: [
     ...['Update', 'Remove', 'Purge', 'Clear', 'RemoveConsumer', 'Fail'].map((name) => `Write ${name}`),
     ...['FetchPages', 'Requeue', 'Republish'],

@@ -38,6 +38,25 @@ async function thinLink(t, rate) {
   return Object.assign(link, { url: `ws://127.0.0.1:${server.address().port}` });
 }
 
+test('a time to live of a year reaches the subscriber in full', async (t) => {
+  const year = 365 * 86_400_000;
+  const client = open(t, node);
+  const subscription = client.subscribe('licence');
+  await subscription.ready();
+
+  const told = [];
+  const { handle } = LinkClock.prototype;
+  t.mock.method(LinkClock.prototype, 'handle', function (timing) {
+    if ('ttlMs' in timing) told.push(timing.ttlMs);
+    handle.call(this, timing);
+  });
+
+  await client.publish('licence', 'valid', { ttl: year, retain: true });
+  assert.deepEqual(texts(await take(subscription, 1)), ['valid']);
+  assert.ok(told[0] > year - 600_000 && told[0] <= year + 1, String(told));
+  assert.deepEqual(client.warnings, []);
+});
+
 for (const far of ['publisher', 'subscriber']) {
   test(`the time to live covers the link of the ${far}`, async (t) => {
     const link = await thinLink(t, Infinity);

@@ -73,13 +73,13 @@ impl Clock {
     }
 }
 
-/// The instant `deadline` from now, capped at a year so that it cannot overflow.
+/// The instant `deadline` from now, capped at 30 years so that it cannot overflow.
 pub(crate) fn deadline_in(deadline: Duration) -> Instant {
-    const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-    Instant::now() + deadline.min(YEAR)
+    const NEVER: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
+    Instant::now() + deadline.min(NEVER)
 }
 
-/// Milliseconds for the wire. At least 1, because 0 means "not set" there.
+/// A deadline in milliseconds for the wire. At least 1, because 0 means "not set" there.
 pub(crate) fn millis(time: Duration) -> u32 {
     u32::try_from(time.as_millis()).unwrap_or(u32::MAX).max(1)
 }

@@ -9,7 +9,6 @@ use sinew_wire::publish::Flags;
 use sinew_wire::stream::Conditions;
 
 use crate::client::Client;
-use crate::clock::millis;
 use crate::error::messages::PublishError;
 use crate::outgoing::RunOptions;
 use crate::publisher::{Publication, Publisher};
@@ -120,13 +119,13 @@ impl<P> Draft<P> {
         self
     }
 
-    /// Drops the message if it waits longer than this on its way to a subscriber: from 1 ms to 49 days.
+    /// Drops the message if it waits longer than this on its way to a subscriber. The least time is 1 ms.
     ///
     /// All waiting counts, from the call that publishes it until the subscriber's application reads it. The least delay
     /// of each link does not. The subscriber gets [`Event::Lagged`](crate::Event::Lagged) in its place.
     #[doc(alias = "expiry")]
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.options.ttl_ms = millis(ttl);
+        self.options.ttl_ms = sinew_wire::ttl::of(ttl);
         self
     }
 

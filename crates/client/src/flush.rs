@@ -145,7 +145,7 @@ impl State {
             return Err(FlushError::Disconnected { unconfirmed });
         }
         match self.phase {
-            LinkPhase::Closing | LinkPhase::Closed => Err(FlushError::Closed),
+            LinkPhase::Closing | LinkPhase::Closed => Err(self.end_error(FlushError::Closed, |_| FlushError::Denied)),
             _ if self.has_room() => Ok(Some(self.ping())),
             _ => Ok(None),
         }

@@ -12,9 +12,26 @@ use crate::error::messages::SubscribeError;
 use crate::error::services::{AnnounceError, WatchError};
 use crate::events::{Connection, ConnectionEvent};
 use crate::standing::Phase;
-use crate::state::{LinkPhase, Shared};
+use crate::state::{LinkPhase, Shared, State};
+
+impl State {
+    /// The error for an operation of a closed client: `denied` if access control has closed it, and else `closed`.
+    pub(crate) fn end_error<E>(&self, closed: E, denied: impl FnOnce(Refusal) -> E) -> E {
+        let reason = match &self.shut_out {
+            Some(Refusal::Denied(reason)) => reason.clone(),
+            Some(refusal) => refusal.to_string(),
+            None => return closed,
+        };
+        denied(Refusal::Denied(format!("the client is closed, because it was shut out: {reason}")))
+    }
+}
 
 impl Shared {
+    /// See [`State::end_error`].
+    pub(crate) fn end_error<E>(&self, closed: E, denied: impl FnOnce(Refusal) -> E) -> E {
+        self.state.lock().end_error(closed, denied)
+    }
+
     /// Switches to a new link: resends the standing requests and wakes blocked senders. Returns the link's number.
     pub(crate) fn attach(&self, connection: Connection, welcome: &Welcome) -> u64 {
         self.overrides.max_in_flight(self.config.max_in_flight, connection.max_in_flight);
@@ -34,6 +51,7 @@ impl Shared {
             state.features = welcome.features;
             state.batch.may_mix = welcome.features.contains(Features::MIXED_RUNS);
             state.batch.has_timing = welcome.features.contains(Features::CLIENTS_0_1_6);
+            state.batch.has_long_ttl = welcome.features.contains(Features::RELEASE_0_1_7);
             state.resumes = welcome.features.contains(Features::RESUMES).then_some(welcome.node);
             if !welcome.features.contains(Features::EVERY) {
                 unsupported.extend(state.inboxes.extract_if(|_, inbox| !inbox.every().is_zero()));

@@ -10,7 +10,7 @@ use sinew_link::{LinkError, LinkWriter};
 use sinew_topic::TopicList;
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::{self, Flags, PublishHeader};
-use sinew_wire::{Control, FrameLimits, HEADER_LEN, MAX_RUN_BYTES, MAX_RUN_MESSAGES, Timing, encode_control};
+use sinew_wire::{Control, FrameLimits, HEADER_LEN, MAX_RUN_BYTES, MAX_RUN_MESSAGES, Timing, encode_control, ttl};
 use tokio::sync::futures::Notified;
 
 use crate::compress::compress_frames;
@@ -24,7 +24,7 @@ const RUN_BYTES: usize = 64 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct RunOptions {
     pub(crate) flags: Flags,
-    pub(crate) ttl_ms: u32,
+    pub(crate) ttl_ms: u64,
     pub(crate) deadline_ms: u32,
     /// When the time to live has begun, if there is one.
     pub(crate) published: Stamp,
@@ -71,6 +71,9 @@ pub(crate) struct Batch {
     pub(crate) may_mix: bool,
     /// The node knows priorities and [`Timing`].
     pub(crate) has_timing: bool,
+    /// The node can be told a time to live above 49 days.
+    pub(crate) has_long_ttl: bool,
+    has_warned_of_ttl: bool,
 }
 
 #[derive(Debug)]
@@ -104,6 +107,7 @@ impl OpenRun {
     fn encode_header(&self, topic: &str, len: usize, out: &mut BytesMut) {
         let Self { options: RunOptions { flags, ttl_ms, deadline_ms, .. }, first_seq, .. } = *self;
         let (messages, entries_len) = (self.messages as u32, len as u32);
+        let ttl_ms = ttl::narrow(ttl_ms);
         PublishHeader { flags, topic, messages, first_seq, ttl_ms, deadline_ms, entries_len }.encode(len, out);
     }
 }
@@ -162,8 +166,9 @@ impl Batch {
 
     fn open_run(&mut self, topic: &str, options: RunOptions, first_seq: u64) {
         self.close_run();
+        let options = self.with_possible_ttl(topic, options);
         if options.ttl_ms > 0 && self.has_timing {
-            let expires = Timing::Expires { from_ms: options.published.millis(), ttl_ms: options.ttl_ms };
+            let expires = Timing::expires(options.published.millis(), options.ttl_ms);
             encode_control(&Control::Timing(expires), &mut self.bytes);
         }
 
@@ -171,6 +176,21 @@ impl Batch {
             OpenRun { options, first_seq, messages: 1, start: self.bytes.len(), topic_len: topic.len(), mixed: None };
         run.encode_header(topic, 0, &mut self.bytes);
         self.open = Some(run);
+    }
+
+    /// A message must not expire early, so it goes without a time to live that the node cannot be told.
+    fn with_possible_ttl(&mut self, topic: &str, options: RunOptions) -> RunOptions {
+        if self.has_long_ttl || !ttl::is_long(options.ttl_ms) {
+            return options;
+        }
+
+        if !std::mem::replace(&mut self.has_warned_of_ttl, true) {
+            tracing::warn!(
+                topic,
+                "a node before 0.1.7 takes no time to live above 49 days, so the message does not expire"
+            );
+        }
+        RunOptions { ttl_ms: 0, ..options }
     }
 
     /// Ends the open run: the next message begins another.
@@ -212,7 +232,7 @@ impl Batch {
     /// Frees the buffer if it is empty.
     pub(crate) fn shrink(&mut self) {
         if self.bytes.is_empty() {
-            *self = Self { may_mix: self.may_mix, has_timing: self.has_timing, ..Self::default() };
+            *self = Self { bytes: BytesMut::new(), open: None, header: BytesMut::new(), ..*self };
         }
     }
 

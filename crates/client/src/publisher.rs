@@ -9,7 +9,6 @@ use sinew_wire::entry::{Entry, EntryLimits};
 use sinew_wire::publish::Flags;
 
 use crate::client::Client;
-use crate::clock::millis;
 use crate::error::messages::PublishError;
 use crate::outgoing::RunOptions;
 use crate::state::{LinkPhase, MAX_BATCH_BYTES, Shared, State};
@@ -71,7 +70,7 @@ impl Publisher {
     /// Gives each message a [time to live](crate::Draft::ttl).
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.options.ttl_ms = millis(ttl);
+        self.options.ttl_ms = sinew_wire::ttl::of(ttl);
         self
     }
 
@@ -246,7 +245,11 @@ impl State {
             LinkPhase::Up if !self.results.is_draining => {}
             // A draining node could store the message after the ones that follow it through the next node.
             LinkPhase::Up | LinkPhase::Down => return Ok(None),
-            LinkPhase::Closing | LinkPhase::Closed => return Err(PublishError::Closed),
+            LinkPhase::Closing | LinkPhase::Closed => {
+                return Err(
+                    self.end_error(PublishError::Closed, |_| PublishError::Refused(sinew_wire::RefusedRun::Denied))
+                );
+            }
         }
         // The last message may overdraw the window, so that one larger than the window can pass.
         if self.blocked || self.window.available() == 0 || self.batch.len() >= MAX_BATCH_BYTES {

@@ -48,7 +48,7 @@ pub(crate) fn connect_and_spawn(
         let established = loop {
             let error = match servers.search(&connector).found().await {
                 Ok(established) => break established,
-                Err(error) => error,
+                Err(error) => servers.judge(error),
             };
             let Some((attempt, delay)) = backoff.after(Some(&error)).filter(|_| !error.is_final()) else {
                 return Err(error);
@@ -139,7 +139,7 @@ impl ConnectionTask {
             fallback.begin_within(delay + self.servers.head_start());
             let mut round = pin!(async {
                 tokio::time::sleep(delay).await;
-                self.servers.search(&self.connector).found().await
+                self.servers.search(&self.connector).found().await.map_err(|error| self.servers.judge(error))
             });
 
             let error = loop {

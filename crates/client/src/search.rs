@@ -102,6 +102,21 @@ impl Servers {
         if self.moved_to.is_some() { HEAD_START } else { HEAD_START * self.list.len() as u32 }
     }
 
+    /// Turns the refusal of an expelled node into a denial if the program has only the node of its own process or host.
+    /// Then it is this program or its device that was revoked, and waiting would never end.
+    pub(crate) fn judge(&self, error: ConnectError) -> ConnectError {
+        let is_own = |server: &Address| matches!(server, Address::Memory(_) | Address::Unix(_));
+        let has_only_own = self.is_one_node || (self.list.len() == 1 && self.list.iter().all(is_own));
+
+        match error {
+            ConnectError::Refused { server, refusal } if has_only_own && refusal.is_node_expelled() => {
+                let reason = "this program's node was expelled from the realm; it needs a new invite: sinew invite";
+                ConnectError::Refused { server, refusal: sinew_wire::Refusal::Denied(reason.to_owned()) }
+            }
+            error => error,
+        }
+    }
+
     /// Dials the discovered addresses.
     pub(crate) fn search_discovered(&self, connector: &Arc<Connector>) -> Search {
         Search::new(connector, self.discovered(connector).into(), false)

@@ -139,6 +139,7 @@ pub(crate) fn start_session(
             inboxes: HashMap::new(),
             touched: Vec::new(),
             leases_touched: false,
+            are_leases_paced: false,
             discovered,
             _token_renewal: TokenRenewal::default(),
         },
@@ -372,6 +373,8 @@ struct FrameHandler {
     touched: Vec<Arc<Inbox>>,
     /// A frame has changed a lease, so the renewal timer must be set again.
     leases_touched: bool,
+    /// The node has sent [`Control::LeasesPaced`].
+    are_leases_paced: bool,
     /// Takes the addresses of other nodes, if the client has asked for them. The address is that of this link.
     discovered: Option<(Arc<Mutex<Discovered>>, Address)>,
     _token_renewal: TokenRenewal,
@@ -479,9 +482,10 @@ impl FrameHandler {
             }
             Control::Goodbye(goodbye) => return Err(End::Goodbye(goodbye.reason)),
             Control::Announced { lease, ttl_ms } => {
-                self.shared.on_announced(lease, ttl_ms);
+                self.shared.on_announced(lease, ttl_ms, self.are_leases_paced);
                 self.leases_touched = true;
             }
+            Control::LeasesPaced => self.are_leases_paced = true,
             Control::LeaseEnded { lease, refusal } => {
                 self.shared.on_lease_ended(lease, refusal);
                 self.leases_touched = true;

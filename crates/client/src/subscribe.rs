@@ -144,7 +144,9 @@ impl SubscriptionBuilder {
             state.batch.control(&inbox.request());
             Ok(inbox)
         };
-        let inbox = self.client.shared().when_room(register).await.unwrap_or(Err(SubscribeError::Closed))?;
+        let shared = self.client.shared();
+        let ended = || shared.end_error(SubscribeError::Closed, SubscribeError::Refused);
+        let inbox = shared.when_room(register).await.ok_or_else(ended)??;
         // Created before the wait, so that cancellation unsubscribes.
         let subscription = Subscription::new(self.client, inbox);
         answered.await.unwrap_or(Err(SubscribeError::Closed))?;

@@ -38,6 +38,7 @@ fn with_code(error: FindError) -> anyhow::Error {
     let code = match error {
         FindError::Question(_) => Code::Usage,
         FindError::TimedOut(_) => Code::TimedOut,
+        FindError::Refused(sinew_client::Refusal::Denied(_)) => Code::Denied,
         FindError::Closed => Code::CannotConnect,
         _ => Code::Failure,
     };

@@ -75,11 +75,11 @@ export class LinkClock {
 
   handle(timing: Timing): void {
     const time = stamp();
-    const theirs = timing.type === 'Expires' ? timing.fromMs : timing.atMs;
+    const theirs = 'ttlMs' in timing ? timing.fromMs : timing.atMs;
     this.#offset = Math.min(this.#offset, time - theirs);
     this.#periodOffset = Math.min(this.#periodOffset, time - theirs);
 
-    if (timing.type === 'Expires') {
+    if ('ttlMs' in timing) {
       this.#pause = ASK_IN_USE;
       this.expiry = theirs + this.#offset + timing.ttlMs;
     } else if (timing.type === 'Ask') {

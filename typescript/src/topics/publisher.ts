@@ -1,4 +1,4 @@
-import { checkNumber, checkTimeout, checkTopic } from '../check.js';
+import { checkNumber, checkTimeout, checkTopic, MAX_U32 } from '../check.js';
 import { nothing, onAbort } from '../core/abort.js';
 import { type Cancel, now } from '../core/alarms.js';
 import { stamp } from '../core/clock.js';
@@ -6,9 +6,9 @@ import type { Connection, Part } from '../core/connection.js';
 import type { Welcome } from '../core/dial.js';
 import type { Gate } from '../core/gate.js';
 import type { Link } from '../core/link.js';
-import { cancelled, type ErrorCode, refused, SinewError } from '../errors.js';
+import { cancelled, type ErrorCode, invalid, refused, SinewError } from '../errors.js';
 import { checkSize, encodeEntry } from '../payload.js';
-import { type ControlOf, LAST_PING } from '../wire/control.js';
+import { type ControlOf, LAST_PING, RELEASE_017 } from '../wire/control.js';
 import { ACKED, beginRun, endRun, type Entry, entrySize, REPORT, writeEntry } from '../wire/runs.js';
 import { HIGH, LOW, REQUIRE_SUBSCRIBERS, RETAIN } from '../wire/runs.js';
 import type { PublishOptions, Report, Timed } from './types.js';
@@ -20,6 +20,9 @@ const CONFIRM_AFTER = 1000;
 
 /** How long after its deadline a result may arrive. The node starts the deadline when it reads the message. */
 const GRACE = 5000;
+
+/** A message with a longer time to live never expires: 200 years. */
+const MAX_TTL = 200 * 365 * 86_400_000;
 
 const QUEUED = Promise.resolve();
 
@@ -69,6 +72,7 @@ export class Publisher implements Part {
   readonly #results = new Map<number, (result: Result | SinewError) => void>();
   #run: OpenRun | undefined;
   #credit = 0;
+  #hasWarnedOfTtl = false;
 
   /** The number of the last message. A ping has the number of the message before it, and its pong confirms that. */
   #published = 0;
@@ -225,11 +229,19 @@ export class Publisher implements Part {
     if (!link || !welcome) return false;
     checkEntry(entry, welcome);
 
+    const isLong = ttlMs >= MAX_U32;
+    if (ttlMs > MAX_TTL) {
+      ttlMs = 0;
+    } else if (isLong && !(welcome.features & RELEASE_017)) {
+      ttlMs = 0;
+      this.#warnOfTtl();
+    }
+
     if (!link.clock) {
       // An older node knows no priorities, and starts a time to live when the message arrives.
       flags &= ~(LOW | HIGH);
     } else if (ttlMs > 0) {
-      link.send({ type: 'Timing', timing: { type: 'Expires', fromMs, ttlMs } });
+      link.send({ type: 'Timing', timing: { type: isLong ? 'ExpiresLate' : 'Expires', fromMs, ttlMs } });
     }
 
     const out = link.batch();
@@ -241,7 +253,13 @@ export class Publisher implements Part {
     let run = this.#run;
     const isLast = run?.topic === topic && run.batch === link.batches && run.end === out.length;
     if (!run || !isPlain || !isLast || run.bytes + size > MAX_RUN_BYTES) {
-      const start = beginRun(out, { flags, topic, firstSeq: this.#published, ttlMs, deadlineMs });
+      const start = beginRun(out, {
+        flags,
+        topic,
+        firstSeq: this.#published,
+        ttlMs: Math.min(ttlMs, MAX_U32),
+        deadlineMs,
+      });
       run = { topic, batch: link.batches, start, end: 0, messages: 0, bytes: 0 };
       this.#run = isPlain ? run : undefined;
     }
@@ -252,6 +270,16 @@ export class Publisher implements Part {
 
     this.#stopConfirming ??= this.#confirmSoon(link);
     return true;
+  }
+
+  #warnOfTtl(): void {
+    if (this.#hasWarnedOfTtl) return;
+    this.#hasWarnedOfTtl = true;
+
+    // The application may publish from its listener, so it is called after this message is queued.
+    queueMicrotask(() => {
+      this.#connection.warn(invalid('a node before 0.1.7 takes no ttl above 49 days, so the message does not expire'));
+    });
   }
 
   #confirmSoon(link: Link): Cancel {
@@ -296,7 +324,7 @@ function prepare(
     topic: checkTopic(topic),
     entry: encodeEntry(connection, payload, options?.headers, options?.id),
     flags: flags | (options?.retain ? RETAIN : 0) | (options?.requireSubscribers ? REQUIRE_SUBSCRIBERS : 0),
-    ttlMs: options?.ttl === undefined ? 0 : checkNumber('ttl', options.ttl, 1),
+    ttlMs: options?.ttl === undefined ? 0 : checkNumber('ttl', options.ttl, 1, Number.MAX_SAFE_INTEGER),
     fromMs: options?.ttl ? stamp() : 0,
     deadlineMs,
   };

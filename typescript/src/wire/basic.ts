@@ -35,12 +35,16 @@ const FEATURE_BITS = [
   52, // transactions
   60, // release 0.1.5
   62, // release 0.1.6
+  63, // release 0.1.7
 ];
 
 export const FEATURES = FEATURE_BITS.reduce((bits, bit) => bits | (1n << BigInt(bit)), 0n);
 
 /** The feature of a node that knows priorities, `Timing` and live views. */
 export const RELEASE_016 = 1n << 62n;
+
+/** The feature of a node that knows a time to live above 49 days. */
+export const RELEASE_017 = 1n << 63n;
 
 /** The further features of a client that has a password or a token. */
 export const LOGIN_FEATURES = (1n << 5n) | (1n << 28n);
@@ -109,6 +113,7 @@ const timing = choice({
   Ask: [0, { atMs: u64 }],
   Answer: [1, { atMs: u64 }],
   Expires: [2, { fromMs: u64, ttlMs: u32 }],
+  ExpiresLate: [3, { fromMs: u64, ttlMs: u64 }],
 });
 
 export const BASIC_MESSAGES = {

@@ -216,7 +216,8 @@ impl Will {
             put_bytes(field, out);
         }
         out.put_u8(options.retain.into());
-        out.put_u32(options.ttl_ms);
+        // The saved form holds 49 days. A longer time becomes unlimited, so that nothing expires early.
+        out.put_u32(options.ttl_ms.try_into().unwrap_or(0));
         out.put_u32(self.delay.as_secs() as u32);
     }
 
@@ -224,7 +225,7 @@ impl Will {
         let (name, reply) = (get_text(input)?.to_owned(), Some(get_text(input)?));
         let headers = Headers::decode(get_bytes(input)?).map_err(|_| Malformed)?.as_bytes();
         let payload = get_bytes(input)?.to_vec();
-        let options = PublishOptions { report: false, retain: get_flag(input)?, ttl_ms: input.try_get_u32()? };
+        let options = PublishOptions { report: false, retain: get_flag(input)?, ttl_ms: input.try_get_u32()?.into() };
         let envelope = Envelope::of(&Publish { reply, headers, options, ..Publish::default() });
         Ok(Self { name, delay: Duration::from_secs(input.try_get_u32()?.into()), envelope, payload })
     }

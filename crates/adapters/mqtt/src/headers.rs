@@ -66,10 +66,7 @@ impl Envelope {
     fn add_property(&mut self, property: (u8, Value<'_>)) -> Result<(), Refusal> {
         match property {
             (properties::PAYLOAD_FORMAT, Value::Number(1)) => self.add_header(FORMAT, b"1")?,
-            // A time to live holds 49 days. A longer one becomes unlimited, so that nothing expires early.
-            (properties::MESSAGE_EXPIRY, Value::Number(seconds)) => {
-                self.options.ttl_ms = seconds.checked_mul(1000).unwrap_or(0)
-            }
+            (properties::MESSAGE_EXPIRY, Value::Number(seconds)) => self.options.ttl_ms = u64::from(seconds) * 1000,
             (properties::CONTENT_TYPE, Value::Text(text)) => self.add_header(CONTENT_TYPE, text.as_bytes())?,
             (properties::CORRELATION_DATA, Value::Binary(data)) => self.add_header(CORRELATION_ID, data)?,
             (properties::RESPONSE_TOPIC, Value::Text(topic)) if names::is_topic(topic) => {

@@ -219,7 +219,8 @@ impl Encoder {
         self.added.clear();
         if let Some(expires) = message.expires {
             self.added.put_u8(properties::MESSAGE_EXPIRY);
-            self.added.put_u32(expires.saturating_duration_since(now).as_millis().div_ceil(1000).max(1) as u32);
+            let seconds = expires.saturating_duration_since(now).as_millis().div_ceil(1000).max(1);
+            self.added.put_u32(seconds.try_into().unwrap_or(u32::MAX));
         }
         for &id in message.subscription_ids {
             self.added.put_u8(properties::SUBSCRIPTION_ID);

@@ -20,7 +20,7 @@ pub enum Refusal {
     )]
     OnlyUnixSocket,
     /// The node that was asked is itself revoked.
-    #[error("this node was expelled from the realm; connect to another one")]
+    #[error("{}", sinew_wire::NODE_EXPELLED)]
     NodeExpelled,
     /// The node's record does not say that it enforces the realm's list.
     #[error("this node does not enforce the access list; upgrade it, and run on its host: sinew realm join INVITE")]

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use sinew_core::PeerClock;
 use sinew_link::Signs;
-use sinew_wire::{Control, Timing};
+use sinew_wire::{Control, Timing, ttl};
 
 use crate::clock::Stamp;
 
@@ -41,7 +41,10 @@ impl LinkClock {
             }
             Timing::Answer { at_ms } => self.peer.answered(at_ms, now.0, self.signs.as_ref()?.bytes()),
             Timing::Expires { from_ms, ttl_ms } => {
-                self.next_expiry = Some(Stamp(self.peer.expiry(from_ms, ttl_ms, now.0)));
+                self.next_expiry = Some(Stamp(self.peer.expiry(from_ms, ttl::widen(ttl_ms), now.0)));
+            }
+            Timing::ExpiresLate { from_ms, ttl_ms } => {
+                self.next_expiry = Some(Stamp(self.peer.expiry(from_ms, ttl_ms.min(ttl::MAX), now.0)));
             }
         }
         None

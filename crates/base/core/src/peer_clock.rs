@@ -90,9 +90,9 @@ impl PeerClock {
     }
 
     /// When a time to live ends by our clock, if it has begun at `from` by the peer's.
-    pub fn expiry(&mut self, from: u64, ttl_ms: u32, now: i64) -> i64 {
+    pub fn expiry(&mut self, from: u64, ttl_ms: u64, now: i64) -> i64 {
         self.is_in_use = true;
-        self.observe(from, now) + i64::from(ttl_ms)
+        self.observe(from, now).saturating_add_unsigned(ttl_ms)
     }
 }
 
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn absurd_times_do_not_overflow() {
         let mut link = Link::open();
-        link.clock.expiry(u64::MAX, u32::MAX, link.now);
-        assert!(link.clock.expiry(0, u32::MAX, link.now) < link.now);
+        link.clock.expiry(u64::MAX, u64::MAX, link.now);
+        assert!(link.clock.expiry(0, u32::MAX.into(), link.now) < link.now);
     }
 }

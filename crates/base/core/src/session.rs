@@ -58,7 +58,7 @@ pub struct PublishOptions {
     /// Keep the message as the topic's retained value.
     pub retain: bool,
     /// Time to live in milliseconds; 0 for none.
-    pub ttl_ms: u32,
+    pub ttl_ms: u64,
 }
 
 /// A client's request to subscribe.

@@ -326,6 +326,9 @@ pub enum Control {
         /// The reason.
         refusal: Refusal,
     },
+    /// Node to a client with [`crate::Features::RELEASE_0_1_7`]: its login has the quota `rate`, so the answer to an
+    /// announcement may come late. The client should await that answer before it updates the same lease.
+    LeasesPaced,
 }
 
 impl Control {

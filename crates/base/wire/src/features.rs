@@ -152,6 +152,9 @@ impl Features {
     /// All that release 0.1.6 adds between a client and its node, such as [`crate::publish::Flags::with_priority`].
     pub const CLIENTS_0_1_6: Self = Self(1 << 62);
 
+    /// All that release 0.1.7 adds, for clients and between nodes, such as a [long time to live](crate::ttl).
+    pub const RELEASE_0_1_7: Self = Self(1 << 63);
+
     /// In a large realm, the node stays in contact only with its neighbours, and passes on what others need.
     pub const NEIGHBOURS: Self = Self(1 << 43);
 
@@ -181,6 +184,7 @@ impl Features {
         .with(Self::RELEASE_0_1_5)
         .with(Self::NODES_0_1_6)
         .with(Self::CLIENTS_0_1_6)
+        .with(Self::RELEASE_0_1_7)
         .with(Self::REPLIES)
         .with(Self::BACKUPS)
         .with(Self::IMPORTS)

@@ -61,6 +61,7 @@ pub mod stream;
 mod subscribe;
 mod timing;
 mod trace;
+pub mod ttl;
 pub mod view;
 
 pub use control::Control;
@@ -146,3 +147,6 @@ pub const MAX_TEXT: usize = 1024;
 
 /// The prefix of the text in a [`Refusal::Unavailable`], if the access list does not admit the client at present.
 pub const ACCESS_PREFIX: &str = "access: ";
+
+/// What a revoked node tells its clients, after [`ACCESS_PREFIX`]. Clients of every release rely on these words.
+pub const NODE_EXPELLED: &str = "this node was expelled from the realm; connect to another one";

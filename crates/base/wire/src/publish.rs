@@ -60,7 +60,7 @@ pub struct PublishHeader<'a> {
     pub messages: u32,
     /// Sequence number of the first message; the others follow.
     pub first_seq: u64,
-    /// Time to live from arrival at the node, in milliseconds; 0 for none.
+    /// Time to live from arrival at the node, in milliseconds; 0 for none. See [`crate::ttl`].
     pub ttl_ms: u32,
     /// With [`Flags::ACKED`] or [`Flags::REPORT`]: the timeout for the result, in milliseconds; 0 for the node's
     /// default.

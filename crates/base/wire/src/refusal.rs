@@ -66,6 +66,11 @@ impl Refusal {
     pub fn is_not_admitted(&self) -> bool {
         matches!(self, Self::Unavailable(text) if is_from_access_control(text))
     }
+
+    /// Whether the node is revoked itself, and so will never admit a client again.
+    pub fn is_node_expelled(&self) -> bool {
+        matches!(self, Self::Unavailable(text) if text.strip_prefix(crate::ACCESS_PREFIX) == Some(crate::NODE_EXPELLED))
+    }
 }
 
 /// A variant of its own would be unknown to older clients, so the start of the text says it.
@@ -93,6 +98,10 @@ fn reached(limit: Limit, allowed: u64) -> String {
     let value = limit.with_unit(allowed);
     match limit {
         Limit::LeaseTtl => format!("limit {limit} passed: the nearest time to live that the node grants is {value}"),
+        Limit::Watches => format!(
+            "too many views or watches: the limit is {value}, and is fixed ({limit} is no setting); close some, or use \
+             a wider prefix or pattern"
+        ),
         _ => format!("limit {limit} reached: at most {value}"),
     }
 }

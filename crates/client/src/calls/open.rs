@@ -365,7 +365,7 @@ impl State {
 
     fn begin_call(&mut self, spec: &CallSpec<'_>, now: Instant) -> Result<Option<Arc<CallerPipe>>, CallError> {
         match self.phase {
-            LinkPhase::Closing | LinkPhase::Closed => return Err(CallError::Closed),
+            LinkPhase::Closing | LinkPhase::Closed => return Err(self.end_error(CallError::Closed, CallError::Refused)),
             _ if !self.has_room() => return Ok(None),
             _ if !self.turns.admit((self.calls.last + 1, true), spec.body.len().min(MAX_CHUNK)) => return Ok(None),
             _ => {}

@@ -74,6 +74,9 @@ pub enum ListError {
     /// The client was closed, or has given up on connecting.
     #[error("the client is closed")]
     Closed,
+    /// Access control has closed the client. [`Client::last_denial`](crate::Client::last_denial) gives the reason.
+    #[error("the client is closed, because it was shut out")]
+    Denied,
 }
 
 /// Why a watch failed to start, or why it ended.
@@ -107,4 +110,7 @@ pub enum SettleError {
     /// The client was closed, or has given up on connecting.
     #[error("the client is closed")]
     Closed,
+    /// Access control has closed the client. [`Client::last_denial`](crate::Client::last_denial) gives the reason.
+    #[error("the client is closed, because it was shut out")]
+    Denied,
 }

@@ -119,7 +119,7 @@ fn errors_of_services_and_calls_say_their_cause_once() {
         Refused => LookupError::Refused(refusal()),
         Closed => LookupError::Closed,
     });
-    every!(ListError { Closed => ListError::Closed });
+    every!(ListError { Closed => ListError::Closed, Denied => ListError::Denied });
     every!(WatchError {
         Prefix => WatchError::Prefix(malformed()),
         Pattern => WatchError::Pattern(name()),
@@ -127,7 +127,7 @@ fn errors_of_services_and_calls_say_their_cause_once() {
         Refused => WatchError::Refused(refusal()),
         Closed => WatchError::Closed,
     });
-    every!(SettleError { TimedOut => SettleError::TimedOut(TIME), Closed => SettleError::Closed });
+    every!(SettleError { TimedOut => SettleError::TimedOut(TIME), Closed => SettleError::Closed, Denied => SettleError::Denied });
     every!(Error {
         Connect => Error::from(ConnectError::Options(malformed())),
         Publish => Error::from(PublishError::Topic(name())),
@@ -142,6 +142,12 @@ fn errors_of_services_and_calls_say_their_cause_once() {
         Settle => Error::from(SettleError::Closed),
         Call => Error::from(CallError::Name(name())),
         Send => Error::from(SendError::Ended),
+        Object => Error::from(crate::streams::objects::ObjectError::Incomplete("a".to_owned())),
+        LockLost => Error::from(crate::streams::lock::LockLost::Taken),
+        Identity => Error::from(sinew_link::Identity::load("/nonexistent/key".as_ref()).expect_err("is missing")),
+        Address => Error::from("nowhere".parse::<Address>().expect_err("has no scheme")),
+        Name => Error::from(name()),
+        Encoding => Error::from(malformed()),
         Json => Error::from(serde_json::from_str::<u8>("x").expect_err("is no JSON")),
     });
     every!(SendError {

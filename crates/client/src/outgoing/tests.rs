@@ -33,7 +33,7 @@ fn read(frames: &[u8]) -> Vec<Read> {
             topic: run.topic.to_owned(),
             options: RunOptions {
                 flags: run.flags,
-                ttl_ms: run.ttl_ms,
+                ttl_ms: run.ttl_ms.into(),
                 deadline_ms: run.deadline_ms,
                 ..RunOptions::default()
             },
@@ -120,7 +120,7 @@ fn knows_the_topic_of_the_open_run() {
 proptest! {
     #[test]
     fn what_goes_in_comes_out_in_order(
-        steps in prop::collection::vec((0..3_usize, 0..3_u32, prop::collection::vec(any::<u8>(), 0..200), any::<bool>()), 1..60)
+        steps in prop::collection::vec((0..3_usize, 0..3_u64, prop::collection::vec(any::<u8>(), 0..200), any::<bool>()), 1..60)
     ) {
         let topics = ["a", "b.c", "longer.topic.name"];
         let mut batch = Batch::default();

@@ -154,7 +154,8 @@ impl Announcement {
     /// an update, and no leave.
     ///
     /// Returns once the change is queued. While the client is disconnected, it keeps the change for the next connection.
-    /// Each change is gossiped to the whole realm, so send fast changes, such as a cursor, on a topic. Cancel safe.
+    /// Each change is gossiped to the whole realm, so send fast changes, such as a cursor, on a topic. If the login has the
+    /// quota `rate`, this first waits until the node has answered the previous change. Cancel safe.
     ///
     /// # Errors
     /// The metadata is invalid, or the lease has ended.

@@ -95,12 +95,13 @@ impl Client {
         let timeout = TIMEOUT.saturating_add(wait);
         let (until, timed_out) = (deadline_in(timeout), |_| FindError::TimedOut(timeout));
         let answer = shared.clock.timeout_at(until, shared.query_by_features(&shared.lookup_permits, ask, Some)).await;
-        let listing = match answer.map_err(timed_out)?.ok_or(FindError::Closed)? {
+        let ended = || shared.end_error(FindError::Closed, FindError::Refused);
+        let listing = match answer.map_err(timed_out)?.ok_or_else(ended)? {
             Control::ServicesFound { outcome, .. } => return outcome.map(Found::new).map_err(FindError::Refused),
             Control::ServicePage { services, more: false, .. } => Ok(services),
             _ => shared.clock.timeout_at(until, self.services().all()).await.map_err(timed_out)?,
         };
-        let services = listing.map_err(|_| FindError::Closed)?;
+        let services = listing.map_err(|_| ended())?;
         Ok(Found::new(self.rank_by_lookups(&Question::new(question), &services, wait.max(LOOKUP_TIME), until).await))
     }
 

@@ -34,6 +34,8 @@ pub(crate) struct Lease {
     state: Mutex<LeaseState>,
     /// Notified when the lease ends.
     ended: Notify,
+    /// Notified when an update is no longer unanswered.
+    answered: Notify,
 }
 
 #[derive(Debug)]
@@ -42,6 +44,10 @@ struct LeaseState {
     ttl: Duration,
     /// When to renew it, or to ask for it again.
     due: Option<Instant>,
+    /// The node slows updates down to the quota `rate`.
+    is_paced: bool,
+    /// The lease is paced, and the node has not answered since the last update.
+    is_updating: bool,
 }
 
 /// The next step after the node has ended or refused a lease.
@@ -61,8 +67,14 @@ impl Lease {
     pub(crate) fn new(number: u32, mut offer: Offer, answer: oneshot::Sender<Result<(), AnnounceError>>) -> Self {
         let (Offer::Service(Announce { lease, .. }, _) | Offer::Procedure(Serve { lease, .. }, _)) = &mut offer;
         *lease = number;
-        let state = Mutex::new(LeaseState { standing: Standing::new(answer), ttl: TTL.0, due: None });
-        Self { number, offer, metadata: Mutex::new(None), state, ended: Notify::new() }
+        let state = Mutex::new(LeaseState {
+            standing: Standing::new(answer),
+            ttl: TTL.0,
+            due: None,
+            is_paced: false,
+            is_updating: false,
+        });
+        Self { number, offer, metadata: Mutex::new(None), state, ended: Notify::new(), answered: Notify::new() }
     }
 
     /// The frame that requests the lease from a node with these features.
@@ -104,8 +116,29 @@ impl Lease {
         wait_for(&self.ended, || self.ended()).await
     }
 
+    /// Records that an update was sent.
+    pub(crate) fn note_update(&self) {
+        let mut state = self.state.lock();
+        state.is_updating = state.is_paced;
+    }
+
+    pub(crate) fn set_paced(&self, is_paced: bool) {
+        self.state.lock().is_paced = is_paced;
+    }
+
+    /// If the lease is paced, waits until the node has answered the last update, or the link or the lease has ended. Cancel safe.
+    pub(crate) async fn wait_for_answer(&self) {
+        wait_for(&self.answered, || (!self.state.lock().is_updating).then_some(())).await;
+    }
+
+    fn end_update(&self) {
+        self.state.lock().is_updating = false;
+        self.answered.notify_waiters();
+    }
+
     /// Suspends the lease until the next link.
     pub(crate) fn end_link(&self) {
+        self.end_update();
         let mut state = self.state.lock();
         state.due = None;
         state.standing.suspend();
@@ -113,6 +146,7 @@ impl Lease {
 
     /// Records a grant or a renewal, and schedules the next renewal.
     pub(crate) fn granted(&self, ttl: Duration, now: Instant) {
+        self.end_update();
         let mut state = self.state.lock();
         if state.standing.resolve(Ok(())) != Phase::Ended {
             state.ttl = ttl.clamp(TTL.0, TTL.1);
@@ -122,6 +156,7 @@ impl Lease {
 
     /// Classifies a refusal, and schedules a retry if it is temporary.
     pub(crate) fn refused(&self, refusal: &Refusal, now: Instant) -> AfterRefusal {
+        self.end_update();
         let mut state = self.state.lock();
         let retry_at = now + (state.ttl / 3).max(MIN_RETRY);
         let temporary = match refusal {
@@ -145,6 +180,7 @@ impl Lease {
     pub(crate) fn end(&self, reason: AnnounceError) {
         self.state.lock().standing.resolve(Err(reason));
         self.ended.notify_waiters();
+        self.end_update();
     }
 
     /// Returns the frame that renews or requests the lease, if one is due.

@@ -73,7 +73,8 @@ fn pages(shared: Arc<Shared>) -> impl Stream<Item = Result<ServiceSummaryRow, Li
             let read = |reply| {
                 if let Control::ServicePage { services: rows, more, .. } = reply { Some((rows, more)) } else { None }
             };
-            let (rows, more) = shared.query(&shared.lookup_permits, ask, read).await.ok_or(ListError::Closed)?;
+            let ended = || shared.end_error(ListError::Closed, |_| ListError::Denied);
+            let (rows, more) = shared.query(&shared.lookup_permits, ask, read).await.ok_or_else(ended)?;
             let last = rows.last().map(|row| row.name.clone());
             // Stop if the page made no progress.
             let has_more = more && last.as_ref().is_some_and(|last| after.as_ref().is_none_or(|after| last > after));

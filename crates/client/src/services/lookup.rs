@@ -147,7 +147,8 @@ impl Client {
         let shared = self.shared();
         let asking = shared.query(&shared.lookup_permits, ask, Answer::read);
         let answer = shared.clock.timeout_at(until + DEADLINE_GRACE, asking).await;
-        answer.map_err(|_| LookupError::TimedOut(deadline))?.ok_or(LookupError::Closed)
+        let ended = || shared.end_error(LookupError::Closed, LookupError::Refused);
+        answer.map_err(|_| LookupError::TimedOut(deadline))?.ok_or_else(ended)
     }
 
     fn may_warn_of_lookup(&self) -> bool {

@@ -33,11 +33,14 @@ impl Shared {
             leases.insert(number, Arc::clone(&lease));
             (lease, granted)
         };
-        self.when_room(register).await.ok_or(AnnounceError::Closed)
+        self.when_room(register).await.ok_or_else(|| self.end_error(AnnounceError::Closed, AnnounceError::Refused))
     }
 
     /// Sends the node a lease's new metadata. Without a connection, the next one does that. Cancel safe.
     pub(crate) async fn update(&self, lease: &Lease, metadata: Vec<(String, String)>) -> Result<(), AnnounceError> {
+        // The node would only replace an update that still waits for the quota `rate`.
+        lease.wait_for_answer().await;
+
         let mut metadata = Some(metadata);
         let mut attempt = |state: &mut State| {
             if let Some(reason) = lease.ended().or_else(|| state.is_closed().then_some(AnnounceError::Closed)) {
@@ -48,8 +51,9 @@ impl Shared {
             }
 
             *lease.metadata.lock() = metadata.take();
-            if state.leases.contains_key(&lease.number) {
-                state.send_if_up(&lease.request(state.features));
+            if state.leases.contains_key(&lease.number) && state.phase == LinkPhase::Up {
+                lease.note_update();
+                state.batch.control(&lease.request(state.features));
             }
             Ok(Some(()))
         };
@@ -62,9 +66,10 @@ impl Shared {
     }
 
     /// Handles a grant or a renewal.
-    pub(crate) fn on_announced(&self, number: u32, ttl_ms: u64) {
+    pub(crate) fn on_announced(&self, number: u32, ttl_ms: u64, is_paced: bool) {
         let lease = self.state.lock().leases.get(&number).cloned();
         if let Some(lease) = lease {
+            lease.set_paced(is_paced);
             lease.granted(Duration::from_millis(ttl_ms), Instant::now());
         }
     }

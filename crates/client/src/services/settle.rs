@@ -78,7 +78,8 @@ async fn settle(shared: &Shared, deadline: Duration) -> Result<Settled, SettleEr
                     None
                 }
             };
-            let settled = shared.query(&shared.settle_permits, ask, read).await.ok_or(SettleError::Closed)?;
+            let ended = || shared.end_error(SettleError::Closed, |_| SettleError::Denied);
+            let settled = shared.query(&shared.settle_permits, ask, read).await.ok_or_else(ended)?;
             if settled.is_complete() {
                 return Ok(settled);
             }

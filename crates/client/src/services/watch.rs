@@ -57,7 +57,8 @@ impl Client {
         let prefix = prefix.into();
         Control::WatchServices { request: 0, prefix: prefix.clone() }.validate().map_err(WatchError::Prefix)?;
         let queue = Arc::new(WatchQueue::new(prefix));
-        self.shared().when_room(|state| state.add_watch(&queue, false)).await.ok_or(WatchError::Closed)?;
+        let ended = || self.shared().end_error(WatchError::Closed, WatchError::Refused);
+        self.shared().when_room(|state| state.add_watch(&queue, false)).await.ok_or_else(ended)?;
         Ok(ServiceWatch { queue, client: self.clone() })
     }
 }

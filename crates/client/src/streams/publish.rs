@@ -46,7 +46,7 @@ impl StoreOptions {
         if options.flags != Flags::default() {
             return Err(Rejection::Invalid("a durable message cannot be retained or require subscribers".to_owned()));
         }
-        Ok(Self { ttl_ms: options.ttl_ms.into(), ..Self::default() })
+        Ok(Self { ttl_ms: options.ttl_ms, ..Self::default() })
     }
 }
 

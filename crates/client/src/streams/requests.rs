@@ -189,7 +189,9 @@ impl Shared {
 impl State {
     fn check_streams(&self) -> Result<(), StreamError> {
         match self.streams.supported {
-            _ if self.is_closed() => Err(StreamError::Closed),
+            _ if self.is_closed() => {
+                Err(self.end_error(StreamError::Closed, |reason| Rejection::Denied(reason.to_string()).into()))
+            }
             Some(false) => Err(StreamError::Unsupported),
             _ => Ok(()),
         }

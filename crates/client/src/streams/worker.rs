@@ -266,9 +266,10 @@ impl Worker {
             self.ended = self.pull().await.err();
 
             // Programs match `Closed`, which has no room for a reason.
-            if let Some(StreamError::Closed) = self.ended
+            if self.ended.is_some()
                 && let Some(reason) = self.client().shut_out()
             {
+                self.ended = Some(StreamError::Closed);
                 tracing::warn!("a worker has ended, because its client was shut out: {reason}");
             }
         }

@@ -89,7 +89,8 @@ impl Client {
     async fn open_view<T>(&self, source: ViewSource, convert: fn(&Entry) -> Option<T>) -> Result<View<T>, WatchError> {
         Control::OpenView { view: 0, source: source.clone() }.validate().map_err(WatchError::Prefix)?;
         let shared = Arc::new(SharedView::new(source));
-        self.shared().when_room(|state| state.add_view(&shared)).await.ok_or(WatchError::Closed)?;
+        let ended = || self.shared().end_error(WatchError::Closed, WatchError::Refused);
+        self.shared().when_room(|state| state.add_view(&shared)).await.ok_or_else(ended)?;
 
         // Created before the wait, so that cancellation closes the view.
         let view = View { shared, client: self.clone(), convert, next: Mutex::new(None) };

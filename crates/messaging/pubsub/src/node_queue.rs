@@ -407,7 +407,7 @@ pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, n
     let counts_hops = slice.is_foreign() && features.contains(Features::HOPS);
     let may_stamp = item.to.direct > 0 && !slice.is_foreign() && features.contains(Features::NODES_0_1_6);
     if features.contains(Features::NODES_0_1_6) {
-        slice.write_expiry(now, batch);
+        slice.write_expiry(features, now, batch);
     }
 
     let header = ForwardHeader {
@@ -417,7 +417,7 @@ pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, n
         messages: slice.messages() as u32,
         first_seq,
         entries_len: slice.bytes() as u32,
-        ttl_ms: run.time_left(now).map_or(0, millis),
+        ttl_ms: run.millis_left(now).map_or(0, |left| ttl_field(left, features)),
         ack: token,
         deadline_ms,
         instance: origin.instance,
@@ -431,6 +431,22 @@ pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, n
     }
     header.encode(packed.map_or_else(|| slice.bytes(), Bytes::len), batch.head());
     slice.write_body(packed, batch);
+}
+
+/// The time to live in a forward frame, for a run that has this many milliseconds left.
+fn ttl_field(left: u64, features: Features) -> u32 {
+    static WARNED: std::sync::Once = std::sync::Once::new();
+
+    if sinew_wire::ttl::reaches(left, features) {
+        return sinew_wire::ttl::narrow(left.max(1));
+    }
+    WARNED.call_once(|| {
+        tracing::warn!(
+            "a node before 0.1.7 cannot be told a time to live above 49 days, so such messages do not expire in its \
+             queues; stored messages and retained values still expire on time"
+        );
+    });
+    0
 }
 
 /// Whole milliseconds, at least 1: 0 stands for none.

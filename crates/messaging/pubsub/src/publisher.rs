@@ -205,7 +205,7 @@ impl Publisher {
         entries: Bytes,
         summary: Summary,
         first_seq: u64,
-        ttl_ms: u32,
+        ttl_ms: u64,
         now: Instant,
     ) -> Run {
         Run::new(topic, &self.origin, entries, summary, first_seq, now).admitted(ttl_ms, &self.hub.shared.budget)

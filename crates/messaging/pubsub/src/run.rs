@@ -11,7 +11,7 @@ use sinew_connection::{WriteBatch, clock};
 use sinew_core::{Batch, Budget, Reservation};
 use sinew_topic::{Topic, TopicList};
 use sinew_wire::stream::DURABLE_INSTANCE;
-use sinew_wire::{Control, Features, PeerId, Refusal, Timing, encode_control, entry, pack, publish};
+use sinew_wire::{Control, Features, PeerId, Refusal, Timing, encode_control, entry, pack, publish, ttl};
 
 use crate::config::RunLimits;
 use crate::confirm::{Ack, Wants};
@@ -152,11 +152,17 @@ impl Run {
         Some(left.saturating_sub(Duration::from_millis(clock::suspended_ms() - self.suspended_ms)))
     }
 
+    /// [`Run::time_left`] in milliseconds, rounded up.
+    #[inline]
+    pub(crate) fn millis_left(&self, now: Instant) -> Option<u64> {
+        self.time_left(now).map(|left| left.as_micros().div_ceil(1_000) as u64)
+    }
+
     /// Reserves its memory and starts its time to live, which is 0 for none.
     #[inline]
-    pub(crate) fn admitted(mut self, ttl_ms: u32, budget: &Arc<Budget>) -> Self {
-        if ttl_ms > 0 {
-            self.expires = Some(self.received + Duration::from_millis(ttl_ms.into()));
+    pub(crate) fn admitted(mut self, ttl_ms: u64, budget: &Arc<Budget>) -> Self {
+        if ttl::bounded(ttl_ms) > 0 {
+            self.expires = Some(self.received + Duration::from_millis(ttl_ms));
             self.suspended_ms = clock::suspended_ms();
         }
 
@@ -179,7 +185,7 @@ pub struct Block {
     pub messages: u32,
     /// Sequence number of the first one.
     pub first_seq: u64,
-    /// Time to live from now on, in milliseconds; 0 for none.
+    /// Time to live from now on, as in the [header of a run](ttl).
     pub ttl_ms: u32,
 }
 
@@ -204,7 +210,7 @@ impl Block {
             return Err(Refusal::Protocol("the message count of a run differs from its header".to_owned()));
         }
         let run = Run { packed, ..Run::new(topic, origin, entries, summary, self.first_seq, now) };
-        Ok(run.admitted(self.ttl_ms, budget))
+        Ok(run.admitted(ttl::widen(self.ttl_ms), budget))
     }
 }
 
@@ -346,16 +352,13 @@ impl Slice {
         self.run.time_left(now).is_some_and(|left| left.is_zero())
     }
 
-    /// Writes the frame that precedes a run with a time to live. Returns whether this run has one.
+    /// Writes the frame that precedes a run with a time to live. Returns whether this run has one that a peer with
+    /// `features` can be told.
     #[inline]
-    pub(crate) fn write_expiry(&self, now: Instant, batch: &mut WriteBatch) -> bool {
-        let Some(left) = self.run.time_left(now) else { return false };
+    pub(crate) fn write_expiry(&self, features: Features, now: Instant, batch: &mut WriteBatch) -> bool {
+        let Some(left) = self.run.millis_left(now).filter(|left| ttl::reaches(*left, features)) else { return false };
 
-        let ttl_ms = u32::try_from(left.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX);
-        encode_control(
-            &Control::Timing(Timing::Expires { from_ms: clock::Stamp::at(now).millis(), ttl_ms }),
-            batch.head(),
-        );
+        encode_control(&Control::Timing(Timing::expires(clock::Stamp::at(now).millis(), left)), batch.head());
         true
     }
 

@@ -387,7 +387,8 @@ impl Subscription {
             publisher: run.origin.peer,
         };
         let len = packed.map_or_else(|| slice.bytes(), Bytes::len);
-        let has_expiry = self.client.features.contains(Features::CLIENTS_0_1_6) && slice.write_expiry(now, batch);
+        let has_expiry = self.client.features.contains(Features::CLIENTS_0_1_6)
+            && slice.write_expiry(self.client.features, now, batch);
 
         // Shares keep separate frames, because they fail over one by one. An expiry holds for its whole frame.
         if has_expiry || self.spec.group.is_some() {

@@ -62,6 +62,8 @@ pub(crate) struct Outflow {
     pub(crate) new_wants: NewWants,
     last_number: u32,
     has_intervals: bool,
+    /// The other end reads a time to live of more than 32 bits.
+    pub(crate) carries_long_ttl: bool,
     /// The patterns of the streams that are copied.
     copied: PatternTrie<()>,
     backlog: Backlog<Waiting>,
@@ -86,7 +88,7 @@ pub(crate) struct Outflow {
 }
 
 impl Outflow {
-    pub(crate) fn new(context: Arc<Context>, far: FarSide, marks_requests: bool) -> Self {
+    pub(crate) fn new(context: Arc<Context>, far: FarSide, marks_requests: bool, carries_long_ttl: bool) -> Self {
         let (wishes, numbers, last_number, has_intervals, backlog, waiting, missed, is_absent, sent, dropped) =
             Default::default();
         let (direct, copied) = (PatternTrie::new(), PatternTrie::new());
@@ -96,6 +98,7 @@ impl Outflow {
             wishes,
             numbers,
             refused: HashMap::new(),
+            carries_long_ttl,
             direct,
             new_wants: NewWants::default(),
             last_number,
@@ -369,9 +372,25 @@ impl Outflow {
             to: to.clone(),
             source,
             first_seq: slice.first_seq(),
-            ttl_ms: expires.map_or(0, left),
+            ttl_ms: expires.map_or(0, |at| self.ttl_field(at - now)),
             confirm: confirm.zip(ack.as_ref().map(|ack| left(ack.deadline))),
         })
+    }
+
+    fn ttl_field(&self, left: std::time::Duration) -> u64 {
+        static WARNED: std::sync::Once = std::sync::Once::new();
+
+        let millis = sinew_wire::ttl::of(left);
+        if self.carries_long_ttl || !sinew_wire::ttl::is_long(millis) {
+            return millis;
+        }
+        WARNED.call_once(|| {
+            tracing::warn!(
+                "the other end of an uplink is older than 0.1.7 and cannot be told a time to live above 49 days, so such \
+                 messages cross without one; retained values still expire on time"
+            );
+        });
+        0
     }
 
     fn discard(&mut self, Waiting { slice, wishes, confirm, .. }: Waiting, reason: DropReason) {

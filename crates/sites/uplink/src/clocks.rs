@@ -38,7 +38,7 @@ impl Clocks {
     }
 
     /// When a time to live ends by our clock, if it has begun at `from_ms` by that of the other end.
-    pub fn expiry(&mut self, from_ms: u64, ttl_ms: u32) -> Option<i64> {
+    pub fn expiry(&mut self, from_ms: u64, ttl_ms: u64) -> Option<i64> {
         Some(self.peer.expiry(from_ms, ttl_ms, self.now?))
     }
 

@@ -20,8 +20,11 @@ pub const HANDOVERS: u64 = 1 << 1;
 /// The feature of a hub that knows [`Ask::FollowWith`].
 pub const WHOLE_COPIES: u64 = 1 << 2;
 
+/// The feature of an end that knows all additions of release 0.1.7, such as a [`Run::ttl_ms`] of more than 32 bits.
+pub const RELEASE_0_1_7: u64 = 1 << 5;
+
 /// The features of this release.
-pub const FEATURES: u64 = HISTORIES | WATCHERS | HANDOVERS | WHOLE_COPIES;
+pub const FEATURES: u64 = HISTORIES | WATCHERS | HANDOVERS | WHOLE_COPIES | RELEASE_0_1_7;
 
 /// The other end has broken the protocol.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -130,8 +133,8 @@ pub struct Run {
     pub source: crate::origin::Source,
     /// The first one's sequence number.
     pub first_seq: u64,
-    /// What is left of their time to live; 0 for none.
-    pub ttl_ms: u32,
+    /// What is left of their time to live; 0 for none. More than 32 bits need [`RELEASE_0_1_7`].
+    pub ttl_ms: u64,
     /// At level acked: the token for [`Message::Outcome`], and the milliseconds that are left for it.
     pub confirm: Option<(u64, u32)>,
 }

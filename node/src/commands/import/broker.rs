@@ -37,7 +37,7 @@ pub(super) struct Message {
     pub(super) reply: Option<String>,
     pub(super) headers: Vec<u8>,
     pub(super) payload: Vec<u8>,
-    pub(super) ttl_ms: u32,
+    pub(super) ttl_ms: u64,
 }
 
 impl From<Publish<'_>> for Message {

@@ -47,7 +47,7 @@ async fn publish(message: &Message, client: &Client) -> Result<(), PublishError>
         draft = draft.header(key, value);
     }
     if message.ttl_ms > 0 {
-        draft = draft.ttl(Duration::from_millis(message.ttl_ms.into()));
+        draft = draft.ttl(Duration::from_millis(message.ttl_ms));
     }
     draft.publish().await
 }

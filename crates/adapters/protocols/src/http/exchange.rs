@@ -57,8 +57,7 @@ fn options(parameters: &Parameters, payload: &[u8]) -> Result<PublishOptions, Ht
     if retain && !clear && payload.is_empty() {
         return Err(HttpError::bad_request("retain needs a body; to delete the retained value, use clear=true"));
     }
-    let ttl_ms = u32::try_from(parameters.duration("ttl")?.unwrap_or_default().as_millis());
-    let ttl_ms = ttl_ms.map_err(|_| HttpError::bad_request("parameter ttl is longer than 49 days"))?;
+    let ttl_ms = parameters.duration("ttl")?.filter(|ttl| !ttl.is_zero()).map_or(0, sinew_wire::ttl::of);
     Ok(PublishOptions { report: true, retain: retain || clear, ttl_ms })
 }
 

@@ -50,7 +50,7 @@ impl ClientSession {
 
         let caller = streams.caller(self.peer(), self.permit().clone());
         let append =
-            Append { topic: topic.into_owned(), messages: 1, ttl_ms: will.options.ttl_ms.into(), ..Append::default() };
+            Append { topic: topic.into_owned(), messages: 1, ttl_ms: will.options.ttl_ms, ..Append::default() };
         let mark = self.runs.publisher.mark();
         Ok((seq, Some(UnstoredWill { caller, mark, append, entries: entries.freeze() })))
     }

@@ -82,9 +82,10 @@ const fn place(control: &Control) -> usize {
         Control::CloseView { .. } => 52,
         Control::ViewEvents { .. } => 53,
         Control::ViewEnded { .. } => 54,
+        Control::LeasesPaced => 55,
     }
 }
-const CONTROLS: usize = 55;
+const CONTROLS: usize = 56;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -359,6 +360,10 @@ fn controls() -> Vec<(Control, &'static str)> {
             Control::Timing(crate::Timing::Expires { from_ms: 7, ttl_ms: 200 }),
             "14000000 01 30000000 02000000 0700000000000000 c8000000",
         ),
+        (
+            Control::Timing(crate::Timing::ExpiresLate { from_ms: 7, ttl_ms: 1 << 32 }),
+            "18000000 01 30000000 03000000 0700000000000000 0000000001000000",
+        ),
         (Control::Expired { token: 7, messages: 3 }, "10000000 01 31000000 0700000000000000 03000000"),
         (
             Control::AnnounceWithLogin(Announce { lease: 1, name: "a".into(), ttl_ms: 2, metadata: Vec::new() }),
@@ -374,6 +379,7 @@ fn controls() -> Vec<(Control, &'static str)> {
             "15000000 01 35000000 01000000 0100000000000000 05000000 01",
         ),
         (Control::ViewEnded { view: 1, refusal: Refusal::Reserved }, "0c000000 01 36000000 01000000 05000000"),
+        (Control::LeasesPaced, "04000000 01 37000000"),
     ]
 }
 

@@ -3,9 +3,36 @@ use std::time::Duration;
 
 use sinew_client::{FlushError, Limit, PublishError, Refusal, RefusedRun};
 use sinew_wire::publish::Flags;
-use sinew_wire::{Control, Headers, PublishResult, Welcome};
+use sinew_wire::{Control, Features, Headers, PublishResult, Timing, Welcome};
 
 use super::peer::{Got, Node, is_pending, soon};
+
+#[tokio::test]
+async fn a_long_time_to_live_is_sent_in_full_or_not_at_all() {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let year = Duration::from_millis(YEAR_MS);
+
+    for (added, field) in [(Features::RELEASE_0_1_7, u32::MAX), (Features::default(), 0)] {
+        let mut node = Node::on_unix().await;
+        let welcome = Welcome { features: Features::CLIENTS_0_1_6.with(added), ..node.welcome() };
+        let (client, mut peer) = node.connected_by(node.builder(), welcome).await;
+        client.message("a").ttl(year).publish().await.expect("is published");
+        client.publisher("b").expect("is a topic").ttl(year).publish("").await.expect("is published");
+
+        for _ in 0..2 {
+            let mut told = None;
+            let run = loop {
+                match peer.next().await {
+                    Got::Publish(run) => break run,
+                    Got::Control(Control::Timing(Timing::ExpiresLate { ttl_ms, .. })) => told = Some(ttl_ms),
+                    Got::Control(Control::Timing(Timing::Ask { .. })) => {}
+                    other => panic!("{other:?}"),
+                }
+            };
+            assert_eq!((run.ttl_ms, told), (field, (field > 0).then_some(YEAR_MS)));
+        }
+    }
+}
 
 #[tokio::test]
 async fn a_message_arrives_as_it_was_published() {
@@ -354,7 +381,7 @@ async fn compression_packs_what_gains_by_it() {
     let plain = peer.next_publish().await;
     assert!(!plain.flags.contains(Flags::PACKED));
 
-    let welcome = Welcome { features: sinew_wire::Features(0), ..node.welcome() };
+    let welcome = Welcome { features: Features(0), ..node.welcome() };
     let (client, mut peer) = node.connected_by(node.builder().compression(true), welcome).await;
     client.publish("a", vec![b'x'; 10_000]).await.expect("is published");
     assert!(!peer.next_publish().await.flags.contains(Flags::PACKED), "the node cannot read it");

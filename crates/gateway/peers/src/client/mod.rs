@@ -7,6 +7,7 @@ pub(crate) mod entry;
 mod idle;
 mod liveness;
 mod monitor;
+mod pacing;
 mod provider;
 mod renewal;
 mod requests;

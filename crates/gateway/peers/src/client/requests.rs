@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use sinew_access::Permit;
-use sinew_connection::Outgoing;
+use sinew_connection::{Outgoing, clock};
 use sinew_pubsub::FAR_SIDES_SETTLE;
 use sinew_services::find::{AnnounceSpec, Owner, Parting, Watch, Watched};
 use sinew_wire::{Announce, Control, Features, Limit, LookupOutcome, Refusal};
@@ -11,6 +11,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::client::context::Context;
 use crate::client::directory;
+use crate::client::pacing::{Due, Offer, Pacing};
 use crate::client::views::Views;
 
 /// Most open lookups and settle requests of one client.
@@ -49,6 +50,9 @@ pub(crate) struct Requests {
     watches: HashMap<u32, AbortHandle>,
     watches_nodes: bool,
     views: Views,
+    pacing: Pacing,
+    /// The client was sent [`Control::LeasesPaced`].
+    knows_of_pacing: bool,
 }
 
 impl Requests {
@@ -70,6 +74,8 @@ impl Requests {
             watches: HashMap::new(),
             watches_nodes: false,
             views: Views::default(),
+            pacing: Pacing::default(),
+            knows_of_pacing: false,
         }
     }
 
@@ -77,16 +83,18 @@ impl Requests {
     pub(crate) fn handle(&mut self, control: Control) -> bool {
         match control {
             Control::Settle { nonce } => self.settle(nonce),
-            Control::Announce(announce) => self.announce(announce, false),
-            Control::AnnounceWithLogin(announce) => self.announce(announce, true),
-            Control::Serve(serve) => self.lease(serve.lease, self.context.calls.serve(self.owner, serve)),
+            Control::Announce(announce) => self.offer(Offer::Service(announce, false)),
+            Control::AnnounceWithLogin(announce) => self.offer(Offer::Service(announce, true)),
+            Control::Serve(serve) => self.offer(Offer::Procedure(serve, None)),
             Control::ServeHealth { lease, health } => {
+                self.pacing.note_health(lease, health);
                 // Fails if the lease has just ended. Another frame reports that.
                 let _ended = self.context.calls.health(self.owner.session, lease, health);
             }
             Control::Renew { lease } => self.lease(lease, self.context.discovery.renew(self.owner.session, lease)),
             Control::Withdraw { lease } => {
-                let refusal = self.context.calls.withdraw(self.owner.session, lease).err();
+                let was_waiting = self.pacing.withdraw(lease);
+                let refusal = self.context.calls.withdraw(self.owner.session, lease).err().filter(|_| !was_waiting);
                 self.outgoing.control(&Control::LeaseEnded { lease, refusal });
             }
             Control::Lookup { request, name, deadline_ms } => self.lookup(request, name, deadline_ms),
@@ -115,9 +123,11 @@ impl Requests {
     /// Ends the leases that the access list no longer allows. Also ends the watches, because other services may be
     /// visible now. The SDK restarts them.
     pub(crate) fn permissions_changed(&mut self) {
+        self.pacing.recheck(&self.permit, clock::now());
         let Context { discovery, calls, .. } = &*self.context;
         let denied = discovery.denied_leases(&self.permit, self.owner.session);
         for (lease, refusal) in &denied {
+            self.pacing.withdraw(*lease);
             let _expired = calls.withdraw(self.owner.session, *lease);
             self.lease(*lease, Err(refusal.clone()));
         }
@@ -139,6 +149,49 @@ impl Requests {
     /// Ends the client's leases and requests.
     pub(crate) fn end(self, parting: Parting) {
         self.context.discovery.session_ended(self.owner.session, parting);
+    }
+
+    /// When [`Requests::advance`] next has something to do.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.pacing.deadline()
+    }
+
+    /// Goes on with the announcements that wait for the quota `rate`.
+    pub(crate) fn advance(&mut self, now: Instant) {
+        while let Some(due) = self.pacing.due(&self.permit, now) {
+            match due {
+                Due::Apply(offer) => self.apply(offer),
+                Due::Confirm(lease, ttl) => self.lease(lease, Ok(ttl)),
+            }
+        }
+    }
+
+    fn offer(&mut self, offer: Offer) {
+        let can_be_told = self.permit.rate().is_some() && self.features.contains(Features::RELEASE_0_1_7);
+        if can_be_told && !std::mem::replace(&mut self.knows_of_pacing, true) {
+            self.outgoing.control(&Control::LeasesPaced);
+        }
+
+        let lease = offer.lease();
+        let renew = || self.context.discovery.renew(self.owner.session, lease).ok();
+        match self.pacing.admit(offer, &self.permit, renew, clock::now()) {
+            Ok(Some(offer)) => self.apply(offer),
+            Ok(None) => {}
+            Err(refusal) => self.lease(lease, Err(refusal)),
+        }
+    }
+
+    fn apply(&self, offer: Offer) {
+        match offer {
+            Offer::Service(announce, shows_login) => self.announce(announce, shows_login),
+            Offer::Procedure(serve, health) => {
+                let lease = serve.lease;
+                self.lease(lease, self.context.calls.serve(self.owner, serve));
+                if let Some(health) = health {
+                    let _refused = self.context.calls.health(self.owner.session, lease, health);
+                }
+            }
+        }
     }
 
     fn announce(&self, announce: Announce, shows_login: bool) {

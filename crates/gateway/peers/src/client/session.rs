@@ -170,7 +170,8 @@ impl Session {
         // A drain may have started before the session registered with the monitor.
         self.check_monitor()?;
         loop {
-            let deadline = self.publisher.deadline().into_iter().chain(self.goodbye_due).min();
+            let offer_due = self.requests.deadline();
+            let deadline = self.publisher.deadline().into_iter().chain(self.goodbye_due).chain(offer_due).min();
             tokio::select! {
                 biased;
                 // These two branches come first, because a busy client's connection is always readable.
@@ -192,6 +193,9 @@ impl Session {
                     self.goodbye_due = self.goodbye_due.map(|_| Instant::now());
                 }
                 () = sleep_until(deadline) => self.publisher.advance(Instant::now()),
+            }
+            if offer_due.is_some() {
+                self.requests.advance(sinew_connection::clock::now());
             }
             self.return_credit();
             if self.goodbye_due.take_if(|due| *due <= Instant::now()).is_some() {

@@ -57,7 +57,7 @@ pub struct Arrival<'a> {
     /// Its entries, not validated yet.
     pub entries: &'a [u8],
     /// Its time to live; 0 for none.
-    pub ttl_ms: u32,
+    pub ttl_ms: u64,
     /// When that time ends, if the wait in the uplink is known.
     pub expiry: Option<clock::Stamp>,
     /// At level acked: the `first_seq` that its result will have, and the time for that.

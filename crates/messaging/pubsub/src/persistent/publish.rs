@@ -61,8 +61,10 @@ impl Hub {
         }
         if state.persistent.put(&value, last.as_ref(), Allowance::Limit) {
             state.retained.remove(value.key());
-            // If the run ends with a duplicate, no forwarded message can carry the stamp.
-            let message = if slice.ends_run() { Message::Stamped } else { Message::Unstamped };
+            // If the run ends with a duplicate, no forwarded message can carry the stamp. A node before 0.1.7 learns of
+            // a long time to live only from a copy.
+            let is_long_lived = slice.run().millis_left(now).is_some_and(sinew_wire::ttl::is_long);
+            let message = if slice.ends_run() && !is_long_lived { Message::Stamped } else { Message::Unstamped };
             if message == Message::Stamped {
                 slice.run().stamp.store(value.stamp().time, Relaxed);
             }

@@ -75,6 +75,19 @@ impl Router {
     ) -> Result<(), Rejection> {
         let asked = Duration::from_millis(request.deadline_ms.into());
         let timeout = if asked.is_zero() { self.config.default_deadline } else { asked };
+        if timeout > self.config.max_deadline && !request.is_endless() {
+            static WARNED: std::sync::Once = std::sync::Once::new();
+            let allowed = self.config.max_deadline;
+            WARNED.call_once(|| {
+                tracing::warn!(
+                    request.name,
+                    ?asked,
+                    ?allowed,
+                    "limits.max_call_deadline shortens the deadline of a call"
+                );
+            });
+        }
+
         let deadline = now + timeout.min(self.config.max_deadline);
         let rechecks = self.rechecks.load(Ordering::Acquire);
         // This node chooses the provider for its own clients. Another node has chosen already.

@@ -22,6 +22,15 @@ impl Router {
         // Streams need no place in the node's queue, so the node's limit on the concurrency does not apply to them.
         let slots = if link.is_bridge { usize::MAX } else { concurrency.max(procedure.concurrency as usize) };
         let idempotent = procedure.idempotent;
+        let cache_ms = procedure.cache.as_ref().map_or(0, |cache| cache.ttl_ms.max(cache.negative_ttl_ms));
+        let allowed = self.config.cache.max_ttl;
+        if Duration::from_millis(cache_ms.into()) > allowed {
+            static WARNED: std::sync::Once = std::sync::Once::new();
+            WARNED.call_once(|| {
+                tracing::warn!(name, ?allowed, "results are cached for less time than the provider asks")
+            });
+        }
+
         let spec = AnnounceSpec {
             lease,
             name: name.clone(),

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_access::Permit;
-use sinew_uplink::message::{Cause, HANDOVERS, HISTORIES, Message, Succession, encode};
+use sinew_uplink::message::{Cause, HANDOVERS, HISTORIES, Message, RELEASE_0_1_7, Succession, encode};
 use sinew_uplink::{Lane, Pipe, WAIT_TIME};
 
 use super::handover_state::{Handover, Phase};
@@ -140,6 +140,7 @@ impl Session {
         self.outflow.allowance = None;
         self.outflow.token_mask = rand::random::<u64>() >> 2;
         self.outflow.marks_requests = features & HISTORIES != 0;
+        self.outflow.carries_long_ttl = features & RELEASE_0_1_7 != 0;
         self.inherit();
 
         let context = &self.board.context;

@@ -134,7 +134,12 @@ impl Session {
             connection: None,
             disconnected: now,
             heard: now,
-            outflow: Outflow::new(Arc::clone(context), far, is_leaf && features & HISTORIES != 0),
+            outflow: Outflow::new(
+                Arc::clone(context),
+                far,
+                is_leaf && features & HISTORIES != 0,
+                features & sinew_uplink::message::RELEASE_0_1_7 != 0,
+            ),
             publishes: (!is_leaf).then(|| Publishes::new(context.jetstream.remote_clients(key, permit.clone()))),
             calls: CallBridge::new(services.clone(), key, permit.clone()),
             retained,

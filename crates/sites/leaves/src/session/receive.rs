@@ -133,6 +133,7 @@ impl Session {
         entries: &[u8],
         now: Instant,
     ) -> Result<(), Violation> {
+        let ttl_ms = sinew_wire::ttl::bounded(ttl_ms);
         // A reply without a time to live may come between the two messages, in another lane.
         let ttl_from = self.ttl_from.take_if(|_| ttl_ms > 0);
         let expiry = ttl_from.and_then(|from_ms| self.pipe.clocks.expiry(from_ms, ttl_ms)).map(Stamp);

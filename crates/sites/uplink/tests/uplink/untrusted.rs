@@ -8,7 +8,7 @@ use sinew_uplink::{Filters, Lane, Pipe, Received, Standing};
 
 /// The time between two frames. A few of these steps make the pipe renew the offset between the clocks.
 const STEP_MS: i64 = 15_000;
-const TTL_MS: u32 = 200;
+const TTL_MS: u64 = 200;
 
 pub(crate) fn check(input: &[u8]) {
     let (bytes, now, mut pipe) = (Bytes::copy_from_slice(input), Instant::now(), Pipe::default());
@@ -26,7 +26,7 @@ pub(crate) fn check(input: &[u8]) {
             && let Ok((Message::TtlFrom(from_ms), _)) = decode::<Message>(&message)
         {
             let expiry = pipe.clocks.expiry(from_ms, TTL_MS).expect("the time is set");
-            assert!(expiry <= step * STEP_MS + i64::from(TTL_MS), "no clock can prolong a time to live");
+            assert!(expiry <= step * STEP_MS + TTL_MS.cast_signed(), "no clock can prolong a time to live");
         }
     }
 }

@@ -34,6 +34,7 @@ mod large;
 mod late;
 mod local;
 mod logins;
+mod long_ttl;
 mod lookups;
 mod metrics;
 mod open_changes;

@@ -83,7 +83,7 @@ impl Republisher {
         if messages < summary.messages {
             entries.truncate(entry::prefix_len(&entries, messages));
         }
-        let ttl_ms = u32::try_from(append.ttl_ms).unwrap_or(0);
+        let ttl_ms = append.ttl_ms;
         let run = self.publisher.run(topic, entries, Summary { messages, ..summary }, stored.first_seq, ttl_ms, now);
         match &mut self.hold {
             Some(hold) if run.memory.is_some() => hold.runs.push(run),

@@ -122,6 +122,7 @@ fn leases() -> Vec<Value> {
         serve(json!({ "ttl_ms": 1_000, "negative_ttl_ms": 100, "max_bytes": 65_536, "vary": ["language"] })),
         json!({ "ServeHealth": { "lease": 5, "health": "Degraded" } }),
         json!({ "Announced": { "lease": 5, "ttl_ms": 60_000 } }),
+        json!("LeasesPaced"),
         json!({ "Renew": { "lease": 5 } }),
         json!({ "Withdraw": { "lease": 5 } }),
         json!({ "LeaseEnded": { "lease": 5, "refusal": null } }),
@@ -170,6 +171,7 @@ fn timing() -> Vec<Value> {
         json!({ "Timing": { "Ask": { "at_ms": 7 } } }),
         json!({ "Timing": { "Answer": { "at_ms": 9 } } }),
         json!({ "Timing": { "Expires": { "from_ms": 7, "ttl_ms": 200 } } }),
+        json!({ "Timing": { "ExpiresLate": { "from_ms": 7, "ttl_ms": 31_536_000_000_u64 } } }),
         json!({ "Expired": { "token": 7, "messages": 3 } }),
     ]
 }

@@ -2,15 +2,16 @@
 //!
 //! Routing is sharded by connection. Each session routes its own frames in its own task, so there is no central queue.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use sinew_connection::{End, Handler};
 use sinew_observe::DropReason;
 use sinew_pubsub::{Block, Submission, Wants};
 use sinew_wire::publish::{Flags, PublishHeader};
-use sinew_wire::{Control, Frame, FrameKind, HEADER_LEN, Limit, Refusal, entry};
+use sinew_wire::{Control, Features, Frame, FrameKind, HEADER_LEN, Limit, Refusal, entry, ttl};
+use tracing::warn;
 
 use super::{LAST_PING, Session};
 
@@ -51,6 +52,16 @@ impl Session {
         if sinew_topic::is_read_only(topic) {
             return Err(Refusal::Reserved);
         }
+        if ttl_ms == ttl::LONG && !self.subscriptions.state.features().contains(Features::RELEASE_0_1_7) {
+            static WARNED: Once = Once::new();
+            WARNED.call_once(|| {
+                warn!(
+                    topic,
+                    "a client before 0.1.7 cannot send a time to live above 49 days, so its message does not expire"
+                );
+            });
+        }
+
         let (bytes, packed) = (frame.keep(entries), flags.contains(Flags::PACKED));
         let block = Block { bytes, packed, entries_len, messages, first_seq, ttl_ms };
         let is_plain = flags.without(Flags::PACKED.with(Flags::LOW).with(Flags::HIGH)) == Flags::default();
@@ -70,6 +81,14 @@ impl Session {
             (None, ACK_DEADLINE)
         };
         let deadline = if deadline_ms == 0 { default } else { Duration::from_millis(deadline_ms.into()) };
+        if deadline_ms > 0 && deadline > config.max_deadline {
+            static WARNED: Once = Once::new();
+            let allowed = config.max_deadline;
+            WARNED.call_once(|| {
+                warn!(topic, ?deadline, ?allowed, "limits.max_ack_deadline shortens the deadline of a publish")
+            });
+        }
+
         let deadline = deadline.min(config.max_deadline);
         self.publisher.submit(Submission { run, wants, deadline, retain, require_subscribers }, now);
         Ok(())

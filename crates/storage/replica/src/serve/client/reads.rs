@@ -133,7 +133,8 @@ impl StoreClient {
         let until = Instant::now() + wait;
         loop {
             let left = until.saturating_duration_since(Instant::now());
-            let mut taking = pin!(self.caller.take(pull.clone(), left.as_micros().div_ceil(1_000) as u32));
+            let mut taking =
+                pin!(self.caller.take(pull.clone(), left.as_micros().div_ceil(1_000).try_into().unwrap_or(u32::MAX)));
             let answer = tokio::select! {
                 biased;
                 answer = &mut taking => answer,
