@@ -3,6 +3,7 @@
 `connect` and `embedded` give a client for asyncio. `sinew.blocking` has the same functions for other code.
 """
 
+import os as _os
 import typing as _typing
 
 from . import _lazy, _native
@@ -113,3 +114,8 @@ if not _typing.TYPE_CHECKING:
     }
     _HOMES |= dict.fromkeys({*__all__} - {*globals(), *_HOMES}, "records")
     __getattr__, __dir__ = _lazy.exports(__name__, _HOMES)
+
+if _os.geteuid() == 0:
+    from . import _privileges
+
+    _privileges.prepare()
