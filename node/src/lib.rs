@@ -30,8 +30,13 @@ pub fn run(arguments: &[OsString]) -> Code {
     memory::use_small_pages();
     cli::secrets::refuse_misplaced(arguments);
     let matches = cli::definition().try_get_matches_from(arguments);
-    let matches = matches.unwrap_or_else(|error| cli::habits::advise(error, arguments).exit());
+    let matches =
+        matches.unwrap_or_else(|error| cli::secrets::exit_hiding(&cli::habits::advise(error, arguments), arguments));
     let cli = Cli::from_matches(&matches);
     let output = Output::new(&cli.common);
-    commands::run(cli, &matches, output).unwrap_or_else(|error| exit::report(&error, output))
+    commands::run(cli, &matches, output).unwrap_or_else(|error| {
+        let safe = cli::secrets::hidden(&exit::words(&error), arguments);
+        let safe = safe.map(|text| exit::failure(exit::code_of(&error), text));
+        exit::report(&safe.unwrap_or(error), output)
+    })
 }

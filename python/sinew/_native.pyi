@@ -8,7 +8,8 @@ __all__ = [
     "Attempt", "Bucket", "Call", "Client", "Consumer", "Delivery", "Demand", "Lease", "Lock", "Message", "Node",
     "Objects", "Operation", "Port", "Queue", "Receipt", "Runner", "Sender", "Source", "Stream", "Subscription",
     "Transaction", "VERSION", "View", "after_fork", "announce", "call", "command", "connect", "find", "follow_demand",
-    "gather", "list_schedules", "list_streams", "log_lines", "lookup", "lookup_report", "open_bucket", "open_call",
+    "gather", "list_schedules", "list_streams", "log_lines", "lookup", "lookup_report", "merged_settings",
+    "open_bucket", "open_call",
     "open_objects", "open_queue", "presence", "publish", "reset_sigterm", "retained", "schedule", "serve", "services",
     "settle", "start_node", "start_runner", "store", "subscribe", "take_lock", "unschedule", "watch_services",
 ]  # fmt: skip
@@ -232,6 +233,7 @@ def log_lines(filter: str) -> Source: ...
 def connect(
     destination: tuple[list[str], str | None, str | None, Path | None], program: str, options: _Options
 ) -> Operation[Client]: ...
+def merged_settings(file: Path | None, settings: _Settings) -> tuple[bool, bool, bool, list[str]]: ...
 def start_node(name: str, defaults: _Settings, file: Path | None, settings: _Settings) -> Operation[Node]: ...
 def publish(
     client: Client, topic: str, payload: bytes, options: _Options, report: bool, acked_within: Time | None

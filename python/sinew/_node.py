@@ -146,7 +146,9 @@ def _all_interfaces() -> list[str]:
 
 def _invite(invite: _options.Path | bytes) -> str:
     # The exception of a codec would hold the secret.
-    text = os.fsdecode(invite).encode(errors="replace").decode()
+    is_utf16 = isinstance(invite, bytes) and invite.startswith((b"\xff\xfe", b"\xfe\xff"))
+    text = os.fsencode(invite).decode("utf-16", "replace") if is_utf16 else os.fsdecode(invite)
+    text = text.encode(errors="replace").decode()
 
     # A variable that is not set must not start a node without access control.
     if not text.strip():
@@ -188,13 +190,19 @@ def _mesh_attempts(options: _options.NodeOptions) -> list[tuple[list[Setting], l
     mesh, bootstrap = options.get("mesh"), []
     for node in as_list(options.get("bootstrap")):
         bootstrap += [node] if node.startswith("/") else _multiaddresses(*_split(node))
-    if not mesh and not bootstrap:
-        return [([], [])]
-    directory = options.get("data_dir")
-    is_invited = any(key in ("invite", "join_file") for key, _, _ in _given(options))
-    has_joined = is_invited or (directory and os.path.exists(os.path.join(directory, "join")))
+
+    has_joined, is_open, has_listeners, configured = _native.merged_settings(options.get("config"), _given(options))
+    joins_other_hosts = not has_listeners and not all(map(_is_loopback, configured))
     # Without `open` or an invite the node refuses to listen on all interfaces, and says what to do.
     is_public = options.get("open") or has_joined or not all(map(_is_loopback, bootstrap))
+
+    if not mesh and not bootstrap and not (has_joined and joins_other_hosts):
+        return [([], [])]
+
+    # Such a node has always stayed on loopback, and an upgrade must not open it to the network.
+    if is_open and not is_public and not has_listeners and not isinstance(mesh, str):
+        log.warning("this node stays on its own host, although its settings say `open`: pass open=True to change that")
+
     host, port = _split(mesh) if isinstance(mesh, str) else ("127.0.0.1", _MESH_PORT)
     hosts = _all_interfaces() if is_public and not isinstance(mesh, str) else [host]
     # Messages between nodes go through their client listeners.

@@ -57,7 +57,7 @@ mod _native {
         lock::{Lock, take_lock},
         log::log_lines,
         messages::{Message, Subscription, publish, subscribe},
-        node::{Node, start_node},
+        node::{Node, merged_settings, start_node},
         objects::{Objects, open_objects},
         operation::{Operation, Port},
         process::after_fork,

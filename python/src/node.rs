@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyo3::prelude::*;
-use sinew_node::{Config, KEYS, Loader, Origin};
+use sinew_node::{Config, ConfigError, KEYS, Loaded, Loader, Origin};
 
 use crate::failure::Failure;
 use crate::operation::Operation;
@@ -27,6 +27,30 @@ pub(crate) struct Node {
 /// Keys of the configuration, each with the argument that it came from and its values.
 type Settings = Vec<(String, String, Vec<String>)>;
 
+fn load(
+    embedded: Config,
+    defaults: Settings,
+    file: Option<PathBuf>,
+    settings: Settings,
+) -> Result<Loaded, ConfigError> {
+    let set =
+        |loader: Loader, (key, argument, values): (String, String, Vec<String>)| loader.flag(&key, &argument, &values);
+    let loader = defaults.into_iter().try_fold(Loader::new(embedded), set)?;
+    let loader = file.into_iter().try_fold(loader, |loader, file| loader.file(&file))?;
+    settings.into_iter().try_fold(loader, set)?.finish()
+}
+
+/// What the defaults of a node depend on: whether it has an invite, is open and has its own `mesh.listen`, and its
+/// bootstrap addresses.
+///
+/// A mistake in the settings is left to `start_node`, whose further settings may mend it.
+#[pyfunction]
+pub(crate) fn merged_settings(file: Option<PathBuf>, settings: Settings) -> (bool, bool, bool, Vec<String>) {
+    let Ok(loaded) = load(Config::embedded("unused"), Vec::new(), file, settings) else { return Default::default() };
+    let merged = loaded.settings();
+    (merged.has_invite(), merged.open, merged.mesh.listen.is_some(), merged.config.mesh.bootstrap)
+}
+
 /// Starts a node that also listens at `memory://NAME`. `settings` override the file, which overrides `defaults`.
 #[pyfunction]
 pub(crate) fn start_node(
@@ -37,14 +61,7 @@ pub(crate) fn start_node(
 ) -> PyResult<Operation> {
     let embedded = Config::embedded(name);
     let in_memory = embedded.listeners();
-    let set =
-        |loader: Loader, (key, argument, values): (String, String, Vec<String>)| loader.flag(&key, &argument, &values);
-    let load = || {
-        let loader = defaults.into_iter().try_fold(Loader::new(embedded), set)?;
-        let loader = file.iter().try_fold(loader, |loader, file| loader.file(file))?;
-        settings.into_iter().try_fold(loader, set)?.finish()
-    };
-    let loaded = load().map_err(Failure::from)?;
+    let loaded = load(embedded, defaults, file, settings).map_err(Failure::from)?;
     let mut settings = loaded.settings();
     let has_limit =
         KEYS.iter().any(|key| key.name == "drain_timeout" && !matches!(loaded.origin(key), Origin::Default));

@@ -4,21 +4,30 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use sinew_link::Address;
 use sinew_observe::{Admin, Health, Registry, Views};
 use tokio::net::UnixListener;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tracing::info;
 
 use crate::{Settings, runtime_dir};
 
 const EXTENSION: &str = "admin";
 
+/// How often the node looks whether its socket still exists.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The admin server on its socket. Dropping it removes the socket.
 #[derive(Debug)]
 pub(crate) struct AdminSocket {
     server: Admin<()>,
-    file: SocketFile,
+    file: Arc<Mutex<SocketFile>>,
+    _keeper: JoinSet<()>,
 }
 
 #[derive(Debug)]
@@ -38,7 +47,12 @@ impl AdminSocket {
 
         match bind(&directory) {
             Ok((listener, file)) => {
-                Some(Self { server: Admin::serve_private(listener, registry, health, views), file })
+                let (listeners, current) = watch::channel(Arc::new(listener));
+                let file = Arc::new(Mutex::new(file));
+                let mut keeper = JoinSet::new();
+                keeper.spawn(keep(Arc::downgrade(&file), listeners));
+
+                Some(Self { server: Admin::serve_private(current, registry, health, views), file, _keeper: keeper })
             }
             Err(error) => {
                 info!(%error, directory = %directory.display(), "no admin socket: `sinew check` cannot ask this node");
@@ -59,6 +73,23 @@ impl Drop for SocketFile {
     }
 }
 
+/// Makes a new socket if the old one is removed, as when the user's last logout removes `XDG_RUNTIME_DIR`.
+async fn keep(file: Weak<Mutex<SocketFile>>, listeners: watch::Sender<Arc<UnixListener>>) {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Some(file) = file.upgrade() else { return };
+        let mut file = file.lock();
+
+        // A program that has given up root cannot see its socket, and must not make one as another user.
+        let is_gone = fs::symlink_metadata(&file.0).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        let again = || bind(&runtime_dir::path()).or_else(|_| bind(&runtime_dir::within(&std::env::temp_dir())));
+        if let Some(Ok((listener, new))) = is_gone.then(again) {
+            listeners.send_replace(Arc::new(listener));
+            *file = new;
+        }
+    }
+}
+
 fn bind(directory: &Path) -> io::Result<(UnixListener, SocketFile)> {
     runtime_dir::create(directory)?;
 
@@ -73,12 +104,8 @@ fn bind(directory: &Path) -> io::Result<(UnixListener, SocketFile)> {
 
 /// The admin sockets of this user's embedded nodes, the oldest first.
 pub async fn admin_sockets() -> Vec<PathBuf> {
-    // A login shell has XDG_RUNTIME_DIR, while a service or a cron job of the same user usually does not.
-    let mut directories = vec![runtime_dir::path(), runtime_dir::within(&std::env::temp_dir())];
-    directories.dedup();
-
     let mut sockets = Vec::new();
-    for directory in directories {
+    for directory in runtime_dir::all() {
         sockets.extend(runtime_dir::sweep(&directory, EXTENSION).await);
     }
 

@@ -16,8 +16,31 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 
 /// The directory of this process.
 pub(crate) fn path() -> PathBuf {
-    let runtime = std::env::var_os("XDG_RUNTIME_DIR").filter(|path| !path.is_empty());
-    within(&runtime.map_or_else(std::env::temp_dir, PathBuf::from))
+    within(&of_login().unwrap_or_else(std::env::temp_dir))
+}
+
+/// The XDG specification says to ignore a relative path.
+fn of_login() -> Option<PathBuf> {
+    std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|path| path.is_absolute())
+}
+
+/// The directories in which this user's nodes may be.
+pub(crate) fn all() -> Vec<PathBuf> {
+    // A login shell has XDG_RUNTIME_DIR, while a service or a cron job of the same user usually does not.
+    let mut directories = vec![path(), within(&std::env::temp_dir())];
+
+    if !of_login().is_some_and(|directory| directory.is_dir()) {
+        directories.push(within(&Path::new("/run/user").join(rustix::process::getuid().as_raw().to_string())));
+
+        // On Linux, each line ends with the path of a bound socket.
+        let sockets = String::from_utf8_lossy(&fs::read("/proc/net/unix").unwrap_or_default()).into_owned();
+        let parents = sockets.lines().filter_map(|line| Path::new(&line[line.find('/')?..]).parent());
+        directories.extend(parents.filter(|parent| parent.ends_with(within(Path::new("")))).map(Path::to_owned));
+    }
+
+    directories.sort();
+    directories.dedup();
+    directories
 }
 
 pub(crate) fn within(parent: &Path) -> PathBuf {

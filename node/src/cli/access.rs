@@ -203,6 +203,7 @@ pub(crate) struct NewInvite {
     pub(crate) dir: Option<PathBuf>,
     /// Sign without a node, to restore this backup after all nodes were lost
     #[arg(long, value_name = "PATH", requires = "dir", conflicts_with = "role")]
+    #[arg(env = "SINEW_INVITE_BACKUP", hide_env = true)]
     pub(crate) backup: Option<PathBuf>,
     /// How long the invite is valid [default: 1d; unlimited with --role, --device or --dir]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]

@@ -67,7 +67,7 @@ pub(crate) struct Publish {
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) ttl: Option<Duration>,
     /// On a full link between nodes, messages above 128 go first and those below 128 last [default: 128]
-    #[arg(long, value_name = "0-255")]
+    #[arg(long, value_name = "0-255", env = "SINEW_PUB_PRIORITY", hide_env = true)]
     pub(crate) priority: Option<u8>,
     /// Id for de-duplication: a second message with the same id is discarded. With several messages, -1, -2 ... are
     /// appended

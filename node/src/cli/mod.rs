@@ -18,6 +18,8 @@ pub(crate) mod secrets;
 mod store;
 mod streams;
 mod values;
+#[cfg(test)]
+mod variables;
 
 use clap::builder::FalseyValueParser;
 use clap::parser::ValueSource;
@@ -76,7 +78,8 @@ In three terminals:  sinew up    sinew sub 'demo.>'    sinew pub demo.a hi";
 
 /// The end of the manual page.
 const AFTER_HELP: &str = "\
-Every flag has an environment variable: SINEW_ and its name (--data-dir is SINEW_DATA_DIR). A flag beats the \
+Every flag has an environment variable: SINEW_ and its name (--data-dir is SINEW_DATA_DIR). Some also \
+have the command's name (--priority of pub is SINEW_PUB_PRIORITY); the page on configuration lists them. A flag beats the \
 variable, the variable beats the configuration file.
 
 Exit codes: 0 ok, 1 failure, 2 usage, 3 timed out, 4 nobody there, 5 cannot connect, 6 denied.
@@ -197,6 +200,13 @@ impl Cli {
             }
             header.append(short_header);
         }
+
+        // 0.1.6 has read the variable of `call` here too. It still counts wherever it cannot make the command fail.
+        if let Command::Pub(Publish { priority: priority @ None, level, .. }) = &mut cli.command
+            && *level != Level::Durable
+        {
+            *priority = std::env::var("SINEW_PRIORITY").ok().and_then(|value| value.parse().ok());
+        }
         cli
     }
 }
@@ -212,6 +222,9 @@ fn with_variables(command: clap::Command) -> clap::Command {
     let add = |mut arg: Arg| {
         if matches!(arg.get_action(), ArgAction::SetTrue) {
             arg = arg.value_parser(FalseyValueParser::new());
+        }
+        if arg.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty()) {
+            return arg.env(None);
         }
         let needs_one =
             |long: &&str| arg.get_env().is_none() && (!configures_node || matches!(*long, "config" | "nodes"));
@@ -271,7 +284,9 @@ mod tests {
                     (_, "workers") => "serve-workers",
                     ("new", "open") => "open-list",
                     ("invite", "device") => "for-device",
+                    ("invite", "backup") => "invite-backup",
                     ("pub", "lines") => "pub-lines",
+                    ("pub", "priority") => "pub-priority",
                     ("push", "lines") => "push-lines",
                     ("push", "key") => "push-key",
                     ("schedule", "key") => "schedule-key",

@@ -2,16 +2,18 @@
 
 mod retained;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
+use sinew_client::streams::{Rejection, StreamError};
 use sinew_client::{Address, Client, Reconnect};
 use sinew_node::SOCKET_NAME;
 use sinew_replica::{BackupHead, ListVersion, receive_backup, store_directory};
 use sinew_store::{Backup, Disk, FileSystem};
+use tempfile::TempDir;
 use tokio::sync::{mpsc, oneshot};
 
 use super::config::{configured_realm, node_data_dir};
@@ -32,7 +34,8 @@ const NEVER_INCLUDED: [&str; 3] = ["MQTT sessions", "the access list", "the iden
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 struct Made {
-    backup: Backup,
+    /// `None` in a realm without a store.
+    backup: Option<Backup>,
     source: String,
     /// Why it may lack acknowledged messages.
     doubt: Option<String>,
@@ -72,7 +75,12 @@ async fn copy(host: &HostFlags, dir: &Path, common: &Common, output: Output) -> 
     let data_dir = &node_data_dir(host)?;
     let from = store_directory(data_dir);
     if !from.try_exists().with_context(|| format!("cannot read {}", from.display()))? {
-        let advice = "give the --data-dir of a node that has one (with `up --nodes`, its node-N), or only a --server";
+        if let Some(made) = copy_only_values(data_dir, dir, host, common).await? {
+            return Ok(made);
+        }
+
+        let advice = "give the --data-dir of a node that has one (with `up --nodes`, its node-N), or only a --server. \
+                      In a realm without a store, the node must be running and have retained values";
         return Err(usage(format_args!("{} holds no replica; {advice}", data_dir.display())));
     } else if std::path::absolute(dir)?.starts_with(std::path::absolute(&from)?) {
         return Err(usage(format_args!("{} is inside the replica; use another directory", dir.display())));
@@ -106,7 +114,47 @@ async fn copy(host: &HostFlags, dir: &Path, common: &Common, output: Output) -> 
         Ok(head) => Some(format!("{} has another log, or has recovered it since", head.node)),
         Err(error) => Some(format!("no leader has confirmed it: {}", exit::words(&error))),
     };
-    Ok(Made { backup, source: data_dir.display().to_string(), doubt, access, missing_values })
+    Ok(Made { backup: Some(backup), source: data_dir.display().to_string(), doubt, access, missing_values })
+}
+
+/// `None` unless the node says that its realm has no store. Otherwise the backup would lack the streams of other nodes.
+async fn copy_only_values(data_dir: &Path, dir: &Path, host: &HostFlags, common: &Common) -> Result<Option<Made>> {
+    let Ok(client) = connect_once(data_dir, host, common).await else { return Ok(None) };
+    let made = match client.backup_part(0).await {
+        Err(StreamError::Rejected(Rejection::NoLog)) => only_values(&client, dir, data_dir.display().to_string()).await,
+        _ => Ok(None),
+    };
+    let _the_backup_counts = client.close().await;
+    made
+}
+
+/// Backs up a realm without a store. `None` if it has no retained values either.
+async fn only_values(client: &Client, dir: &Path, source: String) -> Result<Option<Made>> {
+    if !retained::has_any(client).await? {
+        return Ok(None);
+    }
+
+    let (staging, files) = stage(dir)?;
+    let missing_values = retained::fetch(client, &files).await.context("cannot back up the retained values")?;
+    put_in_place(staging, &files, dir)?;
+    Ok(Some(Made { backup: None, source, doubt: None, access: None, missing_values }))
+}
+
+/// Makes a directory for the files, which get their place only when they are complete.
+fn stage(dir: &Path) -> Result<(TempDir, PathBuf)> {
+    let parent = FileSystem(store_directory(dir).with_file_name(""));
+    parent.create().with_context(|| format!("cannot create {}", parent.0.display()))?;
+    let staging = tempfile::Builder::new().prefix("incomplete-").tempdir_in(&parent.0)?;
+    let files = staging.path().join("files");
+    FileSystem(files.clone()).create()?;
+    Ok((staging, files))
+}
+
+fn put_in_place(staging: TempDir, files: &Path, dir: &Path) -> Result<()> {
+    let to = store_directory(dir);
+    std::fs::rename(files, &to).with_context(|| format!("cannot create {}", to.display()))?;
+    drop(staging);
+    Ok(FileSystem(to.with_file_name("")).sync()?)
 }
 
 fn record(access: Option<&ListVersion>, files: &Path) -> Result<()> {
@@ -138,16 +186,14 @@ async fn ask_leader(data_dir: &Path, host: &HostFlags, common: &Common) -> Resul
 }
 
 async fn fetch(client: &Client, dir: &Path, output: Output) -> Result<Made> {
-    let head = BackupHead::decode(&client.backup_part(0).await?)?;
+    let head = match client.backup_part(0).await {
+        Err(error @ StreamError::Rejected(Rejection::NoLog)) => {
+            return Ok(only_values(client, dir, "the node".to_owned()).await?.ok_or(error)?);
+        }
+        head => BackupHead::decode(&head?)?,
+    };
     let mut signals = Signals::listen()?;
-
-    // The files get their place only when they are complete.
-    let to = store_directory(dir);
-    let parent = FileSystem(to.with_file_name(""));
-    parent.create().with_context(|| format!("cannot create {}", parent.0.display()))?;
-    let staging = tempfile::Builder::new().prefix("incomplete-").tempdir_in(&parent.0)?;
-    let files = staging.path().join("files");
-    FileSystem(files.clone()).create()?;
+    let (staging, files) = stage(dir)?;
 
     let (ask, asked) = mpsc::channel(1);
     let writing = tokio::task::spawn_blocking({
@@ -174,9 +220,14 @@ async fn fetch(client: &Client, dir: &Path, output: Output) -> Result<Made> {
         () = signals.next() => bail!("interrupted"),
     };
 
-    std::fs::rename(&files, &to).with_context(|| format!("cannot create {}", to.display()))?;
-    parent.sync()?;
-    Ok(Made { backup, source: human::clean(&head.node), doubt: None, access: head.access, missing_values })
+    put_in_place(staging, &files, dir)?;
+    Ok(Made {
+        backup: Some(backup),
+        source: human::clean(&head.node),
+        doubt: None,
+        access: head.access,
+        missing_values,
+    })
 }
 
 async fn fetch_parts(
@@ -207,13 +258,20 @@ async fn fetch_parts(
 fn report(dir: &Path, made: &Made, output: Output) -> Result<Code> {
     let Made { backup, source, doubt, access, missing_values } = made;
     let left_out: Vec<_> = NEVER_INCLUDED.into_iter().chain(missing_values.as_deref()).collect();
+    let (last, bytes, linked, damage) = match backup {
+        Some(backup) => (backup.last, backup.bytes, backup.linked, &backup.damage[..]),
+        None => (0, 0, 0, &[][..]),
+    };
     let result = json!({
-        "dir": dir.to_string_lossy(), "last_batch": backup.last, "bytes": backup.bytes, "linked": backup.linked,
-        "damage": backup.damage, "stale": doubt.is_some(), "left_out": left_out,
+        "dir": dir.to_string_lossy(), "last_batch": last, "bytes": bytes, "linked": linked, "has_store": backup.is_some(),
+        "damage": damage, "stale": doubt.is_some(), "left_out": left_out,
         "access_version": access.as_ref().map(|access| access.version().list),
     });
-    let size = human::bytes(backup.bytes as f64);
-    output.result(&result, format_args!("{}: {size} up to batch {}, from {source}", dir.display(), backup.last))?;
+    let content = match backup {
+        Some(_) => format!("{} up to batch {last}", human::bytes(bytes as f64)),
+        None => "the retained values of a realm without a store".to_owned(),
+    };
+    output.result(&result, format_args!("{}: {content}, from {source}", dir.display()))?;
 
     output.say(format_args!("left out: {}", NEVER_INCLUDED.join(", ")));
     if let Some(values) = missing_values {
@@ -222,14 +280,14 @@ fn report(dir: &Path, made: &Made, output: Output) -> Result<Code> {
     if let Some(doubt) = doubt {
         output.say_always(format_args!("stale: the backup may be out of date, because {doubt}"));
     }
-    if backup.linked > 0 {
+    if linked > 0 {
         output.say("the backup shares files with the replica through hard links; copy it to another disk");
     }
-    if backup.damage.is_empty() {
+    if damage.is_empty() {
         return Ok(Code::Ok);
     }
 
-    backup.damage.iter().for_each(|damage| output.error(damage));
+    damage.iter().for_each(|damage| output.error(damage));
     output.error(
         "the backup has this damage too, and would lose messages; keep the older ones, and back up another replica",
     );

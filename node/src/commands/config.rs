@@ -1,6 +1,6 @@
 //! Loads a node's configuration; `sinew config show` and `check`.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -20,11 +20,11 @@ use crate::output::Output;
 pub(crate) fn run(command: cli::Config, matches: &ArgMatches, output: Output) -> anyhow::Result<Code> {
     match command {
         cli::Config::Show(flags) => {
-            let loaded = load(&flags.node(matches)?, matches)?;
+            let loaded = load_and_warn(&flags.node(matches)?, matches, output)?;
             output.result(&loaded.to_json(), loaded.to_toml().trim_end())?;
         }
         cli::Config::Check(flags) => {
-            let settings = load(&flags.node(matches)?, matches)?.settings();
+            let settings = load_and_warn(&flags.node(matches)?, matches, output)?.settings();
             check_files(&settings, output).map_err(|error| failure(Code::Usage, words(&error)))?;
             output.result(&json!({ "ok": true }), "the configuration is fine")?;
         }
@@ -47,7 +47,7 @@ pub(crate) fn check_files(settings: &Settings, output: Output) -> anyhow::Result
     if let Some(path) = &settings.named_join_file() {
         let key = if settings.invite.is_some() { "invite" } else { "join_file" };
         let context = || format!("{key}: {}", path.display());
-        match fs::read_to_string(path) {
+        match sinew_node::access::read_join_text(path) {
             // A configuration is often checked before the host has joined, or where the secret is not mounted.
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
                 output.say_always(format_args!("warning: {}: {error}; the node needs this file to start", context()));
@@ -56,6 +56,13 @@ pub(crate) fn check_files(settings: &Settings, output: Output) -> anyhow::Result
         }
     }
     Ok(())
+}
+
+/// Like [`load`], for a command that has no log.
+pub(crate) fn load_and_warn(flags: &NodeFlags, matches: &ArgMatches, output: Output) -> Result<Loaded, ConfigError> {
+    let loaded = load(flags, matches)?;
+    loaded.warnings().iter().for_each(|warning| output.say_always(format_args!("warning: {warning}")));
+    Ok(loaded)
 }
 
 /// Loads defaults, file, environment and flags. Later sources win.
@@ -67,7 +74,7 @@ pub(crate) fn load(flags: &NodeFlags, matches: &ArgMatches) -> Result<Loaded, Co
     for (key, value) in &flags.set {
         loader = loader.flag(key, "--set", std::slice::from_ref(value))?;
     }
-    let loaded = loader.finish()?;
+    let loaded = loader.finish_quietly()?;
     match loaded.config.listeners().iter().find(|address| matches!(address, Address::Memory(_))) {
         None => Ok(loaded),
         Some(address) => {
@@ -150,7 +157,7 @@ fn data_dir(home: Option<PathBuf>, state: Option<PathBuf>, exists: impl Fn(&Path
 
 /// The identity file that `sinew up` would use without flags.
 pub(crate) fn node_identity() -> anyhow::Result<PathBuf> {
-    let loaded = loader(None)?.finish()?;
+    let loaded = loader(None)?.finish_quietly()?;
     loaded.config.identity_file().context("there is no data directory here: name the file with --identity FILE")
 }
 
@@ -169,7 +176,7 @@ pub(super) fn configured_realm(host: &cli::HostFlags) -> Option<String> {
 
 fn host_config(host: &cli::HostFlags) -> anyhow::Result<Config> {
     // The configuration may have listeners that are allowed only after joining.
-    Ok(loader(host.config.as_deref())?.flag("open", "--open", &["true".to_owned()])?.finish()?.config)
+    Ok(loader(host.config.as_deref())?.flag("open", "--open", &["true".to_owned()])?.finish_quietly()?.config)
 }
 
 impl cli::ConfigFlags {

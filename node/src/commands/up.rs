@@ -35,8 +35,10 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(crate) fn run(up: &Up, common: &Common, matches: &ArgMatches, output: Output) -> anyhow::Result<Code> {
-    let config = config::load(&up.node, matches)?.settings();
+    let loaded = config::load(&up.node, matches)?;
+    let config = loaded.settings();
     let log = logging::node(common, &config.log, up.nodes)?;
+    loaded.warnings().iter().for_each(|warning| warn!("{warning}"));
     raise_file_limit();
     let runtime = Builder::new_multi_thread().enable_all().thread_name("sinew").build();
     let runtime = runtime.context("can't start the runtime")?;

@@ -15,7 +15,21 @@ const MAX_BYTES: usize = 2 * sinew_access::MAX_LIST_BYTES;
 
 /// Reads a text file, or standard input for `-`. Drops a byte order mark.
 pub(crate) fn read(path: &Path) -> Result<String> {
-    let failed = |problem: &dyn std::fmt::Display| usage(format!("cannot read {}: {problem}", path.display()));
+    let text = String::from_utf8(read_bytes(path)?).map_err(|_| unreadable(path, &"save it as UTF-8"))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Like [`read`], and also takes UTF-16.
+pub(crate) fn read_join_text(path: &Path) -> Result<String> {
+    Ok(sinew_node::access::decode_join_text(&read_bytes(path)?))
+}
+
+fn unreadable(path: &Path, problem: &dyn std::fmt::Display) -> anyhow::Error {
+    usage(format!("cannot read {}: {problem}", path.display()))
+}
+
+fn read_bytes(path: &Path) -> Result<Vec<u8>> {
+    let failed = |problem: &dyn std::fmt::Display| unreadable(path, problem);
     let input: Box<dyn Read> = match path == Path::new("-") {
         true => Box::new(io::stdin()),
         false => Box::new(File::open(path).map_err(|error| failed(&error))?),
@@ -25,8 +39,7 @@ pub(crate) fn read(path: &Path) -> Result<String> {
     if bytes.len() > MAX_BYTES {
         return Err(failed(&format_args!("it is larger than {MAX_BYTES} bytes")));
     }
-    let text = String::from_utf8(bytes).map_err(|_| failed(&"save it as UTF-8"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    Ok(bytes)
 }
 
 /// Atomically creates a file that only its owner can read. Fails if it exists.

@@ -47,6 +47,8 @@ pub(crate) struct Connector {
     pub(crate) members_only: bool,
     /// Whether any member on this host or in the local network will do, besides `servers`.
     pub(crate) searches_nearby: bool,
+    /// Whether the user has vouched for a list that [nobody else can](Session::is_doubtful).
+    pub(crate) trusts_node: bool,
     /// Whether the last contact came from a search. The next search then does not wait for `servers`.
     has_searched: bool,
     /// Held while a node asks all others for their state, which opens a link to each.
@@ -61,7 +63,13 @@ struct Contact {
     client: AccessClient,
     spread: Spread,
     nodes: Vec<NodeReport>,
+    is_doubtful: bool,
 }
+
+/// Explains a [doubtful](Session::is_doubtful) list.
+pub(crate) const DOUBT: &str = "the node has restarted without a saved access list, so its list may lack revocations, and this \
+    machine has no lists to compare it with. Start a member that has a data directory, or put the directory REALM.lists \
+    next to the realm key. If you are sure that the node's list is current, run: sinew realm confirm";
 
 impl Connector {
     pub(crate) fn new(realm: Realm, identity: Identity, servers: Vec<Address>, timeout: Duration) -> Self {
@@ -73,6 +81,7 @@ impl Connector {
             archive: None,
             members_only: false,
             searches_nearby: false,
+            trusts_node: false,
             has_searched: false,
             surveying: Mutex::default(),
             identity,
@@ -160,6 +169,8 @@ impl Connector {
         };
         let mut client = AccessClient::open(link, self.realm.name()).await.map_err(failed)?;
         let may_offer = is_trusted(spread.access());
+        // A node takes it as a confirmation if the operator asks with the node's own list.
+        let may_confirm = spread.access().signed().is_some() || self.archive.is_none() || self.trusts_node;
         Self::fetch(&mut client, &mut spread, may_offer).await.map_err(failed)?;
 
         // Members that were found take turns. Otherwise a slow survey would make each of them dial the whole realm.
@@ -171,7 +182,7 @@ impl Connector {
         let own = own.filter(|node| !self.members_only || is_member(spread.access(), node));
         let own = own.filter(|_| is_trusted(spread.access()));
         let own = own.with_context(|| format!("{server} cannot prove that it is a node of {}", self.realm.name()))?;
-        if own.head != Some(signed.head().to_string()) {
+        if may_confirm && own.head != Some(signed.head().to_string()) {
             client.offer(signed).await.map_err(failed)?;
             client.sync(&mut spread).await.map_err(failed)?;
             nodes = client.status().await.map_err(failed)?;
@@ -186,7 +197,14 @@ impl Connector {
             sleep(CONFIRMATION_PAUSE).await;
             nodes = client.status().await.map_err(failed)?;
         }
-        Ok(Contact { server: server.clone(), client, spread, nodes })
+
+        let is_unconfirmed = nodes.iter().any(|node| node.key == client.node() && node.confirmed == Some(false));
+        let is_doubtful = is_unconfirmed && !may_confirm;
+        if !is_doubtful && (is_unconfirmed || !may_confirm) {
+            // The node may have got a newer list meanwhile.
+            client.sync(&mut spread).await.map_err(failed)?;
+        }
+        Ok(Contact { server: server.clone(), client, spread, nodes, is_doubtful })
     }
 
     /// Fetches the node's list. A node that has none, or none signed with this realm key, first gets ours.
@@ -230,6 +248,12 @@ impl Session {
         self.access().signed().expect("a contact has a list")
     }
 
+    /// Whether the list comes only from a node that cannot know if it is current. Such a session only reads: asking with
+    /// that list, or keeping it for the next command, would confirm it.
+    pub(crate) const fn is_doubtful(&self) -> bool {
+        self.contact.is_doubtful
+    }
+
     /// The address of the connected node.
     pub(crate) const fn server(&self) -> &Address {
         &self.contact.server
@@ -263,6 +287,7 @@ impl Session {
 
     /// Sends the list of `spread` to a node that it admits, which need not be the connected one.
     pub(crate) async fn send(&mut self, spread: &Spread) -> Result<()> {
+        anyhow::ensure!(!self.is_doubtful(), DOUBT);
         self.contact = self.connector.first_contact(spread).await?;
         self.remember();
         Ok(())
@@ -274,6 +299,7 @@ impl Session {
 
     /// Fetches the list and the state of the nodes again.
     pub(crate) async fn refresh(&mut self) -> Result<()> {
+        anyhow::ensure!(!self.is_doubtful(), DOUBT);
         let Contact { client, spread, nodes, .. } = &mut self.contact;
         if client.sync(spread).await.is_ok()
             && let Ok(reports) = client.status().await
@@ -295,7 +321,8 @@ impl Session {
         self.connector.servers.sort_by_key(|server| *server != self.contact.server);
         self.connector.has_searched = !self.connector.servers.contains(&self.contact.server);
         // The key's directory is often read-only in CI, and the nodes have the list anyway.
-        if let Some(Err(error)) = self.connector.archive.as_ref().map(|archive| archive.store(self.signed())) {
+        let archive = self.connector.archive.as_ref().filter(|_| !self.is_doubtful());
+        if let Some(Err(error)) = archive.map(|archive| archive.store(self.signed())) {
             tracing::debug!(error = words(&error), "no local copy of the access list");
         }
     }

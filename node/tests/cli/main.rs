@@ -6,4 +6,5 @@ mod daily;
 mod endings;
 mod operating;
 mod reference;
+mod variables;
 mod words;

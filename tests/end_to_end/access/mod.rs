@@ -7,6 +7,8 @@ mod leaves;
 mod matrix;
 mod nodes;
 mod plant;
+mod saved_lists;
 mod services;
 mod shared_issuers;
+mod told;
 mod views;

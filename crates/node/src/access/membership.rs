@@ -1,5 +1,6 @@
 //! Joins and leaves a realm. All functions block on the disk.
 
+use std::io::Read;
 use std::path::Path;
 use std::{fs, io};
 
@@ -28,7 +29,8 @@ pub fn join(data_dir: &Path, file: &JoinFile) -> io::Result<()> {
 /// The realm that the node in a data directory has joined.
 pub fn joined(data_dir: &Path) -> io::Result<Option<Realm>> {
     let path = data_dir.join(JOIN_NAME);
-    disk::read(&path)?.map(|text| Ok(parse(&path, &text)?.invite.realm().clone())).transpose()
+    let text = if_found(read_join_text(&path)).map_err(at(&path))?;
+    text.map(|text| Ok(parse(&path, &text)?.invite.realm().clone())).transpose()
 }
 
 /// Removes the invite and the lists, but not the audit log. Returns whether there were any.
@@ -48,6 +50,22 @@ pub fn leave(data_dir: &Path) -> io::Result<bool> {
         removed |= if_found(fs::remove_file(&path)).map_err(at(&path))?.is_some();
     }
     Ok(removed)
+}
+
+/// Reads the text of a join file, in UTF-8 or UTF-16.
+pub fn read_join_text(path: &Path) -> io::Result<String> {
+    // Room for the largest list, wrapped and in UTF-16. A wrong path must not fill the memory.
+    const MAX_BYTES: u64 = 4 * sinew_access::MAX_LIST_BYTES as u64;
+
+    let mut bytes = Vec::new();
+    fs::File::open(path)?.take(MAX_BYTES).read_to_end(&mut bytes)?;
+    Ok(decode_join_text(&bytes))
+}
+
+/// Like [`read_join_text`], for the content of the file.
+pub fn decode_join_text(bytes: &[u8]) -> String {
+    // The text around a join file, such as the greeting of a mail, may be in any encoding.
+    crate::config::text::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned())
 }
 
 pub(super) fn parse(path: &Path, text: &str) -> io::Result<JoinFile> {

@@ -9,6 +9,6 @@ mod state_file;
 mod store;
 mod user_copy;
 
-pub use membership::{join, joined, leave};
+pub use membership::{decode_join_text, join, joined, leave, read_join_text};
 pub(crate) use setup::AccessSetup;
 pub use store::list_version;

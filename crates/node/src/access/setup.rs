@@ -39,6 +39,13 @@ impl AccessSetup {
             return Err(Invalid { key: "realm", problem }.into());
         }
         settings.realm = joined.to_owned();
+        if settings.mesh.listen.is_none() && settings.mesh_listeners().is_empty() {
+            tracing::warn!(
+                realm = joined,
+                "this node has an invite, but is in no mesh and stays alone: add mesh=True in Python, or set mesh.meet"
+            );
+        }
+
         let control = AccessControl::closed(&file.invite, &settings.node_name(), identity.peer_id());
         let control = control.trusting(settings.trust_loopback, settings.open);
         Ok((Self { control, store, join_file: Some(file) }, settings))
@@ -63,6 +70,10 @@ impl AccessSetup {
     ) -> AccessService {
         let has_replica = || settings.data_dir.as_deref().is_some_and(former_store::has_replica);
         let awaits_backup = settings.store_restore && !has_replica();
+
+        let is_unsaved = self.store.is_unsaved();
+        let help = "1 if a node without a data directory cannot save its access list";
+        readings.gauge("access_unsaved", help, move || is_unsaved.load(std::sync::atomic::Ordering::Relaxed).into());
 
         let parts = AccessParts {
             name: settings.node_name(),

@@ -1,6 +1,8 @@
 //! Keeps the access list in the data directory.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::SystemTime;
 use std::{fs, io};
 
@@ -35,6 +37,11 @@ impl FileStore {
         let join_text = Mutex::new(settings.join_text());
         Self { dir, user_copy: UserCopy::of_user(), join_path, join_text, last_read: Mutex::default() }
     }
+
+    /// Is true while the node has no data directory, and the user's copy cannot be written either.
+    pub(super) fn is_unsaved(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.user_copy.is_unsaved)
+    }
 }
 
 impl AccessStore for FileStore {
@@ -50,7 +57,7 @@ impl AccessStore for FileStore {
         if stamp.is_none() || *self.last_read.lock() == stamp {
             return Ok(None);
         }
-        let file = membership::parse(path, &fs::read_to_string(path).map_err(at(path))?)?;
+        let file = membership::parse(path, &membership::read_join_text(path).map_err(at(path))?)?;
         // With a copy, the node stays in the realm even if it is later started without the setting.
         if let Some(dir) = self.dir.as_ref().filter(|dir| dir.join(JOIN_NAME) != *path) {
             membership::join(dir, &file)?;

@@ -7,7 +7,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustix::fs::{FlockOperation, flock};
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use sinew_access::{Access, Realm, Spread, Version};
 use sinew_peers::StoredAccess;
 use sinew_store::atomic_file;
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::disk::{self, at, invalid};
 use crate::data_dir::make_private;
@@ -70,21 +71,41 @@ impl Saved {
 
 #[derive(Debug)]
 pub(super) struct UserCopy {
-    dir: Option<PathBuf>,
-    failure_logged: Once,
+    /// The directories that may hold the copy, the best first.
+    candidates: Vec<PathBuf>,
+    /// Chosen at the first use, so that a node without a list creates nothing.
+    dir: OnceLock<Option<PathBuf>>,
+    /// The last attempt to save has failed.
+    pub(super) is_unsaved: Arc<AtomicBool>,
 }
 
 impl UserCopy {
     pub(super) fn of_user() -> Self {
         let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-        let state = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
+        let in_home = |home: PathBuf| home.join(".local/state");
+        let named = variable("XDG_STATE_HOME").or_else(|| variable("HOME").map(in_home));
+
+        // systemd sets this for `StateDirectory=`, with colons between several.
+        let of_service = variable("STATE_DIRECTORY").and_then(|paths| std::env::split_paths(&paths).next());
+        // Without `HOME`, this reads the user's entry in passwd.
+        let of_account = named.is_none().then(std::env::home_dir).flatten().filter(|home| home.is_absolute());
 
         // If a directory `sinew` existed there, `sinew up` would take it for its data directory.
-        Self { dir: state.map(|state| state.join("sinew-lists")), failure_logged: Once::new() }
+        let states = named.into_iter().chain(of_service).chain(of_account.map(in_home));
+        Self::among(states.map(|state| state.join("sinew-lists")).collect())
+    }
+
+    fn among(candidates: Vec<PathBuf>) -> Self {
+        Self { candidates, dir: OnceLock::new(), is_unsaved: Arc::default() }
     }
 
     fn path(&self, realm: &Realm) -> Option<PathBuf> {
-        Some(self.dir.as_ref()?.join(format!("{}-{}.json", realm.name(), realm.root())))
+        // A directory that is only readable may still have a copy.
+        let choose = || {
+            let writable = self.candidates.iter().find(|dir| make_private(dir).is_ok() && is_writable(dir));
+            writable.or_else(|| self.candidates.first()).cloned()
+        };
+        Some(self.dir.get_or_init(choose).as_ref()?.join(format!("{}-{}.json", realm.name(), realm.root())))
     }
 
     pub(super) fn load(&self, realm: &Realm) -> StoredAccess {
@@ -94,35 +115,48 @@ impl UserCopy {
         let Ok(Some((saved, _))) = read else { return nothing };
 
         // A copy that cannot be replaced, as in a read-only image, may be older than what the last run knew.
-        let is_writable =
-            path.parent().is_some_and(|dir| rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).is_ok());
-        let unconfirmed = !(saved.confirmed && is_writable);
+        let unconfirmed = !(saved.confirmed && path.parent().is_some_and(is_writable));
         StoredAccess { list: Some((saved.signature, saved.list)), carried: saved.carried, unconfirmed, ..nothing }
     }
 
-    /// Fails only if another attempt is needed. A host without a writable state directory is no fault.
+    /// Fails only if another attempt is needed. A host without a writable state directory gets a warning.
     pub(super) fn save(&self, access: &Access, is_confirmed: bool) -> io::Result<()> {
         let Some((ours, signed)) = Saved::of(access, is_confirmed).zip(access.signed()) else { return Ok(()) };
         let realm = signed.head().realm();
-        let Some(path) = self.path(realm) else { return Ok(()) };
+        let Some(path) = self.path(realm) else {
+            self.warn_unsaved(&io::Error::other("the user has no home directory"));
+            return Ok(());
+        };
 
         match merge(&path, realm, ours).map_err(at(&path)) {
             Err(error) if error.kind() != ErrorKind::WouldBlock => {
                 // The next run must not trust a copy that has missed a change.
                 let _read_only = fs::remove_file(&path);
-                self.failure_logged.call_once(|| {
-                    info!(%error, "the access list is not saved, so after a restart logins wait until it is confirmed");
-                });
+                self.warn_unsaved(&error);
                 Ok(())
             }
-            result => result,
+            result => result.inspect(|()| self.is_unsaved.store(false, Ordering::Relaxed)),
+        }
+    }
+
+    fn warn_unsaved(&self, error: &io::Error) {
+        if !self.is_unsaved.swap(true, Ordering::Relaxed) {
+            warn!(
+                %error,
+                "this node cannot save its access list, so after a restart it may admit a revoked device; give it a data \
+                 directory, or set XDG_STATE_HOME to a writable one"
+            );
         }
     }
 }
 
+fn is_writable(dir: &Path) -> bool {
+    dir.is_dir() && rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).is_ok()
+}
+
 fn merge(path: &Path, realm: &Realm, ours: Saved) -> io::Result<()> {
     // The usual case: another program has saved the same list, or only the members have changed.
-    if disk::has_content(path, &serde_json::to_string(&ours)?) {
+    if disk::has_content(path, &serde_json::to_string(&ours)?) && path.parent().is_some_and(is_writable) {
         return Ok(());
     }
 
@@ -178,7 +212,7 @@ mod tests {
         older.offer(&head, &list).unwrap();
 
         let dir = tempfile::tempdir().unwrap();
-        let copy = UserCopy { dir: Some(dir.path().to_owned()), failure_logged: Once::new() };
+        let copy = UserCopy::among(vec![dir.path().to_owned()]);
         let path = dir.path().join("plant-12D3KooWK99VoVxNE7XzyBwXEzW7xhK7Gpv85r9F3V3fyKSUKPH5.json");
         let stored = include_str!("../../tests/stored/user-list-1.json");
         fs::write(&path, stored).unwrap();

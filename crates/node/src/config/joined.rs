@@ -31,7 +31,9 @@ impl Settings {
         if let Ok(Given::Text(file)) = Given::parse(self.invite.as_ref()?.reveal()) { Some(*file) } else { None }
     }
 
-    pub(crate) fn has_invite(&self) -> bool {
+    /// Whether the node has an invite, in a setting or in its data directory.
+    #[doc(hidden)]
+    pub fn has_invite(&self) -> bool {
         self.invite.is_some() || self.join_path().is_some()
     }
 

@@ -4,7 +4,11 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 
 use super::values::quoted;
-use super::{Config, ConfigError, KEYS, Key, Origin, Settings, protocols, text};
+use super::{Config, ConfigError, KEYS, Key, Origin, Settings, invite_variable, protocols, text};
+
+/// The flags whose variable is that of their key, and not `SINEW_` and their name.
+const FLAGS_OF_KEYS: [(&str, &str); 3] =
+    [("HUB", "uplink.hub"), ("SEND", "uplink.send"), ("RECEIVE", "uplink.receive")];
 
 /// A valid configuration, with the origin of every value.
 #[derive(Debug, Clone)]
@@ -13,9 +17,15 @@ pub struct Loaded {
     pub config: Config,
     settings: Settings,
     origins: BTreeMap<&'static str, Origin>,
+    warnings: Vec<String>,
 }
 
 impl Loaded {
+    /// The variables that were ignored although they look like settings, and why.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
     /// The values of all keys, for [`Node::start_with`](crate::Node::start_with). Includes changes to `config`.
     pub fn settings(&self) -> Settings {
         Settings { config: self.config.clone(), ..self.settings.clone() }
@@ -46,6 +56,9 @@ impl Loaded {
 pub struct Loader {
     settings: Settings,
     origins: BTreeMap<&'static str, Origin>,
+    /// The value of `SINEW_INVITE`. Whether it applies depends on all other settings.
+    invite: Option<super::Secret>,
+    warnings: Vec<String>,
 }
 
 impl Loader {
@@ -56,7 +69,7 @@ impl Loader {
 
     /// Starts with defaults for all keys.
     pub fn with_settings(defaults: Settings) -> Self {
-        Self { settings: defaults, origins: BTreeMap::new() }
+        Self { settings: defaults, origins: BTreeMap::new(), invite: None, warnings: Vec::new() }
     }
 
     /// Reads a TOML file of at most 1 MiB, in UTF-8 or UTF-16. Every key in it has to be known.
@@ -89,11 +102,17 @@ impl Loader {
     /// Reads the variables of known keys; empty ones count as unset. An unknown variable with a section's prefix, such
     /// as `SINEW_LIMITS_`, is an error unless Kubernetes set it for a Service (`SINEW_MESH_SERVICE_HOST`). Other
     /// unknown variables are ignored, since clients have their own (`SINEW_SERVER`).
+    ///
+    /// `SINEW_INVITE` counts only if it holds an invite for nodes, and the node has not joined a realm.
     pub fn environment(mut self, variables: impl IntoIterator<Item = (String, String)>) -> Result<Self, ConfigError> {
         for (name, value) in variables {
             let Some(rest) = name.strip_prefix("SINEW_") else { continue };
             let origin = Origin::Environment(name.clone());
             let Some(key) = KEYS.iter().find(|key| key.variable() == name) else {
+                if !value.trim().is_empty() {
+                    self.note_other(&name, &value);
+                }
+
                 let mut sections = KEYS.iter().filter_map(|key| key.name.split_once('.'));
                 let is_ours = sections.any(|(section, _)| rest.starts_with(&format!("{}_", section.to_uppercase())));
                 if is_ours && !is_of_service(rest, &value) {
@@ -121,9 +140,18 @@ impl Loader {
         Ok(self)
     }
 
-    /// Validates the merged configuration.
+    /// Validates the merged configuration, and logs its [warnings](Loaded::warnings).
     pub fn finish(self) -> Result<Loaded, ConfigError> {
-        let Self { mut settings, origins } = self;
+        let loaded = self.finish_quietly()?;
+        loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        Ok(loaded)
+    }
+
+    /// Like [`Loader::finish`], for a program that shows the [warnings](Loaded::warnings) itself.
+    pub fn finish_quietly(mut self) -> Result<Loaded, ConfigError> {
+        self.apply_invite_variable()?;
+
+        let Self { mut settings, origins, warnings, .. } = self;
         // Only here is it known whether the default limit was asked for, and so applies to MQTT too.
         if origins.contains_key("limits.max_message_bytes") && !origins.contains_key("mqtt.max_message_bytes") {
             let is_default = settings.limits.max_message_bytes == sinew_wire::MAX_PAYLOAD as u64;
@@ -132,12 +160,37 @@ impl Loader {
             }
         }
         match settings.validate() {
-            Ok(()) => Ok(Loaded { config: settings.config.clone(), settings, origins }),
+            Ok(()) => Ok(Loaded { config: settings.config.clone(), settings, origins, warnings }),
             Err(invalid) => {
                 let origin = origins.get(invalid.key).cloned().unwrap_or(Origin::Default);
                 Err(ConfigError::Invalid { origin, invalid })
             }
         }
+    }
+
+    /// Looks at a variable that belongs to no key.
+    fn note_other(&mut self, name: &str, value: &str) {
+        let flag = FLAGS_OF_KEYS.iter().find(|(flag, _)| name.strip_prefix("SINEW_") == Some(flag));
+        if let Some(key) = flag.and_then(|(_, key)| Key::find(key)) {
+            self.warnings.push(format!("{name} is ignored: the variable of {} is {}", key.name, key.variable()));
+        } else if name == invite_variable::NAME {
+            self.invite = Some(super::Secret::new(value));
+        }
+    }
+
+    fn apply_invite_variable(&mut self) -> Result<(), ConfigError> {
+        let Some(value) = self.invite.take() else { return Ok(()) };
+        let origin = Origin::Environment(invite_variable::NAME.to_owned());
+
+        match invite_variable::applies(value.reveal(), &self.settings) {
+            Ok(true) => self.set(known("invite", &origin)?, &[value.reveal().to_owned()], origin)?,
+            Ok(false) => {}
+            Err(reason) => {
+                let effect = if self.settings.has_invite() { "" } else { "; this node runs without an access list" };
+                self.warnings.push(format!("{origin} is ignored, because {reason}{effect}"));
+            }
+        }
+        Ok(())
     }
 
     fn set(&mut self, key: &'static Key, values: &[String], origin: Origin) -> Result<(), ConfigError> {

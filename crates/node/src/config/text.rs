@@ -32,7 +32,7 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
 }
 
 /// The text, or the line that can't be read and why.
-fn decode(bytes: &[u8]) -> Result<String, (usize, String)> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, (usize, String)> {
     match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),

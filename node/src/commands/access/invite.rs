@@ -65,8 +65,17 @@ pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code>
 
     let output = invocation.output;
     let for_clients = new.role.is_some();
-    let mut operator =
-        invocation.operator().await.map_err(|error| if for_clients { error } else { suggest_backup(error) })?;
+    let mut operator = match invocation.operator().await {
+        Ok(operator) => operator,
+        Err(error) if for_clients => return Err(error),
+        Err(error) => {
+            // 0.1.6 has read this variable for --backup. It still counts where the command would fail without it.
+            let backup = std::env::var_os("SINEW_BACKUP").map(PathBuf::from);
+            let backup = backup.filter(|path| path.is_dir() && !new.device && code_of(&error) == Code::CannotConnect);
+            let Some((dir, backup)) = new.dir.as_ref().zip(backup) else { return Err(suggest_backup(error)) };
+            return for_restore(&new, &dir.join(JOIN_FILE), &backup, invocation);
+        }
+    };
     let valid = new.duration.or_else(|| (!for_clients && !new.device && new.dir.is_none()).then_some(ONE_DAY));
     operator.check_clock(valid)?;
     let pending = PendingInvite::new(new.name, new.role.map_or(InviteScope::Nodes, InviteScope::Role), valid)?;

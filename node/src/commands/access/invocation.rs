@@ -9,7 +9,7 @@ use crate::commands::local;
 use crate::exit::usage;
 use crate::operator::change::Operator;
 use crate::operator::key_file::{KeyFile, hosts_or};
-use crate::operator::session::{Connector, Session};
+use crate::operator::session::{Connector, DOUBT, Session};
 use crate::output::Output;
 
 pub(super) struct Invocation {
@@ -30,13 +30,38 @@ impl Invocation {
 
     pub(super) async fn operator_with(&self, file: KeyFile) -> Result<Operator> {
         let session = Connector::with_key(&file, &self.common)?.connect().await?;
+        anyhow::ensure!(!session.is_doubtful(), "nothing was changed: {DOUBT}");
+        Ok(Operator { file, session, yes: self.flags.yes, output: self.output })
+    }
+
+    /// Like [`Invocation::operator`], but lets the user vouch for a [doubtful](Session::is_doubtful) list.
+    pub(super) async fn vouching_operator(&self) -> Result<Operator> {
+        let file = self.realm_key()?;
+        let mut session = Connector::with_key(&file, &self.common)?.connect().await?;
+
+        if session.is_doubtful() {
+            let (version, date) = (session.signed().list().version(), session.signed().head().note().at);
+            let question = format!(
+                "The node has version {version} of the access list, signed at {date}. Logins that were revoked later \
+                 would work again. Is that the newest version?"
+            );
+            crate::operator::prompt::confirm(self.flags.yes, &question)?;
+
+            let mut connector = Connector::with_key(&file, &self.common)?;
+            connector.trusts_node = true;
+            session = connector.connect().await?;
+        }
         Ok(Operator { file, session, yes: self.flags.yes, output: self.output })
     }
 
     /// Connects to read the list: with the realm key, or else through the socket of this host's node.
     pub(super) async fn reader(&self) -> Result<Session> {
         if let Some(file) = self.key_file()? {
-            return Connector::with_key(&file, &self.common)?.connect().await;
+            let session = Connector::with_key(&file, &self.common)?.connect().await?;
+            if session.is_doubtful() {
+                self.output.say_always(format_args!("warning: {DOUBT}"));
+            }
+            return Ok(session);
         }
         let is_meant = |name: &str| self.common.realm.as_deref().is_none_or(|named| named == name);
         let local = local::joined_node().filter(|(realm, _)| self.common.server.is_empty() && is_meant(realm.name()));

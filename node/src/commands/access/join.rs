@@ -87,7 +87,9 @@ fn read_invite(words: &[String]) -> Result<JoinFile> {
     let text = match words {
         [] => prompt::secret("invite")?,
         [text] if contains_secret(text) || contains_secret(&without_decoration(text)) => text.clone(),
-        [path] if path == "-" || path.contains(['/', '.']) || Path::new(path).exists() => files::read(Path::new(path))?,
+        [path] if path == "-" || path.contains(['/', '.']) || Path::new(path).exists() => {
+            files::read_join_text(Path::new(path))?
+        }
         words => words.concat(),
     };
     if text.parse::<InviteFile>().is_ok() {

@@ -45,7 +45,7 @@ async fn realm(command: RealmCommand, invocation: &Invocation) -> Result<Code> {
         RealmCommand::Pin => status::pin(&invocation.reader().await?, invocation.output),
         RealmCommand::New(new) => create::run(&new, invocation).await,
         RealmCommand::Join { invite, host } => join::join(&invite, &host, invocation.output),
-        RealmCommand::Confirm => invite::confirm(invocation.operator().await?).await,
+        RealmCommand::Confirm => invite::confirm(invocation.vouching_operator().await?).await,
         RealmCommand::Leave(host) => join::leave(&host, invocation),
         RealmCommand::Open { duration } => enforce::open(duration, invocation.operator().await?).await,
         RealmCommand::Close { without_restart } => enforce::close(without_restart, invocation.operator().await?).await,

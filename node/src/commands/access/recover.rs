@@ -35,6 +35,12 @@ pub(super) async fn run(recover: &Recover, invocation: &Invocation) -> Result<Co
     );
     let mut session = newest(&code, &file, invocation).await?;
 
+    if session.is_doubtful() {
+        output.say_always(
+            "warning: the node has restarted without a saved access list, so its list may lack revocations",
+        );
+    }
+
     let history = History::fetch(&mut session).await?;
     review(&history, &mut session, output).await?;
     let list = match recover.to {
@@ -68,6 +74,10 @@ pub(super) async fn run(recover: &Recover, invocation: &Invocation) -> Result<Co
     let text = format!(
         "the new realm key is {}; revoke any invites and identities stored with the old one",
         file.path.display()
+    );
+    output.say_always(
+        "write new join files, and replace the old ones everywhere: sinew invite --dir DIR\n\
+         A new host with an old join file obeys the old realm key until it meets a member",
     );
     Outcome::new(&session, signed.head(), changes).print_with(output, &json!({ "key_file": file.path }), &text)
 }

@@ -1,4 +1,4 @@
-//! Adds the retained values to a backup. Both functions return what they have left out, if anything.
+//! Adds the retained values to a backup. The functions that copy return what they have left out, if anything.
 
 use std::path::Path;
 
@@ -38,6 +38,22 @@ pub(super) async fn fetch(client: &Client, files: &Path) -> Result<Option<String
 
     let plural = if denied == 1 { "" } else { "s" };
     Ok((denied > 0).then(|| format!("{denied} retained value{plural} to which this login may not subscribe")))
+}
+
+/// Whether the node has any value, even one that the login may not read. A node before 0.1.6 cannot tell.
+pub(super) async fn has_any(client: &Client) -> Result<bool> {
+    for number in ValuesPart::FIRST.. {
+        let part = match client.backup_part(number).await {
+            Err(StreamError::Rejected(Rejection::Invalid(_))) => break,
+            part => part?,
+        };
+        match ValuesPart::decode(part)? {
+            ValuesPart::Cut(bytes) | ValuesPart::Whole(bytes) if bytes.is_empty() => {}
+            ValuesPart::Cut(_) | ValuesPart::Whole(_) => return Ok(true),
+            ValuesPart::End { denied } => return Ok(denied > 0),
+        }
+    }
+    Ok(false)
 }
 
 /// Takes all values of the node in a data directory. A running node is asked, because its file lags by up to 30 s.

@@ -4,7 +4,7 @@ mod issuers;
 mod joining;
 mod paths;
 pub(super) mod report;
-mod samples;
+pub(super) mod samples;
 mod store;
 mod uplinks;
 mod writes;

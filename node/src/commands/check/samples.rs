@@ -2,7 +2,7 @@
 
 /// The samples of one scrape.
 #[derive(Debug, Default)]
-pub(super) struct Samples<'a>(Vec<Sample<'a>>);
+pub(crate) struct Samples<'a>(Vec<Sample<'a>>);
 
 #[derive(Debug)]
 struct Sample<'a> {
@@ -14,12 +14,12 @@ struct Sample<'a> {
 
 impl<'a> Samples<'a> {
     /// Parses a page, skipping lines that are not samples.
-    pub(super) fn parse(page: &'a str) -> Self {
+    pub(crate) fn parse(page: &'a str) -> Self {
         Self(page.lines().filter_map(sample).collect())
     }
 
     /// The only sample of this name.
-    pub(super) fn value(&self, name: &str) -> Option<f64> {
+    pub(crate) fn value(&self, name: &str) -> Option<f64> {
         self.0.iter().find(|sample| sample.name == name).map(|sample| sample.value)
     }
 

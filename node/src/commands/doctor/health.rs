@@ -6,9 +6,10 @@ use clap::{Args, Command, FromArgMatches};
 
 use super::report::{Line, Verdict};
 use crate::cli::Check;
-use crate::commands::admin::Admin;
+use crate::commands::admin::{self, Admin};
 use crate::commands::check;
 use crate::commands::check::report::{Finding, State};
+use crate::commands::check::samples::Samples;
 
 pub(super) async fn lines(admin: &Admin, limit: Duration) -> Vec<Line> {
     let report = async {
@@ -17,9 +18,19 @@ pub(super) async fn lines(admin: &Admin, limit: Duration) -> Vec<Line> {
     };
 
     match report.await {
-        Ok(report) => report.findings.into_iter().map(line).collect(),
+        Ok(report) => report.findings.into_iter().map(line).chain(unsaved_list(admin, limit).await).collect(),
         Err(error) => vec![Line::unknown("health", format!("{error:#}"))],
     }
+}
+
+/// `sinew check` leaves this out, because a host may be read-only on purpose, and its monitor would never be quiet.
+async fn unsaved_list(admin: &Admin, limit: Duration) -> Option<Line> {
+    let page = admin::page(admin, "/metrics", limit).await.ok()?;
+    let detail = "the node cannot save its access list, so after a restart it may admit a revoked device";
+    let mend = "give it a data directory, or set XDG_STATE_HOME to a writable one";
+
+    let is_unsaved = Samples::parse(&page).value("sinew_access_unsaved")? > 0.0;
+    is_unsaved.then(|| Line { verdict: Verdict::Warning, ..Line::failed("access", detail, mend) })
 }
 
 fn line(finding: Finding) -> Line {

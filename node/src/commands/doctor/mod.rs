@@ -41,7 +41,7 @@ pub(crate) async fn run(
     matches: &ArgMatches,
     output: Output,
 ) -> anyhow::Result<Code> {
-    let config = config::load(&doctor.node, matches)?.settings();
+    let config = config::load_and_warn(&doctor.node, matches, output)?.settings();
     // The default must not override the realm of an identity file.
     if doctor.saved.is_none() && config.realm != Config::default().realm {
         common.realm = Some(config.realm.clone());

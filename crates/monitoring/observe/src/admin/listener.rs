@@ -18,7 +18,8 @@ pub(crate) type Accepted = (Box<dyn Stream>, Option<Endpoints>);
 pub(crate) enum Listener {
     Tcp(TcpListener),
     #[cfg(unix)]
-    Unix(tokio::net::UnixListener),
+    /// Its owner may replace it.
+    Unix(tokio::sync::watch::Receiver<std::sync::Arc<tokio::net::UnixListener>>),
 }
 
 impl Listener {
@@ -31,7 +32,16 @@ impl Listener {
                 Ok((Box::new(stream), ends))
             }
             #[cfg(unix)]
-            Self::Unix(listener) => Ok((Box::new(listener.accept().await?.0), None)),
+            Self::Unix(listeners) => {
+                let mut listeners = listeners.clone();
+                loop {
+                    let listener = std::sync::Arc::clone(&listeners.borrow_and_update());
+                    tokio::select! {
+                        accepted = listener.accept() => return Ok((Box::new(accepted?.0), None)),
+                        Ok(()) = listeners.changed() => {}
+                    }
+                }
+            }
         }
     }
 }

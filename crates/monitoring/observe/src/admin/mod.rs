@@ -135,8 +135,14 @@ impl Admin {
 
 #[cfg(unix)]
 impl Admin<()> {
-    /// Serves everybody who can connect to `listener`, without a token. The socket's permissions must keep others out.
-    pub fn serve_private(listener: tokio::net::UnixListener, registry: Registry, health: Health, views: Views) -> Self {
+    /// Serves everybody who can connect to the current `listener`, without a token. The socket's permissions must keep
+    /// others out.
+    pub fn serve_private(
+        listener: watch::Receiver<Arc<tokio::net::UnixListener>>,
+        registry: Registry,
+        health: Health,
+        views: Views,
+    ) -> Self {
         Self::start(Listener::Unix(listener), (), None, (registry, health, views), AdminConfig::default())
     }
 }

@@ -1,0 +1,123 @@
+//! A setting works wherever it is given, and a variable never makes a command fail that has worked with it.
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+use sinew_node::{Config, ConfigError, KEYS, Loader, Origin};
+use sinew_tests::{Node, Place, User};
+
+async fn with_realm() -> Result<User> {
+    let user = User::at(&Place::Host)?;
+    user.ok("sinew realm new house --dir secrets --at 127.0.0.1:9").await?;
+    Ok(user)
+}
+
+/// Where the setting `invite` comes from, and the warnings.
+async fn invite_of(user: &User, value: &str, flags: &str) -> Result<(bool, String)> {
+    let output = user.command(format!("sinew config show {flags}").trim()).env("SINEW_INVITE", value).output().await?;
+    let (shown, warnings) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    ensure!(output.status.success(), "{warnings}");
+    Ok((shown.lines().any(|line| line.starts_with("# invite") && line.contains("SINEW_INVITE")), warnings))
+}
+
+#[test]
+fn the_variable_of_every_key_sets_it_and_no_other_spelling_is_ignored_in_silence() {
+    for key in KEYS {
+        let by_rule = format!("SINEW_{}", key.name.replace('.', "_").to_uppercase());
+        let value = match key.value(&Config::default()) {
+            Value::Array(items) => items.first().and_then(Value::as_str).unwrap_or("1").to_owned(),
+            Value::String(text) if !text.is_empty() => text,
+            Value::Null | Value::String(_) => "1".to_owned(),
+            other => other.to_string(),
+        };
+
+        for name in [key.variable(), by_rule] {
+            let origin = Origin::Environment(name.clone());
+            match Loader::new(Config::default()).environment([(name.clone(), value.clone())]).and_then(Loader::finish) {
+                Ok(loaded) if name == key.variable() => assert_eq!(*loaded.origin(key), origin),
+                Ok(loaded) => assert!(loaded.warnings().iter().any(|warning| warning.contains(&name)), "{name}"),
+                // The value has reached its key, or the error names the right variable.
+                Err(ConfigError::Value { key: refused, .. }) => assert_eq!(refused, key.name),
+                Err(ConfigError::Invalid { origin: refused, .. }) => assert_eq!(refused, origin),
+                Err(error) => panic!("{name}: {error}"),
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_node_takes_sinew_invite_only_if_it_is_meant_for_it() -> Result<()> {
+    let user = with_realm().await?;
+    let text = std::fs::read_to_string(user.path("secrets/join"))?;
+    std::fs::write(
+        user.path("lamps.invite"),
+        format!("sinew client invite 1\nname lamps\n{}", text.lines().next().unwrap()),
+    )?;
+
+    for value in ["secrets/join", &text] {
+        assert_eq!(invite_of(&user, value, "").await?, (true, String::new()));
+    }
+    for (value, flags, reason) in [
+        ("lamps.invite", "", "no invite for nodes"),
+        ("missing.join", "", "cannot be read"),
+        ("secrets/join", "--realm other", "the setting realm"),
+    ] {
+        let (is_taken, warnings) = invite_of(&user, value, flags).await?;
+        ensure!(!is_taken && warnings.contains("SINEW_INVITE is ignored") && warnings.contains(reason), "{warnings}");
+    }
+
+    user.ok("sinew realm new shop --dir shop --at 127.0.0.1:9").await?;
+    user.ok("sinew realm join shop/join --data-dir joined").await?;
+    let (is_taken, warnings) = invite_of(&user, "secrets/join", "--data-dir joined").await?;
+    ensure!(!is_taken && warnings.contains("joined a realm already"), "{warnings}");
+    assert_eq!(invite_of(&user, "shop/join", "--data-dir joined").await?, (false, String::new()));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_variables_of_other_commands_do_not_make_pub_and_invite_fail() -> Result<()> {
+    let (user, node) = (with_realm().await?, Node::start(&[]).await?);
+    let server = format!("--server {}", node.url("tls"));
+    user.ok(&format!("sinew stream create orders {server}")).await?;
+
+    user.ok(&format!("SINEW_PRIORITY=200 sinew pub orders.new 1 --level durable {server}")).await?;
+    user.ok(&format!("SINEW_PRIORITY=high SINEW_PUB_PRIORITY= sinew pub a 1 {server}")).await?;
+    user.expect(&format!("SINEW_PUB_PRIORITY=200 sinew pub orders.new 1 --level durable {server}"), 2, "priority")
+        .await?;
+
+    // No node of the realm runs, so the command gets as far as connecting.
+    user.expect("SINEW_BACKUP=backups sinew invite --timeout 200ms", 5, "cannot use any node").await?;
+    user.expect("SINEW_INVITE_BACKUP=backups sinew invite --dir new", 2, "holds no backup").await.map(drop)
+}
+
+#[tokio::test]
+async fn an_error_does_not_quote_an_invite_from_the_arguments() -> Result<()> {
+    let user = with_realm().await?;
+    let text = std::fs::read_to_string(user.path("secrets/join"))?;
+    let secret = text.lines().next().unwrap();
+
+    for line in ["sinew up", "sinew up --config", "sinew config check", "sinew up --nodes", "sinew"] {
+        for argument in [secret, &text] {
+            let output = user.command(line).arg(argument).output().await?;
+            let said = String::from_utf8(output.stderr)?;
+            ensure!(output.status.code() == Some(2) && !said.contains(&secret[10..30]), "{line}: {said}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_join_file_may_be_saved_as_utf16() -> Result<()> {
+    let user = with_realm().await?;
+    let text = std::fs::read_to_string(user.path("secrets/join"))?;
+    let saved: Vec<u8> =
+        format!("\u{feff}{}", text.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(user.path("windows.join"), saved)?;
+
+    user.ok("sinew config check --invite windows.join").await?;
+    user.ok("sinew realm join windows.join --data-dir joined").await?;
+    assert_eq!(std::fs::read_to_string(user.path("joined/join"))?, text);
+
+    let node = Node::start(&["--invite", &user.path("windows.join").display().to_string()]).await?;
+    assert_eq!(node.api("/api/v1/node").await?["realm"], "house");
+    Ok(())
+}
