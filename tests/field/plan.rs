@@ -42,6 +42,8 @@ pub(crate) struct Plan {
     pub(crate) bootstrap: Vec<HostId>,
     /// How many retained values of 4 KiB the first host sets before the other hosts start.
     pub(crate) large_values: usize,
+    /// Whether the programs only publish and call, and do nothing that concerns all nodes.
+    pub(crate) has_light_traffic: bool,
 }
 
 impl Host {
@@ -72,6 +74,7 @@ impl Plan {
             hosts: (0..count).map(host).collect(),
             bootstrap: vec![0],
             large_values: 0,
+            has_light_traffic: false,
         }
     }
 
@@ -134,6 +137,7 @@ impl Plan {
             hosts: Vec::new(),
             bootstrap: (0..servers).collect(),
             large_values: 0,
+            has_light_traffic: false,
         };
 
         while plan.hosts.len() < count {

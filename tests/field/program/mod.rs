@@ -105,15 +105,16 @@ impl Program {
             self.clone().publish().boxed(),
             self.clone().publish_acked().boxed(),
             self.clone().steer().boxed(),
-            self.clone().set_values().boxed(),
             self.clone().follow_values().boxed(),
-            self.clone().announce().boxed(),
             self.clone().follow_presence().boxed(),
             self.clone().serve().boxed(),
             self.clone().call().boxed(),
-            self.clone().ask_all().boxed(),
         ];
 
+        if !truth().plan.has_light_traffic {
+            parts.extend([self.clone().set_values().boxed(), self.clone().announce().boxed()]);
+            parts.push(self.clone().ask_all().boxed());
+        }
         for source in host.sources {
             parts.extend([self.clone().read(source).boxed(), self.clone().confirm(source).boxed()]);
         }

@@ -1,6 +1,8 @@
 //! Random stories.
 
-use crate::runner::{play_if_asked, play_seeds, run};
+use crate::plan::Plan;
+use crate::realm::Realm;
+use crate::runner::{play_if_asked, play_seeds, run, scripted};
 use crate::size::size;
 use crate::story;
 
@@ -20,4 +22,14 @@ fn a_seed_gives_the_same_trace_in_a_second_process() {
     let first = run(QUICK[0]);
     assert!(first.trace.contains("trace"), "{first:?}");
     assert_eq!(first, run(QUICK[0]));
+}
+
+#[test]
+#[ignore = "slow"]
+fn twenty_four_nodes_with_light_traffic_keep_the_rules_for_ten_minutes() {
+    scripted(|| {
+        let mut realm = Realm::running(Plan { has_light_traffic: true, ..Plan::local(24) });
+        realm.wait(480);
+        realm.finish();
+    });
 }
