@@ -1,9 +1,9 @@
 //! Updates the shared state when a link starts or ends, and when the client closes.
 
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use bytes::BytesMut;
+use sinew_connection::clock;
 use sinew_core::SendWindow;
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::{Control, Features, Goodbye, Refusal, Welcome};
@@ -120,7 +120,7 @@ impl Shared {
             state.serving.abandon();
             state.streams.detach();
             state.leases.values().for_each(|lease| lease.end_link());
-            state.views.values().for_each(|view| view.update(|copy| copy.suspend(Instant::now())));
+            state.views.values().for_each(|view| view.update(|copy| copy.suspend(clock::now())));
             let unconfirmed = std::mem::take(&mut state.confirmations).unconfirmed();
             if unconfirmed > 0 {
                 *state.lost.get_or_insert(0) += unconfirmed;

@@ -1,8 +1,9 @@
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
+use sinew_connection::clock;
 use sinew_wire::Refusal;
 
 use crate::backoff::Backoff;
@@ -89,7 +90,7 @@ impl ConnectionTask {
         let mut session = first;
         let mut backoff = Backoff::new(self.shared.config.reconnect);
         loop {
-            let since = Instant::now();
+            let since = clock::now();
             let standby = backoff.allow_any().then(|| Standby::new(&self.servers, &self.connector));
             let others = standby.is_some().then_some(&self.servers);
             let better = Box::pin(better_node(&self.shared, &self.connector, others, session.node));
@@ -100,7 +101,7 @@ impl ConnectionTask {
                 SessionEnd::Lost(reason) => (reason, None),
                 SessionEnd::Moved(reason, next) => (reason, Some(next)),
             };
-            backoff.connected(since.elapsed());
+            backoff.connected(clock::since(since));
             self.servers.lost();
             let at_once = is_node_failure(&reason);
             self.shared.emit(ConnectionEvent::Disconnected { reason, unconfirmed });
@@ -125,7 +126,7 @@ impl ConnectionTask {
 
     /// Tries all servers repeatedly, with a delay before each round.
     async fn reconnect(&self, backoff: &mut Backoff, at_once: bool) -> Result<Established, ConnectError> {
-        let since = Instant::now();
+        let since = clock::now();
         let mut warnings = tokio::time::interval_at((since + FIRST_WARNING).into(), WARNING_INTERVAL);
         warnings.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
@@ -157,7 +158,7 @@ impl ConnectionTask {
                         Err(error) if error.is_final() && self.connector.trust.realm.is_some() => return Err(error),
                         Err(error) => refused = Some(error),
                     },
-                    _ = warnings.tick() => warn_of_outage(since.elapsed(), refused.as_ref().or(failed.as_ref())),
+                    _ = warnings.tick() => warn_of_outage(clock::since(since), refused.as_ref().or(failed.as_ref())),
                 }
             };
 

@@ -123,7 +123,7 @@ pub(crate) fn start_session(
     let writing = write_loop(writer, Arc::clone(shared), compress.then_some(config.frame_limits), response_timer);
     let (in_place, writing) = split_task(writing);
     shared.state.lock().writer = Some(in_place);
-    let now = Instant::now();
+    let now = clock::now();
     let keep_alive = Duration::from_millis(welcome.keep_alive_ms).clamp(MIN_KEEP_ALIVE, MAX_KEEP_ALIVE);
     Session {
         shared: Arc::clone(shared),
@@ -258,7 +258,7 @@ impl Session {
 
     /// Records a sign of life, and sends a heartbeat if one is due.
     fn on_received(&mut self, standby: &mut Option<Standby<'_>>) {
-        self.heard = Instant::now();
+        self.heard = clock::now();
         if self.liveness.heard() {
             self.answered(standby);
         }
@@ -306,7 +306,7 @@ impl Session {
 
     /// Handles an unanswered probe. Ends the session once `standby` offers a replacement.
     fn silent(&mut self, standby: &mut Option<Standby<'_>>) -> Option<SessionEnd> {
-        let now = Instant::now();
+        let now = clock::now();
         let silence = self.liveness.silence(now);
         let round_trip = self.liveness.round_trip();
         let overdue = overdue(silence, round_trip);
@@ -324,7 +324,7 @@ impl Session {
 
     fn ask(&mut self, silent: bool) {
         if !self.liveness.is_asked() {
-            self.liveness.ask(silent, Instant::now());
+            self.liveness.ask(silent, clock::now());
             self.shared.urgent(self.handler.link, &Control::PROBE);
         }
     }
@@ -338,7 +338,7 @@ impl Session {
         }
         self.connection.reader().shrink();
         self.handler.inboxes.retain(|_, inbox| inbox.ended().is_none());
-        let now = Instant::now();
+        let now = clock::now();
         let next = self.heard + self.keep_alive;
         // A probe is due at `next`. It is sent up to an eighth of the interval early, which saves a wake-up.
         if next.saturating_duration_since(now) > self.keep_alive / 8 {
@@ -355,7 +355,7 @@ impl Session {
 
     /// Renews the leases that are due and resets the timer. Returns whether another renewal is scheduled.
     fn renew(&self, clock: Pin<&mut Sleep>) -> bool {
-        let Some(next) = self.shared.renew_leases(Instant::now()) else { return false };
+        let Some(next) = self.shared.renew_leases(clock::now()) else { return false };
         clock.reset(next.into());
         true
     }

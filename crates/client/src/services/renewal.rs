@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
 use sinew_wire::{Control, Refusal};
 use tokio::sync::oneshot;
 
@@ -70,7 +71,7 @@ impl Shared {
         let lease = self.state.lock().leases.get(&number).cloned();
         if let Some(lease) = lease {
             lease.set_paced(is_paced);
-            lease.granted(Duration::from_millis(ttl_ms), Instant::now());
+            lease.granted(Duration::from_millis(ttl_ms), clock::now());
         }
     }
 
@@ -81,7 +82,7 @@ impl Shared {
             state.withdrawals.remove(&number);
             let lease = Arc::clone(state.leases.get(&number)?);
             let refusal = reason_for_end(refusal);
-            match lease.refused(&refusal, Instant::now()) {
+            match lease.refused(&refusal, clock::now()) {
                 AfterRefusal::RetryNow => state.send_if_up(&lease.request(state.features)),
                 AfterRefusal::RetryLater => {}
                 outcome @ (AfterRefusal::Refused | AfterRefusal::Lost) => {

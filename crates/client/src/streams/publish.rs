@@ -1,8 +1,9 @@
 //! Publishing at level durable.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use sinew_connection::clock;
 use sinew_topic::validate_topic;
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::Flags;
@@ -100,7 +101,7 @@ impl<P: AsRef<[u8]> + Send + Sync> Draft<P> {
 
         shared.check_message(&self.topic, &entry)?;
         let operation = Part { append: options.append(&self.topic, &entry), put }.alone();
-        shared.write_when_room(|writes| writes.push(operation, Some(&entry), false, Instant::now())).await
+        shared.write_when_room(|writes| writes.push(operation, Some(&entry), false, clock::now())).await
     }
 }
 
@@ -145,7 +146,7 @@ impl Shared {
         validate_topic(topic).map_err(PublishError::from)?;
         self.write_when_room(|writes| {
             is_plain.then(|| writes.extend_run(topic, entry)).flatten().unwrap_or_else(|| {
-                writes.push(Operation::Append(options.append(topic, entry)), Some(entry), is_plain, Instant::now())
+                writes.push(Operation::Append(options.append(topic, entry)), Some(entry), is_plain, clock::now())
             })
         })
         .await

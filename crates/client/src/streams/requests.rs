@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use sinew_connection::clock;
 use sinew_wire::stream::{self, Fetch, MAX_REQUEST_HEAD, Operation, Rejection, Request, Response};
 use sinew_wire::{DecodeError, Frame};
 use tokio::sync::oneshot;
@@ -127,7 +128,7 @@ impl Shared {
     /// Executes a write that carries no message.
     pub(super) async fn execute(self: &Arc<Self>, operation: Operation) -> Result<(), StreamError> {
         check_size(&operation)?;
-        self.write_when_room(|writes| writes.push(operation, None, false, Instant::now())).await?.await.map(drop)
+        self.write_when_room(|writes| writes.push(operation, None, false, clock::now())).await?.await.map(drop)
     }
 
     /// Runs `add` when there is room for a write, after all earlier callers. Cancel safe.
@@ -174,7 +175,7 @@ impl Shared {
     async fn run_write_timers(self: Arc<Self>) {
         let tick = |state: &mut State| {
             let streams = &mut state.streams;
-            streams.writes.tick(self.config.stream_timeout, Instant::now());
+            streams.writes.tick(self.config.stream_timeout, clock::now());
             streams.update_due();
             streams.signals.ended.notify_waiters();
             streams.ticking = !streams.writes.is_empty();

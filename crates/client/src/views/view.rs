@@ -1,11 +1,11 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_topic::Pattern;
 use sinew_wire::Control;
 use sinew_wire::view::{Presence, ViewSource};
@@ -185,7 +185,7 @@ impl<T> View<T> {
     /// No task removes the entries whose time has come, so each reader does.
     fn read<R>(&self, read: impl FnOnce(&LocalCopy) -> R) -> R {
         let mut copy = self.shared.copy.lock();
-        copy.entries.expire(Instant::now());
+        copy.entries.expire(clock::now());
         read(&copy)
     }
 }
@@ -195,7 +195,7 @@ async fn next_change(view: Arc<SharedView>, client: Arc<Shared>) -> Option<ViewC
         let changed = view.changed.notified();
         let deadline = {
             let mut copy = view.copy.lock();
-            let deadline = copy.entries.expire(Instant::now());
+            let deadline = copy.entries.expire(clock::now());
             let change = copy.next_change();
             if change.is_some() || copy.ended.is_some() {
                 return change;

@@ -10,6 +10,7 @@ mod mesh;
 mod nested;
 mod node;
 mod one_client;
+mod paused;
 mod scripted;
 #[path = "../../../../tests/harness/soon.rs"]
 mod soon;

@@ -223,13 +223,13 @@ impl Requests {
         }
         let (outgoing, pubsub) = (Arc::clone(&self.outgoing), self.context.pubsub.clone());
         self.open.spawn(async move {
-            let (begun, mut nodes, mut missing) = (Instant::now(), 0, 0);
+            let (begun, mut nodes, mut missing) = (clock::now(), 0, 0);
             if let Some(mesh) = mesh {
                 let (settled, thinning) = tokio::join!(mesh.settle(SETTLE_TIME), pubsub.settle_intervals(SETTLE_TIME));
                 (nodes, missing) = (settled.nodes, settled.missing.max(thinning));
             }
             if let Some(far_sides) = far_sides {
-                missing = missing.max(far_sides.run(SETTLE_TIME.saturating_sub(begun.elapsed())).await as u32);
+                missing = missing.max(far_sides.run(SETTLE_TIME.saturating_sub(clock::since(begun))).await as u32);
             }
             outgoing.control(&Control::Settled { nonce, nodes, missing });
         });

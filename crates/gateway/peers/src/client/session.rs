@@ -7,8 +7,8 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use hashbrown::HashMap;
 use sinew_connection::{
-    CLOSE_TIMEOUT, CallQueue, Connection, End, Greeting, LinkClock, Outgoing, SHORT_CLOSE_TIMEOUT, Wrote, not_sent,
-    overflow, sleep_until, write,
+    CLOSE_TIMEOUT, CallQueue, Connection, End, Greeting, LinkClock, Outgoing, SHORT_CLOSE_TIMEOUT, Wrote, clock,
+    not_sent, overflow, sleep_until, write,
 };
 use sinew_core::ReceiveWindow;
 use sinew_link::{LinkError, Transport};
@@ -146,7 +146,7 @@ impl Session {
             renewal: Renewal::start(context, client, &outgoing, features),
             provider: ProviderCheck::new(Arc::clone(&trigger), Arc::clone(&calls), config.provider_silence),
             monitor: context.monitor.register(Arc::clone(&outgoing), reader.signs()),
-            heard: Instant::now(),
+            heard: clock::now(),
             heard_late: None,
             permit_generation: 1,
             draining: false,
@@ -177,7 +177,7 @@ impl Session {
                 // These two branches come first, because a busy client's connection is always readable.
                 () = self.monitor.changed() => self.check_monitor()?,
                 () = unblocked.notified(), if self.publisher.is_blocked() => {
-                    self.publisher.advance(Instant::now());
+                    self.publisher.advance(clock::now());
                     // This branch may be ready after every yield, and must not keep frames from being read.
                     if let Some(readable) = connection.readable().now_or_never() {
                         self.read(readable, connection, deadline)?;
@@ -190,15 +190,15 @@ impl Session {
                 () = self.provider.due() => self.check_provider()?,
                 Some(()) = OptionFuture::from(self.last_publishes.as_mut()), if self.draining => {
                     self.last_publishes = None;
-                    self.goodbye_due = self.goodbye_due.map(|_| Instant::now());
+                    self.goodbye_due = self.goodbye_due.map(|_| clock::now());
                 }
-                () = sleep_until(deadline) => self.publisher.advance(Instant::now()),
+                () = sleep_until(deadline) => self.publisher.advance(clock::now()),
             }
             if offer_due.is_some() {
-                self.requests.advance(sinew_connection::clock::now());
+                self.requests.advance(clock::now());
             }
             self.return_credit();
-            if self.goodbye_due.take_if(|due| *due <= Instant::now()).is_some() {
+            if self.goodbye_due.take_if(|due| *due <= clock::now()).is_some() {
                 self.outgoing.close(Refusal::Draining, true);
             }
             if !self.draining
@@ -216,7 +216,7 @@ impl Session {
         connection: &mut Connection,
         deadline: Option<Instant>,
     ) -> Result<(), End> {
-        let now = Instant::now();
+        let now = clock::now();
         let pause = now.saturating_duration_since(std::mem::replace(&mut self.heard, now));
         if self.is_long(pause) {
             self.heard_late = Some(now);
@@ -250,7 +250,7 @@ impl Session {
 
     fn check_provider(&mut self) -> Result<(), End> {
         // An endless stream cannot fail over, so it gains nothing from quick checks.
-        match self.provider.check(|| self.endpoint.with_deadline(), self.heard, Instant::now()) {
+        match self.provider.check(|| self.endpoint.with_deadline(), self.heard, clock::now()) {
             Verdict::Fine => {}
             Verdict::Ping => self.outgoing.control(&Control::Ping { nonce: 0 }),
             Verdict::Silent => {
@@ -286,7 +286,7 @@ impl Session {
         self.flush_credit();
         if self.context.draining.is_cancelled() && !std::mem::replace(&mut self.draining, true) {
             self.outgoing.control(&Control::Ping { nonce: LAST_PING });
-            self.goodbye_due = Some(Instant::now() + if silent { Duration::ZERO } else { LAST_PING_WAIT });
+            self.goodbye_due = Some(clock::now() + if silent { Duration::ZERO } else { LAST_PING_WAIT });
         }
         let allowed = self.context.config.idle_timeout.as_millis() as u64;
         match dead {
@@ -339,8 +339,8 @@ impl Session {
             End::Silent(silence) if *silence >= DEAD_AFTER => true,
             // The client was probably killed, unless a long pause came first or it has already reconnected.
             End::Eof | End::Broken(_) | End::Silent(_) => {
-                self.is_long(self.heard.elapsed())
-                    || self.heard_late.is_some_and(|at| at.elapsed() < DEAD_AFTER)
+                self.is_long(clock::since(self.heard))
+                    || self.heard_late.is_some_and(|at| clock::since(at) < DEAD_AFTER)
                     || !self.context.clients.other_sessions(&self.client).is_empty()
             }
             End::Goodbye(_) | End::Refused(_) | End::Closed(_) => false,
@@ -374,7 +374,7 @@ impl Session {
         let unwritten = calls.close();
         // The client's leases end first, so that the unwritten calls are retried on another provider.
         requests.end(parting);
-        not_sent(unwritten, |frame| _ = endpoint.frame(frame, Instant::now()));
+        not_sent(unwritten, |frame| _ = endpoint.frame(frame, clock::now()));
         drop(endpoint);
         if close == CloseReason::Lost {
             // Passes the client's unconfirmed messages to the other members of its queue groups.

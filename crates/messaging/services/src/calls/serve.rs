@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_connection::clock;
 use sinew_wire::call::{Reply, Status};
 use sinew_wire::{ProviderHealth, Refusal, Serve};
 
@@ -44,19 +45,19 @@ impl Router {
             drop(instances);
             known.set_concurrency(concurrency, slots);
             known.set_idempotent(idempotent);
-            self.fill_slots(&known, Instant::now());
+            self.fill_slots(&known, clock::now());
             return Ok(grant.ttl);
         }
         let bounds = (self.config.queue, self.config.overflow);
         let name = (name.into(), owner.session);
         let instance =
-            LocalProvider::new((grant.id, lease), name, Arc::clone(&link), concurrency, bounds, Instant::now());
+            LocalProvider::new((grant.id, lease), name, Arc::clone(&link), concurrency, bounds, clock::now());
         instance.set_concurrency(concurrency, slots);
         instance.set_idempotent(idempotent);
         instances.by_id.insert(grant.id, Arc::new(instance));
         let before = instances.by_lease.insert((owner.session, lease), grant.id);
         drop(instances);
-        let now = Instant::now();
+        let now = clock::now();
         // The previous lease with this number has ended, but its provider was not removed yet.
         if let Some(before) = before {
             self.instance_ended(before, now);
@@ -78,7 +79,7 @@ impl Router {
         self.directory.withdraw(session, lease)?;
         let id = self.instances.read().by_lease.get(&(session, lease)).copied();
         if let Some(id) = id {
-            self.instance_ended(id, Instant::now());
+            self.instance_ended(id, clock::now());
         }
         Ok(())
     }
@@ -126,7 +127,7 @@ impl Router {
     pub(crate) async fn remove_ended_providers(self: &Arc<Self>) {
         loop {
             for id in self.directory.ended().await {
-                self.instance_ended(id, Instant::now());
+                self.instance_ended(id, clock::now());
             }
         }
     }
