@@ -77,6 +77,8 @@ NOT_NEEDED = {
     "Objects.existing": "the same",
     "Client.stale_reads": "each goes to `logging`",
     "Reader.last_seq_at_start": "`follow=False` and `CaughtUp` mark the end",
+    "Reader.into_stream": "a `Feed` is an iterator",
+    "Watch.into_stream": "the same",
     "StreamConfig.log": "always 0",
     "StoredMessage.as_stored": "only the exports and imports of the command need the conditions of a past write",
     "Worker.end_reason": "iteration raises it",
