@@ -2,6 +2,7 @@
 // Rollup, and so Vite, keeps each constant as a variable, which would add about 400 bytes gzipped to every page.
 
 import ts from 'typescript';
+import { shortenNames } from './short-names.js';
 
 const config = ts.getParsedCommandLineOfConfigFile('tsconfig.build.json', undefined, ts.sys);
 const program = ts.createProgram(config.fileNames, config.options);
@@ -45,9 +46,24 @@ function inlineConstants(context) {
   return visit;
 }
 
+/** A minifier joins neighbouring declarations only if they have the same keyword. That saves about 70 bytes. */
+function declareWithLet(context) {
+  const visit = (original) => {
+    const node = ts.visitEachChild(original, visit, context);
+    const isConst =
+      ts.isVariableDeclarationList(node) && (node.flags & ts.NodeFlags.BlockScoped) === ts.NodeFlags.Const;
+    return isConst ? ts.factory.createVariableDeclarationList(node.declarations, ts.NodeFlags.Let) : node;
+  };
+
+  // Engines and bundlers optimise the constants at the top of a module, so those stay.
+  const visitStatement = (node) => (ts.isVariableStatement(node) ? node : visit(node));
+  return (file) => ts.visitEachChild(file, visitStatement, context);
+}
+
 const problems = [...config.errors, ...ts.getPreEmitDiagnostics(program)];
 if (problems.length === 0) {
-  problems.push(...program.emit(undefined, undefined, undefined, false, { before: [inlineConstants] }).diagnostics);
+  const before = [shortenNames(program), inlineConstants, declareWithLet];
+  problems.push(...program.emit(undefined, undefined, undefined, false, { before }).diagnostics);
 }
 
 const host = { getCanonicalFileName: String, getCurrentDirectory: process.cwd, getNewLine: () => '\n' };

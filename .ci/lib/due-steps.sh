@@ -11,11 +11,11 @@ declare -A covers=(
     crates/mesh/overlay/src crates/mesh/membership/src crates/gateway/peers/src crates/client/src crates/storage/store/src crates/storage/replica/src
     crates/base/access/src crates/monitoring/observe/src crates/node/src node/src tests/end_to_end/access/stored
     :(glob)crates/messaging/*/src/** crates/base/wire/src crates/base/core/src'
-  ['dashboard in a browser']='tests/browser examples/wall typescript/src typescript/compile.js crates/monitoring crates/node/src/live
+  ['dashboard in a browser']='tests/browser examples/wall typescript/src typescript/compile.js typescript/short-names.js crates/monitoring crates/node/src/live
     crates/node/src/snapshots.rs'
   ['console in a browser']='tests/browser crates/monitoring/console/web crates/adapters/protocols/src/http crates/adapters/protocols/src/survey'
-  ['login in a browser']='tests/browser examples/login typescript/src typescript/compile.js crates/gateway/peers/src/access'
-  ['TypeScript in a browser']='tests/browser typescript/src typescript/compile.js typescript/package.json crates/gateway/peers/src/accept
+  ['login in a browser']='tests/browser examples/login typescript/src typescript/compile.js typescript/short-names.js crates/gateway/peers/src/access'
+  ['TypeScript in a browser']='tests/browser typescript/src typescript/compile.js typescript/short-names.js typescript/package.json crates/gateway/peers/src/accept
     crates/adapters/protocols/src/http'
   ['OpenAPI description']='.ci/http crates/adapters/protocols/src/http crates/adapters/protocols/src/survey'
   ['alerts fire and clear']='docs/operating/prometheus crates/monitoring/observe/src crates/node/src/metrics.rs crates/node/src/health'
@@ -30,7 +30,7 @@ declare -A covers=(
   ['compatibility: programs']="$product .ci/compatibility tests/compatibility"
   ['compatibility: command line']="$product .ci/compatibility"
   ['compatibility: HTTP']="$product .ci/compatibility tests/clients/requirements.txt"
-  ['compatibility: TypeScript']="$product .ci/compatibility typescript/src typescript/compile.js typescript/package.json"
+  ['compatibility: TypeScript']="$product .ci/compatibility typescript/src typescript/compile.js typescript/short-names.js typescript/package.json"
   ['compatibility: mixed versions']="$product .ci/compatibility .ci/mixed-* benches/suite"
   ['compatibility: stored data']="$product .ci/compatibility .ci/rolling-upgrade"
 )

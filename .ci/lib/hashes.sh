@@ -8,7 +8,7 @@ product='.cargo Cargo.toml Cargo.lock packaging/futures-timer packaging/protobuf
 # The checker of the promises, without its README.
 checker='.ci/promises .ci/compatibility .ci/lib/fault-runs.sh .ci/lib/common.sh .ci/lib/checked.toml
   benches/suite :(glob)tests/promises/**/*.py tests/promises/peers/suspend.c tests/promises/run tests/promises/requirements.txt
-  typescript/src typescript/compile.js typescript/tests/promises'
+  typescript/src typescript/compile.js typescript/short-names.js typescript/tests/promises'
 
 # hash_of PATHSPECS: of the compiler's version and of the names and contents of these files, uncommitted ones too. Fails
 # if a pathspec matches nothing, so that a renamed file cannot drop out unnoticed.
