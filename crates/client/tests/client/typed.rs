@@ -120,9 +120,9 @@ async fn fail(client: Client, how: String, _: Request) -> Result<(), HandlerErro
         "boxed" => boxed()?,
         "untyped" => drop(client.call("shop.order", r#"{"count":0}"#).await?),
         "error" => drop(as_sdk_error().await?),
-        "typed" => drop(ORDER.call(&client, &Order { count: 0 }).await?),
-        "declared" => drop(ORDER.call(&client, &Order { count: 9 }).await?),
-        "context" => drop(ORDER.call(&client, &Order { count: 0 }).await.context("no order")?),
+        "typed" => _ = ORDER.call(&client, &Order { count: 0 }).await?,
+        "declared" => _ = ORDER.call(&client, &Order { count: 9 }).await?,
+        "context" => _ = ORDER.call(&client, &Order { count: 0 }).await.context("no order")?,
         _ => drop(client.call("absent", "").await?),
     }
     Ok(())
