@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sinew_client::{Event, Report};
 
-use super::{Rule, broken, name};
+use super::{GRACE, Rule, broken, name};
 use crate::kernel::clock::now;
 use crate::kernel::host_name;
 use crate::network::HostId;
@@ -14,9 +14,6 @@ pub(crate) const TIME_TO_LIVE: Duration = Duration::from_millis(500);
 
 /// The clocks of two nodes are compared by a few samples, which may have waited in a link's queue themselves.
 const PRECISION: Duration = Duration::from_secs(1);
-
-/// A subscription may miss messages in its first moments.
-const FIRST_MOMENTS: Duration = Duration::from_secs(10);
 
 pub(crate) fn check_order(truth: &Truth, id: RunId, feed: &Feed, publisher: RunId, number: usize) {
     if let Some(last) = feed.received.get(&publisher).and_then(|numbers| numbers.last()).filter(|last| **last >= number)
@@ -47,7 +44,7 @@ pub(crate) fn check_notice(truth: &Truth, id: RunId, source: HostId, notice: &Ev
 /// A complete report counts all subscribers that the node can reach, also in the node's first moments.
 pub(crate) fn check_report(truth: &Truth, id: RunId, sent: Duration, report: &Report) {
     let host = truth.runs[id].host;
-    let is_subscribed = |feed: &Feed| feed.source == host && feed.since + FIRST_MOMENTS <= sent;
+    let is_subscribed = |feed: &Feed| feed.source == host && feed.since + GRACE <= sent;
     let subscribers = truth.members().filter(|(_, run)| run.feeds.iter().any(is_subscribed)).count() as u64;
 
     if truth.troubled.is_empty() && report.is_complete() && report.matched < subscribers {
@@ -77,7 +74,11 @@ pub(crate) fn check_accounts(truth: &Truth) {
 /// Received plus reported equals sent. A gap notice covers all messages before it, and the losses of a publisher whose
 /// program has ended may go unreported.
 fn check_feed(truth: &Truth, id: RunId, feed: &Feed) {
-    let covered = feed.last_gap_notice.unwrap_or_default().max(feed.since + FIRST_MOMENTS);
+    // A subscription may miss messages until the publisher's node knows it, which the first message proves.
+    let first_messages = feed.received.iter().map(|(publisher, numbers)| truth.runs[*publisher].sent[numbers[0]]);
+    let known = first_messages.fold(feed.since + GRACE, Duration::min);
+
+    let covered = feed.last_gap_notice.unwrap_or_default().max(known);
     let mut missing = 0;
     let mut owed = Vec::new();
 

@@ -331,7 +331,7 @@ impl Connection {
         while self.next < self.end.map_or(data_end, |end| end + 1) {
             if (self.next + MSS).min(data_end) > limit {
                 // If the peer's window is closed, the timeout probes it.
-                self.retransmit_at.get_or_insert(now + self.congestion.timeout());
+                self.retransmit_at.get_or_insert_with(|| now + self.congestion.timeout());
                 return;
             }
             self.send_from(self.next, now);
@@ -358,7 +358,7 @@ impl Connection {
         self.timed = if sequence < self.highest { None } else { self.timed.or(Some((end, now))) };
         self.next = self.next.max(end);
         self.highest = self.highest.max(end);
-        self.retransmit_at.get_or_insert(now + self.congestion.timeout());
+        self.retransmit_at.get_or_insert_with(|| now + self.congestion.timeout());
         self.emit(kind, sequence, data);
     }
 
