@@ -462,7 +462,8 @@ class Client(Closing):
         if session.is_closed or session not in _session.sessions:
             return
         try:
-            await self._finish_all([withdrawal for offer in list(session.offers) if (withdrawal := offer._withdraw())])
+            for withdrawals in _session.withdrawals([session]):
+                await self._finish_all(withdrawals)
             # Only now, because the handlers may have worked under them.
             await self._finish_all([lock.release() for lock in list(session.locks)])
         finally:

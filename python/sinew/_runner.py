@@ -157,6 +157,8 @@ class Runner(Closing):
     _attempts: _native.Source
     _runner: _native.Runner
 
+    _has_handlers = True
+
     def __init__(self, session: Session, name: str, function: Callable[..., Any]) -> None:
         self._session = session
         self._name = name

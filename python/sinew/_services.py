@@ -38,6 +38,8 @@ _DEFAULT_CONCURRENCY = 64
 class Announcement(Closing):
     """A service that others can look up. It lasts until it or its client is closed."""
 
+    _has_handlers = False
+
     def __init__(self, session: Session, name: str, lease: _native.Lease | None) -> None:
         self.name = name
         self._session, self._lease = session, lease
@@ -91,6 +93,8 @@ class Announcement(Closing):
 
 class Serving(Announcement):
     """A procedure that this client serves."""
+
+    _has_handlers = True
 
     def __init__(
         self, session: Session, name: str, function: Callable[..., Any], options: _options.ServeOptions

@@ -8,7 +8,7 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from . import _native, _waiting
@@ -35,6 +35,8 @@ _QUIET = "libp2p_kad=error,quinn_udp=error,quinn_proto=error,yamux=error,sinew_c
 class Offer(Protocol):
     """A service or a runner of the session."""
 
+    _has_handlers: bool
+
     def _withdraw(self) -> _native.Operation[None] | None: ...
 
     def _abandon(self) -> None: ...
@@ -60,6 +62,16 @@ class Session:
         if timeout is not None:
             operation.limit(timeout)
         return await self.run(operation)
+
+
+def withdrawals(closing: list[Session]) -> Iterator[list[_native.Operation[None]]]:
+    """Withdraws the offers of these sessions in rounds. The caller waits for each round before it takes the next.
+
+    Procedures and runners come first, because their handlers may update an announcement until they have ended.
+    """
+    for has_handlers in (True, False):
+        offers = [offer for session in closing for offer in list(session.offers) if offer._has_handlers == has_handlers]
+        yield [withdrawal for offer in offers if (withdrawal := offer._withdraw())]
 
 
 sessions: set[Session] = set()

@@ -58,10 +58,10 @@ def _finish_calls() -> threading.Thread:
 
 
 def _withdraw_all() -> None:
-    withdrawals = [offer._withdraw() for session in list(_session.sessions) for offer in list(session.offers)]
-    for withdrawal in filter(None, withdrawals):
-        with contextlib.suppress(Error):
-            block(withdrawal)
+    for withdrawals in _session.withdrawals(list(_session.sessions)):
+        for withdrawal in withdrawals:
+            with contextlib.suppress(Error):
+                block(withdrawal)
 
 
 def _exit() -> None:

@@ -64,6 +64,75 @@ def test_a_second_sigterm_does_not_wait(hub, start):
         assert call.exception().executed == "maybe"
 
 
+AGENT = """
+    import signal
+
+    client = sinew.blocking.connect(close_timeout=60)
+    me = client.announce("agents.one", metadata=dict(state="busy"))
+
+    def pay(order: bytes):
+        while signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+            time.sleep(0.01)
+        print("began")
+        input()
+        me.update(dict(state="idle"))
+        client.publish_reported("receipts", "paid")
+        return client.call("bank")
+
+    {}
+"""
+
+
+@pytest.mark.parametrize(
+    "wait",
+    [
+        "client.serve('pay', pay); client.wait_closed()",
+        "client.serve('pay', pay); me.wait_closed()",
+        "client.serve('pay', pay); signal.signal(signal.SIGTERM, lambda *_: client.close()); client.wait_closed()",
+    ],
+)
+def test_a_handler_can_update_an_announcement_during_a_deploy(hub, start, wait):
+    def offered():
+        return {service.name for service in hub.services()}
+
+    hub.serve("bank", lambda: "paid")
+    process = start(*program(AGENT.format(wait)))
+    with ThreadPoolExecutor() as threads:
+        call = threads.submit(hub.call, "pay", patient=True, timeout=PATIENCE)
+        assert process.stdout.readline() == "began\n"
+        process.terminate()
+        wait_until(lambda: "pay" not in offered())
+        print(file=process.stdin, flush=True)
+        assert call.result() == b"paid"
+
+    assert output(process) == ""
+    wait_until(lambda: offered() == {"bank"})
+
+
+async def test_a_job_can_update_an_announcement_and_use_the_store_while_its_client_closes(client):
+    began, go = asyncio.Event(), asyncio.Event()
+    worker = await sinew.connect(close_timeout=60)
+    me = await worker.announce("agents.one", metadata={"state": "busy"})
+    serving = await worker.serve("idle", lambda: None)
+
+    async def work(job):
+        began.set()
+        await go.wait()
+        await me.update({"state": "idle"})
+        await worker.bucket("results").put("last", "done")
+
+    await client.queue("work").push("job")
+    running = asyncio.create_task(worker.queue("work").run(work))
+    await began.wait()
+
+    closing = asyncio.create_task(worker.close())
+    await serving.wait_closed()
+    go.set()
+    await asyncio.gather(closing, running)
+    assert (await client.bucket("results").get("last")).text == "done"
+    assert not me.announced
+
+
 def echo(items: Iterator[bytes]) -> Iterator[bytes]:
     yield from items
 
