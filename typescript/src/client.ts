@@ -182,10 +182,11 @@ export class Client extends Resource {
     const { connection } = this;
     const { closeTimeout } = connection.config;
 
-    // Handlers may still publish and call, so the rest of the client stays usable until they have ended.
+    // Handlers may still publish, call and update announcements, so the rest of the client stays usable until they have ended.
     const until = now() + closeTimeout;
     await Promise.all([...connection.parts].map(async (part) => part.finish?.(until)));
 
+    for (const part of connection.parts) part.finished?.();
     this.#subscriptions.closed();
     this.#publisher.confirm();
     await connection.shutDown(now() + closeTimeout);

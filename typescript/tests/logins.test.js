@@ -1,50 +1,12 @@
 import assert from 'node:assert/strict';
-import { generateKeyPairSync, sign } from 'node:crypto';
-import { once } from 'node:events';
-import { readFileSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
+import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { announce, createClient, disconnect, presence, renewToken, retained, serve, start } from 'sinew';
 import { bucket, publishDurable, queue, readLast, stream, transaction } from 'sinew/store';
 import { WebSocket } from 'ws';
-import { all, Node, open, path, relay, sinew, take, texts, until } from './nodes.js';
-
-const { publicKey, privateKey } = generateKeyPairSync('ed25519');
-
-function token(sub, seconds) {
-  const claims = { iss: 'https://issuer.invalid', aud: 'sinew', sub, exp: Math.ceil(Date.now() / 1000) + seconds };
-  const signed = [{ alg: 'EdDSA' }, claims]
-    .map((part) => Buffer.from(JSON.stringify(part)).toString('base64url'))
-    .join('.');
-  return `${signed}.${sign(null, Buffer.from(signed), privateKey).toString('base64url')}`;
-}
-
-async function securedNode() {
-  // The realm must name its first node's port before that node starts.
-  const probe = createServer();
-  await once(probe.listen(0, '127.0.0.1'), 'listening');
-  const address = `127.0.0.1:${probe.address().port}`;
-  await once(probe.close(), 'close');
-
-  const node = new Node('--listen', `quic://${address}`);
-  await sinew('realm', 'new', 'plant', '--at', address, '--dir', 'secrets', '--no-wait');
-  await sinew('realm', 'join', 'secrets/join', '--data-dir', node.name);
-  await node.start();
-  await sinew('realm');
-
-  const key = publicKey.export({ type: 'spki', format: 'pem' }).replaceAll('\n', '');
-  const lines = [
-    'roles.user = { publish = ["open.>"], subscribe = ["open.>"], call = ["who", "open.>"], serve = ["open.>"] }',
-    `issuers.acme = { issuer = "https://issuer.invalid", audience = "sinew", role = "user", keys = ["${key}"] }`,
-  ];
-  writeFileSync(path('list'), [await sinew('acl'), ...lines, ''].join('\n'));
-  await sinew('acl', 'apply', 'list', '--yes');
-  return node;
-}
-
-const node = await securedNode();
-const { secret: password } = JSON.parse(await sinew('grant', 'backend', '--secret', '--everything', '--yes', '--json'));
+import { all, open, relay, sinew, take, texts, until } from './nodes.js';
+import { node, password, token } from './secured.js';
 
 test('a provider learns the login of its caller', async (t) => {
   await serve(open(t, node, { user: 'backend', password }), 'who', (request) => request.login);

@@ -251,6 +251,26 @@ test('a view that the node cannot keep up is opened again under a new number', a
   assert.deepEqual(client.warnings, []);
 });
 
+test('a view that a full node refuses after a reconnect keeps trying', async (t) => {
+  const script = await scripted(t, ofValues);
+  const { view, show, pass } = script;
+  show(value('a', 1), COMPLETE);
+  await script.reconnect();
+
+  const { node } = script;
+  for (const attempts of [1, 2]) {
+    await until(() => node.views.length === attempts);
+    const refusal = { type: 'Limit', limit: 'max_watches', allowed: 10_000 };
+    node.say({ type: 'ViewEnded', view: node.views.at(-1), refusal });
+    assert.deepEqual(contents(view), ['stale', 'a at 1']);
+    pass(2000);
+  }
+
+  await until(() => node.views.length === 3);
+  show(value('a', 2), COMPLETE);
+  assert.deepEqual(contents(view), ['live', 'a at 2']);
+});
+
 test('on an older node, views stay stale and nothing new is sent', async (t) => {
   const script = await scripted(t, ofValues);
   const { view, client } = script;

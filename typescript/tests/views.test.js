@@ -4,7 +4,8 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { describe, test } from 'node:test';
 import { announce, lookup, presence, retained, serve } from 'sinew';
-import { all, Node, open, range, relay, take, until } from './nodes.js';
+import { bucket, queue } from 'sinew/store';
+import { all, latch, Node, open, range, relay, take, until } from './nodes.js';
 
 const node = await new Node().start();
 
@@ -309,6 +310,42 @@ test('a view ends by its signal or with its client, and keeps its entries', asyn
   await assert.rejects(presence(client).ready(), { code: 'closed' });
   assert.deepEqual(client.warnings, []);
 });
+
+for (const kind of ['call', 'job']) {
+  test(`the handler of a ${kind} can use its client while that closes`, async (t) => {
+    const [caller, worker] = range(2).map(() => open(t, node, { closeTimeout: 60_000 }));
+    const name = `deploy.${kind}`;
+    const me = await announce(worker, `${name}.agent`, { metadata: { state: 'busy' } });
+    const room = await complete(presence(caller, `${name}.`));
+    await serve(caller, `bank.${kind}`, () => 'paid');
+
+    const [began, go] = [latch(), latch()];
+    const handler = async () => {
+      began.resolve();
+      await go;
+      await me.update({ state: 'idle' });
+      await until(() => [...room.get().values()][0].metadata.state === 'idle');
+      await worker.publishReported(name);
+      await bucket(worker, 'deploys').put(kind, await worker.call(`bank.${kind}`));
+    };
+
+    const serving = await serve(worker, name, handler);
+    if (kind === 'job') await queue(caller, 'deploying').push();
+    const working =
+      kind === 'job' ? queue(worker, 'deploying').run(handler) : caller.call(name, 0, { timeout: 60_000 });
+    await began;
+
+    const closing = worker.close();
+    await serving.waitClosed();
+    go.resolve();
+    await Promise.all([working, closing]);
+    assert.equal((await bucket(caller, 'deploys').get(kind)).text, 'paid');
+
+    // The announcement was withdrawn, so it leaves without the grace of a lost connection.
+    await me.waitClosed();
+    await until(() => room.get().size === 0);
+  });
+}
 
 test('a view that the node refuses says why, and a closed view makes room', async (t) => {
   const client = open(t, node);

@@ -35,6 +35,9 @@ export interface Part {
   /** The client is about to close. The part completes its work, and takes no more. */
   finish?(until: number): Promise<unknown>;
 
+  /** All parts have finished. The part gives up what their handlers may have used. */
+  finished?(): void;
+
   /** Whether the node has confirmed all that the part has accepted from the application. Closing waits for that. */
   readonly isSettled?: boolean;
 

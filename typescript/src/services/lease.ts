@@ -18,7 +18,10 @@ export const SERVICE_OPTIONS = ['about', 'metadata', 'ttl', 'signal'] as const;
 const PAGE_TTL = 300_000;
 const MIN_RETRY = 1000;
 
-/** A service that is announced. The client renews it, and announces it again after each reconnect. */
+/**
+ * A service that is announced. The client renews it, and announces it again after each reconnect. What `announce` has
+ * returned belongs to one user, and ends with the error `'denied'` when the client logs in as another.
+ */
 export class Announcement extends Resource {
   /** The name of the service. */
   readonly name: string;
@@ -31,6 +34,10 @@ export class Announcement extends Resource {
 
   readonly #all: Map<number, Announcement>;
   readonly #showsLogin: boolean;
+
+  /** The client's id under the login that has made it. It is absent until the client has connected with that login. */
+  #login: string | undefined;
+
   #phase: 'asked' | 'active' | 'resuming' | 'withdrawing' | 'ended' = 'asked';
   #ttl = 0;
   #failure: SinewError | undefined;
@@ -52,6 +59,7 @@ export class Announcement extends Resource {
     this.connection = owner.connection;
     this.#all = owner.all;
     this.#showsLogin = options.showLogin ?? false;
+    this.#login = owner.connection.id;
 
     const ttlMs = checkNumber('ttl', options.ttl ?? (isPage() ? PAGE_TTL : 0), 0);
     this.offer = { type: 'Announce', lease: ++owner.last, name, ttlMs, metadata: metadataOf(options) };
@@ -93,7 +101,7 @@ export class Announcement extends Resource {
   /**
    * Waits until it is closed.
    *
-   * @throws SinewError if the node has ended it, as after a change of the access list.
+   * @throws SinewError if the node has ended it, as after a change of the access list, or another user has logged in.
    */
   async waitClosed(): Promise<void> {
     await this.connection.changed.wait(() => this.#phase === 'ended');
@@ -125,6 +133,24 @@ export class Announcement extends Resource {
       void this.close();
       throw error;
     }
+  }
+
+  /** @internal A procedure belongs to the program and has handlers. Any other announcement belongs to a user. */
+  get isProcedure(): boolean {
+    return this.drain !== undefined;
+  }
+
+  /** @internal Announces it on a new link, unless that has the login of another user. */
+  resume(link: Link): void {
+    this.#login ??= this.connection.id;
+
+    if (this.isProcedure || this.#login === this.connection.id) this.request(link);
+    else this.end(new SinewError('denied', `${this.name} has ended, because another user has logged in`));
+  }
+
+  /** @internal If the client has not learned who the user was, it cannot tell whether the next user is the same. */
+  loggedOut(): void {
+    if (!this.isProcedure && this.#login === undefined) this.end(new SinewError('denied', 'the user has logged out'));
   }
 
   /** @internal */
@@ -241,15 +267,27 @@ export class Leases implements Part {
   }
 
   up(link: Link): void {
-    for (const lease of this.all.values()) lease.request(link);
+    for (const lease of this.all.values()) lease.resume(link);
   }
 
   down(): void {
     for (const lease of this.all.values()) lease.suspend();
   }
 
+  loggedOut(): void {
+    // What was announced between a logout and the next start belongs to the user who starts.
+    if (this.connection.user) return;
+    for (const lease of this.all.values()) lease.loggedOut();
+  }
+
   finish(): Promise<unknown> {
-    return Promise.all([...this.all.values()].map((lease) => lease.close()));
+    const procedures = [...this.all.values()].filter((lease) => lease.isProcedure);
+    return Promise.all(procedures.map((procedure) => procedure.close()));
+  }
+
+  finished(): void {
+    // The node reads these withdrawals before the client's goodbye, so nothing has to wait for its answers.
+    for (const lease of this.all.values()) void lease.close();
   }
 
   closed(error: SinewError | undefined): void {

@@ -72,6 +72,11 @@ export abstract class Table<T, R extends Row<T> = Row<T>> {
     }
   }
 
+  /** Removes all entries, and notes that in the differences. */
+  removeAll(): void {
+    for (const key of this.rows.keys()) this.set(key, undefined);
+  }
+
   /** Lets go of everything, when the view has ended. */
   clear(): void {
     this.rows.clear();

@@ -16,11 +16,15 @@ import type { LiveSnapshot, ViewChange } from './types.js';
 /** The pause before asking a node again that has ended the view before its first list. */
 const RETRY_DELAY = 250;
 
+/** The least pause before asking a full node again. A random part is added, because many clients are waiting. */
+const FULL_DELAY = 1000;
+
 type State = LiveSnapshot<unknown>['state'];
 
 /**
  * A copy of who is present, or of retained values, that keeps itself current. It keeps its entries while the client is
- * disconnected, and afterwards shows only what has really changed.
+ * disconnected, and afterwards shows only what has really changed. If the client logs in as another user, the view is
+ * emptied, and is `'loading'` again.
  *
  * A view holds at most 100,000 entries and 256 MiB. Beyond that it closes with the error `'overloaded'`.
  */
@@ -41,6 +45,9 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
   #link: Link | undefined;
   #number = 0;
   #isListed = false;
+
+  /** Whether any node has accepted the view. From then on, a full node does not end it. */
+  #wasAccepted = false;
 
   #expiry = Infinity;
   #stopExpiry = nothing;
@@ -123,6 +130,8 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
 
   /** @internal */
   received(events: readonly ViewEvent[]): void {
+    this.#wasAccepted = true;
+
     let { state } = this.get();
     for (const event of events) {
       this.#table.apply(event);
@@ -139,17 +148,20 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
 
   /** @internal The node has ended or refused the view. */
   ended(refusal: Refusal): void {
-    const delay = this.#isListed ? 0 : RETRY_DELAY;
+    const isFull = refusal.type === 'Limit' && this.#wasAccepted;
+    const isTemporary = isFull || refusal.type === 'Unavailable';
+    const usualDelay = this.#isListed ? 0 : RETRY_DELAY;
+    const delay = isFull ? FULL_DELAY * (1 + Math.random()) : usualDelay;
     this.#forget();
 
-    if (refusal.type === 'Unavailable') {
+    if (isTemporary) {
       this.#stopRetry = this.#owner.connection.alarms.after(delay, () => {
         this.open();
       });
     }
 
     // A node that drains ends the link soon, and the view goes on with the next one.
-    if (refusal.type === 'Unavailable' || refusal.type === 'Draining') this.#interrupt();
+    if (isTemporary || refusal.type === 'Draining') this.#interrupt();
     else this.#fail(refused(refusal));
   }
 
@@ -157,6 +169,12 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
   suspend(): void {
     this.#forget();
     this.#interrupt();
+  }
+
+  /** @internal Forgets what the former user was allowed to see. */
+  empty(): void {
+    this.#table.removeAll();
+    this.#passOn('loading');
   }
 
   /** @internal */
@@ -209,11 +227,16 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
     this.#owner.connection.warn(new SinewError(error.code, `the view of ${subject} has ended: ${error.message}`));
   }
 
-  /** Passes the table's differences on. One snapshot for each frame keeps a burst of changes cheap. */
+  /** The first list is shown only when it has ended. */
   #show(state: State): void {
+    if (state !== 'loading') this.#passOn(state);
+  }
+
+  /** Passes the table's differences on. One snapshot for each frame keeps a burst of changes cheap. */
+  #passOn(state: State): void {
     const shown = this.get();
     const { differences } = this.#table;
-    if (state === 'loading' || shown.state === 'closed') return;
+    if (shown.state === 'closed') return;
 
     this.#scheduleExpiry();
     if (state === shown.state && differences.size === 0) return;
@@ -265,8 +288,12 @@ export class Views implements Part {
   #last = 0;
   #hasWarned = false;
 
+  /** The client's id under the login with which the views were filled. */
+  #login: string | undefined;
+
   constructor(readonly connection: Connection) {
     const { byNumber } = this;
+    this.#login = connection.id;
     useAllMessages();
     connection.parts.add(this);
     connection.onControl('ViewEvents', ({ view, events }) => byNumber.get(view)?.received(events));
@@ -290,6 +317,10 @@ export class Views implements Part {
   }
 
   up(): void {
+    const { id } = this.connection;
+    if (id !== this.#login) for (const view of this.all) view.empty();
+    this.#login = id;
+
     for (const view of this.all) view.open();
   }
 

@@ -1,0 +1,74 @@
+// What a client keeps and what it drops when another user logs in.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { announce, disconnect, presence, retained, serve, start } from 'sinew';
+import { open, relay, sinew, take, until } from './nodes.js';
+import { node, password, token } from './secured.js';
+
+test('another login ends the announcements and empties the views, and the same login keeps them', async (t) => {
+  const admin = open(t, node, { user: 'backend', password });
+  await announce(admin, 'desk.board');
+  await announce(admin, 'desk.hall');
+  await admin.publishReported('desk.board', 'secret', { retain: true });
+
+  const grant = async (name, pattern) => {
+    const rights = ['--serve', 'desk.>', '--call', pattern, '--subscribe', pattern];
+    return JSON.parse(await sinew('grant', name, '--secret', ...rights, '--yes', '--json')).token;
+  };
+  const [boss, clerk] = [await grant('boss', 'desk.>'), await grant('clerk', 'desk.hall')];
+
+  let current = boss;
+  const page = open(t, node, { token: () => current });
+  const me = await announce(page, 'desk.boss', { showLogin: true });
+  const procedure = await serve(page, 'desk.ring', () => 'rung');
+  const views = [presence(page, 'desk.', { byName: true }), retained(page, 'desk.board')];
+  await Promise.all(views.map((view) => view.waitComplete()));
+  const keys = () => views.map((view) => [...view.get().keys()]);
+
+  disconnect(page);
+  start(page);
+  await page.ready();
+  assert.deepEqual(keys(), [['desk.board', 'desk.boss', 'desk.hall', 'desk.ring'], ['desk.board']]);
+  await until(() => me.isAnnounced && views.every((view) => view.get().state === 'live'));
+
+  // This user logs out before the client has learned who it is.
+  disconnect(page);
+  start(page);
+  const unknown = assert.rejects(announce(page, 'desk.unknown'), { code: 'denied' });
+  disconnect(page);
+
+  const changes = views[0].changes();
+  current = clerk;
+  const early = announce(page, 'desk.early');
+  start(page);
+  await Promise.all([unknown, early, announce(page, 'desk.clerk')]);
+  await assert.rejects(me.update({}), { code: 'denied', message: /another user/ });
+
+  await views[0].waitComplete();
+  await assert.rejects(views[1].ready(), { code: 'denied' });
+  assert.deepEqual(keys(), [['desk.hall'], []]);
+  const removed = (await take(changes, 3)).map(({ type, key }) => `${type} ${key}`);
+  assert.deepEqual(removed.sort(), ['removed desk.board', 'removed desk.boss', 'removed desk.ring']);
+
+  await until(() => procedure.isAnnounced);
+  const others = presence(admin, 'desk.', { byName: true });
+  await others.waitComplete();
+  assert.deepEqual([...others.get().keys()], ['desk.board', 'desk.clerk', 'desk.early', 'desk.hall', 'desk.ring']);
+});
+
+test('a reconnect with the token of another user ends the announcements, and a newer token does not', async (t) => {
+  const link = await relay(t, node);
+  let user = 'ann';
+  let seconds = 600;
+  const client = open(t, link, { token: () => token(user, seconds++) });
+  const me = await announce(client, 'open.switch.ann');
+
+  const before = client.status.get();
+  link.cut();
+  await until(() => client.status.get() !== before && me.isAnnounced);
+
+  user = 'ben';
+  link.cut();
+  await assert.rejects(me.waitClosed(), { code: 'denied' });
+});
