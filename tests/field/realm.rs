@@ -137,6 +137,7 @@ impl Realm {
         kernel::with(|kernel| kernel.network.ports[host].is_in_range = is_in_range);
     }
 
+    /// Gives a host another link for good, so the realm has to recover over that link.
     pub(crate) fn set_link(&mut self, host: HostId, link: Link) {
         fault(&[host], format_args!("{} has {link:?}", host_name(host)));
         kernel::with(|kernel| kernel.network.ports[host].link = link);
@@ -262,6 +263,9 @@ fn multiaddresses(ip: &str) -> [String; 2] {
 }
 
 fn fault(hosts: &[HostId], what: std::fmt::Arguments<'_>) {
+    let count = truth().plan.hosts.len();
+    assert!(hosts.iter().all(|host| *host < count), "the story is wrong: its realm has {count} hosts, but {what}");
+
     note(what);
     truth().troubled.extend(hosts);
 }

@@ -46,7 +46,7 @@ static KERNEL: Mutex<Option<Box<Kernel>>> = Mutex::new(None);
 /// Nothing in `work` may call a simulated function of the C library.
 pub(crate) fn with<T>(work: impl FnOnce(&mut Kernel) -> T) -> T {
     let mut kernel = KERNEL.try_lock().expect("the kernel does not call itself");
-    work(kernel.as_mut().expect("the kernel has booted"))
+    work(kernel.as_mut().expect("a story must run inside of `scripted` or `play_seeds`"))
 }
 
 /// Call it before the first simulated thread starts.
