@@ -227,9 +227,11 @@ async fn the_instances_of_a_lost_node_leave_and_come_back_with_it() -> Result<()
     signal(cluster.nodes[1].pid(), Signal::STOP)?;
     assert_eq!(change(&mut room).await?, "-room.ann=idle");
     ensure!(!room.is_complete());
-    becomes(&mut hall, &[]).await?;
+    // Users may enter any room through a node that is only cut off.
+    soon("an incomplete hall", async { while hall.is_complete() && hall.next().await.is_some() {} }).await?;
 
     signal(cluster.nodes[1].pid(), Signal::CONT)?;
+    becomes(&mut hall, &[]).await?;
     becomes(&mut room, &["room.ann=idle"]).await
 }
 
@@ -274,7 +276,8 @@ async fn a_view_follows_the_eviction_of_a_local_value() -> Result<()> {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_restarted_node_misses_a_lost_node_only_for_the_services_that_it_had() -> Result<()> {
-    let mut nodes = Cluster::joined(4, &[]).await?.nodes;
+    // The Unix sockets show that the killed processes have ended, so that no new user can come to them.
+    let mut nodes = Cluster::joined(5, &["--set", "mesh.unix_links=true"]).await?.nodes;
     let archive = nodes[3].id().to_owned();
     let _archive = connect(&nodes[3]).await?.announce("archive").await?;
     let _ann = connect(&nodes[0]).await?.announce(user("room.ann", "idle")).await?;
@@ -282,11 +285,11 @@ async fn a_restarted_node_misses_a_lost_node_only_for_the_services_that_it_had()
     // A complete lookup shows that the first node knows the services of all others.
     ensure!(connect(&nodes[0]).await?.lookup_report("archive", PATIENCE).await?.complete);
 
-    for lost in nodes.split_off(2) {
+    for lost in nodes.split_off(3) {
         lost.kill().await?;
     }
     for node in &nodes {
-        node.sees("one other node", |peers| peers.iter().filter(|peer| peer.is_up()).count() == 1).await?;
+        node.sees("two other nodes", |peers| peers.iter().filter(|peer| peer.is_up()).count() == 2).await?;
     }
 
     let (_, launch) = nodes.remove(1).leave().await?;

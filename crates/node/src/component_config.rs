@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::thread::available_parallelism;
 
-use sinew_link::LinkConfig;
+use sinew_link::{Address, LinkConfig};
 use sinew_overlay::{OverlayConfig, Reserve};
 use sinew_peers::MeshConfig;
 use sinew_peers::pool::PoolConfig;
@@ -171,7 +171,17 @@ pub(crate) fn mesh(config: &Settings) -> MeshConfig {
         sweep: mesh.pool_sweep,
         ..PoolConfig::default()
     };
+    // Nobody can know a port that the system chooses. An embedded node opens such ports for the other nodes.
+    let is_public = |address: &Address| {
+        !matches!(address, Address::Memory(_) | Address::Quic { port: 0, .. } | Address::Tls { port: 0, .. })
+    };
+    let listeners = config.listeners();
+    let is_embedded = listeners.iter().any(|address| matches!(address, Address::Memory(_)));
+
     let mut made = MeshConfig {
+        has_saved_key: config.identity_file().is_some(),
+        is_embedded,
+        expects_clients: !is_embedded || listeners.iter().any(is_public),
         name: config.node_name(),
         uses_mdns: overlay(config).mdns,
         pool,

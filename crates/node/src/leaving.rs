@@ -2,11 +2,12 @@
 
 use serde_json::json;
 use sinew_observe::{Route, RouteError};
-use sinew_replica::{Log, LogError};
+use sinew_peers::Mesh;
+use sinew_replica::{Log, LogError, Retirement};
 use tokio::runtime::Handle;
 
-pub(crate) fn routes(log: &Log) -> [Route; 2] {
-    [may_stop(log.clone()), retire(log.clone())]
+pub(crate) fn routes(log: &Log, mesh: Option<Mesh>) -> [Route; 2] {
+    [may_stop(log.clone()), retire(log.clone(), mesh)]
 }
 
 fn may_stop(log: Log) -> Route {
@@ -16,9 +17,14 @@ fn may_stop(log: Log) -> Route {
     })
 }
 
-fn retire(log: Log) -> Route {
+fn retire(log: Log, mesh: Option<Mesh>) -> Route {
     let route = Route::with_query("/api/v1/drain/retire", move |_| match Handle::current().block_on(log.retire()) {
-        Ok(step) => Ok(json!(step)),
+        Ok(step) => {
+            if let Some(mesh) = mesh.as_ref().filter(|_| step == Retirement::Done) {
+                mesh.retire();
+            }
+            Ok(json!(step))
+        }
         Err(LogError::Refused(cause)) => Err(RouteError::BadRequest(cause)),
         Err(error) => Err(RouteError::Unavailable(error.to_string())),
     });

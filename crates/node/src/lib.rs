@@ -49,6 +49,7 @@ mod drain;
 mod error;
 mod find;
 mod fixed_ports;
+mod forget;
 #[doc(hidden)]
 pub mod former_store;
 mod handles;

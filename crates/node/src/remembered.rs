@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sinew_observe::wall_clock_ms;
-use sinew_peers::{FormerMember, LocalNodes, Mesh, NodeInfo};
+use sinew_peers::{FormerMember, KeyStorage, LocalNodes, Memory, Mesh, NodeInfo, Traits};
 use sinew_store::atomic_file;
 use sinew_wire::PeerId;
 use tokio::sync::Mutex;
@@ -45,11 +45,40 @@ struct Member {
     lost_epoch: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     gone: bool,
+    /// Releases before 0.1.7 skip this field and the next two.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    name: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    saved_key: Option<bool>,
+    /// It does not count towards half of the realm.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    uncounted: bool,
 }
 
 impl Member {
     fn new(info: NodeInfo, is_lost: bool) -> Self {
-        Self { node: info.peer.to_string(), mesh: info.mesh, lost_epoch: is_lost.then_some(info.epoch), gone: false }
+        let lost_epoch = is_lost.then_some(info.epoch);
+        Self { node: info.peer.to_string(), mesh: info.mesh, lost_epoch, ..Self::default() }
+    }
+
+    /// With what the node knows of it now.
+    fn updated(self, mesh: &Mesh) -> Self {
+        let Some(Memory { traits, counts, .. }) = self.node.parse().ok().and_then(|peer| mesh.memory_of(&peer)) else {
+            return Self { gone: true, ..self };
+        };
+
+        let saved_key = (traits.key != KeyStorage::Unknown).then_some(traits.key == KeyStorage::Saved);
+        Self { gone: false, name: traits.name, saved_key, uncounted: !counts, ..self }
+    }
+
+    fn memory(&self, age: Duration) -> Memory {
+        let key = match self.saved_key {
+            Some(true) => KeyStorage::Saved,
+            Some(false) => KeyStorage::Unsaved,
+            None => KeyStorage::Unknown,
+        };
+        let traits = Traits { name: self.name.clone(), key, ..Traits::default() };
+        Memory { traits, counts: !self.uncounted, is_gone: self.gone, age }
     }
 }
 
@@ -101,8 +130,7 @@ impl Remembered {
             Some(FormerMember {
                 peer: member.node.parse().ok()?,
                 lost_epoch: member.lost_epoch,
-                gone: member.gone,
-                age,
+                memory: member.memory(age),
             })
         };
         self.content.members.iter().take(MEMBERS).filter_map(former).collect()
@@ -111,11 +139,18 @@ impl Remembered {
     /// Keeps the file up to date. Never returns.
     pub(crate) async fn follow(file: Arc<Mutex<Self>>, mesh: Mesh) {
         let mut changes = mesh.members_changed();
+        let mut conclusions = mesh.conclusions_changed();
         loop {
             tokio::time::sleep(DELAY).await;
             changes.mark_unchanged();
+            conclusions.mark_unchanged();
             file.lock().await.update(&mesh, None).await;
-            let _the_mesh_is_held_here = changes.changed().await;
+
+            // The mesh is held here, so neither channel closes.
+            tokio::select! {
+                _ = changes.changed() => {}
+                _ = conclusions.changed() => {}
+            }
         }
     }
 
@@ -133,15 +168,27 @@ impl Remembered {
 
         let local = self.local_nodes.as_ref().map(|nodes| nodes.list()).unwrap_or_default();
         let up = mesh.peers().into_iter().filter(|peer| !local.contains(&peer.info.peer));
-        let up = up.map(|peer| Member::new(peer.info, false));
-        let lost = mesh.lost_peers().into_iter().map(|peer| Member::new(peer.info, true));
-        let room = MEMBERS - lost.len().min(MEMBERS / 2);
-        let mut members: Vec<_> = up.take(room).chain(lost).take(MEMBERS).collect();
+        let up: Vec<_> = up.map(|peer| Member::new(peer.info, false).updated(mesh)).collect();
+        let mut lost: Vec<_> =
+            mesh.lost_peers().into_iter().map(|peer| Member::new(peer.info, true).updated(mesh)).collect();
+        let mut earlier: Vec<_> = self.content.members.iter().map(|member| member.clone().updated(mesh)).collect();
 
-        self.had_members |= !members.is_empty();
-        if self.had_members && members.is_empty() {
-            members = self.content.members.iter().map(|member| Member { gone: true, ..member.clone() }).collect();
-        }
+        let is_alone = up.is_empty() && lost.is_empty();
+        self.had_members |= !is_alone;
+        let stopped_ms = if self.had_members { stopped_ms } else { self.content.stopped_ms };
+
+        let members = if is_alone {
+            earlier
+        } else {
+            // Otherwise a restart would end a partition. The mesh no longer has the addresses of these members.
+            let is_listed = |member: &Member| up.iter().chain(&lost).any(|other| other.node == member.node);
+            earlier.retain(|member| !member.gone && !member.uncounted && !is_listed(member));
+            lost.extend(earlier);
+            lost.sort_by_key(|member| member.uncounted);
+
+            let room = MEMBERS - lost.len().min(MEMBERS / 2);
+            up.into_iter().take(room).chain(lost).take(MEMBERS).collect()
+        };
 
         if let Err(error) = self.save(members, stopped_ms).await {
             warn!(path = %self.path.display(), %error, "the members could not be remembered");
@@ -202,7 +249,17 @@ mod tests {
 
         let former = Remembered::load(dir.path(), "plant").await.former();
         assert_eq!(former[0].lost_epoch, Some(7));
-        assert!(former[0].gone);
+        assert!(former[0].memory.is_gone);
+    }
+
+    #[tokio::test]
+    async fn the_fields_of_0_1_7_are_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = VERSION_1.replace("]}]}", r#"],"name":"hall","saved_key":true,"uncounted":true}]}"#);
+        std::fs::write(dir.path().join(NAME), text).unwrap();
+
+        let memory = Remembered::load(dir.path(), "plant").await.former().remove(0).memory;
+        assert_eq!((memory.traits.name.as_str(), memory.traits.key, memory.counts), ("hall", KeyStorage::Saved, false));
     }
 
     #[tokio::test]
@@ -212,7 +269,7 @@ mod tests {
         std::fs::write(dir.path().join(NAME), text).unwrap();
 
         let former = Remembered::load(dir.path(), "plant").await.former();
-        assert!(former[0].age >= Duration::from_secs(3_600));
+        assert!(former[0].memory.age >= Duration::from_secs(3_600));
     }
 
     #[tokio::test]

@@ -227,7 +227,7 @@ impl Network for LogNetwork {
         let is_first_on_host = self.others.meeting.is_some()
             && self.settings.mesh.bootstrap.is_empty()
             && !self.settings.has_invite()
-            && self.others.mesh.standing() == Standing::Met
+            && matches!(self.others.mesh.standing(), Standing::Met | Standing::Rejoining)
             && self.others.mesh.peer_count() == 0;
 
         is_first_on_host

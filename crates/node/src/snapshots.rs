@@ -7,7 +7,7 @@ use sinew_access::Permit;
 use sinew_connection::clock;
 use sinew_observe::{Route, Views};
 use sinew_peers::pool::Closed;
-use sinew_peers::{LostPeer, Path, PeerInfo};
+use sinew_peers::{LostPeer, MissingMember, Path, PeerInfo};
 use sinew_services::calls::{BreakerState, InstanceView, ProcedureView, ProviderView};
 use sinew_wire::ProviderHealth;
 use tokio::runtime::Handle;
@@ -24,7 +24,10 @@ const MAX_INSTANCES: usize = 256;
 
 pub(crate) fn views(handles: &Arc<Handles>, mut routes: Vec<Route>) -> Views {
     routes.extend([crate::find::route(handles), crate::uplinks::route(&handles.leaves)]);
-    routes.extend(crate::leaving::routes(&handles.log));
+
+    let mesh = handles.realm.others.as_ref().map(|others| others.mesh.clone());
+    routes.extend(crate::leaving::routes(&handles.log, mesh.clone()));
+    routes.push(crate::forget::route(mesh));
     let view = |show: fn(&Handles) -> Value| {
         let handles = Arc::clone(handles);
         Arc::new(move || show(&handles)) as sinew_observe::View
@@ -89,6 +92,8 @@ fn overlay(others: &Others) -> Value {
         "symmetric_nat": status.symmetric,
         "peers": status.peers,
         "lost": others.mesh.lost_peers().len(),
+        "cut_off": others.mesh.is_cut_off(),
+        "missing": others.mesh.missing().iter().map(missing).collect::<Vec<_>>(),
         "not_joined": others.joining().problem(),
         "connections": status.connections,
         "dht_nodes": status.table,
@@ -144,6 +149,11 @@ fn peers(handles: &Handles) -> Value {
     };
     let (up, down) = (others.mesh.peers(), others.mesh.lost_peers());
     up.into_iter().map(row).chain(down.into_iter().map(lost)).collect()
+}
+
+fn missing(member: &MissingMember) -> Value {
+    let name = Some(&member.name).filter(|name| !name.is_empty());
+    json!({ "node": member.node.to_string(), "name": name, "counts": member.counts })
 }
 
 /// The transport of the link to a node. Links open on demand; without one, this describes the overlay connection.

@@ -42,7 +42,7 @@ pub(crate) use self::lock::Lock;
 pub(crate) use self::messages::{Field, Format, Level, Publish, Subscribe};
 pub(crate) use self::node::{Config, ConfigFlags, Key, NodeFlags, Up};
 pub(crate) use self::objects::{ObjectCommand, ObjectPath};
-pub(crate) use self::operate::{Check, Clients, Doctor, Drain, Man, Top, Topics};
+pub(crate) use self::operate::{Check, Clients, Doctor, Drain, Forget, Man, Top, Topics};
 pub(crate) use self::schedule::Schedule;
 pub(crate) use self::store::{Store, StoreCommand};
 pub(crate) use self::streams::{
@@ -53,7 +53,6 @@ pub(crate) use self::streams::{
 /// What `sinew --help` prints. clap's own layout does not fit on 80 x 24.
 const OVERVIEW: &str = "\
 Peer-to-peer mesh messaging. Usage: sinew COMMAND [OPTIONS]
-
 Commands:
   up       run a node                    top      watch the realm live
   pub      publish messages              peers    list the other nodes
@@ -66,7 +65,8 @@ Commands:
   kv       read and write keys           revoke   shut out a client or node
   queue    share jobs among workers      acl      check and edit permissions
   also:  forward  req  invite  role  key  context  config  healthcheck  check
-  drain  lock  object  uplinks  import  bench  completions  man  version  help
+         drain  forget  lock  object  uplinks  import  bench  completions
+         man  version  help
 
 Options: --server URL  --context NAME  --realm REALM  --identity FILE  --json
          --login USER:PASSWORD|TOKEN  --token-file FILE  --pin PIN  --quiet
@@ -156,6 +156,8 @@ pub(crate) enum Command {
     Check(Check),
     /// Stop a node after it has delivered its queued messages
     Drain(Drain),
+    /// Stop waiting for a node that is gone for good
+    Forget(Forget),
     /// Diagnose the node on this host and suggest fixes
     Doctor(Doctor),
     /// List, move, back up and recover the replicas that store streams

@@ -100,6 +100,25 @@ pub(crate) struct Drain {
     pub(crate) wait: Duration,
 }
 
+const FORGET_HELP: &str = "\
+The realm cannot tell a node that is gone from one that is cut off, so views stay incomplete and `sinew revoke` waits for it. \
+This command makes all running nodes stop waiting. It does not shut the node out: if the node returns, it is a member again. \
+Exit code 3 if a running node has not confirmed.
+
+Examples:
+  sinew forget hall                                          `sinew check` and `sinew realm` name the missing nodes
+  sinew forget hall --server quic://127.0.0.1:4402           through the third node of `sinew up --nodes 5`";
+
+#[derive(Debug, Args)]
+#[command(after_help = FORGET_HELP)]
+pub(crate) struct Forget {
+    /// Names or ids of the nodes. A name stands for all missing nodes that have it
+    #[arg(value_name = "NODE", required = true)]
+    pub(crate) nodes: Vec<String>,
+    #[command(flatten)]
+    pub(crate) admin: AdminFlags,
+}
+
 const DOCTOR_HELP: &str = "\
 Run it on the node's host with the node's configuration: the same file, variables and flags. Each check is passed, failed or \
 unknown, and a failed one is followed by a fix. Exit code 1 if a check failed. --server selects another node.

@@ -7,7 +7,7 @@ use sinew_client::defaults::contexts::{Contexts, NONE, SavedContext};
 use sinew_node::Address;
 
 use super::table::Listing;
-use crate::cli::{AdminFlags, Check, Clients, Command, Common, ContextCommand, Drain, Svc, Top, Topics};
+use crate::cli::{AdminFlags, Check, Clients, Command, Common, ContextCommand, Drain, Forget, Svc, Top, Topics};
 use crate::contexts;
 use crate::exit::{Code, failure, usage};
 use crate::output::Output;
@@ -45,6 +45,7 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
         | Command::Svc(Svc::Load { admin, .. })
         | Command::Top(Top { admin, .. })
         | Command::Check(Check { admin, .. })
+        | Command::Forget(Forget { admin, .. })
         | Command::Drain(Drain { admin, .. }) => admin,
         // The realm key's file names the nodes, so only a named context applies.
         Command::Access(_) if named.is_none() => return Ok(()),

@@ -15,6 +15,7 @@ pub(crate) mod defaults;
 mod doctor;
 mod drain;
 mod find;
+mod forget;
 mod forward;
 mod healthcheck;
 mod hints;
@@ -106,6 +107,7 @@ fn dispatch(command: Command, common: Common, matches: &ArgMatches, output: Outp
         }
         Command::Healthcheck(check) => block_on(healthcheck::run(check, common, output)),
         Command::Check(check) => block_on(check::run(check, common, output)),
+        Command::Forget(forget) => block_on(forget::run(forget, common, output)),
         Command::Drain(drain) => block_on(drain::run(drain, common, output)),
         Command::Doctor(doctor) => block_on(doctor::run(doctor, common, matches, output)),
         Command::Uplinks(flags) => block_on(uplinks::run(flags, common, output)),

@@ -133,15 +133,20 @@ impl Operator {
         }
         let (current, next) = (self.session.signed(), self.rebase(&edit)?);
         let changes = Diff::new(&current.list().diff(&next));
+
+        // A revocation that is repeated changes nothing, and must still tell whether all nodes have it.
+        let takes_rights = edit.action.starts_with("revoke") || current.list().loses_rights_in(&next);
+        let outcome_of = if takes_rights { Outcome::new } else { Outcome::of_addition };
+
         if edit.merges.is_empty() && next.to_string() == current.list().to_string() {
-            return Ok(Outcome::new(&self.session, current.head(), changes));
+            return Ok(outcome_of(&self.session, current.head(), changes));
         }
         let base = current.head().clone();
         let head = self.distribute(&mut edit).await?;
         if !edit.confirmed && !changes.text.is_empty() {
             self.output.say(changes.text.trim_end());
         }
-        let outcome = Outcome::new(&self.session, &head, changes);
+        let outcome = outcome_of(&self.session, &head, changes);
         if let Err(error) = self.restore_displaced(&base, head).await {
             self.output.say_always(format_args!("a concurrent change may be lost ({error}); check: sinew realm"));
         }

@@ -32,17 +32,19 @@ impl Diff {
 pub(crate) struct ExpectedNode<'a> {
     pub(crate) key: PeerId,
     pub(crate) name: String,
-    /// `None` for a node that has a line, but is unknown to the mesh.
+    /// `None` for a node that is stopped, or that has a line but is unknown to the mesh.
     pub(crate) report: Option<&'a NodeReport>,
     pub(crate) head: Option<Head>,
 }
 
 impl<'a> ExpectedNode<'a> {
     /// The admitted members of the mesh and the nodes with a line, sorted by name. A node whose key was never saved is
-    /// expected only while it is up.
+    /// expected only while it is up, and so is one that has retired or was forgotten.
     pub(crate) fn all(session: &'a Session) -> Vec<Self> {
         let mut nodes = Vec::new();
-        for node in session.nodes().iter().filter(|node| !has_ended(node)) {
+        let is_gone =
+            |node: &NodeReport| has_ended(node) || (node.state == NodeState::Down && is_forgotten(session, node.key));
+        for node in session.nodes().iter().filter(|node| !is_gone(node)) {
             if session.access().admit_node(node.key, node.certificate.as_ref(), true, clock::now()).is_ok() {
                 nodes.push(Self {
                     key: node.key,
@@ -57,7 +59,24 @@ impl<'a> ExpectedNode<'a> {
             match nodes.iter_mut().find(|node| node.key == *key) {
                 Some(node) => node.name = name.to_string(),
                 None if session.access().is_revoked(*key) || session.signed().list().is_unsaved_key(*key) => {}
+                None if is_forgotten(session, *key) => {}
                 None => nodes.push(Self { key: *key, name: name.to_string(), report: None, head: None }),
+            }
+        }
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        nodes
+    }
+
+    /// Also the nodes with a saved key that were stopped cleanly. Such a node starts with its old list, and would admit
+    /// whoever has lost a right since.
+    pub(crate) fn with_stopped(session: &'a Session) -> Vec<Self> {
+        let mut nodes = Self::all(session);
+        for node in session.nodes().iter().flat_map(|report| &report.stopped) {
+            let is_admitted =
+                session.access().admit_node(node.key, node.certificate.as_ref(), true, clock::now()).is_ok();
+            if is_admitted && nodes.iter().all(|other| other.key != node.key) {
+                let name = if node.name.is_empty() { node.key.to_string() } else { node.name.clone() };
+                nodes.push(Self { key: node.key, name, report: None, head: None });
             }
         }
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
@@ -73,6 +92,13 @@ impl<'a> ExpectedNode<'a> {
 /// Whether a node whose key was never saved has failed. Usually its program was killed, but it may also be cut off.
 fn has_ended(node: &NodeReport) -> bool {
     node.unsaved_key && node.state == NodeState::Down
+}
+
+/// Whether a member has stopped expecting the node, and no other member has seen it since.
+fn is_forgotten(session: &Session, key: PeerId) -> bool {
+    let reports = session.nodes();
+    reports.iter().any(|report| report.forgotten.contains(&key))
+        && reports.iter().flat_map(|report| &report.stopped).all(|node| node.key != key)
 }
 
 /// The result of a command that changes the list.
@@ -95,8 +121,17 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
+    /// The outcome of a change that takes rights away.
     pub(crate) fn new(session: &Session, head: &Head, changes: Diff) -> Self {
-        let nodes = ExpectedNode::all(session);
+        Self::among(&ExpectedNode::with_stopped(session), session, head, changes)
+    }
+
+    /// The outcome of a change that only adds rights.
+    pub(crate) fn of_addition(session: &Session, head: &Head, changes: Diff) -> Self {
+        Self::among(&ExpectedNode::all(session), session, head, changes)
+    }
+
+    fn among(nodes: &[ExpectedNode<'_>], session: &Session, head: &Head, changes: Diff) -> Self {
         let reports = || nodes.iter().filter(|node| node.has(head)).filter_map(|node| node.report);
         Self {
             version: head.version().list,
@@ -154,6 +189,7 @@ impl Outcome {
             return Ok(Code::Ok);
         }
         let (version, missing) = (self.version, self.missing.join(", "));
+        output.say_always("if a node is gone for good, stop expecting it: sinew forget NODE");
         Err(failure(
             Code::TimedOut,
             format!("version {version} is in force, but not yet on {missing}; see why: sinew realm"),

@@ -10,5 +10,6 @@ mod plant;
 mod saved_lists;
 mod services;
 mod shared_issuers;
+mod stopped;
 mod told;
 mod views;

@@ -1,6 +1,6 @@
 //! A result that says that it is complete lacks nothing that the manual promises for it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sinew_client::PeerId;
@@ -13,8 +13,11 @@ use crate::truth::{DELETED, Run, RunId, Truth};
 /// A lost node counts as missing for 15 minutes. Its last listing is somewhat later than its loss.
 const MISSING_FOR: Duration = Duration::from_secs(14 * 60);
 
+/// A member that answers after another one has failed is listed for at least this much longer than that one.
+const OUTLASTS: Duration = Duration::from_secs(2);
+
 /// A view of retained values is incomplete until its node has caught up, and while that node is cut off from half of
-/// the realm. So a complete view does not stay behind half of the running nodes that its node knows of.
+/// the realm. So a complete view does not stay behind half of the running nodes that its node counts.
 pub(crate) fn check_values(truth: &Truth, id: RunId) {
     let run = &truth.runs[id];
     if !run.are_values_complete || !is_judged(truth, id) {
@@ -47,23 +50,31 @@ pub(crate) fn check_values(truth: &Truth, id: RunId) {
     }
 }
 
-/// A complete view of presence has the instances of all nodes that are not lost for good, and none that has ended.
+/// A complete view of presence has the instances of all nodes that count as missing, and none that has ended. On a node
+/// that is cut off, that has no time limit.
 pub(crate) fn check_presence(truth: &Truth, id: RunId) {
     let run = &truth.runs[id];
     if !run.is_presence_complete || !is_judged(truth, id) {
         return;
     }
 
+    let mut beyond_reach = None;
     for (instance_name, instance) in &truth.instances {
+        let mut is_awaited = || {
+            let hosts = beyond_reach.get_or_insert_with(|| lost_half(truth, id));
+            truth.is_member(instance.run) && hosts.contains(&truth.runs[instance.run].host)
+        };
         let shown = run.presence.get(instance_name).copied();
         let due = instance.states.iter().rposition(|confirmed| *confirmed + GRACE <= now()).map(|state| state as u64);
 
         let fault = match truth.end_of(instance) {
             Some(end) if shown.is_some() && end + GRACE <= now() => "still has",
-            None if shown < due && is_expected(truth, id, instance.run, Duration::ZERO) => match shown {
-                Some(_) => "has an old state of",
-                None => "lacks",
-            },
+            None if shown < due && (is_expected(truth, id, instance.run, Duration::ZERO) || is_awaited()) => {
+                match shown {
+                    Some(_) => "has an old state of",
+                    None => "lacks",
+                }
+            }
             _ => continue,
         };
         return broken(Rule::CompletePresence, || {
@@ -103,18 +114,54 @@ fn is_expected(truth: &Truth, id: RunId, other: RunId, since: Duration) -> bool 
     truth.is_member(other) && (id == other || truth.runs[id].last_listed.get(&other).is_some_and(is_recent))
 }
 
-/// The running nodes of the hosts that a node has met, remembers in its data directory, or has as bootstrap hosts.
+/// The running nodes of the hosts that a node counts. Until it has met one, those are its bootstrap hosts.
 fn known_realm(truth: &Truth, id: RunId) -> Vec<&Run> {
+    let host = truth.runs[id].host;
+    let mut known: BTreeSet<HostId> = counted_hosts(truth, id).into_keys().chain([host]).collect();
+
+    // A bootstrap host that has met nobody looks like the first node of a new realm.
+    if truth.runs[id].last_listed.is_empty() && !truth.plan.bootstrap.contains(&host) {
+        known.extend(&truth.plan.bootstrap);
+    }
+    truth.members().map(|(_, run)| run).filter(|run| known.contains(&run.host)).collect()
+}
+
+/// The counted hosts that a node has not listed lately, if they are half of its realm or more.
+fn lost_half(truth: &Truth, id: RunId) -> BTreeSet<HostId> {
+    let counted = counted_hosts(truth, id);
+    let lost: BTreeSet<_> = counted.iter().filter(|(_, last)| **last + GRACE <= now()).map(|(host, _)| *host).collect();
+    if 2 * lost.len() > counted.len() { lost } else { BTreeSet::new() }
+}
+
+/// The other hosts that count towards half of a node's realm, and when it has last listed each. These are the hosts that
+/// it has met or remembers in its data directory, with the exceptions of the manual: a node that may have said goodbye, one
+/// whose failure most of the realm has outlasted, and one without a saved key after 15 minutes.
+fn counted_hosts(truth: &Truth, id: RunId) -> BTreeMap<HostId, Duration> {
     let host = truth.runs[id].host;
     let remembers = truth.plan.hosts[host].has_data_dir;
     let own_runs = truth.runs.iter().enumerate().filter(|(other, run)| *other == id || (remembers && run.host == host));
 
-    let met = own_runs.flat_map(|(_, run)| run.last_listed.keys()).map(|other| truth.runs[*other].host);
-    let mut known: BTreeSet<HostId> = met.chain([host]).collect();
+    let mut met: Vec<_> = own_runs.flat_map(|(_, run)| &run.last_listed).map(|(other, last)| (*last, *other)).collect();
+    met.sort_unstable();
+    let latest: BTreeMap<_, _> = met.iter().map(|(last, other)| (truth.runs[*other].host, (*last, *other))).collect();
 
-    // A bootstrap host that has met nobody looks like the first node of a new realm.
-    if !truth.plan.bootstrap.contains(&host) {
-        known.extend(&truth.plan.bootstrap);
+    // Every node here is embedded, so a lost key expires only while the node reaches somebody.
+    let last_contact = met.last().map_or(Duration::ZERO, |(last, _)| *last);
+    let counts = |(last, other): &(Duration, RunId)| {
+        let Run { host, ended, .. } = &truth.runs[*other];
+        let may_have_left = ended.is_some_and(|ended| ended <= *last + GRACE);
+        let has_expired = !truth.plan.hosts[*host].has_data_dir && *last + MISSING_FOR <= last_contact;
+        !may_have_left && !has_expired && !truth.revoked.contains(host)
+    };
+    let mut counted: Vec<_> = latest.into_values().filter(counts).collect();
+    counted.sort_unstable();
+
+    while let Some((failed, _)) = counted.first() {
+        let witnesses = counted.iter().filter(|(last, _)| *failed + OUTLASTS <= *last).count();
+        if 2 * (witnesses + 1) <= counted.len() + 1 {
+            break;
+        }
+        counted.remove(0);
     }
-    truth.members().map(|(_, run)| run).filter(|run| known.contains(&run.host)).collect()
+    counted.into_iter().map(|(last, other)| (truth.runs[other].host, last)).collect()
 }

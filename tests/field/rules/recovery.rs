@@ -14,15 +14,20 @@ const LIMIT_AFTER_LOST_KEY: Duration = Duration::from_secs(16 * 60);
 
 /// Returns whether there is nothing left to wait for: all is well, or the time for it has run out.
 pub(crate) fn has_ended(truth: &Truth, faults_ended: Duration) -> bool {
-    let has_lost_key = truth.runs.iter().any(|run| run.ended.is_some() && !truth.plan.hosts[run.host].has_data_dir);
+    let is_lost_key = |run: &&Run| run.ended.is_some() && !truth.plan.hosts[run.host].has_data_dir;
+    let lost_keys = truth.runs.iter().filter(is_lost_key).count();
+
+    // Keys that were lost together may be half of the realm.
+    let may_lack_half = lost_keys >= truth.members().count();
 
     // Several neighbours may send the same values, and other traffic shares the link.
     let limit = LIMIT + 4 * truth.plan.transfer_time();
     let conditions = [
         (Rule::Rejoins, limit, stranger(truth, faults_ended)),
         (Rule::ValuesRecover, limit, wrong_values(truth)),
+        (Rule::ValuesRecover, if may_lack_half { LIMIT_AFTER_LOST_KEY } else { limit }, incomplete_values(truth)),
         (Rule::PresenceRecovers, limit, wrong_presence(truth)),
-        (Rule::PresenceRecovers, if has_lost_key { LIMIT_AFTER_LOST_KEY } else { limit }, incomplete_presence(truth)),
+        (Rule::PresenceRecovers, if lost_keys > 0 { LIMIT_AFTER_LOST_KEY } else { limit }, incomplete_presence(truth)),
     ];
 
     let mut has_ended = true;
@@ -54,10 +59,6 @@ fn stranger(truth: &Truth, faults_ended: Duration) -> Option<String> {
 
 /// All views agree. They have the last write, unless the writer has ended and may have taken that write with it.
 fn wrong_values(truth: &Truth) -> Option<String> {
-    if let Some((id, _)) = truth.members().find(|(_, run)| !run.are_values_complete) {
-        return Some(format!("the view of retained values on {} is incomplete", name(truth, id)));
-    }
-
     let present = |version| Some(version).filter(|version| ![0, DELETED].contains(version));
     truth.values.iter().find_map(|(topic, last)| {
         let shown = |run: &Run| present(run.version_of(topic));
@@ -69,6 +70,11 @@ fn wrong_values(truth: &Truth) -> Option<String> {
         let (id, run) = truth.members().find(|(_, run)| shown(run) != right)?;
         Some(format!("{} has {:?} instead of {right:?} for {topic}", name(truth, id), shown(run)))
     })
+}
+
+fn incomplete_values(truth: &Truth) -> Option<String> {
+    let (id, _) = truth.members().find(|(_, run)| !run.are_values_complete)?;
+    Some(format!("the view of retained values on {} is incomplete", name(truth, id)))
 }
 
 fn wrong_presence(truth: &Truth) -> Option<String> {

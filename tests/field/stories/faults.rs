@@ -1,9 +1,10 @@
 //! Scripted stories in which the nodes keep all rules.
 
-use crate::network::NatKind;
+use crate::network::{HostId, Link, NatKind};
 use crate::plan::Plan;
 use crate::realm::Realm;
 use crate::runner::scripted;
+use crate::truth::truth;
 
 #[test]
 fn without_faults_nobody_gets_a_warning_or_a_failure() {
@@ -30,7 +31,7 @@ fn a_revoked_device_gets_nothing_more() {
         realm.wait(30);
         realm.finish();
 
-        assert!(crate::truth::truth().runs[..2].iter().all(|run| run.knows_revoked.contains_key(&2)));
+        assert!(truth().runs[..2].iter().all(|run| run.knows_revoked.contains_key(&2)));
     });
 }
 
@@ -40,6 +41,127 @@ fn twenty_four_nodes_keep_the_rules_for_ten_minutes() {
     scripted(|| {
         let mut realm = Realm::running(Plan::local(24));
         realm.wait(480);
+        realm.finish();
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_that_restarts_alone_does_not_call_old_values_complete() {
+    scripted(|| restart_alone(Plan::local(3), 2));
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_bootstrap_host_does_not_call_old_values_complete_when_it_restarts_alone() {
+    scripted(|| restart_alone(Plan::local(3), 0));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_that_relies_on_mdns_does_not_call_old_values_complete_when_it_restarts_alone() {
+    scripted(|| restart_alone(Plan { bootstrap: Vec::new(), ..Plan::local(3) }, 2));
+}
+
+fn restart_alone(plan: Plan, host: HostId) {
+    let mut realm = Realm::running(plan);
+    realm.drain(host);
+    realm.wait(90);
+
+    realm.partition(&[host]);
+    realm.start(host);
+    realm.wait(120);
+    assert!(truth().runs.last().is_some_and(|run| !run.are_values_complete && !run.is_presence_complete));
+    realm.finish();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_view_of_presence_is_complete_only_with_the_users_of_a_member_that_returns() {
+    scripted(|| {
+        let mut realm = Realm::running(Plan::local(3));
+        realm.set_in_range(2, false);
+        realm.wait(12);
+        realm.finish();
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_that_is_cut_off_does_not_become_complete_by_waiting() {
+    scripted(|| {
+        let mut realm = Realm::running(Plan::local(3));
+        realm.partition(&[2]);
+        realm.wait(20 * 60);
+        realm.finish();
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_view_on_a_slow_link_is_complete_only_with_all_values() {
+    scripted(|| {
+        let mut plan = Plan { large_values: 400, ..Plan::local(5) };
+        plan.hosts[2..].iter_mut().for_each(|device| device.link = Link::radio(128));
+
+        let mut realm = Realm::new(plan);
+        realm.start_all(0..2);
+        realm.wait(40);
+        realm.start_all(2..5);
+        realm.finish();
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn presence_covers_users_who_come_during_a_partition() {
+    scripted(|| {
+        let mut plan = Plan::local(3);
+        plan.hosts.iter_mut().for_each(|host| host.is_daemon = true);
+
+        let mut realm = Realm::running(plan);
+        realm.partition(&[2]);
+        realm.wait(300);
+        realm.finish();
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_crashes_of_one_agent_do_not_add_up_to_a_partition() {
+    scripted(|| {
+        let mut plan = Plan::local(4);
+        plan.hosts[3].has_data_dir = false;
+
+        let mut realm = Realm::running(plan);
+        for _ in 0..5 {
+            realm.kill(3);
+            realm.wait(1);
+            realm.start(3);
+            realm.wait(15);
+            assert!(truth().runs[..3].iter().all(|run| run.are_values_complete));
+        }
+        realm.finish();
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_that_starts_beside_a_cut_off_node_shares_its_doubt() {
+    scripted(|| {
+        let mut plan = Plan::local(4);
+        plan.hosts[3].has_data_dir = false;
+
+        let mut realm = Realm::new(plan);
+        realm.start_all(0..3);
+        realm.wait(30);
+        realm.partition(&[2, 3]);
+        realm.wait(30);
+
+        realm.start(3);
+        realm.wait(60);
+        assert_eq!(truth().runs[3].peers, [2].into());
+        assert!(truth().runs[2..].iter().all(|run| !run.are_values_complete && !run.is_presence_complete));
         realm.finish();
     });
 }

@@ -32,8 +32,11 @@ def happen(cluster: Cluster, chance: random.Random) -> None:
         expect(old.life.id not in replicas, f"{old.name} has retired, but has a replica again")
 
     for old in retired:
+        node = old.life.id
         old.drain()
         cluster.delete(old)
+        # It has returned after its retirement, so a later revocation would expect it again.
+        cluster.hosts[0].forget(node)
 
     # The clients were given the spare's address too, and must not find a later node there.
     unused = cluster.spare

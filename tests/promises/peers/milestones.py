@@ -1,13 +1,15 @@
 """What happens for good: the first host goes, new devices come, and one device is revoked."""
 
+import subprocess
+
 from ..history import now
 from .records import Revocation
-from .roles import BOOTSTRAP, CLONE, FIRST, NEW_DEVICES, TABLET
+from .roles import BOOTSTRAP, CLONE, FIRST, NEW_DEVICES, SERVER, TABLET
 from .world import World
 
 
 def switch_off(world: World) -> None:
-    """The first host loses its power, so it says no goodbye, and its address answers nothing."""
+    """The first host loses its power, so it says no goodbye, and its address answers nothing. The operator then forgets it."""
     first = world.machines[FIRST]
     first.tell("is switched off")
     first.site.unplug()
@@ -16,6 +18,17 @@ def switch_off(world: World) -> None:
     program = world.history.peers.programs[FIRST.name]
     program.ended = now()
     world.wait_for("the nodes to miss the first host", lambda: world.who_sees({program.node}))
+
+    # Clients with any name may have come to a lost daemon, so the views of presence would stay incomplete for 15 minutes.
+    server = world.machines[SERVER]
+    server.tell("forgets the first host")
+    command = [*map(str, server.prefix), str(world.options.sinew), "forget", program.node]
+
+    def unconfirmed() -> list[str]:
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        return [done.stderr.strip()] * (done.returncode != 0)
+
+    world.wait_for("all nodes to forget the first host", unconfirmed)
 
 
 def add_device(world: World) -> None:

@@ -66,6 +66,10 @@ class Host(Node):
         self.process.end(PATIENCE_SECS)
         self.life.ended = now()
 
+    def forget(self, node: str) -> None:
+        token = "--admin-token=" + (self.directory / "admin-token").read_text().strip()
+        wait_until(f"{self.name} to forget {node}", lambda: self.admin("forget", node, token).returncode == 0, PATIENCE_SECS, 0.5)
+
     def wait_for_readyz(self) -> None:
         wait_until(f"{self.name} to be ready", lambda: self.admin("healthcheck").returncode == 0, PATIENCE_SECS, 0.5)
 

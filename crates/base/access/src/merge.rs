@@ -5,9 +5,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::edit::put;
-use crate::entry::Line;
+use crate::entry::{Client, Entry, Line};
 use crate::error::Error;
 use crate::list::List;
+use crate::rules::{Effect, Rule, Rules};
+use crate::text::Timestamp;
 
 /// An entry that differs between two lists. `Display` writes a `-` line, a `+` line, or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +36,14 @@ impl List {
         let ids = self.lines.iter().chain(added).map(|line| line.id.as_str()).filter(|id| *id != "version");
         let changes = ids.map(|id| Change { id, before: self.text(id), after: new.text(id) });
         changes.filter(|change| change.before != change.after).collect()
+    }
+
+    /// Whether `new` may deny something that this list allows. In case of doubt it does.
+    pub fn loses_rights_in(&self, new: &Self) -> bool {
+        self.diff(new).iter().any(|change| {
+            let [before, after] = [self, new].map(|list| list.get(change.id).map_or(&Entry::Empty, |(_, entry)| entry));
+            !only_adds(before, after)
+        })
     }
 
     /// Merges two lists that are both derived from `base`. The result has the layout of `self`, the version of
@@ -74,4 +84,36 @@ impl List {
             lines.insert(at.unwrap_or(lines.len()), comment.clone());
         }
     }
+}
+
+fn only_adds(before: &Entry, after: &Entry) -> bool {
+    let lasts_as_long =
+        |old: &Option<Timestamp>, new: &Option<Timestamp>| new.is_none() || (old.is_some() && old <= new);
+
+    match (before, after) {
+        _ if before == after => true,
+        (_, Entry::Revoked(_) | Entry::Unknown { .. }) => false,
+        (Entry::Empty | Entry::Revoked(_), _) => true,
+        (Entry::Open(old), Entry::Open(new)) => lasts_as_long(old, new),
+        (Entry::Invite(_, old_key, old_scope, old), Entry::Invite(_, key, scope, new)) => {
+            (old_key, old_scope) == (key, scope) && lasts_as_long(old, new)
+        }
+        (Entry::Role(_, old, was_plain), Entry::Role(_, new, is_plain)) => was_plain <= is_plain && widens(old, new),
+        (Entry::Client(_, old), Entry::Client(_, Client { credential, role, rules, plain, user })) => {
+            (&old.credential, &old.role, &old.user) == (credential, role, user)
+                && old.plain <= *plain
+                && widens(&old.rules, rules)
+        }
+        _ => false,
+    }
+}
+
+fn widens(old: &Rules, new: &Rules) -> bool {
+    let has_all = |rules: &Rules, of: &Rules, effect| {
+        let is_kept = |rule: &Rule| rule.effect != effect || rules.patterns.contains(rule);
+        of.patterns.iter().all(is_kept)
+    };
+    (&old.included, &old.terms) == (&new.included, &new.terms)
+        && has_all(new, old, Effect::Allow)
+        && has_all(old, new, Effect::Deny)
 }

@@ -86,6 +86,23 @@ pub struct NodeReport {
     pub would_remove: u64,
     /// The `access.sig` of each list that it has stored, oldest first, if requested.
     pub history: Vec<String>,
+    /// The nodes with a saved key that it knows, and that are not up. Nodes before 0.1.7 name none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopped: Vec<StoppedNode>,
+    /// The nodes that it does not expect back, because they have retired or an operator has forgotten them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forgotten: Vec<PeerId>,
+}
+
+/// A node that may start again with the list that it has saved.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoppedNode {
+    /// The node's key.
+    pub key: PeerId,
+    /// The name that it gives itself.
+    pub name: String,
+    /// The certificate from its invite.
+    pub certificate: Option<Certificate>,
 }
 
 impl NodeReport {
@@ -111,6 +128,8 @@ impl NodeReport {
             would_close: Vec::new(),
             would_remove: 0,
             history: Vec::new(),
+            stopped: Vec::new(),
+            forgotten: Vec::new(),
         }
     }
 }

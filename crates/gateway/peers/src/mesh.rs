@@ -1,4 +1,5 @@
 pub(crate) mod closing;
+mod missing;
 mod neighbours;
 
 use std::fmt;
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use sinew_connection::{Channel, Greeting};
 use sinew_link::{Dialer, Listener};
+use sinew_membership::knowledge::Standing;
 use sinew_membership::{Membership, NodeInfo, Record, Refused, Signer};
 use sinew_observe::{Metrics, Pulse, Readings};
 use sinew_overlay::{Event, Overlay, Unreached};
@@ -28,7 +30,6 @@ use crate::realm::counters::{MeshCounters, counted, held};
 use crate::realm::driver::{ClientAddresses, Command, Driver};
 use crate::realm::info::{Blocked, LostPeer, PeerInfo, PoolInfo, Settled};
 use crate::realm::join::{self, JOIN_TIMEOUT, Join};
-use crate::realm::standing::Standing;
 use crate::realm::tags::{self, Tagged};
 
 /// Capacity of the membership task's command queue. Senders wait when it is full.
@@ -86,15 +87,16 @@ impl Mesh {
         let MeshParts { config, mut info, signer, overlay, events, calls, dialer, metrics, .. } = parts;
         let (pool, requests) = Pool::new();
         let (commands, receiver) = mpsc::channel(COMMANDS);
-        let context = Arc::new(Context::new(config, &info, pool, overlay, dialer, calls, metrics));
+        let context =
+            Arc::new(Context::new(config, &info, pool, overlay, dialer, (calls, parts.discovery.clone()), metrics));
         info.data = tags::append(info.data, &context.tags.borrow());
         let (membership_config, seed) = (context.config.membership.clone(), context.config.seed);
         let mut membership = Membership::new(membership_config, info, signer, seed, Instant::now());
         membership.set_filter(context.config.access.nodes.clone());
         membership.remember_former(context.config.remembered.iter().map(|former| former.peer));
-        crate::realm::listings::connect(&context, &parts.discovery);
+        crate::realm::listings::connect(&context);
         let pubsub = parts.pubsub.clone();
-        let join = Join::start(&context, (pubsub.clone(), parts.discovery.clone()), commands.clone());
+        let join = Join::start(&context, pubsub.clone(), commands.clone());
         let services = (parts.pubsub, parts.discovery, parts.changes);
         let driver =
             Driver::new(Arc::clone(&context), membership, services, parts.client_addresses, join.on_first_member());
@@ -104,7 +106,9 @@ impl Mesh {
         let shared = Arc::clone(&context);
         context.tasks.spawn(async move { shared.stop.run_until_cancelled(shared.members.signal_watchers()).await });
 
-        Self { context, commands, join, pubsub }
+        let mesh = Self { context, commands, join, pubsub };
+        mesh.answer_requests_to_forget();
+        mesh
     }
 
     /// Waits until this node has the subscriptions and services of the nodes that it expects: those of its seeds, its
@@ -137,7 +141,7 @@ impl Mesh {
 
     /// Whether this node has met its realm.
     pub fn standing(&self) -> Standing {
-        self.join.standing()
+        self.context.knowledge().standing()
     }
 
     /// Whether the other node is up.
@@ -391,7 +395,10 @@ impl Mesh {
         });
         let context = Arc::clone(&self.context);
         readings.gauges("membership_now", "Current table sizes of the membership", move || {
-            held(&context.membership.load())
+            let mut held = held(&context.membership.load());
+            let knowledge = context.knowledge();
+            held.extend([("missing", knowledge.missing().count() as u64), ("cut_off", knowledge.is_cut_off().into())]);
+            held
         });
         let context = Arc::clone(&self.context);
         readings.counters("mesh", "Events of the links between nodes", move || context.counters.each());

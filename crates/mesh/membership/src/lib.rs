@@ -27,6 +27,7 @@ mod counters;
 mod detector;
 mod error;
 mod hash;
+pub mod knowledge;
 mod membership;
 #[cfg(test)]
 mod model;

@@ -221,6 +221,7 @@ impl PubSub {
     /// Resumes forwarding to a node that was away and has not restarted.
     pub fn remote_back(&self, remote: &Arc<Remote>) {
         remote.set_back();
+        self.doubt_retained_of(remote.node());
         self.invalidate_routes(remote);
         Overlooked::while_away(&self.0, remote).report(self);
     }

@@ -28,6 +28,9 @@ struct NodeRow {
     addresses: Vec<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     unsaved_key: bool,
+    /// Releases before 0.1.7 skip this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    forgotten: bool,
 }
 
 /// Reads everything but the list. A missing file is an empty state.
@@ -38,13 +41,14 @@ pub(super) fn read(path: &Path) -> io::Result<StoredAccess> {
     if format != FORMAT {
         return Err(invalid(path, format!("has format {format}, which needs a newer version of Sinew")));
     }
-    let nodes = nodes.into_iter().map(|NodeRow { key, name, certificate, addresses, unsaved_key }| {
+    let nodes = nodes.into_iter().map(|NodeRow { key, name, certificate, addresses, unsaved_key, forgotten }| {
         Ok(KnownNode {
             key: key.parse().map_err(|error| invalid(path, error))?,
             name,
             certificate,
             addresses,
             unsaved_key,
+            is_forgotten: forgotten,
         })
     });
     let (version, nodes) = (Version { signer, list: version }, nodes.collect::<io::Result<_>>()?);
@@ -52,12 +56,13 @@ pub(super) fn read(path: &Path) -> io::Result<StoredAccess> {
 }
 
 pub(super) fn write(path: &Path, version: Version, carried: Vec<String>, nodes: &[KnownNode]) -> io::Result<()> {
-    let row = |KnownNode { key, name, certificate, addresses, unsaved_key }| NodeRow {
+    let row = |KnownNode { key, name, certificate, addresses, unsaved_key, is_forgotten }| NodeRow {
         key: key.to_string(),
         name,
         certificate,
         addresses,
         unsaved_key,
+        forgotten: is_forgotten,
     };
     let nodes = nodes.iter().cloned().map(row).collect();
     let file = StateFile { format: FORMAT, signer: version.signer, version: version.list, carried, nodes };
@@ -74,5 +79,13 @@ mod tests {
             read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/access-unsaved-key.state")).unwrap().nodes;
         let marks: Vec<_> = nodes.iter().map(|node| (node.name.as_str(), node.unsaved_key)).collect();
         assert_eq!(marks, [("host2", false), ("script", true)]);
+    }
+
+    #[test]
+    fn a_stored_forgotten_node_is_read() {
+        let nodes =
+            read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/access-forgotten.state")).unwrap().nodes;
+        let marks: Vec<_> = nodes.iter().map(|node| (node.name.as_str(), node.is_forgotten)).collect();
+        assert_eq!(marks, [("n1", true)]);
     }
 }

@@ -128,8 +128,10 @@ impl Neighbours {
     }
 
     fn repair(&mut self, peer: PeerId, with_recent: bool) {
-        // A realm without persistent values opens no links for them.
-        if self.pubsub.retained_stats().record_bytes == 0 {
+        // A realm without persistent values opens no links for them. But an older node without values offers no repair,
+        // so only the digest with which it answers this one shows that there is nothing to wait for.
+        let needs_digest = self.older.contains(&peer) && !self.pubsub.has_retained_of(&peer);
+        if self.pubsub.retained_stats().record_bytes == 0 && !needs_digest {
             return;
         }
 

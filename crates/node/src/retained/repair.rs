@@ -36,6 +36,7 @@ async fn send(mesh: &Mesh, pubsub: &PubSub, peer: PeerId, min_age: Duration, sen
     let mut exchange = mesh.exchange(peer, SUBJECT).await?;
     let digest = exchange.receive(size_of::<Digest>()).await?;
     let digest = digest.as_chunks().0.try_into().map_err(AskError::unusable)?;
+    pubsub.compare_with_older(peer, digest);
 
     let takes_large = mesh.members_with(Features::LARGE_PAYLOADS).contains(&peer);
     let max_payload = if takes_large { MAX_LARGE_PAYLOAD } else { MAX_PAYLOAD };
@@ -61,12 +62,15 @@ pub(super) fn receive_repairs(mesh: &Mesh, pubsub: PubSub) {
 }
 
 async fn receive(mut exchange: Exchange, pubsub: &PubSub) -> Result<(), AskError> {
+    pubsub.begin_older_repair(exchange.peer(), Instant::now());
+
     let digest = Bytes::copy_from_slice(pubsub.retained_digest().as_flattened());
     exchange.send(digest).await?;
 
     loop {
         let chunk = exchange.receive(MAX_CHUNK).await?;
         if chunk.is_empty() {
+            pubsub.finish_older_repair(exchange.peer());
             exchange.send(chunk).await?;
             exchange.finish().await;
             return Ok(());

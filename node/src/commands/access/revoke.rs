@@ -16,7 +16,12 @@ use crate::operator::{clock, prompt};
 
 pub(super) async fn run(target: &str, keep: &[String], mut operator: Operator) -> Result<Code> {
     let mut edit = operator.edit(format!("revoke {target}"))?;
-    let (before, certificates) = (edit.list.clone(), operator.session.certificates());
+    let (before, mut certificates) = (edit.list.clone(), operator.session.certificates());
+    for node in operator.session.nodes().iter().flat_map(|report| &report.stopped) {
+        let is_new = certificates.iter().all(|known| known.key != node.key);
+        certificates.extend(node.certificate.clone().filter(|certificate| is_new && certificate.key == node.key));
+    }
+
     edit.list = match operator.session.access().revoke(&before, target, &certificates, clock::now()) {
         // A script repeats the command until all nodes have confirmed it.
         Err(_) if was_revoked(&before, target, &operator) => {

@@ -17,7 +17,7 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
     let lost = History::fetch(&mut session).await?.lost(&mut session).await?;
     let draft = session.access().draft()?;
     let lost = Diff::new(&lost.iter().flat_map(|lost| lost.missing(&draft)).collect::<Vec<_>>());
-    let (head, nodes) = (session.signed().head(), ExpectedNode::all(&session));
+    let (head, nodes) = (session.signed().head(), ExpectedNode::with_stopped(&session));
     let is_open = session.access().is_open(clock::now());
     let mode = match draft.get("open").filter(|_| is_open) {
         Some((_, Entry::Open(Some(until)))) => format!("open until {until}"),
@@ -42,7 +42,7 @@ pub(super) async fn run(mut session: Session, output: Output) -> Result<Code> {
         },
     )?;
     for node in &nodes {
-        let absent = || vec!["start it, or delete its line if it is gone: sinew acl edit".to_owned()];
+        let absent = || vec![format!("start it, or if it is gone for good: sinew forget {}", node.key)];
         node.report
             .map_or_else(absent, warnings)
             .iter()

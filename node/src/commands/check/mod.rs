@@ -2,6 +2,7 @@
 
 mod issuers;
 mod joining;
+mod members;
 mod paths;
 pub(super) mod report;
 pub(super) mod samples;
@@ -117,6 +118,7 @@ pub(super) async fn look(check: &Check, admin: &Admin, limit: Duration) -> anyho
         drops(check, (&before, &after), seconds),
     ];
     findings.extend(isolated(&readiness, &members));
+    findings.extend(members::missing(&node));
     findings.extend(store::state(&readiness["store"]));
     findings.extend(store::retired(&readiness["store"]));
     findings.extend(store::set_aside(&readiness["former_stores"]));

@@ -90,6 +90,25 @@ revoked.@1 = { was = "clients.a", at = 2027-01-15T08:00:00Z } # stolen"#;
 }
 
 #[test]
+fn a_change_loses_rights_unless_it_only_adds_some() {
+    let changes = [
+        ("", "roles.a = { call = ['x'] }", false),
+        ("", "nodes.n = { key = '@2' }", false),
+        ("", "open = true", false),
+        ("roles.a = { call = ['x'] }", "roles.a = { call = ['x', 'y'] } # more", false),
+        ("clients.a = { key = '@1', call = ['x'] }", "clients.a = { key = '@1', call = ['x'], serve = ['y'] }", false),
+        ("", "revoked.@1 = {}", true),
+        ("open = true", "", true),
+        ("roles.a = { call = ['x', 'y'] }", "roles.a = { call = ['x'] }", true),
+        ("clients.a = { key = '@1', call = ['x'] }", "clients.a = { key = '@2', call = ['x'] }", true),
+        ("clients.a = { key = '@1', call = ['x'] }", "", true),
+    ];
+    for (before, after, loses) in changes {
+        assert_eq!(list(before).loses_rights_in(&list(after)), loses, "{before} to {after}");
+    }
+}
+
+#[test]
 fn a_merge_takes_both_sides_or_names_the_conflict() {
     let base = list("# old\nroles.a = {}\nroles.b = {}");
     let ours =

@@ -190,6 +190,10 @@ async fn enter(
     if let Some(mesh) = &context.mesh {
         // The program that embeds this node has no other node to turn to, so it waits for a slow join.
         let is_embedded = greeting.transport == sinew_link::Transport::Memory;
+        if !is_embedded {
+            mesh.note_outside_client();
+        }
+
         let joined = async {
             if is_embedded {
                 let join = async {

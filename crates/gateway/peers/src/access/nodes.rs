@@ -16,15 +16,13 @@ use tokio::sync::mpsc;
 use super::denials::{Denial, Denials, JOIN, Source, now};
 use super::store::KnownNode;
 use crate::realm::tags;
+use crate::realm::traits::{self, UNSAVED_TAG};
 
 /// The record's tag for the node's certificate.
 pub(crate) const CERTIFICATE_TAG: &str = "cert";
 
 /// The record's tag for the recovery key of the realm whose list the node enforces.
 pub(crate) const REALM_TAG: &str = "realm";
-
-/// The record's tag of a node whose key ends with its process.
-pub(crate) const UNSAVED_TAG: &str = "unsaved";
 
 /// The record's tag of a node whose list is neither saved nor confirmed.
 pub(crate) const UNCONFIRMED_TAG: &str = "unconfirmed";
@@ -119,18 +117,60 @@ impl NodeGate {
         refused
     }
 
-    /// Forgets the [transient](Self::is_transient) nodes that have not been members for a while.
+    /// Drops the [transient](Self::is_transient) nodes that have not been members for a while and cannot return, or are
+    /// not expected to.
     pub(crate) fn forget_absent(&self, is_member: impl Fn(PeerId) -> bool) {
         self.known.lock().retain(|key, (node, seen)| {
             if is_member(*key) {
                 *seen = Instant::now();
             }
-            seen.elapsed() < REMEMBERED || !self.is_transient(node)
+            seen.elapsed() < REMEMBERED || is_expected(node) || !self.is_transient(node)
         });
     }
 
-    /// Whether nobody need wait for the node once it has left. Either its key has ended then, or it has no line and will
-    /// get none, because its invite does not expire.
+    /// The nodes that a change which takes rights away has to reach, by their own names and those of their lines.
+    pub(crate) fn expected(&self) -> Vec<(PeerId, String)> {
+        let known = self.known.lock();
+        let mut nodes: Vec<_> = known
+            .values()
+            .filter(|(node, _)| is_expected(node))
+            .map(|(node, _)| (node.key, node.name.clone()))
+            .collect();
+
+        let access = self.access.load();
+        for (_, entry) in access.signed().iter().flat_map(|signed| signed.list().entries()) {
+            if let Entry::Node(name, key) = entry
+                && known.get(key).is_none_or(|(node, _)| is_expected(node))
+            {
+                nodes.push((*key, name.to_string()));
+            }
+        }
+        nodes
+    }
+
+    /// Stops expecting a node until it is admitted again.
+    pub(crate) fn forget(&self, key: PeerId) {
+        let mut known = self.known.lock();
+        let access = self.access.load();
+
+        if let Some((node, _)) = known.get_mut(&key) {
+            node.is_forgotten = true;
+        } else if let Some((_, Entry::Node(name, _))) = access.signed().and_then(|signed| signed.list().by_key(key)) {
+            let name = name.to_string();
+            let node = KnownNode {
+                key,
+                name,
+                certificate: None,
+                addresses: Vec::new(),
+                unsaved_key: false,
+                is_forgotten: true,
+            };
+            known.insert(key, (node, Instant::now()));
+        }
+    }
+
+    /// Whether a change that only adds rights need not wait for the node once it has left. Either its key has ended
+    /// then, or it has no line and will get none, because its invite does not expire.
     pub(crate) fn is_transient(&self, node: &KnownNode) -> bool {
         let access = self.access.load();
         let entry = |key| access.signed()?.list().by_key(key).map(|(_, entry)| entry);
@@ -155,6 +195,11 @@ impl NodeGate {
     }
 }
 
+/// Whether the node may start again with the list that it has saved.
+pub(super) const fn is_expected(node: &KnownNode) -> bool {
+    !node.unsaved_key && !node.is_forgotten
+}
+
 fn check(access: &Access, node: &KnownNode, known: bool) -> Result<(), Refusal> {
     match access.admit_node(node.key, node.certificate.as_ref(), known, now())? {
         NodeAdmission::Line(_) => Ok(()),
@@ -175,7 +220,15 @@ pub(crate) fn describe(info: &NodeInfo) -> KnownNode {
     let (name, rest) = tags::split(info);
     let certificate = tags::get(info, CERTIFICATE_TAG).and_then(|text| text.parse().ok());
     let unsaved_key = tags::get(info, UNSAVED_TAG).is_some();
-    KnownNode { key: info.peer, name: name.unwrap_or_default(), certificate, addresses: rest.data, unsaved_key }
+    let is_forgotten = traits::has(info, traits::RETIRED);
+    KnownNode {
+        key: info.peer,
+        name: name.unwrap_or_default(),
+        certificate,
+        addresses: rest.data,
+        unsaved_key,
+        is_forgotten,
+    }
 }
 
 impl PeerFilter for NodeGate {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use hashbrown::HashSet;
 use serde::de::DeserializeOwned;
-use sinew_access::report::{AccessError, Closing, DeniedRow, NodeReport, NodeState};
+use sinew_access::report::{AccessError, Closing, DeniedRow, NodeReport, NodeState, StoppedNode};
 use sinew_access::request::{Detail, Request};
 use sinew_access::{Access, Entry, FIELDS, SignedList, Verb};
 use sinew_membership::NodeInfo;
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use super::denials::now;
 use super::message::failed;
-use super::nodes::{REALM_TAG, describe};
+use super::nodes::{REALM_TAG, describe, is_expected};
 use super::state::{State, blocking};
 use super::store::KnownNode;
 use crate::realm::info::LostPeer;
@@ -47,7 +47,12 @@ pub(super) async fn collect(state: &Arc<State>, detail: Detail, all: bool) -> Re
     let absent = failed_or_known(state, mesh.lost_peers()).filter(|node| reported.insert(node.key));
     reports.extend(absent.map(|node| empty(node, NodeState::Down)));
     let share = MAX_ROWS / reports.len();
+    let (mut stopped, mut forgotten) = (HashSet::new(), HashSet::new());
     for report in &mut reports {
+        // Most members name the same nodes.
+        report.stopped.retain(|node| stopped.insert(node.key));
+        report.forgotten.retain(|key| forgotten.insert(*key));
+
         report.denied_evicted += report.denied.len().saturating_sub(share) as u64;
         report.denied.truncate(share);
     }
@@ -65,6 +70,7 @@ fn failed_or_known(state: &State, lost: Vec<LostPeer>) -> impl Iterator<Item = K
         certificate: None,
         addresses: Vec::new(),
         unsaved_key: false,
+        is_forgotten: false,
     });
     known.into_iter().chain(failed)
 }
@@ -86,6 +92,16 @@ fn own(state: &State, detail: &Detail) -> Result<NodeReport, AccessError> {
     report.problem =
         state.problem().or_else(|| state.problems.lock().with_others().cloned().filter(|_| report.head.is_none()));
     report.denied_evicted = state.control.denials.evicted();
+
+    let members: HashSet<_> = state.members().into_iter().collect();
+    for node in state.control.nodes.known().into_iter().filter(|node| !members.contains(&node.key)) {
+        if node.is_forgotten {
+            report.forgotten.push(node.key);
+        } else if is_expected(&node) && node.key != state.node {
+            report.stopped.push(StoppedNode { key: node.key, name: node.name, certificate: node.certificate });
+        }
+    }
+
     match detail {
         Detail::None => {}
         Detail::Denied => {

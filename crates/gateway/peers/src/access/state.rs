@@ -19,10 +19,11 @@ use super::client::AccessClient;
 use super::control::AccessControl;
 use super::denials::now;
 use super::message::{CHANNEL, failed, printable};
-use super::nodes::{CERTIFICATE_TAG, REALM_TAG, UNCONFIRMED_TAG, UNSAVED_TAG, certify};
+use super::nodes::{CERTIFICATE_TAG, REALM_TAG, UNCONFIRMED_TAG, certify};
 use super::store::{AccessStore, KnownNode};
 use crate::gateway::Gateway;
 use crate::mesh::Mesh;
+use crate::realm::traits::UNSAVED_TAG;
 
 /// The record's tag for the version of the list in the node's backup, as `SIGNER.VERSION`.
 pub(super) const BACKUP_TAG: &str = "backup";
@@ -437,6 +438,7 @@ impl State {
             certificate: Some(certificate),
             addresses: Vec::new(),
             unsaved_key: false,
+            is_forgotten: false,
         })
     }
 

@@ -18,6 +18,8 @@ pub struct KnownNode {
     pub addresses: Vec<String>,
     /// Whether its key ends with its process.
     pub unsaved_key: bool,
+    /// Whether it has retired or an operator has forgotten it, and it has not returned since.
+    pub is_forgotten: bool,
 }
 
 /// The stored state. Nothing in it has been verified.

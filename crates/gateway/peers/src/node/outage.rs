@@ -1,13 +1,11 @@
 //! Looks after the calls with a member from the end of one link to the start of the next.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_connection::End;
 use sinew_link::LinkError;
 use sinew_wire::Refusal;
-use tokio::net::UnixStream;
 use tracing::info;
 
 use crate::realm::call_session::CallSession;
@@ -66,7 +64,7 @@ async fn watch(context: Arc<Context>, member: Arc<Member>, outage: u64, loss: Lo
 
     loop {
         // Asked at every step, because a dying process may close its link before its listener.
-        if loss == Loss::HungUp && path == Path::Unix && has_closed_socket(&context, &member).await {
+        if loss == Loss::HungUp && path == Path::Unix && context.has_closed_socket(&member) {
             return member.call_slot.abandon(outage);
         }
 
@@ -96,10 +94,4 @@ async fn watch(context: Arc<Context>, member: Arc<Member>, outage: u64, loss: Lo
         }
         lasted += STEP;
     }
-}
-
-/// Like a closed port over QUIC, this shows that the member's process has ended. A stopped process still has its socket.
-async fn has_closed_socket(context: &Context, member: &Member) -> bool {
-    let Some(socket) = context.socket_of(member) else { return true };
-    UnixStream::connect(socket).await.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }

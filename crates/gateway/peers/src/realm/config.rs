@@ -4,32 +4,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_membership::MembershipConfig;
+use sinew_membership::knowledge::Memory;
 use sinew_wire::{Features, PeerId};
 
 use crate::access::control::AccessControl;
 use crate::pool::PoolConfig;
-use crate::realm::standing::LocalNodes;
 
 /// How long a leaving node waits for the overlay to send its leave announcement, before it closes its links.
 pub(crate) const LEAVE_TIME: Duration = Duration::from_millis(200);
-
-/// For how long an unreachable node whose services are unknown counts as a possible provider of all.
-pub(crate) const UNKNOWN_TIME: Duration = Duration::from_secs(60);
 
 /// How long the providers of a node that has crashed may take to return to it. The SDK retries about every 5 s.
 pub(crate) const RECONNECT_TIME: Duration = Duration::from_secs(10);
 
 /// A member from this node's last run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FormerMember {
     /// Its identity.
     pub peer: PeerId,
     /// Its epoch, if it was unreachable when that run ended. The counts of what it has missed are lost.
     pub lost_epoch: Option<u64>,
-    /// It had left or been given up, and is remembered only for its addresses.
-    pub gone: bool,
-    /// How long ago that run ended. Zero if that is not known.
-    pub age: Duration,
+    /// What that run knew of it.
+    pub memory: Memory,
+}
+
+/// The other programs on this host that share a meeting port with this node.
+pub trait LocalNodes: Debug + Send + Sync {
+    /// The nodes that are running, without the holder of the port.
+    fn list(&self) -> Vec<PeerId>;
+
+    /// Whether one of the nodes that were running at the start has yet to become a member.
+    fn are_awaited(&self) -> bool;
 }
 
 /// Finds the Unix sockets on which the other nodes of this host accept links.
@@ -49,6 +53,12 @@ pub struct MeshConfig {
     pub name: String,
     /// Admits the other nodes.
     pub access: AccessControl,
+    /// Whether the node keeps its identity when it restarts.
+    pub has_saved_key: bool,
+    /// Whether the node runs inside a program.
+    pub is_embedded: bool,
+    /// Whether the node has a listener at which other programs can expect it.
+    pub expects_clients: bool,
     /// Whether the overlay has bootstrap addresses.
     pub has_seeds: bool,
     /// Whether the overlay searches the local network by multicast DNS.
@@ -108,6 +118,9 @@ impl MeshConfig {
             realm,
             access: AccessControl::unrestricted(),
             name: String::new(),
+            has_saved_key: false,
+            is_embedded: false,
+            expects_clients: true,
             has_seeds: false,
             uses_mdns: false,
             remembered: Vec::new(),

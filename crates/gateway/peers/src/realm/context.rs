@@ -1,20 +1,24 @@
 use std::fmt;
+use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use hashbrown::{HashMap, HashSet};
-use parking_lot::{Mutex, RwLock};
+use futures::FutureExt;
+use hashbrown::HashMap;
+use parking_lot::RwLock;
 use sinew_connection::{Channel, Greeting};
 use sinew_link::Dialer;
+use sinew_membership::knowledge::{Knowledge, Probes};
 use sinew_membership::{NodeInfo, Record};
 use sinew_observe::{Counter, Metrics, Pulse};
 use sinew_overlay::Overlay;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
 use sinew_wire::PeerId;
+use tokio::net::UnixStream;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -27,6 +31,7 @@ use crate::realm::info::{LinkInfo, Path};
 use crate::realm::member::Member;
 use crate::realm::members::Members;
 use crate::realm::tags::{self, Tags};
+use crate::realm::traits;
 
 type ChannelHandler = Arc<dyn Fn(Channel) + Send + Sync>;
 
@@ -56,6 +61,8 @@ pub(crate) struct Context {
     /// See [`Context::epoch`].
     epoch: AtomicU64,
     pub(crate) members: Members,
+    /// Signals when the knowledge has drawn a new conclusion about the lost members.
+    pub(crate) conclusions: watch::Sender<()>,
     /// The tags for this node's record.
     pub(crate) tags: watch::Sender<Tags>,
     pub(crate) channels: ChannelHandlers,
@@ -64,7 +71,7 @@ pub(crate) struct Context {
     pub(crate) dialer: Dialer,
     pub(crate) calls: Calls,
     /// Answers the questions that arrive on links.
-    pub(crate) discovery: OnceLock<Discovery>,
+    pub(crate) discovery: Discovery,
     pub(crate) metrics: Metrics,
     /// Indexed by [`Closed`].
     pub(crate) closed: [Counter; Closed::ALL.len()],
@@ -73,12 +80,6 @@ pub(crate) struct Context {
     pub(crate) membership: ArcSwap<sinew_membership::Counters>,
     /// A recent copy of the failed members, with the time of each failure.
     pub(crate) failed: ArcSwap<Vec<(Arc<Record>, Instant)>>,
-    /// Set while members or their state are arriving: the time at which that counts as stuck.
-    pub(crate) state_expected_until: Mutex<Option<Instant>>,
-    /// Whether the list of members or the state of a new member is on its way.
-    pub(crate) is_learning: AtomicBool,
-    /// The members of the last run that may still be running.
-    pub(crate) expected: Mutex<HashSet<PeerId>>,
     /// One permit per dial that has not reached its peer yet.
     pub(crate) dials: Semaphore,
     /// One permit per link that waits for the record of its node.
@@ -99,7 +100,7 @@ impl Context {
         pool: Pool,
         overlay: Overlay,
         dialer: Dialer,
-        calls: Calls,
+        (calls, discovery): (Calls, Discovery),
         metrics: Metrics,
     ) -> Self {
         let mut first_tags = tags::initial(&config.name);
@@ -108,26 +109,34 @@ impl Context {
             first_tags.insert(tags::JOINING, "1".to_owned());
         }
 
+        let now = Instant::now();
+        discovery.knowledge().send_modify(|knowledge| {
+            knowledge.start(config.membership.forget_down, config.is_embedded);
+            config.remembered.iter().for_each(|former| knowledge.remember(former.peer, &former.memory, now));
+            knowledge.review(Probes::default(), now);
+            traits::set(&mut first_tags, traits::CUT_OFF, knowledge.lacks_half());
+        });
+        traits::set(&mut first_tags, traits::SAVED_KEY, config.has_saved_key);
+        traits::set(&mut first_tags, traits::OWN_CLIENTS, !config.expects_clients);
+
         Self {
             peer: info.peer,
-            started: Instant::now(),
+            started: now,
             epoch: AtomicU64::new(info.epoch),
             members: Members::default(),
+            conclusions: watch::Sender::new(()),
             tags: watch::Sender::new(first_tags),
             channels: ChannelHandlers::default(),
             pool,
             overlay,
             dialer,
             calls,
-            discovery: OnceLock::new(),
+            discovery,
             closed: Closed::ALL.map(|reason| metrics.pool_closed(reason.as_str())),
             metrics,
             counters: MeshCounters::default(),
             membership: ArcSwap::default(),
             failed: ArcSwap::default(),
-            state_expected_until: Mutex::default(),
-            is_learning: AtomicBool::new(false),
-            expected: Mutex::default(),
             dials: Semaphore::new(config.max_dials),
             strangers: Semaphore::new(config.max_strangers),
             tasks: TaskTracker::new(),
@@ -136,6 +145,29 @@ impl Context {
             pool_pulse: Pulse::new(),
             config,
         }
+    }
+
+    /// What this node knows of its realm. Do not hold it across a call of discovery.
+    pub(crate) fn knowledge(&self) -> watch::Ref<'_, Knowledge> {
+        self.discovery.knowledge().borrow()
+    }
+
+    /// Adds a fact to the knowledge, and wakes the lookups and views that depend on it.
+    pub(crate) fn learn(&self, add: impl FnOnce(&mut Knowledge)) {
+        self.discovery.knowledge().send_modify(add);
+    }
+
+    /// Adds a fact that changes no result by itself.
+    pub(crate) fn note(&self, add: impl FnOnce(&mut Knowledge)) {
+        self.discovery.knowledge().send_if_modified(|knowledge| {
+            add(knowledge);
+            false
+        });
+    }
+
+    /// Sets or removes one of the [`traits`] in this node's record.
+    pub(crate) fn set_trait(&self, word: &str, is_set: bool) {
+        self.tags.send_if_modified(|tags| traits::set(tags, word, is_set));
     }
 
     /// The epoch in this node's record. The membership raises it if the clock went back and other nodes know a later
@@ -163,6 +195,15 @@ impl Context {
     /// The Unix socket of a member on this host.
     pub(crate) fn socket_of(&self, member: &Member) -> Option<PathBuf> {
         self.config.local_sockets.as_ref()?.find(member.peer, member.epoch)
+    }
+
+    /// For a member on this host, whether its process has ended. A stopped process still has its socket.
+    pub(crate) fn has_closed_socket(&self, member: &Member) -> bool {
+        let Some(socket) = self.socket_of(member) else { return true };
+
+        // The refusal comes at once.
+        let attempt = UnixStream::connect(socket).now_or_never();
+        attempt.is_some_and(|attempt| attempt.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused))
     }
 
     pub(crate) fn link_info(&self, greeting: &Greeting, dialled: bool) -> LinkInfo {

@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use sinew_connection::sleep_until;
+use sinew_membership::knowledge::Requests;
 use sinew_membership::{
     Counters, DownReason, Event, Interest, Key, MAX_GROUPS, Membership, Output, Record, ServiceSummary, Value,
 };
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{NodeInterest, Overlooked, PubSub};
-use sinew_services::find::{Discovery, LocalChanges, Unseen};
+use sinew_services::find::{Discovery, LocalChanges};
 use sinew_topic::Pattern;
 use sinew_wire::PeerId;
 use tokio::sync::{mpsc, oneshot};
@@ -23,13 +24,12 @@ use tracing::{debug, info, warn};
 use crate::access::message::OVERLAY_PREFIX;
 use crate::node::accept;
 use crate::realm::absence::{Absence, DEPARTURES};
-use crate::realm::config::{RECONNECT_TIME, UNKNOWN_TIME};
+use crate::realm::config::RECONNECT_TIME;
 use crate::realm::context::Context;
 use crate::realm::farewell::Gaps;
-use crate::realm::freshness::Freshness;
 use crate::realm::info::Settled;
 use crate::realm::member::Member;
-use crate::realm::{anchors, departed, tags};
+use crate::realm::{anchors, departed, tags, traits};
 
 /// Local changes published in one go, so that a flood of them does not delay other members' messages.
 const CHANGES: usize = 4_096;
@@ -49,6 +49,8 @@ pub(crate) enum Command {
     Introduce(PeerId),
     /// Remove the members that the access list no longer admits, and stop expecting these of an earlier run.
     ApplyFilter { expelled: Vec<PeerId> },
+    /// Stop missing these nodes, unless they are up.
+    Forget { nodes: Vec<PeerId>, done: oneshot::Sender<()> },
     /// Leave the realm. Answered when the announcements are queued.
     Leave { done: oneshot::Sender<()> },
 }
@@ -77,7 +79,8 @@ pub(crate) struct Driver {
     /// The epochs of the members that were away when the last run ended, until they are told of their gap.
     untold: HashMap<PeerId, u64>,
     on_first_member: Option<FirstMember>,
-    freshness: Freshness,
+    /// Whether members have come or gone since the knowledge was last reviewed.
+    is_review_due: bool,
     absence: Absence,
     /// Gathered from one batch of the membership's events.
     overlooked: Overlooked,
@@ -108,7 +111,7 @@ impl Driver {
             data,
             away: HashMap::new(),
             on_first_member: Some(on_first_member),
-            freshness: Freshness::default(),
+            is_review_due: true,
             absence: Absence::new(),
             overlooked: Overlooked::default(),
             requests: JoinSet::new(),
@@ -167,6 +170,7 @@ impl Driver {
                 }
                 () = sleep_until(self.membership.next_deadline()) => self.membership.handle_timeout(Instant::now()),
                 _ = anchor_reviews.tick() => {
+                    self.away.values().for_each(|member| self.look_for_end_of(member));
                     turn += 1;
                     for peer in anchors::review(&self.context, turn) {
                         self.membership.greet(peer);
@@ -187,10 +191,14 @@ impl Driver {
 
     fn take_event(&mut self, event: overlay::Event) {
         let now = Instant::now();
+        if let overlay::Event::Message { from, .. } | overlay::Event::Request(overlay::Ask { from, .. }) = &event {
+            self.context.note(|knowledge| knowledge.heard(from, now));
+        }
+
         match event {
             overlay::Event::Connected { peer, direct } => {
                 self.membership.introduce(peer, now);
-                self.freshness.connected(now);
+                self.context.note(|knowledge| knowledge.connected(now));
                 if self.absence.has_returned() {
                     self.pubsub.report_gap(|_| true);
                 }
@@ -253,10 +261,30 @@ impl Driver {
             Command::Introduce(peer) => self.membership.introduce(peer, now),
             Command::ApplyFilter { expelled } => {
                 self.membership.apply_filter(now);
-                for peer in expelled.into_iter().filter(|peer| self.membership.member(peer).is_none()) {
-                    self.context.expected.lock().remove(&peer);
-                    self.discovery.set_unseen(peer, None);
+                self.perform();
+
+                let access = self.context.config.access.shared().load();
+                let missing: Vec<_> = self.context.knowledge().missing().map(|member| member.node).collect();
+                let revoked = missing.into_iter().filter(|peer| access.is_revoked(*peer));
+                for peer in expelled.into_iter().chain(revoked) {
+                    if self.membership.member(&peer).is_none() {
+                        self.remove(&peer);
+                    }
                 }
+            }
+            Command::Forget { nodes, done } => {
+                nodes.iter().for_each(|peer| self.membership.give_up_on(peer, now));
+                self.perform();
+
+                for peer in nodes {
+                    if self.context.members.get(&peer).is_none() {
+                        self.remove(&peer);
+                    }
+                }
+                self.review();
+                self.snapshot_failed();
+                self.context.members.watchers.send_replace(());
+                let _gave_up = done.send(());
             }
             Command::Leave { done } => {
                 // The goodbye must carry the latest tags.
@@ -308,7 +336,10 @@ impl Driver {
 
     fn take_response(&mut self, (from, id, answer): Response) {
         let outcome = match &answer {
-            Ok(bytes) => Ok(bytes.as_ref()),
+            Ok(bytes) => {
+                self.context.note(|knowledge| knowledge.heard(&from, Instant::now()));
+                Ok(bytes.as_ref())
+            }
             Err(error) => {
                 debug!(peer = %from.short(), %error, "no answer to a request");
                 Err(())
@@ -351,23 +382,58 @@ impl Driver {
         }
         std::mem::take(&mut self.overlooked).report(&self.pubsub);
 
-        let held = |peer: &PeerId| self.membership.member(peer).map_or(0, sinew_membership::Member::version);
-        let arrived = self.freshness.applied(held);
-        for peer in arrived {
-            self.untold.remove(&peer);
-            self.discovery.set_unseen(peer, None);
-        }
         for peer in self.membership.take_departed() {
-            self.context.expected.lock().remove(&peer);
-            self.discovery.set_unseen(peer, None);
+            self.remove(&peer);
+        }
+        if self.is_review_due {
+            self.review();
         }
 
-        let is_cut_off = self.freshness.has_missed_most(self.context.members.len(), Instant::now());
-        let is_learning = is_cut_off || self.freshness.lacks_state() || self.membership.is_learning();
-        self.context.is_learning.store(is_learning, Ordering::Release);
+        let held = |peer: &PeerId| self.membership.member(peer).map_or(0, sinew_membership::Member::version);
+        let requests = Requests {
+            is_learning: self.membership.is_learning(),
+            is_asking: !self.requests.is_empty(),
+            slowness: self.membership.slowness(),
+        };
+        self.discovery.knowledge().send_if_modified(|knowledge| {
+            let arrived = knowledge.applied(held, requests);
+            arrived.iter().for_each(|peer| _ = self.untold.remove(peer));
+            !arrived.is_empty()
+        });
+    }
 
-        let until = self.freshness.expected_until(!self.requests.is_empty(), self.membership.slowness());
-        *self.context.state_expected_until.lock() = until;
+    /// Lets the knowledge draw its conclusions, and passes them on to pub/sub and to the other members.
+    fn review(&mut self) {
+        self.is_review_due = false;
+        let now = Instant::now();
+        let probes = self.membership.probes();
+        let has_changed = self.discovery.knowledge().send_if_modified(|knowledge| knowledge.review(probes, now));
+
+        let knowledge = self.context.knowledge();
+        let (is_cut_off, lacks_half) = (knowledge.is_cut_off(), knowledge.lacks_half());
+        drop(knowledge);
+
+        self.pubsub.set_cut_off(is_cut_off);
+        self.context.set_trait(traits::CUT_OFF, lacks_half);
+        if is_cut_off {
+            self.absence.note_cut_off(now);
+        }
+        if has_changed {
+            self.context.conclusions.send_replace(());
+        }
+    }
+
+    /// The node is no member any more, and is not missing either.
+    fn remove(&mut self, peer: &PeerId) {
+        self.context.learn(|knowledge| knowledge.left(peer));
+        self.is_review_due = true;
+    }
+
+    fn look_for_end_of(&self, member: &Member) {
+        let may_see = self.context.knowledge().may_see_end_of(&member.peer);
+        if may_see && self.context.has_closed_socket(member) {
+            self.context.learn(|knowledge| knowledge.ended(&member.peer));
+        }
     }
 
     /// Tells the subscribers if this node has been away. A node without others has missed nothing in a suspend.
@@ -418,9 +484,13 @@ impl Driver {
 
     fn insert(&mut self, member: Arc<Member>) {
         self.context.overlay.member_up(member.peer, anchors::of(&member.record.load().info));
-        self.freshness.met(member.peer, member.record.load().version, Instant::now());
-        self.discovery.set_unseen(member.peer, Some(Unseen::Arriving));
-        self.context.is_learning.store(true, Ordering::Release);
+
+        let record = member.record.load();
+        let traits = traits::of(&record.info, self.context.socket_of(&member).is_some());
+        self.context.learn(|knowledge| knowledge.came_up(member.peer, traits, record.version, Instant::now()));
+        self.is_review_due = true;
+        drop(record);
+
         if let Some(notify) = self.on_first_member.take() {
             notify();
         }
@@ -458,26 +528,34 @@ impl Driver {
         })
     }
 
-    /// Gives up on a failed member.
+    /// The membership has given up on a failed member, or knows what has become of it.
     fn forget(&mut self, peer: PeerId) {
-        if let Some(member) = self.away.remove(&peer) {
-            if self.membership.member(&peer).is_some_and(|now| now.record().info.epoch != member.epoch) {
-                self.discovery.remote_restarted(peer, Instant::now() + RECONNECT_TIME);
-            }
-            self.end(member);
+        let Some(member) = self.away.remove(&peer) else { return };
+        let known = self.membership.member(&peer);
+
+        if known.is_some_and(|now| now.record().info.epoch != member.epoch) {
+            self.discovery.remote_restarted(peer, Instant::now() + RECONNECT_TIME);
         }
+
+        if known.is_some_and(sinew_membership::Member::has_left) {
+            self.remove(&peer);
+        } else {
+            // It may be on the other side of a long partition, and may say goodbye there.
+            let missing = self.context.knowledge().missing().map(|member| member.node).collect::<Vec<_>>();
+            let unknown: Vec<_> = missing.into_iter().filter(|peer| self.membership.member(peer).is_none()).collect();
+            self.membership.remember_former(unknown);
+        }
+        self.end(member);
     }
 
     /// Ends an incarnation. Messages that are queued for it are dropped and counted.
     fn end(&self, member: Arc<Member>) {
         self.report_farewell(member.peer);
-        self.context.expected.lock().remove(&member.peer);
-        self.discovery.set_unseen(member.peer, None);
         self.pubsub.remove_remote(&member.remote);
         self.context.tasks.spawn(async move { member.retire().await });
     }
 
-    fn updated(&self, record: Arc<Record>) {
+    fn updated(&mut self, record: Arc<Record>) {
         let peer = record.info.peer;
         let Some(member) = self.context.members.get(&peer) else { return };
         let before = member.record.swap(Arc::clone(&record));
@@ -486,6 +564,8 @@ impl Driver {
         }
         self.context.overlay.member_up(peer, anchors::of(&record.info));
         if before.info.data != record.info.data {
+            self.context.note(|knowledge| knowledge.updated(&peer, traits::of(&record.info, false)));
+            self.is_review_due = true;
             self.context.members.mark_changed(peer);
         }
     }
@@ -510,17 +590,7 @@ impl Driver {
         self.context.members.remove(&peer);
         member.gone.cancel();
         self.context.overlay.member_down(peer);
-        let is_known = self.freshness.gone(&peer);
-        if reason == Some(DownReason::Failed) {
-            let services = self.services_of(&peer).map(|(name, _)| name.to_owned()).collect();
-            let unknown_until = (!is_known).then(|| Instant::now() + UNKNOWN_TIME);
-            if let Some(until) = unknown_until {
-                self.freshness.missed(peer, until);
-            }
-            self.discovery.set_unseen(peer, Some(Unseen::Away { services, unknown_until }));
-        } else if reason == Some(DownReason::Restarted) {
-            self.discovery.remote_restarted(peer, Instant::now() + RECONNECT_TIME);
-        }
+        self.note_down(&member, reason);
         self.discovery.remote_gone(peer);
         self.context.metrics.peers.set(self.context.members.len() as i64);
         self.discovery.set_members(self.context.members.len());
@@ -531,15 +601,38 @@ impl Driver {
             self.end(member);
         }
 
-        if matches!(reason, Some(DownReason::Left | DownReason::Restarted)) && self.membership.is_cut_off() {
+        if matches!(reason, Some(DownReason::Left | DownReason::Restarted)) && self.context.knowledge().is_cut_off() {
             let departures = self.absence.count_departure();
             self.context.tags.send_modify(|tags| _ = tags.insert(DEPARTURES, departures));
         }
     }
 
+    /// Call it while discovery still has the member's services, so that they are never in neither place.
+    fn note_down(&mut self, member: &Member, reason: Option<DownReason>) {
+        let peer = member.peer;
+        self.is_review_due = true;
+
+        if reason == Some(DownReason::Failed) {
+            self.look_for_end_of(member);
+            let services = self.services_of(&peer).map(|(name, _)| name.to_owned()).collect();
+            return self.context.learn(|knowledge| knowledge.failed(peer, services, Instant::now()));
+        }
+
+        let has_restarted = reason == Some(DownReason::Restarted);
+        if has_restarted {
+            self.discovery.remote_restarted(peer, Instant::now() + RECONNECT_TIME);
+        }
+
+        // The new incarnation takes the place of the old one, so that no result is complete in between.
+        if !(has_restarted && self.membership.member(&peer).is_some_and(sinew_membership::Member::is_up)) {
+            self.remove(&peer);
+        }
+    }
+
     fn changed(&mut self, peer: PeerId, key: Key, value: Option<Value>, version: u64) {
         let Some(member) = self.context.members.get(&peer) else { return };
-        self.freshness.changed(&peer, Instant::now());
+        self.context.note(|knowledge| knowledge.changed(&peer, Instant::now()));
+        let late_after = self.context.knowledge().late_after(&peer, Instant::now());
 
         match (key, value) {
             (Key::Interest(text), value) => {
@@ -550,7 +643,7 @@ impl Driver {
                     _ => None,
                 };
                 if let Some(interest) = &interest
-                    && let Some(delay) = self.freshness.late_after(&peer, Instant::now())
+                    && let Some(delay) = late_after
                 {
                     self.overlooked.add(&self.pubsub, &member.remote, &pattern, interest, delay);
                 }
@@ -581,7 +674,7 @@ impl Driver {
                 }
                 let suspect = suspects.contains(&member.peer);
                 if suspect {
-                    self.freshness.suspected(member.peer, self.last_snapshot);
+                    self.context.note(|knowledge| knowledge.suspected(&member.peer, self.last_snapshot));
                 }
                 if suspect && !member.suspect.swap(suspect, Ordering::Relaxed) {
                     self.context.overlay.doubt(member.peer);
@@ -589,11 +682,7 @@ impl Driver {
                 member.suspect.store(suspect, Ordering::Relaxed);
             }
             self.suspects = suspects;
-            let is_cut_off = self.membership.is_cut_off();
-            self.pubsub.set_cut_off(is_cut_off);
-            if is_cut_off {
-                self.absence.note_cut_off(self.last_snapshot);
-            }
+            self.review();
             self.snapshot_failed();
         }
     }

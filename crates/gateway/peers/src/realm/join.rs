@@ -1,26 +1,22 @@
 //! The start of a node that expects others: it follows the node's [`Standing`], and lets clients wait meanwhile.
 
-use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use sinew_pubsub::PubSub;
-use sinew_services::find::{Discovery, Unseen};
-use sinew_wire::{Features, PeerId};
+use sinew_membership::knowledge::{Outlook, Standing, UNKNOWN_TIME};
+use sinew_pubsub::{PubSub, RealmInterest};
+use sinew_wire::Features;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until, timeout};
 use tracing::info;
 
-use crate::realm::config::UNKNOWN_TIME;
 use crate::realm::context::Context;
 use crate::realm::driver::{Command, FirstMember};
 use crate::realm::member::Member;
 use crate::realm::reach::{LocalMembers, expects_realm, found_nearby, has_reached_realm};
 use crate::realm::search::Search;
-use crate::realm::standing::{Facts, Standing};
 use crate::realm::tags;
 
 /// After this time a node serves all clients, with the nodes that it has found.
@@ -54,7 +50,6 @@ const LONG_PAUSE: Duration = Duration::from_millis(200);
 pub(crate) struct Join {
     /// Holds the time at which the search began, and closes when clients need not wait.
     waiting: watch::Receiver<Option<Instant>>,
-    standing: watch::Receiver<Standing>,
     /// Gone once the standing is final.
     follower: Weak<Follower>,
 }
@@ -63,8 +58,6 @@ pub(crate) struct Join {
 struct Follower {
     context: Arc<Context>,
     pubsub: PubSub,
-    discovery: Discovery,
-    standing: watch::Sender<Standing>,
     /// The task that asks a member about the unreachable nodes, once it has been started.
     briefing: OnceLock<JoinHandle<()>>,
     /// Locked from reading the facts until the standing is set, because the membership task sets it too.
@@ -79,33 +72,18 @@ struct Findings {
 
 impl Join {
     /// Call it before the membership starts.
-    pub(crate) fn start(
-        context: &Arc<Context>,
-        (pubsub, discovery): (PubSub, Discovery),
-        commands: mpsc::Sender<Command>,
-    ) -> Self {
-        for former in context.config.remembered.iter().filter(|former| former.peer != context.peer) {
-            // A restart must not make this node give up on a member sooner than the others do.
-            let patience = if former.gone { UNKNOWN_TIME } else { context.config.membership.forget_down };
-            if let Some(left) = patience.checked_sub(former.age) {
-                let unknown_until = Some(Instant::now() + left);
-                discovery.set_unseen(former.peer, Some(Unseen::Away { services: BTreeSet::new(), unknown_until }));
-                context.expected.lock().insert(former.peer);
-            }
-        }
+    pub(crate) fn start(context: &Arc<Context>, pubsub: PubSub, commands: mpsc::Sender<Command>) -> Self {
+        pubsub.set_realm_interest(interest(context.knowledge().standing()));
 
         let (progress, waiting) = watch::channel(None);
         let search = if context.config.uses_mdns { Search::First(context.started) } else { Search::Over };
         let follower = Arc::new(Follower {
             context: Arc::clone(context),
             pubsub,
-            discovery,
-            standing: watch::Sender::new(Standing::Met),
             briefing: OnceLock::new(),
             findings: Mutex::new(Findings { search, local: LocalMembers::default() }),
         });
-        let join = Self { waiting, standing: follower.standing.subscribe(), follower: Arc::downgrade(&follower) };
-        follower.set(Standing::Searching);
+        let join = Self { waiting, follower: Arc::downgrade(&follower) };
 
         context.tasks.spawn(context.stop.clone().run_until_cancelled_owned(follower.run(commands, progress)));
         join
@@ -119,10 +97,6 @@ impl Join {
                 follower.resume();
             }
         })
-    }
-
-    pub(crate) fn standing(&self) -> Standing {
-        *self.standing.borrow()
     }
 
     /// Waits until the node has joined, or has searched for `limit`.
@@ -141,8 +115,9 @@ impl Join {
 
     /// Whether the node has not met its realm yet, but is in contact with it.
     pub(crate) fn is_under_way(&self, context: &Context) -> bool {
-        match self.standing() {
-            Standing::Searching => {
+        let standing = context.knowledge().standing();
+        match standing {
+            Standing::Searching | Standing::Rejoining => {
                 let age = context.started.elapsed();
                 let has_answer = context.config.access.is_answered();
                 is_greeting(context)
@@ -175,8 +150,7 @@ async fn wait_while(condition: impl Fn() -> bool) {
 
 /// A message that is published before this returns would miss subscribers that can be reached.
 async fn catch_up(context: &Context) {
-    let is_expected = || context.state_expected_until.lock().is_some_and(|until| Instant::now() < until);
-    wait_while(is_expected).await;
+    wait_while(|| context.knowledge().expects_state(Instant::now())).await;
 }
 
 impl Follower {
@@ -201,15 +175,15 @@ impl Follower {
 
         // A node that has found nobody by multicast DNS works alone, but its realm may still turn up.
         if context.config.uses_mdns && self.briefing.get().is_none() {
-            let mut standing = self.standing.subscribe();
-            _ = standing.wait_for(|standing| *standing != Standing::Met).await;
+            let mut knowledge = context.discovery.knowledge().subscribe();
+            _ = knowledge.wait_for(|knowledge| knowledge.standing() != Standing::Met).await;
             self.follow_until_met(begun).await;
         }
     }
 
     async fn follow_until_met(&self, begun: Instant) {
         let mut members = self.context.members.watchers.subscribe();
-        let mut standing = *self.standing.borrow();
+        let mut standing = self.standing();
         let mut since = Instant::now();
         while standing != Standing::Met {
             let pause = if standing == Standing::CatchingUp { pause(since) } else { LONG_PAUSE };
@@ -233,12 +207,12 @@ impl Follower {
     async fn meet(&self, commands: mpsc::Sender<Command>) {
         let context = &*self.context;
         let lacks_former_members = || {
-            let expected = context.expected.lock().len();
+            let expected = context.knowledge().awaited();
             context.members.len() < expected.max(usize::from(!context.config.remembered.is_empty()))
         };
         let is_meeting = || {
             let is_past_introductions = self.briefing.get().is_some();
-            let standing = *self.standing.borrow();
+            let standing = self.standing();
             standing == Standing::Searching || (standing == Standing::CatchingUp && !is_past_introductions)
         };
         wait_while(|| is_meeting() || lacks_former_members()).await;
@@ -251,7 +225,7 @@ impl Follower {
         let _stopped = commands.send(Command::Settle { limit: JOIN_TIMEOUT, answer }).await;
         let _stopped = settled.await;
 
-        wait_while(|| *self.standing.borrow() == Standing::CatchingUp).await;
+        wait_while(|| self.standing() == Standing::CatchingUp).await;
     }
 
     /// Returns when clients have waited long enough.
@@ -271,6 +245,10 @@ impl Follower {
         let _endless = timeout(CATCH_UP_TIMEOUT, catch_up(context)).await;
     }
 
+    fn standing(&self) -> Standing {
+        self.context.knowledge().standing()
+    }
+
     fn is_searching_nearby(&self) -> bool {
         self.findings.lock().search != Search::Over
     }
@@ -278,7 +256,7 @@ impl Follower {
     /// The first member of a node that has searched in vain brings other members, which the node has yet to learn.
     fn resume(&self) {
         let mut findings = self.findings.lock();
-        let is_alone = *self.standing.borrow() == Standing::Met;
+        let is_alone = matches!(self.standing(), Standing::Met | Standing::Rejoining);
 
         if self.context.config.uses_mdns && is_alone {
             findings.search = Search::Late(Instant::now());
@@ -288,12 +266,17 @@ impl Follower {
 
     fn review(&self, begun: Instant) -> Standing {
         let mut findings = self.findings.lock();
-        let mut facts = facts(&self.context, &mut findings, begun);
-        if facts.has_members && Standing::of(facts) == Standing::Met {
-            facts.is_learning = !self.briefing.get_or_init(|| self.ask_about_absent_nodes()).is_finished();
+        let outlook = outlook(&self.context, &mut findings, begun);
+        let judge = |outlook| self.context.knowledge().judge(outlook, Instant::now());
+
+        // Counted first, so that a member that comes in between is judged too.
+        let has_members = self.context.members.len() > 0;
+        let mut standing = judge(outlook);
+        if has_members && standing == Standing::Met {
+            let awaits_report = !self.briefing.get_or_init(|| self.ask_about_absent_nodes()).is_finished();
+            standing = judge(Outlook { awaits_report, ..outlook });
         }
 
-        let standing = Standing::of(facts);
         self.set(standing);
         standing
     }
@@ -301,7 +284,6 @@ impl Follower {
     /// The connected member that has been running longest has seen the most.
     fn ask_about_absent_nodes(&self) -> JoinHandle<()> {
         let context = Arc::clone(&self.context);
-        let discovery = self.discovery.clone();
         let asking = async move {
             let peers = context.overlay.peers();
             let connected = peers.iter().filter_map(|peer| context.members.get(&peer.peer));
@@ -309,8 +291,7 @@ impl Follower {
                 |member: &Arc<Member>| Features(member.record.load().info.features).contains(Features::RELEASE_0_1_5);
 
             if let Some(oldest) = connected.filter(can_answer).min_by_key(|member| member.epoch) {
-                let is_up = |peer: &PeerId| context.members.get(peer).is_some();
-                discovery.learn_absent(oldest.peer, context.config.membership.forget_down, is_up).await;
+                context.discovery.learn_absent(oldest.peer).await;
             }
         };
 
@@ -319,10 +300,9 @@ impl Follower {
     }
 
     fn set(&self, standing: Standing) {
-        if *self.standing.borrow() != standing {
-            self.pubsub.set_realm_interest(standing.interest());
-            self.discovery.set_unseen(self.context.peer, standing.unseen());
-            self.standing.send_replace(standing);
+        if self.standing() != standing {
+            self.pubsub.set_realm_interest(interest(standing));
+            self.context.learn(|knowledge| knowledge.set_standing(standing));
         }
 
         if standing == Standing::Met {
@@ -331,8 +311,17 @@ impl Follower {
     }
 }
 
+/// What the standing means for the reports of publishers.
+const fn interest(standing: Standing) -> RealmInterest {
+    match standing {
+        Standing::Searching | Standing::Rejoining | Standing::MayBeCutOff(_) => RealmInterest::Unknown,
+        Standing::CatchingUp => RealmInterest::Arriving,
+        Standing::Met => RealmInterest::Known,
+    }
+}
+
 /// Reads each fact before the facts that it may turn into, so that no change slips through between two readings.
-fn facts(context: &Context, findings: &mut Findings, begun: Instant) -> Facts {
+fn outlook(context: &Context, findings: &mut Findings, begun: Instant) -> Outlook {
     if findings.search != Search::Over {
         findings.search = findings.search.after(found_nearby(context), Instant::now());
     }
@@ -342,13 +331,12 @@ fn facts(context: &Context, findings: &mut Findings, begun: Instant) -> Facts {
     let awaits_local_node = awaits_local_node(context);
     let lacks_realm = expects_realm(context) && !has_reached_realm(context, &mut findings.local);
     let has_members = context.members.len() > 0;
-    let is_learning = context.is_learning.load(Ordering::Acquire);
 
     // A program on this host may be stopped, or may have no right to join. The members speak for it then.
     let lacks_local_node = awaits_local_node && (!has_members || context.started.elapsed() < LOCAL_JOIN_TIMEOUT);
     let lacks_nearby_node = lacks_local_node || findings.search != Search::Over;
     let doubt_until = (has_silent_hosts && Instant::now() < doubt_until).then_some(doubt_until);
-    Facts { lacks_realm, lacks_nearby_node, has_members, is_learning, doubt_until }
+    Outlook { lacks_realm, lacks_nearby_node, awaits_report: false, doubt_until }
 }
 
 fn awaits_local_node(context: &Context) -> bool {

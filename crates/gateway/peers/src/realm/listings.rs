@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use sinew_connection::Outgoing;
 use sinew_overlay::RequestError;
-use sinew_services::find::{Discovery, Network};
+use sinew_services::find::Network;
 use sinew_wire::{Features, MeshControl, PeerId};
 use tokio::time::{sleep, timeout};
 
@@ -26,15 +26,13 @@ const LINK_FIRST: Duration = Duration::from_secs(3);
 struct Links(Weak<Context>);
 
 /// Call it before the first link is opened.
-pub(crate) fn connect(context: &Arc<Context>, discovery: &Discovery) {
-    context.discovery.get_or_init(|| discovery.clone());
-    discovery.use_links(Arc::new(Links(Arc::downgrade(context))));
+pub(crate) fn connect(context: &Arc<Context>) {
+    context.discovery.use_links(Arc::new(Links(Arc::downgrade(context))));
 }
 
 /// Answers a member's question, or refuses it if the member is not reading its earlier answers.
 pub(crate) fn answer(context: &Context, link: &Outgoing, id: u64, question: &[u8]) {
-    let discovery = context.discovery.get().filter(|_| link.has_room());
-    let answer = discovery.and_then(|discovery| discovery.answer_lookup(question));
+    let answer = link.has_room().then(|| context.discovery.answer_lookup(question)).flatten();
     let body = answer.filter(|body| body.len() <= MeshControl::MAX_BODY).unwrap_or_default();
     link.mesh_control(&MeshControl::Answer { id, body: body.into() });
 }

@@ -129,6 +129,8 @@ impl Membership {
                 self.apply_detector(now);
                 self.rumours.add(id.peer, Some(from));
                 self.schedule_flush(now);
+            } else if self.former.remove(&id.peer) {
+                self.departed.push(id.peer);
             }
             return;
         };

@@ -127,8 +127,14 @@ impl Member {
         self.direct
     }
 
-    pub(super) fn is_up(&self) -> bool {
+    /// Whether it is up.
+    pub fn is_up(&self) -> bool {
         self.status == Status::Up
+    }
+
+    /// Whether it has said goodbye.
+    pub fn has_left(&self) -> bool {
+        self.record.left
     }
 
     /// A signed goodbye outweighs a verdict, whichever came first.

@@ -35,6 +35,7 @@ use self::own::LocalNode;
 use self::pending::{Join, PendingRequest, Purpose, Rumours, Schedule, Settle};
 use self::table::MemberTable;
 use crate::detector::Detector;
+use crate::knowledge::Probes;
 use crate::wire::{self, Blob, Holds, Message, Note};
 use crate::{
     Counters, DownReason, Event, Key, MAX_MESSAGE, MembershipConfig, NodeInfo, Output, RecordFilter, Refused, Signer,
@@ -62,7 +63,7 @@ pub struct Membership {
     joins: BTreeMap<PeerId, Join>,
     /// Whether a member has answered a comparison. A node that has only been contacted knows just that one member.
     has_compared: bool,
-    /// Members of an earlier run. The caller bounds their number.
+    /// Lost members that are not in the table. The caller bounds their number.
     former: BTreeSet<PeerId>,
     /// Those of them that have left.
     departed: Vec<PeerId>,
@@ -161,9 +162,18 @@ impl Membership {
             || self.requests.values().any(|request| is_about_members(&request.purpose))
     }
 
-    /// Watches for news that these members of an earlier run have left. See [`Self::take_departed`].
+    /// Watches for news that these members, of an earlier run or lost long ago, have left. Replaces the previous list.
+    /// See [`Self::take_departed`].
     pub fn remember_former(&mut self, former: impl IntoIterator<Item = PeerId>) {
-        self.former.extend(former);
+        self.former = former.into_iter().collect();
+    }
+
+    /// Gives up on a failed member now. It is still tried now and then, in case it is only cut off.
+    pub fn give_up_on(&mut self, peer: &PeerId, now: Instant) {
+        if let Some(id) = self.table.get(peer).filter(|member| member.has_failed()).map(Member::identity) {
+            self.give_up(id, now);
+            self.finish(now);
+        }
     }
 
     /// The former members that the others have seen leave, each once.
@@ -346,12 +356,9 @@ impl Membership {
         self.detector.suspects()
     }
 
-    /// Whether this node has lost contact with half of the realm, or with most of its four neighbours.
-    pub fn is_cut_off(&self) -> bool {
-        let silent = self.detector.silent();
-        let failed = self.failed().count();
-        let nodes = self.table.up_len() + failed + 1;
-        2 * (silent + failed) >= nodes || (self.detector.is_large() && silent >= 3)
+    /// What this node's own probes show now.
+    pub fn probes(&self) -> Probes {
+        Probes { silent: self.detector.silent(), is_large: self.detector.is_large() }
     }
 
     /// Failed members whose state is still kept ([`MembershipConfig::forget_down`]). [`Member::since`] is the time

@@ -9,36 +9,42 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_connection::clock;
+use sinew_membership::knowledge::AbsentMember;
 use sinew_wire::PeerId;
 use tracing::debug;
 
 use crate::find::fetch::request_with_retry;
 use crate::find::protocol::{Absent, Answer, MAX_ABSENT, MAX_ANSWER, Question};
 use crate::find::state::DiscoveryState;
-use crate::find::view::Unseen;
 
 /// How long a near member may take to answer.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
+
+/// Stands among the services of a node that may have got clients with any name. No service can have this name.
+const ANY_NAME: &str = "$any";
 
 impl DiscoveryState {
     /// The answer to [`Question::Absent`], or with `wants_all` to [`Question::AllAbsent`].
     pub(crate) fn absent_nodes(&self, wants_all: bool, now: Instant) -> Bytes {
         let mut room = MAX_ANSWER / 2;
-        let view = self.view.borrow();
 
-        let entry = |(node, services, age): (PeerId, Option<&BTreeSet<String>>, Duration)| {
+        let entry = |AbsentMember { node, mut services, may_have_any_name, age }| {
+            if let Some(names) = services.as_mut().filter(|_| wants_all && may_have_any_name) {
+                names.insert(ANY_NAME.to_owned());
+            }
+
             // A node whose names do not fit counts for every service.
             let names = services.filter(|names| {
                 let left = room.checked_sub(names.iter().map(|name| name.len() + 8).sum());
                 room = left.unwrap_or(room);
                 left.is_some()
             });
-            Absent { node, services: names.cloned(), age_ms: u32::try_from(age.as_millis()).unwrap_or(u32::MAX) }
+            Absent { node, services: names, age_ms: u32::try_from(age.as_millis()).unwrap_or(u32::MAX) }
         };
 
         // The nodes without services must not crowd out the others.
-        let (without_services, mut absent): (Vec<_>, Vec<_>) =
-            view.absent(now).partition(|(_, services, _)| services.is_some_and(BTreeSet::is_empty));
+        let has_none = |absent: &AbsentMember| absent.services.as_ref().is_some_and(BTreeSet::is_empty);
+        let (without_services, mut absent): (Vec<_>, Vec<_>) = self.knowledge.borrow().absent(now).partition(has_none);
         if wants_all {
             absent.extend(without_services);
         }
@@ -47,7 +53,7 @@ impl DiscoveryState {
     }
 
     /// See [`crate::find::Discovery::learn_absent`].
-    pub(crate) async fn learn_absent(&self, member: PeerId, forget_time: Duration, is_up: impl Fn(&PeerId) -> bool) {
+    pub(crate) async fn learn_absent(&self, member: PeerId) {
         let Some(network) = self.network.as_deref() else { return };
         let limit = self.patience(ANSWER_TIME, &[member]);
         let is_recent = self.links.get().is_some_and(|links| links.gossips_changes(&member));
@@ -58,12 +64,11 @@ impl DiscoveryState {
         let Ok(absent) = Answer::decode_absent(&answer) else { return self.counts.answers_refused.inc() };
 
         let now = clock::now();
-        self.view.send_modify(|view| {
-            for Absent { node, services, age_ms } in absent {
+        self.knowledge.send_modify(|knowledge| {
+            for Absent { node, mut services, age_ms } in absent {
+                let may_have_any_name = services.as_mut().is_none_or(|names| names.remove(ANY_NAME));
                 let age = Duration::from_millis(age_ms.into());
-                if node != self.node && !is_up(&node) && age < forget_time {
-                    view.set_unless_known(node, Unseen::Reported { services, age, until: now + (forget_time - age) });
-                }
+                knowledge.reported(AbsentMember { node, services, may_have_any_name, age }, now);
             }
         });
     }

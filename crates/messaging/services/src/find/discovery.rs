@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use sinew_access::{Permit, Verb};
 use sinew_connection::clock;
+use sinew_membership::knowledge::Knowledge;
 use sinew_observe::{Metrics, Pulse};
 use sinew_overlay::{Ask, Overlay};
 use sinew_wire::find::FoundRows;
@@ -28,7 +29,6 @@ use crate::find::provider::{Providers, ProvidersError, Scope};
 use crate::find::refusal::refusal_of;
 use crate::find::state::DiscoveryState;
 use crate::find::stats::Stats;
-use crate::find::view::Unseen;
 use crate::find::watch::{Watch, check_prefix};
 use crate::find::watchers::Watcher;
 use crate::leases::{LeaseId, NoSuchLease, Offer, Owner, check_name};
@@ -509,15 +509,15 @@ impl Discovery {
         self.shared().forget_node(node);
     }
 
-    /// Records why the directory may lack services of a node, or with `None` that it lacks none.
-    pub fn set_unseen(&self, node: PeerId, why: Option<Unseen>) {
-        self.shared().view.send_modify(|view| view.set(node, why));
+    /// What this node knows of the members, and so what the directory may lack. The mesh adds the facts.
+    pub fn knowledge(&self) -> &watch::Sender<Knowledge> {
+        &self.shared().knowledge
     }
 
     /// Asks a member which nodes are unreachable. Those that are not up here count as [unseen](Self::unseen) for the
-    /// services that they had, until they return, or until `forget_time` after their failure.
-    pub async fn learn_absent(&self, member: PeerId, forget_time: Duration, is_up: impl Fn(&PeerId) -> bool) {
-        self.shared().learn_absent(member, forget_time, is_up).await;
+    /// services that they had, until they return, or until the member gives up on them.
+    pub async fn learn_absent(&self, member: PeerId) {
+        self.shared().learn_absent(member).await;
     }
 
     /// A node has restarted without a drain. It counts as [unseen](Self::unseen) for its former services until then.
@@ -529,17 +529,17 @@ impl Discovery {
         let services = own.flat_map(|(_, names)| names).map(|name| name.to_string()).collect();
         drop(state);
 
-        shared.view.send_modify(|view| view.restart(node, services, until, clock::now()));
+        shared.knowledge.send_modify(|knowledge| knowledge.restarted(node, services, until, clock::now()));
     }
 
     /// The nodes that may have instances of this service which the directory lacks.
     pub fn unseen(&self, name: &str) -> Vec<PeerId> {
-        self.shared().view.borrow().unseen(Some(name), clock::now())
+        self.shared().knowledge.borrow().unseen(name, clock::now())
     }
 
-    /// The nodes whose services are [on their way](Unseen::Arriving). A node that is catching up names itself.
+    /// The nodes whose services are on their way. A node that is catching up names itself.
     pub fn arriving(&self) -> Vec<PeerId> {
-        self.shared().view.borrow().arriving()
+        self.shared().knowledge.borrow().arriving()
     }
 
     /// The current gauges and counters.

@@ -49,7 +49,7 @@ impl DiscoveryState {
     pub(crate) async fn lookup(self: &Arc<Self>, name: &str, deadline: Duration) -> LookupReport {
         let limit = if deadline.is_zero() { self.config.lookup_timeout } else { deadline.min(MAX_DEADLINE) };
         let until = time::Instant::now() + limit;
-        let mut view = self.view.subscribe();
+        let mut knowledge = self.knowledge.subscribe();
         let mut lookup =
             Lookup { shared: self, name, since: clock::now(), expected: HashSet::new(), is_learning: true };
 
@@ -60,7 +60,7 @@ impl DiscoveryState {
         while reading.may_improve && time::Instant::now() < until {
             tokio::select! {
                 _ = reading.changes.changed() => {}
-                _ = view.changed() => {}
+                _ = knowledge.changed() => {}
                 () = sleep_until(until.min(time::Instant::now() + RETRY_PAUSE)) => {}
             }
             reading = lookup.read();
@@ -77,12 +77,12 @@ impl Lookup<'_> {
         let mut state = shared.state.lock();
         let (table, located) = shared.locate(&mut state, name, is_local, since);
 
-        // A node that fails or returns is always in the table or in the view, so both are read under the lock.
-        let view = shared.view.borrow();
-        let unreachable = view.unreachable(Some(name), clock::now());
-        let is_joining = view.is_joining();
-        let mut silent = view.arriving();
-        drop(view);
+        // A node that fails or returns is always in the table or in the knowledge, so both are read under the lock.
+        let knowledge = shared.knowledge.borrow();
+        let unreachable = knowledge.unreachable(Some(name), clock::now());
+        let is_joining = knowledge.is_joining();
+        let mut silent = knowledge.arriving();
+        drop(knowledge);
 
         if std::mem::replace(&mut self.is_learning, is_joining) {
             self.expected.extend(table.rows.keys().chain(&silent).chain(&unreachable));

@@ -19,7 +19,8 @@
 //! still on their way. Each node publishes at most [`DiscoveryConfig::dht_names`] names there, and is asked directly if
 //! it has more. [`DiscoveryConfig`] lists all other limits.
 //!
-//! Locks are held briefly and never across an await. The state is locked before a watcher and before the view.
+//! Locks are held briefly and never across an await. The state is locked before a watcher and before the knowledge of
+//! the realm.
 
 mod absent;
 mod answer;
@@ -48,7 +49,6 @@ mod shortlist;
 mod state;
 mod stats;
 mod table;
-mod view;
 mod watch;
 mod watchers;
 
@@ -62,5 +62,4 @@ pub use presence::PresenceView;
 pub(crate) use provider::Scope;
 pub use provider::{Provider, Providers, ProvidersError};
 pub use stats::Stats;
-pub use view::Unseen;
 pub use watch::{Watch, Watched};

@@ -13,6 +13,7 @@ use hashbrown::{HashMap, HashSet};
 use sinew_access::{Permit, Verb};
 use sinew_connection::{clock, sleep_until};
 use sinew_core::Progress;
+use sinew_membership::knowledge::Knowledge;
 use sinew_wire::PeerId;
 use sinew_wire::view::{Presence, ViewEvent};
 use tokio::sync::watch;
@@ -20,7 +21,6 @@ use tokio::sync::watch;
 use crate::find::fetch::RETRY_PAUSE;
 use crate::find::roster::{Listed, Roster};
 use crate::find::state::DiscoveryState;
-use crate::find::view::View;
 use crate::find::watch::check_prefix;
 use crate::find::watchers::Watcher;
 
@@ -75,7 +75,9 @@ pub struct PresenceView {
     generation: u64,
     by_name: bool,
     opened: Instant,
-    unseen: watch::Receiver<View>,
+    unseen: watch::Receiver<Knowledge>,
+    /// The [`Knowledge::arrivals`] when the names were last read.
+    arrivals: u64,
     /// `Some` during the first list, with the last name read so far.
     listing: Option<Option<Arc<str>>>,
     /// Set while the names of the first list, or those of a node that has come, may still be unread.
@@ -99,7 +101,8 @@ impl PresenceView {
     pub(crate) fn new(shared: Arc<DiscoveryState>, permit: Permit, watch: (u64, Arc<Watcher>), by_name: bool) -> Self {
         let (number, watcher) = watch;
         Self {
-            unseen: shared.view.subscribe(),
+            unseen: shared.knowledge.subscribe(),
+            arrivals: 0,
             generation: permit.generation(),
             shared,
             watcher,
@@ -148,8 +151,11 @@ impl PresenceView {
         }
 
         // Read before the names, because a node's names are added before it stops arriving.
-        let is_arriving = !self.unseen.borrow_and_update().arriving().is_empty();
-        self.is_catching_up |= is_arriving;
+        let knowledge = self.unseen.borrow_and_update();
+        let is_arriving = !knowledge.arriving().is_empty();
+        let has_new_member = std::mem::replace(&mut self.arrivals, knowledge.arrivals()) != self.arrivals;
+        drop(knowledge);
+        self.is_catching_up |= is_arriving || has_new_member;
 
         for name in self.names_due(now) {
             self.read(&name, &mut events);
@@ -240,7 +246,7 @@ impl PresenceView {
         let is_directory_whole = self.shared.state.lock().coverage.is_whole();
         let is_visible = |name: &str| name.starts_with(&*self.watcher.prefix) && self.permit.may(Verb::Call, name);
         let unseen = self.unseen.borrow();
-        if unseen.is_joining() {
+        if unseen.is_joining() || unseen.arrivals() != self.arrivals {
             Progress::Waiting
         } else if !is_directory_whole
             || self.is_cut

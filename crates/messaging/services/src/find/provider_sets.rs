@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
+use sinew_membership::knowledge::Standing;
 use sinew_wire::{PeerId, ProviderHealth};
 use tokio::sync::watch;
 use tokio::time::{self, sleep_until};
@@ -12,7 +13,6 @@ use crate::find::provider::{Provider, Providers, ProvidersError, Scope};
 use crate::find::refusal::refusal_of;
 use crate::find::state::DiscoveryState;
 use crate::find::table::{Origin, Row, Table};
-use crate::find::view::Unseen;
 use crate::leases::{Instance, check_name};
 
 /// Maximum instances of this node, and of each other node, in one set.
@@ -51,12 +51,12 @@ impl DiscoveryState {
         let limit = if deadline.is_zero() { self.config.lookup_timeout } else { deadline };
         let since = clock::now();
         let begun = time::Instant::now();
-        let mut view = self.view.subscribe();
+        let mut knowledge = self.knowledge.subscribe();
 
         loop {
             // Read before the table, to which a member's services are added before it stops arriving.
-            let is_arriving = view.borrow_and_update().has(&Unseen::Arriving) && begun.elapsed() < ARRIVAL_TIMEOUT;
-            let is_catching_up = view.borrow().has(&Unseen::CatchingUp);
+            let is_arriving = knowledge.borrow_and_update().has_arriving_members() && begun.elapsed() < ARRIVAL_TIMEOUT;
+            let is_catching_up = knowledge.borrow().standing() == Standing::CatchingUp;
             let mut reading = self.read_providers(name, scope, since);
 
             let awaits_members =
@@ -67,7 +67,7 @@ impl DiscoveryState {
 
             tokio::select! {
                 _ = reading.changes.changed() => {}
-                _ = view.changed() => {}
+                _ = knowledge.changed() => {}
                 () = sleep_until(begun + limit.min(begun.elapsed() + REVIEW_INTERVAL)) => {}
             }
         }
@@ -169,7 +169,7 @@ impl DiscoveryState {
             self.returning.insert(name.into(), clock::now() + self.config.return_time);
         }
 
-        if self.view.borrow().is_joining() { ProvidersError::NoPeers } else { ProvidersError::NotFound }
+        if self.knowledge.borrow().is_joining() { ProvidersError::NoPeers } else { ProvidersError::NotFound }
     }
 
     /// The local providers, followed by those in the table. An expired listing stays in use while it is refreshed.

@@ -72,9 +72,9 @@ impl DiscoveryState {
             if wait.is_zero() { begun + DEFAULT_WAIT } else { Instant::now() + wait.min(self.config.fetch_timeout) };
 
         // The members that are known already keep half of the time for their answers.
-        let arriving = self.view.borrow().arriving();
-        let mut view = self.view.subscribe();
-        let arrived = view.wait_for(|view| view.arriving().iter().all(|node| !arriving.contains(node)));
+        let arriving = self.knowledge.borrow().arriving();
+        let mut knowledge = self.knowledge.subscribe();
+        let arrived = knowledge.wait_for(|knowledge| knowledge.arriving().iter().all(|node| !arriving.contains(node)));
         let _is_late = timeout(until.saturating_duration_since(Instant::now()) / 2, arrived).await.is_err();
 
         let (question, sources) = (Question::new(text), self.sources(searchable, &arriving));
@@ -92,10 +92,10 @@ impl DiscoveryState {
     /// `awaited` are the members whose services were on their way when the search began.
     fn sources(&self, searchable: &[PeerId], awaited: &[PeerId]) -> Sources {
         let mut sources = Sources::default();
-        let view = self.view.borrow();
-        sources.skipped.extend(view.unreachable(None, Instant::now().into_std()));
-        sources.skipped.extend(view.arriving().into_iter().filter(|node| awaited.contains(node)));
-        drop(view);
+        let knowledge = self.knowledge.borrow();
+        sources.skipped.extend(knowledge.unreachable(None, Instant::now().into_std()));
+        sources.skipped.extend(knowledge.arriving().into_iter().filter(|node| awaited.contains(node)));
+        drop(knowledge);
 
         let state = self.state.lock();
         for (node, names) in state.directory.by_node() {
@@ -197,7 +197,7 @@ impl RunningSearch<'_> {
 
     /// A node that has said goodbye has no services any more. One that has failed may still have them.
     fn unless_drained(&self, node: PeerId) -> Result<(), PeerId> {
-        let unreachable = self.shared.view.borrow().unreachable(None, Instant::now().into_std());
+        let unreachable = self.shared.knowledge.borrow().unreachable(None, Instant::now().into_std());
         if unreachable.contains(&node) { Err(node) } else { Ok(()) }
     }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use sinew_connection::clock;
+use sinew_membership::knowledge::Knowledge;
 use sinew_observe::{CacheCounters, Metrics};
 use sinew_overlay::Overlay;
 use sinew_wire::{PeerId, ServiceInstance};
@@ -19,7 +20,6 @@ use crate::find::departures::Departures;
 use crate::find::dht::DhtNames;
 use crate::find::directory::Directory;
 use crate::find::network::Network;
-use crate::find::view::View;
 use crate::find::watchers::Watchers;
 use crate::leases::{ChangeSet, Ended, Registry, Snapshot};
 
@@ -49,7 +49,8 @@ pub(crate) struct DiscoveryState {
     pub(crate) network: Option<Arc<dyn Network>>,
     /// Takes the place of `network` for the listings of members.
     pub(crate) links: OnceLock<Arc<dyn Network>>,
-    pub(crate) view: watch::Sender<View>,
+    /// The mesh keeps it up to date.
+    pub(crate) knowledge: watch::Sender<Knowledge>,
     pub(crate) metrics: Metrics,
     pub(crate) cached: CacheCounters,
     pub(crate) counts: Counts,
@@ -162,7 +163,7 @@ impl DiscoveryState {
             turn: AtomicUsize::new(0),
             network: overlay.clone().map(|overlay| Arc::new(overlay) as _),
             links: OnceLock::new(),
-            view: watch::Sender::default(),
+            knowledge: watch::Sender::new(Knowledge::new(node)),
             config,
             node,
             overlay,

@@ -49,11 +49,11 @@ impl Setup {
         let metrics = Metrics::new(&mut Registry::default());
         let budget = Arc::new(Budget::new(1 << 20));
         let (discovery, _) = Discovery::start(DiscoveryConfig::default(), us, None, None, metrics.clone());
-        let calls = Calls::start(CallsConfig::default(), us, discovery, Arc::clone(&budget), metrics.clone());
+        let calls = Calls::start(CallsConfig::default(), us, discovery.clone(), Arc::clone(&budget), metrics.clone());
         let pubsub = PubSub::start(PubSubConfig::default(), budget, metrics.clone());
         let (pool, requests) = Pool::new();
         let dialer = Dialer::new(ours, LinkConfig::default());
-        let context = Context::new(config, &info(us), pool, overlay, dialer, calls.clone(), metrics);
+        let context = Context::new(config, &info(us), pool, overlay, dialer, (calls.clone(), discovery), metrics);
 
         let key = Box::new(Key(theirs));
         let membership = Membership::new(MembershipConfig::new("test"), info(peer), key, 0, Instant::now());

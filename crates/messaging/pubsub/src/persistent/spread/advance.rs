@@ -118,13 +118,19 @@ impl Hub {
         let sums = &self.persistence.sums;
         let is_useful =
             |offered: &Offered| spread.current.contains_key(&offered.by) && offered.sum != Some(sums.total());
+
+        // Another repair would only offer the values that are on their way.
+        if spread.wanted.has_repairs() {
+            return None;
+        }
+
         if let Some(Offered { by, with_recent, .. }) = spread.repairs.begin(is_useful, now)
             && let Some(contact) = spread.contact_of(by, now)
         {
             contact.outbox.flight.send_note(&Note::Digest { with_recent, sums: &sums.digest() }, now);
             // A periodic repair also finds the large values that a slow link deliberately gets late.
             if with_recent {
-                spread.catch_up.begin(by, now);
+                spread.catch_up.asked(by, now);
             }
         }
 
@@ -152,8 +158,11 @@ fn advance_wanted(spread: &mut Spread, now: Instant) -> Option<Instant> {
     if spread.check_wanted_at.take_if(|at| *at <= now).is_some() {
         for request in spread.wanted.give_up(|peer| spread.current.contains_key(peer), now) {
             if request.cause == Cause::Repair {
-                spread.catch_up.prolong(request.to);
+                spread.catch_up.lacks_value_of(request.to);
+            } else {
+                spread.catch_up.doubt(|_| true);
             }
+            spread.work.notify_one();
             spread.released.extend(request.next);
         }
     }

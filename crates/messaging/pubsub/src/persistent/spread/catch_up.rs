@@ -1,59 +1,154 @@
-//! Whether a node that has joined or returned still lacks persistent values, for the operator.
+//! Which neighbours have transferred their persistent values. Views and the operator both read this.
 //!
-//! The timers of repairs and requests cannot tell. They run out on a slow link while the values are still on their way.
+//! Only a finished repair or an equal digest is proof. A timer is none, because it runs out on a slow link while the
+//! values are still on their way.
 
 use std::time::{Duration, Instant};
 
-use hashbrown::HashSet;
+use hashbrown::HashMap;
 use sinew_wire::PeerId;
-
-use super::wanted::Wanted;
 
 /// A shorter catch-up is part of an ordinary join, and is not reported.
 const ORDINARY_TIME: Duration = Duration::from_secs(3);
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Transfer {
+    Running,
+    /// This node has missed values since the running repair began, so the end of that repair proves nothing.
+    Spoiled,
+    Finished,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct CatchUp {
+    /// At most one for each member. Nothing is known of the values of a member without an entry.
+    transfers: HashMap<PeerId, Transfer>,
     since: Option<Instant>,
-    /// The neighbours that have yet to finish a repair.
-    senders: HashSet<PeerId>,
 }
 
 impl CatchUp {
-    pub(super) fn begin(&mut self, sender: PeerId, now: Instant) {
+    /// This node has asked for a repair with all values. A neighbour that is still sending one ignores that.
+    pub(super) fn asked(&mut self, sender: PeerId, now: Instant) {
+        if self.transfers.get(&sender) != Some(&Transfer::Spoiled) {
+            self.transfers.insert(sender, Transfer::Running);
+        }
         self.since.get_or_insert(now);
-        self.senders.insert(sender);
     }
 
-    /// Waits for the next repair of a neighbour that has offered values, and has not delivered them in time.
-    pub(super) fn prolong(&mut self, sender: PeerId) {
-        if self.since.is_some() {
-            self.senders.insert(sender);
+    /// A node of an earlier release has begun a repair. It cannot be asked for one, and also sends one periodically.
+    pub(super) fn begun(&mut self, sender: PeerId, now: Instant) {
+        if !self.has_finished(&sender) {
+            self.transfers.insert(sender, Transfer::Running);
+            self.since.get_or_insert(now);
         }
     }
 
     pub(super) fn repaired(&mut self, sender: PeerId) {
-        self.senders.remove(&sender);
+        match self.transfers.get(&sender) {
+            Some(Transfer::Running) => _ = self.transfers.insert(sender, Transfer::Finished),
+            Some(Transfer::Spoiled) => _ = self.transfers.remove(&sender),
+            Some(Transfer::Finished) | None => {}
+        }
     }
 
-    /// Call it when a neighbour has the same values as this node.
-    pub(super) fn end(&mut self) {
-        *self = Self::default();
+    /// A neighbour has the same values as this node.
+    pub(super) fn found_equal(&mut self, sender: PeerId) {
+        self.transfers.insert(sender, Transfer::Finished);
+        self.since = None;
+    }
+
+    /// This node may have missed values of the members that are `concerned`.
+    pub(super) fn doubt(&mut self, concerned: impl Fn(&PeerId) -> bool) {
+        self.transfers.retain(|sender, transfer| {
+            !concerned(sender) || std::mem::replace(transfer, Transfer::Spoiled) != Transfer::Finished
+        });
+    }
+
+    /// A neighbour has not delivered a value that it has offered. Any other neighbour may have offered it too.
+    pub(super) fn lacks_value_of(&mut self, sender: PeerId) {
+        self.doubt(|_| true);
+        self.transfers.insert(sender, Transfer::Spoiled);
+    }
+
+    pub(super) fn has_finished(&self, sender: &PeerId) -> bool {
+        self.transfers.get(sender) == Some(&Transfer::Finished)
     }
 
     /// Ends the catch-up if nothing more is to come.
-    pub(super) fn review(&mut self, is_neighbour: impl Fn(&PeerId) -> bool, wanted: &Wanted) {
+    pub(super) fn review(&mut self, is_neighbour: impl Fn(&PeerId) -> bool, awaits_values: impl FnOnce() -> bool) {
         if self.since.is_none() {
             return;
         }
 
-        self.senders.retain(is_neighbour);
-        if self.senders.is_empty() && !wanted.has_repairs() {
-            self.end();
+        let mut unfinished = self.transfers.iter().filter(|(_, transfer)| **transfer != Transfer::Finished);
+        if !unfinished.any(|(sender, _)| is_neighbour(sender)) && !awaits_values() {
+            self.since = None;
         }
+    }
+
+    pub(super) fn retain(&mut self, is_member: impl Fn(&PeerId) -> bool) {
+        self.transfers.retain(|sender, _| is_member(sender));
     }
 
     pub(super) fn is_long(&self, now: Instant) -> bool {
         self.since.is_some_and(|since| now >= since + ORDINARY_TIME)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    fn id(number: u8) -> PeerId {
+        PeerId::from_public_key([number; 32])
+    }
+
+    #[test]
+    fn a_repair_whose_values_were_given_up_proves_nothing() {
+        let now = Instant::now();
+        let mut catch_up = CatchUp::default();
+        for sender in [id(1), id(2)] {
+            catch_up.asked(sender, now);
+        }
+        catch_up.repaired(id(2));
+
+        // The second request finds the first repair still running.
+        catch_up.lacks_value_of(id(1));
+        catch_up.asked(id(1), now);
+        catch_up.repaired(id(1));
+        assert!(!catch_up.has_finished(&id(1)) && !catch_up.has_finished(&id(2)));
+
+        catch_up.asked(id(1), now);
+        catch_up.repaired(id(1));
+        assert!(catch_up.has_finished(&id(1)));
+    }
+
+    #[test]
+    fn the_repair_of_an_older_node_must_finish_however_long_it_takes() {
+        let now = Instant::now();
+        let mut catch_up = CatchUp::default();
+        catch_up.begun(id(1), now);
+        catch_up.review(|_| true, || false);
+        assert!(!catch_up.has_finished(&id(1)) && catch_up.is_long(now + HOUR));
+
+        catch_up.repaired(id(1));
+        catch_up.review(|_| true, || false);
+        assert!(catch_up.has_finished(&id(1)) && !catch_up.is_long(now + HOUR));
+
+        // Its periodic repairs do not make views incomplete.
+        catch_up.begun(id(1), now);
+        assert!(catch_up.has_finished(&id(1)));
+    }
+
+    #[test]
+    fn a_neighbour_with_the_same_values_needs_no_repair_until_it_has_been_away() {
+        let mut catch_up = CatchUp::default();
+        catch_up.found_equal(id(1));
+        catch_up.found_equal(id(2));
+
+        catch_up.doubt(|sender| *sender == id(1));
+        assert!(!catch_up.has_finished(&id(1)) && catch_up.has_finished(&id(2)));
     }
 }

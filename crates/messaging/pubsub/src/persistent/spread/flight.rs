@@ -24,6 +24,12 @@ static TOPIC: LazyLock<Topic> = LazyLock::new(|| Topic::parse(NOTES).expect("is 
 /// One batch travels while the next one waits. More would only grow old in the queue.
 const MAX_BATCHES: usize = 2;
 
+/// A batch has what the link has lately carried in [`BATCH_TIME`]. The receiver sees nothing of a batch until all of it
+/// has arrived, and would ask another neighbour for the same values if that took too long.
+const LEAST_BATCH_BYTES: usize = 16 << 10;
+const MOST_BATCH_BYTES: usize = 256 << 10;
+const BATCH_TIME: Duration = Duration::from_secs(1);
+
 /// Copies travel among the live messages only while they are too few to delay those. The bytes allowed for that grow with
 /// what the node acknowledges within [`FAST`], and fall to the least when it takes longer than [`SLOW`].
 const FIRST_PROMPT_BYTES: usize = 64 << 10;
@@ -49,6 +55,7 @@ struct Counts {
     bytes: AtomicUsize,
     own_updates: AtomicUsize,
     prompt_bytes: AtomicUsize,
+    batch_bytes: AtomicUsize,
     work: Arc<Notify>,
 }
 
@@ -80,6 +87,12 @@ impl Drop for Tracked {
             self.counts.prompt_bytes.fetch_max((4 * self.in_flight).min(MOST_PROMPT_BYTES), Relaxed);
         }
 
+        // A small batch that was fast says nothing about the link.
+        if self.is_batch && (taken > BATCH_TIME || 2 * self.entries.len() >= self.counts.batch_bytes.load(Relaxed)) {
+            let carried = self.entries.len() as f64 * BATCH_TIME.div_duration_f64(taken);
+            self.counts.batch_bytes.store((carried as usize).clamp(LEAST_BATCH_BYTES, MOST_BATCH_BYTES), Relaxed);
+        }
+
         if self.is_batch && self.counts.batches.fetch_sub(1, Relaxed) >= MAX_BATCHES {
             self.counts.work.notify_one();
         }
@@ -89,7 +102,8 @@ impl Drop for Tracked {
 impl Flight {
     /// `work` is notified when there is room for a batch again.
     pub(super) fn new(remote: Arc<Remote>, shared: Arc<Shared>, work: Arc<Notify>) -> Self {
-        let counts = Arc::new(Counts { work, prompt_bytes: FIRST_PROMPT_BYTES.into(), ..Counts::default() });
+        let (prompt_bytes, batch_bytes) = (FIRST_PROMPT_BYTES.into(), LEAST_BATCH_BYTES.into());
+        let counts = Arc::new(Counts { work, prompt_bytes, batch_bytes, ..Counts::default() });
         Self { remote, shared, counts }
     }
 
@@ -104,6 +118,11 @@ impl Flight {
 
     pub(super) fn has_room(&self) -> bool {
         self.counts.batches.load(Relaxed) < MAX_BATCHES
+    }
+
+    /// The size at which a batch ends. A larger value travels alone.
+    pub(super) fn batch_bytes(&self) -> usize {
+        self.counts.batch_bytes.load(Relaxed)
     }
 
     pub(super) fn may_send_promptly(&self, bytes: usize) -> bool {

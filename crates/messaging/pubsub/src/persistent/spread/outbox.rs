@@ -12,9 +12,6 @@ use super::flight::Flight;
 use crate::persistent::digest::Differences;
 use crate::retained::value::Value;
 
-/// The size at which a batch ends. A larger value travels alone.
-const BATCH_BYTES: usize = 256 << 10;
-
 /// A larger value is offered first, because the node may get it from several neighbours.
 const SMALL_VALUE: usize = 1 << 10;
 
@@ -178,7 +175,7 @@ impl Outbox {
 
             // A version that has replaced this one has a reason of its own, if this node has to send it.
             if let Some(value) = read(topic).filter(|value| reason.stamp().is_none_or(|stamp| stamp == value.stamp())) {
-                if !batch.is_empty() && batch.len() + value.encoded().len() > BATCH_BYTES {
+                if !batch.is_empty() && batch.len() + value.encoded().len() > self.flight.batch_bytes() {
                     break;
                 }
                 if reason == Reason::Wanted(Cause::Repair) {
@@ -208,16 +205,25 @@ impl Outbox {
                 break;
             };
 
-            page.iter().for_each(|value| value_or_offer(Cause::Repair, value).encode(&mut batch));
-            if batch.len() >= BATCH_BYTES {
+            for value in &page {
+                value_or_offer(Cause::Repair, value).encode(&mut batch);
+                if batch.len() >= self.flight.batch_bytes() {
+                    self.send_repair_batch(&batch.split(), now);
+                }
+            }
+            if !self.flight.has_room() {
                 break;
             }
         }
 
         if !batch.is_empty() {
-            self.repair_bytes += batch.len() as u64;
-            self.flight.send_batch(&batch, 0, now);
+            self.send_repair_batch(&batch, now);
         }
+    }
+
+    fn send_repair_batch(&mut self, batch: &[u8], now: Instant) {
+        self.repair_bytes += batch.len() as u64;
+        self.flight.send_batch(batch, 0, now);
     }
 }
 

@@ -6,10 +6,12 @@
 use std::time::{Duration, Instant};
 
 use sinew_core::Progress;
+use sinew_wire::PeerId;
 
 use super::repairs::Offered;
 use super::state::{Spread, is_gone};
 use crate::hub::{Hub, PubSub};
+use crate::persistent::digest::Digest;
 use crate::realm_interest::RealmInterest;
 
 /// How often a node that is catching up checks whether its repairs and the values that it has asked for have arrived.
@@ -26,7 +28,40 @@ impl PubSub {
     /// Records that this node may have missed updates of persistent values.
     pub fn doubt_retained(&self) {
         let mut spread = self.0.spread.lock();
-        spread.contacts.values_mut().for_each(|contact| contact.is_compared = false);
+        spread.catch_up.doubt(|_| true);
+        spread.wake();
+    }
+
+    /// Records that a member has been away, and may have updates that this node has missed.
+    pub(crate) fn doubt_retained_of(&self, member: PeerId) {
+        let mut spread = self.0.spread.lock();
+        spread.catch_up.doubt(|peer| *peer == member);
+        spread.wake();
+    }
+
+    /// Whether this node is known to have got the persistent values of a neighbour.
+    pub fn has_retained_of(&self, neighbour: &PeerId) -> bool {
+        self.0.spread.lock().catch_up.has_finished(neighbour)
+    }
+
+    /// Takes the digest of an [older](super::state::Replicas::older) node. If it is this node's, there is nothing to get.
+    pub fn compare_with_older(&self, node: PeerId, digest: &Digest) {
+        if *self.retained_digest() == *digest {
+            let mut spread = self.0.spread.lock();
+            spread.catch_up.found_equal(node);
+            spread.wake();
+        }
+    }
+
+    /// Records that an older node has begun a repair, whose records go to [`PubSub::repair_retained`].
+    pub fn begin_older_repair(&self, node: PeerId, now: Instant) {
+        self.0.spread.lock().catch_up.begun(node, now);
+    }
+
+    /// Records that all records of an older node's repair have arrived.
+    pub fn finish_older_repair(&self, node: PeerId) {
+        let mut spread = self.0.spread.lock();
+        spread.catch_up.repaired(node);
         spread.wake();
     }
 }
@@ -39,9 +74,11 @@ impl Hub {
             return None;
         }
 
-        let mut neighbours = spread.contacts.iter().filter(|(_, contact)| contact.is_neighbour);
-        let uncompared = neighbours.find(|(_, contact)| !contact.is_compared).map(|(peer, _)| *peer);
-        if let Some(by) = uncompared.filter(|_| spread.repairs.deadline().is_none()) {
+        let is_unfinished = |peer: &&PeerId| !spread.catch_up.has_finished(peer);
+        let awaits_older = spread.neighbours.keys().filter(is_unfinished).any(|peer| spread.older.contains_key(peer));
+        let neighbours = spread.contacts.iter().filter(|(_, contact)| contact.is_neighbour);
+        let uncompared = neighbours.map(|(peer, _)| peer).find(is_unfinished).copied();
+        if let Some(by) = uncompared.filter(|_| spread.repairs.deadline().is_none() && !spread.wanted.has_repairs()) {
             spread.repairs.add(Offered { by, sum: None, with_recent: true });
         }
 
@@ -49,15 +86,15 @@ impl Hub {
         let was_complete = *spread.progress.borrow() == Progress::Complete;
         let is_receiving = spread.wanted.len() + spread.released.len() > 0
             || spread.contacts.values().any(|contact| contact.held.len() > 0);
-        let awaits_older = spread.older_repair_until.is_some_and(|until| now < until);
         let lacks_neighbours =
             spread.neighbours.is_empty() && self.nodes.read().values().any(|remote| !is_gone(remote));
 
-        let is_settling = awaits_older || (is_receiving && !was_complete);
+        let is_settling = is_receiving && !was_complete;
         let progress = if spread.is_cut_off {
             Progress::Incomplete
         } else if self.realm.interest() != RealmInterest::Known
             || uncompared.is_some()
+            || awaits_older
             || lacks_neighbours
             || is_settling
         {

@@ -76,7 +76,7 @@ impl Hub {
             }
             Note::Compare { with_recent, sum } => {
                 if sum == self.persistence.sums.total() {
-                    spread.catch_up.end();
+                    spread.catch_up.found_equal(remote.node());
                 }
                 spread.repairs.add(Offered { by: remote.node(), sum: Some(sum), with_recent });
             }
@@ -88,8 +88,7 @@ impl Hub {
             }
             Note::Repaired => {
                 spread.catch_up.repaired(remote.node());
-                let was_whole = spread.repairs.end(remote.node());
-                spread.contact(remote, now).is_compared |= was_whole;
+                spread.repairs.end(remote.node());
             }
             Note::Flush(number) => {
                 let owed = &mut spread.contact(remote, now).owed_flush;
@@ -120,14 +119,16 @@ impl Hub {
         if let Some(contact) = spread.contacts.get_mut(&version.from) {
             contact.outbox.has(&version.topic, version.stamp);
         }
-        let request = version.value.as_ref().and_then(|_| spread.wanted.answered(version));
+        // The offer of this version has been held back already.
+        let has_waited = version.value.is_some() && spread.wanted.awaits(version);
         drop(spread);
 
-        // The offer of this version has been held back already.
-        let has_waited = request.as_ref().is_some_and(|request| request.stamp == version.stamp);
         if self.lacks(&version.topic, version.stamp) && (has_waited || !self.hold_back(version, now)) {
             self.accept(version, now);
         }
+
+        // Only now, or a view could be complete before it has the last value.
+        let request = version.value.as_ref().and_then(|_| self.spread.lock().wanted.answered(version, now));
         if let Some(offer) = request.and_then(|request| request.next) {
             self.accept(&offer, now);
         }
@@ -187,7 +188,9 @@ impl Hub {
         }
 
         let mut spread = self.spread.lock();
-        if !spread.is_closing
+        if !spread.wanted.has_room_for(&offer.topic) {
+            spread.catch_up.lacks_value_of(offer.from);
+        } else if !spread.is_closing
             && spread.wanted.add(offer, now)
             && let Some(contact) = spread.contact_of(offer.from, now)
         {

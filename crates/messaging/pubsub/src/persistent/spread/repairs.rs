@@ -37,9 +37,8 @@ impl Repairs {
         }
     }
 
-    /// Returns whether this was the current repair, and has included all updates.
-    pub(super) fn end(&mut self, from: PeerId) -> bool {
-        self.current.take_if(|(current, _)| current.by == from).is_some_and(|(current, _)| current.with_recent)
+    pub(super) fn end(&mut self, from: PeerId) {
+        self.current.take_if(|(current, _)| current.by == from);
     }
 
     /// `None` unless a repair is under way.

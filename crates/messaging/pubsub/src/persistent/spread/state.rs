@@ -66,8 +66,6 @@ pub(crate) struct Spread {
     /// Whether this node has caught up. Each view of retained values has a receiver.
     pub(crate) progress: watch::Sender<Progress>,
     pub(super) is_cut_off: bool,
-    /// Until then a new neighbour of an earlier release may still send its repair. It cannot be asked for one.
-    pub(super) older_repair_until: Option<Instant>,
     pub(super) catch_up: CatchUp,
 }
 
@@ -91,8 +89,6 @@ pub(super) struct HandOver {
 pub(super) struct Contact {
     pub(super) outbox: Outbox,
     pub(super) is_neighbour: bool,
-    /// Whether this node has got all values that the other one had when it became a neighbour.
-    pub(super) is_compared: bool,
     pub(super) held: Held,
     /// The number of the flush that the node has asked for, and when it did.
     pub(super) owed_flush: Option<(u64, Instant)>,
@@ -133,7 +129,6 @@ impl Spread {
             released: Vec::new(),
             progress: watch::Sender::default(),
             is_cut_off: false,
-            older_repair_until: None,
             catch_up: CatchUp::default(),
         }
     }
@@ -163,7 +158,6 @@ impl Spread {
 
         for (peer, contact) in &mut self.contacts {
             contact.is_neighbour &= self.neighbours.contains_key(peer);
-            contact.is_compared &= contact.is_neighbour;
         }
         let mut joined = Vec::new();
         for (peer, number) in self.neighbours.clone() {
@@ -175,9 +169,8 @@ impl Spread {
             }
         }
 
-        if joined.iter().any(|peer| self.older.contains_key(peer)) {
-            self.older_repair_until = Some(now + PASS_ON_TIME);
-        }
+        self.catch_up.retain(|peer| self.current.contains_key(peer) || self.older.contains_key(peer));
+        self.catch_up.doubt(|peer| joined.contains(peer));
 
         self.work.notify_one();
         joined
@@ -198,7 +191,7 @@ impl Spread {
         self.contacts.entry(peer).or_insert_with(|| {
             let flight = Flight::new(Arc::clone(remote), Arc::clone(&self.shared), Arc::clone(&self.work));
             let outbox = Outbox::new(flight, self.max_topics, now);
-            Contact { outbox, is_neighbour: false, is_compared: false, held: Held::default(), owed_flush: None }
+            Contact { outbox, is_neighbour: false, held: Held::default(), owed_flush: None }
         })
     }
 
@@ -243,7 +236,7 @@ impl Spread {
     }
 
     pub(super) fn review_catch_up(&mut self) {
-        self.catch_up.review(|peer| self.neighbours.contains_key(peer), &self.wanted);
+        self.catch_up.review(|peer| self.neighbours.contains_key(peer), || self.wanted.has_repairs());
     }
 
     /// The number of values that are waiting to be sent, are held back, or were asked for.

@@ -13,11 +13,16 @@ use super::held::Version;
 /// Further offers are left to a repair.
 const MAX_TOPICS: usize = 65_536;
 
-/// After this time, another neighbour is asked too. A large value can take that long on a thin link.
+/// If a neighbour has answered no request for this long, another one is asked too. A large value can take that long on a
+/// thin link.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default)]
-pub(super) struct Wanted(HashMap<Topic, Request>);
+pub(super) struct Wanted {
+    requests: HashMap<Topic, Request>,
+    /// When each neighbour has last answered a request, for as long as that prolongs the others.
+    answered: HashMap<PeerId, Instant>,
+}
 
 #[derive(Debug)]
 pub(super) struct Request {
@@ -31,43 +36,55 @@ pub(super) struct Request {
 
 impl Wanted {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.requests.len()
     }
 
     /// Whether a value that a repair has offered is still missing.
     pub(super) fn has_repairs(&self) -> bool {
-        self.0.values().any(|request| request.cause == Cause::Repair)
+        self.requests.values().any(|request| request.cause == Cause::Repair)
     }
 
-    /// Returns whether to ask for the offered value now.
+    /// Returns whether to ask for the offered value now. Call it only if [there is room](Self::has_room_for).
     pub(super) fn add(&mut self, offer: &Version, now: Instant) -> bool {
-        if let Some(request) = self.0.get_mut(&offer.topic) {
+        if let Some(request) = self.requests.get_mut(&offer.topic) {
             if request.next.as_ref().is_none_or(|next| next.stamp < offer.stamp) {
                 request.next = Some(offer.clone());
             }
             return false;
         }
 
-        let has_room = self.0.len() < MAX_TOPICS;
-        if has_room {
-            let request = Request { stamp: offer.stamp, to: offer.from, cause: offer.cause, sent: now, next: None };
-            self.0.insert(offer.topic.clone(), request);
-        }
-        has_room
+        let request = Request { stamp: offer.stamp, to: offer.from, cause: offer.cause, sent: now, next: None };
+        self.requests.insert(offer.topic.clone(), request);
+        true
+    }
+
+    pub(super) fn has_room_for(&self, topic: &Topic) -> bool {
+        self.requests.len() < MAX_TOPICS || self.requests.contains_key(topic)
+    }
+
+    /// Whether this node has asked for exactly this version.
+    pub(super) fn awaits(&self, version: &Version) -> bool {
+        self.requests.get(&version.topic).is_some_and(|request| request.stamp == version.stamp)
     }
 
     /// Ends the request that this value answers.
-    pub(super) fn answered(&mut self, value: &Version) -> Option<Request> {
-        self.0.get(&value.topic).filter(|request| request.stamp <= value.stamp)?;
-        self.0.remove(&value.topic)
+    pub(super) fn answered(&mut self, value: &Version, now: Instant) -> Option<Request> {
+        let request = self.requests.get(&value.topic).filter(|request| request.stamp <= value.stamp)?;
+        if request.to == value.from && request.cause == Cause::Repair {
+            self.answered.insert(value.from, now);
+        }
+        self.requests.remove(&value.topic)
     }
 
     /// Ends and returns the requests that are unlikely to be answered.
     pub(super) fn give_up(&mut self, is_member: impl Fn(&PeerId) -> bool, now: Instant) -> Vec<Request> {
-        let ended = self.0.extract_if(|_, request| now >= request.sent + PATIENCE || !is_member(&request.to));
+        self.answered.retain(|_, at| now < *at + PATIENCE);
+
+        let is_late = |request: &Request| now >= request.sent + PATIENCE && !self.answered.contains_key(&request.to);
+        let ended = self.requests.extract_if(|_, request| is_late(request) || !is_member(&request.to));
         let requests = ended.map(|(_, request)| request).collect();
 
-        self.0.shrink_to_fit();
+        self.requests.shrink_to_fit();
         requests
     }
 }

@@ -9,9 +9,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sinew_connection::clock;
+use sinew_membership::knowledge::{Requests, Standing, Traits};
 use sinew_observe::{Metrics, Registry};
 use sinew_overlay::RequestError;
-use sinew_services::find::{AnnounceSpec, Discovery, DiscoveryConfig, Network, Owner, ProvidersError, Unseen};
+use sinew_services::find::{AnnounceSpec, Discovery, DiscoveryConfig, Network, Owner, ProvidersError};
 use sinew_wire::{LookupOutcome, LookupReport, PeerId, Procedure, ProviderHealth};
 use tokio::sync::Semaphore;
 
@@ -102,20 +103,22 @@ async fn the_nodes_that_do_not_answer_are_named() {
 #[tokio::test(start_paused = true)]
 async fn a_joining_node_does_not_say_that_nobody_provides_a_service() {
     let node = realm(1, &[]);
-    node.set_unseen(id(0), Some(Unseen::Joining));
+    node.knowledge().send_modify(|knowledge| knowledge.set_standing(Standing::Searching));
     assert_eq!(node.providers("other", Duration::ZERO).await, Err(ProvidersError::NoPeers));
 
-    node.set_unseen(id(0), None);
+    node.knowledge().send_modify(|knowledge| knowledge.set_standing(Standing::Met));
     assert_eq!(node.providers("other", Duration::ZERO).await, Err(ProvidersError::NotFound));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_away_counts_for_the_services_that_it_may_have() {
     let node = realm(1, &[]);
-    let unknown = |until| Unseen::Away { services: BTreeSet::new(), unknown_until: Some(until) };
-    node.set_unseen(id(1), Some(Unseen::Away { services: [NAME.to_owned()].into(), unknown_until: None }));
-    node.set_unseen(id(2), Some(unknown(clock::now() + Duration::from_secs(3_600))));
-    node.set_unseen(id(3), Some(unknown(clock::now())));
+    lose(&node, 3, &[]);
+    lose(&node, 1, &[NAME]);
+
+    // This one fails before its services are known.
+    come_up(&node, 2);
+    node.knowledge().send_modify(|knowledge| knowledge.failed(id(2), BTreeSet::new(), clock::now()));
 
     assert_eq!(node.unseen(NAME), [id(1), id(2)]);
     assert_eq!(node.unseen("other"), [id(2)]);
@@ -125,17 +128,34 @@ async fn a_node_that_is_away_counts_for_the_services_that_it_may_have() {
 async fn a_node_that_has_crashed_counts_while_its_providers_may_reconnect() {
     let node = realm(1, &[]);
     node.remote_changed(id(1), NAME, Some(1));
-    for lost in [id(2), id(3)] {
-        node.set_unseen(lost, Some(Unseen::Away { services: [NAME.to_owned()].into(), unknown_until: None }));
+    for lost in [2, 3] {
+        lose(&node, lost, &[NAME]);
     }
 
     for (other, seconds) in [(id(1), 3_600), (id(2), 3_600), (id(3), 0)] {
         node.remote_restarted(other, clock::now() + Duration::from_secs(seconds));
-        node.set_unseen(other, None);
+        node.knowledge().send_modify(|knowledge| knowledge.left(&other));
     }
 
     assert_eq!(node.unseen(NAME), [id(1), id(2)]);
     assert!(node.unseen("other").is_empty());
+}
+
+fn come_up(node: &Discovery, member: u16) {
+    node.knowledge().send_modify(|knowledge| knowledge.came_up(id(member), Traits::default(), 1, clock::now()));
+}
+
+/// The services of all members have arrived.
+fn arrive(node: &Discovery) {
+    node.knowledge().send_modify(|knowledge| _ = knowledge.applied(|_| 1, Requests::default()));
+}
+
+fn lose(node: &Discovery, member: u16, services: &[&str]) {
+    come_up(node, member);
+    arrive(node);
+
+    let services = services.iter().map(|name| (*name).to_owned()).collect();
+    node.knowledge().send_modify(|knowledge| knowledge.failed(id(member), services, clock::now()));
 }
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -177,7 +197,7 @@ async fn a_lookup_stops_waiting_for_a_member_that_is_declared_down() {
     let node = realm(5, &[3, 4]);
     let verdicts = async {
         tokio::time::sleep(Duration::from_secs(2)).await;
-        node.set_unseen(id(3), Some(Unseen::Away { services: [NAME.to_owned()].into(), unknown_until: None }));
+        lose(&node, 3, &[NAME]);
         node.remote_gone(id(3));
         // This one has said goodbye, and so is not missing.
         node.remote_gone(id(4));
@@ -192,11 +212,11 @@ async fn a_lookup_stops_waiting_for_a_member_that_is_declared_down() {
 async fn a_lookup_waits_for_the_services_of_a_new_member() {
     let node = realm(3, &[]);
     node.remote_changed(id(2), NAME, None);
-    node.set_unseen(id(2), Some(Unseen::Arriving));
+    come_up(&node, 2);
     let arrival = async {
         tokio::time::sleep(Duration::from_secs(2)).await;
         node.remote_changed(id(2), NAME, Some(1));
-        node.set_unseen(id(2), None);
+        arrive(&node);
     };
 
     let ((instances, missing, _), ()) = tokio::join!(look_up(&node, NAME), arrival);
@@ -207,15 +227,15 @@ async fn a_lookup_waits_for_the_services_of_a_new_member() {
 async fn a_lookup_asks_or_names_a_member_that_returns_while_others_are_asked() {
     for (do_services_arrive, expected) in [(true, (3, Vec::new())), (false, (2, vec![id(2)]))] {
         let node = realm_with_detours(3, &[], Duration::from_secs(3));
-        node.set_unseen(id(2), Some(Unseen::Away { services: [NAME.to_owned()].into(), unknown_until: None }));
+        lose(&node, 2, &[NAME]);
         node.remote_gone(id(2));
 
         let comeback = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            node.set_unseen(id(2), Some(Unseen::Arriving));
+            come_up(&node, 2);
             if do_services_arrive {
                 node.remote_changed(id(2), NAME, Some(1));
-                node.set_unseen(id(2), None);
+                arrive(&node);
             }
         };
 
@@ -234,21 +254,21 @@ async fn a_lookup_says_if_the_instances_do_not_fit_into_its_answer() {
 async fn a_new_node_learns_which_providers_were_lost_before_it_came() {
     let metrics = Metrics::new(&mut Registry::default());
     let (member, _) = Discovery::start(DiscoveryConfig::default(), id(2), None, None, metrics.clone());
-    let away = |names: &[&str]| {
-        Some(Unseen::Away { services: names.iter().map(|name| (*name).to_owned()).collect(), unknown_until: None })
-    };
-    member.set_unseen(id(3), away(&[NAME]));
-    member.set_unseen(id(4), away(&[NAME]));
-    member.set_unseen(id(5), away(&[]));
+    lose(&member, 3, &[NAME]);
+    lose(&member, 4, &[NAME]);
+    lose(&member, 5, &[]);
 
     let reachable = [(id(2), member)].into();
     let network = Simulated { reachable, dials: Semaphore::new(DIALS), detours_from: tokio::time::Instant::now() };
     let (script, _) = Discovery::start_on(Arc::new(network), DiscoveryConfig::default(), id(0), metrics);
-    script.learn_absent(id(2), Duration::from_secs(900), |node| *node == id(4)).await;
+    come_up(&script, 4);
+    arrive(&script);
+    script.learn_absent(id(2)).await;
     assert_eq!(script.unseen(NAME), [id(3)]);
     assert!(script.unseen("other").is_empty());
 
-    script.set_unseen(id(3), None);
+    come_up(&script, 3);
+    arrive(&script);
     assert!(script.unseen(NAME).is_empty());
 }
 

@@ -1,0 +1,119 @@
+//! The nodes that this node misses, and how the operator says that one is gone for good.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use sinew_membership::knowledge::{Memory, MissingMember};
+use sinew_wire::PeerId;
+use tokio::sync::{oneshot, watch};
+use tracing::info;
+
+use super::Mesh;
+use crate::ask::{AskError, Effort, Exchange, Subject};
+use crate::realm::driver::Command;
+use crate::realm::{tags, traits};
+
+/// The question is a series of public keys. The answer is empty.
+const SUBJECT: Subject = Subject { channel: "forget", step: Duration::from_secs(5), max_answering: 8 };
+const EFFORT: Effort = Effort { attempts: 3, deadline: Duration::from_secs(10) };
+
+/// The most nodes in one question, and the members that are asked at the same time.
+const MAX_NODES: usize = 4_096;
+const AT_ONCE: usize = 64;
+
+impl Mesh {
+    /// The members that have failed, or that this node remembers and has not reached, sorted by id.
+    pub fn missing(&self) -> Vec<MissingMember> {
+        self.context.knowledge().missing().collect()
+    }
+
+    /// Whether this node has lost contact with half of its realm.
+    pub fn is_cut_off(&self) -> bool {
+        self.context.knowledge().is_cut_off()
+    }
+
+    /// What the next run has to know of a member. `None` if it is neither up nor missing.
+    pub fn memory_of(&self, peer: &PeerId) -> Option<Memory> {
+        self.context.knowledge().memory_of(peer)
+    }
+
+    /// Signals when [`Self::memory_of`] may have changed although no member has come or gone.
+    pub fn conclusions_changed(&self) -> watch::Receiver<()> {
+        self.context.conclusions.subscribe()
+    }
+
+    /// Tells the members that another program uses this node, which may so have any name if it is cut off.
+    pub(crate) fn note_outside_client(&self) {
+        self.context.set_trait(traits::OWN_CLIENTS, false);
+    }
+
+    /// Tells the members that this node will not return after its drain.
+    pub fn retire(&self) {
+        self.context.set_trait(traits::RETIRED, true);
+    }
+
+    /// The nodes that are not up and that something waits for, with their names: the [missing](Self::missing) ones, and
+    /// those that a change of the access list expects. A node may occur with several names.
+    pub fn forgettable(&self) -> Vec<(PeerId, String)> {
+        let missing = self.missing().into_iter().map(|member| (member.node, member.name));
+        let all = missing.chain(self.context.config.access.nodes.expected());
+        all.filter(|(node, _)| *node != self.context.peer && !self.is_member(node)).collect()
+    }
+
+    /// Makes this node and all members stop waiting for these nodes, until they return. Returns the members that have not
+    /// confirmed. Those of releases before 0.1.7 are not asked. Cancel safe.
+    pub async fn forget(&self, nodes: &[PeerId]) -> Vec<PeerId> {
+        self.forget_here(nodes.to_vec()).await;
+
+        let question: Bytes = nodes.iter().take(MAX_NODES).flat_map(|node| *node.public_key()).collect();
+        let records = self.records().into_iter();
+        let members: Vec<_> = records
+            .filter(|record| tags::get(&record.info, traits::TAG).is_some())
+            .map(|record| record.peer())
+            .collect();
+
+        let ask = |member| {
+            let question = &question;
+            async move {
+                let outcome = self.ask(member, SUBJECT, EFFORT, || self.tell(member, question.clone())).await;
+                outcome.is_err().then_some(member)
+            }
+        };
+        let silent: Vec<_> = stream::iter(members).map(ask).buffer_unordered(AT_ONCE).collect().await;
+        silent.into_iter().flatten().collect()
+    }
+
+    async fn tell(&self, member: PeerId, question: Bytes) -> Result<(), AskError> {
+        let mut exchange = self.exchange(member, SUBJECT).await?;
+        exchange.send(question).await?;
+        exchange.receive(0).await.map(drop)
+    }
+
+    pub(super) fn answer_requests_to_forget(&self) {
+        let mesh = self.clone();
+        self.answer(SUBJECT, move |exchange| mesh.clone().answer_request_to_forget(exchange));
+    }
+
+    async fn answer_request_to_forget(self, mut exchange: Exchange) -> Result<(), AskError> {
+        let question = exchange.receive(MAX_NODES * 32).await?;
+        self.forget_here(question.as_chunks().0.iter().copied().map(PeerId::from_public_key).collect()).await;
+
+        exchange.send(Bytes::new()).await?;
+        exchange.finish().await;
+        Ok(())
+    }
+
+    async fn forget_here(&self, mut nodes: Vec<PeerId>) {
+        nodes.retain(|node| *node != self.context.peer && !self.is_member(node));
+
+        let (done, forgotten) = oneshot::channel();
+        let _stopped = self.commands.send(Command::Forget { nodes: nodes.clone(), done }).await;
+        let _stopped = forgotten.await;
+
+        for node in nodes {
+            info!(peer = %node.short(), "a node is forgotten, as an operator has asked");
+            self.context.config.access.nodes.forget(node);
+        }
+    }
+}

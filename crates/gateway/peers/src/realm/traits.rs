@@ -1,0 +1,51 @@
+//! The tag in which a node tells the others what its loss would mean. Releases before 0.1.7 lack it.
+
+use sinew_membership::NodeInfo;
+use sinew_membership::knowledge::{KeyStorage, Traits};
+
+use crate::realm::tags::{self, Tags};
+
+/// Its value is a list of the words below, each followed by a comma.
+pub(crate) const TAG: &str = "traits";
+
+pub(crate) const SAVED_KEY: &str = "saved-key,";
+pub(crate) const OWN_CLIENTS: &str = "own-clients,";
+pub(crate) const CUT_OFF: &str = "cut-off,";
+/// The node is stopping for good, so that no change of the access list has to reach it.
+pub(crate) const RETIRED: &str = "retired,";
+
+/// The tag of a node whose key ends with its process. Only nodes with an access list set it.
+pub(crate) const UNSAVED_TAG: &str = "unsaved";
+
+/// Adds or removes a word. Returns whether the tag has changed.
+pub(crate) fn set(tags: &mut Tags, word: &str, is_set: bool) -> bool {
+    let words = tags.entry(TAG).or_default();
+    if words.contains(word) == is_set {
+        return false;
+    }
+
+    *words = if is_set { format!("{words}{word}") } else { words.replace(word, "") };
+    true
+}
+
+pub(crate) fn has(info: &NodeInfo, word: &str) -> bool {
+    tags::get(info, TAG).is_some_and(|words| words.split_inclusive(',').any(|other| other == word))
+}
+
+pub(crate) fn of(info: &NodeInfo, is_local: bool) -> Traits {
+    let key = if has(info, SAVED_KEY) {
+        KeyStorage::Saved
+    } else if tags::get(info, TAG).or_else(|| tags::get(info, UNSAVED_TAG)).is_some() {
+        KeyStorage::Unsaved
+    } else {
+        KeyStorage::Unknown
+    };
+
+    Traits {
+        name: tags::name(info).unwrap_or_default().to_owned(),
+        key,
+        has_only_own_clients: has(info, OWN_CLIENTS),
+        is_cut_off: has(info, CUT_OFF),
+        is_local,
+    }
+}

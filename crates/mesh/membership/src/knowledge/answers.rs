@@ -1,0 +1,167 @@
+//! What lookups, calls, views and the operator read.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use sinew_wire::PeerId;
+
+use super::facts::{Knowledge, Standing};
+use super::member::{AbsentMember, KeyStorage, Loss, Memory, Source};
+
+/// A new subscription takes a moment to reach the other nodes. What it misses within this time is no gap.
+const USUAL_DELAY: Duration = Duration::from_secs(1);
+
+/// How long after a suspicion the changes of that time may still arrive.
+const DOUBT: Duration = Duration::from_secs(5);
+
+/// An exchange that has brought nothing for this long is stuck, perhaps on a node that has crashed.
+pub(super) const STUCK: Duration = Duration::from_secs(2);
+
+/// A member that this node misses, for the operator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MissingMember {
+    /// Its identity.
+    pub node: PeerId,
+    /// Its name. Empty if that is not known.
+    pub name: String,
+    /// Whether it counts towards half of the realm.
+    pub counts: bool,
+}
+
+impl Knowledge {
+    /// A node that has not met its realm cannot tell that nobody has a service.
+    pub const fn is_joining(&self) -> bool {
+        matches!(self.standing, Standing::Searching | Standing::Rejoining | Standing::CatchingUp)
+    }
+
+    /// Whether a member is up, and its published state is on its way.
+    pub fn has_arriving_members(&self) -> bool {
+        !self.arriving.is_empty()
+    }
+
+    /// How often a member has come up. A reader that sees this number rise has yet to read that member's services.
+    pub const fn arrivals(&self) -> u64 {
+        self.arrivals
+    }
+
+    /// The nodes whose services will be known soon, so that waiting for them is worthwhile. A node that is catching up
+    /// names itself.
+    pub fn arriving(&self) -> Vec<PeerId> {
+        let own = (self.standing == Standing::CatchingUp).then_some(self.node);
+        self.arriving.keys().copied().chain(own).collect()
+    }
+
+    /// The nodes that cannot be reached and may have this service, or with `None` any service. This node stands for
+    /// those that it has yet to find.
+    pub fn unreachable(&self, name: Option<&str>, now: Instant) -> Vec<PeerId> {
+        let has = |services: &BTreeSet<String>| name.map_or(!services.is_empty(), |name| services.contains(name));
+        let may_have = |loss: &Loss| loss.counts_for_all(now) || loss.services.as_ref().is_some_and(has);
+        let lost = self.lost.iter().filter(|(_, loss)| loss.is_missing(now) && may_have(loss));
+        let mut nodes: Vec<_> = lost.map(|(node, _)| *node).collect();
+
+        let is_searching = matches!(self.standing, Standing::Searching | Standing::Rejoining);
+        if is_searching || self.doubts_hosts(now) {
+            nodes.push(self.node);
+        }
+
+        for (node, (services, expected)) in &self.restarted {
+            if now < expected.end && name.is_some_and(|name| services.contains(name)) && !nodes.contains(node) {
+                nodes.push(*node);
+            }
+        }
+        nodes
+    }
+
+    /// The nodes that are [arriving](Self::arriving), or are [unreachable](Self::unreachable) and may have the service.
+    pub fn unseen(&self, name: &str, now: Instant) -> Vec<PeerId> {
+        let mut unseen = self.arriving();
+        for node in self.unreachable(Some(name), now) {
+            if !unseen.contains(&node) {
+                unseen.push(node);
+            }
+        }
+        unseen
+    }
+
+    /// For views of presence: whether a node that cannot be reached may have a name that `matters`. Unlike a lookup,
+    /// this covers new names, and has no time limit while this node is cut off.
+    pub fn may_lack(&self, matters: impl Fn(&str) -> bool, now: Instant) -> bool {
+        let may_have = |loss: &Loss| {
+            let is_held = loss.counts && self.is_cut_off();
+            let has_any_name =
+                loss.counts_for_all(now) || loss.may_have_any_name() || (is_held && loss.unknown_until.is_some());
+            (is_held || loss.is_missing(now)) && (has_any_name || loss.had(&matters))
+        };
+
+        self.verdict.has_joined_minority || self.doubts_hosts(now) || self.lost.values().any(may_have)
+    }
+
+    fn doubts_hosts(&self, now: Instant) -> bool {
+        matches!(self.standing, Standing::MayBeCutOff(until) if now < until)
+    }
+
+    /// Whether the node has failed, or has restarted since that time.
+    pub fn was_lost(&self, node: &PeerId, since: Instant) -> bool {
+        self.lost.contains_key(node) || self.restarted.get(node).is_some_and(|(_, expected)| since <= expected.start)
+    }
+
+    /// The missing nodes whose services are known, for a member that has just joined.
+    pub fn absent(&self, now: Instant) -> impl Iterator<Item = AbsentMember> {
+        let is_known = |loss: &Loss| loss.source == Source::Report || loss.has_known_services();
+        let known = self.lost.iter().filter(move |(_, loss)| loss.is_missing(now) && is_known(loss));
+
+        known.map(move |(node, loss)| AbsentMember {
+            node: *node,
+            services: loss.services.clone(),
+            may_have_any_name: loss.may_have_any_name(),
+            age: loss.age + now.saturating_duration_since(loss.since),
+        })
+    }
+
+    /// The members that have not said goodbye, and that a result may still name or wait for.
+    pub fn missing(&self) -> impl Iterator<Item = MissingMember> {
+        let lost = self.lost.iter().filter(|(_, loss)| loss.source != Source::Goodbye);
+        lost.map(|(node, loss)| MissingMember { node: *node, name: loss.traits.name.clone(), counts: loss.counts })
+    }
+
+    /// Whether a member that is up or lost runs on this host, and its process is not known to have ended.
+    pub fn may_see_end_of(&self, peer: &PeerId) -> bool {
+        self.up.get(peer).is_some_and(|contact| contact.traits.is_local && !contact.has_ended)
+            || self.lost.get(peer).is_some_and(|loss| loss.traits.is_local && !loss.has_ended)
+    }
+
+    /// What the next run has to know of a member. `None` if it is neither up nor [missing](Self::missing).
+    pub fn memory_of(&self, peer: &PeerId) -> Option<Memory> {
+        let (traits, counts) = match self.up.get(peer) {
+            Some(contact) => (&contact.traits, contact.counts),
+            None => {
+                let loss = self.lost.get(peer).filter(|loss| loss.source != Source::Goodbye)?;
+                (&loss.traits, loss.counts)
+            }
+        };
+
+        // No partition separates a program on this host. If the next run does not meet its key, that key has ended.
+        let counts = counts && !(traits.is_local && traits.key == KeyStorage::Unsaved);
+        Some(Memory { traits: traits.clone(), counts, is_gone: false, age: Duration::ZERO })
+    }
+
+    /// How many members of the last run may still be running.
+    pub fn awaited(&self) -> usize {
+        self.awaited.len()
+    }
+
+    /// Whether more members, or more of their state, are arriving and are not stuck.
+    pub fn expects_state(&self, now: Instant) -> bool {
+        let progressed = self.progressed.filter(|_| self.requests.is_asking || !self.arriving.is_empty());
+        progressed.is_some_and(|at| now < at + STUCK * self.requests.slowness.max(1))
+    }
+
+    /// The age from which a member's subscription that arrives now was overlooked. `None` for one in steady contact.
+    pub fn late_after(&self, peer: &PeerId, now: Instant) -> Option<Duration> {
+        if self.arriving.contains_key(peer) {
+            return Some(Duration::ZERO);
+        }
+
+        self.up.get(peer)?.suspected.is_some_and(|at| now < at + DOUBT).then_some(USUAL_DELAY)
+    }
+}

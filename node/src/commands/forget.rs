@@ -1,0 +1,46 @@
+//! `sinew forget`: makes the realm stop waiting for nodes that are gone for good.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use super::admin::{self, Admin};
+use crate::cli::{Common, Forget};
+use crate::exit::{Code, failure, usage};
+use crate::human::{clean, node_name};
+use crate::output::Output;
+
+/// The node waits up to 10 s for each member, and asks many at a time.
+const LEAST_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) async fn run(forget: Forget, common: Common, output: Output) -> anyhow::Result<Code> {
+    let admin = Admin::find_named(forget.admin, &common).await?;
+    let mut unconfirmed = Vec::new();
+
+    for node in &forget.nodes {
+        let path = format!("/api/v1/drain/forget?node={}", utf8_percent_encode(node, NON_ALPHANUMERIC));
+        let answer = match admin::post(&admin, &path, common.timeout().max(LEAST_TIMEOUT)).await? {
+            (200, answer) => answer,
+            (400, answer) => return Err(usage(clean(answer["error"].as_str().unwrap_or_default()))),
+            (404, _) => bail!("{}: the node's release cannot forget nodes", admin.address),
+            (status, answer) => bail!("{}: status {status}: {answer}", admin.address),
+        };
+
+        output.result(&answer, format_args!("forgotten: {}", names(&answer["forgotten"]).join(", ")))?;
+        unconfirmed.extend(names(&answer["unconfirmed"]));
+    }
+
+    unconfirmed.sort();
+    unconfirmed.dedup();
+    if !unconfirmed.is_empty() {
+        let text = format!("these nodes have not confirmed, so run the command on them: {}", unconfirmed.join(", "));
+        return Err(failure(Code::TimedOut, text));
+    }
+    Ok(Code::Ok)
+}
+
+fn names(nodes: &Value) -> Vec<String> {
+    nodes.as_array().into_iter().flatten().map(node_name).collect()
+}
