@@ -88,6 +88,8 @@ class Report:
     duplicates: int
     complete: bool
     """All expected deliveries succeeded. Also true without subscribers."""
+    unreachable: int = 0
+    """The nodes that cannot be reached, and had a matching subscriber. The other fields leave those subscribers out."""
 
 
 @dataclass(frozen=True)

@@ -1,11 +1,14 @@
 //! Calling procedures.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt};
 use pyo3::prelude::*;
-use sinew_client::{Answers, CallBuilder, CallSender, PeerId, Request, SendError, ServiceInstance, Strategy};
+use sinew_client::{
+    Answers, CallBuilder, CallError, CallSender, PeerId, Request, SendError, ServiceInstance, Strategy,
+};
 use tokio::sync::Mutex;
 
 use crate::arguments::{Options, configure, data, flag, headers, one_of, time, unknown};
@@ -16,6 +19,9 @@ use crate::process::Owned;
 use crate::serve::Call;
 use crate::source::Source;
 use crate::value::{header_list, made, none, value};
+
+/// The node has just looked the procedure up for the call.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 fn builder(client: &Client, name: &str, options: &Options<'_>) -> PyResult<CallBuilder> {
     configure(client.sdk()?.calling(name), options, |call, option, given| match option {
@@ -87,11 +93,31 @@ pub(crate) fn call(
 ) -> PyResult<Operation> {
     let (call, body) = (builder(client, name, options)?, Bytes::copy_from_slice(body));
     let result = |reply: sinew_client::Reply| value((reply.body.clone(), header_list(reply.headers())));
-    if asks_subscribers {
-        calling(name, async move { Ok(result(call.request(body).await?)) })
-    } else {
-        calling(name, async move { Ok(result(call.send(body).await?)) })
+    let (sdk, procedure) = (client.sdk()?.clone(), name.to_owned());
+
+    calling(name, async move {
+        let outcome = if asks_subscribers { call.request(body).await } else { call.send(body).await };
+        match outcome {
+            Ok(reply) => Ok(result(reply)),
+            Err(error @ (CallError::NoProvider | CallError::NoPeers)) => {
+                Err(Failure::from(error).followed_by(&missing_nodes(&sdk, &procedure).await))
+            }
+            Err(error) => Err(error.into()),
+        }
+    })
+}
+
+/// Tells an outage from a procedure that nobody has ever provided. Empty if no node is missing.
+async fn missing_nodes(client: &sinew_client::Client, name: &str) -> String {
+    let missing = client.lookup_report(name, LOOKUP_TIMEOUT).await.map(|report| report.missing).unwrap_or_default();
+    let own = client.connection().map(|connection| connection.node);
+    let nodes: Vec<_> =
+        missing.iter().filter(|node| Some(**node) != own).map(|node| node.short().to_string()).collect();
+
+    if nodes.is_empty() {
+        return String::new();
     }
+    format!("; a missing node may have it: {} (if it is gone for good: `sinew forget NODE`)", nodes.join(", "))
 }
 
 /// Gives a source of answers, and a sender of items unless `body` is the one argument.

@@ -44,6 +44,10 @@ impl Failure {
         Self { text: format!("{name}: {}", self.text), ..self }
     }
 
+    pub(crate) fn followed_by(self, words: &str) -> Self {
+        Self { text: format!("{}{words}", self.text), ..self }
+    }
+
     fn of_call(self, error: &CallError) -> Self {
         let executed = match error.executed() {
             Executed::Yes => "yes",

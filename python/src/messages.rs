@@ -117,7 +117,9 @@ pub(crate) fn publish(
             let is_denial = error == PublishError::Refused(RefusedRun::Denied);
             explained(&client, error.into(), is_denial)
         })?;
-        Ok(value(report.map(|of| (of.matched, of.delivered, of.dropped, of.unknown, of.duplicates, of.is_complete()))))
+        Ok(value(report.map(|of| {
+            (of.matched, of.delivered, of.dropped, of.unknown, of.duplicates, of.is_complete(), of.unreachable)
+        })))
     })
 }
 

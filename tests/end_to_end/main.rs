@@ -15,6 +15,7 @@ mod many_clients;
 mod mesh_failures;
 mod mesh_hostile;
 mod mesh_messages;
+mod mesh_missing;
 mod mesh_realms;
 mod mesh_services;
 mod messages;

@@ -12,6 +12,7 @@ use crate::clock::{deadline_in, millis};
 use crate::error::messages::PublishError;
 use crate::outgoing::RunOptions;
 use crate::publisher::{Publication, Publisher, plain_entry};
+use crate::results::{Answer, OpenRun};
 use crate::state::{Shared, State};
 
 /// How long after the deadline the result may arrive. The node starts the deadline when it reads the message, which may
@@ -39,6 +40,9 @@ pub struct Report {
     pub unknown: u64,
     /// Messages that were suppressed, because their id was seen before.
     pub duplicates: u32,
+    /// The nodes that cannot be reached, and had a matching subscriber. The other counts leave their subscribers out,
+    /// and so does [`Report::is_complete`]. Always 0 on a node before 0.1.7.
+    pub unreachable: u32,
 }
 
 impl Report {
@@ -58,6 +62,7 @@ impl From<PublishResult> for Report {
             dropped: result.dropped,
             unknown: result.unknown,
             duplicates: result.duplicates,
+            unreachable: 0,
         }
     }
 }
@@ -83,7 +88,7 @@ pub(crate) async fn publish_acked(
     let result = sent.map_err(|_| PublishError::NotSent(deadline))??;
     let timeout = deadline.saturating_add(GRACE);
     match shared.clock.timeout_at(deadline_in(timeout), result).await {
-        Ok(Ok(PublishResult { refusal: Some(RefusedRun::StoreUnavailable), .. })) => {
+        Ok(Ok((PublishResult { refusal: Some(RefusedRun::StoreUnavailable), .. }, _))) => {
             Err(PublishError::Unanswered(deadline))
         }
         Ok(result) => outcome(result.ok()),
@@ -91,11 +96,11 @@ pub(crate) async fn publish_acked(
     }
 }
 
-fn outcome(result: Option<PublishResult>) -> Result<Report, PublishError> {
-    let result = result.ok_or(PublishError::Disconnected)?;
+fn outcome(result: Option<Answer>) -> Result<Report, PublishError> {
+    let (result, unreachable) = result.ok_or(PublishError::Disconnected)?;
     match result.refusal {
         Some(refusal) => Err(PublishError::Refused(refusal)),
-        None => Ok(result.into()),
+        None => Ok(Report { unreachable, ..result.into() }),
     }
 }
 
@@ -154,7 +159,7 @@ impl Shared {
     pub(crate) async fn publish_for_result(
         &self,
         publication: &Publication<'_>,
-    ) -> Result<oneshot::Receiver<PublishResult>, PublishError> {
+    ) -> Result<oneshot::Receiver<Answer>, PublishError> {
         debug_assert!(publication.options.wants_result());
         loop {
             let permits = self.state.lock().results.permits.clone();
@@ -177,14 +182,22 @@ impl Shared {
     /// Passes a result to its publisher. Duplicate and unsolicited results are ignored.
     pub(crate) fn on_publish_result(&self, link: u64, result: PublishResult) {
         let mut state = self.state.lock();
-        let Some((answer, permit)) = state.results.open.remove(&result.first_seq) else { return };
+        let Some(OpenRun { answer, permit, unreachable }) = state.results.open.remove(&result.first_seq) else {
+            return;
+        };
         let is_draining = state.results.is_draining;
         drop(state);
 
         drop(permit);
-        let _cancelled = answer.send(result);
+        let _cancelled = answer.send((result, unreachable));
         if is_draining {
             self.on_last_ping(link);
+        }
+    }
+
+    pub(crate) fn on_unreachable(&self, first_seq: u64, nodes: u32) {
+        if let Some(run) = self.state.lock().results.open.get_mut(&first_seq) {
+            run.unreachable = nodes;
         }
     }
 

@@ -449,6 +449,7 @@ impl FrameHandler {
                 self.shared.on_publish_credit(bytes).map_err(|error| End::violation(error.to_string()))?;
             }
             Control::PublishResult(result) => self.shared.on_publish_result(self.link, result),
+            Control::Unreachable { first_seq, nodes } => self.shared.on_unreachable(first_seq, nodes),
             Control::PublishDenied { topic, reason } => self.shared.on_publish_denied(topic, reason),
             Control::Lagged { subscription, missed } => {
                 let to_wake = self.inbox(subscription).filter(|inbox| inbox.lag(missed));

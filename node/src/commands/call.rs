@@ -18,6 +18,9 @@ use crate::output::Output;
 use crate::stdout::{Stdout, stdout_closed};
 use crate::template::Template;
 
+/// The node has just looked the procedure up for the call.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
+
 pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::Result<Code> {
     let body = payload::read(call.payload.as_deref(), call.file.as_deref()).await?;
     let (body, headers) = (Template::new(body, call.template)?, Template::headers(&call.header, call.template)?);
@@ -47,8 +50,25 @@ pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::R
             return Ok(Code::Failure);
         }
     };
+    if code == Code::NobodyThere {
+        name_missing_nodes(&client, &call.name, output).await;
+    }
+
     client.close().await?;
     Ok(code)
+}
+
+/// Tells an outage from a procedure that nobody has ever provided.
+async fn name_missing_nodes(client: &Client, name: &str, output: Output) {
+    let Ok(report) = client.lookup_report(name, LOOKUP_TIMEOUT).await else { return };
+    let own = client.connection().map(|connection| connection.node);
+    let nodes: Vec<_> =
+        report.missing.iter().filter(|node| Some(**node) != own).map(|node| node.short().to_string()).collect();
+
+    if !nodes.is_empty() {
+        let advice = "if it is gone for good: `sinew forget NODE`";
+        output.say_always(format_args!("{name}: a missing node may have it: {} ({advice})", nodes.join(", ")));
+    }
 }
 
 async fn find_instance(client: &Client, name: &str, id: &str, limit: Duration) -> anyhow::Result<ServiceInstance> {

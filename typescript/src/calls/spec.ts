@@ -105,13 +105,16 @@ export function failure(procedure: string, outcome: Outcome, retryAfter = 0): Si
     return new SinewError(kind, `${procedure}: ${text}`, { executed, ...(kind === 'overloaded' && { retryAfter }) });
   };
 
+  // Names the missing nodes that may have a provider.
+  const missing = /;.*/.exec(reason)?.[0] ?? '';
+
   switch (status) {
     case Status.application:
       return new AppError(code, body);
     case Status.noProvider:
-      return error('no-provider', 'nobody provides it');
+      return error('no-provider', `nobody provides it${missing}`);
     case Status.noPeers:
-      return error('no-provider', 'the node knows no provider, and has no peers that it could ask');
+      return error('no-provider', `the node knows no provider, and has no peers that it could ask${missing}`);
     case Status.notSent:
       return error(code === DECLINED ? 'no-provider' : 'unavailable', reason);
     case Status.overloaded:

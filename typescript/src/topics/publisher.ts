@@ -26,7 +26,7 @@ const MAX_TTL = 200 * 365 * 86_400_000;
 
 const QUEUED = Promise.resolve();
 
-type Result = ControlOf<'PublishResult'>;
+type Result = ControlOf<'PublishResult'> & { readonly unreachable: number | undefined };
 
 const REFUSALS: Partial<Record<NonNullable<Result['refusal']>, [ErrorCode, string]>> = {
   'no-subscribers': ['not-found', 'the topic has no subscribers'],
@@ -70,6 +70,7 @@ export class Publisher implements Part {
   readonly #connection: Connection;
   readonly #turn: Gate;
   readonly #results = new Map<number, (result: Result | SinewError) => void>();
+  readonly #unreachable = new Map<number, number>();
   #run: OpenRun | undefined;
   #credit = 0;
   #hasWarnedOfTtl = false;
@@ -97,9 +98,14 @@ export class Publisher implements Part {
       this.#pings.delete(nonce);
     });
 
+    connection.onControl('Unreachable', ({ firstSeq, nodes }) => {
+      if (this.#results.has(Number(firstSeq))) this.#unreachable.set(Number(firstSeq), nodes);
+    });
+
     connection.onControl('PublishResult', (result, link) => {
       const seq = Number(result.firstSeq);
-      this.#results.get(seq)?.(result);
+      this.#results.get(seq)?.({ ...result, unreachable: this.#unreachable.get(seq) });
+      this.#unreachable.delete(seq);
       if (seq === this.#confirmed + 1) this.#confirmed++;
       if (this.#results.delete(seq) && link.isDraining) this.#letNodeGo(link);
     });
@@ -131,6 +137,7 @@ export class Publisher implements Part {
     const unconfirmed = this.#published - this.#confirmed - this.#results.size;
     this.#confirmed = this.#published;
     this.#results.clear();
+    this.#unreachable.clear();
     this.#pings.clear();
     this.#run = undefined;
     this.#stopConfirming?.();
@@ -330,10 +337,18 @@ function prepare(
   };
 }
 
-function toReport({ refusal, matched, delivered, dropped, unknown, duplicates }: Result): Report {
+function toReport({ refusal, matched, delivered, dropped, unknown, duplicates, unreachable }: Result): Report {
   if (refusal) {
     const [code, text] = REFUSALS[refusal] ?? ['refused', `the node has refused the message: ${refusal}`];
     throw new SinewError(code, text, { executed: code === 'unknown-outcome' ? 'maybe' : 'no' });
   }
-  return { matched, delivered, dropped, unknown, duplicates, complete: delivered === matched };
+  return {
+    matched,
+    delivered,
+    dropped,
+    unknown,
+    duplicates,
+    complete: delivered === matched,
+    ...(unreachable && { unreachable }),
+  };
 }

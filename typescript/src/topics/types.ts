@@ -46,6 +46,9 @@ export interface Report {
   /** 1 if the message was suppressed because of its id. */
   readonly duplicates: number;
 
+  /** The nodes that cannot be reached, and had a matching subscriber, which `complete` leaves out. Absent if there are none. */
+  readonly unreachable?: number;
+
   /** Whether all expected deliveries have succeeded. It is also true without subscribers. */
   readonly complete: boolean;
 }

@@ -156,6 +156,7 @@ export const BASIC_MESSAGES = {
   RenewToken: [44, login],
   Timing: [48, { timing }],
   Expired: [49, { token: id64, messages: u32 }],
+  Unreachable: [56, { firstSeq: id64, nodes: u32 }],
 } as const;
 
 export type Refusal = Value<typeof refusal>;

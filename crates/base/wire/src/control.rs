@@ -329,6 +329,14 @@ pub enum Control {
     /// Node to a client with [`crate::Features::RELEASE_0_1_7`]: its login has the quota `rate`, so the answer to an
     /// announcement may come late. The client should await that answer before it updates the same lease.
     LeasesPaced,
+    /// Node to a client with [`crate::Features::RELEASE_0_1_7`], before the [`Control::PublishResult`] of a run: that
+    /// result leaves out the subscribers on nodes that cannot be reached.
+    Unreachable {
+        /// First sequence number of the run.
+        first_seq: u64,
+        /// How many such nodes had a matching subscriber.
+        nodes: u32,
+    },
 }
 
 impl Control {

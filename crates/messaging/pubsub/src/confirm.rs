@@ -168,6 +168,16 @@ impl Ack {
         self.tally.lock().interest = interest;
     }
 
+    /// Tells an SDK client that the result will leave out the subscribers of so many nodes. Call it before
+    /// [`Ack::begin`].
+    pub(crate) fn report_unreachable(&self, nodes: usize) {
+        let tally = self.tally.lock();
+        if let Some(Reply::Client(outgoing)) = &tally.reply {
+            let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
+            outgoing.control(&Control::Unreachable { first_seq: tally.result.first_seq, nodes });
+        }
+    }
+
     /// Adds a refusal to the result of a run that is delivered all the same.
     pub(crate) fn note_refusal(&self, refusal: RefusedRun) {
         self.tally.lock().result.refusal = Some(refusal);

@@ -168,6 +168,7 @@ pub(super) fn sum(mut total: Report, report: Report) -> Report {
     total.dropped += report.dropped;
     total.unknown += report.unknown;
     total.duplicates += report.duplicates;
+    total.unreachable = total.unreachable.max(report.unreachable);
     total
 }
 

@@ -18,6 +18,9 @@ pub(super) struct Outcome<'a> {
     unknown: u64,
     #[serde(skip_serializing_if = "is_zero")]
     duplicates: u64,
+    /// The nodes that cannot be reached, and had a matching subscriber.
+    #[serde(skip_serializing_if = "is_zero")]
+    unreachable: u64,
     /// Whether subscribers acknowledged the deliveries. Absent if there were none.
     #[serde(skip_serializing_if = "Option::is_none")]
     confirmed: Option<bool>,
@@ -36,17 +39,23 @@ impl<'a> Outcome<'a> {
             dropped: total.dropped,
             unknown: total.unknown,
             duplicates: total.duplicates.into(),
+            unreachable: total.unreachable.into(),
             confirmed: (total.delivered > 0).then_some(publish.level == Level::Acked),
         }
     }
 
     pub(super) fn words(&self) -> String {
-        let Self { topic, matched, delivered, dropped, unknown, duplicates, confirmed } = self;
+        let Self { topic, matched, delivered, dropped, unknown, duplicates, unreachable, confirmed } = self;
         let mut words = format!("{topic}: {delivered} of {matched} delivered, {dropped} dropped");
         for (n, what) in [(unknown, "unknown"), (duplicates, "suppressed as duplicates")] {
             if *n > 0 {
                 words.push_str(&format!(", {n} {what}"));
             }
+        }
+        if *unreachable > 0 {
+            words.push_str(&format!(
+                "; missing nodes with subscribers: {unreachable} (see `sinew check` and `sinew forget`)"
+            ));
         }
         if *confirmed == Some(false) {
             words.push_str("; not confirmed (--level acked waits for that)");

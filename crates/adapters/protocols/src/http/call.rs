@@ -148,10 +148,18 @@ fn response(name: &str, reply: &UnaryReply, asked: Headers<'_>, session: &Client
 /// The error for a call that no provider has answered. `None` if the service has succeeded or failed.
 fn node_error(name: &str, reply: &UnaryReply) -> Option<HttpError> {
     let unavailable = |text| HttpError(StatusCode::SERVICE_UNAVAILABLE, text);
+    // Names the missing nodes that may have a provider.
+    let missing = || {
+        let text = String::from_utf8_lossy(&reply.body);
+        text.find(';').map(|start| text[start..].to_owned()).unwrap_or_default()
+    };
+
     Some(match reply.status {
         Status::Ok | Status::Application | Status::Panicked | Status::Unknown => return None,
-        Status::NoProvider => HttpError(StatusCode::NOT_FOUND, format!("{name} has no provider")),
-        Status::NoPeers => unavailable(format!("{name} has no provider here, and the other nodes do not answer")),
+        Status::NoProvider => HttpError(StatusCode::NOT_FOUND, format!("{name} has no provider{}", missing())),
+        Status::NoPeers => {
+            unavailable(format!("{name} has no provider here, and the other nodes do not answer{}", missing()))
+        }
         Status::Overloaded => unavailable(format!("the providers of {name} are overloaded")),
         Status::NotSent => unavailable(format!("{name} was not called: {}", String::from_utf8_lossy(&reply.body))),
         Status::Cancelled => unavailable(format!("the call to {name} was cancelled")),

@@ -83,9 +83,10 @@ const fn place(control: &Control) -> usize {
         Control::ViewEvents { .. } => 53,
         Control::ViewEnded { .. } => 54,
         Control::LeasesPaced => 55,
+        Control::Unreachable { .. } => 56,
     }
 }
-const CONTROLS: usize = 56;
+const CONTROLS: usize = 57;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -380,6 +381,7 @@ fn controls() -> Vec<(Control, &'static str)> {
         ),
         (Control::ViewEnded { view: 1, refusal: Refusal::Reserved }, "0c000000 01 36000000 01000000 05000000"),
         (Control::LeasesPaced, "04000000 01 37000000"),
+        (Control::Unreachable { first_seq: 7, nodes: 2 }, "10000000 01 38000000 0700000000000000 02000000"),
     ]
 }
 

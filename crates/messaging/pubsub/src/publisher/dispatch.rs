@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use sinew_observe::DropReason;
 use sinew_topic::Topic;
-use sinew_wire::RefusedRun;
+use sinew_wire::{Features, RefusedRun};
 
 use super::{PendingRun, Publisher, Sender};
 use crate::client::ClientState;
@@ -141,6 +141,12 @@ impl Publisher {
             if require_subscribers && route.matched() == 0 {
                 ack.refuse(RefusedRun::NoSubscribers);
             } else {
+                if !route.away.is_empty()
+                    && let Sender::Client(client) = &self.sender
+                    && client.features().contains(Features::RELEASE_0_1_7)
+                {
+                    ack.report_unreachable(route.away.len());
+                }
                 ack.begin(due, duplicates);
             }
         }

@@ -206,6 +206,8 @@ impl Router {
         let attempt = id.attempt(entry.attempt);
         let took = now.saturating_duration_since(entry.sent);
         let stage = std::mem::replace(&mut entry.stage, Stage::Routing);
+        let explanation = self.name_missing_nodes(&entry, reply);
+        let reply = &explanation.as_ref().map_or(*reply, |text| Reply { body: text.as_bytes(), ..*reply });
         let reply = match &stage {
             Stage::AtProvider(instance) => {
                 let load = u32::try_from(instance.load().total()).unwrap_or(u32::MAX);

@@ -26,6 +26,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 /// First and longest backoff before the same unreachable providers are tried again.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 
+/// The most missing nodes that a failure names.
+const MAX_NAMED: usize = 8;
+
 /// Calls resumed before the task yields.
 const BATCH: usize = 256;
 
@@ -76,6 +79,16 @@ impl CallEntry {
 }
 
 impl Router {
+    /// The text for a call that has found no provider, if a missing node may have one. The SDKs show what follows the `;`.
+    pub(crate) fn name_missing_nodes(&self, entry: &CallEntry, reply: &Reply<'_>) -> Option<String> {
+        let route = entry.route.as_ref().filter(|_| matches!(reply.status, Status::NoProvider | Status::NoPeers))?;
+        let nodes = self.directory.unseen(&route.procedure.name).into_iter().filter(|node| *node != self.node);
+        let nodes: Vec<_> = nodes.take(MAX_NAMED).map(|node| node.short().to_string()).collect();
+
+        let (text, advice) = (String::from_utf8_lossy(reply.body), "if it is gone for good: `sinew forget NODE`");
+        (!nodes.is_empty()).then(|| format!("{text}; a missing node may have it: {} ({advice})", nodes.join(", ")))
+    }
+
     /// Makes a call wait for a reachable provider. At `until` it fails with `status`.
     pub(crate) fn wait_for_provider(
         self: &Arc<Self>,

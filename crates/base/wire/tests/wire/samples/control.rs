@@ -123,6 +123,7 @@ fn leases() -> Vec<Value> {
         json!({ "ServeHealth": { "lease": 5, "health": "Degraded" } }),
         json!({ "Announced": { "lease": 5, "ttl_ms": 60_000 } }),
         json!("LeasesPaced"),
+        json!({ "Unreachable": { "first_seq": 7, "nodes": 2 } }),
         json!({ "Renew": { "lease": 5 } }),
         json!({ "Withdraw": { "lease": 5 } }),
         json!({ "LeaseEnded": { "lease": 5, "refusal": null } }),
