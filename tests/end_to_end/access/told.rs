@@ -111,3 +111,29 @@ async fn a_renewal_and_a_withdrawal_pass_an_update_that_waits() -> Result<()> {
     soon("the withdrawal", me.withdraw()).await??;
     becomes(&mut room, &[]).await
 }
+
+#[tokio::test]
+async fn updates_that_wait_are_merged_and_the_last_one_wins() -> Result<()> {
+    let plant = Plant::start(1).await?;
+    plant.operator.ok("sinew grant ann --serve room.> --quota rate=4000").await?;
+    plant.operator.ok("sinew grant guest --call room.>").await?;
+    let (ann, guest) = (plant.connect("ann", 0).await?, plant.connect("guest", 0).await?);
+    let mut room = guest.presence("room.").await?;
+    let me = ann.announce(user("room.ann", "in")).await?;
+
+    // One by one, these would take more than eight minutes.
+    let mut updates = Vec::new();
+    for state in 0..500 {
+        let mut update = Box::pin(me.update([("state", state.to_string()), ("draft", "x".repeat(4_000))]));
+        match futures::poll!(&mut update) {
+            std::task::Poll::Ready(done) => done?,
+            std::task::Poll::Pending => updates.push(update),
+        }
+    }
+
+    // The oldest update is the last one to go on.
+    for update in updates.into_iter().rev() {
+        soon("the update", update).await??;
+    }
+    becomes(&mut room, &["room.ann=499"]).await
+}

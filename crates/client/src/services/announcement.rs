@@ -155,7 +155,10 @@ impl Announcement {
     ///
     /// Returns once the change is queued. While the client is disconnected, it keeps the change for the next connection.
     /// Each change is gossiped to the whole realm, so send fast changes, such as a cursor, on a topic. If the login has the
-    /// quota `rate`, this first waits until the node has answered the previous change. Cancel safe.
+    /// quota `rate`, this first waits until the node has answered the previous change.
+    ///
+    /// Changes that wait are merged, and the one that was started last wins. Cancel safe, but a cancelled change still
+    /// replaces an earlier one that waits.
     ///
     /// # Errors
     /// The metadata is invalid, or the lease has ended.

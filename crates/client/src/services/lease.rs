@@ -48,6 +48,12 @@ struct LeaseState {
     is_paced: bool,
     /// The lease is paced, and the node has not answered since the last update.
     is_updating: bool,
+    /// The metadata of the newest update, until it is sent.
+    waiting: Option<Vec<(String, String)>>,
+    /// The number of the newest update.
+    last_update: u64,
+    /// The number of the newest update that was sent, or kept for the next link.
+    last_applied: u64,
 }
 
 /// The next step after the node has ended or refused a lease.
@@ -73,6 +79,9 @@ impl Lease {
             due: None,
             is_paced: false,
             is_updating: false,
+            waiting: None,
+            last_update: 0,
+            last_applied: 0,
         });
         Self { number, offer, metadata: Mutex::new(None), state, ended: Notify::new(), answered: Notify::new() }
     }
@@ -116,19 +125,39 @@ impl Lease {
         wait_for(&self.ended, || self.ended()).await
     }
 
-    /// Records that an update was sent.
-    pub(crate) fn note_update(&self) {
+    /// Replaces the update that still waits, if there is one. Returns the number of the new update.
+    pub(crate) fn queue_update(&self, metadata: Vec<(String, String)>) -> u64 {
         let mut state = self.state.lock();
-        state.is_updating = state.is_paced;
+        state.waiting = Some(metadata);
+        state.last_update += 1;
+        state.last_update
+    }
+
+    /// Whether this update or a newer one has become the lease's metadata.
+    pub(crate) fn has_applied(&self, update: u64) -> bool {
+        self.state.lock().last_applied >= update
+    }
+
+    /// Makes the newest update the lease's metadata. `is_sent` says whether the caller now sends it to the node.
+    pub(crate) fn apply_update(&self, is_sent: bool) {
+        let mut state = self.state.lock();
+        *self.metadata.lock() = state.waiting.take();
+        state.last_applied = state.last_update;
+        state.is_updating = is_sent && state.is_paced;
     }
 
     pub(crate) fn set_paced(&self, is_paced: bool) {
         self.state.lock().is_paced = is_paced;
     }
 
-    /// If the lease is paced, waits until the node has answered the last update, or the link or the lease has ended. Cancel safe.
-    pub(crate) async fn wait_for_answer(&self) {
-        wait_for(&self.answered, || (!self.state.lock().is_updating).then_some(())).await;
+    /// If the lease is paced, waits until the node has answered the update before this one, or the link or the lease has
+    /// ended. Cancel safe.
+    pub(crate) async fn wait_for_answer(&self, update: u64) {
+        let is_answered = || {
+            let state = self.state.lock();
+            (!state.is_updating || state.last_applied >= update).then_some(())
+        };
+        wait_for(&self.answered, is_answered).await;
     }
 
     fn end_update(&self) {

@@ -39,11 +39,16 @@ impl Shared {
 
     /// Sends the node a lease's new metadata. Without a connection, the next one does that. Cancel safe.
     pub(crate) async fn update(&self, lease: &Lease, metadata: Vec<(String, String)>) -> Result<(), AnnounceError> {
-        // The node would only replace an update that still waits for the quota `rate`.
-        lease.wait_for_answer().await;
+        // Before any wait, since the callers wake up in any order. Whichever is first sends the newest update for all.
+        let update = lease.queue_update(metadata);
 
-        let mut metadata = Some(metadata);
-        let mut attempt = |state: &mut State| {
+        // The node would only replace an update that still waits for the quota `rate`.
+        lease.wait_for_answer(update).await;
+
+        let attempt = |state: &mut State| {
+            if lease.has_applied(update) {
+                return Ok(Some(()));
+            }
             if let Some(reason) = lease.ended().or_else(|| state.is_closed().then_some(AnnounceError::Closed)) {
                 return Err(reason);
             }
@@ -51,16 +56,16 @@ impl Shared {
                 return Ok(None);
             }
 
-            *lease.metadata.lock() = metadata.take();
-            if state.leases.contains_key(&lease.number) && state.phase == LinkPhase::Up {
-                lease.note_update();
+            let is_sent = state.leases.contains_key(&lease.number) && state.phase == LinkPhase::Up;
+            lease.apply_update(is_sent);
+            if is_sent {
                 state.batch.control(&lease.request(state.features));
             }
             Ok(Some(()))
         };
 
         // The senders that wait for a connection would hold up the turn, so the first attempt does not take one.
-        match self.with(&mut attempt)? {
+        match self.with(attempt)? {
             Some(()) => Ok(()),
             None => self.in_turn(attempt).await,
         }
