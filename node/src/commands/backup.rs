@@ -3,6 +3,7 @@
 mod retained;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -12,7 +13,7 @@ use sinew_client::streams::{Rejection, StreamError};
 use sinew_client::{Address, Client, Reconnect};
 use sinew_node::SOCKET_NAME;
 use sinew_replica::{BackupHead, ListVersion, receive_backup, store_directory};
-use sinew_store::{Backup, Disk, FileSystem};
+use sinew_store::{Backup, Directory, Disk, FileSystem, ReadOnly};
 use tempfile::TempDir;
 use tokio::sync::{mpsc, oneshot};
 
@@ -67,15 +68,21 @@ fn is_remote(host: &HostFlags, common: &Common) -> bool {
         return false;
     }
 
-    let has_replica = || node_data_dir(host).is_ok_and(|dir| store_directory(&dir).exists());
+    let has_replica = || node_data_dir(host).is_ok_and(|dir| holds_replica(&store_directory(&dir)).unwrap_or(false));
     !common.named_servers().is_empty() || (Target::is_named_by_identity(common) && !has_replica())
+}
+
+/// The directory alone says nothing, since restoring a backup without a store leaves it behind.
+fn holds_replica(files: &Path) -> std::io::Result<bool> {
+    let directory = Directory::new(Arc::new(ReadOnly(FileSystem(files.to_owned()))), 0);
+    Ok(files.try_exists()? && !matches!(sinew_store::inspect(&directory), Ok(None)))
 }
 
 async fn copy(host: &HostFlags, dir: &Path, common: &Common, output: Output) -> Result<Made> {
     let data_dir = &node_data_dir(host)?;
     let from = store_directory(data_dir);
-    if !from.try_exists().with_context(|| format!("cannot read {}", from.display()))? {
-        if let Some(made) = copy_only_values(data_dir, dir, host, common).await? {
+    if !holds_replica(&from).with_context(|| format!("cannot read {}", from.display()))? {
+        if let Some(made) = copy_only_values(data_dir, dir, host, common, output).await? {
             return Ok(made);
         }
 
@@ -92,11 +99,7 @@ async fn copy(host: &HostFlags, dir: &Path, common: &Common, output: Output) -> 
 
     // The list in the directory may be behind the leader's, or the other way round.
     let of_leader = head.as_ref().ok().filter(|head| head.is_log_of(&backup)).and_then(|head| head.access.clone());
-    let own = sinew_node::access::list_version(data_dir).unwrap_or_else(|error| {
-        output.say_always(format_args!("warning: the backup may lack the version of the access list: {error}"));
-        None
-    });
-    let access = own.into_iter().chain(of_leader).max_by_key(ListVersion::version);
+    let access = own_list(data_dir, output).into_iter().chain(of_leader).max_by_key(ListVersion::version);
     record(access.as_ref(), &store_directory(dir))?;
 
     // A named server may belong to another realm.
@@ -117,11 +120,26 @@ async fn copy(host: &HostFlags, dir: &Path, common: &Common, output: Output) -> 
     Ok(Made { backup: Some(backup), source: data_dir.display().to_string(), doubt, access, missing_values })
 }
 
+fn own_list(data_dir: &Path, output: Output) -> Option<ListVersion> {
+    sinew_node::access::list_version(data_dir).unwrap_or_else(|error| {
+        output.say_always(format_args!("warning: the backup may lack the version of the access list: {error}"));
+        None
+    })
+}
+
 /// `None` unless the node says that its realm has no store. Otherwise the backup would lack the streams of other nodes.
-async fn copy_only_values(data_dir: &Path, dir: &Path, host: &HostFlags, common: &Common) -> Result<Option<Made>> {
+async fn copy_only_values(
+    data_dir: &Path,
+    dir: &Path,
+    host: &HostFlags,
+    common: &Common,
+    output: Output,
+) -> Result<Option<Made>> {
     let Ok(client) = connect_once(data_dir, host, common).await else { return Ok(None) };
     let made = match client.backup_part(0).await {
-        Err(StreamError::Rejected(Rejection::NoLog)) => only_values(&client, dir, data_dir.display().to_string()).await,
+        Err(StreamError::Rejected(Rejection::NoLog)) => {
+            only_values(&client, dir, data_dir.display().to_string(), own_list(data_dir, output)).await
+        }
         _ => Ok(None),
     };
     let _the_backup_counts = client.close().await;
@@ -129,15 +147,16 @@ async fn copy_only_values(data_dir: &Path, dir: &Path, host: &HostFlags, common:
 }
 
 /// Backs up a realm without a store. `None` if it has no retained values either.
-async fn only_values(client: &Client, dir: &Path, source: String) -> Result<Option<Made>> {
+async fn only_values(client: &Client, dir: &Path, source: String, access: Option<ListVersion>) -> Result<Option<Made>> {
     if !retained::has_any(client).await? {
         return Ok(None);
     }
 
     let (staging, files) = stage(dir)?;
     let missing_values = retained::fetch(client, &files).await.context("cannot back up the retained values")?;
+    record(access.as_ref(), &files)?;
     put_in_place(staging, &files, dir)?;
-    Ok(Some(Made { backup: None, source, doubt: None, access: None, missing_values }))
+    Ok(Some(Made { backup: None, source, doubt: None, access, missing_values }))
 }
 
 /// Makes a directory for the files, which get their place only when they are complete.
@@ -188,7 +207,7 @@ async fn ask_leader(data_dir: &Path, host: &HostFlags, common: &Common) -> Resul
 async fn fetch(client: &Client, dir: &Path, output: Output) -> Result<Made> {
     let head = match client.backup_part(0).await {
         Err(error @ StreamError::Rejected(Rejection::NoLog)) => {
-            return Ok(only_values(client, dir, "the node".to_owned()).await?.ok_or(error)?);
+            return Ok(only_values(client, dir, "the node".to_owned(), None).await?.ok_or(error)?);
         }
         head => BackupHead::decode(&head?)?,
     };

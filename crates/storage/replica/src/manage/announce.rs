@@ -48,6 +48,8 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
             counted_at = clock::now();
             full_streams = application.full_streams().try_into().unwrap_or(u16::MAX);
         }
+        // A replica that is gone by the end of this round, as one that has found no files, needs another round.
+        let had_replica = shared.has_replica();
         let mut state = StoreHealth::of(&shared);
         if let Some(state) = state.as_mut().filter(|_| shared.has_replica()) {
             state.counts.full = full_streams;
@@ -65,7 +67,7 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
             Some(Ok(())) = OptionFuture::from(members.as_mut().map(|members| members.changed())) => {}
             _ = view.changed() => {}
             _ = seen.changed() => {}
-            () = sleep(INTERVAL), if shared.has_replica() => {}
+            () = sleep(INTERVAL), if had_replica || shared.has_replica() => {}
         }
     }
 }
