@@ -30,8 +30,10 @@ pub fn run(arguments: &[OsString]) -> Code {
     memory::use_small_pages();
     cli::secrets::refuse_misplaced(arguments);
     let matches = cli::definition().try_get_matches_from(arguments);
-    let matches =
-        matches.unwrap_or_else(|error| cli::secrets::exit_hiding(&cli::habits::advise(error, arguments), arguments));
+    let matches = matches.unwrap_or_else(|error| {
+        let error = cli::habits::name_variable(cli::habits::advise(error, arguments), arguments);
+        cli::secrets::exit_hiding(&error, arguments)
+    });
     let cli = Cli::from_matches(&matches);
     let output = Output::new(&cli.common);
     commands::run(cli, &matches, output).unwrap_or_else(|error| {

@@ -1,9 +1,10 @@
-//! Answers the commands that people know from other tools with the one that does the job here.
+//! Answers the commands that people know from other tools with the one that does the job here, and adds other
+//! advice to the errors of the parser.
 
 use std::ffi::OsString;
 
 use clap::builder::StyledStr;
-use clap::error::{ContextKind, ContextValue, Error};
+use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 
 /// The parent command, the words that are typed after it, and the advice.
 const HABITS: [(&str, &[&str], &str); 9] = [
@@ -30,4 +31,33 @@ pub(crate) fn advise(mut error: Error, arguments: &[OsString]) -> Error {
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(*advice)]));
     }
     error
+}
+
+/// Names the variable that an invalid value has come from. clap names only the flag, which the user has not typed.
+pub(crate) fn name_variable(mut error: Error, arguments: &[OsString]) -> Error {
+    if matches!(error.kind(), ErrorKind::InvalidValue | ErrorKind::ValueValidation)
+        && let Some(ContextValue::String(usage)) = error.get(ContextKind::InvalidArg)
+        && let Some(variable) = usage.split([' ', '=', '[']).next().and_then(|flag| variable_in_use(flag, arguments))
+    {
+        let advice = StyledStr::from(format!("the value comes from the variable {variable}"));
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice]));
+    }
+    error
+}
+
+/// The variable of a flag such as `--priority`, if the variable is set and the arguments do not override it.
+fn variable_in_use(flag: &str, arguments: &[OsString]) -> Option<String> {
+    let words = || arguments.iter().skip(1).filter_map(|word| word.to_str()).take_while(|word| *word != "--");
+    let definition = super::definition();
+    let command = words().fold(&definition, |command, word| command.find_subcommand(word).unwrap_or(command));
+
+    let long = flag.strip_prefix("--")?;
+    let found = command.get_arguments().chain(definition.get_arguments()).find(|arg| arg.get_long() == Some(long))?;
+    let short = found.get_short().map(|short| format!("-{short}"));
+    let is_typed = words().any(|word| {
+        word.split('=').next() == Some(flag) || short.as_ref().is_some_and(|short| word.starts_with(short))
+    });
+
+    let variable = found.get_env().filter(|variable| !is_typed && std::env::var_os(variable).is_some())?;
+    Some(variable.to_string_lossy().into_owned())
 }

@@ -121,3 +121,57 @@ async fn a_join_file_may_be_saved_as_utf16() -> Result<()> {
     assert_eq!(node.api("/api/v1/node").await?["realm"], "house");
     Ok(())
 }
+
+#[tokio::test]
+async fn the_warning_says_what_is_wrong_with_sinew_invite() -> Result<()> {
+    let user = with_realm().await?;
+    let text = std::fs::read_to_string(user.path("secrets/join"))?;
+    let secret = text.lines().next().unwrap();
+    let for_clients = format!("sinew client invite 1\nname lamps\n{secret}");
+    std::fs::write(user.path("cut.join"), &text[..400])?;
+    std::fs::write(user.path("notes.txt"), "milk")?;
+
+    for (value, reason) in [
+        ("cut.join", "incomplete or damaged"),
+        (&text[..400], "incomplete or damaged"),
+        (&secret[..70], "incomplete or damaged"),
+        ("missing.join", "No such file"),
+        (&"a".repeat(50), "nor the path of a file that exists"),
+        ("notes.txt", "not a join file"),
+        (&for_clients, "an invite for clients"),
+    ] {
+        let (is_taken, warnings) = invite_of(&user, value, "").await?;
+        ensure!(!is_taken && warnings.contains(reason) && !warnings.contains(&secret[10..30]), "{reason}: {warnings}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_join_file_may_be_in_quotes() -> Result<()> {
+    let user = with_realm().await?;
+    let text = std::fs::read_to_string(user.path("secrets/join"))?;
+    std::fs::write(user.path("quoted.join"), format!("\"{}\"\n", text.trim_end()))?;
+
+    user.ok("sinew config check --invite quoted.join").await?;
+    user.ok("sinew realm join quoted.join --data-dir joined").await?;
+    assert_eq!(std::fs::read_to_string(user.path("joined/join"))?, text);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_invalid_value_names_its_variable() -> Result<()> {
+    let user = User::at(&Place::Host)?;
+    for (variable, line, is_named) in [
+        ("SINEW_PRIORITY", "sinew call x 1", true),
+        ("SINEW_PUB_PRIORITY", "sinew pub x 1", true),
+        ("SINEW_TIMEOUT", "sinew kv get a/b", true),
+        ("SINEW_LEVEL", "sinew pub x 1", true),
+        ("SINEW_PRIORITY", "sinew call x 1 --priority low", false),
+    ] {
+        let output = user.command(line).env(variable, "high").output().await?;
+        let said = String::from_utf8(output.stderr)?;
+        let advice = format!("the value comes from the variable {variable}");
+        ensure!(output.status.code() == Some(2) && said.contains(&advice) == is_named, "{line}: {said}");
+    }
+    Ok(())
+}

@@ -65,10 +65,14 @@ pub fn read_join_text(path: &Path) -> io::Result<String> {
 /// Like [`read_join_text`], for the content of the file.
 pub fn decode_join_text(bytes: &[u8]) -> String {
     // The text around a join file, such as the greeting of a mail, may be in any encoding.
-    crate::config::text::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned())
+    let text = crate::config::text::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
+
+    let is_quoted = text.trim_start().starts_with(['"', '\'']) && text.parse::<JoinFile>().is_err();
+    if is_quoted { crate::config::text::unquote(&text) } else { text }
 }
 
 pub(super) fn parse(path: &Path, text: &str) -> io::Result<JoinFile> {
     let kind = if text.contains("sinew1") { "" } else { "this is not a join file, or " };
-    text.parse().map_err(|error| invalid(path, format!("{kind}{error}, or run: sinew realm join INVITE")))
+    text.parse()
+        .map_err(|error| invalid(path, format!("{kind}{error}. To replace the file, run: sinew realm join INVITE")))
 }

@@ -18,6 +18,16 @@ pub enum Origin {
     Flag(String),
 }
 
+impl Origin {
+    /// The start of an error about a key. An argument of an SDK may have the key's own name, which is said only once.
+    fn before(&self, key: &str) -> String {
+        match self {
+            Self::Flag(name) if name == key => String::new(),
+            _ => format!("{self}: "),
+        }
+    }
+}
+
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -61,7 +71,7 @@ pub enum ConfigError {
         similar: Option<&'static str>,
     },
     /// A value of the wrong type.
-    #[error("{origin}: {key}: {problem}")]
+    #[error("{}{key}: {problem}", .origin.before(.key))]
     Value {
         /// Where the value was set.
         origin: Origin,
@@ -71,7 +81,7 @@ pub enum ConfigError {
         problem: String,
     },
     /// A value that is out of bounds or conflicts with another.
-    #[error("{origin}: {invalid}")]
+    #[error("{}{invalid}", .origin.before(.invalid.key))]
     Invalid {
         /// Where the value came from.
         origin: Origin,

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use sinew_access::{InviteFile, JoinFile};
 
+use super::text::unquote;
 use super::values::parse_path;
 
 /// Every secret of a realm has a longer run of letters and digits, and hardly any path has.
@@ -23,9 +24,7 @@ impl Given {
             return parse_path(value).map(Self::Path);
         }
 
-        // Files of variables keep the quotes, and write a line break as `\n`.
-        let unescaped = || value.trim_matches(['"', '\'']).replace("\\n", "\n").replace("\\\"", "\"");
-        match value.parse().or_else(|error| unescaped().parse().map_err(|_| error)) {
+        match value.parse().or_else(|error| unquote(value).parse().map_err(|_| error)) {
             Ok(file) => Ok(Self::Text(Box::new(file))),
             Err(_) if value.parse::<InviteFile>().is_ok() => {
                 Err("this invite issues client certificates; to get one for a node: sinew invite --dir DIR".to_owned())

@@ -86,6 +86,11 @@ fn is_odd_blank(c: char) -> bool {
     !c.is_ascii() && (c.is_whitespace() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' | '\u{ad}'))
 }
 
+/// Files of variables keep the quotes around a value, and write a line break as `\n`.
+pub(crate) fn unquote(value: &str) -> String {
+    value.trim().trim_matches(['"', '\'']).replace("\\n", "\n").replace("\\\"", "\"")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
