@@ -68,8 +68,8 @@ impl Lease {
             return Err(PyValueError::new_err("the metadata of a procedure cannot be updated"));
         }
 
-        // Spawned for the same reason as `ended`.
-        Operation::spawned(async move {
+        // Started here, so that the last call wins, and then spawned for the same reason as `ended`.
+        Operation::started(async move {
             let updated = match &*offer.read().await {
                 Some(Offer::Announced(announcement)) => {
                     stopped.run_until_cancelled(announcement.update(metadata)).await

@@ -36,6 +36,19 @@ impl Operation {
         Self::new(async { task.await? })
     }
 
+    /// Like [`Operation::spawned`], but runs the work up to its first wait now. Tasks start in any order, and this keeps
+    /// the order of the calls.
+    pub(crate) fn started(work: impl Future<Output = Outcome> + Send + 'static) -> PyResult<Self> {
+        let mut work = work.boxed();
+        let process = Owned::new(())?;
+        let _runtime = process.enter()?;
+
+        match (&mut work).now_or_never() {
+            Some(outcome) => Self::new(std::future::ready(outcome)),
+            None => Self::spawned(work),
+        }
+    }
+
     /// Like [`Operation::spawned`], for work that is not cancel safe. It goes on if the wait for it is cancelled.
     pub(crate) fn detached(work: impl Future<Output = Outcome> + Send + 'static) -> PyResult<Self> {
         let task = spawn(work)?;

@@ -28,6 +28,7 @@ def test_an_error_does_not_show_a_damaged_invite(join_file):
     for damaged in (text.replace(secret, secret[:-9]), secret[3:], b"\xff" + secret.encode()):
         with pytest.raises(sinew.Error) as raised:
             sinew.blocking.embedded(invite=damaged)
+        assert "invite: invite" not in str(raised.value)
         assert secret[30:50] not in repr(raised.value) + "".join(traceback.format_exception(raised.value))
 
 

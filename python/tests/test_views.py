@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from conftest import PATIENCE, command, program, wait_until
+from conftest import PATIENCE, command, program, until, wait_until
 
 import sinew
 from sinew.blocking import Client, View
@@ -460,3 +460,18 @@ def test_both_views_follow_another_node(meeting_point: str) -> None:
             ann.close()
             retain(far, "config.limit", b"")
             wait_until(lambda: len(room) == len(config) == 0)
+
+
+def test_updates_that_wait_for_the_rate_are_merged_and_the_last_one_wins(secured: str) -> None:
+    command("grant", "ann", "--serve", "rooms.>", "--call", "rooms.>", "--quota", "rate=4000")
+
+    async def main() -> None:
+        async with sinew.connect(identity="ann.id") as ann, ann.presence("rooms.") as room:
+            me = await ann.announce("rooms.ann")
+
+            # One by one, these would take more than eight minutes.
+            updates = [me.update({"n": str(n), "draft": "x" * 4000}) for n in range(500)]
+            await asyncio.wait_for(asyncio.gather(*updates), PATIENCE)
+            await until(lambda: [one.metadata.get("n") for one in room.instances] == ["499"])
+
+    asyncio.run(main())
