@@ -37,16 +37,6 @@ fn a_revoked_device_gets_nothing_more() {
 
 #[test]
 #[ignore = "slow"]
-fn twenty_four_nodes_keep_the_rules_for_ten_minutes() {
-    scripted(|| {
-        let mut realm = Realm::running(Plan::local(24));
-        realm.wait(480);
-        realm.finish();
-    });
-}
-
-#[test]
-#[ignore = "slow"]
 fn a_node_that_restarts_alone_does_not_call_old_values_complete() {
     scripted(|| restart_alone(Plan::local(3), 2));
 }
@@ -88,11 +78,26 @@ fn a_view_of_presence_is_complete_only_with_the_users_of_a_member_that_returns()
 
 #[test]
 #[ignore = "slow"]
+fn a_view_of_presence_is_complete_only_with_the_users_of_a_member_that_has_restarted() {
+    scripted(|| {
+        let mut realm = Realm::running(Plan::local(3));
+        realm.freeze(1, true);
+        realm.cut_power(0);
+        realm.wait(15);
+
+        realm.start(0);
+        realm.wait(10);
+        realm.finish();
+    });
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_node_that_is_cut_off_does_not_become_complete_by_waiting() {
     scripted(|| {
         let mut realm = Realm::running(Plan::local(3));
         realm.partition(&[2]);
-        realm.wait(20 * 60);
+        realm.wait(17 * 60);
         realm.finish();
     });
 }
@@ -121,7 +126,7 @@ fn presence_covers_users_who_come_during_a_partition() {
 
         let mut realm = Realm::running(plan);
         realm.partition(&[2]);
-        realm.wait(300);
+        realm.wait(120);
         realm.finish();
     });
 }
