@@ -33,6 +33,25 @@ test('many messages arrive once and in order, with a small window too', async (t
   );
 });
 
+test('a client warns if its publishes wait for its own subscription, and not if they wait for another', async (t) => {
+  const [client, other] = range(2).map(() => open(t, node, { sendTimeout: 60_000 }));
+  const subscription = client.subscribe('held.*', { policy: 'block', window: 8192, buffer: 1 });
+  const unrelated = other.subscribe('free', { policy: 'block' });
+  await Promise.all([subscription.ready(), unrelated.ready(), client.publish('held.own'), client.publish('free')]);
+
+  let isFlooding = true;
+  const flood = async (publisher, topic) => {
+    while (isFlooding) await publisher.publish(topic, new Uint8Array(100_000));
+  };
+  const floods = [flood(other, 'held.other'), flood(client, 'held.own')];
+  await until(() => client.warnings.length > 0);
+
+  isFlooding = false;
+  await Promise.all([subscription.close(), ...floods]);
+  assert.deepEqual([client.warnings.length, other.warnings], [1, []]);
+  assert.match(client.warnings[0].message, /own subscription to held\.\*.*publish on held\.own with a second client/);
+});
+
 test('bad input is refused with its cause, and the connection stays', async (t) => {
   const client = open(t, node);
   await client.ready();

@@ -290,11 +290,19 @@ export class Publisher implements Part {
   }
 
   #confirmSoon(link: Link): Cancel {
+    const published = this.#published;
+
     return this.#connection.alarms.after(CONFIRM_AFTER, () => {
       // A node that is behind gets no further pings.
       const isBehind = this.#pings.size > 0;
-      this.#stopConfirming = isBehind ? this.#confirmSoon(link) : undefined;
+      const isHeldUp = this.#credit <= 0;
+      this.#stopConfirming = isBehind || isHeldUp ? this.#confirmSoon(link) : undefined;
       if (!isBehind && this.#confirmed < this.#published) this.#ping(link);
+
+      // A reader that is merely slow returns credit sooner. The node starts to drop messages after 5 s.
+      if (isHeldUp && published === this.#published && !this.#turn.isEmpty) {
+        for (const part of this.#connection.parts) part.heldUp?.();
+      }
     });
   }
 
