@@ -70,6 +70,11 @@ impl Shares {
         (counts.open > 0).then_some(counts.ended)
     }
 
+    /// The number of open calls to procedures that this client serves.
+    pub(crate) fn open(&self) -> usize {
+        self.counts.lock().open
+    }
+
     pub(crate) fn has_room(&self, procedure: &str) -> bool {
         let lane = self.lane(procedure);
         self.counts.lock().has_room(&lane)

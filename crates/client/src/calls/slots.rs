@@ -81,16 +81,15 @@ impl CallSlots {
 
     /// Warns once if a call has to wait here, where no node can count it or apply its priority.
     pub(crate) fn warn_if_full(&self, own: Option<&str>) {
-        let reason = match own {
-            _ if self.free.available_permits() == 0 => "because",
+        let (reason, open) = match own {
+            _ if self.free.available_permits() == 0 => ("because", *self.size.lock()),
             Some(procedure) if !self.shares.has_room(procedure) => {
-                "which keeps slots for its handlers and is full once"
+                ("which keeps slots for its handlers and is full once", self.shares.open())
             }
             _ => return,
         };
 
         if !self.has_warned.swap(true, Ordering::Relaxed) {
-            let open = *self.size.lock();
             tracing::warn!(
                 "calls wait in this client, {reason} it has {open} open calls: \
                  raise max_calls, and limits.max_calls_per_client on the node"

@@ -62,13 +62,29 @@ impl<E> fmt::Display for ProcedureError<E> {
 }
 
 impl<E: fmt::Debug> StdError for ProcedureError<E> {
-    /// An application error has the [`CallError`] with its code as the source.
+    /// The source of an application error names its code, and does not repeat its text.
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         // A handler finds the code here, because it cannot downcast to this type without knowing `E`.
-        let cause = self.call_error();
-        matches!(cause, CallError::Application { .. }).then_some(cause as _)
+        let CallError::Application { code, .. } = self.call_error() else { return None };
+        Some(&CODES[usize::from(*code)])
     }
 }
+
+/// The code of an application error, as the source of a [`ProcedureError`].
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[error("application error {0}")]
+struct Code(u16);
+
+/// A source must be borrowed, and a [`CallError`] holds no [`Code`] that it could lend.
+static CODES: [Code; 1 << 16] = {
+    let mut codes = [Code(0); 1 << 16];
+    let mut code = u16::MAX;
+    while code > 0 {
+        codes[code as usize] = Code(code);
+        code -= 1;
+    }
+    codes
+};
 
 impl<E> From<ProcedureError<E>> for Error {
     fn from(error: ProcedureError<E>) -> Self {
@@ -87,6 +103,9 @@ impl<E> From<ProcedureError<E>> for Error {
 /// | an [`AppError`] | its code and body |
 /// | the application error of a nested call | its code and text |
 /// | anything else | code 1, and the error's text with its sources |
+///
+/// `?` takes an `E` only if `E` implements `std::error::Error`. Otherwise return [`HandlerError::Declared`]. anyhow's
+/// `bail!` does not convert its error, so use it in a helper that returns `anyhow::Result`, and call that with `?`.
 ///
 /// ```
 /// use sinew_client::{AppError, Client, HandlerError, Procedure, Request};
@@ -146,6 +165,10 @@ fn take_declared<E: 'static>(error: &mut dyn Any) -> Option<E> {
 }
 
 fn application_error(error: &(dyn StdError + 'static)) -> Option<AppError> {
+    if let Some(Code(code)) = error.source().and_then(|source| source.downcast_ref()) {
+        return Some(AppError::new(*code, error.to_string()));
+    }
+
     let call = match error.downcast_ref() {
         Some(Error::Call(call)) => call,
         _ => error.downcast_ref()?,

@@ -1,7 +1,7 @@
 //! A program that does everything through one client.
 
 use futures::future::try_join_all;
-use sinew_client::{Client, Error, Policy, Procedure, Serving};
+use sinew_client::{AppError, Client, Error, Policy, Procedure, Serving};
 
 use crate::PATIENCE;
 use crate::support::{Warnings, embedded};
@@ -38,6 +38,27 @@ async fn a_burst_of_calls_leaves_slots_for_two_levels_of_nested_calls() -> Resul
 
         assert_eq!(burst(&app, 400).await?, Vec::from_iter(0..400));
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_warning_of_a_burst_names_the_limit_that_applies() -> Result<(), Error> {
+    let warnings = Warnings::record();
+    let (_node, app) = embedded(|_| {}).await;
+    let _place = PLACE.serve(&app).handler(async |number, _| Ok(number)).await?;
+
+    burst(&app, 400).await?;
+    assert_eq!(warnings.count("is full once it has 205 open calls"), 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_error_chain_has_the_text_of_a_failed_call_once() -> Result<(), Error> {
+    let (_node, app) = embedded(|_| {}).await;
+    let _place = PLACE.serve(&app).handler(async |_, _| Err(AppError::new(404, "no such item").into())).await?;
+
+    let error = anyhow::Error::from(PLACE.call(&app, &1).await.expect_err("fails"));
+    assert_eq!(format!("{error:#}"), "no such item: application error 404");
     Ok(())
 }
 
