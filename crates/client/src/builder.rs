@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::TryFutureExt;
 use sinew_link::{Address, AddressError, Dialer, Identity, LinkConfig};
 use sinew_wire::{Features, FrameLimits, Hello, MAX_LARGE_PAYLOAD, MAX_PAYLOAD, PROTOCOL_VERSION, Role};
+use tokio_util::sync::CancellationToken;
 
 use crate::access::Trust;
 use crate::client::Client;
@@ -67,6 +68,7 @@ impl Client {
                 stream_timeout: Duration::from_secs(10),
                 reads_count_silence: true,
                 reconnect: Reconnect::default(),
+                node_ended: CancellationToken::new(),
                 retry_first: false,
                 max_in_flight: DEFAULT_MAX_IN_FLIGHT,
                 max_calls: DEFAULT_MAX_CALLS,
@@ -84,6 +86,15 @@ impl Builder {
     #[doc(hidden)]
     pub const fn watcher(mut self) -> Self {
         self.features = self.features.with(Features::WATCHER);
+        self
+    }
+
+    /// For `Node::client`. The client connects only to `address`, and closes when `ended` has been cancelled and its
+    /// connection is lost.
+    #[doc(hidden)]
+    pub fn embedded_node(mut self, address: Option<Address>, ended: CancellationToken) -> Self {
+        self.servers = Some(Ok(Vec::from_iter(address)));
+        self.config.node_ended = ended;
         self
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_wire::FrameLimits;
+use tokio_util::sync::CancellationToken;
 
 use crate::login::Login;
 
@@ -21,6 +22,8 @@ pub(crate) struct Config {
     /// `stream_timeout` is a default, which the arriving bytes of a read extend.
     pub(crate) reads_count_silence: bool,
     pub(crate) reconnect: Reconnect,
+    /// Cancelled when the only node of this client has ended. Most clients have no such node.
+    pub(crate) node_ended: CancellationToken,
     pub(crate) retry_first: bool,
     pub(crate) max_in_flight: usize,
     pub(crate) max_calls: usize,

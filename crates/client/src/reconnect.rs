@@ -113,6 +113,10 @@ impl ConnectionTask {
             session = tokio::select! {
                 biased;
                 () = shared.closing.cancelled() => return ConnectionEvent::Closed,
+                () = shared.config.node_ended.cancelled() => {
+                    tracing::warn!("the client is closed, because the node that made it was closed or dropped");
+                    return ConnectionEvent::Closed;
+                }
                 reconnected = self.reconnect(&mut backoff, at_once) => match reconnected {
                     Ok(established) => self.start_session(established),
                     Err(error) => {

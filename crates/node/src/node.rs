@@ -13,7 +13,7 @@ use sinew_peers::{AccessService, PeerInfo};
 use sinew_protocols::{ListenAddress, Server};
 use sinew_wire::PeerId;
 use tokio::net::TcpListener;
-use tokio_util::sync::DropGuard;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::info;
 
 use crate::access::AccessSetup;
@@ -37,6 +37,9 @@ use crate::{Config, Settings, StartError, format_size, former_store, memory, sna
 /// draining, and ends its tasks.
 #[derive(Debug)]
 pub struct Node {
+    /// Tells the clients of [`Node::client`] that they need not reconnect.
+    ended: CancellationToken,
+    _ends_clients: DropGuard,
     _lifetime: Lifetime,
     peer: PeerId,
     handles: Arc<Handles>,
@@ -128,7 +131,10 @@ impl Node {
 
         info!(name = handles.name, node = %peer, realm = config.realm, open = config.open, "serving");
         let fixed_udp_ports = fixed_udp_ports(&config, &handles.realm);
+        let ended = CancellationToken::new();
         Ok(Self {
+            _ends_clients: ended.clone().drop_guard(),
+            ended,
             _lifetime: lifetime,
             peer,
             handles,
@@ -153,6 +159,8 @@ impl Node {
     /// Connects a new client to this node, in the node's realm. It uses a `memory://` listener if the node has one, or
     /// else the Unix socket or a port, and it ignores the environment. Cancel safe.
     ///
+    /// The client ends with the node. Once the node is closed or dropped, the client's operations fail as closed.
+    ///
     /// ```
     /// # #[tokio::main]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -176,7 +184,7 @@ impl Node {
         });
 
         let builder = Client::builder().ignore_environment().realm(self.realm_name());
-        builder.servers(nearest.map(ToString::to_string)).connect().await
+        builder.embedded_node(nearest.cloned(), self.ended.clone()).connect().await
     }
 
     /// The node's identity.
