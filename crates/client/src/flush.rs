@@ -45,13 +45,15 @@ impl Client {
 
     /// Flushes, sends a goodbye and closes the connection for all clones, within
     /// [`Builder::close_timeout`](crate::Builder::close_timeout). Later operations fail, and streams end once their
-    /// buffered items are read. Open calls end, including those being served: call
-    /// [`Serving::stop`](crate::Serving::stop) first to let them finish.
+    /// buffered items are read. Open calls end.
+    ///
+    /// Running handlers of procedures first get half of that time to finish, and can use the whole client meanwhile.
+    /// To wait for them without that limit, call [`Serving::stop`](crate::Serving::stop) first.
     ///
     /// It waits until the locks that were dropped before are released. The unread messages of a queue group member go to
     /// the other members, if there are any.
     ///
-    /// Not cancel safe: the client refuses new work, but the connection may stay open.
+    /// Not cancel safe: the client may have withdrawn its procedures and refuse new work, with the connection open.
     ///
     /// # Errors
     /// The same as for [`Client::flush`], and [`FlushError::Timeout`]. The connection has ended in any case.
@@ -60,6 +62,8 @@ impl Client {
         let shared = self.shared();
         let limit = shared.config.close_timeout;
         let deadline = tokio::time::Instant::now() + limit;
+        Box::pin(self.finish_calls(deadline - limit / 2)).await;
+
         let flushed = shared.clock.timeout_at(deadline, shared.close()).await;
         shared.leave();
         if shared.clock.timeout_at(deadline, shared.done.cancelled()).await.is_err() {

@@ -68,6 +68,8 @@ pub(crate) struct Shared {
     pub(crate) overrides: Overrides,
     /// Wakes calls that wait for room in the batch, or for the link to change.
     pub(crate) call_room: Notify,
+    /// Wakes the procedures that are stopping, and the nested calls that wait for them.
+    pub(crate) stopping_changed: Notify,
     /// Starts the session's deadline timer.
     pub(crate) ticks_needed: Notify,
     /// Members of queue groups have credit to return.
@@ -192,6 +194,7 @@ impl Shared {
             stream_slots,
             overrides: Overrides::default(),
             call_room: Notify::new(),
+            stopping_changed: Notify::new(),
             ticks_needed: Notify::new(),
             credit_due: AtomicBool::new(false),
             has_warned_of_block: AtomicBool::new(false),

@@ -20,6 +20,7 @@ use crate::client::Client;
 use crate::clock::{deadline_in, millis, wait_for};
 use crate::error::calls::{CallError, Executed};
 use crate::error::services::LookupError;
+use crate::serve::stopping::handled_call;
 use crate::state::{LinkPhase, Shared, State};
 
 /// The delay before a patient call's first retry. It doubles up to [`MAX_RETRY_DELAY`].
@@ -47,6 +48,8 @@ pub(crate) struct CallOptions {
     pub(crate) window: Option<u32>,
     /// `None` for the client's default.
     pub(crate) deadline: Option<Duration>,
+    /// The number of the incoming call for which this call is made.
+    pub(crate) parent: Option<u64>,
 }
 
 impl Default for CallOptions {
@@ -61,6 +64,7 @@ impl Default for CallOptions {
             target: 0,
             window: None,
             deadline: None,
+            parent: None,
         }
     }
 }
@@ -198,6 +202,14 @@ impl CallSpec<'_> {
         }
         if let Some(window) = self.options.window {
             shared.check_window(window);
+        }
+
+        if let Some(parent) = self.options.parent.or_else(handled_call)
+            && shared.note_use(parent, self.name)
+        {
+            let served = shared.until_stopping(|state| !state.must_wait_for(parent, self.name));
+            let served = Box::pin(shared.clock.timeout_at(self.until, served));
+            served.await.map_err(|_| CallError::TimedOut { maybe_executed: false })?;
         }
 
         let slots = shared.slots(self.options.is_stream() && !self.options.endless);
@@ -358,11 +370,6 @@ impl Drop for OpenCall {
 }
 
 impl State {
-    /// Whether this client is a provider of the procedure.
-    fn serves(&self, name: &str) -> bool {
-        self.serving.procedures.keys().any(|number| self.leases.get(number).is_some_and(|lease| lease.name() == name))
-    }
-
     fn begin_call(&mut self, spec: &CallSpec<'_>, now: Instant) -> Result<Option<Arc<CallerPipe>>, CallError> {
         match self.phase {
             LinkPhase::Closing | LinkPhase::Closed => return Err(self.end_error(CallError::Closed, CallError::Refused)),

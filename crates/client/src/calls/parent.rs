@@ -29,6 +29,7 @@ impl CallBuilder {
     /// copied, and the provider sees this client as the caller.
     #[doc(alias = "propagate", alias = "context", alias = "inherit")]
     pub fn parent(mut self, request: &Request) -> Self {
+        self.options.parent = Some(request.number());
         if !request.is_endless() {
             self.parent_deadline = Some(request.deadline().into());
         }

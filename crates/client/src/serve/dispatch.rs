@@ -55,9 +55,10 @@ impl Shared {
     }
 
     /// Ends the endless streams of a procedure.
-    pub(crate) fn end_endless(&self, lease: u32) {
+    pub(crate) fn end_endless(&self, procedure: &Arc<Procedure>) {
         let state = self.state.lock();
-        for call in state.serving.open.values().filter(|call| call.lease == lease && call.until.is_none()) {
+        let is_its = |lease| state.serving.procedures.get(&lease).is_some_and(|served| Arc::ptr_eq(served, procedure));
+        for call in state.serving.open.values().filter(|call| call.until.is_none() && is_its(call.lease)) {
             call.pipe.end(ServeEnd::Withdrawn);
         }
     }
@@ -67,12 +68,14 @@ impl Shared {
         let ended: Vec<_> = {
             let mut state = self.state.lock();
             state.serving.procedures.remove(&lease);
+            state.serving.stopping.remove(&lease);
             let of_lease = state.serving.open.values().filter(|call| call.lease == lease);
             of_lease.map(|call| Arc::clone(&call.pipe)).collect()
         };
         for pipe in ended {
             pipe.end(ServeEnd::Withdrawn);
         }
+        self.stopping_changed.notify_waiters();
     }
 }
 
@@ -136,7 +139,8 @@ impl State {
                 return self.refuse(link, &Reply { retry_after_ms: RETRY_AFTER_MS, load, ..reply });
             }
         };
-        self.serving.open.insert(request.call, ServedEntry { pipe, lease, until: (!is_accepted).then_some(deadline) });
+        let until = (!is_accepted).then_some(deadline);
+        self.serving.open.insert(request.call, ServedEntry { pipe, lease, until, uses: Vec::new() });
         if is_accepted {
             self.send_acceptance(link, request.call);
         }

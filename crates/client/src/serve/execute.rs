@@ -21,6 +21,7 @@ use crate::serve::opening::{Opening, shortened};
 use crate::serve::procedure::{IncomingCall, Procedure, ProviderPipe, ServeEnd, Spawn};
 use crate::serve::request::Request;
 use crate::serve::response::{IntoResponse, Response};
+use crate::serve::stopping::HANDLED_CALL;
 use crate::state::{Shared, State};
 
 /// The application error code for an oversized result. An application error is used because callers of every version
@@ -72,6 +73,9 @@ where
         }
         answer(&shared, &procedure, &pipe, done).await;
         pipe.end(ServeEnd::Answered);
+        if procedure.is_stopping() {
+            shared.stopping_changed.notify_waiters();
+        }
 
         // Handlers that never wait must not starve other tasks.
         tokio::task::consume_budget().await;
@@ -155,7 +159,8 @@ where
     let handling = async { handler(request).await.map(IntoResponse::into_response) };
     let mut handling = pin!(AssertUnwindSafe(handling).catch_unwind());
     poll_fn(|cx| {
-        if let Poll::Ready(result) = span.in_scope(|| handling.as_mut().poll(cx)) {
+        let polled = HANDLED_CALL.sync_scope(pipe.call, || span.in_scope(|| handling.as_mut().poll(cx)));
+        if let Poll::Ready(result) = polled {
             return Poll::Ready(match result {
                 Ok(Ok(response)) => Execution::Result(response),
                 Ok(Err(error)) => Execution::Error(error),

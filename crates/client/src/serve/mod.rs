@@ -9,6 +9,7 @@ pub(crate) mod procedure;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod serving;
+pub(crate) mod stopping;
 
 pub use builder::ServeBuilder;
 pub use request::{ItemSender, Items, Request};

@@ -1,6 +1,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use bytes::Bytes;
 use hashbrown::HashMap;
@@ -78,6 +78,8 @@ pub(crate) struct Procedure {
     concurrency: usize,
     pub(crate) handling: Handling,
     health: AtomicU8,
+    is_stopping: AtomicBool,
+    stops_at_signal: AtomicBool,
     calls: Mutex<ActiveCalls>,
     /// Notified when the last call ends.
     idle: Notify,
@@ -119,6 +121,8 @@ impl Procedure {
             concurrency: concurrency as usize,
             handling,
             health: AtomicU8::new(ProviderHealth::Good as u8),
+            is_stopping: AtomicBool::new(false),
+            stops_at_signal: AtomicBool::new(false),
             calls: Mutex::default(),
             idle: Notify::new(),
             start,
@@ -133,6 +137,22 @@ impl Procedure {
     /// Returns whether the health changed.
     pub(crate) fn set_health(&self, health: ProviderHealth) -> bool {
         self.health.swap(health as u8, Ordering::Relaxed) != health as u8
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn stops_at_signal(&self) -> bool {
+        self.stops_at_signal.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_stops_at_signal(&self) {
+        self.stops_at_signal.store(true, Ordering::Relaxed);
     }
 
     /// The number of running and queued calls.
@@ -227,6 +247,16 @@ debug_fields!(Procedure, concurrency);
 pub(crate) struct ServedTable {
     pub(crate) procedures: HashMap<u32, Arc<Procedure>>,
     pub(crate) open: HashMap<u64, ServedEntry>,
+    /// By the number of the lease with which the procedure was first served.
+    pub(crate) stopping: HashMap<u32, Stopping>,
+}
+
+/// A procedure that is stopping, and can still be served again for the handlers that use it.
+#[derive(Debug)]
+pub(crate) struct Stopping {
+    pub(crate) name: String,
+    /// The node has confirmed that it sends no further calls.
+    pub(crate) is_withdrawn: bool,
 }
 
 #[derive(Debug)]
@@ -235,6 +265,8 @@ pub(crate) struct ServedEntry {
     pub(crate) lease: u32,
     /// `None` for an endless stream that was accepted.
     pub(crate) until: Option<Instant>,
+    /// The procedures of this client that the handler has called.
+    pub(crate) uses: Vec<String>,
 }
 
 impl ServedTable {

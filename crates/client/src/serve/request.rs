@@ -98,6 +98,11 @@ impl Request {
         serde_json::from_slice(&self.body).map_err(|error| AppError::new(400, error.to_string()))
     }
 
+    /// The node's number of the call.
+    pub(crate) fn number(&self) -> u64 {
+        self.pipe.call
+    }
+
     /// Headers of the call.
     pub fn headers(&self) -> Headers<'_> {
         Headers::decode(&self.headers).unwrap_or_default()

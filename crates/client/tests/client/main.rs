@@ -14,6 +14,7 @@ mod paused;
 mod scripted;
 #[path = "../../../../tests/harness/soon.rs"]
 mod soon;
+mod stopping;
 mod support;
 mod typed;
 
