@@ -35,8 +35,7 @@ async fn forget(mesh: &Mesh, query: &Query) -> Result<Value, RouteError> {
 
 /// The nodes with this name or id that are not up. A program that has crashed several times has left several.
 fn select(mesh: &Mesh, wanted: &str) -> Result<BTreeMap<PeerId, Option<String>>, String> {
-    let is_wanted =
-        |node: &PeerId, name: &str| name == wanted || node.to_string() == wanted || node.short().to_string() == wanted;
+    let is_wanted = |node: &PeerId, name: &str| name == wanted || node.to_string() == wanted || node.short() == wanted;
 
     let named = mesh.forgettable().into_iter().filter(|(node, name)| is_wanted(node, name));
     let nodes: BTreeMap<_, _> = named.map(|(node, name)| (node, Some(name).filter(|name| !name.is_empty()))).collect();
