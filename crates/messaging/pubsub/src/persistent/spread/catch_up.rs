@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_repair_whose_values_were_given_up_proves_nothing() {
-        let now = Instant::now();
+        let now = sinew_connection::clock::now();
         let mut catch_up = CatchUp::default();
         for sender in [id(1), id(2)] {
             catch_up.asked(sender, now);
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn the_repair_of_an_older_node_must_finish_however_long_it_takes() {
-        let now = Instant::now();
+        let now = sinew_connection::clock::now();
         let mut catch_up = CatchUp::default();
         catch_up.begun(id(1), now);
         catch_up.review(|_| true, || false);
