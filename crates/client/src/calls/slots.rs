@@ -81,15 +81,17 @@ impl CallSlots {
 
     /// Warns once if a call has to wait here, where no node can count it or apply its priority.
     pub(crate) fn warn_if_full(&self, own: Option<&str>) {
-        let (reason, open) = match own {
-            _ if self.free.available_permits() == 0 => ("because", *self.size.lock()),
+        let reason = match own {
+            _ if self.free.available_permits() == 0 => "because".to_owned(),
             Some(procedure) if !self.shares.has_room(procedure) => {
-                ("which keeps slots for its handlers and is full once", self.shares.open())
+                let own = self.shares.open();
+                format!("which keeps the other slots for its handlers after {own} calls to itself, and is full once")
             }
             _ => return,
         };
 
         if !self.has_warned.swap(true, Ordering::Relaxed) {
+            let open = *self.size.lock();
             tracing::warn!(
                 "calls wait in this client, {reason} it has {open} open calls: \
                  raise max_calls, and limits.max_calls_per_client on the node"

@@ -48,7 +48,7 @@ async fn the_warning_of_a_burst_names_the_limit_that_applies() -> Result<(), Err
     let _place = PLACE.serve(&app).handler(async |number, _| Ok(number)).await?;
 
     burst(&app, 400).await?;
-    assert_eq!(warnings.count("is full once it has 205 open calls"), 1);
+    assert_eq!(warnings.count("after 205 calls to itself, and is full once it has 256 open calls: raise max_calls"), 1);
     Ok(())
 }
 
