@@ -15,8 +15,6 @@ import sinew
 PATIENCE = 60
 # A node warns of this if it outlives its last peer for a while.
 LEFT_ALONE = "all other nodes are lost: this one serves alone and keeps retrying\n"
-# The first node of a process warns of this after a plain `maturin develop`.
-UNOPTIMISED = "this node is slow because it was built without optimisation; use a release build for real work\n"
 # A background job ignores SIGINT, and the programs that the tests interrupt would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
@@ -72,7 +70,7 @@ def program(text):
 def output(process):
     """What the process prints. It must succeed and write nothing to stderr."""
     out, err = process.communicate(timeout=PATIENCE)
-    assert (process.returncode, err.replace(LEFT_ALONE, "").replace(UNOPTIMISED, "")) == (0, "")
+    assert (process.returncode, err.replace(LEFT_ALONE, "")) == (0, "")
     return out
 
 
