@@ -90,6 +90,8 @@ pub(crate) struct Run {
     /// When it has sent each of its live messages.
     pub(crate) sent: Vec<Duration>,
     pub(crate) feeds: Vec<Feed>,
+    /// How many commands with a time to live it has received.
+    pub(crate) commands: usize,
     /// When it has begun the last call that has succeeded.
     pub(crate) last_good_call: Option<Duration>,
 

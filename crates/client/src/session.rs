@@ -108,7 +108,10 @@ pub(crate) fn start_session(
     shared.state.lock().streams.signs = Some(reader.signs());
     let link = shared.attach(connection, &welcome);
 
-    let mut clock = LinkClock::new(reader.signs(), welcome.features.contains(sinew_wire::Features::CLIENTS_0_1_6));
+    // If the node has restarted, its first answer corrects the clock.
+    let known = shared.state.lock().node_clock.filter(|(node, _)| *node == welcome.node).map(|(_, known)| known);
+    let has_clock = welcome.features.contains(sinew_wire::Features::CLIENTS_0_1_6);
+    let mut clock = LinkClock::new(reader.signs(), has_clock).resume(known, Some(round_trip));
     if let Some(question) = clock.question(clock::now()) {
         shared.urgent(link, &question);
     }
@@ -135,6 +138,7 @@ pub(crate) fn start_session(
             shared: Arc::clone(shared),
             link,
             limits,
+            node: welcome.node,
             clock,
             inboxes: HashMap::new(),
             touched: Vec::new(),
@@ -366,6 +370,7 @@ struct FrameHandler {
     shared: Arc<Shared>,
     link: u64,
     limits: EntryLimits,
+    node: PeerId,
     clock: LinkClock,
     /// A cache of the client's inboxes, so that a delivery does not take the client's lock.
     inboxes: HashMap<u32, Arc<Inbox>>,
@@ -475,6 +480,9 @@ impl FrameHandler {
             Control::Timing(timing) => {
                 if let Some(answer) = self.clock.handle(timing, clock::now()) {
                     self.shared.urgent(self.link, &answer);
+                }
+                if let Some(known) = self.clock.known_after(timing) {
+                    self.shared.state.lock().node_clock = Some((self.node, known));
                 }
             }
             Control::Pong { nonce } => self.shared.on_pong(nonce),

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use sinew_core::SendWindow;
+use sinew_core::{KnownClock, SendWindow};
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::{Control, Features, PeerId, Refusal, encode_control};
 use tokio::sync::futures::Notified;
@@ -93,6 +93,8 @@ pub(crate) struct Shared {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) phase: LinkPhase,
+    /// What the links have found out about the clock of the last node.
+    pub(crate) node_clock: Option<(PeerId, KnownClock)>,
     /// Incremented on every connect and disconnect. Work tagged with an older number is stale.
     pub(crate) link: u64,
     pub(crate) connection: Option<Connection>,

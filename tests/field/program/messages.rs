@@ -120,6 +120,7 @@ impl Program {
             if let Event::Message(command) = event {
                 let [sent] = decode(command.payload());
                 check_age(&truth(), self.run, Duration::from_micros(sent));
+                truth().runs[self.run].commands += 1;
             }
         }
         bail!("a subscription has ended: {:?}", subscription.end_reason())

@@ -16,25 +16,3 @@ fn known_fault_a_robot_on_a_thin_link_joins_and_returns() {
         realm.finish();
     });
 }
-
-#[test]
-#[ignore = "known fault"]
-fn known_fault_no_expired_command_arrives_over_a_new_link() {
-    scripted(|| {
-        let mut plan = Plan::local(5);
-        for robot in &mut plan.hosts[1..] {
-            robot.steered_by = Some(0);
-            robot.link = Link::radio(256);
-        }
-
-        let mut realm = Realm::running(plan);
-        for round in 0..48 {
-            (1..5).for_each(|robot| realm.set_in_range(robot, false));
-            realm.wait(if round % 8 == 0 { 12 } else { 3 });
-
-            (1..5).for_each(|robot| realm.set_in_range(robot, true));
-            realm.wait(if round % 8 == 7 { 8 } else { 1 });
-        }
-        realm.finish();
-    });
-}

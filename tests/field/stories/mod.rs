@@ -4,3 +4,4 @@ mod faults;
 mod known_faults;
 mod machine;
 mod seeds;
+mod steering;

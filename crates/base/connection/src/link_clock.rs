@@ -1,8 +1,8 @@
 //! The frames with which a time to live covers the wait in a link. Clients and nodes use the same ones.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use sinew_core::PeerClock;
+use sinew_core::{KnownClock, PeerClock};
 use sinew_link::Signs;
 use sinew_wire::{Control, Timing, ttl};
 
@@ -21,6 +21,22 @@ impl LinkClock {
     /// `is_supported` says whether the peer knows [`Control::Timing`].
     pub fn new(signs: Signs, is_supported: bool) -> Self {
         Self { peer: PeerClock::default(), signs: is_supported.then_some(signs), next_expiry: None }
+    }
+
+    /// Begins with what an earlier link has found out about the same process, if there was one. `round_trip` is that of
+    /// this link's greeting.
+    #[must_use]
+    pub fn resume(mut self, known: Option<KnownClock>, round_trip: Option<Duration>) -> Self {
+        if let Some(known) = known {
+            let round_trip = round_trip.and_then(|round_trip| round_trip.as_millis().try_into().ok());
+            self.peer = PeerClock::resume(known, round_trip);
+        }
+        self
+    }
+
+    /// What to keep for the next link, if the frame that has just been [handled](Self::handle) has changed it.
+    pub fn known_after(&self, timing: Timing) -> Option<KnownClock> {
+        self.peer.known().filter(|_| matches!(timing, Timing::Answer { .. }))
     }
 
     /// The question for the peer's time, if one is due. Call it when the link opens and after each read, so that a

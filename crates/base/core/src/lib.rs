@@ -42,7 +42,7 @@ pub use interval::{Interval, InvalidInterval};
 pub use liveness::Unanswered;
 pub use overflow::Overflow;
 pub use pacer::{Paced, Pacer};
-pub use peer_clock::PeerClock;
+pub use peer_clock::{KnownClock, PeerClock};
 pub use policy::{DropReason, Policy};
 pub use progress::{Completeness, Progress};
 pub use queue::{Limits, Queue};

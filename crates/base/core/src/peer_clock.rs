@@ -3,6 +3,9 @@
 //! A frame's arrival by our clock, minus its departure by the peer's, is the offset between the clocks plus the frame's
 //! delay. As in LEDBAT (RFC 6817), the least of these differences stands for a frame that has not waited. That alone
 //! cannot tell a backlog from a clock that has fallen behind, so the receiver also asks for the peer's time.
+//!
+//! At the edge of a radio's range, all first frames of a link may have waited. So a link to the same process begins with
+//! the offset of the previous link, until it has enough measurements of its own.
 
 /// The pause between an answer and the next question: after a message with a time to live, and before the first one.
 const ASK_IN_USE_MS: i64 = 1_000;
@@ -22,6 +25,20 @@ const DRIFT_MS: i64 = 10_000;
 /// Both clocks are rounded to milliseconds.
 const ROUNDING_MS: i64 = 2;
 
+/// At first, a new path may be slower than the previous one by at most this much, which is enough for a geostationary
+/// satellite. A longer greeting is more likely a dropout.
+const SLOWER_PATH_MS: i64 = 700;
+
+/// A link relies on its own measurements once it has had this many round trips.
+const OWN_ANSWERS: u32 = 3;
+
+/// What a link has found out about the clock of a process, for the next link to that process.
+#[derive(Debug, Clone, Copy)]
+pub struct KnownClock {
+    offset: i64,
+    observed_at: i64,
+}
+
 /// What one end of a link knows about the clock of the other. All times are milliseconds since any fixed moment.
 #[derive(Debug, Default)]
 pub struct PeerClock {
@@ -34,6 +51,8 @@ pub struct PeerClock {
     asked: Option<(i64, u64)>,
     answered_at: Option<i64>,
     is_in_use: bool,
+    /// The result of an earlier link, and the number of answers for which it still limits the offset.
+    inherited: Option<(KnownClock, u32)>,
 }
 
 /// The measurements that will replace the offset.
@@ -45,6 +64,26 @@ struct Period {
 }
 
 impl PeerClock {
+    /// The clock of a new link to the same process. `round_trip` is that of the link's greeting, if it was measured.
+    pub fn resume(known: KnownClock, round_trip: Option<i64>) -> Self {
+        // The least delay of the new path is no longer than any of its round trips.
+        let slower = round_trip.map_or(SLOWER_PATH_MS, |round_trip| SLOWER_PATH_MS.min(round_trip + ROUNDING_MS));
+
+        Self {
+            offset: Some(known.offset + slower),
+            observed_at: known.observed_at,
+            inherited: Some((known, OWN_ANSWERS)),
+            ..Self::default()
+        }
+    }
+
+    /// What the next link should [begin with](Self::resume). A series of short links passes on the same offset, so that
+    /// their allowances for a slower path do not add up.
+    pub fn known(&self) -> Option<KnownClock> {
+        let own = KnownClock { offset: self.offset?, observed_at: self.observed_at };
+        Some(self.inherited.map_or(own, |(known, _)| known))
+    }
+
     /// Whether to ask for the peer's time now. `received` counts all bytes that the link has read.
     pub fn ask(&mut self, now: i64, received: u64) -> bool {
         let pause = if self.is_in_use { ASK_IN_USE_MS } else { ASK_UNUSED_MS };
@@ -78,6 +117,15 @@ impl PeerClock {
         if self.observe(theirs, now) < asked_at - ROUNDING_MS {
             self.offset = Some(asked_at + round_trip - bounded(theirs));
             self.period = None;
+            self.inherited = None;
+        }
+
+        if let Some((_, answers_left)) = &mut self.inherited {
+            *answers_left -= 1;
+            if *answers_left == 0 {
+                self.offset = self.period.as_ref().map(|period| period.offset);
+                self.inherited = None;
+            }
         }
 
         if let Some(period) = &mut self.period {
@@ -141,6 +189,12 @@ mod tests {
             self.clock.answered(theirs, self.now, self.received);
         }
 
+        /// Replaces the link with one whose greeting has taken this long.
+        fn reopen(&mut self, greeting: i64) {
+            self.now += greeting;
+            self.clock = PeerClock::resume(self.clock.known().expect("has measured"), Some(greeting));
+        }
+
         /// What is left of a time to live of 200 ms.
         fn left_after(&mut self, delay: i64) -> i64 {
             let from = self.theirs();
@@ -187,6 +241,49 @@ mod tests {
                 link.round_trip(300, 0);
             }
             assert!((90..=100).contains(&link.left_after(400)));
+        }
+    }
+
+    #[test]
+    fn the_first_message_of_a_new_link_has_waited_too() {
+        let mut link = Link::open();
+        for _ in 0..10 {
+            link.reopen(2_500);
+            link.round_trip(2_000, 0);
+            let drift = link.left_after(3_000) - (200 - 2_700 + SLOWER_PATH_MS);
+            assert!((0..=link.now / DRIFT_MS).contains(&drift));
+        }
+
+        link.reopen(600);
+        assert_eq!(link.left_after(300), 200);
+        assert_eq!(link.left_after(400), 100);
+    }
+
+    #[test]
+    fn the_least_delay_of_a_slower_path_is_no_waiting() {
+        let mut link = Link::open();
+        link.reopen(1_200);
+        assert_eq!(link.left_after(900), 200);
+
+        // A path beyond the allowance needs its round trips, and gets them even on a busy link.
+        link.reopen(3_300);
+        assert!(link.left_after(3_000) < 0);
+        (0..OWN_ANSWERS).for_each(|_| link.round_trip(3_000, 100_000));
+        assert_eq!(link.left_after(3_000), 200);
+
+        link.reopen(3_300);
+        assert_eq!(link.left_after(3_000), 200);
+    }
+
+    #[test]
+    fn the_first_answer_of_a_restarted_peer_replaces_its_old_clock() {
+        for jump in [-8_000_000, 8_000_000] {
+            let mut link = Link::open();
+            link.ahead += jump;
+            link.reopen(600);
+            link.round_trip(300, 0);
+            assert_eq!(link.left_after(300), 200);
+            assert_eq!(link.left_after(2_300), -1_800);
         }
     }
 

@@ -24,6 +24,7 @@ mod accept;
 mod access;
 mod ask;
 mod client;
+mod clocks;
 mod gateway;
 mod mesh;
 mod node;

@@ -42,9 +42,10 @@ impl Clocks {
         Some(self.peer.expiry(from_ms, ttl_ms, self.now?))
     }
 
-    /// A new connection may take another route.
+    /// A new connection leads to the same process, but may take another route.
     pub(crate) fn resume(&mut self) {
-        *self = Self { is_supported: self.is_supported, ..Self::default() };
+        let peer = self.peer.known().map_or_else(PeerClock::default, |known| PeerClock::resume(known, None));
+        *self = Self { peer, is_supported: self.is_supported, ..Self::default() };
     }
 
     /// Whether an answer should get a frame of its own. `is_sending` says that a packet leaves anyway.

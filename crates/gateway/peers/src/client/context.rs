@@ -14,6 +14,7 @@ use crate::client::config::GatewayConfig;
 use crate::client::directory::Directory;
 use crate::client::monitor::Monitor;
 use crate::client::table::{Client, ClientSlot, ClientTable};
+use crate::clocks::Clocks;
 use crate::mesh::Mesh;
 
 /// How long a client waits at a full node that has found dead clients. Their pings have to time out first.
@@ -49,6 +50,7 @@ pub(crate) struct Context {
     pub(crate) mesh: Option<Mesh>,
     pub(crate) metrics: Metrics,
     pub(crate) clients: Arc<ClientTable>,
+    pub(crate) clocks: Clocks,
     pub(crate) monitor: Monitor,
     pub(crate) directory: Directory,
     pub(crate) tasks: TaskTracker,
@@ -73,6 +75,7 @@ impl Context {
             calls: services.calls,
             streams: services.streams,
             mesh: services.mesh,
+            clocks: Clocks::new(metrics.known_clocks.clone()),
             metrics,
             clients: ClientTable::new(config.max_clients),
             monitor: Monitor::new(&config),

@@ -107,6 +107,7 @@ pub(crate) async fn run(greeting: Box<Greeting>, welcome: Welcome, slot: ClientS
 
 impl Session {
     fn start(greeting: Greeting, welcome: Welcome, client: &Arc<Client>, context: &Arc<Context>) -> (Self, Connection) {
+        let round_trip = greeting.round_trip().get();
         let (config, features, (mut reader, writer)) = (&context.config, welcome.features, greeting.finish());
         if features.contains(Features::IMPORTS) && StreamSession::imports_any_size(client.permit()) {
             reader.set_frame_limits(FrameLimits { imports: true, ..context.run_limits.frame });
@@ -130,7 +131,8 @@ impl Session {
             calls: Arc::clone(&calls),
             publisher: context.pubsub.publisher(Arc::clone(&origin), Arc::clone(&state)),
             credit: ReceiveWindow::new(config.publish_window, context.run_limits.frame.run as u64),
-            clock: LinkClock::new(reader.signs(), features.contains(Features::CLIENTS_0_1_6)),
+            clock: LinkClock::new(reader.signs(), features.contains(Features::CLIENTS_0_1_6))
+                .resume(context.clocks.of((client.peer, client.instance)), round_trip),
             subscriptions: Subscriptions {
                 context: Arc::clone(context),
                 client: Arc::clone(client),

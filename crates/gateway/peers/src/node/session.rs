@@ -170,7 +170,8 @@ async fn serve(
         outgoing: &outgoing,
         calls,
         pace: &pace,
-        clock: LinkClock::new(reader.signs(), features.contains(Features::NODES_0_1_6)),
+        clock: LinkClock::new(reader.signs(), features.contains(Features::NODES_0_1_6))
+            .resume(context.clocks.of((member.peer, member.epoch)), round_trip.get()),
         is_dead: false,
         liveness: Liveness::default(),
         heard: now,
@@ -451,6 +452,9 @@ impl Handler for Session<'_> {
                 Control::Timing(timing) => {
                     if let Some(answer) = self.clock.handle(timing, now) {
                         self.outgoing.control(&answer);
+                    }
+                    if let Some(known) = self.clock.known_after(timing) {
+                        self.context.clocks.keep((self.member.peer, self.member.epoch), known);
                     }
                 }
                 Control::Goodbye(goodbye) => return Err(End::Goodbye(goodbye.reason)),

@@ -23,6 +23,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::clocks::Clocks;
 use crate::pool::Closed;
 use crate::pool::handle::Pool;
 use crate::realm::config::MeshConfig;
@@ -66,6 +67,7 @@ pub(crate) struct Context {
     /// The tags for this node's record.
     pub(crate) tags: watch::Sender<Tags>,
     pub(crate) channels: ChannelHandlers,
+    pub(crate) clocks: Clocks,
     pub(crate) pool: Pool,
     pub(crate) overlay: Overlay,
     pub(crate) dialer: Dialer,
@@ -127,6 +129,7 @@ impl Context {
             conclusions: watch::Sender::new(()),
             tags: watch::Sender::new(first_tags),
             channels: ChannelHandlers::default(),
+            clocks: Clocks::new(metrics.known_clocks.clone()),
             pool,
             overlay,
             dialer,

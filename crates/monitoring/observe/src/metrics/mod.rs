@@ -92,6 +92,8 @@ pub struct Handles {
     pub handshakes_failed: Counter,
     /// Other nodes of the realm that are up.
     pub peers: Gauge,
+    /// Clients and nodes whose clock is remembered for their next link.
+    pub known_clocks: Gauge,
     /// Open links to other nodes.
     pub pool_links: Gauge,
     /// Links to other nodes that came up, dialled or accepted.
@@ -167,6 +169,7 @@ impl Metrics {
             links_opened: register(registry, "links_opened", "Client links that completed their handshake"),
             handshakes_failed: register(registry, "handshakes_failed", "Handshakes that failed or timed out"),
             peers: register(registry, "peers", "Other nodes of the realm that are up"),
+            known_clocks: register(registry, "known_clocks", "Peers whose clock is remembered for their next link"),
             pool_links: register(registry, "pool_links", "Links to other nodes"),
             pool_opened: register(registry, "pool_opened", "Links to other nodes that came up"),
             pool_dials_failed: register(registry, "pool_dials_failed", "Dials of other nodes that failed"),

@@ -115,6 +115,9 @@ impl Session {
                 if let Some(answer) = self.clock.handle(timing, now) {
                     self.outgoing.control(&answer);
                 }
+                if let Some(known) = self.clock.known_after(timing) {
+                    self.context.clocks.keep((self.client.peer, self.client.instance), known);
+                }
             }
             Control::Subscribe(subscribe) => self.subscriptions.subscribe(subscribe, None, 0, now)?,
             Control::Resume { subscribe, position } => {
