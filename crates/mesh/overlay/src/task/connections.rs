@@ -204,6 +204,7 @@ impl Task {
         self.dirty = true;
         let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return };
         let Some(entry) = self.peers.get_mut(&peer) else { return };
+        let was_dialled = entry.connection(id).is_some_and(|closed| closed.dialled && closed.from_listener);
         if let Some(index) = entry.connections.iter().position(|connection| connection.id == id)
             && let Some(relay) = entry.connections.remove(index).relay
         {
@@ -220,8 +221,9 @@ impl Task {
             return;
         }
         // A peer whose access list refuses this node closes the connection right after the handshake, before it
-        // identifies itself. That counts as a failed dial, so that this node does not redial in a tight loop.
-        if entry.member.take().is_none() {
+        // identifies itself. That counts as a failed dial, so that this node does not redial in a tight loop. A peer
+        // that has dialled also hangs up if it meant another node, such as one with this address at another site.
+        if entry.member.take().is_none() && was_dialled {
             self.backoff.failed(peer, now);
         }
         entry.foreign = None;
