@@ -54,6 +54,7 @@ pub use client::entry::{ClientEntry, ClientEvent, LoginError, NewClient};
 pub use client::table::{ClientInfo, Dismissal, SlowSubscription};
 pub use gateway::Gateway;
 pub use mesh::closing::Closing;
+pub use mesh::places::Place;
 pub use mesh::{Mesh, MeshParts};
 pub use node::channel::ChannelError;
 pub use realm::config::{FormerMember, LocalNodes, LocalSockets, MeshConfig};

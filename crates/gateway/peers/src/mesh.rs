@@ -1,6 +1,7 @@
 pub(crate) mod closing;
 mod missing;
 mod neighbours;
+pub(crate) mod places;
 
 use std::fmt;
 use std::sync::Arc;

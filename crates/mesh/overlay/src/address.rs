@@ -6,6 +6,8 @@ use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use sinew_link::{Address, AddressError};
 
+use crate::peer_id;
+
 /// Maximum length in bytes. Even a relayed address is much shorter.
 const MAX_LEN: usize = 512;
 
@@ -114,6 +116,33 @@ pub(crate) fn relay_of(address: &Multiaddr) -> Option<PeerId> {
     None
 }
 
+/// The relay or the carrier in the address of a connection, if the connection is not direct.
+pub fn relay_in(text: &str) -> Option<sinew_wire::PeerId> {
+    peer_id::from_libp2p(&relay_of(&text.parse().ok()?)?)
+}
+
+/// Whether a multiaddress is direct, and has a name or an IP address that means the same host in every network.
+pub fn is_public_address(text: &str) -> bool {
+    let Ok(address) = text.parse::<Multiaddr>() else { return false };
+
+    match address.iter().next() {
+        _ if is_relayed(&address) => false,
+        Some(Protocol::Ip4(ip)) => is_global(ip.into()),
+        Some(Protocol::Ip6(ip)) => is_global(ip.into()),
+        Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)) => true,
+        _ => false,
+    }
+}
+
+/// Whether the address is outside the ranges for one host, for private networks, and for the NATs of carriers.
+pub(crate) fn is_global(ip: IpAddr) -> bool {
+    let is_private = match ip.to_canonical() {
+        IpAddr::V4(ip) => ip.is_private() || ip.is_link_local() || matches!(ip.octets(), [100, 64..128, ..]),
+        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_unicast_link_local(),
+    };
+    !is_private && !ip.is_loopback() && !ip.is_unspecified()
+}
+
 pub(crate) fn is_relayed(address: &Multiaddr) -> bool {
     address.iter().any(|part| matches!(part, Protocol::P2pCircuit))
 }
@@ -205,6 +234,17 @@ mod tests {
             format!("/dns4/{}/tcp/1", "a".repeat(600)),
         ] {
             assert!(parse(&bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn only_a_direct_address_outside_the_private_ranges_is_public() {
+        for host in ["ip4/203.0.113.1", "ip4/100.128.0.1", "ip6/2001:db8::1", "dns4/hub.example.org"] {
+            assert!(is_public_address(&format!("/{host}/tcp/1/p2p/{ID}")), "{host}");
+            assert!(!is_public_address(&format!("/{host}/tcp/1/p2p/{ID}/p2p-circuit")), "{host}");
+        }
+        for host in ["ip4/192.168.1.2", "ip4/100.64.0.1", "ip4/127.0.0.1", "ip6/fd00::1", "ip6/::1"] {
+            assert!(!is_public_address(&format!("/{host}/tcp/1")), "{host}");
         }
     }
 

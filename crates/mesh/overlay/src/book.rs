@@ -9,6 +9,7 @@ use lru::LruCache;
 use sinew_wire::PeerId;
 
 use crate::address;
+use crate::rank::{Approach, Rank};
 
 /// Maximum number of peers. The least recently used one is evicted.
 const PEERS: usize = 4096;
@@ -35,8 +36,7 @@ struct Entry {
     live: bool,
     /// It has gone down as a member since its addresses were set.
     departed: bool,
-    /// The members that it stays connected to, because it can't be dialled.
-    anchors: Vec<PeerId>,
+    approach: Approach,
 }
 
 /// The address book.
@@ -135,12 +135,12 @@ impl AddressBook {
         lines
     }
 
-    /// `anchors` is `None` for a member that is down.
-    pub(crate) fn set_member(&mut self, peer: PeerId, anchors: Option<Vec<PeerId>>) {
+    /// `approach` is `None` for a member that is down.
+    pub(crate) fn set_member(&mut self, peer: PeerId, approach: Option<Approach>) {
         let entry = self.entry(peer);
-        entry.live = anchors.is_some();
+        entry.live = approach.is_some();
         entry.departed = !entry.live;
-        entry.anchors = anchors.unwrap_or_default();
+        entry.approach = approach.unwrap_or_default();
 
         if self.changed.len() < PEERS {
             self.changed.insert(peer);
@@ -175,7 +175,19 @@ impl AddressBook {
     }
 
     pub(crate) fn anchors(&self, peer: &PeerId) -> Vec<PeerId> {
-        self.entries.peek(peer).map(|entry| entry.anchors.clone()).unwrap_or_default()
+        self.entries.peek(peer).map(|entry| entry.approach.anchors.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn rank(&self, peer: &PeerId) -> Rank {
+        self.entries.peek(peer).map(|entry| entry.approach.rank).unwrap_or_default()
+    }
+
+    /// The first of the members that all can dial, in an order on which all nodes agree.
+    pub(crate) fn best_carriers(&self, most: usize) -> Vec<PeerId> {
+        let ranked = self.entries.iter().map(|(peer, entry)| (entry.approach.rank, *peer));
+        let mut public: Vec<_> = ranked.filter(|(rank, _)| *rank <= Rank::Public).collect();
+        public.sort_unstable();
+        public.into_iter().take(most).map(|(_, peer)| peer).collect()
     }
 
     pub(crate) fn set_gone(&mut self, peer: PeerId) {

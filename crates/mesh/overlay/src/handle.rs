@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::shared::{COMMANDS, Command, Key, Shared};
 use crate::task::Task;
 use crate::{
-    Ask, Beat, DhtError, Event, MAX_MESSAGE, MAX_REQUEST, OverlayConfig, OverlayError, OverlayPeer, Purpose,
+    Approach, Ask, Beat, DhtError, Event, MAX_MESSAGE, MAX_REQUEST, OverlayConfig, OverlayError, OverlayPeer, Purpose,
     RequestError, SendError, Status, address,
 };
 
@@ -43,6 +43,7 @@ pub struct Started {
 pub struct Overlay {
     shared: Arc<Shared>,
     commands: mpsc::Sender<Command>,
+    is_relay: bool,
 }
 
 impl fmt::Debug for Overlay {
@@ -69,10 +70,11 @@ impl Overlay {
             let (commands, receiver) = mpsc::channel(COMMANDS);
             let (event_sender, events) = mpsc::channel(EVENTS);
             let (ask_sender, asks) = mpsc::channel(ASKS);
+            let is_relay = config.relay_server;
             let mut task = Task::new(identity, config, Arc::clone(&shared), receiver, event_sender, ask_sender)?;
             task.listen().await?;
             tokio::spawn(task.run());
-            Ok(Started { overlay: Self { shared, commands }, events, asks })
+            Ok(Started { overlay: Self { shared, commands, is_relay }, events, asks })
         })
     }
 
@@ -90,6 +92,22 @@ impl Overlay {
     /// actual port and `/p2p/ID`. Loopback addresses are included only if there are no others.
     pub fn listen_addresses(&self) -> Vec<String> {
         self.shared.addresses.load().to_vec()
+    }
+
+    /// Whether this node has [`OverlayConfig::relay_server`].
+    pub const fn is_relay(&self) -> bool {
+        self.is_relay
+    }
+
+    /// The public address of the NAT that this node is behind, once a peer outside has seen it there.
+    pub fn router(&self) -> Option<IpAddr> {
+        *self.shared.router.lock()
+    }
+
+    /// Names the peers that have a relayed link without traffic. Such a link starts no search for a better path.
+    pub fn set_idle_links(&self, peers: impl IntoIterator<Item = PeerId>) {
+        let peers = peers.into_iter().collect();
+        *self.shared.idle_links.lock() = peers;
     }
 
     /// A recent snapshot of the connected peers of the realm.
@@ -169,9 +187,9 @@ impl Overlay {
         }
     }
 
-    /// Reports that a member is up. If it can't be dialled, its `anchors` are asked first for a detour.
-    pub fn member_up(&self, peer: PeerId, anchors: Vec<PeerId>) {
-        self.shared.book.lock().set_member(peer, Some(anchors));
+    /// Reports that a member is up, or that its record has changed.
+    pub fn member_up(&self, peer: PeerId, approach: Approach) {
+        self.shared.book.lock().set_member(peer, Some(approach));
     }
 
     /// Reports that a member is down, for whatever reason.

@@ -38,6 +38,7 @@ mod mailbox;
 mod names;
 mod peer_id;
 mod quic_first;
+mod rank;
 mod reach;
 mod shared;
 mod status;
@@ -47,12 +48,13 @@ mod swarm;
 mod task;
 mod web;
 
-pub use address::{is_websocket, websocket_url};
+pub use address::{is_public_address, is_websocket, relay_in, websocket_url};
 pub use config::{OverlayConfig, Reserve};
 pub use error::{DhtError, OverlayError, RequestError, SendError};
 pub use event::{Ask, Event, Purpose};
 pub use filter::{Introduction, PeerFilter};
 pub use handle::{Overlay, Started};
+pub use rank::{Approach, Rank};
 pub use shared::Beat;
 pub use status::{BootstrapStatus, Counters, Nat, OverlayPeer, Status, Unreached};
 

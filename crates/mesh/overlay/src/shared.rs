@@ -1,5 +1,6 @@
 //! State and commands shared by the handles and the task.
 
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -7,7 +8,7 @@ use std::time::Instant;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 use sinew_link::Link;
 use sinew_wire::PeerId;
@@ -63,6 +64,10 @@ pub(crate) struct Shared {
     /// Excludes the fields that a handle reads directly.
     pub(crate) status: ArcSwap<Status>,
     pub(crate) addresses: ArcSwap<Vec<String>>,
+    /// The public address of the NAT that this node is behind.
+    pub(crate) router: Mutex<Option<IpAddr>>,
+    /// The peers that have a relayed link without traffic.
+    pub(crate) idle_links: Mutex<HashSet<PeerId>>,
     /// `None` in a small realm.
     pub(crate) neighbours: ArcSwapOption<Vec<PeerId>>,
     pub(crate) slowness: AtomicU32,
@@ -85,6 +90,8 @@ impl Shared {
             peers: ArcSwap::default(),
             status: ArcSwap::default(),
             addresses: ArcSwap::default(),
+            router: Mutex::default(),
+            idle_links: Mutex::default(),
             neighbours: ArcSwapOption::empty(),
             slowness: AtomicU32::new(1),
             is_patient: AtomicBool::new(false),

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use hashbrown::HashMap;
 use sinew_connection::sleep_until;
+use sinew_overlay::relay_in;
 use sinew_wire::{Limit, PeerId, Refusal};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -41,6 +42,12 @@ const MAX_UPGRADES: usize = 8;
 /// How many times the upgrade interval may double, unless the link is relayed. A firewall rarely changes.
 const MAX_DOUBLINGS: u32 = 4;
 
+/// A relayed link counts as in use for this long after its last message or call.
+const IN_USE: Duration = Duration::from_secs(120);
+
+/// The time between two attempts to move a link to another carrier.
+const MOVE_PAUSE: Duration = Duration::from_secs(4);
+
 /// What the pool knows of one node.
 struct Slot {
     member: Arc<Member>,
@@ -56,6 +63,8 @@ struct Slot {
     /// When to try a better path next, and how many tries have failed.
     upgrade: Instant,
     failed_upgrades: u32,
+    /// When its link may next be moved to another carrier.
+    next_move: Instant,
 }
 
 impl Slot {
@@ -69,6 +78,7 @@ impl Slot {
             waiting: false,
             upgrade: Instant::now(),
             failed_upgrades: 0,
+            next_move: Instant::now(),
         }
     }
 
@@ -104,13 +114,38 @@ impl Slot {
         self.member.traffic.received_bytes.load(Ordering::Relaxed)
     }
 
+    fn relayed_link(&self) -> Option<&LinkInfo> {
+        self.link.as_ref().map(|up| &up.info).filter(|link| link.path == Path::Relayed)
+    }
+
+    fn is_in_use(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.member.activity.last()) < IN_USE || self.member.is_busy()
+    }
+
+    /// Whether the overlay now prefers another carrier than that of its link, and the link can move there.
+    fn wants_move(&self, context: &Context, now: Instant) -> bool {
+        // Only one end moves the link, so that it cannot go back and forth.
+        let Some(link) = self.relayed_link().filter(|_| context.peer < self.member.peer) else { return false };
+        let is_settled = now.saturating_duration_since(link.since) >= rules::SIMULTANEOUS;
+        if !is_settled || now < self.next_move || self.dial.as_ref().is_some_and(|dialling| dialling.said_hello) {
+            return false;
+        }
+
+        let peers = context.overlay.peers();
+        let connected = peers.iter().find(|connected| connected.peer == self.member.peer);
+        let best = connected.and_then(|connected| connected.addresses.first()).filter(|best| **best != link.remote);
+        let carrier = best.and_then(|best| relay_in(best));
+        carrier.is_some() && carrier != relay_in(&link.remote) && !self.member.has_fragile_calls()
+    }
+
     /// The path of its link, if it is time to look for a better one.
     fn wants_better(&self, now: Instant) -> Option<Path> {
         let up = self.link.as_ref()?;
         let may_be = match up.info.path {
             Path::Unix | Path::Quic => false,
             Path::Tls => dial::has_quic(&self.member) && !self.member.has_fragile_calls(),
-            Path::Overlay | Path::Wss | Path::Relayed => true,
+            Path::Overlay | Path::Wss => true,
+            Path::Relayed => self.failed_upgrades == 0 || self.is_in_use(now),
         };
         let due = self.dial.is_none()
             && self.upgrade <= now
@@ -519,6 +554,7 @@ impl Task {
                 && slot.link.as_ref().is_some_and(|up| up.info.path == Path::Relayed)
             {
                 slot.upgrade = Instant::now();
+                slot.failed_upgrades = 0;
             }
         }
     }
@@ -544,6 +580,8 @@ impl Task {
     /// Dials for a better path to the members whose current link uses the overlay or TCP.
     fn upgrade(&mut self) {
         let now = Instant::now();
+        self.review_relayed(now);
+
         let is_upgrade = |slot: &&Slot| slot.dial.as_ref().is_some_and(|dialling| dialling.goal != Goal::Any);
         let room = MAX_UPGRADES.saturating_sub(self.slots.values().filter(is_upgrade).count());
         let due = self.slots.iter().filter_map(|(peer, slot)| Some((*peer, slot.wants_better(now)?)));
@@ -551,6 +589,28 @@ impl Task {
             if !self.draining {
                 self.dial(peer, Goal::BetterThan(path));
             }
+        }
+    }
+
+    /// Tells the overlay which relayed links are idle, and moves links to the carriers that it has chosen.
+    fn review_relayed(&mut self, now: Instant) {
+        let idle = self.slots.values().filter(|slot| slot.relayed_link().is_some() && !slot.is_in_use(now));
+        self.context.overlay.set_idle_links(idle.map(|slot| slot.member.peer));
+
+        let moving = self.slots.values_mut().filter(|slot| !self.draining && slot.wants_move(&self.context, now));
+        let mut peers = Vec::new();
+        for slot in moving.take(MAX_UPGRADES) {
+            // A search for a direct path may take longer than the old connection stays open.
+            if let Some(search) = slot.dial.take() {
+                search.given_up.cancel();
+            }
+            slot.next_move = now + MOVE_PAUSE;
+            peers.push(slot.member.peer);
+        }
+
+        // Every path that a new link can take is better.
+        for peer in peers {
+            self.dial(peer, Goal::Any);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The tag in which a node tells the others what its loss would mean. Releases before 0.1.7 lack it.
+//! The tag in which a node tells the others what its loss would mean, and how it is reached. Releases before 0.1.7 lack it.
 
 use sinew_membership::NodeInfo;
 use sinew_membership::knowledge::{KeyStorage, Traits};
@@ -13,6 +13,10 @@ pub(crate) const OWN_CLIENTS: &str = "own-clients,";
 pub(crate) const CUT_OFF: &str = "cut-off,";
 /// The node is stopping for good, so that no change of the access list has to reach it.
 pub(crate) const RETIRED: &str = "retired,";
+/// The node has `mesh.relay_server`.
+pub(crate) const RELAY: &str = "relay,";
+/// The node is behind a NAT, and can be dialled through it.
+pub(crate) const PUBLIC: &str = "public,";
 
 /// The tag of a node whose key ends with its process. Only nodes with an access list set it.
 pub(crate) const UNSAVED_TAG: &str = "unsaved";

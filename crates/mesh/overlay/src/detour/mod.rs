@@ -8,11 +8,12 @@
 //! libp2p's relay needs a reservation that the destination has made beforehand. That suits a node behind a NAT, which
 //! knows that nobody can dial it. A node can't know which other node will fail to, or which relay that one reaches.
 
+mod header;
+pub(crate) mod offers;
 mod transport;
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use futures::future::try_join;
 use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -20,51 +21,15 @@ use libp2p::swarm::Stream;
 use sinew_wire::PeerId;
 use tokio::time::timeout;
 
+pub(crate) use self::header::Header;
+use self::header::{SETUP, send};
 pub(crate) use self::transport::{DetourTransport, Entrance, address, is_detour};
-
-/// How long the other end may take to send its header or its answer.
-const SETUP: Duration = Duration::from_secs(10);
 
 /// Bytes that a carrier holds for each direction of a detour. While they can't be written, it reads no more.
 const BUFFER: usize = 16 << 10;
 
 /// The carrier's answer once it has a stream to the destination. It refuses by closing the stream.
 const READY: u8 = 1;
-
-/// The start of a detour's stream: a byte for the kind, and a public key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Header {
-    /// To the carrier: connect me to this node.
-    To(PeerId),
-    /// From the carrier: this node wants a connection. Only the handshake proves that.
-    From(PeerId),
-}
-
-impl Header {
-    pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
-        let mut bytes = [0; 33];
-        timeout(SETUP, stream.read_exact(&mut bytes)).await??;
-        let [kind, key @ ..] = bytes;
-        match kind {
-            0 => Ok(Self::To(PeerId::from_public_key(key))),
-            1 => Ok(Self::From(PeerId::from_public_key(key))),
-            _ => Err(io::ErrorKind::InvalidData.into()),
-        }
-    }
-
-    async fn write(self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        let (kind, peer) = match self {
-            Self::To(peer) => (0, peer),
-            Self::From(peer) => (1, peer),
-        };
-        send(stream, &[[kind].as_slice(), peer.public_key()].concat()).await
-    }
-}
-
-async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
-    stream.write_all(bytes).await?;
-    stream.flush().await
-}
 
 /// Asks the carrier at the other end of `stream` for a detour, and returns the stream once it leads to `to`.
 pub(crate) async fn ask(mut stream: Stream, to: PeerId) -> io::Result<Stream> {
@@ -99,23 +64,5 @@ async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin,
         }
         send(&mut to, &buffer[..length]).await?;
         count.fetch_add(length as u64, Ordering::Relaxed);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_header_is_a_kind_and_a_key() {
-        let peer = PeerId::from_public_key([7; 32]);
-        for (kind, header) in [(0, Header::To(peer)), (1, Header::From(peer))] {
-            let mut bytes = Vec::new();
-            header.write(&mut bytes).await.unwrap();
-            assert_eq!(bytes, [[kind].as_slice(), &[7; 32]].concat());
-            assert_eq!(Header::read(&mut bytes.as_slice()).await.unwrap(), header);
-            assert!(Header::read(&mut &bytes[..32]).await.is_err());
-        }
-        assert!(Header::read(&mut [2; 33].as_slice()).await.is_err());
     }
 }

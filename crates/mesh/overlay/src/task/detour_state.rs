@@ -8,6 +8,7 @@ use sinew_wire::PeerId;
 
 use super::messages::Slot;
 use crate::backoff::Backoff;
+use crate::detour::offers::Offers;
 use crate::detour::{Entrance, Header};
 
 pub(super) struct Detours {
@@ -25,6 +26,27 @@ pub(super) struct Search {
     pub(super) paused_until: Option<Instant>,
 }
 
+/// The comparisons of the carriers to one peer. See `carriers`.
+pub(super) struct Review {
+    /// When the next comparison may begin.
+    pub(super) next: Instant,
+    pub(super) rounds: u32,
+    /// What this node offers, while the stream for it is being opened.
+    pub(super) offers: Option<Offers>,
+    /// When the carrier last changed.
+    pub(super) changed: Instant,
+    /// The carrier that was asked for a detour after the last comparison.
+    pub(super) asked: Option<PeerId>,
+    /// The carriers that were asked in vain, and until when they are left out. At most one is added in each round.
+    pub(super) refusals: Vec<(PeerId, Instant)>,
+}
+
+impl Review {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self { next: now, rounds: 0, offers: None, changed: now, asked: None, refusals: Vec::new() }
+    }
+}
+
 /// A detour that this node was asked to carry.
 pub(super) struct Request {
     pub(super) from: PeerId,
@@ -39,14 +61,18 @@ pub(super) enum Step {
     Granted { carrier: PeerId, to: PeerId, stream: Stream },
     /// A peer has said what its stream is for.
     Announced { by: PeerId, header: Header, stream: Stream, slot: Slot },
+    /// The other end of a relayed link has offered carriers.
+    Offered { by: PeerId, current: PeerId, offers: Offers, stream: Stream },
+    /// The other end has chosen among the carriers that we offered.
+    Chosen { by: PeerId, carrier: PeerId },
     /// A request has waited for a shorter detour to come first.
     Waited(Request),
     /// A request waits, at most until then, while this node dials its destination.
     Dialling(Request, Instant),
     /// A detour that we carried has ended.
     Ended([PeerId; 2]),
-    /// The other end refused or went away.
-    Failed,
+    /// Nothing is left to do: the other end has its answer, has refused, or went away.
+    Over,
 }
 
 impl Detours {

@@ -14,13 +14,16 @@ use super::peer::Peer;
 use super::{Opening, Task, TaskResult, count};
 use crate::detour::{self, Header};
 use crate::streams::Kind;
-use crate::{Reserve, peer_id};
+use crate::{Rank, Reserve, peer_id};
 
 /// How long a dial may try before a detour is looked for as well.
 pub(super) const DIRECT_FIRST: Duration = Duration::from_millis(1500);
 
 /// Peers that one search asks, one per tick. The next search picks others.
 const CANDIDATES: usize = 8;
+
+/// How many of them are picked regardless of their rank.
+const AT_RANDOM: usize = 3;
 
 /// Maximum searches at once. Other peers get their turn when they are dialled again.
 const SEARCHES: usize = 64;
@@ -38,7 +41,7 @@ const ON_DEMAND: Duration = Duration::from_secs(3);
 const DIAL_POLL: Duration = Duration::from_millis(50);
 
 impl Task {
-    fn takes_detours(&self) -> bool {
+    pub(super) fn takes_detours(&self) -> bool {
         self.config.reserve != Reserve::Never
     }
 
@@ -51,7 +54,9 @@ impl Task {
             && self.detours.backoff.may_dial(&to, start)
         {
             self.detours.searches.insert(to, Search { start, candidates: None, paused_until: None });
-            self.connect_anchors(to, Instant::now());
+
+            let anchors = self.shared.book.lock().anchors(&to);
+            self.connect_carriers(anchors, Instant::now());
         }
     }
 
@@ -69,12 +74,11 @@ impl Task {
         true
     }
 
-    fn connect_anchors(&mut self, of: PeerId, now: Instant) {
-        let anchors = self.shared.book.lock().anchors(&of);
-        for anchor in anchors {
-            if self.is_on_demand(&anchor) {
-                self.peer_mut(anchor, now).used = now;
-                self.connect(anchor, now);
+    pub(super) fn connect_carriers(&mut self, carriers: Vec<PeerId>, now: Instant) {
+        for carrier in carriers {
+            if self.is_on_demand(&carrier) {
+                self.peer_mut(carrier, now).used = now;
+                self.connect(carrier, now);
             }
         }
     }
@@ -114,22 +118,41 @@ impl Task {
         self.detours.searches = searches;
     }
 
-    /// Some connected members, the best last: the anchors of `to`, then relays, and then any direct one. The oldest
-    /// peer is ahead of its equals, because this node probably joined through it, and others may reach nobody else.
+    /// Some connected members, the best last.
+    ///
+    /// They include the anchors of `to`, and the oldest peer, because this node probably joined through it, and others may
+    /// reach nobody else. Some are picked at random, so that repeated searches find any member that can help.
     fn carriers(&self, to: &PeerId) -> Vec<PeerId> {
         let anchors = self.shared.book.lock().anchors(to);
         let is_near =
             |peer: &&Peer| peer.is_member() && peer.answers() && (peer.is_direct() || anchors.contains(&peer.id));
         let mut near: Vec<&Peer> = self.peers.values().filter(is_near).collect();
         near.shuffle(&mut rand::rng());
-        let oldest = near.iter().map(|peer| peer.since).min();
-        near.sort_by_key(|peer| (!anchors.contains(&peer.id), !peer.relays, Some(peer.since) != oldest));
-        near.iter().take(CANDIDATES).rev().map(|peer| peer.id).collect()
+
+        let oldest = near.iter().min_by_key(|peer| peer.since).map(|peer| peer.id);
+        let is_likely = |peer: &Peer| anchors.contains(&peer.id) || Some(peer.id) == oldest;
+        near.sort_by_cached_key(|peer| (!is_likely(peer), self.rank(peer)));
+        if let Some(rest) = near.get_mut(CANDIDATES - AT_RANDOM..) {
+            rest.shuffle(&mut rand::rng());
+        }
+        near.truncate(CANDIDATES);
+
+        near.sort_by_cached_key(|peer| (!peer.is_direct(), self.rank(peer), !is_likely(peer), peer.least_rtt()));
+        near.iter().rev().map(|peer| peer.id).collect()
+    }
+
+    /// A relay of an older release says that it is one only when it identifies itself.
+    pub(super) fn rank(&self, peer: &Peer) -> Rank {
+        if peer.relays { Rank::Relay } else { self.shared.book.lock().rank(&peer.id) }
     }
 
     pub(super) fn ask_for_detour(&mut self, carrier: PeerId, to: PeerId, stream: Stream) {
+        if carrier == to {
+            return self.send_offers(to, stream);
+        }
+
         self.spawn_step(async move {
-            detour::ask(stream, to).await.map_or(Step::Failed, |stream| Step::Granted { carrier, to, stream })
+            detour::ask(stream, to).await.map_or(Step::Over, |stream| Step::Granted { carrier, to, stream })
         });
     }
 
@@ -138,7 +161,7 @@ impl Task {
             return count!(self, refused_detours);
         };
         self.spawn_step(async move {
-            Header::read(&mut stream).await.map_or(Step::Failed, |header| Step::Announced { by, header, stream, slot })
+            Header::read(&mut stream).await.map_or(Step::Over, |header| Step::Announced { by, header, stream, slot })
         });
     }
 
@@ -153,15 +176,20 @@ impl Task {
                     count!(self, refused_detours);
                 }
             }
+            Step::Announced { by, header: Header::Compare(current), stream, .. } => {
+                self.read_offers(by, current, stream, now);
+            }
+            Step::Offered { by, current, offers, stream } => self.on_offers(by, current, &offers, stream, now),
+            Step::Chosen { by, carrier } => self.on_choice(by, carrier, now),
             Step::Waited(request) => self.open_stream(request.to, Kind::Detour, Opening::Carry(request)),
             Step::Dialling(request, until) => self.carry_once_connected(request, until, now),
             Step::Ended(ends) => self.circuit_closed(ends.map(|end| peer_id::to_libp2p(&end))),
-            Step::Failed => {}
+            Step::Over => {}
         }
     }
 
     fn take_detour(&mut self, carrier: PeerId, to: PeerId, stream: Stream, now: Instant) {
-        if self.peers.get(&to).is_some_and(Peer::answers) {
+        if self.peers.get(&to).is_some_and(|peer| peer.answers() && peer.review.asked != Some(carrier)) {
             return;
         }
         if let Some(search) = self.detours.searches.get_mut(&to) {
@@ -231,7 +259,7 @@ impl Task {
         });
     }
 
-    fn spawn_step(&mut self, step: impl Future<Output = Step> + Send + 'static) {
+    pub(super) fn spawn_step(&mut self, step: impl Future<Output = Step> + Send + 'static) {
         self.tasks.spawn(async move { TaskResult::Detour(step.await) });
     }
 }

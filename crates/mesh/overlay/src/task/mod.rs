@@ -2,6 +2,7 @@
 //! operations each, or hold one part of the state.
 
 mod bootstrap;
+mod carriers;
 mod close;
 mod connections;
 mod demand;
@@ -104,7 +105,7 @@ enum Opening {
     Probe(PeerId, ConnectionId),
     Ping(PeerId, ConnectionId),
     Punch(PeerId),
-    /// To ask `carrier` for a detour.
+    /// To ask `carrier` for a detour. If that is the peer `to` itself, to compare carriers with it.
     Detour {
         carrier: PeerId,
         to: PeerId,

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use hashbrown::HashSet;
 use libp2p::Multiaddr;
 use libp2p::swarm::{ConnectionId, FromSwarm, NetworkBehaviour, NewExternalAddrCandidate};
 use sinew_wire::PeerId;
@@ -9,6 +10,7 @@ use sinew_wire::PeerId;
 use super::Task;
 use super::peer::Connection;
 use crate::address;
+use crate::reach::Origin;
 
 /// Maximum number of addresses at which a hole is punched.
 pub(super) const HOLES: usize = 4;
@@ -30,8 +32,19 @@ impl Task {
             return;
         }
 
-        let own = self.swarm.listeners().filter(|one| !address::is_relayed(one)).filter_map(address::ip).collect();
+        let listeners = self.swarm.listeners().filter(|one| !address::is_relayed(one));
+        let own: HashSet<_> = listeners.filter_map(address::ip).collect();
         self.addresses_dirty |= self.own_addresses.observed(&observed, connection.unaided, &own);
+
+        if let Some(seen) = address::ip(&observed).filter(|_| connection.from_listener) {
+            let origin = match (connection.dialled, connection.unaided) {
+                (true, _) => Origin::Dialled,
+                (false, true) => Origin::Unaided,
+                (false, false) => Origin::Aided,
+            };
+            self.reach.observed(seen, origin, &own, now);
+            *self.shared.router.lock() = self.reach.router();
+        }
 
         let socket = address::quic_socket(&observed).filter(|socket| !socket.ip().is_loopback());
         if socket.is_none() || !connection.from_listener {

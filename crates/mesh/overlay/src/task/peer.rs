@@ -15,6 +15,7 @@ use sinew_link::Link;
 use sinew_wire::PeerId;
 use tokio::sync::oneshot;
 
+use super::detour_state::Review;
 use super::messages::{MessageStream, State};
 use crate::codec::Body;
 use crate::streams::Kind;
@@ -28,6 +29,9 @@ pub(super) const QUEUED: usize = 960;
 
 /// Maximum streams and requests that are buffered until a peer is identified.
 pub(super) const EARLY: usize = 16;
+
+/// Stands in for a round trip that is not known.
+const UNMEASURED: Duration = Duration::from_secs(1);
 
 /// An operation that waits for a connection or for a free request slot. Messages have their own queue.
 pub(super) enum Operation {
@@ -106,6 +110,8 @@ pub(super) struct Connection {
     pub(super) opened: Instant,
     /// When the last ping or probe was answered.
     pub(super) heard: Instant,
+    /// The shortest round trip so far. Later ones may be long only because the connection carries traffic.
+    pub(super) least_rtt: Option<Duration>,
     pub(super) ping: Ping,
     pub(super) pinged: Option<Instant>,
     /// Number of incoming streams of pings.
@@ -154,6 +160,7 @@ impl Connection {
             from_listener: !matches!(point, ConnectedPoint::Dialer { port_use: PortUse::New, .. }),
             opened: now,
             heard: now,
+            least_rtt: None,
             ping: Ping::Closed,
             pinged: None,
             echoes: Arc::default(),
@@ -216,6 +223,9 @@ pub(super) struct Peer {
     pub(super) early: Vec<Early>,
     /// The number of attempts to find a better path, and the time of the next one.
     pub(super) upgrade: (u32, Instant),
+    /// The carrier that relayed traffic should take.
+    pub(super) carrier: Option<Libp2pId>,
+    pub(super) review: Review,
     /// Since when its links have had no direct connection.
     pub(super) relayed_since: Instant,
     /// When we last asked it to punch a hole.
@@ -254,6 +264,8 @@ impl Peer {
             waiting: VecDeque::new(),
             early: Vec::new(),
             upgrade: (0, now),
+            carrier: None,
+            review: Review::new(now),
             relayed_since: now,
             punch_asked: now,
             punch_answered: now,
@@ -306,7 +318,7 @@ impl Peer {
     /// The connection to use. Both sides choose the same direct connection. In order, it prefers:
     ///
     /// 1. One to the latest incarnation. An unidentified connection may lead to a dead process.
-    /// 2. One that is not stalled, and then a direct one.
+    /// 2. One that is not stalled, then a direct one, and then one through the chosen carrier.
     /// 3. QUIC, then TCP, then WebSocket. Under packet loss, TCP can stall until a live peer is considered dead.
     /// 4. For a suspected peer, the one that answered last. The others may use an outdated address.
     /// 5. One dialled by the peer with the smaller id, and then the oldest.
@@ -323,6 +335,7 @@ impl Peer {
                     one.incarnation != incarnation,
                     one.stalled,
                     one.relayed,
+                    one.relay != self.carrier,
                     !one.quic,
                     one.is_web(),
                     self.suspected.map(|_| Reverse(one.heard)),
@@ -335,6 +348,17 @@ impl Peer {
 
     pub(super) fn connection(&mut self, id: ConnectionId) -> Option<&mut Connection> {
         self.connections.iter_mut().find(|connection| connection.id == id)
+    }
+
+    /// The round trip of its direct path without load, as far as is known.
+    pub(super) fn least_rtt(&self) -> Duration {
+        let working = self.connections.iter().filter(|one| one.works());
+        working.filter_map(|one| one.least_rtt).min().or(self.rtt).unwrap_or(UNMEASURED)
+    }
+
+    /// A working connection through this carrier.
+    pub(super) fn through(&self, carrier: Libp2pId) -> Option<&Connection> {
+        self.connections.iter().find(|one| one.relay == Some(carrier) && one.works() && one.admitted)
     }
 
     pub(super) fn links(&self) -> usize {

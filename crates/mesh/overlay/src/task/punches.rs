@@ -1,4 +1,4 @@
-//! Punches holes again and again for links that are relayed.
+//! Punches holes again and again for links that are relayed and in use.
 //!
 //! libp2p's DCUtR tries only when a relayed connection opens, with the addresses of that moment, and can't be restarted.
 //! Here each end writes the addresses at which others see it, one per line, and then both dial.
@@ -7,6 +7,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use futures::{AsyncReadExt, AsyncWriteExt};
+use hashbrown::HashSet;
 use libp2p::Multiaddr;
 use libp2p::swarm::Stream;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
@@ -32,12 +33,17 @@ const MAX_BYTES: u64 = 512;
 impl Task {
     /// Starts the attempt that has been due longest.
     pub(super) fn punch_again(&mut self, now: Instant) {
+        self.review_carriers(now);
+
         let moved = self.holes_changed;
+        let relayed = self.peers.values().filter(|peer| !peer.is_direct());
+        let in_use: HashSet<PeerId> = relayed.filter(|peer| self.is_in_use(peer)).map(|peer| peer.id).collect();
         let due = self.peers.values_mut().filter_map(|peer| {
-            if peer.is_direct() || peer.links() == 0 {
+            let is_in_use = in_use.contains(&peer.id);
+            if !is_in_use {
                 peer.relayed_since = now;
             }
-            Some((next_attempt(peer, moved).filter(|due| *due <= now)?, peer))
+            Some((next_attempt(peer, is_in_use, moved).filter(|due| *due <= now)?, peer))
         });
         let Some((_, peer)) = due.min_by_key(|(due, _)| *due) else { return };
 
@@ -88,8 +94,8 @@ impl Task {
     }
 }
 
-/// `moved` is when our own addresses last changed. Only that is worth another attempt for a peer without links.
-fn next_attempt(peer: &Peer, moved: Instant) -> Option<Instant> {
+/// `moved` is when our own addresses last changed. Only that is worth another attempt for a peer without traffic.
+fn next_attempt(peer: &Peer, is_in_use: bool, moved: Instant) -> Option<Instant> {
     if peer.is_direct() || !peer.is_member() {
         return None;
     }
@@ -101,7 +107,7 @@ fn next_attempt(peer: &Peer, moved: Instant) -> Option<Instant> {
     if last < moved {
         Some(last + SHORTEST_PAUSE)
     } else {
-        (peer.links() > 0).then(|| last + pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE))
+        is_in_use.then(|| last + pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE))
     }
 }
 
