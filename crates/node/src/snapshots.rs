@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 use sinew_access::Permit;
 use sinew_connection::clock;
 use sinew_observe::{Route, Views};
+use sinew_overlay::{is_public_address, relay_in};
 use sinew_peers::pool::Closed;
 use sinew_peers::{LostPeer, MissingMember, Path, PeerInfo};
 use sinew_services::calls::{BreakerState, InstanceView, ProcedureView, ProviderView};
@@ -86,9 +87,11 @@ fn overlay(others: &Others) -> Value {
             "problem": one.problem,
         })
     };
+    let addresses = others.overlay.listen_addresses();
     json!({
-        "addresses": others.overlay.listen_addresses(),
+        "addresses": addresses,
         "nat": status.nat.as_str(),
+        "only_private_addresses": others.overlay.router().is_none() && !addresses.iter().any(|at| is_public_address(at)),
         "symmetric_nat": status.symmetric,
         "peers": status.peers,
         "lost": others.mesh.lost_peers().len(),
@@ -108,15 +111,20 @@ fn peers(handles: &Handles) -> Value {
     let Some(others) = &handles.realm.others else { return json!([]) };
     let blocked = others.mesh.unlinked();
     let connected = others.overlay.peers();
-    let row = |peer: PeerInfo| {
+    let (up, down) = (others.mesh.peers(), others.mesh.lost_peers());
+    let name_of = |node| up.iter().find(|peer| peer.info.peer == node)?.name.as_deref();
+    let row = |peer: &PeerInfo| {
         let connected = connected.iter().find(|connected| connected.peer == peer.info.peer);
         let blocked = blocked.iter().find(|blocked| blocked.peer == peer.info.peer);
+        let connected_at = connected.and_then(|connected| connected.addresses.first());
+        let relay = peer.link.as_ref().map(|link| &link.remote).or(connected_at).and_then(|at| relay_in(at));
         json!({
             "node": peer.info.peer.to_string(),
             "name": peer.name,
             "state": if peer.suspect { "suspect" } else { "up" },
-            "path": path(&peer),
-            "connected_at": connected.and_then(|connected| connected.addresses.first()),
+            "path": path(peer),
+            "relay": relay.map(|relay| json!({ "node": relay.to_string(), "name": name_of(relay) })),
+            "connected_at": connected_at,
             "region": peer.info.region,
             "client": peer.info.data,
             "mesh": peer.info.mesh,
@@ -147,8 +155,7 @@ fn peers(handles: &Handles) -> Value {
             "since_seconds": peer.since.elapsed().as_secs(),
         })
     };
-    let (up, down) = (others.mesh.peers(), others.mesh.lost_peers());
-    up.into_iter().map(row).chain(down.into_iter().map(lost)).collect()
+    up.iter().map(row).chain(down.into_iter().map(lost)).collect()
 }
 
 fn missing(member: &MissingMember) -> Value {

@@ -20,6 +20,13 @@ pub(crate) async fn run(flags: AdminFlags, common: Common, output: Output) -> an
         nothing: "no other node is known here",
     };
     listing.print(output, rows, |row| *row, |row| arranged(line(row)))?;
+
+    // Scripts read the columns, so in a pipe the relays are named beside the table.
+    if !output.is_json() && !io::stdout().is_terminal() {
+        for (row, relay) in rows.iter().filter_map(|row| Some((row, relay_name(row)?))) {
+            output.say(format_args!("{} is relayed via {relay}", node_name(row)));
+        }
+    }
     Ok(Code::Ok)
 }
 
@@ -38,8 +45,18 @@ fn line(row: &Value) -> [String; 8] {
         client.iter().filter_map(Value::as_str).filter(|text| text.contains("://")).collect::<Vec<_>>().join(" ");
     let interest = row["patterns"].as_u64().unwrap_or(0).to_string();
     let state = if row["blocked"].is_string() { "no-link".to_owned() } else { text("state") };
-    let path = if io::stdout().is_terminal() { plain_path(&text("path")) } else { text("path") };
+    let path = if io::stdout().is_terminal() { path_with_relay(row) } else { text("path") };
     [text("node"), state, path, rtt, text("region"), interest, client, node_name(row)]
+}
+
+fn path_with_relay(row: &Value) -> String {
+    let path = row["path"].as_str().unwrap_or("-");
+    plain_path(&relay_name(row).map_or_else(|| path.to_owned(), |relay| format!("{path} via {relay}")))
+}
+
+/// The node that carries the traffic to the node of this row. Releases before 0.1.7 do not name it.
+pub(super) fn relay_name(row: &Value) -> Option<String> {
+    row["relay"].is_object().then(|| node_name(&row["relay"]))
 }
 
 /// Links open on demand, so a connected node without one is healthy. People take the API's "none" for a fault.
@@ -49,7 +66,16 @@ fn plain_path(path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn a_relayed_path_names_its_relay() {
+        let shown = |path: &str| path_with_relay(&json!({ "path": path, "relay": { "node": "id", "name": "hub" } }));
+        assert_eq!(["relayed", "none, overlay relayed"].map(shown), ["relayed via hub", "idle (relayed via hub)"]);
+        assert_eq!(path_with_relay(&json!({ "path": "relayed" })), "relayed");
+    }
 
     #[test]
     fn only_a_connected_node_without_a_link_is_idle() {

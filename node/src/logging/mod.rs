@@ -82,6 +82,10 @@ pub(crate) fn client(common: &Common) -> anyhow::Result<()> {
 /// Silences Kademlia's warning about having no peers, which is normal for a realm's first node.
 const FALSE_ALARM: &str = "libp2p_kad::behaviour=error";
 
+/// Silences the warning for each datagram that has no route, such as one to an IPv6 address from a host without IPv6. The
+/// node reports the dials that fail.
+const NO_ROUTE: &str = "quinn_udp=error";
+
 /// Leaves out the lines in which the nodes of `up --nodes` report each other. Five nodes would write 25 of them.
 const LOCAL_MESH: &str = "info,libp2p_swarm=warn,sinew_peers::realm::driver=warn";
 
@@ -96,9 +100,11 @@ pub(crate) fn node(common: &Common, log: &Log, nodes: u16) -> anyhow::Result<Nod
     };
     // Keep the warning if the user asked for libp2p's log.
     let wanted = common.verbose > 0 || level.contains("libp2p");
+    let wants_quinn = common.verbose > 0 || level.contains("quinn");
     // Programs that read the log get every line.
     let level = if nodes > 1 && level == "info" && io::stderr().is_terminal() { LOCAL_MESH } else { level };
     let level = if wanted { level.to_owned() } else { format!("{FALSE_ALARM},{level}") };
+    let level = if wants_quinn { level } else { format!("{NO_ROUTE},{level}") };
     let queue = LogQueue::start().context("can't start the thread that writes the log")?;
     let suppressed = start(&Log { level, format: log.format }, BoxMakeWriter::new(Arc::clone(&queue)))?;
     Ok(NodeLog { suppressed, queue })

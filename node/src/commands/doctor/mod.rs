@@ -113,9 +113,9 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
     let mesh: Vec<_> = mesh.iter().filter_map(|text| of_multiaddress(text)).collect();
     lines.extend(join_all(mesh.iter().map(|address| mesh_listener(address, !named && node.is_some(), limit))).await);
     if let Some(node) = &node {
-        let symmetric = node.status["mesh"]["symmetric_nat"] == true;
-        lines.extend(join_all(node.peers.iter().take(MAX_PEERS).map(|row| peer::line_of(row, symmetric, limit))).await);
-        lines.extend(realm::nat(&node.status["mesh"]));
+        let own = &node.status["mesh"];
+        lines.extend(join_all(node.peers.iter().take(MAX_PEERS).map(|row| peer::line_of(row, own, limit))).await);
+        lines.extend(realm::nat(own));
     }
     lines.extend(realm::discovery(config, node.as_ref().map(|node| &node.status["mesh"])));
     lines.push(host::udp_buffers(LinkConfig::default().socket_buffer));

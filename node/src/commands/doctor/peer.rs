@@ -10,10 +10,11 @@ use tokio::time::timeout;
 
 use super::probe::probe;
 use super::report::Line;
+use crate::commands::peers::relay_name;
 use crate::human::node_name;
 
-/// Probes a member's client listeners, which carry the messages between nodes. `symmetric` is about our own NAT.
-pub(super) async fn line_of(row: &Value, symmetric: bool, limit: Duration) -> Line {
+/// Probes a member's client listeners, which carry the messages between nodes. `own` is the state of our own mesh.
+pub(super) async fn line_of(row: &Value, own: &Value, limit: Duration) -> Line {
     let id = row["node"].as_str().unwrap_or("?");
     let name = if row["name"].is_string() { format!("{id} ({})", node_name(row)) } else { id.to_owned() };
     let by_node = texts(&row["tried"]).map(str::to_owned);
@@ -27,7 +28,7 @@ pub(super) async fn line_of(row: &Value, symmetric: bool, limit: Duration) -> Li
     let addresses: Vec<Address> = texts(&row["client"]).filter_map(|text| text.parse().ok()).collect();
     match find(id, &addresses, limit).await {
         Ok(address) => Line::passed("peer", format!("{name} answers on {address}")),
-        Err(tried) => Line { tried: tried.into_iter().chain(by_node).collect(), ..unanswered(&name, row, symmetric) },
+        Err(tried) => Line { tried: tried.into_iter().chain(by_node).collect(), ..unanswered(&name, row, own) },
     }
 }
 
@@ -55,20 +56,15 @@ async fn find<'a>(id: &str, addresses: &'a [Address], limit: Duration) -> Result
 }
 
 /// Judges a member whose client port does not answer.
-fn unanswered(name: &str, row: &Value, symmetric: bool) -> Line {
+fn unanswered(name: &str, row: &Value, own: &Value) -> Line {
     let through = |route: &str| {
         Line::passed("peer", format!("{name} is reached through {route}; its client port does not answer"))
     };
 
     match row["path"].as_str().unwrap_or("none") {
         "relayed" | "none, overlay relayed" => {
-            let why = if symmetric {
-                "this node's NAT takes a new port for each destination, so no hole can be punched"
-            } else {
-                "no hole could be punched: a firewall drops UDP, or a NAT takes a new port for each destination"
-            };
-            let mend = format!("{why}. For a direct path, open or forward the mesh port (4500) of either node");
-            Line { mend: Some(mend), ..through("a relay") }
+            let relay = relay_name(row).map_or_else(|| "a relay".to_owned(), |relay| format!("a relay ({relay})"));
+            Line { mend: Some(way_to_direct_path(row, own)), ..through(&relay) }
         }
         // For a member that is not behind a NAT, this path points to a firewall or a wrong advertised address.
         "overlay direct" | "none, overlay direct" if is_behind_nat(row) => through("the mesh port"),
@@ -81,6 +77,38 @@ fn unanswered(name: &str, row: &Value, symmetric: bool) -> Line {
             "if it is running, open its client port (4400, UDP or TCP) to this host, or set mesh.advertise on it",
         ),
     }
+}
+
+/// Why a member is relayed, and what would give it a direct path.
+fn way_to_direct_path(row: &Value, own: &Value) -> String {
+    if let (Some(ours), Some(theirs)) = (only_ip_version(&own["addresses"]), only_ip_version(&row["mesh"]))
+        && ours != theirs
+    {
+        return format!(
+            "this node has only {ours} addresses, and that node has only {theirs} addresses. For a direct path, give \
+             one of the two hosts an address of the other kind, and let its node listen there"
+        );
+    }
+
+    let why = if own["symmetric_nat"] == true {
+        "this node's NAT takes a new port for each destination, so no hole can be punched"
+    } else {
+        "no hole could be punched: a firewall drops UDP, or a NAT takes a new port for each destination"
+    };
+    format!("{why}. For a direct path, open or forward the mesh port (4500) of either node")
+}
+
+/// The version of IP that all the direct addresses in a list have. A name may stand for both versions.
+fn only_ip_version(addresses: &Value) -> Option<&'static str> {
+    let direct = texts(addresses).filter(|address| !address.contains("/p2p-circuit"));
+    let mut versions = direct.map(|address| match address.split('/').nth(1) {
+        Some("ip4" | "dns4") => Some("IPv4"),
+        Some("ip6" | "dns6") => Some("IPv6"),
+        _ => None,
+    });
+
+    let first = versions.next()?;
+    first.filter(|_| versions.all(|version| version == first))
 }
 
 /// Whether the member has an address at a relay, or is connected from a host that it does not advertise.
@@ -106,11 +134,27 @@ mod tests {
     use super::super::report::Verdict;
     use super::*;
 
+    #[test]
+    fn hosts_without_a_common_version_of_ip_are_not_told_to_forward_a_port() {
+        let own = json!({ "addresses": ["/ip4/10.0.0.1/tcp/4500"] });
+        let line = |mesh: &[&str]| {
+            let row = json!({ "path": "relayed", "mesh": mesh, "relay": { "node": "id", "name": "hub" } });
+            unanswered("hall", &row, &own)
+        };
+
+        let apart = line(&["/ip6/2001:db8::1/tcp/4500", "/ip4/203.0.113.1/tcp/4500/p2p/x/p2p-circuit"]);
+        assert!(apart.detail.starts_with("hall is reached through a relay (hub)"));
+        assert!(apart.mend.unwrap().starts_with("this node has only IPv4 addresses, and that node has only IPv6"));
+
+        let both = line(&["/ip6/2001:db8::1/tcp/4500", "/ip4/10.0.0.2/tcp/4500"]);
+        assert!(both.mend.unwrap().contains("forward the mesh port"));
+    }
+
     #[tokio::test]
     async fn a_member_behind_nat_passes_while_its_path_works() {
         let line = async |state: &str, path: &str, blocked: Option<&str>| {
             let row = json!({ "node": "id", "name": "hall", "state": state, "path": path, "blocked": blocked });
-            line_of(&row, false, Duration::ZERO).await
+            line_of(&row, &Value::Null, Duration::ZERO).await
         };
         for path in ["relayed", "none, overlay relayed", "quic"] {
             assert_eq!(line("up", path, None).await.verdict, Verdict::Passed, "{path}");
@@ -118,7 +162,7 @@ mod tests {
         }
         assert!(line("up", "relayed", None).await.detail.starts_with("id (hall) is reached through a relay"));
         let punched = json!({ "path": "overlay direct", "mesh": ["/dns4/relay/tcp/4500/p2p/x/p2p-circuit"] });
-        assert_eq!(line_of(&punched, false, Duration::ZERO).await.verdict, Verdict::Passed);
+        assert_eq!(line_of(&punched, &Value::Null, Duration::ZERO).await.verdict, Verdict::Passed);
         for state in ["up", "down"] {
             assert_eq!(line(state, "none", None).await.verdict, Verdict::Failed);
         }

@@ -11,6 +11,9 @@ pub(super) fn nat(mesh: &Value) -> Option<Line> {
     let kind = mesh["nat"].as_str()?;
     let relays = mesh["relays"].as_array().map_or(0, Vec::len);
     Some(match (kind, relays) {
+        ("public", _) if mesh["only_private_addresses"] == true => {
+            Line::passed("nat", "local: others in its own network can dial this node, which has no public address")
+        }
         ("public", _) => Line::passed("nat", "public: others can dial this node"),
         // Any member can carry a detour, without a reservation. The lines of the peers judge each path.
         ("private", 0) if mesh["peers"].as_u64() > Some(0) => {
@@ -126,6 +129,12 @@ mod tests {
         assert_eq!(verdict("unknown", &[]), Unknown);
         assert_eq!(nat_of(&json!({ "nat": "private", "peers": 1 })), Passed);
         assert!(nat(&Value::Null).is_none());
+    }
+
+    #[test]
+    fn a_node_that_only_its_neighbours_have_dialled_is_not_called_public() {
+        let line = nat(&json!({ "nat": "public", "only_private_addresses": true })).unwrap();
+        assert!(line.verdict == Passed && line.detail.starts_with("local: "));
     }
 
     fn nat_of(mesh: &Value) -> super::super::report::Verdict {
