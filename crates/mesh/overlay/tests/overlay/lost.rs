@@ -172,3 +172,25 @@ async fn dead_connections_make_room_for_a_restarted_peer() {
     let mut second = start(&identity, settings()).await;
     assert!(second.connected(first.id()).await);
 }
+
+/// At another site, the node that is meant may have the same private address.
+#[tokio::test]
+async fn a_dial_that_was_meant_for_another_node_is_no_failure_of_the_node_that_answers() {
+    let (dialler, bystander) = (node(&[]).await, node(&[]).await);
+
+    // The dialler may hang up before the other end has finished its handshake.
+    let mut dials = 0;
+    let has_hung_up = || {
+        if dialler.overlay.status().counters.dials_failed >= dials {
+            dials += 1;
+            dialler.overlay.dial(Identity::generate().peer_id(), &bystander.bare("quic-v1"));
+        }
+        bystander.overlay.status().counters.connections_closed > 0
+    };
+    until("the dialler has hung up", has_hung_up).await;
+
+    // The next peer brings the snapshot up to date.
+    let _next = node(&bystander.addresses()).await;
+    until("the next peer is listed", || bystander.overlay.status().peers == 1).await;
+    assert!(bystander.overlay.status().unreached.is_empty());
+}
