@@ -153,12 +153,15 @@ fn counted_hosts(truth: &Truth, id: RunId) -> BTreeMap<HostId, Duration> {
         let has_expired = !truth.plan.hosts[*host].has_data_dir && *last + MISSING_FOR <= last_contact;
         !may_have_left && !has_expired && !truth.revoked.contains(host)
     };
-    let mut counted: Vec<_> = latest.into_values().filter(counts).collect();
+    let (mut counted, gone): (Vec<_>, Vec<_>) = latest.into_values().partition(counts);
     counted.sort_unstable();
 
     while let Some((failed, _)) = counted.first() {
-        let witnesses = counted.iter().filter(|(last, _)| *failed + OUTLASTS <= *last).count();
-        if 2 * (witnesses + 1) <= counted.len() + 1 {
+        // A member that has witnessed the failure may have left since.
+        let outlasting =
+            |members: &[(Duration, RunId)]| members.iter().filter(|(last, _)| *failed + OUTLASTS <= *last).count();
+        let witnesses = outlasting(&counted) + outlasting(&gone);
+        if 2 * (witnesses + 1) <= counted.len() + outlasting(&gone) + 1 {
             break;
         }
         counted.remove(0);
