@@ -8,6 +8,7 @@ use serde_json::json;
 use sinew_core::request::SERVICE_ERROR_CODE;
 use sinew_core::session::{Publish, PublishOptions, STATUS, Session, Subscribe};
 use sinew_pubsub::{Queued, Slice, Wants};
+use sinew_services::calls::missing_nodes_text;
 use sinew_topic::validate_topic;
 use sinew_wire::entry::{Entries, Entry};
 use sinew_wire::{Headers, PublishResult, RefusedRun};
@@ -141,7 +142,11 @@ pub(super) async fn request(session: &mut ClientSession, asked: Asked) -> Result
     let (headers, payload) = first(&slice);
     let is_from_node = slice.run().origin.instance == session.instance();
     if headers.get(STATUS) == Some(NO_RESPONDERS) {
-        let error = HttpError(StatusCode::NOT_FOUND, format!("{name} has no subscriber and no service"));
+        let may_know = session.requests().may_call(name);
+        let unseen = if may_know { session.context().discovery.unseen(name) } else { Vec::new() };
+        let missing = missing_nodes_text(&unseen, session.context().limits.node).unwrap_or_default();
+
+        let error = HttpError(StatusCode::NOT_FOUND, format!("{name} has no subscriber and no service{missing}"));
         return Ok(if is_from_node { Executed::No } else { Executed::Maybe }.mark(error));
     }
     if is_from_node && !session.requests().may_call(name) {

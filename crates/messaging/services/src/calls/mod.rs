@@ -94,6 +94,7 @@ pub use directory::{Directory, DirectoryFuture};
 pub use endpoint::CallEndpoint;
 pub use handle::Calls;
 pub use load::ProcedureLoad;
+pub use no_provider::missing_nodes_text;
 pub use unary::{UnaryCaller, UnaryOptions, UnaryReply};
 pub use unary_stream::StreamedAnswers;
 pub use view::{CallsView, ProcedureView, ProviderView};

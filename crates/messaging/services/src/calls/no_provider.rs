@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
-use sinew_wire::Refusal;
 use sinew_wire::call::{Reply, Status, Strategy, not_sent, refused_body};
+use sinew_wire::{PeerId, Refusal};
 
 use crate::calls::entry::{CallEntry, ReplyTo, Stage};
 use crate::calls::id::Attempt;
@@ -78,15 +78,20 @@ impl CallEntry {
     }
 }
 
+/// The end of an error text for a procedure without a provider, if one of the `unseen` nodes is another one than `own`.
+pub fn missing_nodes_text(unseen: &[PeerId], own: PeerId) -> Option<String> {
+    let nodes: Vec<_> = unseen.iter().filter(|node| **node != own).take(MAX_NAMED).map(PeerId::short).collect();
+    let advice = "if it is gone for good: `sinew forget NODE`";
+
+    (!nodes.is_empty()).then(|| format!("; a missing node may have it: {} ({advice})", nodes.join(", ")))
+}
+
 impl Router {
     /// The text for a call that has found no provider, if a missing node may have one. The SDKs show what follows the `;`.
     pub(crate) fn name_missing_nodes(&self, entry: &CallEntry, reply: &Reply<'_>) -> Option<String> {
         let route = entry.route.as_ref().filter(|_| matches!(reply.status, Status::NoProvider | Status::NoPeers))?;
-        let nodes = self.directory.unseen(&route.procedure.name).into_iter().filter(|node| *node != self.node);
-        let nodes: Vec<_> = nodes.take(MAX_NAMED).map(|node| node.short().to_string()).collect();
-
-        let (text, advice) = (String::from_utf8_lossy(reply.body), "if it is gone for good: `sinew forget NODE`");
-        (!nodes.is_empty()).then(|| format!("{text}; a missing node may have it: {} ({advice})", nodes.join(", ")))
+        let missing = missing_nodes_text(&self.directory.unseen(&route.procedure.name), self.node)?;
+        Some(format!("{}{missing}", String::from_utf8_lossy(reply.body)))
     }
 
     /// Makes a call wait for a reachable provider. At `until` it fails with `status`.
