@@ -28,6 +28,14 @@ pub(super) const MAX_CHANNEL_ERRANDS: usize = 65_536;
 /// Set in the id of an answer that is not the last one to its errand.
 pub(super) const INTERIM: u64 = 1 << 63;
 
+/// The message with which the asking node lets its channel rest. It is too short for an errand.
+pub(super) const REST: &[u8] = &[0];
+
+/// Whether an errand only waits for a change of the catalog, as an idle node does for ever. Any other ends a rest.
+pub(super) const fn allows_rest(errand: &Errand) -> bool {
+    matches!(errand, Errand::Catalog { known: Some(_), .. })
+}
+
 /// The roll calls before a change of the streams is answered. Without the first, a JetStream publish on a new stream could
 /// reach a node that takes it for an ordinary request. Without the second, a message could cross an uplink twice.
 pub(super) const RELOAD_CATALOG: &str = "$store.reload";
@@ -237,11 +245,21 @@ impl Executor {
     }
 
     /// Executes the errands of another node until the channel closes.
-    pub(super) async fn serve(self: Arc<Self>, Channel { peer, tx, mut rx }: Channel) {
+    pub(super) async fn serve(self: Arc<Self>, Channel { peer, tx, mut rx, rest }: Channel) {
         let (answers, mut answered) = answer_queue(MAX_CHANNEL_ERRANDS);
         let receive = async {
             while let Some(message) = rx.recv().await {
-                match stream::decode(&message) {
+                if message == REST {
+                    rest.set(true);
+                    continue;
+                }
+
+                let decoded = stream::decode(&message);
+                if !matches!(&decoded, Ok((_, errand, _)) if allows_rest(errand)) {
+                    rest.set(false);
+                }
+
+                match decoded {
                     Ok((id, Errand::Read(fetch @ Request::Fetch(_)), _))
                         if self.local.log.lacks(peer, Features::PLAIN_WRITES) =>
                     {

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::catalog::Catalog;
 use super::errand::{Answer, Errand, Reply, WRONG_NODE};
-use super::execute::{Executor, INTERIM, MAX_CHANNEL_ERRANDS, channel_message};
+use super::execute::{Executor, INTERIM, MAX_CHANNEL_ERRANDS, REST, allows_rest, channel_message};
 use super::large;
 use super::local::Local;
 use super::pull::Asker;
@@ -36,6 +36,9 @@ const CATALOG_WAIT: Duration = Duration::from_secs(1);
 const OVERDUE: Duration = Duration::from_millis(400);
 /// How long the former leader may still answer the writes that have no number. A repeat would not tell what they stored.
 const LAST_ANSWERS: Duration = Duration::from_millis(300);
+
+/// A channel rests when its node has needed nothing from the replica for one to two of these periods.
+const REST_AFTER: Duration = Duration::from_secs(10);
 
 type Queued = (Errand, Bytes, Reply);
 
@@ -156,6 +159,15 @@ fn for_older_release(errand: Errand, is_old: impl Fn() -> bool) -> Errand {
     }
 }
 
+/// Tells whether a channel may rest.
+#[derive(Default)]
+struct Usage {
+    /// The last errand that waits for a change of the catalog.
+    watching: Option<u64>,
+    /// Another errand has been open since the last review.
+    is_recent: bool,
+}
+
 /// Keeps one channel to its target, from the first errand on.
 struct Forwarder {
     local: Arc<Local>,
@@ -225,11 +237,12 @@ impl Forwarder {
     }
 
     /// Returns when the channel is no longer useful. Its open errands are then interrupted.
-    async fn forward(&mut self, mut first: Option<Queued>, Channel { peer, tx, mut rx }: Channel) {
+    async fn forward(&mut self, mut first: Option<Queued>, Channel { peer, tx, mut rx, rest }: Channel) {
         let open = Mutex::new(HashMap::<u64, Reply>::default());
         // The open errands that a working leader answers at once.
         let prompt = Mutex::new(BTreeSet::new());
         let unnumbered = Mutex::new(BTreeSet::new());
+        let usage = Mutex::new(Usage::default());
         let send = async {
             for id in 0.. {
                 let was_idle = first.is_none() && self.errands.is_empty();
@@ -292,6 +305,13 @@ impl Forwarder {
                     continue;
                 }
                 open.lock().insert(id, reply);
+                if allows_rest(&errand) {
+                    usage.lock().watching = Some(id);
+                } else {
+                    usage.lock().is_recent = true;
+                    rest.set(false);
+                }
+
                 let may_wait =
                     matches!(errand, Errand::Propose(Item::Pull(_)) | Errand::Take(..) | Errand::Catalog { .. });
                 if self.target == Target::Leader && !may_wait {
@@ -320,6 +340,20 @@ impl Forwarder {
                 }
             }
         };
+        let rest_when_idle = async {
+            loop {
+                tokio::time::sleep(REST_AFTER).await;
+                let Ok(place) = tx.reserve().await else { return };
+
+                let mut usage = usage.lock();
+                let is_waiting = open.lock().keys().any(|id| Some(*id) != usage.watching);
+                let is_used = std::mem::replace(&mut usage.is_recent, is_waiting) || is_waiting;
+                if !is_used && !rest.is_set() && !self.local.log.lacks(peer, Features::RELEASE_0_1_7) {
+                    place.send(Bytes::from_static(REST));
+                    rest.set(true);
+                }
+            }
+        };
         tokio::select! {
             biased;
             _ = receive => {}
@@ -327,12 +361,13 @@ impl Forwarder {
             () = self.local.log.superseded() => {}
             () = replaced_while_overdue(&self.local, peer, &prompt) => {}
             _ = send => {}
+            () = rest_when_idle => {}
         }
 
         let mut open = open.into_inner();
         open.retain(|id, _| unnumbered.lock().contains(id));
         if !open.is_empty() {
-            tokio::spawn(tokio::time::timeout(LAST_ANSWERS, take_last_answers(Channel { peer, tx, rx }, open)));
+            tokio::spawn(tokio::time::timeout(LAST_ANSWERS, take_last_answers(Channel { peer, tx, rx, rest }, open)));
         }
     }
 }
