@@ -21,6 +21,12 @@ use crate::{MAX_CARRIED, MAX_MESSAGE_BYTES, delta};
 /// effects of lost messages and partitions. It has its own timer, so a member that announces changes it does not have
 /// cannot delay it.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+/// Replaces it while the list and the members stay the same. A member that has a newer list asks more often, and its
+/// request shows what this node lacks.
+const IDLE_SYNC_INTERVAL: Duration = Duration::from_secs(30);
+/// For how long the shorter interval applies after news of a list, and after a change of the members.
+const AFTER_NEWS: Duration = Duration::from_secs(30);
+const AFTER_NEW_MEMBERS: Duration = Duration::from_secs(5);
 /// Minimum time between requests prompted by announcements, so that a node does not fetch one list from many members.
 const FETCH_INTERVAL: Duration = Duration::from_millis(200);
 /// How many requests one announcement prompts if they stay unanswered.
@@ -39,8 +45,8 @@ const DAMAGED: Error = Error::Damaged("access list message");
 ///
 /// - At startup, [`restore`](Self::restore) the stored proofs, [`offer`](Self::offer) the stored list, and send a
 ///   [`request`](Self::request) to a few members. Without a valid list, [`access`](Self::access) admits nobody.
-/// - Call [`poll`](Self::poll) after each input and at [`next_poll`](Self::next_poll). Its result may repeat an
-///   unanswered request. Skip that request if the member's reply is still arriving.
+/// - Call [`poll`](Self::poll) after each input, when the members change, and at [`next_poll`](Self::next_poll).
+///   Its result may repeat an unanswered request. Skip that request if the member's reply is still arriving.
 /// - When [`generation`](Self::generation) changes, admit all peers again. Then store [`Access::carried`] and
 ///   [`Access::signed`], and delete old proofs last, so that a crash loses no revocation.
 ///
@@ -76,7 +82,11 @@ pub struct Spread {
     /// node may send to it.
     ahead: Option<(PeerId, Summary, u8)>,
     next_fetch: Duration,
-    next_sync: Duration,
+    last_sync: Option<Duration>,
+    /// Until then the node uses [`SYNC_INTERVAL`].
+    eager_until: Duration,
+    /// The generation and the members at the last poll.
+    polled: (u64, Vec<PeerId>),
     /// Counts the pseudo-random choices of members.
     draws: u64,
 }
@@ -96,7 +106,9 @@ impl Spread {
             announce_to: 0,
             ahead: None,
             next_fetch: Duration::ZERO,
-            next_sync: Duration::ZERO,
+            last_sync: None,
+            eager_until: Duration::ZERO,
+            polled: (0, Vec::new()),
             draws: 0,
         }
     }
@@ -164,6 +176,8 @@ impl Spread {
 
     /// The messages to send now. `now` is monotonic time since any fixed start; `members` are the other nodes.
     pub fn poll(&mut self, members: &[PeerId], now: Duration) -> Vec<(PeerId, String)> {
+        self.note_changes(members, now);
+
         let count = std::mem::take(&mut self.announce_to);
         let mut messages: Vec<_> =
             self.choose(members, count).map(|to| (to, format!("announce {}", self.summary))).collect();
@@ -175,8 +189,8 @@ impl Spread {
             self.next_fetch = now + FETCH_INTERVAL;
             messages.push((member, self.request()));
         }
-        if now >= self.next_sync {
-            self.next_sync = now + SYNC_INTERVAL;
+        if now >= self.next_sync() {
+            self.last_sync = Some(now);
             messages.extend(self.choose(members, 1).map(|to| (to, self.request())));
         }
         messages
@@ -184,7 +198,25 @@ impl Spread {
 
     /// When to call [`poll`](Self::poll) if no input arrives earlier.
     pub fn next_poll(&self) -> Duration {
-        if self.ahead.is_some() { self.next_sync.min(self.next_fetch) } else { self.next_sync }
+        if self.ahead.is_some() { self.next_sync().min(self.next_fetch) } else { self.next_sync() }
+    }
+
+    fn next_sync(&self) -> Duration {
+        let interval = |last| if last < self.eager_until { SYNC_INTERVAL } else { IDLE_SYNC_INTERVAL };
+        self.last_sync.map_or(Duration::ZERO, |last| last + interval(last))
+    }
+
+    fn note_changes(&mut self, members: &[PeerId], now: Duration) {
+        let (generation, known) = &mut self.polled;
+        let has_changed = std::mem::replace(generation, self.generation) != self.generation;
+
+        if has_changed || self.ahead.is_some() || self.access.signed().is_none() {
+            self.eager_until = now + AFTER_NEWS;
+        }
+        if known != members {
+            members.clone_into(known);
+            self.eager_until = self.eager_until.max(now + AFTER_NEW_MEMBERS);
+        }
     }
 
     /// Up to `count` consecutive members, from a pseudo-random position that differs between nodes.

@@ -96,6 +96,7 @@ pub(super) async fn greet_members(state: Arc<State>) {
         let members: hashbrown::HashSet<_> = partners(&state).into_iter().collect();
         members.difference(&before).take(1).for_each(|member| send(&state, *member, &request));
         before = members;
+        state.poll_due.notify_one();
         tokio::time::sleep(GREETING_PAUSE).await;
     }
 }
