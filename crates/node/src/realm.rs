@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_core::Budget;
-use sinew_link::{Address, Dialer, Identity};
+use sinew_link::{Address, Dialer, Identity, LinkConfig};
 use sinew_observe::{Metrics, wall_clock_ms};
 use sinew_overlay::{Overlay, OverlayError, Started};
 use sinew_peers::{AccessControl, Closing, Joining, LocalNodes, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
@@ -133,7 +133,7 @@ impl Realm {
             discovery: discovery.clone(),
             changes,
             calls: calls.clone(),
-            dialer: Dialer::new(identity.clone(), component_config::link(config)),
+            dialer: Dialer::new(identity.clone(), link_to_members(config)),
             metrics: metrics.clone(),
         });
         if let Some(listener) = local_listener {
@@ -250,4 +250,13 @@ impl Signer for Key {
     fn sign(&self, message: &[u8]) -> [u8; 64] {
         self.0.sign(message)
     }
+}
+
+/// The sessions between nodes send their own pings, and the membership notices a restart. So QUIC needs no keep-alive,
+/// unless its idle timeout is too short for these pings.
+fn link_to_members(config: &Settings) -> LinkConfig {
+    let link = component_config::link(config);
+    let ping_interval = MeshConfig::new(config.realm.clone()).keep_alive;
+
+    LinkConfig { keep_alive: link.idle_timeout < 2 * ping_interval, ..link }
 }

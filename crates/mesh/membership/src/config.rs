@@ -7,7 +7,7 @@ use std::time::Duration;
 use ed25519_dalek::{Signature, Verifier as _, VerifyingKey};
 use sinew_wire::PeerId;
 
-/// Limits and timing. With the defaults, all nodes learn of a crash within about 6 s, and a pause of 2 s is tolerated.
+/// Limits and timing. With the defaults, all nodes learn of a crash within 10 s, and a pause of 2 s is tolerated.
 ///
 /// The timeouts are those for near members. None is shorter than six round trips to the member that it waits for.
 ///
@@ -40,7 +40,7 @@ pub struct MembershipConfig {
     pub coalesce: Duration,
     /// By how much [`Self::coalesce`] grows per member: 50 µs.
     pub spread: Duration,
-    /// How often this node probes a member: 500 ms.
+    /// How often this node probes one of its partners. Neighbours are probed after 4.5 periods of silence: 500 ms.
     pub probe_period: Duration,
     /// Timeout of a direct probe, after which other members probe indirectly: 200 ms.
     pub probe_rtt: Duration,

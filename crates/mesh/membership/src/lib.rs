@@ -5,8 +5,9 @@
 //! clients. The caller sends each [`Output`] to other nodes, passes in their messages, and calls
 //! [`Membership::handle_timeout`] at [`Membership::next_deadline`].
 //!
-//! - *Failure detection* uses SWIM. Each node probes one member every half second, and asks others to probe it before
-//!   suspecting it. A suspect is declared down unless it answers within a timeout ([`MembershipConfig::suspicion`]).
+//! - *Failure detection* uses SWIM. Each node probes the members that have been silent for some time: its four
+//!   neighbours after two to three seconds, and its [partners](Membership::set_partners) sooner. A suspect is declared
+//!   down unless it answers within a timeout ([`MembershipConfig::suspicion`]).
 //! - *Records* are signed by their nodes and spread by gossip. A node forwards each new record to ceil(log2 N) + 1
 //!   members. A record carries small state changes inline.
 //! - In a *large realm* ([`MembershipConfig::small_realm`]) a node exchanges all this only with a few

@@ -55,7 +55,7 @@ pub struct NodeInfo {
     pub mesh: Vec<String>,
     /// A free-form label for its location. At most [`MAX_REGION`] bytes.
     pub region: String,
-    /// Feature bits. This crate reads only [`Features::NEIGHBOURS`] and [`Features::RELEASE_0_1_5`].
+    /// Feature bits. This crate reads only [`Features::NEIGHBOURS`] and the bits of the releases since 0.1.5.
     pub features: u64,
 }
 
@@ -108,6 +108,11 @@ impl Record {
     /// Whether the node can read a note that marks a broadcast.
     pub(crate) fn knows_broadcasts(&self) -> bool {
         Features(self.info.features).contains(Features::RELEASE_0_1_5)
+    }
+
+    /// Whether the node can read a beat, and watches its neighbours in a small realm too.
+    pub(crate) fn knows_beats(&self) -> bool {
+        Features(self.info.features).contains(Features::RELEASE_0_1_7)
     }
 
     /// Orders the records of one node: higher is newer.

@@ -32,6 +32,10 @@ const VERSION: u8 = 1;
 /// The first byte of a message that is followed by notes. Only members that know the rings get one.
 const WITH_NOTES: u8 = 2;
 
+/// The first bytes of the two kinds of [`Beat`].
+const BEAT: u8 = 3;
+const BEAT_ANSWER: u8 = 4;
+
 /// Opaque bytes that serde handles as one block instead of byte by byte.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Blob(pub(crate) Bytes);
@@ -83,6 +87,30 @@ pub(crate) struct Message {
     pub(crate) swim: Blob,
     /// Signed records.
     pub(crate) records: Vec<Blob>,
+}
+
+/// A probe or its answer between two nodes that have the same records: `kind u8 | number u8 | summary u64`, little
+/// endian. It stands for a [`Message`] of 139 bytes, all of whose other fields follow from these records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Beat {
+    pub(crate) is_answer: bool,
+    /// The number of the probe.
+    pub(crate) number: u8,
+    pub(crate) summary: u64,
+}
+
+impl Beat {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let kind = if self.is_answer { BEAT_ANSWER } else { BEAT };
+        [kind, self.number].into_iter().chain(self.summary.to_le_bytes()).collect()
+    }
+
+    /// `None` if the bytes are anything else.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let [kind @ (BEAT | BEAT_ANSWER), number, summary @ ..] = bytes else { return None };
+        let summary = u64::from_le_bytes(summary.try_into().ok()?);
+        Some(Self { is_answer: *kind == BEAT_ANSWER, number: *number, summary })
+    }
 }
 
 /// The identity under which a node is known, and the version of its replica.
@@ -222,4 +250,22 @@ pub(crate) fn decode_message(bytes: &[u8]) -> Result<(Message, Vec<Note>), Refus
         return Ok(codec::decode::<Versioned<_>>(bytes)?.content);
     }
     Ok((decode(bytes, "a message", MAX_MESSAGE)?, Vec::new()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_beat_has_ten_bytes() {
+        for (is_answer, kind) in [(false, 3), (true, 4)] {
+            let beat = Beat { is_answer, number: 7, summary: 0x0102 };
+            let bytes = [kind, 7, 2, 1, 0, 0, 0, 0, 0, 0];
+
+            assert_eq!(beat.encode(), bytes);
+            assert_eq!(Beat::decode(&bytes), Some(beat));
+            assert_eq!(Beat::decode(&bytes[..9]), None);
+            assert!(decode_message(&bytes[..9]).is_err());
+        }
+    }
 }

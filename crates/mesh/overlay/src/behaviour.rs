@@ -41,6 +41,9 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// address book anyway.
 const IDENTIFIED: usize = 256;
 
+/// How often identify repeats its exchange of about 3 kB. A node pushes new addresses at once.
+const IDENTIFY_INTERVAL: Duration = Duration::from_secs(3_600);
+
 /// Makes reservations and circuits last as long as their connection. The relay sends the expiry as wall-clock time, so
 /// a short duration would fail when the clocks of relay and client differ.
 const UNLIMITED: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
@@ -130,6 +133,7 @@ impl Behaviour {
             identify: identify::Behaviour::new(
                 identify::Config::new(names.version.clone(), public)
                     .with_agent_version(agent::join(&config.agent, rand::random()))
+                    .with_interval(IDENTIFY_INTERVAL)
                     .with_push_listen_addr_updates(true)
                     .with_cache_size(IDENTIFIED),
             ),

@@ -29,7 +29,8 @@ const CONNECT: Duration = Duration::from_secs(20);
 /// QUIC's idle timeout. The membership detects a killed peer sooner.
 const QUIC_IDLE: Duration = Duration::from_secs(30);
 
-const QUIC_KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// Only a last resort: the membership's probes and the pings come sooner.
+const QUIC_KEEP_ALIVE: Duration = Duration::from_secs(27);
 
 /// Receive window of a stream, in bytes.
 const STREAM_WINDOW: u32 = 1 << 20;

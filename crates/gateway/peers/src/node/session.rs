@@ -157,6 +157,8 @@ async fn serve(
 ) -> End {
     let round_trip = greeting.round_trip();
     let ((mut reader, writer), now) = (greeting.finish(), Instant::now());
+    // The session's own pings find a dead link, with fewer bytes.
+    reader.stop_keep_alive();
     if features.contains(Features::LARGE_PAYLOADS) {
         reader.set_frame_limits(FrameLimits::for_payload(MAX_LARGE_PAYLOAD));
     }
@@ -408,9 +410,14 @@ impl Handler for Session<'_> {
         match frame.kind {
             FrameKind::Forward => {
                 let (header, entries) = ForwardHeader::decode(frame.body)?;
-                self.member.activity.touch(now);
                 // Neither node counts messages on reserved topics.
-                let messages = if sinew_topic::is_reserved(header.topic) { 0 } else { u64::from(header.messages) };
+                let messages = if sinew_topic::is_reserved(header.topic) {
+                    self.member.activity.touch_reserved(now);
+                    0
+                } else {
+                    self.member.activity.touch(now);
+                    u64::from(header.messages)
+                };
                 self.inbound.expiry = self.clock.take_expiry();
                 self.inbound.forward(header, frame.keep(entries), now)?;
                 self.batch_messages += messages;

@@ -29,7 +29,7 @@ use crate::realm::context::Context;
 use crate::realm::farewell::Gaps;
 use crate::realm::info::Settled;
 use crate::realm::member::Member;
-use crate::realm::{anchors, departed, tags, traits};
+use crate::realm::{anchors, departed, partners, tags, traits};
 
 /// Local changes published in one go, so that a flood of them does not delay other members' messages.
 const CHANGES: usize = 4_096;
@@ -173,7 +173,7 @@ impl Driver {
                     self.away.values().for_each(|member| self.look_for_end_of(member));
                     turn += 1;
                     for peer in anchors::review(&self.context, turn) {
-                        self.membership.greet(peer);
+                        self.membership.greet(peer, Instant::now());
                     }
                 }
                 _ = releases.tick() => departed::release(&self.context, &self.membership, &pubsub),
@@ -682,6 +682,7 @@ impl Driver {
                 member.suspect.store(suspect, Ordering::Relaxed);
             }
             self.suspects = suspects;
+            self.membership.set_partners(partners::of(&self.context, self.last_snapshot));
             self.review();
             self.snapshot_failed();
         }

@@ -64,6 +64,8 @@ pub(crate) struct Activity {
     start: Instant,
     /// Milliseconds after `start`.
     last: AtomicU64,
+    /// The same for messages on reserved topics, which the nodes also send by themselves.
+    last_reserved: AtomicU64,
     /// Microseconds; 0 before the first measurement.
     rtt: AtomicU64,
     /// The latest sign of life on the link that the membership has not been told of.
@@ -72,7 +74,13 @@ pub(crate) struct Activity {
 
 impl Activity {
     fn new(start: Instant) -> Self {
-        Self { start, last: AtomicU64::new(0), rtt: AtomicU64::new(0), heard: Mutex::default() }
+        Self {
+            start,
+            last: AtomicU64::new(0),
+            last_reserved: AtomicU64::new(0),
+            rtt: AtomicU64::new(0),
+            heard: Mutex::default(),
+        }
     }
 
     /// Records traffic. Keep-alives don't count.
@@ -81,7 +89,17 @@ impl Activity {
         self.last.fetch_max(millis, Ordering::Relaxed);
     }
 
+    pub(crate) fn touch_reserved(&self, now: Instant) {
+        let millis = now.saturating_duration_since(self.start).as_millis() as u64;
+        self.last_reserved.fetch_max(millis, Ordering::Relaxed);
+    }
+
     pub(crate) fn last(&self) -> Instant {
+        self.last_of_clients().max(self.start + Duration::from_millis(self.last_reserved.load(Ordering::Relaxed)))
+    }
+
+    /// Like [`Self::last`], without the messages on reserved topics.
+    pub(crate) fn last_of_clients(&self) -> Instant {
         self.start + Duration::from_millis(self.last.load(Ordering::Relaxed))
     }
 

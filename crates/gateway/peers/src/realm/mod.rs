@@ -15,6 +15,7 @@ pub(crate) mod join;
 pub(crate) mod listings;
 pub(crate) mod member;
 pub(crate) mod members;
+mod partners;
 pub(crate) mod questions;
 mod reach;
 mod search;

@@ -1,12 +1,13 @@
 //! The failure detector: SWIM, with Lifeguard's regard for the node's own health.
 //!
-//! In a small realm a node probes all members in turn. In a large one it probes only its neighbours on the `rings`.
+//! A node probes its neighbours on the `rings`, and in a small realm also the other members. `schedule` says when,
 //! `probes` finds silent members, and `verdicts` spreads, refutes and ends the suspicions.
 
 mod contacts;
 mod lag;
 mod probes;
 pub(crate) mod rings;
+mod schedule;
 mod state;
 mod verdicts;
 
@@ -21,6 +22,7 @@ use sinew_wire::round_trip::patience;
 use self::contacts::Contacts;
 use self::lag::Lag;
 use self::rings::Rings;
+pub(crate) use self::state::Release;
 use self::state::{MISSES, OpenProbe, Rumour, Suspicion, Watched};
 use crate::MembershipConfig;
 use crate::packet::{Header, Message, Packet, State, SwimId, Update};
@@ -57,8 +59,10 @@ pub(crate) struct Detector {
     rings: Rings,
     /// Live members of releases that know no rings. They contact every node, and so are everybody's neighbours.
     older: BTreeSet<PeerId>,
-    /// Those yet to be probed in this round.
-    round: Vec<PeerId>,
+    /// See [`crate::Membership::set_partners`].
+    partners: BTreeSet<PeerId>,
+    /// See [`Self::alert`].
+    alert_until: Instant,
     probes: BTreeMap<PeerId, OpenProbe>,
     probe_number: u8,
     suspicions: BTreeMap<PeerId, Suspicion>,
@@ -69,7 +73,7 @@ pub(crate) struct Detector {
     lag: Lag,
     tick_at: Instant,
     verdict_at: Option<Instant>,
-    sends: Vec<(PeerId, Bytes)>,
+    sends: Vec<Packet>,
     events: Vec<DetectorEvent>,
     stalls: u64,
 }
@@ -84,7 +88,8 @@ impl Detector {
             members: BTreeMap::new(),
             rings: Rings::new(me.peer),
             older: BTreeSet::new(),
-            round: Vec::new(),
+            partners: BTreeSet::new(),
+            alert_until: now,
             probes: BTreeMap::new(),
             probe_number: 0,
             suspicions: BTreeMap::new(),
@@ -140,7 +145,7 @@ impl Detector {
     }
 
     /// Marks a new identity as alive. That needs no gossip: every member receives its record and does the same.
-    pub(crate) fn alive(&mut self, id: SwimId, knows_rings: bool) {
+    pub(crate) fn alive(&mut self, id: SwimId, release: Release) {
         if self.members.get(&id.peer).is_some_and(|held| held.id.order() >= id.order()) {
             return;
         }
@@ -148,16 +153,13 @@ impl Detector {
         self.stop_watching(id.peer);
         self.rumours.remove(&id.peer);
         self.news.remove(&id.peer);
-        if knows_rings {
-            self.rings.insert(id.peer);
-        } else {
+        if release == Release::WithoutRings {
             self.older.insert(id.peer);
+        } else {
+            self.rings.insert(id.peer);
         }
 
-        if self.is_probed_in_turn(&id.peer) {
-            self.round.push(id.peer);
-        }
-        if self.members.insert(id.peer, Watched::new(id)).is_none_or(|before| !before.is_up) {
+        if self.members.insert(id.peer, Watched::new(id, release)).is_none_or(|before| !before.is_up) {
             self.events.push(DetectorEvent::Up(id));
         }
     }
@@ -174,7 +176,6 @@ impl Detector {
     fn stop_watching(&mut self, peer: PeerId) {
         self.rings.remove(peer);
         self.older.remove(&peer);
-        self.round.retain(|other| *other != peer);
         self.probes.remove(&peer);
         self.suspicions.remove(&peer);
     }
@@ -305,22 +306,25 @@ impl Detector {
         let accusation = suspect.map(|member| member.update(State::Suspect));
         let rumours = self.rumours.values().map(|rumour| rumour.update).take(PIGGYBACKED);
 
-        let packet = self.write(to, message, accusation.into_iter().chain(rumours).collect());
-        self.sends.push((to.peer, packet));
+        let packet = self.compose(to, message, accusation.into_iter().chain(rumours).collect());
+        self.sends.push(packet);
     }
 
     /// A packet that only carries updates, at most [`MAX_UPDATES`].
     pub(crate) fn gossip(&self, to: &PeerId, updates: &[Update]) -> Bytes {
-        self.members.get(to).map(|to| self.write(to.id, Message::Gossip, updates.to_vec())).unwrap_or_default()
+        self.members
+            .get(to)
+            .map(|to| self.compose(to.id, Message::Gossip, updates.to_vec()).write())
+            .unwrap_or_default()
     }
 
-    fn write(&self, dst: SwimId, message: Message, mut updates: Vec<Update>) -> Bytes {
+    fn compose(&self, dst: SwimId, message: Message, mut updates: Vec<Update>) -> Packet {
         if self.older.contains(&dst.peer) {
             // It would apply a verdict at once that is still open here.
             updates.retain(|update| update.state != State::Down || !self.suspicions.contains_key(&update.id.peer));
         }
 
-        Packet { header: Header { src: self.me, src_incarnation: self.incarnation, dst, message }, updates }.write()
+        Packet { header: Header { src: self.me, src_incarnation: self.incarnation, dst, message }, updates }
     }
 
     pub(crate) fn has_news(&self) -> bool {
@@ -335,7 +339,7 @@ impl Detector {
         std::mem::take(&mut self.events)
     }
 
-    pub(crate) fn take_sends(&mut self) -> Vec<(PeerId, Bytes)> {
+    pub(crate) fn take_sends(&mut self) -> Vec<Packet> {
         std::mem::take(&mut self.sends)
     }
 }
@@ -356,7 +360,7 @@ mod tests {
         let start = Instant::now();
         let mut detector = Detector::new(id(0), &MembershipConfig::new("default"), ChaCha8Rng::seed_from_u64(1), start);
         for key in 1..=members {
-            detector.alive(id(key), true);
+            detector.alive(id(key), Release::Current);
         }
         prepare(&mut detector);
 

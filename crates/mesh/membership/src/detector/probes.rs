@@ -1,4 +1,4 @@
-//! Chooses whom to probe, and suspects those that don't answer.
+//! Sends probes, and suspects the members that don't answer.
 
 use std::time::Instant;
 
@@ -17,58 +17,21 @@ const HELPERS: usize = 3;
 const MAX_TOLERATED: u32 = 60;
 
 impl Detector {
-    pub(super) fn is_probed_in_turn(&self, peer: &PeerId) -> bool {
-        !self.is_large() || self.older.contains(peer)
-    }
-
-    /// The live members that are in contact with all others.
-    fn probed_in_turn(&self) -> Vec<PeerId> {
-        if self.is_large() {
-            return self.older.iter().copied().collect();
-        }
-        self.members.values().filter(|member| member.is_up).map(|member| member.id.peer).collect()
-    }
-
-    pub(super) fn start_probes(&mut self, now: Instant) {
-        let period = self.config.probe_period;
-        self.tick_at = now + if self.is_large() { 2 * period } else { period };
-
-        if self.round.is_empty() || !self.round.iter().all(|peer| self.is_probed_in_turn(peer)) {
-            self.round = self.probed_in_turn();
-        }
-        let mut due = sample(&self.round, 1, &mut self.rng);
-        self.round.retain(|peer| !due.contains(peer));
-
-        let suspects = self.suspicions.iter().filter(|(peer, one)| one.is_own || self.is_probed_in_turn(peer));
-        due.extend(suspects.map(|(peer, _)| *peer));
-
-        if self.is_large() {
-            // Any packet is a sign of life, so one probe serves both ends.
-            let quiet = period * 9 / 2 * self.slowness().div_ceil(2);
-            due.extend(self.neighbours().into_iter().filter(|peer| {
-                let spoke = self.members.get(peer).and_then(|member| member.spoke);
-                spoke.is_none_or(|at| at + quiet <= now)
-                    || self.suspicions.contains_key(peer)
-                    || !self.contacts.is_measured(peer)
-            }));
-        }
-
-        for peer in due {
-            self.probe(peer, now);
-        }
-    }
-
-    fn probe(&mut self, peer: PeerId, now: Instant) {
-        let Some(member) = self.members.get(&peer).filter(|_| !self.probes.contains_key(&peer)) else { return };
+    pub(super) fn probe(&mut self, peer: PeerId, now: Instant) {
+        let Some(member) = self.members.get_mut(&peer).filter(|_| !self.probes.contains_key(&peer)) else { return };
         let id = member.id;
+        member.probed = Some((now, member.probed.map_or(1, |(_, count)| count.saturating_add(1))));
 
         self.probe_number = self.probe_number.wrapping_add(1);
         let number = self.probe_number;
-        let timeout = self.patience(self.config.probe_period, &peer);
+
+        // On the rings several misses make a suspect, so these share the round trips that a far member gets.
+        let tries = if self.talks_to_all(&peer) || !self.contacts.is_measured(&peer) { 1 } else { MISSES };
+        let timeout = self.patience(self.config.probe_period * tries, &peer) / tries;
         let direct = timeout.mul_f64(self.config.probe_rtt.div_duration_f64(self.config.probe_period));
 
         // On the rings a helper would need a handshake. There the gossip of a suspicion takes the other paths.
-        let indirect_at = self.is_probed_in_turn(&peer).then(|| now + direct);
+        let indirect_at = self.talks_to_all(&peer).then(|| now + direct);
         self.probes.insert(peer, OpenProbe { number, indirect_at, deadline: now + timeout, is_postponed: false });
         self.contacts.probed(Probe { peer, number, sent: now });
         self.send(id, Message::Ping(number));
@@ -101,7 +64,7 @@ impl Detector {
             return self.send(target, Message::Ping(number));
         }
 
-        let mut helpers = if self.is_large() { self.neighbours() } else { self.probed_in_turn() };
+        let mut helpers = if self.is_large() { self.neighbours() } else { self.talking_to_all() };
         helpers.retain(|helper| *helper != peer);
         for helper in sample(&helpers, HELPERS, &mut self.rng) {
             if let Some(helper) = self.members.get(&helper) {
@@ -111,7 +74,7 @@ impl Detector {
     }
 
     fn missed(&mut self, peer: PeerId, now: Instant) {
-        if self.is_probed_in_turn(&peer) {
+        if self.talks_to_all(&peer) {
             return self.accuse(peer, now);
         }
 

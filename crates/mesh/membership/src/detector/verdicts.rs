@@ -72,6 +72,7 @@ impl Detector {
                 is_news = true;
                 self.verdict_at = Some(now);
             }
+            self.alert(now);
         }
 
         if is_news {

@@ -92,8 +92,8 @@ impl Membership {
                 }
             }
         }
-        for (to, packet) in self.detector.take_sends() {
-            self.send(to, packet, Vec::new());
+        for packet in self.detector.take_sends() {
+            self.send_packet(&packet);
         }
     }
 

@@ -6,32 +6,29 @@ use std::time::Instant;
 use sinew_wire::PeerId;
 
 use super::Membership;
-use super::member::{Status, identity};
+use super::member::{Member, Status, identity};
+use crate::detector::Release;
 use crate::record::UnverifiedRecord;
-use crate::wire::{self, Blob};
+use crate::wire::{self, Beat, Blob};
 use crate::{DownReason, Event, Record, Refused};
 
 impl Membership {
     pub(super) fn on_message(&mut self, from: PeerId, bytes: &[u8], now: Instant) -> Result<(), Refused> {
+        if let Some(beat) = Beat::decode(bytes) {
+            return self.on_beat(from, beat, now);
+        }
+
         let (message, notes) = wire::decode_message(bytes)?;
         let outcome = self.on_records(from, &message.records, now);
         if outcome.as_ref().is_err_and(Refused::is_hostile) {
             return outcome;
         }
         let me = self.own.identity();
-        let (known, summary) = (self.own.published.version(), self.table.summary());
-        let is_telling = self.is_difference_telling(now);
-        let Some(member) = self.table.get_mut(&from) else {
-            // The sender is connected, so we can ask it for its record.
-            self.join(from, now);
-            return outcome.and(Err(Refused::Stranger));
+        let known = self.own.published.version();
+        let member = match self.sender(from, message.summary, now) {
+            Ok(member) => member,
+            Err(stranger) => return outcome.and(Err(stranger)),
         };
-        member.direct = true;
-        if message.summary != summary && is_telling {
-            self.differing.insert(from);
-        } else {
-            self.differing.remove(&from);
-        }
         let holds = message.holds;
         if holds.epoch == me.epoch {
             member.confirmed = Some(holds.version.min(known));
@@ -44,6 +41,24 @@ impl Membership {
             self.on_note(from, note, now);
         }
         outcome
+    }
+
+    /// The member that has sent a message with this hash of its member table.
+    pub(super) fn sender(&mut self, from: PeerId, summary: u64, now: Instant) -> Result<&mut Member, Refused> {
+        let is_telling = self.is_difference_telling(now);
+        if self.table.get(&from).is_none() {
+            // The sender is connected, so we can ask it for its record.
+            self.join(from, now);
+        } else if summary != self.table.summary() && is_telling {
+            self.differing.insert(from);
+        } else {
+            self.differing.remove(&from);
+        }
+
+        let member = self.table.get_mut(&from).ok_or(Refused::Stranger)?;
+        member.direct = true;
+        member.summary = Some(summary);
+        Ok(member)
     }
 
     /// Returns the first refusal, for the caller to count, and counts later ones. Stops at a hostile record.
@@ -120,12 +135,12 @@ impl Membership {
     /// Stores a verified record that is newer than any known one.
     fn accept(&mut self, from: PeerId, record: Arc<Record>, now: Instant) {
         let id = identity(&record);
-        let knows_rings = record.knows_rings();
+        let release = Release::of(&record);
         let Some(held) = self.table.get(&id.peer) else {
             self.lost.remove(id.peer);
             if !record.left {
                 self.remember(record, from, now);
-                self.detector.alive(id, knows_rings);
+                self.detector.alive(id, release);
                 self.apply_detector(now);
                 self.rumours.add(id.peer, Some(from));
                 self.schedule_flush(now);
@@ -144,11 +159,11 @@ impl Membership {
             self.forget_replica(id.peer);
         }
         if record.left {
-            self.detector.alive(id, knows_rings);
+            self.detector.alive(id, release);
             self.detector.down(id);
             self.apply_detector(now);
         } else if has_new_identity {
-            self.detector.alive(id, knows_rings);
+            self.detector.alive(id, release);
             self.apply_detector(now);
             if status == Status::Up && restarted {
                 // The detector never saw it go down, so it will not report it as up.

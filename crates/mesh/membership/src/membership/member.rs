@@ -25,6 +25,8 @@ pub struct Member {
     pub(super) heard: Instant,
     /// It has sent a message to this node directly.
     pub(super) direct: bool,
+    /// The hash of its member table in its last message.
+    pub(super) summary: Option<u64>,
     /// It has confirmed that it knows our current identity.
     pub(super) knows: bool,
     /// The version of our state that it last confirmed. Reset when our identity changes.
@@ -85,6 +87,7 @@ impl Member {
             since: now,
             heard: now,
             direct: false,
+            summary: None,
             knows: false,
             confirmed: None,
             asked: false,

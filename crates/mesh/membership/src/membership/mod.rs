@@ -1,5 +1,6 @@
 //! One node's view of its realm. `own`, `member`, `table`, `lost` and `pending` hold state. The rest add operations.
 
+mod beats;
 mod broadcast;
 mod compare;
 mod copies;
@@ -333,11 +334,19 @@ impl Membership {
         self.detector.slowness()
     }
 
-    /// Sends a member an empty message, which keeps the connection to it in use.
-    pub fn greet(&mut self, peer: PeerId) {
+    /// Keeps the connection to a member in use, with a probe if the member has been silent for 15 probe periods. A
+    /// missing answer raises no suspicion.
+    pub fn greet(&mut self, peer: PeerId, now: Instant) {
         if !self.own.left {
-            self.send(peer, Bytes::new(), Vec::new());
+            self.detector.greet(peer, now);
+            self.apply_detector(now);
         }
+    }
+
+    /// Names the members whose failure this node has to notice soonest, such as those that it exchanges traffic with.
+    /// In a small realm it probes one of them in each [`MembershipConfig::probe_period`]. Replaces the previous list.
+    pub fn set_partners(&mut self, partners: impl IntoIterator<Item = PeerId>) {
+        self.detector.set_partners(partners.into_iter().collect());
     }
 
     /// Looks up a member that is up, or one that is down but not yet forgotten.
@@ -443,10 +452,6 @@ impl Membership {
 
     /// Sends one message. Attaches our record unless the receiver is known to have that record.
     fn send_with_notes(&mut self, to: PeerId, swim: Bytes, mut records: Vec<Blob>, notes: &[Note]) {
-        if self.outputs.len() >= self.config.max_outputs {
-            self.counters.messages_dropped += 1;
-            return;
-        }
         let own = &self.own.record().signed;
         let member = self.table.get(&to);
         if !member.is_some_and(|member| member.knows) && !records.iter().any(|record| record.0 == *own) {
@@ -461,7 +466,16 @@ impl Membership {
         });
         let message =
             wire::encode_message(&Message { summary: self.table.summary(), holds, swim: Blob(swim), records }, notes);
+        self.queue(to, message);
+    }
+
+    fn queue(&mut self, to: PeerId, message: Vec<u8>) {
         debug_assert!(message.len() <= MAX_MESSAGE, "a message of {} bytes", message.len());
+        if self.outputs.len() >= self.config.max_outputs {
+            self.counters.messages_dropped += 1;
+            return;
+        }
+
         self.counters.messages_out += 1;
         self.counters.bytes_out += message.len() as u64;
         self.outputs.push_back(Output::Send { to, message: message.into() });

@@ -89,7 +89,8 @@ fn an_idle_node_needs_four_connections_and_a_joiner_five_handshakes() {
 
     assert!(handshakes < 6 * 150);
     assert_eq!(world.connections.most(world.now), 4);
-    assert!(bytes <= idle_bytes(&mut realm(1, 10, 0), 10));
+    // A probe or its answer has 10 bytes. Whole messages would take about 200 bytes a second.
+    assert!(bytes <= 40, "{bytes} bytes");
 
     world.start(150, &[0]);
     settles(&mut world, 150);

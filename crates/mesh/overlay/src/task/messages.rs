@@ -20,13 +20,15 @@ use crate::status::AtomicCounters;
 /// A stream that accepts no bytes for this long is replaced. Meanwhile the mailbox drops its oldest messages.
 const STALLED: Duration = Duration::from_secs(10);
 
-/// A message that was read, and its sender.
-pub(super) type Inbound = (PeerId, Bytes);
+/// A message that was read, with its sender and its connection.
+pub(super) type Inbound = (PeerId, ConnectionId, Bytes);
 
 /// The outgoing messages of one peer, and the state of their stream.
 pub(super) struct MessageStream {
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) state: State,
+    /// When the first message was queued after which nothing has been heard on the stream's connection.
+    pub(super) unanswered: Option<Instant>,
 }
 
 pub(super) enum State {
@@ -40,7 +42,14 @@ pub(super) enum State {
 
 impl MessageStream {
     pub(super) fn new(now: Instant) -> Self {
-        Self { mailbox: Arc::default(), state: State::Closed(now) }
+        Self { mailbox: Arc::default(), state: State::Closed(now), unanswered: None }
+    }
+
+    pub(super) const fn connection(&self) -> Option<ConnectionId> {
+        match self.state {
+            State::Open { connection, .. } => Some(connection),
+            State::Closed(_) | State::Opening(_) => None,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -131,6 +140,7 @@ impl Drop for Slot {
 /// oldest messages.
 pub(super) async fn read(
     from: PeerId,
+    on: ConnectionId,
     mut stream: Stream,
     inbox: mpsc::Sender<Inbound>,
     _slot: Slot,
@@ -148,7 +158,7 @@ pub(super) async fn read(
             return;
         }
         let mut body = vec![0; length];
-        if stream.read_exact(&mut body).await.is_err() || inbox.send((from, body.into())).await.is_err() {
+        if stream.read_exact(&mut body).await.is_err() || inbox.send((from, on, body.into())).await.is_err() {
             return;
         }
     }

@@ -1,6 +1,7 @@
-//! libp2p's ping protocol, at an interval that follows the size of the realm.
+//! libp2p's ping protocol, on the connections about which the messages say too little.
 //!
-//! Pings measure the round trip and find broken paths. The membership finds dead peers sooner.
+//! A message of the peer shows that its connection works, and keeps the way through a NAT open. So pings are left to
+//! find a broken path after a silence, and to measure the round trip now and then.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -10,33 +11,80 @@ use libp2p::swarm::{ConnectionId, Stream};
 use sinew_wire::PeerId;
 use tokio::time::timeout;
 
-use super::messages::Slot;
-use super::peer::Ping;
+use super::messages::{MessageStream, Slot};
+use super::peer::{Connection, Peer, Ping};
 use super::{Opening, Task, TaskResult};
 use crate::streams::Kind;
 
 /// The least time between two pings. Releases up to 0.1.3 answer late if they get two between their own, which come
-/// every 5 s. In a large realm the membership probes each lasting connection anyway.
-const INTERVAL: Duration = Duration::from_secs(5);
-const INTERVAL_IF_LARGE: Duration = Duration::from_secs(25);
+/// every 5 s.
+const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// The pause grows with the age of the connection up to this time.
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+
+/// The silence after which a connection is pinged. Some NATs forget after 30 s.
+const SILENCE: Duration = Duration::from_secs(24);
+
+/// The same, from a message of this node that was no reply.
+const SILENCE_AFTER_MESSAGE: Duration = Duration::from_secs(4);
+
+/// A message that follows one of the peer within this time is taken for its reply.
+const REPLY_TIME: Duration = Duration::from_millis(200);
 
 /// After this time a ping's stream is replaced.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 const SIZE: usize = 32;
 
-impl Task {
-    pub(super) fn ping_interval(&self) -> Duration {
-        if self.is_large() { INTERVAL_IF_LARGE } else { INTERVAL }
+/// Notes that a message is queued for a peer.
+pub(super) fn sent(peer: &mut Peer, now: Instant) {
+    if peer.last_received + REPLY_TIME < now {
+        peer.messages.unanswered.get_or_insert(now);
     }
+}
 
-    /// Pings the connections that are new, or whose last ping is old.
+/// Notes that a message of a peer has just arrived on a connection.
+pub(super) fn received(peer: &mut Peer, on: ConnectionId) {
+    let now = peer.last_received;
+    answered(peer, on);
+
+    // The message may be old, and says nothing of the way there. So only an answer ends a doubt.
+    if let Some(connection) = peer.connection(on).filter(|one| one.asked.is_none()) {
+        connection.heard = now;
+    }
+}
+
+fn answered(peer: &mut Peer, on: ConnectionId) {
+    if peer.messages.connection().is_none_or(|used| used == on) {
+        peer.messages.unanswered = None;
+    }
+}
+
+/// When a connection has been silent for so long that it is pinged.
+pub(super) fn silent_at(connection: &Connection, messages: &MessageStream) -> Instant {
+    let is_used = messages.connection() == Some(connection.id);
+    let unanswered = messages.unanswered.filter(|_| is_used);
+    let latest = connection.heard + SILENCE;
+
+    unanswered.map_or(latest, |sent| latest.min(sent.max(connection.heard) + SILENCE_AFTER_MESSAGE))
+}
+
+fn is_due(connection: &Connection, messages: &MessageStream, now: Instant) -> bool {
+    let Some(pinged) = connection.pinged else { return true };
+    let age = pinged.saturating_duration_since(connection.opened);
+    let next = silent_at(connection, messages).min(pinged + age.min(LONGEST_PAUSE));
+
+    next.max(pinged + SHORTEST_PAUSE) <= now
+}
+
+impl Task {
+    /// Pings the connections that are new or silent, or whose last ping is old.
     pub(super) fn start_pings(&mut self, now: Instant) {
-        let pause = self.ping_interval();
         let mut due = Vec::new();
         for peer in self.peers.values_mut() {
             for connection in peer.connections.iter_mut().filter(|one| one.admitted && !one.closing) {
-                if connection.pinged.is_none_or(|at| at + pause <= now) {
+                if is_due(connection, &peer.messages, now) {
                     connection.pinged = Some(now);
                     due.push((peer.id, connection.id, std::mem::replace(&mut connection.ping, Ping::Busy)));
                 }
@@ -76,6 +124,7 @@ impl Task {
         connection.ping = Ping::Idle(stream);
         peer.rtt = Some(rtt);
         peer.last_received = now;
+        answered(peer, on);
         self.dirty = true;
         self.on_answer(id, on, now);
     }

@@ -101,7 +101,7 @@ impl Task {
                     None => break None,
                 },
                 Some(reply) = self.replies.1.recv() => self.on_reply(reply),
-                Some((from, body)) = self.inbox.1.recv(), if self.event_queue.has_room() => self.on_message(from, body),
+                Some(message) = self.inbox.1.recv(), if self.event_queue.has_room() => self.on_message(message),
                 () = room(&self.events), if !self.event_queue.is_empty() => {}
                 Some(result) = self.tasks.join_next() => match result {
                     Ok(result) => self.on_task_result(result),

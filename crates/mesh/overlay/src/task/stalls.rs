@@ -13,7 +13,7 @@ use sinew_wire::PeerId;
 use super::detours::DIRECT_FIRST;
 use super::peer::{Connection, Operation, Peer};
 use super::sweep::SWEEP;
-use super::{Opening, Task, count};
+use super::{Opening, Task, count, pings};
 use crate::limits::PER_PEER;
 use crate::streams::Kind;
 
@@ -75,17 +75,23 @@ impl Task {
 
     /// Marks, replaces and closes stalled connections. `pause` is how long this task itself did not run.
     pub(super) fn watch_connections(&mut self, pause: Duration, now: Instant) {
-        let overdue = self.ping_interval() + SWEEP + PATIENCE * self.slowness();
-        let is_late = |one: &Connection| now.saturating_duration_since(one.heard) > overdue;
+        let overdue = SWEEP + PATIENCE * self.slowness();
+        let is_late = |peer: &Peer, one: &Connection| pings::silent_at(one, &peer.messages) + overdue < now;
+        let in_doubt = |peer: &Peer, one: &Connection| one.asked.is_some() || is_late(peer, one);
         let needs_care = |peer: &&Peer| {
             peer.is_member()
                 && (peer.connections.len() > 1
-                    || peer.connections.iter().any(|one| one.asked.is_some() || one.rival.is_some() || is_late(one)))
+                    || peer.connections.iter().any(|one| one.rival.is_some() || in_doubt(peer, one)))
         };
-        for id in self.peers.values().filter(needs_care).map(|peer| peer.id).collect::<Vec<_>>() {
+        let doubts = self.peers.values().filter(needs_care).map(|peer| {
+            let doubted = peer.connections.iter().filter(|one| in_doubt(peer, one));
+            (peer.id, doubted.map(|one| one.id).collect::<Vec<_>>())
+        });
+
+        for (id, doubted) in doubts.collect::<Vec<_>>() {
             self.stirred = now;
             self.mark_stalled(id, pause, now);
-            self.probe_if(id, now, |one| one.asked.is_some() || is_late(one));
+            self.probe_if(id, now, |one| doubted.contains(&one.id));
             self.judge_rivals(id, now);
             self.replace_stalled(id, now);
         }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures::{AsyncRead, AsyncReadExt, AsyncWrite};
 use libp2p::PeerId as Libp2pId;
 use libp2p::swarm::{ConnectionId, Stream};
@@ -16,9 +15,9 @@ use tokio::sync::oneshot;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 use tokio_util::sync::CancellationToken;
 
-use super::messages::{self, Slot, State, Written};
+use super::messages::{self, Inbound, Slot, State, Written};
 use super::peer::{EARLY, Early, Operation, Peer, QUEUED, WAITING};
-use super::{Opening, SentRequest, Task, TaskResult, count};
+use super::{Opening, SentRequest, Task, TaskResult, count, pings};
 use crate::behaviour::REQUESTS_PER_PEER;
 use crate::filter::Introduction;
 use crate::introductions::direct_host;
@@ -49,6 +48,7 @@ impl Task {
     pub(super) fn send(&mut self, to: PeerId, message: Outgoing, now: Instant) {
         let peer = self.peer_mut(to, now);
         peer.used = now;
+        pings::sent(peer, now);
         let dropped = peer.messages.mailbox.push(message);
         let member = peer.is_member();
         count!(self, dropped_queue_full, dropped);
@@ -299,7 +299,7 @@ impl Task {
                 };
                 let (inbox, counters) = (self.inbox.0.clone(), Arc::clone(&self.shared.counters));
                 self.tasks.spawn(async move {
-                    messages::read(id, stream, inbox, permit, counters).await;
+                    messages::read(id, connection, stream, inbox, permit, counters).await;
                     TaskResult::Read
                 });
             }
@@ -344,10 +344,11 @@ impl Task {
     }
 
     /// A message was read.
-    pub(super) fn on_message(&mut self, from: PeerId, body: Bytes) {
+    pub(super) fn on_message(&mut self, (from, on, body): Inbound) {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.used = Instant::now();
             peer.last_received = peer.used;
+            pings::received(peer, on);
         }
         // A peer sends nothing to a node that it refuses.
         self.refused.take_if(|(by, _)| *by == from);
