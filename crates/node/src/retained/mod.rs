@@ -4,6 +4,7 @@ mod backup;
 mod file;
 mod format;
 mod neighbours;
+mod portions;
 mod repair;
 
 use std::io;
@@ -22,6 +23,7 @@ use tracing::warn;
 pub use self::backup::RetainedBackup;
 use self::file::RetainedFile;
 use self::neighbours::Neighbours;
+use self::repair::OlderRepairs;
 use crate::Settings;
 use crate::data_dir::StorageError;
 
@@ -68,8 +70,8 @@ impl RetainedValues {
             self.tasks.spawn(Arc::clone(saver).run(self.pubsub.clone()));
         }
         if let Some(mesh) = mesh {
-            repair::receive_repairs(mesh, self.pubsub.clone());
-            self.tasks.spawn(Neighbours::new(mesh.clone(), self.pubsub.clone()).run());
+            let repairs = OlderRepairs::start(mesh, self.pubsub.clone());
+            self.tasks.spawn(Neighbours::new(mesh.clone(), self.pubsub.clone(), repairs).run());
             self.tasks.spawn(self.pubsub.clone().spread_retained());
         }
     }

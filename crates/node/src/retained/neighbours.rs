@@ -9,7 +9,7 @@ use sinew_wire::{Features, PeerId};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::repair;
+use super::repair::OlderRepairs;
 
 /// How often a node compares its values with those of one neighbour.
 const ROUND: Duration = Duration::from_secs(10);
@@ -32,6 +32,7 @@ pub(super) const CLOSING: &str = "retained-closing";
 pub(super) struct Neighbours {
     mesh: Mesh,
     pubsub: PubSub,
+    older_repairs: OlderRepairs,
     /// Sorted, so that each gets its turn.
     all: Vec<PeerId>,
     older: HashSet<PeerId>,
@@ -45,10 +46,11 @@ pub(super) struct Neighbours {
 }
 
 impl Neighbours {
-    pub(super) fn new(mesh: Mesh, pubsub: PubSub) -> Self {
+    pub(super) fn new(mesh: Mesh, pubsub: PubSub, older_repairs: OlderRepairs) -> Self {
         Self {
             mesh,
             pubsub,
+            older_repairs,
             all: Vec::new(),
             older: HashSet::new(),
             turn: rand::random::<u16>().into(),
@@ -71,7 +73,7 @@ impl Neighbours {
             while sending.len() < MAX_SENDING
                 && let Some((peer, with_recent)) = self.due.pop_front()
             {
-                sending.spawn(repair::repair(self.mesh.clone(), self.pubsub.clone(), peer, with_recent));
+                sending.spawn(self.older_repairs.clone().repair(self.mesh.clone(), peer, with_recent));
             }
 
             tokio::select! {
