@@ -105,7 +105,7 @@ impl Builder {
     /// too. After a lost connection the client starts with the next server.
     ///
     /// Without a server, the first of these applies:
-    /// 1. the servers of the [identity](Builder::identity);
+    /// 1. the servers of the [identity](Builder::identity), and [the node on this host](Builder::discover_servers);
     /// 2. the variable `SINEW_SERVER`, the context saved by `sinew context`, or the servers of `SINEW_IDENTITY`. The
     ///    variables and the context also supply the realm and the identity, unless the builder has them;
     /// 3. the node on this host: on port 4400, over TLS or else QUIC.
@@ -130,6 +130,10 @@ impl Builder {
     /// The client learns these addresses from its node, and keeps them only in memory. It needs an
     /// [identity](Builder::identity) from `sinew grant` or a [pin](Builder::pin), by which it verifies the other nodes. It
     /// never moves after it has connected through a Unix socket or `wss://`, or to the node on this host by default.
+    ///
+    /// If the servers come only from an identity file, a node on port 4400 of this host also counts as discovered, once
+    /// it has proven the same realm. The client prefers that node while the node is in contact with its realm, and
+    /// otherwise tries it after the file's servers have failed.
     #[doc(alias = "ignore_discovered_servers")]
     pub const fn discover_servers(mut self, on: bool) -> Self {
         self.discovers_servers = on;
@@ -373,8 +377,8 @@ impl Builder {
                 self.identity = Some(Identity::load(&path).map_err(|error| ConnectError::Identity(error.to_string()))?);
             }
         }
-        if servers.is_empty() {
-            servers = self.servers_of_identity().to_vec();
+        if servers.is_empty() && !self.servers_of_identity().is_empty() {
+            return Servers::of_identity(self.servers_of_identity().to_vec(), self.discovers_servers);
         }
         if servers.is_empty() && !is_named {
             return Servers::of_one_node(this_host());

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::BytesMut;
 use sinew_connection::{CLOSE_TIMEOUT, End, Greeting, Handler, clock};
 use sinew_link::{Address, Dialer, LinkError, LinkReader, LinkWriter};
 use sinew_wire::{
-    Control, Frame, FrameKind, Hello, PROTOCOL_VERSION, PeerId, Refusal, SecretLogin, Welcome, encode_control,
+    Control, Frame, FrameKind, Goodbye, Hello, PROTOCOL_VERSION, PeerId, Refusal, SecretLogin, Welcome, encode_control,
 };
 use tokio::time::timeout;
 
@@ -48,10 +49,26 @@ pub(crate) async fn establish(connector: &Connector, server: &Address) -> Result
     // Before the dial, so that the node does not wait for an identity provider.
     let mut secret = None;
     if let Some(login) = &connector.login {
-        let too_late = |_| ConnectError::NoToken(format!("no answer within {:?}", connector.limit));
-        secret = Some(timeout(connector.limit, login.current()).await.map_err(too_late)??);
+        secret = Some(secret_of(login, connector.limit).await?);
     }
+    dial(connector, server, secret).await
+}
 
+/// Like [`establish`], for an address at which there is often no node. It gets a token only after the node's proof.
+pub(crate) async fn establish_if_present(connector: &Connector, server: &Address) -> Result<Established, ConnectError> {
+    dial(connector, server, None).await
+}
+
+async fn secret_of(login: &Login, limit: Duration) -> Result<SecretLogin, ConnectError> {
+    let too_late = |_| ConnectError::NoToken(format!("no answer within {limit:?}"));
+    timeout(limit, login.current()).await.map_err(too_late)?
+}
+
+async fn dial(
+    connector: &Connector,
+    server: &Address,
+    secret: Option<SecretLogin>,
+) -> Result<Established, ConnectError> {
     let (begun, timed_out) = (clock::now(), |limit| ConnectError::Timeout { server: server.clone(), limit });
     let link =
         timeout(connector.limit, connector.dialer.dial(server)).await.map_err(|_| timed_out(connector.limit))??;
@@ -79,7 +96,7 @@ async fn greet(
     let mut answer = exchange(&mut greeting, &server, &Control::Hello(hello.clone())).await?;
     let round_trip = clock::since(started);
 
-    if let Some((login, secret)) = login.as_ref().zip(secret) {
+    if let Some(login) = login {
         let takes_logins = matches!(answer, Control::LoginWanted { .. });
         check_proof(connector, answer, greeting.peer, &server)?;
         if !takes_logins {
@@ -87,6 +104,10 @@ async fn greet(
             return Err(ConnectError::Refused { server, refusal });
         }
 
+        let secret = match secret {
+            Some(secret) => secret,
+            None => secret_of(login, connector.limit).await?,
+        };
         answer = exchange(&mut greeting, &server, &Control::Login(secret)).await?;
         if let Control::LoggedIn { id } = answer {
             *login.id.lock() = Some(id);
@@ -187,6 +208,15 @@ pub(crate) async fn hang_up(connection: &mut sinew_connection::Connection) {
     let begun = clock::now();
     connection.read_to_end(&mut Discard, CLOSE_TIMEOUT).await;
     connection.close(CLOSE_TIMEOUT.saturating_sub(clock::since(begun))).await;
+}
+
+/// Closes a link that is no longer needed.
+pub(crate) fn decline(established: Established) {
+    let Established { reader, writer, .. } = established;
+    let mut goodbye = BytesMut::new();
+    encode_control(&Control::Goodbye(Goodbye { reason: Refusal::Closed }), &mut goodbye);
+    let writing = async move { writer_end(writer.finish(vec![goodbye.freeze()]).await) };
+    tokio::spawn(async move { hang_up(&mut sinew_connection::Connection::new(reader, writing)).await });
 }
 
 struct Discard;

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use rand::seq::SliceRandom;
 use sinew_link::Address;
 use sinew_wire::{NodeAddresses, PeerId};
+use tokio::sync::watch;
 
 /// Beyond this, the nodes that have not been listed for longest are forgotten.
 const MAX_NODES: usize = 2 * NodeAddresses::MAX_NODES;
@@ -16,19 +17,28 @@ pub(crate) fn is_direct(server: &Address) -> bool {
     matches!(server, Address::Quic { .. } | Address::Tls { .. }) && server.web().is_none()
 }
 
+/// Whether the list from `sender` shows that it is in contact with its realm. A node that is not names itself.
+pub(crate) fn shows_contact(listed: &[NodeAddresses], sender: PeerId) -> bool {
+    !listed.is_empty() && listed.iter().all(|entry| entry.node != sender)
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Discovered {
     /// Those of the latest list come first.
     nodes: VecDeque<(PeerId, Vec<Address>)>,
     /// How many nodes the latest list has.
     listed: usize,
+    /// That list as it has come.
+    pub(crate) latest: watch::Sender<Vec<NodeAddresses>>,
 }
 
 impl Discovered {
     /// Takes a list that has come from `server`.
     ///
-    /// Nodes that are missing from it stay known. A node that is cut off lists nobody, and its clients need the others.
+    /// Nodes that are missing from it stay known. A node that is cut off lists few others, and its clients need the rest.
     pub(crate) fn learn(&mut self, mut listed: Vec<NodeAddresses>, server: &Address) {
+        self.latest.send_replace(listed.clone());
+
         // The clients of a failed node must not all move to the same one.
         listed.shuffle(&mut rand::rng());
 

@@ -138,6 +138,8 @@ pub enum DisconnectReason {
     Silent(Duration),
     /// The node did not reach the store, and the client has moved to one that does.
     NoStore,
+    /// The node on this host had lost contact with its realm, and the client has moved to a server of its identity file.
+    CutOff,
 }
 
 impl fmt::Display for DisconnectReason {
@@ -147,6 +149,7 @@ impl fmt::Display for DisconnectReason {
             Self::Broken(how) => write!(f, "the link broke: {how}"),
             Self::Protocol(how) => write!(f, "the node broke the protocol: {how}"),
             Self::NoStore => f.write_str("the node does not reach the store, and another one does"),
+            Self::CutOff => f.write_str("the node on this host has lost contact with its realm, and a server answers"),
             Self::Silent(time) => write!(f, "no answer from the node for {time:.1?}"),
         }
     }

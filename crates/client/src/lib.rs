@@ -189,6 +189,7 @@ mod members;
 mod messages;
 mod outgoing;
 mod overrides;
+mod own_host;
 mod publisher;
 mod received;
 mod reconnect;

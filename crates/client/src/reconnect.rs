@@ -12,7 +12,7 @@ use crate::dial::{Connector, Established};
 use crate::error::messages::ConnectError;
 use crate::events::{ConnectionEvent, DisconnectReason};
 use crate::fallback::Fallback;
-use crate::relocate::better_node;
+use crate::relocate::{better_node, configured_server};
 use crate::search::Servers;
 use crate::session::{Session, SessionEnd, start_session};
 use crate::standby::Standby;
@@ -93,12 +93,23 @@ impl ConnectionTask {
             let since = clock::now();
             let standby = backoff.allow_any().then(|| Standby::new(&self.servers, &self.connector));
             let others = standby.is_some().then_some(&self.servers);
-            let better = Box::pin(better_node(&self.shared, &self.connector, others, session.node));
+            let node = session.node;
+            let mut is_cut_off = false;
+            let better = Box::pin(async {
+                tokio::select! {
+                    next = better_node(&self.shared, &self.connector, others, node) => next,
+                    next = configured_server(&self.connector, others, node) => {
+                        is_cut_off = true;
+                        next
+                    }
+                }
+            });
             let end = session.run(standby, better).await;
             let unconfirmed = self.shared.detach();
             let (reason, next) = match end {
                 SessionEnd::Closed => return ConnectionEvent::Closed,
                 SessionEnd::Lost(reason) => (reason, None),
+                SessionEnd::Moved(_, next) if is_cut_off => (DisconnectReason::CutOff, Some(next)),
                 SessionEnd::Moved(reason, next) => (reason, Some(next)),
             };
             backoff.connected(clock::since(since));
@@ -186,7 +197,8 @@ fn warn_of_outage(time: Duration, error: Option<&ConnectError>) {
 const fn is_node_failure(reason: &DisconnectReason) -> bool {
     match reason {
         DisconnectReason::Goodbye(refusal) => matches!(refusal, Refusal::Draining),
-        DisconnectReason::Broken(_) | DisconnectReason::Silent(_) | DisconnectReason::NoStore => true,
+        DisconnectReason::Broken(_) | DisconnectReason::Silent(_) => true,
+        DisconnectReason::NoStore | DisconnectReason::CutOff => true,
         DisconnectReason::Protocol(_) => false,
     }
 }

@@ -1,7 +1,7 @@
-//! Finds another node for a client whose own one answers, but does not reach the store.
+//! Finds another node for a client whose own one answers, but does not reach the store or its realm.
 //!
-//! The client moves only if another node reaches the leader, and its own one says after that that it does not. So it
-//! stays through an election, while the store is down everywhere, and on a slow link.
+//! For the store, the client moves only if another node reaches the leader, and its own one says after that that it
+//! does not. So it stays through an election, while the store is down everywhere, and on a slow link.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use sinew_wire::{Control, Features, FrameKind, PeerId, encode_control};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::dial::{Connector, Established, establish};
+use crate::dial::{Connector, Established, decline, establish};
+use crate::discovery::shows_contact;
 use crate::search::Servers;
-use crate::standby::decline;
 use crate::state::Shared;
 
 /// The delay before the next server is asked in parallel.
@@ -24,6 +24,9 @@ const HEAD_START: Duration = Duration::from_millis(500);
 /// The pauses between searches that find nothing.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// After an outage, a server often answers the client before it has met the client's node again.
+const REJOIN_TIME: Duration = Duration::from_secs(10);
 
 /// A node that sends more control frames before its answer is passed over.
 const MAX_UNHANDLED: usize = 64;
@@ -58,6 +61,50 @@ pub(crate) async fn better_node(
         failures = failures.saturating_add(1);
         let pause = sinew_core::backoff(FIRST_PAUSE, failures, LONGEST_PAUSE).mul_f64(rand::random_range(0.5..1.0));
         sleep(pause).await;
+    }
+}
+
+/// Returns a link to a configured server once the client is at the node on its host, and only that node lacks contact.
+pub(crate) async fn configured_server(
+    connector: &Arc<Connector>,
+    servers: Option<&Servers>,
+    own: PeerId,
+) -> Established {
+    let Some((servers, mut lists)) = servers.and_then(|servers| Some((servers, servers.lists_of_own_host()?))) else {
+        return std::future::pending().await;
+    };
+
+    let other_node = async || {
+        let found = servers.search_configured(connector).found().await.ok()?;
+        if found.welcome.node == own {
+            decline(found);
+            return None;
+        }
+        Some(found)
+    };
+
+    // `servers` keeps the sender of the lists, so neither wait fails.
+    loop {
+        _ = lists.wait_for(|listed| !shows_contact(listed, own)).await;
+
+        let leave = async {
+            let mut has_answered = false;
+            loop {
+                match other_node().await {
+                    Some(found) if has_answered => return found,
+                    found => has_answered = found.map(decline).is_some(),
+                }
+                // The node's other clients are searching too.
+                sleep(REJOIN_TIME.mul_f64(rand::random_range(1.0..1.5))).await;
+            }
+        };
+        let rejoined = async { _ = lists.wait_for(|listed| shows_contact(listed, own)).await };
+
+        tokio::select! {
+            biased;
+            () = rejoined => {}
+            found = leave => return found,
+        }
     }
 }
 

@@ -6,12 +6,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sinew_link::{Address, AddressError};
+use sinew_wire::NodeAddresses;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::defaults::this_host;
 use crate::dial::{Connector, Established, establish};
 use crate::discovery::{Discovered, is_direct};
 use crate::error::messages::ConnectError;
+use crate::own_host;
 
 /// The delay before the next server is dialled in parallel. It is longer than a healthy handshake, so that the order of
 /// servers is respected, and shorter than the connect timeout.
@@ -46,6 +50,16 @@ pub(crate) struct Servers {
     discovered: Option<Arc<Mutex<Discovered>>>,
     /// The discovered address of the current or last connection. While there is one, all of `list` has failed.
     moved_to: Option<Address>,
+    own_host: OwnHost,
+}
+
+/// What a client has to do with a node on its host that is not among its configured servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OwnHost {
+    Ignored,
+    Preferred,
+    /// It is preferred, and is the node of the current or last connection.
+    Used,
 }
 
 impl Servers {
@@ -53,7 +67,7 @@ impl Servers {
         if list.is_empty() {
             return Err(ConnectError::NoServer);
         }
-        Ok(Self { list: list.into(), is_one_node: false, discovered: None, moved_to: None })
+        Ok(Self { list: list.into(), is_one_node: false, discovered: None, moved_to: None, own_host: OwnHost::Ignored })
     }
 
     /// The addresses of one node, best first.
@@ -61,9 +75,27 @@ impl Servers {
         Ok(Self { is_one_node: true, ..Self::new(list)? })
     }
 
-    /// The number of nodes other than the first.
+    /// The servers of an identity file. If the client may use discovered servers, it prefers the node on its host.
+    pub(crate) fn of_identity(list: Vec<Address>, discovers_servers: bool) -> Result<Self, ConnectError> {
+        let is_configured = this_host().iter().any(|address| list.contains(address));
+        let own_host = if discovers_servers && !is_configured { OwnHost::Preferred } else { OwnHost::Ignored };
+        Ok(Self { own_host, ..Self::new(list)? })
+    }
+
+    /// The number of nodes other than that of the current or last connection. The node on this host may not exist.
     pub(crate) fn others(&self) -> usize {
-        if self.is_one_node { 0 } else { self.list.len() - usize::from(self.moved_to.is_none()) }
+        if self.is_one_node { 0 } else { self.list.len() - usize::from(self.is_at_first()) }
+    }
+
+    /// Whether the current or last connection is to the first server of the list.
+    fn is_at_first(&self) -> bool {
+        self.moved_to.is_none() && self.own_host != OwnHost::Used
+    }
+
+    /// The lists that the client gets, if it is connected to the node on its host in place of a configured server.
+    pub(crate) fn lists_of_own_host(&self) -> Option<watch::Receiver<Vec<NodeAddresses>>> {
+        let discovered = self.discovered.as_ref().filter(|_| self.own_host == OwnHost::Used)?;
+        Some(discovered.lock().latest.subscribe())
     }
 
     /// Lets the client move to the nodes that it is told about. A client of the node on this host stays there.
@@ -76,7 +108,10 @@ impl Servers {
     pub(crate) fn connected(&mut self, server: &Address) -> Option<Arc<Mutex<Discovered>>> {
         let at = self.list.iter().position(|known| known == server);
         self.rotate(at.unwrap_or(0));
-        self.moved_to = at.is_none().then(|| server.clone());
+        if self.own_host != OwnHost::Ignored {
+            self.own_host = if this_host().contains(server) { OwnHost::Used } else { OwnHost::Preferred };
+        }
+        self.moved_to = (at.is_none() && self.own_host != OwnHost::Used).then(|| server.clone());
 
         let discovered = self.discovered.as_ref()?;
         if !is_direct(server) {
@@ -122,9 +157,9 @@ impl Servers {
         Search::new(connector, self.discovered(connector).into(), false)
     }
 
-    /// Moves the first server to the end.
+    /// Moves the first server to the end, unless the client was at the node on its host.
     pub(crate) fn lost(&mut self) {
-        self.rotate(1);
+        self.rotate(usize::from(self.own_host != OwnHost::Used));
     }
 
     fn rotate(&mut self, places: usize) {
@@ -133,8 +168,14 @@ impl Servers {
         }
     }
 
-    /// Dials all servers, the direct ones before those behind a WebSocket.
+    /// Dials the configured servers, and the node on this host if the client may use it.
     pub(crate) fn search(&self, connector: &Arc<Connector>) -> Search {
+        let search = self.search_configured(connector);
+        if self.own_host == OwnHost::Ignored { search } else { search.with_own_host() }
+    }
+
+    /// Dials all configured servers, the direct ones before those behind a WebSocket.
+    pub(crate) fn search_configured(&self, connector: &Arc<Connector>) -> Search {
         let (mut list, web): (VecDeque<_>, _) = self.list.iter().cloned().partition(|server| server.web().is_none());
         list.extend(web);
         self.search_in(connector, list)
@@ -148,7 +189,7 @@ impl Servers {
 
     /// The addresses that may lead to another node. The present one is last, since it may be that of a balancer.
     pub(crate) fn alternatives(&self, connector: &Connector) -> Vec<Address> {
-        if self.moved_to.is_some() {
+        if !self.is_at_first() {
             return self.list.iter().cloned().chain(self.discovered(connector)).collect();
         }
 
@@ -157,19 +198,22 @@ impl Servers {
         configured.cloned().chain(self.discovered(connector)).collect()
     }
 
-    /// Dials all servers but the first. With `and_first`, dials that one last. The discovered addresses follow.
+    /// Dials all servers but the present one. With `and_first`, dials that one too. The discovered addresses follow.
     pub(crate) fn search_others(&self, connector: &Arc<Connector>, and_first: bool) -> Search {
         if self.is_one_node {
             return self.search(connector);
         }
 
         let mut list = self.list.clone();
-        if self.moved_to.is_none() {
+        if self.is_at_first() {
             let first = list.pop_front();
             list.extend(first.filter(|_| and_first));
         }
         list.extend(self.discovered(connector));
-        self.search_in(connector, list)
+
+        let search = self.search_in(connector, list);
+        let is_own_host_due = self.own_host == OwnHost::Preferred || (self.own_host == OwnHost::Used && and_first);
+        if is_own_host_due { search.with_own_host() } else { search }
     }
 }
 
@@ -202,6 +246,14 @@ impl Search {
             next: Instant::now(),
             failed: None,
         }
+    }
+
+    /// See [`own_host::prefer`].
+    fn with_own_host(mut self) -> Self {
+        let connector = Arc::clone(&self.connector);
+        let mut outer = Self::new(&connector, VecDeque::new(), false);
+        outer.dials.spawn(async move { own_host::prefer(&connector, self.found()).await });
+        outer
     }
 
     /// Returns the first established link, or the error with the highest [`error_rank`]. Cancel safe. Dropping the

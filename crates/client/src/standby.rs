@@ -1,12 +1,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
 use sinew_connection::clock;
+use sinew_wire::PeerId;
 use sinew_wire::round_trip::patience;
-use sinew_wire::{Control, Goodbye, PeerId, Refusal, encode_control};
 
-use crate::dial::{Connector, Established, hang_up, writer_end};
+use crate::dial::{Connector, Established, decline};
 use crate::search::{Search, Servers};
 
 /// After this much silence the client dials the other servers and blocks publishers.
@@ -97,13 +96,4 @@ impl<'a> Standby<'a> {
             decline(found);
         }
     }
-}
-
-/// Closes a replacement link that is no longer needed.
-pub(crate) fn decline(established: Established) {
-    let Established { reader, writer, .. } = established;
-    let mut goodbye = BytesMut::new();
-    encode_control(&Control::Goodbye(Goodbye { reason: Refusal::Closed }), &mut goodbye);
-    let writing = async move { writer_end(writer.finish(vec![goodbye.freeze()]).await) };
-    tokio::spawn(async move { hang_up(&mut sinew_connection::Connection::new(reader, writing)).await });
 }

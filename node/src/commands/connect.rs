@@ -45,6 +45,12 @@ pub(crate) async fn connect_watcher(common: &Common, name: &str) -> anyhow::Resu
     builder.reconnect(Reconnect::default()).connect().await.map_err(|error| explained(error, common))
 }
 
+/// Like [`connect`], for a command about the node that it connects to. It never takes another node than those named.
+pub(crate) async fn connect_to_named(common: &Common, name: &str) -> anyhow::Result<Client> {
+    let builder = Target::of(common)?.builder(common, name).discover_servers(false);
+    builder.reconnect(Reconnect::never()).connect().await.map_err(|error| explained(error, common))
+}
+
 /// Opens another connection with the identity and socket of `first`. It does not reconnect.
 pub(crate) async fn connect_beside(common: &Common, name: &str, first: &Client) -> anyhow::Result<Client> {
     Ok(Target::of(common)?.builder(common, name).reconnect(Reconnect::never()).beside(first).connect().await?)
@@ -206,7 +212,7 @@ pub(super) async fn report_events(mut events: Events, output: Output) {
 /// so it is printed even when quiet.
 pub(super) async fn settle(clients: &[Client], common: &Common, output: Output) -> anyhow::Result<()> {
     // With one server, one request covers all connections. With several, each connection asks its own node.
-    let asked = clients.iter().take(if Target::of(common)?.servers.len() <= 1 { 1 } else { clients.len() });
+    let asked = clients.iter().take(if Target::of(common)?.is_one_node() { 1 } else { clients.len() });
     let limit = common.timeout();
     let settled = stream::iter(asked).map(|client| client.settle(limit)).buffered(64);
     let missing = settled.try_fold(0, async |most, settled| Ok(most.max(settled.missing))).await?;

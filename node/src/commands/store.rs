@@ -8,7 +8,7 @@ use sinew_client::Reconnect;
 use sinew_replica::{IndexRecovery, Recovery, ReplicaStatus, Status, StoreRequest};
 
 use super::backup;
-use super::connect::connect;
+use super::connect::{connect, connect_to_named};
 use super::table::Listing;
 use crate::cli::{Common, Store, StoreCommand};
 use crate::exit::Code;
@@ -39,7 +39,11 @@ pub(crate) async fn run(store: Store, common: Common, output: Output) -> Result<
 }
 
 async fn ask<T: DeserializeOwned>(common: &Common, request: &StoreRequest) -> Result<T> {
-    let client = connect(common, "sinew store", Reconnect::never()).await?;
+    let client = match request {
+        // The node that answers takes over.
+        StoreRequest::Recover { .. } | StoreRequest::RecoverAhead => connect_to_named(common, "sinew store").await?,
+        _ => connect(common, "sinew store", Reconnect::never()).await?,
+    };
     let reply = client.manage_store(serde_json::to_vec(request)?).await;
     let _the_reply_counts = client.close().await;
     serde_json::from_slice(&reply?).context("cannot read the node's reply")

@@ -21,8 +21,8 @@ const MAX_BLOCKED: Duration = Duration::from_secs(5);
 static LOCAL_NODE: LazyLock<Option<(Realm, Address)>> = LazyLock::new(local::joined_node);
 
 pub(super) struct Target {
-    /// Empty for the node on this host, whose fastest transport the SDK chooses.
-    pub(super) servers: Vec<Address>,
+    /// Empty if the SDK chooses: among the servers of the identity and the node on this host.
+    servers: Vec<Address>,
     realm: Option<String>,
     identity: Option<Identity>,
 }
@@ -32,19 +32,18 @@ impl Target {
     pub(super) fn of(common: &Common) -> Result<Self> {
         let identity = common.identity.as_deref().map(load_identity).transpose()?;
         let (mut servers, mut realm) = (common.named_servers().to_vec(), common.realm.clone());
-        if common.named_servers().is_empty() {
-            if let Some(profile) = identity.as_ref().and_then(Identity::profile) {
-                servers.clone_from(&profile.servers);
-            } else if let Some((joined, socket)) = &*LOCAL_NODE {
-                realm.get_or_insert_with(|| joined.name().to_owned());
-                // The socket allows everything, which would hide that a given identity is not admitted.
-                if identity.is_none() {
-                    // Falling back to loopback during a restart of the node would change the client's permissions.
-                    if !matches!(socket, Address::Unix(path) if path.exists()) {
-                        servers = common.servers();
-                    }
-                    servers.insert(0, socket.clone());
+        if common.named_servers().is_empty()
+            && identity.as_ref().and_then(Identity::profile).is_none()
+            && let Some((joined, socket)) = &*LOCAL_NODE
+        {
+            realm.get_or_insert_with(|| joined.name().to_owned());
+            // The socket allows everything, which would hide that a given identity is not admitted.
+            if identity.is_none() {
+                // Falling back to loopback during a restart of the node would change the client's permissions.
+                if !matches!(socket, Address::Unix(path) if path.exists()) {
+                    servers = common.servers();
                 }
+                servers.insert(0, socket.clone());
             }
         }
         Ok(Self { servers, realm, identity })
@@ -53,6 +52,12 @@ impl Target {
     /// One node, without an identity.
     pub(super) fn at(server: Address, realm: Option<String>) -> Self {
         Self { servers: vec![server], realm, identity: None }
+    }
+
+    /// Whether all connections lead to the same node.
+    pub(super) fn is_one_node(&self) -> bool {
+        let profile = self.identity.as_ref().and_then(Identity::profile);
+        self.servers.len() == 1 || (self.servers.is_empty() && profile.is_none_or(|it| it.servers.is_empty()))
     }
 
     /// Whether there is an identity file with the addresses of nodes.

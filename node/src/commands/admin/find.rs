@@ -1,14 +1,13 @@
 //! Finds the admin server that a command is meant for.
 
 use anyhow::Context;
-use sinew_client::Reconnect;
 use sinew_node::Address;
 
 use super::embedded::Embedded;
 use super::server::DEFAULT_ADDRESS;
 use super::{Admin, view};
 use crate::cli::{AdminFlags, Common};
-use crate::commands::connect::connect;
+use crate::commands::connect::connect_to_named;
 use crate::commands::target::Target;
 use crate::exit::{Code, failure};
 
@@ -57,7 +56,7 @@ impl Admin {
     }
 
     async fn ask_node(common: &Common) -> anyhow::Result<String> {
-        let client = connect(common, "sinew", Reconnect::never()).await;
+        let client = connect_to_named(common, "sinew").await;
         let client = client.context("can't ask the node for its admin address (--admin HOST:PORT skips that)")?;
         let connection = client.connection();
         let _ = client.close().await;

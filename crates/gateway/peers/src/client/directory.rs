@@ -1,4 +1,6 @@
 //! Tells the clients that ask where the other nodes of the realm listen.
+//!
+//! A node that is not in contact with its realm also names itself, without addresses, for the nodes that it lacks.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -34,12 +36,23 @@ impl Directory {
     ) -> watch::Receiver<Vec<NodeAddresses>> {
         let start = || {
             let mut changes = mesh.members_changed();
-            let (list, watched) = watch::channel(choose(mesh, own));
+            let mut knowledge = mesh.watch_knowledge();
+            let mut is_in_contact = knowledge.borrow().is_in_contact();
+            let (list, watched) = watch::channel(choose(mesh, own, is_in_contact));
             let mesh = mesh.clone();
 
             tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
-                while changes.changed().await.is_ok() {
-                    let new = choose(&mesh, own);
+                loop {
+                    let is_running = tokio::select! {
+                        changed = changes.changed() => changed.is_ok(),
+                        known = knowledge.wait_for(|known| known.is_in_contact() != is_in_contact) => known.is_ok(),
+                    };
+                    if !is_running {
+                        break;
+                    }
+
+                    is_in_contact = knowledge.borrow().is_in_contact();
+                    let new = choose(&mesh, own, is_in_contact);
                     if new != *list.borrow() {
                         list.send_replace(new);
                     }
@@ -68,7 +81,7 @@ pub(crate) async fn send_changes(mut list: watch::Receiver<Vec<NodeAddresses>>, 
 }
 
 /// In a large realm, each node lists those whose keys are nearest to its own. That spreads the clients, and rarely changes.
-fn choose(mesh: &Mesh, own: PeerId) -> Vec<NodeAddresses> {
+fn choose(mesh: &Mesh, own: PeerId, is_in_contact: bool) -> Vec<NodeAddresses> {
     let distance =
         |node: PeerId| -> [u8; 32] { std::array::from_fn(|at| node.public_key()[at] ^ own.public_key()[at]) };
     let mut records = mesh.records();
@@ -79,7 +92,8 @@ fn choose(mesh: &Mesh, own: PeerId) -> Vec<NodeAddresses> {
         bytes += node.addresses.iter().map(String::len).sum::<usize>();
         bytes <= MAX_TEXT_BYTES
     };
-    let all = records.iter().filter_map(|record| addresses_of(&record.info));
+    let itself = (!is_in_contact).then_some(NodeAddresses { node: own, addresses: Vec::new() });
+    let all = itself.into_iter().chain(records.iter().filter_map(|record| addresses_of(&record.info)));
     all.take(NodeAddresses::MAX_NODES).take_while(fits).collect()
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use sinew_membership::knowledge::{Memory, MissingMember};
+use sinew_membership::knowledge::{Knowledge, Memory, MissingMember};
 use sinew_wire::PeerId;
 use tokio::sync::{oneshot, watch};
 use tracing::info;
@@ -31,6 +31,11 @@ impl Mesh {
     /// Whether this node has lost contact with half of its realm.
     pub fn is_cut_off(&self) -> bool {
         self.context.knowledge().is_cut_off()
+    }
+
+    /// What this node knows of its realm. Release a borrowed value at once, because it blocks the membership.
+    pub(crate) fn watch_knowledge(&self) -> watch::Receiver<Knowledge> {
+        self.context.discovery.knowledge().subscribe()
     }
 
     /// What the next run has to know of a member. `None` if it is neither up nor missing.

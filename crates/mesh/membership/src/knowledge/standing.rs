@@ -24,6 +24,11 @@ impl Knowledge {
         self.standing
     }
 
+    /// Whether this node has met its realm, and is not cut off from it.
+    pub const fn is_in_contact(&self) -> bool {
+        matches!(self.standing, Standing::Met) && !self.is_cut_off()
+    }
+
     /// Makes the result of [`Self::judge`] the standing that all results go by.
     pub const fn set_standing(&mut self, standing: Standing) {
         self.standing = standing;
