@@ -84,7 +84,10 @@ class ConnectOptions(ClientOptions, total=False):
     wait: bool
     """Waits for a node that is not up yet."""
     discover_servers: bool
-    """With an `identity` or a `pin`, the client moves to other nodes once all its servers have failed. Default true."""
+    """With an `identity` or a `pin`, the client moves to other nodes once all its servers have failed. Default true.
+
+    If the servers come from the `identity`, the client also prefers a node of that realm on its own host.
+    """
     max_reconnects: int | None
     """Attempts after a lost connection. Default: no limit."""
     min_reconnect_delay: Time | None
