@@ -75,8 +75,9 @@ impl Drop for SocketFile {
 
 /// Makes a new socket if the old one is removed, as when the user's last logout removes `XDG_RUNTIME_DIR`.
 async fn keep(file: Weak<Mutex<SocketFile>>, listeners: watch::Sender<Arc<UnixListener>>) {
+    let mut checks = sinew_observe::ticks(CHECK_INTERVAL);
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        checks.tick().await;
         let Some(file) = file.upgrade() else { return };
         let mut file = file.lock();
 

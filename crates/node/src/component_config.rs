@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::thread::available_parallelism;
+use std::time::{Duration, Instant};
 
 use sinew_link::{Address, LinkConfig};
 use sinew_overlay::{OverlayConfig, Reserve};
@@ -138,6 +139,7 @@ pub(crate) fn overlay(config: &Settings) -> OverlayConfig {
         },
         external: mesh.external.clone(),
         link: link(config),
+        tick_origin: Some(sinew_observe::next_tick(Duration::from_secs(1), Instant::now())),
         ..OverlayConfig::default()
     }
 }

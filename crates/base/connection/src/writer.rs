@@ -25,6 +25,8 @@ const WRITE_SLICE: Duration = Duration::from_millis(5);
 /// What a writer reports to its connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wrote {
+    /// Bytes are about to be passed to the transport, which may push back for any time.
+    Begun,
     /// Bytes were passed to the transport.
     Sent {
         /// All bytes.
@@ -97,6 +99,7 @@ pub async fn write_paced(
             if let Some(pace) = &pace {
                 pace.add_markers(&mut batch.chunks, bytes, now);
             }
+            wrote(Wrote::Begun);
             if let Err(error) = link.send_frames(&mut batch.chunks, has_bulk).await {
                 return End::Broken(error);
             }

@@ -1,5 +1,5 @@
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sinew_link::LinkConfig;
 use sinew_wire::PeerId;
@@ -60,6 +60,9 @@ pub struct OverlayConfig {
     pub agent: String,
     /// Limits of links over the overlay.
     pub link: LinkConfig,
+    /// An idle overlay wakes at whole seconds from this moment, together with the other timers of its process. Default
+    /// none: it counts from its last work.
+    pub tick_origin: Option<Instant>,
     /// Restricts the peers. Default none.
     pub filter: Option<Arc<dyn PeerFilter>>,
 }
@@ -82,6 +85,7 @@ impl Default for OverlayConfig {
             provider_interval: Duration::from_secs(6 * 60),
             agent: concat!("sinew/", env!("CARGO_PKG_VERSION")).into(),
             link: LinkConfig::default(),
+            tick_origin: None,
             filter: None,
         }
     }

@@ -18,7 +18,7 @@ use crate::handles::Handles;
 /// Interval of checking for viewers and sending events.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The same in a large realm without viewers, where many nodes would wake for nothing.
+/// The same without viewers, when a node would wake for nothing.
 const IDLE_TICK: Duration = Duration::from_millis(500);
 
 /// Ticks between two state reports.
@@ -107,8 +107,7 @@ impl ReportTask {
     }
 
     fn pause(&self) -> Duration {
-        let is_large = self.handles.realm.others.as_ref().is_some_and(|others| others.mesh.is_large());
-        if is_large && !self.handles.metrics.events.wanted() { IDLE_TICK } else { TICK }
+        if self.handles.metrics.events.wanted() { TICK } else { IDLE_TICK }
     }
 
     /// Records the history, and publishes the reports that are due and have a subscriber.

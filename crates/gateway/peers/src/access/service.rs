@@ -22,7 +22,7 @@ use super::{confirm, contact, introduce, restored, save, server, sync};
 const QUEUE: usize = 256;
 
 /// How often the node looks for a new join file.
-const JOIN_INTERVAL: Duration = Duration::from_millis(500);
+const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a starting node waits for a newer list. Shorter than a client's handshake timeout.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
@@ -76,6 +76,7 @@ impl AccessService {
 /// Watches the join file. The other tasks start once there is one.
 async fn run(state: Arc<State>, messages: mpsc::Receiver<(PeerId, Bytes)>) {
     let (mut tasks, mut messages) = (JoinSet::new(), Some(messages));
+    let mut looks = sinew_observe::ticks(JOIN_INTERVAL);
     loop {
         if let Some(messages) = messages.take_if(|_| state.joined().is_ok()) {
             tasks.spawn(sync::run(Arc::clone(&state), messages));
@@ -87,7 +88,7 @@ async fn run(state: Arc<State>, messages: mpsc::Receiver<(PeerId, Bytes)>) {
             tasks.spawn(restored::follow(Arc::clone(&state)));
             tasks.spawn(save::run(Arc::clone(&state)));
         }
-        sleep(JOIN_INTERVAL).await;
+        looks.tick().await;
         join(&state, None).await;
     }
 }

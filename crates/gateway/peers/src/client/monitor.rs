@@ -13,7 +13,6 @@ use sinew_link::Signs;
 use sinew_wire::Control;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::client::config::GatewayConfig;
@@ -44,6 +43,8 @@ struct Shared {
     all: Mutex<Vec<Arc<Monitored>>>,
     /// The clients to check at the next tick.
     active: Mutex<Vec<Arc<Monitored>>>,
+    /// `active` is no longer empty.
+    activated: Notify,
     added: Notify,
     probes: Arc<Semaphore>,
     limits: IdleLimits,
@@ -129,6 +130,7 @@ impl Monitor {
         let shared = Shared {
             all: Mutex::default(),
             active: Mutex::default(),
+            activated: Notify::new(),
             added: Notify::new(),
             probes: Arc::new(Semaphore::new(MAX_PROBES)),
             limits: IdleLimits::new(config.keep_alive, config.idle_timeout, PASS_INTERVAL),
@@ -254,7 +256,11 @@ impl Monitored {
             && !self.is_active.swap(true, SeqCst)
             && let Some(shared) = self.shared.upgrade()
         {
-            shared.active.lock().push(Arc::clone(self));
+            let mut active = shared.active.lock();
+            active.push(Arc::clone(self));
+            if active.len() == 1 {
+                shared.activated.notify_one();
+            }
         }
     }
 
@@ -395,22 +401,24 @@ fn replaced<T: PartialEq>(old: &mut T, new: T) -> bool {
 
 async fn run(shared: Arc<Shared>) {
     let mut checks = sinew_observe::ticks(CHECK_INTERVAL);
-    let mut passes = tokio::time::interval(shared.limits.interval);
-    passes.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut passes = sinew_observe::ticks(shared.limits.interval);
     loop {
         if shared.is_empty() {
             shared.added.notified().await;
             checks = sinew_observe::ticks(CHECK_INTERVAL);
-            passes.reset();
+            passes = sinew_observe::ticks(shared.limits.interval);
         }
+
+        let has_active = !shared.active.lock().is_empty();
         tokio::select! {
+            () = shared.activated.notified(), if !has_active => checks = sinew_observe::ticks(CHECK_INTERVAL),
             _ = passes.tick() => {
                 let mut from = 0;
                 while shared.pass(&mut from) {
                     tokio::task::yield_now().await;
                 }
             }
-            _ = checks.tick() => {
+            _ = checks.tick(), if has_active => {
                 let now = clock::now();
                 let active = std::mem::take(&mut *shared.active.lock());
                 for portion in active.chunks(PORTION) {

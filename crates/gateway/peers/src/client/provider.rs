@@ -55,7 +55,7 @@ impl Trigger {
     /// Takes a report of the connection's writer.
     pub(crate) fn note(&self, wrote: Wrote) {
         match wrote {
-            Wrote::Sent { calls: 0, .. } => {}
+            Wrote::Begun | Wrote::Sent { calls: 0, .. } => {}
             Wrote::Sent { .. } => {
                 if self.serves.load(Ordering::Acquire) && !self.is_active.swap(true, Ordering::AcqRel) {
                     self.wake.notify_one();

@@ -11,6 +11,7 @@ use sinew_connection::{
     overflow, sleep_until, write_paced,
 };
 use sinew_link::Signs;
+use sinew_observe::next_tick;
 use sinew_pubsub::{Congestion, Inbound};
 use sinew_wire::forward::ForwardHeader;
 use sinew_wire::round_trip::{RoundTrip, patience};
@@ -199,6 +200,7 @@ async fn serve(
     let (to, held, bytes_out) = (Arc::clone(member), Arc::clone(&calls_held), context.metrics.peer_bytes_out.clone());
     let paced = features.contains(Features::MARKERS).then(|| Arc::clone(&pace));
     let writer = write_paced(writer, Arc::clone(&outgoing), queue, paced, move |wrote| match wrote {
+        Wrote::Begun => to.alarm.ring(),
         Wrote::Sent { bytes, calls } => {
             to.traffic.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
             bytes_out.inc_by(bytes as u64);
@@ -261,7 +263,9 @@ impl Session<'_> {
     ) -> Result<Infallible, End> {
         let (config, unblocked) = (&self.context.config, self.inbound.woken());
         // All links are checked in one wake-up, since a collector may have hundreds.
-        let mut checks = sinew_observe::ticks(CHECK_INTERVAL.min(config.ping_after.min(config.call_ping_after) / 2));
+        let interval = CHECK_INTERVAL.min(config.ping_after.min(config.call_ping_after) / 2);
+        let mut checks = sinew_observe::ticks(interval);
+        let mut is_asleep = false;
         loop {
             let deadline = self.inbound.deadline();
             tokio::select! {
@@ -302,6 +306,17 @@ impl Session<'_> {
                             connection.reader().shrink();
                             self.calls.acknowledge(self.outgoing);
                             self.calls.queue.shrink();
+
+                            is_asleep = self.is_quiet();
+                            if is_asleep {
+                                checks.reset_at(next_tick(interval, self.heard + config.keep_alive).into());
+                            }
+                        }
+                        () = self.member.alarm.rung(), if is_asleep => {
+                            is_asleep = false;
+                            checks.reset_at(next_tick(interval, Instant::now()).into());
+                            // Signs of life from during the sleep may be old.
+                            self.last_signs = self.signs.total();
                         }
                     }
             if let Some(reason) = overflow(self.outgoing, &self.calls.queue) {
@@ -329,6 +344,7 @@ impl Session<'_> {
         }
         let now = Instant::now();
         self.heard = now;
+        self.member.alarm.ring();
         self.liveness.received(now);
         connection.dispatch(self, now)?;
         self.ask_for_time(now);
@@ -375,6 +391,16 @@ impl Session<'_> {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Whether nothing was read or written since the last check, and no check is needed before the next keep-alive.
+    fn is_quiet(&self) -> bool {
+        !self.member.alarm.reset()
+            && self.ping.is_none()
+            && !self.member.is_busy()
+            && !self.calls.needs_link()
+            && !self.inbound.is_blocked()
+            && !self.member.suspect.load(Ordering::Relaxed)
     }
 
     fn review_backlog(&self) {

@@ -675,6 +675,15 @@ impl Driver {
                 let suspect = suspects.contains(&member.peer);
                 if suspect {
                     self.context.note(|knowledge| knowledge.suspected(&member.peer, self.last_snapshot));
+
+                    // The signs of life on its link and a long round trip may speak for it.
+                    member.alarm.ring();
+                    let peers = self.context.overlay.peers();
+                    if let Some(round_trip) =
+                        peers.iter().find(|peer| peer.peer == member.peer).and_then(|peer| peer.rtt)
+                    {
+                        self.membership.estimated(member.peer, round_trip);
+                    }
                 }
                 if suspect && !member.suspect.swap(suspect, Ordering::Relaxed) {
                     self.context.overlay.doubt(member.peer);

@@ -40,6 +40,7 @@ pub(crate) struct Member {
     /// It left gracefully instead of failing.
     pub(crate) left: AtomicBool,
     pub(crate) activity: Activity,
+    pub(crate) alarm: Alarm,
     pub(crate) traffic: Traffic,
     /// The current link, for listings.
     pub(crate) link: Mutex<Option<LinkInfo>>,
@@ -121,6 +122,34 @@ impl Activity {
     }
 }
 
+/// Wakes the session of a quiet link, which makes no checks until its next keep-alive.
+#[derive(Debug, Default)]
+pub(crate) struct Alarm {
+    has_rung: AtomicBool,
+    notify: Notify,
+}
+
+impl Alarm {
+    /// Costs a busy link one load.
+    pub(crate) fn ring(&self) {
+        if !self.has_rung.load(Ordering::SeqCst) && !self.has_rung.swap(true, Ordering::SeqCst) {
+            self.notify.notify_one();
+        }
+    }
+
+    /// Returns whether it has rung since the last call.
+    pub(crate) fn reset(&self) -> bool {
+        self.has_rung.swap(false, Ordering::SeqCst)
+    }
+
+    /// Waits until it has rung. Cancel safe.
+    pub(crate) async fn rung(&self) {
+        while !self.has_rung.load(Ordering::SeqCst) {
+            self.notify.notified().await;
+        }
+    }
+}
+
 /// Consecutive failed dials.
 #[derive(Debug, Clone)]
 pub(crate) struct FailedDials {
@@ -174,6 +203,7 @@ impl Member {
             gone: CancellationToken::new(),
             left: AtomicBool::new(false),
             activity: Activity::new(now),
+            alarm: Alarm::default(),
             traffic: Traffic::default(),
             link: Mutex::default(),
             cut_short: AtomicU32::new(0),

@@ -204,6 +204,12 @@ impl Detector {
         self.contacts.heard(peer, at);
     }
 
+    pub(crate) fn estimated(&mut self, peer: PeerId, round_trip: Duration) {
+        if let Some(suspicion) = self.suspicions.get_mut(&peer).filter(|_| !self.contacts.is_measured(&peer)) {
+            suspicion.round_trip = round_trip;
+        }
+    }
+
     /// Handles a packet whose sender and receiver have been checked.
     pub(crate) fn packet(&mut self, packet: &Packet, may_renew: bool, now: Instant) {
         let Header { src, src_incarnation, dst, message } = packet.header;
@@ -377,6 +383,15 @@ mod tests {
     #[test]
     fn a_node_that_hears_nothing_after_changing_its_identity_still_detects_failures() {
         assert!(time_to_verdict(1, Duration::ZERO, Detector::renew) < Duration::from_secs(10));
+    }
+
+    #[test]
+    fn a_far_suspect_that_has_never_answered_gets_six_estimated_round_trips() {
+        let verdict = time_to_verdict(1, Duration::ZERO, |detector| {
+            detector.accuse(id(1).peer, detector.next_deadline());
+            detector.estimated(id(1).peer, Duration::from_secs(2));
+        });
+        assert!((12..14).contains(&verdict.as_secs()), "{verdict:?}");
     }
 
     #[test]

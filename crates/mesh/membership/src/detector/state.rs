@@ -1,6 +1,6 @@
 //! What the detector keeps about a member, a probe and a suspicion.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::Record;
 use crate::packet::{State, SwimId, Update};
@@ -72,6 +72,8 @@ pub(super) struct Suspicion {
     pub(super) is_own: bool,
     /// Another node has declared it down.
     pub(super) is_declared: bool,
+    /// The transport's estimate, if the member has never answered a probe of this node.
+    pub(super) round_trip: Duration,
     /// No verdict falls before this time.
     pub(super) postponed: Option<Instant>,
 }

@@ -1,8 +1,9 @@
 //! Spreads suspicions and their refutations, and declares members down.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
+use sinew_wire::round_trip::patience;
 
 use super::state::{Rumour, Suspicion};
 use super::{Detector, DetectorEvent};
@@ -65,7 +66,13 @@ impl Detector {
 
         if update.state != State::Alive {
             is_news |= !self.suspicions.contains_key(&peer);
-            let new = Suspicion { since: now, is_own: false, is_declared: false, postponed: None };
+            let new = Suspicion {
+                since: now,
+                is_own: false,
+                is_declared: false,
+                round_trip: Duration::ZERO,
+                postponed: None,
+            };
             let suspicion = self.suspicions.entry(peer).or_insert(new);
 
             if update.state == State::Down && !std::mem::replace(&mut suspicion.is_declared, true) {
@@ -120,7 +127,7 @@ impl Detector {
     }
 
     fn end_of(&self, peer: &PeerId, suspicion: &Suspicion) -> Instant {
-        let time = self.patience(self.config.suspicion, peer);
+        let time = patience(self.patience(self.config.suspicion, peer), suspicion.round_trip);
         let silent_since = self.contacts.last_heard(peer).map_or(suspicion.since, |at| at.max(suspicion.since));
 
         let end = if suspicion.is_declared {

@@ -195,6 +195,12 @@ impl Membership {
         }
     }
 
+    /// Reports the transport's estimate of the round trip to a suspect. It counts only if the member has never
+    /// answered a probe, as happens while a node joins over a thin link.
+    pub fn estimated(&mut self, peer: PeerId, round_trip: Duration) {
+        self.detector.estimated(peer, round_trip);
+    }
+
     /// How long the response to an [`Output::Request`] is still awaited.
     pub fn time_left(&self, request: u64, now: Instant) -> Duration {
         self.requests.get(&request).map_or(Duration::ZERO, |ask| ask.deadline.saturating_duration_since(now))

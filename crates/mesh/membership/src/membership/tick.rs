@@ -65,12 +65,11 @@ impl Membership {
     }
 
     pub(super) fn next_tick(&self) -> Option<Instant> {
-        // In a large realm the periodic jobs share the detector's timer.
-        let often = (!self.detector.is_large()).then(|| self.schedule.compare_at.min(self.schedule.retry_at));
+        // The periodic jobs share the detector's timer.
         let idle =
             self.requests.is_empty() && self.joins.is_empty() && self.settles.is_empty() && self.pulls.is_empty();
         let busy = !idle || self.pulls_paused;
-        often.into_iter().chain(busy.then_some(self.schedule.busy_at)).min()
+        busy.then_some(self.schedule.busy_at)
     }
 
     pub(super) fn tick(&mut self, now: Instant) {

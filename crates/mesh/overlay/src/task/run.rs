@@ -112,7 +112,8 @@ impl Task {
                     self.on_tick(now.saturating_duration_since(tick.deadline().into_std()), now);
 
                     is_dozing = self.is_quiet(now);
-                    tick.as_mut().reset((now + if is_dozing { SWEEP } else { TICK * self.slowness().min(5) }).into());
+                    let next = if is_dozing { self.align_sweep(now) } else { now + TICK * self.slowness().min(5) };
+                    tick.as_mut().reset(next.into());
                     if let Some(beat) = self.shared.beat.get() {
                         beat().await;
                     }
@@ -135,6 +136,15 @@ impl Task {
         if let Some(ended) = ended {
             let _gone = ended.send(());
         }
+    }
+
+    /// Moves the next sweep to the next whole second, and returns its time.
+    fn align_sweep(&mut self, now: Instant) -> Instant {
+        let origin = self.config.tick_origin.unwrap_or(now);
+        let passed = now.saturating_duration_since(origin).as_nanos() % SWEEP.as_nanos();
+
+        self.next_sweep = now + SWEEP - Duration::from_nanos(passed as u64);
+        self.next_sweep
     }
 
     pub(super) fn is_quiet(&self, now: Instant) -> bool {

@@ -89,7 +89,11 @@ impl Task {
         });
 
         for (id, doubted) in doubts.collect::<Vec<_>>() {
-            self.stirred = now;
+            // A relay and its client keep all their connections, which alone is no reason to stay awake.
+            if !doubted.is_empty() {
+                self.stirred = now;
+            }
+
             self.mark_stalled(id, pause, now);
             self.probe_if(id, now, |one| doubted.contains(&one.id));
             self.judge_rivals(id, now);
