@@ -82,6 +82,7 @@ impl Node {
                 ttl: Duration::from_secs(3_600),
                 metadata: vec![("version".into(), "1.2.3".into()), ("zone".into(), "a".into())],
                 procedure: None,
+                stamp: Default::default(),
             };
             self.discovery.announce(&UNRESTRICTED, owner, spec).map_err(|refusal| refusal.to_string())?;
         }

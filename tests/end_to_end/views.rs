@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
-use sinew_client::{Client, Message, Presence, Request, Service, View, ViewChange};
+use sinew_client::{Client, ConnectionEvent, Message, Presence, Request, Service, View, ViewChange};
 use sinew_tests::{Cluster, Node, PATIENCE, signal, soon};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 async fn connect(node: &Node) -> Result<Client> {
@@ -32,6 +33,30 @@ async fn slow_mover(from: &Node, to: &Node) -> Result<(Client, JoinSet<Result<()
         }
     });
     Ok((client, way))
+}
+
+/// A client of `from`, and a switch. With `true` the client loses its connection and goes to `to`. Its first node notices
+/// that only if `is_noticed`.
+async fn roamer(from: &Node, to: &Node, is_noticed: bool) -> Result<(Client, watch::Sender<bool>)> {
+    let [first, second] = [from, to].map(|node| node.url("tls").trim_start_matches("tls://").to_owned());
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let builder = Client::builder().server(format!("tls://{}", listener.local_addr()?)).discover_servers(false);
+
+    let (switch, mut is_moved) = watch::channel(false);
+    tokio::spawn(async move {
+        let (mut client, mut old) = (listener.accept().await?.0, TcpStream::connect(first).await?);
+        tokio::select! {
+            _ = tokio::io::copy_bidirectional(&mut client, &mut old) => {}
+            _ = is_moved.changed() => drop(client),
+        }
+        let _open = (!is_noticed).then_some(old);
+
+        // The other clients have time to see the loss.
+        let mut client = listener.accept().await?.0;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        tokio::io::copy_bidirectional(&mut client, &mut TcpStream::connect(second).await?).await
+    });
+    Ok((builder.connect().await?, switch))
 }
 
 pub(crate) trait Shown {
@@ -166,6 +191,67 @@ async fn a_view_by_name_shows_a_user_with_many_tabs_once() -> Result<()> {
 
     tabs.clear();
     assert_eq!(change(&mut users).await?, "-room.ann=last");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_reconnect_ends_the_leases_of_a_silent_connection() -> Result<()> {
+    let cluster = Cluster::joined(2, &[]).await?;
+    let [first, second] = [&cluster.nodes[0], &cluster.nodes[1]];
+
+    for to in [first, second] {
+        let (ann, switch) = roamer(first, to, false).await?;
+        let stays = ann.announce(user("room.ann", "old").ttl(Duration::from_secs(600))).await?;
+        let goes = ann.announce(user("room.tab", "old").ttl(Duration::from_secs(600))).await?;
+        let mut view = connect(second).await?.presence("room.").await?;
+        becomes(&mut view, &["room.ann=old", "room.tab=old"]).await?;
+
+        // The first node never gets this withdrawal.
+        let mut events = ann.events();
+        switch.send_replace(true);
+        while !matches!(soon("the loss", events.next()).await?, Some(ConnectionEvent::Disconnected { .. })) {}
+        goes.withdraw().await?;
+        assert_eq!(change(&mut view).await?, "-room.tab=old");
+        first.knows("room.tab", 0).await?;
+        first.knows("room.ann", 1).await?;
+
+        stays.update([("state", "new")]).await?;
+        assert_eq!(change(&mut view).await?, "~room.ann=new");
+        stays.withdraw().await?;
+        assert_eq!(change(&mut view).await?, "-room.ann=new");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_tab_that_reconnects_keeps_its_place_among_the_instances_of_its_name() -> Result<()> {
+    let cluster = Cluster::joined(2, &[]).await?;
+    let [first, second] = [&cluster.nodes[0], &cluster.nodes[1]];
+    let mut view = connect(first).await?.presence_by_name("room.").await?;
+
+    let mut tabs = Vec::new();
+    for state in ["older", "newer"] {
+        let (client, switch) = roamer(first, second, true).await?;
+        let announcement = client.announce(user("room.ann", state)).await?;
+        let marker = client.announce(user("hall.ann", "here")).await?;
+        becomes(&mut view, &[&format!("room.ann={state}")]).await?;
+        tabs.push((switch, announcement, marker));
+
+        // Ages that nodes report to each other are as exact as their round trip.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+
+    let mut markers = connect(first).await?.presence("hall.").await?;
+    for ((switch, _, marker), moved) in tabs.iter().rev().zip(["newer", "older"]) {
+        switch.send_replace(true);
+        marker.update([("state", moved)]).await?;
+        while change(&mut markers).await? != format!("~hall.ann={moved}") {}
+    }
+
+    let _bob = connect(second).await?.announce(user("room.bob", "idle")).await?;
+    assert_eq!(change(&mut view).await?, "+room.bob=idle");
+    tabs.pop();
+    assert_eq!(change(&mut view).await?, "~room.ann=older");
     Ok(())
 }
 

@@ -63,9 +63,7 @@ impl Shared {
                 resuming += usize::from(inbox.begin_link(window) == Phase::Resuming);
                 state.batch.control(&inbox.request());
             }
-            for lease in state.leases.values() {
-                state.batch.control(&lease.request(welcome.features));
-            }
+            state.resume_leases();
             for health in state.serving.health_frames() {
                 state.batch.control(&health);
             }

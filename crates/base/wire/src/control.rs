@@ -337,6 +337,20 @@ pub enum Control {
         /// How many such nodes had a matching subscriber.
         nodes: u32,
     },
+    /// Client to a node with [`crate::Features::RELEASE_0_1_7`]: describes the announcement or procedure in the next
+    /// frame. Not answered.
+    LeaseVersion {
+        /// Greater than 0, and than every version that the client has sent before, for any lease and on any link.
+        version: u64,
+        /// The time since the application has announced or updated it, in milliseconds.
+        age_ms: u64,
+    },
+    /// Client to a node with [`crate::Features::RELEASE_0_1_7`], after it has asked for its leases on a new link: its
+    /// leases of earlier links end on every node. Not answered, and only the first on a link counts.
+    Reconnected {
+        /// At least the last [`Control::LeaseVersion`] of the earlier links, and less than the first of this link.
+        version: u64,
+    },
 }
 
 impl Control {

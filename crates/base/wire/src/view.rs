@@ -108,6 +108,14 @@ pub enum ViewEvent {
         /// Whether the node knows of nothing that the view may lack.
         is_complete: bool,
     },
+    /// To a client with [`crate::Features::RELEASE_0_1_7`]: describes the next [`ViewEvent::Instance`]. A client that has
+    /// seen a later version of that lease at another node keeps the state that it has.
+    Version {
+        /// The announcing client's number for the lease.
+        lease: u32,
+        /// As in [`crate::Control::LeaseVersion`].
+        version: u64,
+    },
 }
 
 impl ViewSource {
@@ -130,7 +138,7 @@ impl ViewEvent {
             }
             Self::Left { name, .. } => check_service(name),
             Self::Value(ViewValue { topic, .. }) | Self::Deleted { topic, .. } => check_topic(topic),
-            Self::Part(_) | Self::State { .. } => Ok(()),
+            Self::Part(_) | Self::State { .. } | Self::Version { .. } => Ok(()),
         }
     }
 }

@@ -1,7 +1,9 @@
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use sinew_connection::clock;
 use sinew_wire::{Announce, Control, Features, Limit, Refusal, Serve};
 use tokio::sync::{Notify, oneshot};
 
@@ -15,6 +17,12 @@ const TTL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_se
 
 /// The shortest delay before retrying a temporarily refused lease.
 const MIN_RETRY: Duration = Duration::from_secs(1);
+
+/// Returns a greater number each time, starting at 1. Only their order matters, so all clients of a process share them.
+pub(crate) fn next_version() -> u64 {
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    LAST.fetch_add(1, Ordering::Relaxed) + 1
+}
 
 /// The service or procedure that a lease announces.
 #[derive(Debug, Clone)]
@@ -31,6 +39,8 @@ pub(crate) struct Lease {
     pub(crate) offer: Offer,
     /// Replaces the metadata of `offer` after an update.
     pub(crate) metadata: Mutex<Option<Vec<(String, String)>>>,
+    /// When the application has announced or last updated it.
+    changed: Mutex<Instant>,
     state: Mutex<LeaseState>,
     /// Notified when the lease ends.
     ended: Notify,
@@ -83,11 +93,28 @@ impl Lease {
             last_update: 0,
             last_applied: 0,
         });
-        Self { number, offer, metadata: Mutex::new(None), state, ended: Notify::new(), answered: Notify::new() }
+        Self {
+            number,
+            offer,
+            metadata: Mutex::new(None),
+            changed: Mutex::new(clock::now()),
+            state,
+            ended: Notify::new(),
+            answered: Notify::new(),
+        }
     }
 
-    /// The frame that requests the lease from a node with these features.
-    pub(crate) fn request(&self, features: Features) -> Control {
+    /// The frames that request the lease from a node with these features. Call it under the client's lock, so that the
+    /// versions are sent in their order.
+    pub(crate) fn request(&self, features: Features) -> Vec<Control> {
+        let age_ms = u64::try_from(clock::since(*self.changed.lock()).as_millis()).unwrap_or(u64::MAX);
+        let version = || Control::LeaseVersion { version: next_version(), age_ms };
+
+        let version = features.contains(Features::RELEASE_0_1_7).then(version);
+        version.into_iter().chain([self.announcement(features)]).collect()
+    }
+
+    fn announcement(&self, features: Features) -> Control {
         let (announce, shows_login) = match &self.offer {
             Offer::Service(announce, shows_login) => (announce, *shows_login),
             Offer::Procedure(serve, _) => return Control::Serve(serve.clone()),
@@ -142,6 +169,7 @@ impl Lease {
     pub(crate) fn apply_update(&self, is_sent: bool) {
         let mut state = self.state.lock();
         *self.metadata.lock() = state.waiting.take();
+        *self.changed.lock() = clock::now();
         state.last_applied = state.last_update;
         state.is_updating = is_sent && state.is_paced;
     }
@@ -212,21 +240,21 @@ impl Lease {
         self.end_update();
     }
 
-    /// Returns the frame that renews or requests the lease, if one is due.
-    pub(crate) fn frame_if_due(&self, features: Features, now: Instant) -> Option<Control> {
+    /// Returns the frames that renew or request the lease, if that is due.
+    pub(crate) fn frames_if_due(&self, features: Features, now: Instant) -> Vec<Control> {
         let mut state = self.state.lock();
         if state.due.is_none_or(|due| due > now) {
-            return None;
+            return Vec::new();
         }
         let lease = self.number;
         // Repeat the frame if the node does not answer.
         state.due = Some(now + (state.ttl / 3).max(TTL.0 / 3));
         match state.standing.phase {
-            Phase::Active => Some(Control::Renew { lease }),
-            Phase::Resuming => Some(self.request(features)),
+            Phase::Active => vec![Control::Renew { lease }],
+            Phase::Resuming => self.request(features),
             Phase::Asked | Phase::Ended => {
                 state.due = None;
-                None
+                Vec::new()
             }
         }
     }

@@ -4,17 +4,32 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
-use sinew_wire::{Control, Refusal};
+use sinew_wire::{Control, Features, Refusal};
 use tokio::sync::oneshot;
 
 use crate::clock::deadline_in;
 use crate::error::services::AnnounceError;
 use crate::events::ConnectionEvent;
-use crate::services::lease::{AfterRefusal, Lease, Offer};
+use crate::services::lease::{AfterRefusal, Lease, Offer, next_version};
 use crate::standing::{next_number, reason_for_end};
 use crate::state::{LinkPhase, Shared, State};
 
 type Granted = oneshot::Receiver<Result<(), AnnounceError>>;
+
+impl State {
+    /// Requests all leases on a new link, and has the nodes end those of the earlier links.
+    pub(crate) fn resume_leases(&mut self) {
+        let version = next_version();
+        for frame in self.leases.values().flat_map(|lease| lease.request(self.features)) {
+            self.batch.control(&frame);
+        }
+
+        // Also without a lease, because the application may have withdrawn its last one while the link was silent.
+        if self.last_lease > 0 && self.features.contains(Features::RELEASE_0_1_7) {
+            self.batch.control(&Control::Reconnected { version });
+        }
+    }
+}
 
 impl Shared {
     /// Requests a lease as soon as there is room. The receiver yields the node's answer. Cancel safe.
@@ -27,7 +42,7 @@ impl Shared {
                 leases.contains_key(n) || withdrawals.contains_key(n) || serving.procedures.contains_key(n)
             });
             let lease = Arc::new(Lease::new(number, offer, answer));
-            batch.control(&lease.request(*features));
+            lease.request(*features).iter().for_each(|frame| batch.control(frame));
             if let Offer::Procedure(_, procedure) = &lease.offer {
                 serving.procedures.insert(number, Arc::clone(procedure));
             }
@@ -59,7 +74,7 @@ impl Shared {
             let is_sent = state.leases.contains_key(&lease.number) && state.phase == LinkPhase::Up;
             lease.apply_update(is_sent);
             if is_sent {
-                state.batch.control(&lease.request(state.features));
+                lease.request(state.features).iter().for_each(|frame| state.batch.control(frame));
             }
             Ok(Some(()))
         };
@@ -88,7 +103,9 @@ impl Shared {
             let lease = Arc::clone(state.leases.get(&number)?);
             let refusal = reason_for_end(refusal);
             match lease.refused(&refusal, clock::now()) {
-                AfterRefusal::RetryNow => state.send_if_up(&lease.request(state.features)),
+                AfterRefusal::RetryNow => {
+                    lease.request(state.features).iter().for_each(|frame| state.send_if_up(frame))
+                }
                 AfterRefusal::RetryLater => {}
                 outcome @ (AfterRefusal::Refused | AfterRefusal::Lost) => {
                     lease.end(AnnounceError::Refused(refusal.clone()));
@@ -108,7 +125,7 @@ impl Shared {
         self.with(|state| {
             if state.phase == LinkPhase::Up {
                 for lease in state.leases.values() {
-                    if let Some(control) = lease.frame_if_due(state.features, now) {
+                    for control in lease.frames_if_due(state.features, now) {
                         state.batch.control(&control);
                     }
                 }

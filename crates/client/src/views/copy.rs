@@ -7,12 +7,13 @@ use bytes::BytesMut;
 use hashbrown::HashMap;
 use sinew_topic::Topic;
 use sinew_wire::entry::{self, EntryLimits};
-use sinew_wire::view::{ViewEvent, ViewSource, ViewValue};
+use sinew_wire::view::{Presence, ViewEvent, ViewSource, ViewValue};
 use sinew_wire::{MAX_HEADERS, MAX_LARGE_PAYLOAD, PeerId};
 
 use crate::error::services::WatchError;
 use crate::received::{Message, Run, RunData};
 use crate::views::entries::{Entries, Entry, Key, ViewChange};
+use crate::views::versions::Versions;
 
 /// How long an instance stays after its connection has ended. A reconnect may take 5 s, and its gossip a little more.
 const GRACE: Duration = Duration::from_secs(6);
@@ -34,6 +35,9 @@ pub(crate) struct LocalCopy {
     unconfirmed: HashMap<Key, Option<Expiring>>,
     /// The value whose parts are arriving.
     arriving: Option<(ViewValue, BytesMut)>,
+    /// The lease and the version of the next instance.
+    next_version: Option<(u32, u64)>,
+    versions: Versions,
     /// Whether the first list has ended, or cannot come.
     pub(crate) is_open: bool,
     pub(crate) is_complete: bool,
@@ -49,6 +53,8 @@ impl LocalCopy {
             entries: Entries::default(),
             unconfirmed: HashMap::new(),
             arriving: None,
+            next_version: None,
+            versions: Versions::default(),
             is_open: false,
             is_complete: false,
             was_complete: false,
@@ -69,6 +75,7 @@ impl LocalCopy {
 
         self.unconfirmed = self.entries.iter().map(|(key, _)| (key.clone(), None)).collect();
         self.arriving = None;
+        self.next_version = None;
         self.is_complete = false;
     }
 
@@ -88,11 +95,8 @@ impl LocalCopy {
     /// Fails if the node breaks the protocol.
     pub(crate) fn apply(&mut self, event: ViewEvent, now: Instant) -> Result<(), String> {
         match event {
-            ViewEvent::Instance(presence) => {
-                let key = self.key(&presence.name, presence.provider, presence.instance);
-                self.unconfirmed.remove(&key);
-                self.entries.set(&key, Some(Entry::Instance(Arc::new(presence))), None);
-            }
+            ViewEvent::Version { lease, version } => self.next_version = Some((lease, version)),
+            ViewEvent::Instance(presence) => self.set_instance(presence),
             ViewEvent::Left { name, provider, instance, may_return } => {
                 let key = self.key(&name, provider, instance);
                 if may_return {
@@ -116,6 +120,19 @@ impl LocalCopy {
     fn key(&self, name: &str, provider: PeerId, instance: u64) -> Key {
         let by_name = matches!(self.source, ViewSource::Presence { by_name: true, .. });
         (name.into(), (!by_name).then_some((provider, instance)))
+    }
+
+    fn set_instance(&mut self, presence: Presence) {
+        let key = self.key(&presence.name, presence.provider, presence.instance);
+        self.unconfirmed.remove(&key);
+
+        let advance = |(lease, version)| self.versions.advance((presence.provider, presence.instance, lease), version);
+        if self.next_version.take().is_none_or(advance) {
+            self.entries.set(&key, Some(Entry::Instance(Arc::new(presence))), None);
+        } else {
+            // The node is behind, and will send the later state when it has caught up.
+            self.entries.remove_at(&key, None);
+        }
     }
 
     fn add_part(&mut self, part: &[u8], now: Instant) -> Result<(), String> {

@@ -4,6 +4,7 @@ mod copy;
 mod entries;
 pub(crate) mod shared;
 mod table;
+mod versions;
 mod view;
 
 pub use entries::ViewChange;

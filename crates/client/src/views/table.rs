@@ -1,6 +1,7 @@
 //! The views of a client, by the numbers that they have at the node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use sinew_connection::clock;
 use sinew_wire::view::ViewEvent;
@@ -10,6 +11,9 @@ use crate::error::services::WatchError;
 use crate::standing::next_number;
 use crate::state::{Shared, State};
 use crate::views::shared::SharedView;
+
+/// The least pause before asking a full node again. A random part is added, because many clients are waiting.
+const FULL_DELAY: Duration = Duration::from_secs(1);
 
 impl Shared {
     /// Fails if the node breaks the protocol.
@@ -32,15 +36,34 @@ impl Shared {
         Ok(())
     }
 
-    pub(crate) fn on_view_ended(&self, number: u32, refusal: Refusal) {
+    pub(crate) fn on_view_ended(self: &Arc<Self>, number: u32, refusal: Refusal) {
         self.with(|state| {
             let Some(view) = state.views.remove(&number) else { return };
             if matches!(refusal, Refusal::Unavailable(_)) {
                 view.update(|copy| copy.suspend(clock::now()));
                 state.add_view(&view);
+            } else if matches!(refusal, Refusal::Limit { .. }) && view.copy.lock().is_open {
+                // The view keeps its place, so that the next link opens it too.
+                state.views.insert(number, view);
+                self.reopen_later(number, state.link);
             } else {
                 view.update(|copy| copy.end(WatchError::Refused(refusal)));
             }
+        });
+    }
+
+    /// Asks a full node for a view again, unless the view is closed or the link has ended by then.
+    fn reopen_later(self: &Arc<Self>, number: u32, link: u64) {
+        let shared = Arc::downgrade(self);
+        tokio::spawn(async move {
+            tokio::time::sleep(FULL_DELAY.mul_f64(1.0 + rand::random::<f64>())).await;
+
+            shared.upgrade()?.with(|state| {
+                let view = state.views.get(&number).filter(|_| state.link == link)?;
+                let open = view.begin(number, state.features)?;
+                state.send_if_up(&open);
+                Some(())
+            })
         });
     }
 }

@@ -84,9 +84,11 @@ const fn place(control: &Control) -> usize {
         Control::ViewEnded { .. } => 54,
         Control::LeasesPaced => 55,
         Control::Unreachable { .. } => 56,
+        Control::LeaseVersion { .. } => 57,
+        Control::Reconnected { .. } => 58,
     }
 }
-const CONTROLS: usize = 57;
+const CONTROLS: usize = 59;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -382,6 +384,8 @@ fn controls() -> Vec<(Control, &'static str)> {
         (Control::ViewEnded { view: 1, refusal: Refusal::Reserved }, "0c000000 01 36000000 01000000 05000000"),
         (Control::LeasesPaced, "04000000 01 37000000"),
         (Control::Unreachable { first_seq: 7, nodes: 2 }, "10000000 01 38000000 0700000000000000 02000000"),
+        (Control::LeaseVersion { version: 7, age_ms: 2 }, "14000000 01 39000000 0700000000000000 0200000000000000"),
+        (Control::Reconnected { version: 7 }, "0c000000 01 3a000000 0700000000000000"),
     ]
 }
 

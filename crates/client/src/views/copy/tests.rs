@@ -56,6 +56,24 @@ fn changes(copy: &mut LocalCopy, now: Instant) -> Vec<String> {
 }
 
 #[test]
+fn a_node_that_is_behind_brings_back_no_older_state() {
+    let now = Instant::now();
+    let version = |lease, version| ViewEvent::Version { lease, version };
+    let mut copy = presence();
+    apply(&mut copy, [version(1, 5), instance("a", "new"), version(2, 6), instance("b", "new"), COMPLETE], now);
+    apply(&mut copy, [left("b", false)], now);
+    assert_eq!(changes(&mut copy, now), ["-b=new"]);
+
+    copy.suspend(now);
+    apply(&mut copy, [version(1, 3), instance("a", "old"), version(2, 4), instance("b", "old"), COMPLETE], now);
+    assert_eq!(changes(&mut copy, now + GRACE), [""; 0]);
+
+    // Another lease of the same client and name takes over, and a node of an earlier release sends no version.
+    apply(&mut copy, [version(3, 1), instance("a", "other"), instance("b", "unknown")], now + GRACE);
+    assert_eq!(changes(&mut copy, now + GRACE), ["~a=other", "+b=unknown"]);
+}
+
+#[test]
 fn only_an_instance_that_may_return_has_a_grace() {
     let now = Instant::now();
     let mut copy = presence();

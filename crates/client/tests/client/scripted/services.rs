@@ -5,9 +5,10 @@ use sinew_client::{
     AnnounceError, Announcement, ConnectionEvent, Limit, ListError, LookupError, PeerId, Refusal, Service,
     ServiceEvent, ServiceInstance, ServiceSummaryRow, ServiceWatch, SettleError, WatchError,
 };
-use sinew_wire::{Announce, Control, LookupOutcome};
+use sinew_wire::view::ViewEvent;
+use sinew_wire::{Announce, Control, Features, LookupOutcome, Welcome};
 
-use super::peer::{Node, Peer, is_pending, soon};
+use super::peer::{Got, Node, Peer, is_pending, soon};
 
 const DEADLINE: Duration = Duration::from_secs(5);
 
@@ -557,4 +558,34 @@ async fn a_search_by_lookups_leaves_out_denied_services() {
     let found = found.expect("a result");
     assert_eq!(found.missing, 1);
     assert_eq!(found.into_iter().map(|service| service.name).collect::<Vec<_>>(), ["echo", "echo.slow"]);
+}
+
+#[tokio::test]
+async fn a_view_that_a_full_node_refuses_after_a_reconnect_keeps_trying() {
+    let mut node = Node::on_unix().await;
+    let welcome = Welcome { features: Features::CLIENTS_0_1_6, ..node.welcome() };
+    let (client, mut peer) = node.connected_by(node.builder(), welcome.clone()).await;
+
+    let refusal = Refusal::Limit { limit: Limit::Watches, allowed: 10_000 };
+    let answer = async |peer: &mut Peer, has_room: bool| {
+        let view = loop {
+            if let Got::Control(Control::OpenView { view, .. }) = peer.next().await {
+                break view;
+            }
+        };
+        let listed = Control::ViewEvents { view, events: vec![ViewEvent::State { is_complete: true }] };
+        peer.send(if has_room { listed } else { Control::ViewEnded { view, refusal: refusal.clone() } }).await;
+    };
+
+    let (first, ()) = tokio::join!(client.presence("room."), answer(&mut peer, false));
+    assert_eq!(first.err(), Some(WatchError::Refused(refusal.clone())), "the application learns of a first refusal");
+    let (view, ()) = tokio::join!(client.presence("room."), answer(&mut peer, true));
+    let view = view.expect("opens");
+
+    drop(peer);
+    let mut peer = node.accept_with(welcome).await;
+    answer(&mut peer, false).await;
+    assert!(!view.is_complete());
+    answer(&mut peer, true).await;
+    soon("a complete view", view.wait_complete()).await.expect("the view has not ended");
 }

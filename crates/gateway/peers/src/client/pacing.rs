@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use sinew_access::Permit;
+use sinew_services::find::Stamp;
 use sinew_wire::{Announce, Limit, OverQuota, ProviderHealth, Quota, Refusal, Serve};
 
 /// Most leases of one client that wait. A further one is refused.
@@ -37,7 +38,7 @@ impl Offer {
 /// What the session has to do now.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Due {
-    Apply(Offer),
+    Apply(Offer, Stamp),
     /// Confirm this lease with its time to live, although its update still waits. A client that awaits the answer to an
     /// update may not renew meanwhile.
     Confirm(u32, Duration),
@@ -46,6 +47,9 @@ pub(super) enum Due {
 #[derive(Debug)]
 struct Waiting {
     offer: Offer,
+    stamp: Stamp,
+    /// Whether the lease is one that the client has asked for again after a reconnect.
+    is_resumed: bool,
     /// When to [confirm](Due::Confirm) the lease, and its time to live.
     confirm: Option<(Instant, Duration)>,
 }
@@ -64,6 +68,7 @@ impl Pacing {
     pub(super) fn admit(
         &mut self,
         mut offer: Offer,
+        stamp: Stamp,
         permit: &Permit,
         renew: impl FnOnce() -> Option<Duration>,
         now: Instant,
@@ -82,15 +87,25 @@ impl Pacing {
             if let (Offer::Procedure(_, before), Offer::Procedure(_, health)) = (&earlier.offer, &mut offer) {
                 *health = *before;
             }
-            *earlier = Waiting { offer, confirm: earlier.confirm.or(confirm) };
+            *earlier = Waiting { offer, stamp, is_resumed: earlier.is_resumed, confirm: earlier.confirm.or(confirm) };
         } else if self.waiting.len() < MAX_WAITING {
-            self.waiting.push_back(Waiting { offer, confirm });
+            self.waiting.push_back(Waiting { offer, stamp, is_resumed: false, confirm });
         } else {
             return Err(Refusal::Limit { limit: Limit::ServicesPerClient, allowed: MAX_WAITING as u64 });
         }
 
         self.next.get_or_insert(now + debt);
         Ok(None)
+    }
+
+    /// Notes that the client has asked again for all leases that it has kept over a reconnect.
+    pub(super) fn mark_resumed(&mut self) {
+        self.waiting.iter_mut().for_each(|waiting| waiting.is_resumed = true);
+    }
+
+    /// Whether one of those leases still waits.
+    pub(super) fn is_resuming(&self) -> bool {
+        self.waiting.front().is_some_and(|waiting| waiting.is_resumed)
     }
 
     /// Keeps the health of a procedure whose announcement waits.
@@ -122,13 +137,13 @@ impl Pacing {
     /// Call it until it returns `None`.
     pub(super) fn due(&mut self, permit: &Permit, now: Instant) -> Option<Due> {
         if self.next? <= now {
-            let Waiting { offer, .. } = self.waiting.pop_front()?;
+            let Waiting { offer, stamp, .. } = self.waiting.pop_front()?;
             let debt = permit.charge(offer.bytes(), now);
             self.next = self.waiting.front().map(|_| now + debt);
-            return Some(Due::Apply(offer));
+            return Some(Due::Apply(offer, stamp));
         }
 
-        self.waiting.iter_mut().find_map(|Waiting { offer, confirm }| {
+        self.waiting.iter_mut().find_map(|Waiting { offer, confirm, .. }| {
             confirm.take_if(|(at, _)| *at <= now).map(|(_, ttl)| Due::Confirm(offer.lease(), ttl))
         })
     }

@@ -5,7 +5,7 @@ use hashbrown::HashMap;
 use sinew_access::Permit;
 use sinew_connection::{Outgoing, clock};
 use sinew_pubsub::FAR_SIDES_SETTLE;
-use sinew_services::find::{AnnounceSpec, Owner, Parting, Watch, Watched};
+use sinew_services::find::{AnnounceSpec, Owner, Parting, Stamp, Watch, Watched};
 use sinew_wire::{Announce, Control, Features, Limit, LookupOutcome, Refusal};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -53,6 +53,11 @@ pub(crate) struct Requests {
     pacing: Pacing,
     /// The client was sent [`Control::LeasesPaced`].
     knows_of_pacing: bool,
+    /// The client's [`Control::LeaseVersion`] for its next offer.
+    stamp: Stamp,
+    has_reconnected: bool,
+    /// The version in the client's [`Control::Reconnected`], until the leases before that frame are applied.
+    replaces: Option<u64>,
 }
 
 impl Requests {
@@ -73,9 +78,12 @@ impl Requests {
             open: JoinSet::new(),
             watches: HashMap::new(),
             watches_nodes: false,
-            views: Views::default(),
+            views: Views::new(features),
             pacing: Pacing::default(),
             knows_of_pacing: false,
+            stamp: Stamp::default(),
+            has_reconnected: false,
+            replaces: None,
         }
     }
 
@@ -83,6 +91,10 @@ impl Requests {
     pub(crate) fn handle(&mut self, control: Control) -> bool {
         match control {
             Control::Settle { nonce } => self.settle(nonce),
+            Control::LeaseVersion { version, age_ms } => {
+                self.stamp = Stamp { version, age: Duration::from_millis(age_ms) };
+            }
+            Control::Reconnected { version } => self.reconnected(version),
             Control::Announce(announce) => self.offer(Offer::Service(announce, false)),
             Control::AnnounceWithLogin(announce) => self.offer(Offer::Service(announce, true)),
             Control::Serve(serve) => self.offer(Offer::Procedure(serve, None)),
@@ -117,6 +129,8 @@ impl Requests {
             Control::CloseView { view } => self.views.close(view),
             _ => return false,
         }
+
+        self.end_earlier_leases();
         true
     }
 
@@ -160,9 +174,25 @@ impl Requests {
     pub(crate) fn advance(&mut self, now: Instant) {
         while let Some(due) = self.pacing.due(&self.permit, now) {
             match due {
-                Due::Apply(offer) => self.apply(offer),
+                Due::Apply(offer, stamp) => self.apply(offer, stamp),
                 Due::Confirm(lease, ttl) => self.lease(lease, Ok(ttl)),
             }
+        }
+        self.end_earlier_leases();
+    }
+
+    fn reconnected(&mut self, version: u64) {
+        // All nodes learn of it, so a connection gets only one.
+        if !std::mem::replace(&mut self.has_reconnected, true) {
+            self.replaces = Some(version);
+            self.pacing.mark_resumed();
+        }
+    }
+
+    /// The leases of the client's earlier connections end only when their successors exist, so that views show no leave.
+    fn end_earlier_leases(&mut self) {
+        if let Some(version) = self.replaces.take_if(|_| !self.pacing.is_resuming()) {
+            self.context.discovery.reconnected(self.owner, version);
         }
     }
 
@@ -173,20 +203,21 @@ impl Requests {
         }
 
         let lease = offer.lease();
+        let stamp = std::mem::take(&mut self.stamp);
         let renew = || self.context.discovery.renew(self.owner.session, lease).ok();
-        match self.pacing.admit(offer, &self.permit, renew, clock::now()) {
-            Ok(Some(offer)) => self.apply(offer),
+        match self.pacing.admit(offer, stamp, &self.permit, renew, clock::now()) {
+            Ok(Some(offer)) => self.apply(offer, stamp),
             Ok(None) => {}
             Err(refusal) => self.lease(lease, Err(refusal)),
         }
     }
 
-    fn apply(&self, offer: Offer) {
+    fn apply(&self, offer: Offer, stamp: Stamp) {
         match offer {
-            Offer::Service(announce, shows_login) => self.announce(announce, shows_login),
+            Offer::Service(announce, shows_login) => self.announce(announce, shows_login, stamp),
             Offer::Procedure(serve, health) => {
                 let lease = serve.lease;
-                self.lease(lease, self.context.calls.serve(self.owner, serve));
+                self.lease(lease, self.context.calls.serve_stamped(self.owner, serve, stamp));
                 if let Some(health) = health {
                     let _refused = self.context.calls.health(self.owner.session, lease, health);
                 }
@@ -194,9 +225,10 @@ impl Requests {
         }
     }
 
-    fn announce(&self, announce: Announce, shows_login: bool) {
+    fn announce(&self, announce: Announce, shows_login: bool, stamp: Stamp) {
         let Announce { lease, name, ttl_ms, metadata } = announce;
-        let spec = AnnounceSpec { lease, name, ttl: Duration::from_millis(ttl_ms), metadata, procedure: None };
+        let ttl = Duration::from_millis(ttl_ms);
+        let spec = AnnounceSpec { lease, name, ttl, metadata, procedure: None, stamp };
         let granted = match shows_login {
             true => self.context.discovery.announce_with_login(&self.permit, self.owner, spec),
             false => self.context.discovery.announce(&self.permit, self.owner, spec),

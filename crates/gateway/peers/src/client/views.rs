@@ -14,7 +14,7 @@ use sinew_pubsub::RetainedView;
 use sinew_services::find::PresenceView;
 use sinew_topic::Pattern;
 use sinew_wire::view::{ViewEvent, ViewSource};
-use sinew_wire::{Control, Limit, Refusal, encode_control};
+use sinew_wire::{Control, Features, Limit, Refusal, encode_control};
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -27,8 +27,12 @@ const MAX_VIEWS: usize = 256;
 const OVERFLOW_PAUSE: Duration = Duration::from_secs(1);
 
 /// Dropping it ends the views.
-#[derive(Debug, Default)]
-pub(crate) struct Views(HashMap<u32, Running>);
+#[derive(Debug)]
+pub(crate) struct Views {
+    running: HashMap<u32, Running>,
+    /// Whether the client knows [`ViewEvent::Version`].
+    reads_versions: bool,
+}
 
 #[derive(Debug)]
 struct Running {
@@ -44,6 +48,10 @@ enum View {
 }
 
 impl Views {
+    pub(crate) fn new(features: Features) -> Self {
+        Self { running: HashMap::new(), reads_versions: features.contains(Features::RELEASE_0_1_7) }
+    }
+
     /// Starts a view, or sends the client the refusal.
     pub(crate) fn open(
         &mut self,
@@ -53,11 +61,11 @@ impl Views {
         number: u32,
         source: &ViewSource,
     ) {
-        self.0.retain(|_, view| !view.task.is_finished());
+        self.running.retain(|_, view| !view.task.is_finished());
         let permissions = matches!(source, ViewSource::Retained(_)).then(|| permit.permissions());
-        let opened = if self.0.contains_key(&number) {
+        let opened = if self.running.contains_key(&number) {
             Err(Refusal::Protocol("a view number that is in use".to_owned()))
-        } else if self.0.len() >= MAX_VIEWS {
+        } else if self.running.len() >= MAX_VIEWS {
             Err(Refusal::Limit { limit: Limit::Watches, allowed: MAX_VIEWS as u64 })
         } else {
             View::open(context, permit, source)
@@ -65,17 +73,18 @@ impl Views {
 
         match opened {
             Ok(view) => {
-                let sender = Sender { number, outgoing: Arc::clone(outgoing), frames: Arc::default() };
+                let reads_versions = self.reads_versions;
+                let sender = Sender { number, reads_versions, outgoing: Arc::clone(outgoing), frames: Arc::default() };
                 let permit_changed = Arc::<Notify>::default();
                 let task = AbortOnDropHandle::new(tokio::spawn(send_view(view, sender, Arc::clone(&permit_changed))));
-                self.0.insert(number, Running { task, permissions, permit_changed });
+                self.running.insert(number, Running { task, permissions, permit_changed });
             }
             Err(refusal) => outgoing.control(&Control::ViewEnded { view: number, refusal: context.counted(refusal) }),
         }
     }
 
     pub(crate) fn close(&mut self, number: u32) {
-        self.0.remove(&number);
+        self.running.remove(&number);
     }
 
     /// Applies a change of the client's permissions.
@@ -86,9 +95,9 @@ impl Views {
         let now = permit.permissions();
         let differs = |old: &Permissions| !(now.includes(old) && old.includes(&now));
         let is_outdated = |view: &Running| view.permissions.as_deref().is_some_and(differs);
-        self.0.values().for_each(|view| view.permit_changed.notify_one());
+        self.running.values().for_each(|view| view.permit_changed.notify_one());
 
-        for (view, _aborted) in self.0.extract_if(|_, view| !view.task.is_finished() && is_outdated(view)) {
+        for (view, _aborted) in self.running.extract_if(|_, view| !view.task.is_finished() && is_outdated(view)) {
             let refusal = Refusal::Unavailable("the access list changed: open the view again".to_owned());
             outgoing.control(&Control::ViewEnded { view, refusal });
         }
@@ -151,6 +160,7 @@ async fn send_view(mut view: View, sender: Sender, permit_changed: Arc<Notify>) 
 /// Sends the events of one view. They take turns with the client's subscriptions, and do not delay its control frames.
 struct Sender {
     number: u32,
+    reads_versions: bool,
     outgoing: Arc<Outgoing>,
     frames: Arc<Frames>,
 }
@@ -163,7 +173,8 @@ struct Frames {
 
 impl Sender {
     /// Returns when the connection has taken the events.
-    async fn send(&self, events: Vec<ViewEvent>) {
+    async fn send(&self, mut events: Vec<ViewEvent>) {
+        events.retain(|event| self.reads_versions || !matches!(event, ViewEvent::Version { .. }));
         if events.is_empty() {
             return tokio::task::yield_now().await;
         }

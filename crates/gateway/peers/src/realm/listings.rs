@@ -38,7 +38,11 @@ pub(crate) fn answer(context: &Context, link: &Outgoing, id: u64, question: &[u8
 }
 
 fn is_recent(context: &Context, member: &Member) -> bool {
-    Features(member.record.load().info.features).common(context.config.features).contains(Features::NODES_0_1_6)
+    both_have(context, member, Features::NODES_0_1_6)
+}
+
+fn both_have(context: &Context, member: &Member, feature: Features) -> bool {
+    Features(member.record.load().info.features).common(context.config.features).contains(feature)
 }
 
 /// Without a link, an open connection of the overlay saves a dial, and a new one saves waiting out the pool's backoff.
@@ -79,6 +83,11 @@ impl Network for Links {
     fn gossips_changes(&self, node: &PeerId) -> bool {
         let Some(context) = self.0.upgrade() else { return false };
         context.members.get(node).is_some_and(|member| is_recent(&context, &member))
+    }
+
+    fn lists_versions(&self, node: &PeerId) -> bool {
+        let Some(context) = self.0.upgrade() else { return false };
+        context.members.get(node).is_some_and(|member| both_have(&context, &member, Features::RELEASE_0_1_7))
     }
 
     fn is_suspect(&self, node: &PeerId) -> bool {

@@ -253,6 +253,7 @@ async fn services_of_other_nodes_are_told_and_untold() {
         ttl: Duration::from_secs(30),
         metadata: Vec::new(),
         procedure: None,
+        stamp: Default::default(),
     };
     there.discovery.announce(&Permit::unrestricted(), owner, spec).expect("is granted");
     let listed = |node: &crate::support::Node| {

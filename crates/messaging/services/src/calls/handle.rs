@@ -20,7 +20,7 @@ use crate::calls::router::Router;
 use crate::calls::timers::run_timers;
 use crate::calls::unary::UnaryCaller;
 use crate::calls::view::CallsView;
-use crate::find::Owner;
+use crate::find::{Owner, Stamp};
 
 /// A cloneable handle to the calls of one node. Dropping the last clone stops the background task.
 #[derive(Debug, Clone)]
@@ -155,7 +155,15 @@ impl Calls {
     /// Those of [`Directory::announce`]; [`Refusal::Protocol`] for an invalid cache policy; [`Refusal::Unavailable`] if
     /// the client's endpoint was dropped.
     pub fn serve(&self, owner: Owner, serve: Serve) -> Result<Duration, Refusal> {
-        self.router().serve(owner, serve)
+        self.serve_stamped(owner, serve, Stamp::default())
+    }
+
+    /// Like [`Calls::serve`], for a client that has sent the version and the age of the procedure.
+    ///
+    /// # Errors
+    /// Those of [`Calls::serve`].
+    pub fn serve_stamped(&self, owner: Owner, serve: Serve, stamp: Stamp) -> Result<Duration, Refusal> {
+        self.router().serve(owner, serve, stamp)
     }
 
     /// Withdraws the lease of any service. A provider may finish its running calls, and its queued calls go elsewhere.

@@ -10,11 +10,11 @@ use sinew_wire::{ProviderHealth, Refusal, Serve};
 use crate::calls::finish::Cause;
 use crate::calls::provider::LocalProvider;
 use crate::calls::router::Router;
-use crate::find::{AnnounceSpec, Owner};
+use crate::find::{AnnounceSpec, Owner, Stamp};
 
 impl Router {
     /// See [`crate::calls::Calls::serve`].
-    pub(crate) fn serve(self: &Arc<Self>, owner: Owner, serve: Serve) -> Result<Duration, Refusal> {
+    pub(crate) fn serve(self: &Arc<Self>, owner: Owner, serve: Serve, stamp: Stamp) -> Result<Duration, Refusal> {
         serve.validate()?;
         let Serve { lease, name, ttl_ms, metadata, procedure } = serve;
         let link = self.sessions.read().get(&owner.session).map(Arc::clone);
@@ -38,6 +38,7 @@ impl Router {
             ttl: Duration::from_millis(ttl_ms),
             metadata,
             procedure: Some(procedure),
+            stamp,
         };
         let grant = self.directory.announce(&link.permit, owner, spec)?;
         let mut instances = self.instances.write();

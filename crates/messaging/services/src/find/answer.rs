@@ -11,7 +11,7 @@ use sinew_wire::PeerId;
 use tokio::sync::{mpsc, watch};
 
 use crate::find::departures::Departure;
-use crate::find::listing::Extra;
+use crate::find::listing::{Extra, Version};
 use crate::find::protocol::{Answer, Callable, Detail, MAX_ANSWER, MAX_DEPARTURES, MAX_INSTANCES, Question};
 use crate::find::state::{DiscoveryState, left_ms};
 use crate::leases::Instance;
@@ -50,6 +50,7 @@ impl DiscoveryState {
     /// The answer to any question but a search. A page of instances has at most `max_bytes`.
     pub(crate) fn answer(&self, question: Question, max_bytes: usize, now: Instant) -> Option<Bytes> {
         let region = self.config.region.clone();
+        let has_versions = matches!(question, Question::Versions { .. });
         let answer = match question {
             Question::Search(_) => return None,
             Question::Absent | Question::AllAbsent => {
@@ -60,11 +61,20 @@ impl DiscoveryState {
                 let instances = instances.into_iter().map(|(detail, _)| detail).collect();
                 Answer::Instances { name, region, instances, more }
             }
-            Question::Listing { name, start, max } => {
+            Question::Listing { name, start, max } | Question::Versions { name, start, max } => {
                 // In this order, every instance that the page lacks because it has departed is among the departures.
                 let (instances, more) = self.page(&name, start, max, max_bytes - MAX_DEPARTURES * DEPARTURE_BYTES, now);
                 let departures = self.own_departures(&name, now);
-                Answer::Listing { name, region, instances, more, departures }
+                if has_versions {
+                    let split = |(detail, extra): (Detail, Extra)| {
+                        let version = extra.version;
+                        (detail, extra, version)
+                    };
+                    let instances = instances.into_iter().map(split).collect();
+                    Answer::Versions { name, region, instances, more, departures }
+                } else {
+                    Answer::Listing { name, region, instances, more, departures }
+                }
             }
         };
 
@@ -98,7 +108,9 @@ impl DiscoveryState {
             }
 
             left -= bytes;
-            page.push((detail, Extra { number: instance.number, login, age_ms: left_ms(now, instance.announced) }));
+            let age_ms = u64::try_from(instance.age(now).as_millis()).unwrap_or(u64::MAX);
+            let version = Version { lease: instance.lease, number: instance.stamp.version };
+            page.push((detail, Extra { number: instance.number, login, age_ms, version }));
         }
         (page, false)
     }
@@ -117,7 +129,7 @@ impl DiscoveryState {
 
 /// Upper bounds on the encoded sizes of a departure, and of an [`Extra`] without its login.
 const DEPARTURE_BYTES: usize = 21;
-const EXTRA_BYTES: usize = 25;
+const EXTRA_BYTES: usize = 37;
 
 /// Upper bound on the size of an answer without its strings and instances.
 const OVERHEAD: usize = 64;

@@ -144,7 +144,7 @@ impl Departures {
     }
 }
 
-fn pop_due<T>(queue: &mut VecDeque<(Instant, T)>, now: Instant) -> Option<T> {
+pub(crate) fn pop_due<T>(queue: &mut VecDeque<(Instant, T)>, now: Instant) -> Option<T> {
     queue.front().filter(|(until, _)| *until <= now)?;
     queue.pop_front().map(|(_, item)| item)
 }

@@ -29,9 +29,10 @@ use crate::find::provider::{Providers, ProvidersError, Scope};
 use crate::find::refusal::refusal_of;
 use crate::find::state::DiscoveryState;
 use crate::find::stats::Stats;
+use crate::find::successions;
 use crate::find::watch::{Watch, check_prefix};
 use crate::find::watchers::Watcher;
-use crate::leases::{LeaseId, NoSuchLease, Offer, Owner, check_name};
+use crate::leases::{LeaseId, NoSuchLease, Offer, Owner, Stamp, check_name};
 
 /// Maximum rows that [`Discovery::list`] returns.
 const MAX_ROWS: usize = 10_000;
@@ -63,6 +64,8 @@ pub struct AnnounceSpec {
     pub metadata: Vec<(String, String)>,
     /// Call settings, if the instance accepts calls.
     pub procedure: Option<Procedure>,
+    /// Its version and age.
+    pub stamp: Stamp,
 }
 
 /// A lease that was granted.
@@ -145,7 +148,8 @@ impl Discovery {
     /// [`Refusal::Denied`] without the permission `serve`;
     /// [`Refusal::InvalidName`] or [`Refusal::Reserved`]; [`Refusal::Limit`] with [`Limit::LeaseTtl`] (the violated
     /// bound in milliseconds), [`Limit::MetadataBytes`], [`Limit::ServicesPerClient`] or [`Limit::Services`];
-    /// [`Refusal::Lease`] if the session uses that number for another name. The caller counts refusals in the metrics.
+    /// [`Refusal::Lease`] if the session uses that number for another name; [`Refusal::Replaced`] if the client has
+    /// [reconnected](Discovery::reconnected) since it sent this. The caller counts refusals in the metrics.
     pub fn announce(&self, permit: &Permit, owner: Owner, spec: AnnounceSpec) -> Result<Grant, Refusal> {
         self.announce_as(permit, owner, None, spec)
     }
@@ -167,18 +171,35 @@ impl Discovery {
         login: Option<Arc<str>>,
         spec: AnnounceSpec,
     ) -> Result<Grant, Refusal> {
-        let AnnounceSpec { lease, name, ttl, metadata, procedure } = spec;
+        let AnnounceSpec { lease, name, ttl, metadata, procedure, stamp } = spec;
         check_name(&name).map_err(|why| refusal_of(why, lease))?;
         permit.check(Verb::Serve, &name)?;
         let shared = self.shared();
         let mut state = shared.state.lock();
+        if state.successions.replacing((owner.peer, owner.instance), stamp.version).is_some() {
+            return Err(Refusal::Replaced);
+        }
+
         let offer = Offer { lease, name: &name, ttl, metadata, procedure };
-        let announced = state.registry.announce_as(owner, login, offer, clock::now());
+        let announced = state.registry.announce_as(owner, login, stamp, offer, clock::now());
         let announced = announced.map_err(|why| refusal_of(why, lease))?;
         shared.note_ended(&mut state, announced.ended.iter().map(|ended| ended.number));
         let ended = announced.ended.iter().map(|ended| (&ended.name, ended.instances));
         shared.local_changed(&mut state, ended.chain([(&announced.name, announced.instances)]));
         Ok(Grant { ttl: announced.ttl, id: announced.number })
+    }
+
+    /// Ends the leases that a client has from its earlier connections, on every node: those up to this
+    /// [version](Stamp::version). Call it after the client has asked for its leases again.
+    pub fn reconnected(&self, owner: Owner, version: u64) {
+        let shared = self.shared();
+        let state = &mut *shared.state.lock();
+        let client = (owner.peer, owner.instance);
+
+        if shared.succeeded(state, client, shared.node, version) {
+            state.successions.publish(client, version, clock::now());
+            shared.changed.notify_one();
+        }
     }
 
     /// Restarts a lease's time to live and returns it.
@@ -463,6 +484,10 @@ impl Discovery {
         }
         shared.had_peers.store(true, Ordering::Relaxed);
         let state = &mut *shared.state.lock();
+        if let Some((client, version)) = successions::parse(name).filter(|_| instances.is_some()) {
+            shared.succeeded(state, client, node, version);
+            return;
+        }
         if state.departures.add_gossiped(node, name, instances.is_some(), clock::now()) {
             return;
         }
@@ -568,6 +593,7 @@ impl Discovery {
             watchers: state.watchers.len(),
             shown: shared.shown.load(Ordering::Relaxed),
             departures: state.departures.len(),
+            successions: state.successions.len(),
             departures_dropped: counts.departures_dropped.get(),
         }
     }

@@ -128,6 +128,9 @@ impl DiscoveryState {
             let max = (limit - instances.len()).min(MAX_INSTANCES);
             let start = instances.len() as u32;
             let question = match network.gossips_changes(&node) {
+                true if network.lists_versions(&node) => {
+                    Question::Versions { name: name.to_owned(), start, max: max as u32 }
+                }
                 true => Question::Listing { name: name.to_owned(), start, max: max as u32 },
                 false => Question::Instances { name: name.to_owned(), start, max: max as u32 },
             };

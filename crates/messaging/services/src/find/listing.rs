@@ -29,6 +29,18 @@ pub(crate) struct Extra {
     pub(crate) login: Option<String>,
     /// The time since it was announced or updated, in milliseconds.
     pub(crate) age_ms: u64,
+    /// Nodes send it beside the other fields, since release 0.1.7.
+    #[serde(skip)]
+    pub(crate) version: Version,
+}
+
+/// Tells the states of one lease apart, over all connections of its client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub(crate) struct Version {
+    /// The client's number for the lease.
+    pub(crate) lease: u32,
+    /// The [`Stamp::version`](crate::leases::Stamp::version), or 0 if it is unknown.
+    pub(crate) number: u64,
 }
 
 #[derive(Debug)]

@@ -13,7 +13,11 @@ pub struct LocalChanges {
 impl LocalChanges {
     /// Waits until there is something to take. Cancel safe.
     pub async fn changed(&self) {
-        let is_empty = |state: &Tables| state.changes.is_empty() && state.departures.unpublished.is_empty();
+        let is_empty = |state: &Tables| {
+            state.changes.is_empty()
+                && state.departures.unpublished.is_empty()
+                && state.successions.unpublished.is_empty()
+        };
         while is_empty(&self.shared.state.lock()) {
             self.shared.changed.notified().await;
         }
@@ -21,7 +25,7 @@ impl LocalChanges {
 
     /// Takes up to `max` changed names with their latest local instance counts (`None` for zero).
     pub fn take(&self, max: usize) -> Vec<(String, Option<u32>)> {
-        let Tables { departures, changes, .. } = &mut *self.shared.state.lock();
+        let Tables { departures, changes, successions, .. } = &mut *self.shared.state.lock();
 
         // A departure goes ahead of its service's change, which would otherwise count as a withdrawal.
         let first = departures.unpublished.drain(..departures.unpublished.len().min(max));
@@ -29,6 +33,10 @@ impl LocalChanges {
 
         let changes = changes.take(max - taken.len());
         taken.extend(changes.into_iter().map(|(name, instances)| (name.as_ref().to_owned(), instances)));
+
+        // A succession follows the leases that the client has asked for again, which would otherwise count as withdrawn.
+        let last = successions.unpublished.drain(..successions.unpublished.len().min(max - taken.len()));
+        taken.extend(last.map(|(entry, is_set)| (entry, is_set.then_some(0))));
         taken
     }
 }

@@ -46,13 +46,15 @@ mod refusal;
 mod roster;
 mod search;
 mod shortlist;
+mod shown;
 mod state;
 mod stats;
+mod successions;
 mod table;
 mod watch;
 mod watchers;
 
-pub use crate::leases::{Limits, Owner};
+pub use crate::leases::{Limits, Owner, Stamp};
 pub use config::DiscoveryConfig;
 pub use departures::Parting;
 pub use discovery::{AnnounceSpec, Discovery, Grant};

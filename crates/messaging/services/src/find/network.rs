@@ -17,6 +17,11 @@ pub trait Network: Send + Sync + 'static {
         false
     }
 
+    /// Whether the node lists the versions of its instances, as it does since release 0.1.7.
+    fn lists_versions(&self, _node: &PeerId) -> bool {
+        false
+    }
+
     /// Whether the node is suspected of having failed.
     fn is_suspect(&self, _node: &PeerId) -> bool {
         false

@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use crate::find::fetch::RETRY_PAUSE;
 use crate::find::roster::{Listed, Roster};
+use crate::find::shown::{AWAY_INTERVAL, Fate, Shown};
 use crate::find::state::DiscoveryState;
 use crate::find::watch::check_prefix;
 use crate::find::watchers::Watcher;
@@ -39,19 +40,6 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a view reads the names of nodes that do not gossip every change.
 const REREAD_INTERVAL: Duration = Duration::from_secs(2);
-
-/// An instance that the client has been told of.
-#[derive(Debug, Clone, Copy)]
-struct Shown {
-    provider: PeerId,
-    instance: u64,
-    node: PeerId,
-    /// `None` on a node of an earlier release.
-    number: Option<u64>,
-    /// Since when it has been listed with this node and number.
-    since: Instant,
-    digest: u64,
-}
 
 /// Why a name has to be read again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,6 +78,9 @@ pub struct PresenceView {
     /// The names with listings that expire.
     expiring: HashSet<Arc<str>>,
     reread_at: Option<Instant>,
+    /// The names with an instance that has lost its connection, and may return.
+    away: HashSet<Arc<str>>,
+    check_away_at: Option<Instant>,
     /// The names of which a node has listed only some instances.
     cut_names: HashSet<Arc<str>>,
     /// Whether the view has left out an instance because of its bounds.
@@ -118,6 +109,8 @@ impl PresenceView {
             retry_at: None,
             expiring: HashSet::new(),
             reread_at: None,
+            away: HashSet::new(),
+            check_away_at: None,
             cut_names: HashSet::new(),
             is_cut: false,
             progress: Progress::Listing,
@@ -131,10 +124,11 @@ impl PresenceView {
         }
 
         let review_at = (self.progress != Progress::Complete).then(|| clock::now() + REVIEW_INTERVAL);
+        let due = [self.retry_at, self.reread_at, self.check_away_at, review_at].into_iter().flatten().min();
         tokio::select! {
             () = self.watcher.wake.notified() => {}
             _ = self.unseen.changed() => {}
-            () = sleep_until([self.retry_at, self.reread_at, review_at].into_iter().flatten().min()) => {}
+            () = sleep_until(due) => {}
         }
     }
 
@@ -179,6 +173,7 @@ impl PresenceView {
 
         self.retry_at = (!self.waits.is_empty()).then(|| self.retry_at.unwrap_or(now + RETRY_PAUSE));
         self.reread_at = (!self.expiring.is_empty()).then(|| self.reread_at.unwrap_or(now + REREAD_INTERVAL));
+        self.check_away_at = (!self.away.is_empty()).then(|| self.check_away_at.unwrap_or(now + AWAY_INTERVAL));
         self.progress = self.judge(now);
         Some((events, self.progress))
     }
@@ -188,23 +183,20 @@ impl PresenceView {
         let is_visible = |name: &str| self.permit.may(Verb::Call, name);
         self.waits.retain(|name, _| is_visible(name));
         self.expiring.retain(|name| is_visible(name));
+        self.away.retain(|name| is_visible(name));
         self.cut_names.retain(|name| is_visible(name));
 
         let hidden: Vec<_> = self.shown.extract_if(|name, _| !is_visible(name)).collect();
         for (name, instances) in hidden {
             self.shrink(instances.len());
-            events.extend(instances.into_iter().map(|Shown { provider, instance, .. }| ViewEvent::Left {
-                name: name.to_string(),
-                provider,
-                instance,
-                may_return: false,
-            }));
+            events.extend(instances.iter().map(|shown| shown.left(&name, false)));
         }
 
         self.listing = Some(None);
     }
 
-    /// The names for which no change will come: those whose question has failed, and those whose listing expires.
+    /// The names for which no change will come: those whose question has failed, those whose listing expires, and those
+    /// with an instance that is no longer awaited.
     fn names_due(&mut self, now: Instant) -> Vec<Arc<str>> {
         let mut names = Vec::new();
         if self.retry_at.take_if(|at| *at <= now).is_some() {
@@ -212,6 +204,13 @@ impl PresenceView {
         }
         if self.reread_at.take_if(|at| *at <= now).is_some() {
             names.extend(self.expiring.iter().cloned());
+        }
+        if self.check_away_at.take_if(|at| *at <= now).is_some() {
+            let state = self.shared.state.lock();
+            let is_due = |name: &&Arc<str>| {
+                self.shown.get(*name).into_iter().flatten().any(|shown| shown.is_due(&state.successions, now))
+            };
+            names.extend(self.away.iter().filter(is_due).cloned());
         }
         names
     }
@@ -274,9 +273,11 @@ impl PresenceView {
             before.insert(self.key(shown.provider, shown.instance), shown);
         }
 
+        let now = clock::now();
+        let all = self.shared.current(&roster);
         let mut after = Vec::new();
         let mut seen = HashSet::new();
-        for listed in roster.newest_first() {
+        for listed in &all {
             let key = self.key(listed.provider, listed.instance);
             if !seen.insert(key) {
                 continue;
@@ -287,35 +288,52 @@ impl PresenceView {
                 continue;
             }
 
-            let Listed { provider, instance, node, number, metadata, login, .. } = listed;
-            let digest = digest((provider, instance, metadata, login));
-            if old.is_none_or(|old| old.digest != digest) {
-                let mut presence = Presence::new(name.to_string(), provider, instance);
-                presence.metadata = metadata.to_vec();
-                presence.login = login.map(str::to_owned);
-                events.push(ViewEvent::Instance(presence));
-            }
-
-            let same = old.filter(|old| (old.node, old.number) == (node, number));
-            let since = same.map_or_else(clock::now, |old| old.since);
-            after.push(Shown { provider, instance, node, number, since, digest });
+            let kept = old.and_then(|old| self.keep_in_front(old, &all, &roster, now));
+            after.push(kept.unwrap_or_else(|| show(name, listed, old, now, events)));
         }
 
         for old in before.into_values() {
-            if roster.silent.contains(&old.node) {
-                after.push(old);
-                continue;
+            match self.fate(&old, &roster, now) {
+                Fate::Unknown => after.push(old),
+                Fate::Away(until) => {
+                    events.extend((!old.has_left).then(|| old.left(name, true)));
+                    after.push(old.away(until, true));
+                }
+                Fate::Overdue if old.has_left => self.shrink(1),
+                Fate::Overdue | Fate::Withdrawn => {
+                    events.push(old.left(name, false));
+                    self.shrink(1);
+                }
             }
-
-            let Shown { provider, instance, node, number, since, .. } = old;
-            let may_return = roster.has_departed(node, instance, number) || self.unseen.borrow().was_lost(&node, since);
-            events.push(ViewEvent::Left { name: name.to_string(), provider, instance, may_return });
-            self.shrink(1);
         }
 
+        if after.iter().any(|shown| shown.away_until.is_some()) {
+            self.away.insert(Arc::clone(name));
+        } else {
+            self.away.remove(name);
+        }
         if !after.is_empty() {
             self.shown.insert(Arc::clone(name), after);
         }
+    }
+
+    /// In a view by name, the newest instance keeps its place while its client reconnects. `all` has the newest first.
+    fn keep_in_front(&self, old: Shown, all: &[Listed<'_>], roster: &Roster, now: Instant) -> Option<Shown> {
+        let is_in_front = self.by_name && old.is_newer_than(all.first()?, now);
+        if !is_in_front || all.iter().any(|listed| old.is_client_of(listed)) {
+            return None;
+        }
+
+        match self.fate(&old, roster, now) {
+            Fate::Unknown => Some(old),
+            Fate::Away(until) => Some(old.away(until, old.has_left)),
+            Fate::Overdue | Fate::Withdrawn => None,
+        }
+    }
+
+    fn fate(&self, shown: &Shown, roster: &Roster, now: Instant) -> Fate {
+        let succession = shown.succession(&self.shared.state.lock().successions);
+        shown.fate(roster, succession, &self.unseen.borrow(), now)
     }
 
     /// What tells the entries of one name apart.
@@ -330,7 +348,7 @@ impl PresenceView {
         } else if !roster.silent.is_empty() && (was_loading || self.is_catching_up) {
             Some(Wait::Loading)
         } else {
-            roster.is_asking.then_some(Wait::Refreshing)
+            (!roster.asked.is_empty()).then_some(Wait::Refreshing)
         };
         self.waits.extend(wait.map(|wait| (Arc::clone(name), wait)));
 
@@ -365,6 +383,25 @@ impl Drop for PresenceView {
         self.shrink(self.len);
         self.shared.state.lock().watchers.remove(self.number);
     }
+}
+
+/// Tells the client of a listed instance, unless the client has it in this state.
+fn show(name: &str, listed: &Listed<'_>, old: Option<Shown>, now: Instant, events: &mut Vec<ViewEvent>) -> Shown {
+    let Listed { provider, instance, metadata, login, version, .. } = *listed;
+
+    // The version counts too, because the client may have ignored the previous one as outdated.
+    let digest = digest((provider, instance, metadata, login, version.number));
+    if old.is_none_or(|old| old.digest != digest || old.has_left) {
+        let mut presence = Presence::new(name.to_owned(), provider, instance);
+        presence.metadata = metadata.to_vec();
+        presence.login = login.map(str::to_owned);
+
+        events.extend(
+            (version.number > 0).then_some(ViewEvent::Version { lease: version.lease, version: version.number }),
+        );
+        events.push(ViewEvent::Instance(presence));
+    }
+    Shown::new(listed, digest, old, now)
 }
 
 fn digest(state: impl Hash) -> u64 {

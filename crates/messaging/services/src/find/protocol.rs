@@ -16,7 +16,7 @@ use sinew_wire::view::check_login;
 use sinew_wire::{DecodeError, PeerId, Procedure, ProviderHealth, ServiceInstance, codec};
 
 use crate::find::departures::Departure;
-use crate::find::listing::{Extra, RemoteInstance};
+use crate::find::listing::{Extra, RemoteInstance, Version};
 use crate::find::provider::Provider;
 use crate::leases::check_name;
 
@@ -69,6 +69,15 @@ pub(crate) enum Question {
     /// Like [`Question::Absent`], for a node with [`sinew_wire::Features::NODES_0_1_6`]. Its answer also has the
     /// unreachable nodes that had no services.
     AllAbsent,
+    /// Like [`Question::Listing`], for a node with [`sinew_wire::Features::RELEASE_0_1_7`].
+    Versions {
+        /// The service.
+        name: String,
+        /// Index of the first instance.
+        start: u32,
+        /// Maximum instances to return.
+        max: u32,
+    },
 }
 
 /// What a search looks for.
@@ -108,6 +117,14 @@ pub(crate) enum Answer {
         /// Whether more follow.
         more: bool,
         /// The latest departures from the service, with their ages in milliseconds.
+        departures: Vec<(Departure, u32)>,
+    },
+    /// The answer to [`Question::Versions`]. Its fields are those of [`Answer::Listing`].
+    Versions {
+        name: String,
+        region: String,
+        instances: Vec<(Detail, Extra, Version)>,
+        more: bool,
         departures: Vec<(Departure, u32)>,
     },
 }
@@ -199,7 +216,9 @@ impl Question {
         }
         let question: Self = codec::decode(body).ok()?;
         let is_valid = match &question {
-            Self::Instances { name, .. } | Self::Listing { name, .. } => check_name(name).is_ok(),
+            Self::Instances { name, .. } | Self::Listing { name, .. } | Self::Versions { name, .. } => {
+                check_name(name).is_ok()
+            }
             Self::Absent | Self::AllAbsent => true,
             Self::Search(Search { question, within }) => {
                 check_question(question).is_ok()
@@ -257,6 +276,10 @@ impl Answer {
             Self::Listing { name, region, instances, more, departures } => {
                 let instances = instances.into_iter().map(|(detail, extra)| (detail, Some(extra)));
                 (name, region, instances.collect(), more, departures)
+            }
+            Self::Versions { name, region, instances, more, departures } => {
+                let joined = |(detail, extra, version)| (detail, Some(Extra { version, ..extra }));
+                (name, region, instances.into_iter().map(joined).collect(), more, departures)
             }
             Self::Shortlist(_) | Self::Absent(_) => return Err(InvalidAnswer::Undecodable),
         };

@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 use sinew_connection::clock;
 use sinew_wire::PeerId;
 
-use crate::find::listing::Listing;
+use crate::find::listing::{Listing, Version};
 use crate::find::state::DiscoveryState;
 use crate::find::table::Origin;
 use crate::leases::Service;
@@ -26,15 +26,15 @@ pub(crate) struct Roster {
     listings: Vec<(PeerId, Arc<Listing>)>,
     /// The nodes that have the service, and whose instances are not known.
     pub(crate) silent: Vec<PeerId>,
-    /// Whether a node is being asked.
-    pub(crate) is_asking: bool,
+    /// The nodes that are being asked, because their instances have changed or are not known.
+    pub(crate) asked: Vec<PeerId>,
     pub(crate) is_overdue: bool,
     /// Whether a node has more instances than it has listed.
     pub(crate) is_cut: bool,
     /// Whether a listing may change without gossip.
     pub(crate) expires: bool,
-    /// For each node and client, the greatest number of an instance that has lost its connection.
-    departed: HashMap<(PeerId, u64), u64>,
+    /// For each node and client, the greatest number of an instance that has lost its connection, and its age.
+    departed: HashMap<(PeerId, u64), (u64, Duration)>,
 }
 
 /// One instance of a [`Roster`].
@@ -48,7 +48,8 @@ pub(crate) struct Listed<'a> {
     pub(crate) metadata: &'a [(String, String)],
     pub(crate) login: Option<&'a str>,
     /// The time since it was announced or updated.
-    age: Duration,
+    pub(crate) age: Duration,
+    pub(crate) version: Version,
 }
 
 impl DiscoveryState {
@@ -60,7 +61,7 @@ impl DiscoveryState {
         let local = self.snapshot.load().get(name).cloned();
 
         // The departures of a node are in the order of their numbers, so the greatest is inserted last.
-        let departed = state.departures.of(name, now).map(|(node, one, _)| ((node, one.instance), one.number));
+        let departed = state.departures.of(name, now).map(|(node, one, age)| ((node, one.instance), (one.number, age)));
         let mut roster = Roster {
             node: self.node,
             now,
@@ -68,7 +69,7 @@ impl DiscoveryState {
             local,
             listings: Vec::new(),
             silent: Vec::new(),
-            is_asking: false,
+            asked: Vec::new(),
             is_overdue: false,
             expires: false,
             departed: departed.collect(),
@@ -94,15 +95,25 @@ impl DiscoveryState {
 
         roster.is_cut |= roster.listings.iter().any(|(_, listing)| !listing.is_whole);
         roster.expires = roster.listings.iter().any(|(_, listing)| !listing.is_lasting);
-        roster.is_asking = !wanted.is_empty();
         roster.is_overdue |= self.ask(name, table, &wanted, MAX_INSTANCES).is_err();
+        roster.asked = wanted;
         roster
+    }
+
+    /// The instances of a roster, the newest first, without those that a client's later connection has replaced.
+    pub(crate) fn current<'a>(&self, roster: &'a Roster) -> Vec<Listed<'a>> {
+        let mut all = roster.newest_first();
+
+        let state = self.state.lock();
+        all.retain(|one| state.successions.replacing((one.provider, one.instance), one.version.number).is_none());
+        all
     }
 }
 
 impl Roster {
-    /// After a crash, a client is listed on two nodes for a while. The instance that comes first is its current one.
-    pub(crate) fn newest_first(&self) -> Vec<Listed<'_>> {
+    /// After a crash, a client of an earlier release is listed on two nodes for a while. The instance that comes first
+    /// is its current one.
+    fn newest_first(&self) -> Vec<Listed<'_>> {
         let local = self.local.iter().flat_map(|service| service.live(self.now).take(MAX_INSTANCES));
         let mut all: Vec<_> = local
             .map(|one| Listed {
@@ -112,7 +123,8 @@ impl Roster {
                 instance: one.owner.instance,
                 metadata: &one.metadata,
                 login: one.login.as_deref(),
-                age: self.now.saturating_duration_since(one.announced),
+                age: one.age(self.now),
+                version: Version { lease: one.lease, number: one.stamp.version },
             })
             .collect();
 
@@ -130,6 +142,7 @@ impl Roster {
                         .extra
                         .as_ref()
                         .map_or(Duration::MAX, |extra| Duration::from_millis(extra.age_ms).saturating_add(held)),
+                    version: one.extra.as_ref().map(|extra| extra.version).unwrap_or_default(),
                 }
             }));
         }
@@ -141,6 +154,11 @@ impl Roster {
     /// Whether an instance that is no longer listed has lost its connection, and was not withdrawn. A node of an earlier
     /// release does not say which it was.
     pub(crate) fn has_departed(&self, node: PeerId, instance: u64, number: Option<u64>) -> bool {
-        self.departed.get(&(node, instance)).copied() >= number
+        self.departed.get(&(node, instance)).map(|(departed, _)| *departed) >= number
+    }
+
+    /// Whether a client has lost a connection to this node after that time.
+    pub(crate) fn has_departed_after(&self, node: PeerId, instance: u64, time: Instant) -> bool {
+        self.departed.get(&(node, instance)).is_some_and(|(_, age)| *age < self.now.saturating_duration_since(time))
     }
 }

@@ -16,10 +16,11 @@ use crate::counter::Counter;
 use crate::find::cache::Cache;
 use crate::find::config::DiscoveryConfig;
 use crate::find::coverage::{COMPLETE, Coverage};
-use crate::find::departures::Departures;
+use crate::find::departures::{Departure, Departures};
 use crate::find::dht::DhtNames;
 use crate::find::directory::Directory;
 use crate::find::network::Network;
+use crate::find::successions::{ClientKey, Succession, Successions};
 use crate::find::watchers::Watchers;
 use crate::leases::{ChangeSet, Ended, Registry, Snapshot};
 
@@ -100,6 +101,7 @@ pub(crate) struct Tables {
     pub(crate) watchers: Watchers,
     pub(crate) cache: Cache,
     pub(crate) departures: Departures,
+    pub(crate) successions: Successions,
     /// Nodes that have left, oldest first. The DHT still lists them for a while.
     pub(crate) gone: VecDeque<PeerId>,
     /// Ended instances that `Discovery::ended` has not returned yet.
@@ -135,6 +137,7 @@ impl DiscoveryState {
             watchers: Watchers::new(config.watchers, config.watch_backlog.max(1)),
             cache: Cache::new(config.cache_names),
             departures: Departures::default(),
+            successions: Successions::default(),
             gone: VecDeque::new(),
             ended: VecDeque::new(),
         };
@@ -219,6 +222,34 @@ impl DiscoveryState {
         }
     }
 
+    /// A client has reconnected to `node`. Ends the leases up to this version that it has here. Returns `false` if that
+    /// reconnect or a later one is known already.
+    pub(crate) fn succeeded(&self, state: &mut Tables, client: ClientKey, node: PeerId, version: u64) -> bool {
+        let now = clock::now();
+        if !state.successions.insert(client, Succession { node, version, learned: now }) {
+            return false;
+        }
+
+        let mut replaced = Vec::new();
+        for (name, one) in state.registry.instances_of_client(client.0, client.1) {
+            if state.successions.replacing(client, one.stamp.version).is_none() {
+                continue;
+            }
+
+            // Another node may learn of this end before it learns of the new lease.
+            let departure = Departure { number: one.number, instance: client.1, is_awaited: false };
+            if !state.departures.add_own(self.node, name, departure, now) {
+                self.counts.departures_dropped.inc();
+            }
+            replaced.push(one.id());
+        }
+
+        let ended: Vec<_> = replaced.into_iter().filter_map(|id| state.registry.withdraw(id).ok()).collect();
+        self.ended(state, &ended);
+        self.maintenance_due.notify_one();
+        true
+    }
+
     /// Queues ended instances. Beyond the node's lease limit the oldest are dropped, since then no task is reading
     /// them.
     pub(crate) fn note_ended(&self, state: &mut Tables, numbers: impl IntoIterator<Item = u64>) {
@@ -271,7 +302,7 @@ impl DiscoveryState {
         self.next_revision();
     }
 
-    /// Ends the expired leases and departures, and returns the next expiry time.
+    /// Ends the expired leases, departures and successions, and returns the next expiry time.
     pub(crate) fn expire(&self) -> Option<Instant> {
         loop {
             let mut state = self.state.lock();
@@ -280,10 +311,11 @@ impl DiscoveryState {
             ended.iter().for_each(|_| self.counts.expired.inc());
             if ended.len() < BATCH {
                 let next_departure = state.departures.expire(clock::now());
-                if !state.departures.unpublished.is_empty() {
+                let next_succession = state.successions.expire(clock::now());
+                if !state.departures.unpublished.is_empty() || !state.successions.unpublished.is_empty() {
                     self.changed.notify_one();
                 }
-                return state.registry.next_deadline().into_iter().chain(next_departure).min();
+                return state.registry.next_deadline().into_iter().chain(next_departure).chain(next_succession).min();
             }
         }
     }

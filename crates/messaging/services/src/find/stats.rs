@@ -42,13 +42,15 @@ pub struct Stats {
     pub shown: usize,
     /// Instances of all nodes that are remembered to have lost their connection.
     pub departures: usize,
+    /// Clients of all nodes that are remembered to have reconnected.
+    pub successions: usize,
     /// Instances of this node whose loss of connection found no room in the gossip, since the start.
     pub departures_dropped: u64,
 }
 
 impl Stats {
     /// The gauges, by metric label.
-    pub fn gauges(&self) -> [(&'static str, u64); 10] {
+    pub fn gauges(&self) -> [(&'static str, u64); 11] {
         [
             ("leases", self.leases as u64),
             ("names", self.names as u64),
@@ -60,6 +62,7 @@ impl Stats {
             ("watchers", self.watchers as u64),
             ("shown", self.shown as u64),
             ("departures", self.departures as u64),
+            ("successions", self.successions as u64),
         ]
     }
 

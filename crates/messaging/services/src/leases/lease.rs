@@ -26,6 +26,15 @@ pub struct LeaseId {
     pub lease: u32,
 }
 
+/// What a client says about the state that it announces. A client before release 0.1.7 says nothing, which is the default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Stamp {
+    /// Grows with each announcement and update of the client, over all its connections. It is 0 if unknown.
+    pub version: u64,
+    /// How long the client has had this state. An announcement that is repeated after a reconnect keeps its age.
+    pub age: Duration,
+}
+
 /// A request for a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer<'a> {
@@ -56,6 +65,8 @@ pub struct Instance {
     pub login: Option<Arc<str>>,
     /// When it was last announced. A renewal does not count.
     pub announced: Instant,
+    /// Its version, and its age at that time.
+    pub stamp: Stamp,
     /// Call settings, if it accepts calls.
     pub procedure: Option<Arc<Procedure>>,
     /// The health that it reports.
@@ -70,6 +81,11 @@ impl Instance {
     /// The lease.
     pub const fn id(&self) -> LeaseId {
         LeaseId { session: self.owner.session, lease: self.lease }
+    }
+
+    /// The time since the application has announced or updated it.
+    pub fn age(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.announced).saturating_add(self.stamp.age)
     }
 }
 

@@ -43,7 +43,7 @@ mod snapshot;
 
 pub use changes::ChangeSet;
 pub use error::{AnnounceError, NoSuchLease};
-pub use lease::{Announced, Ended, Instance, LeaseId, Metadata, Offer, Owner};
+pub use lease::{Announced, Ended, Instance, LeaseId, Metadata, Offer, Owner, Stamp};
 pub use limits::{Limits, check_name};
 pub use registry::Registry;
 pub use service::Service;

@@ -7,7 +7,9 @@ use hashbrown::{HashMap, HashSet};
 use sinew_wire::{PeerId, ProviderHealth};
 
 use crate::leases::limits::{bytes_of, check_name, vary_bytes};
-use crate::leases::{AnnounceError, Announced, Ended, Instance, LeaseId, Limits, NoSuchLease, Offer, Owner, Snapshot};
+use crate::leases::{
+    AnnounceError, Announced, Ended, Instance, LeaseId, Limits, NoSuchLease, Offer, Owner, Snapshot, Stamp,
+};
 
 /// An identity holds at most the leases of so many clients, so that one login cannot fill the node. With the default
 /// limits, that is at most half of the metadata.
@@ -24,7 +26,7 @@ pub struct Registry {
     sessions: HashMap<u64, HashSet<u32>>,
     /// The session that holds each lease, by a key that survives a reconnect: the client's peer id, the random number
     /// in its hello, and the lease number.
-    clients: HashMap<(PeerId, u64, u32), u64>,
+    clients: BTreeMap<(PeerId, u64, u32), u64>,
     /// The number of leases per client identity.
     publishers: HashMap<PeerId, usize>,
     deadlines: BTreeSet<(Instant, LeaseId)>,
@@ -57,7 +59,7 @@ impl Registry {
             limits,
             leases: HashMap::new(),
             sessions: HashMap::new(),
-            clients: HashMap::new(),
+            clients: BTreeMap::new(),
             publishers: HashMap::new(),
             deadlines: BTreeSet::new(),
             names: BTreeMap::new(),
@@ -75,10 +77,10 @@ impl Registry {
     /// # Errors
     /// The offer is invalid or exceeds a limit. The registry is unchanged.
     pub fn announce(&mut self, owner: Owner, offer: Offer<'_>, now: Instant) -> Result<Announced, AnnounceError> {
-        self.announce_as(owner, None, offer, now)
+        self.announce_as(owner, None, Stamp::default(), offer, now)
     }
 
-    /// Like [`Registry::announce`], for an instance that shows this login.
+    /// Like [`Registry::announce`], for an instance that shows this login and has this stamp.
     ///
     /// # Errors
     /// Those of [`Registry::announce`].
@@ -86,6 +88,7 @@ impl Registry {
         &mut self,
         owner: Owner,
         login: Option<Arc<str>>,
+        stamp: Stamp,
         offer: Offer<'_>,
         now: Instant,
     ) -> Result<Announced, AnnounceError> {
@@ -118,6 +121,7 @@ impl Registry {
             metadata: offer.metadata.into(),
             login,
             announced: now,
+            stamp,
             procedure: offer.procedure.map(Arc::new),
             health,
             ttl,
@@ -204,6 +208,17 @@ impl Registry {
     pub fn instances_of(&self, session: u64) -> impl Iterator<Item = (&Arc<str>, &Arc<Instance>)> {
         let held = self.sessions.get(&session).into_iter().flatten();
         held.filter_map(move |&lease| self.leases.get(&LeaseId { session, lease }))
+            .map(|lease| (&lease.name, &lease.instance))
+    }
+
+    /// The names and instances of a client's leases, whichever of its sessions holds them.
+    pub fn instances_of_client(
+        &self,
+        peer: PeerId,
+        instance: u64,
+    ) -> impl Iterator<Item = (&Arc<str>, &Arc<Instance>)> {
+        let held = self.clients.range((peer, instance, 0)..=(peer, instance, u32::MAX));
+        held.filter_map(|(&(.., lease), &session)| self.leases.get(&LeaseId { session, lease }))
             .map(|lease| (&lease.name, &lease.instance))
     }
 

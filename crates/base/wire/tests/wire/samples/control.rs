@@ -124,6 +124,8 @@ fn leases() -> Vec<Value> {
         json!({ "Announced": { "lease": 5, "ttl_ms": 60_000 } }),
         json!("LeasesPaced"),
         json!({ "Unreachable": { "first_seq": 7, "nodes": 2 } }),
+        json!({ "LeaseVersion": { "version": 8, "age_ms": 90_000 } }),
+        json!({ "Reconnected": { "version": 7 } }),
         json!({ "Renew": { "lease": 5 } }),
         json!({ "Withdraw": { "lease": 5 } }),
         json!({ "LeaseEnded": { "lease": 5, "refusal": null } }),
@@ -212,6 +214,7 @@ fn view_events() -> Value {
         { "Part": entries(1)[..] },
         { "Deleted": { "topic": "config.limit", "time": 1_800_000_000_000_001_u64 } },
         { "State": { "is_complete": true } },
+        { "Version": { "lease": 5, "version": 8 } },
     ])
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use sinew_access::Permit;
 use sinew_observe::{Metrics, Registry};
 use sinew_services::find::{
-    AnnounceSpec, Discovery, DiscoveryConfig, Limits, LocalChanges, Owner, ProvidersError, Watched,
+    AnnounceSpec, Discovery, DiscoveryConfig, Limits, LocalChanges, Owner, ProvidersError, Stamp, Watched,
 };
 use sinew_wire::{Limit, LookupOutcome, PeerId, Procedure, ProviderHealth, Refusal, ServiceSummaryRow};
 
@@ -31,6 +31,7 @@ pub(crate) fn spec(lease: u32, name: &str) -> AnnounceSpec {
         ttl: Duration::ZERO,
         metadata: vec![("k".into(), "v".into())],
         procedure: None,
+        stamp: Default::default(),
     }
 }
 
@@ -293,4 +294,27 @@ async fn a_name_is_expected_back_after_its_last_instance() {
     let left = discovery.returns_until("a").map(|until| until.saturating_duration_since(std::time::Instant::now()));
     assert!(left.is_some_and(|left| left <= Duration::from_secs(3)), "{left:?}");
     assert_eq!(discovery.returns_until("b"), None, "nobody had it");
+}
+
+#[tokio::test]
+async fn a_reconnect_ends_only_the_earlier_leases_of_that_client() {
+    let (discovery, _changes) = start(DiscoveryConfig::default());
+    let announce = |owner, name, version| {
+        let stamp = Stamp { version, age: Duration::ZERO };
+        discovery.announce(&UNRESTRICTED, owner, AnnounceSpec { stamp, ..spec(version as u32, name) })
+    };
+    let counts = || ["old", "new", "other"].map(|name| discovery.instances(name));
+
+    let (silent, successor) = (owner(1), Owner { session: 2, ..owner(1) });
+    announce(silent, "old", 1).expect("is granted");
+    announce(successor, "new", 4).expect("is granted");
+    announce(Owner { session: 3, instance: 3, ..silent }, "other", 1).expect("is granted");
+
+    // Every view shows a client's instance number.
+    discovery.reconnected(Owner { instance: silent.instance, ..owner(4) }, u64::MAX);
+    assert_eq!(counts(), [1, 1, 1]);
+
+    discovery.reconnected(successor, 3);
+    assert_eq!(counts(), [0, 1, 1]);
+    assert_eq!(announce(silent, "old", 2), Err(Refusal::Replaced), "a late frame of the silent connection");
 }

@@ -86,14 +86,28 @@ impl Node {
     fn announce(&self, session: u64, name: &str) {
         let owner = Owner { session, peer: client(session), instance: session };
         let metadata = vec![("k".into(), "v".into())];
-        let spec = AnnounceSpec { lease: 1, name: name.to_owned(), ttl: Duration::ZERO, metadata, procedure: None };
+        let spec = AnnounceSpec {
+            lease: 1,
+            name: name.to_owned(),
+            ttl: Duration::ZERO,
+            metadata,
+            procedure: None,
+            stamp: Default::default(),
+        };
         self.discovery.announce(&UNRESTRICTED, owner, spec).expect("has room");
     }
 
     fn serve(&self, session: u64, name: &str, procedure: &Procedure) -> u64 {
         let owner = Owner { session, peer: client(session), instance: session };
         let (name, procedure) = (name.to_owned(), Some(procedure.clone()));
-        let spec = AnnounceSpec { lease: 1, name, ttl: Duration::ZERO, metadata: Vec::new(), procedure };
+        let spec = AnnounceSpec {
+            lease: 1,
+            name,
+            ttl: Duration::ZERO,
+            metadata: Vec::new(),
+            procedure,
+            stamp: Default::default(),
+        };
         self.discovery.announce(&UNRESTRICTED, owner, spec).expect("has room").id
     }
 
@@ -342,7 +356,14 @@ async fn many_instances_come_in_pages() {
     for session in 0..100 {
         let owner = Owner { session, peer: client(session), instance: session };
         let metadata = vec![("large".to_owned(), "x".repeat(3_000))];
-        let spec = AnnounceSpec { lease: 1, name: "many".into(), ttl: Duration::ZERO, metadata, procedure: None };
+        let spec = AnnounceSpec {
+            lease: 1,
+            name: "many".into(),
+            ttl: Duration::ZERO,
+            metadata,
+            procedure: None,
+            stamp: Default::default(),
+        };
         nodes[1].discovery.announce(&UNRESTRICTED, owner, spec).expect("has room");
     }
     nodes[0].discovery.remote_changed(nodes[1].id(), "many", Some(100));

@@ -56,7 +56,14 @@ fn id(number: u16) -> PeerId {
 fn serve(node: &Discovery) {
     let owner = Owner { session: 1, peer: id(u16::MAX), instance: 1 };
     let procedure = Some(Procedure::default());
-    let spec = AnnounceSpec { lease: 1, name: NAME.to_owned(), ttl: Duration::ZERO, metadata: Vec::new(), procedure };
+    let spec = AnnounceSpec {
+        lease: 1,
+        name: NAME.to_owned(),
+        ttl: Duration::ZERO,
+        metadata: Vec::new(),
+        procedure,
+        stamp: Default::default(),
+    };
     node.announce(&UNRESTRICTED, owner, spec).expect("has room");
 }
 
