@@ -102,6 +102,7 @@ class Handler:
 
     async def execute(self, call: _native.Call) -> None:
         try:
+            call.enter()
             result = self._function(*[read(call) for read in self._arguments])
             if self._yields:
                 result = await self._send_all(call, result)

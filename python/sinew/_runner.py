@@ -232,6 +232,9 @@ class Runner(Closing):
     async def _execute_in_task(self, attempt: _native.Attempt) -> None:
         await until_ended(attempt, self._handler.execute(attempt))
 
+    def _prepare_withdrawal(self) -> None:
+        """No other offer waits for a runner."""
+
     def _withdraw(self) -> _native.Operation[None]:
         self.stop()
         return self._runner.ended()

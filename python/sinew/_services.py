@@ -83,6 +83,11 @@ class Announcement(Closing):
         finally:
             self._abandon()
 
+    def _prepare_withdrawal(self) -> None:
+        """The handlers of procedures that stop together can still call each other."""
+        if (lease := self._lease) is not None:
+            lease.begin_stop()
+
     def _withdraw(self) -> _native.Operation[None] | None:
         return None if self._lease is None else self._lease.stop()
 

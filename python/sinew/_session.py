@@ -37,6 +37,8 @@ class Offer(Protocol):
 
     _has_handlers: bool
 
+    def _prepare_withdrawal(self) -> None: ...
+
     def _withdraw(self) -> _native.Operation[None] | None: ...
 
     def _abandon(self) -> None: ...
@@ -69,6 +71,9 @@ def withdrawals(closing: list[Session]) -> Iterator[list[_native.Operation[None]
 
     Procedures and runners come first, because their handlers may update an announcement until they have ended.
     """
+    for offer in [offer for session in closing for offer in list(session.offers)]:
+        offer._prepare_withdrawal()
+
     for has_handlers in (True, False):
         offers = [offer for session in closing for offer in list(session.offers) if offer._has_handlers == has_handlers]
         yield [withdrawal for offer in offers if (withdrawal := offer._withdraw())]

@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::operation::{Operation, Outcome};
 use crate::process::Owned;
-use crate::serve::Call;
+use crate::serve::{Call, handled_call};
 use crate::source::Source;
 use crate::value::{header_list, made, none, value};
 
@@ -24,7 +24,8 @@ use crate::value::{header_list, made, none, value};
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 fn builder(client: &Client, name: &str, options: &Options<'_>) -> PyResult<CallBuilder> {
-    configure(client.sdk()?.calling(name), options, |call, option, given| match option {
+    let call = client.sdk()?.calling(name).made_for(handled_call(options.py())?);
+    configure(call, options, |call, option, given| match option {
         "timeout" => Ok(call.deadline(time(given)?)),
         "headers" => headers(call, given, |call, key, value| call.header(key, value)),
         "priority" => Ok(call.priority(given.extract()?)),

@@ -95,6 +95,14 @@ impl Lease {
         })
     }
 
+    /// Says that `stop` follows, so that procedures that stop together wait for each other.
+    fn begin_stop(&self) -> PyResult<()> {
+        if let Ok(Some(Offer::Served(serving))) = self.0.get()?.0.try_read().as_deref() {
+            serving.begin_stop();
+        }
+        Ok(())
+    }
+
     /// Withdraws the service, and waits for its open calls.
     fn stop(&self) -> PyResult<Operation> {
         let (offer, stopped) = self.0.get()?.clone();

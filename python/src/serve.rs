@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use parking_lot::Mutex;
+use pyo3::intern;
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
 use sinew_client::{AppError, CachePolicy, ItemSender, Items, Request, Response, SendError, ServeBuilder};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -21,6 +23,15 @@ use crate::value::{HeaderList, header_list, made, none, value};
 
 /// The highest concurrency of a procedure. Beyond it, calls wait for Python to take one.
 const MAX_WAITING: usize = 1024;
+
+/// A context variable with the number of the call whose handler runs the current code.
+static HANDLED_CALL: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+
+/// The number of the call whose handler runs the current Python code, or has started its task.
+pub(crate) fn handled_call(py: Python<'_>) -> PyResult<Option<u64>> {
+    let Some(variable) = HANDLED_CALL.get(py) else { return Ok(None) };
+    variable.bind(py).call_method1(intern!(py, "get"), (py.None(),))?.extract()
+}
 
 /// Gives the source of calls, and the operation that announces the procedure. `in_threads` says that the handler cannot
 /// be stopped, so that it keeps its slot until it has answered.
@@ -121,6 +132,15 @@ impl Call {
 
 #[pymethods]
 impl Call {
+    /// Marks the current context as that of this call's handler.
+    fn enter(&self, py: Python<'_>) -> PyResult<()> {
+        let create = || py.import("contextvars")?.call_method1("ContextVar", ("sinew.call",)).map(Bound::unbind);
+        let variable = HANDLED_CALL.get_or_try_init(py, create)?;
+
+        variable.call_method1(py, intern!(py, "set"), (self.request()?.number(),))?;
+        Ok(())
+    }
+
     fn body(&self) -> PyResult<&[u8]> {
         Ok(&self.request()?.body)
     }

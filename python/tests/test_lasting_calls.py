@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -9,6 +10,7 @@ import pytest
 from conftest import PATIENCE, output, program, wait_until
 
 import sinew
+import sinew.blocking
 
 PROVIDER = """
     import signal
@@ -131,6 +133,66 @@ async def test_a_job_can_update_an_announcement_and_use_the_store_while_its_clie
     await asyncio.gather(closing, running)
     assert (await client.bucket("results").get("last")).text == "done"
     assert not me.announced
+
+
+@pytest.mark.parametrize("in_threads", [False, True])
+async def test_a_handler_can_call_publish_and_use_the_store_while_its_client_closes(client, in_threads):
+    began, go = threading.Event(), threading.Event()
+    receipts = await client.subscribe("receipts")
+    await client.serve("bank", lambda: "paid")
+
+    if in_threads:
+        worker = await asyncio.to_thread(sinew.blocking.connect, close_timeout=60)
+
+        def order():
+            began.set()
+            go.wait(PATIENCE)
+            me.update({"state": "idle"})
+            worker.publish("receipts", worker.call("bank"))
+            worker.bucket("orders").put("last", "done")
+            return worker.call("price")
+
+        def price():
+            return worker.call("tax")
+
+        run = asyncio.to_thread
+    else:
+        worker = await sinew.connect(close_timeout=60)
+
+        async def order():
+            began.set()
+            await asyncio.to_thread(go.wait, PATIENCE)
+            await me.update({"state": "idle"})
+            await worker.publish("receipts", await worker.call("bank"))
+            await worker.bucket("orders").put("last", "done")
+            return await asyncio.create_task(worker.call("price"))
+
+        async def price():
+            return await worker.call("tax")
+
+        def run(function, *arguments):
+            return function(*arguments)
+
+    async def offered():
+        return {service.name for service in await client.services()}
+
+    me = await run(worker.announce, "agents.one")
+    for name, handler in [("order", order), ("price", price), ("tax", lambda: "7")]:
+        await run(worker.serve, name, handler)
+
+    call = asyncio.create_task(client.call("order", timeout=PATIENCE))
+    await asyncio.to_thread(began.wait, PATIENCE)
+    closing = asyncio.create_task(run(worker.close))
+    async with asyncio.timeout(PATIENCE):
+        while await offered() != {"bank", "agents.one"}:
+            await asyncio.sleep(0.01)
+
+    go.set()
+    assert await call == b"7"
+    await closing
+    assert (await anext(receipts)).text == "paid"
+    assert (await client.bucket("orders").get("last")).text == "done"
+    assert await offered() == {"bank"}
 
 
 def echo(items: Iterator[bytes]) -> Iterator[bytes]:

@@ -113,7 +113,7 @@ function reconnect(connection: Connection): void {
   if (!mayConnect()) return;
 
   reconnector.stop();
-  connection.leave(new SinewError('connection', 'the client logs in with a new token'));
+  connection.leave(new SinewError('connection', 'the client logs in with a new token'), true);
 
   // A listener of the status may have disconnected the client.
   if (mayConnect()) reconnector.start();

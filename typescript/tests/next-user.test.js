@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { announce, disconnect, presence, retained, serve, start } from 'sinew';
+import { announce, disconnect, presence, renewToken, retained, serve, start } from 'sinew';
 import { open, relay, sinew, take, until } from './nodes.js';
 import { node, password, token } from './secured.js';
 
@@ -71,4 +71,23 @@ test('a reconnect with the token of another user ends the announcements, and a n
   user = 'ben';
   link.cut();
   await assert.rejects(me.waitClosed(), { code: 'denied' });
+});
+
+test('a renewal that needs a new connection shows no leave', async (t) => {
+  const rights = ['--serve', 'shift.>', '--yes', '--json'];
+  const lasting = JSON.parse(await sinew('grant', 'nurse', '--secret', ...rights)).token;
+  const page = open(t, node, { token: () => lasting });
+  const me = await announce(page, 'shift.nurse');
+
+  const room = presence(open(t, node, { user: 'backend', password }), 'shift.');
+  await room.waitComplete();
+  const sizes = new Set();
+  room.subscribe(({ size }) => sizes.add(size));
+
+  // A token without an expiry cannot be replaced on its connection.
+  await renewToken(page);
+  await until(() => me.isAnnounced);
+  await me.update({ state: 'renewed' });
+  await until(() => [...room.get().values()][0]?.metadata.state === 'renewed');
+  assert.deepEqual([...sizes], [1]);
 });

@@ -87,13 +87,15 @@ export function open(test, servers, options = {}) {
 /** Passes connections on to a node, and can break them. */
 export async function relay(test, node) {
   const sockets = new Set();
-  const state = { isDown: false, dropsAnswers: false };
+  const clients = new Set();
+  const state = { isDown: false, dropsAnswers: false, node };
 
   const server = createServer({ noDelay: true }, (near) => {
     if (state.isDown) return near.destroy();
 
-    const far = connectTcp({ host: '127.0.0.1', port: new URL(node.url).port, noDelay: true });
+    const far = connectTcp({ host: '127.0.0.1', port: new URL(state.node.url).port, noDelay: true });
     near.pipe(far);
+    clients.add(near);
 
     // Only an established connection loses its answers. A client that has yet to notice a cut must be able to return.
     const isSpared = state.dropsAnswers;
@@ -113,11 +115,17 @@ export async function relay(test, node) {
     sockets.clear();
     state.dropsAnswers = false;
   };
+
+  /** The clients lose their connections and get no new ones, but the node notices nothing. */
+  const silence = () => {
+    state.isDown = true;
+    for (const near of clients) near.unpipe().removeAllListeners('close').destroy();
+  };
   test.after(() => {
     cut();
     server.close();
   });
-  return Object.assign(state, { url: `ws://127.0.0.1:${server.address().port}`, cut });
+  return Object.assign(state, { url: `ws://127.0.0.1:${server.address().port}`, cut, silence });
 }
 
 export async function until(condition) {

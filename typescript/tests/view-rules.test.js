@@ -154,6 +154,22 @@ test('an instance stays for 6 s only if it may return', async (t) => {
   assert.deepEqual(contents(view), ['live', 'back']);
 });
 
+test('a node that is behind brings back no older state', async (t) => {
+  const { view, show, pass, reconnect } = await scripted(t, ofPresence);
+  const state = (name, lease, version) => [{ type: 'Version', lease, version }, instance(name, [['at', `${version}`]])];
+  const states = () => [...view.get().values()].map(({ name, metadata }) => `${name} ${metadata.at}`);
+  show(state('ann', 1, 5n), state('bob', 2, 6n), COMPLETE, left('bob', false));
+
+  await reconnect();
+  show(state('ann', 1, 3n), state('bob', 2, 4n), COMPLETE);
+  pass(60_000);
+  assert.deepEqual(states(), ['ann 5']);
+
+  // Another lease of the same client and name takes over.
+  show(state('ann', 3, 1n), state('bob', 2, 7n));
+  assert.deepEqual(states(), ['ann 1', 'bob 7']);
+});
+
 test('the grace does not run during a reload, and starts again after the new list', async (t) => {
   const { view, show, pass, reconnect } = await scripted(t, ofPresence);
   const pairs = Object.entries({ a: '1', b: '2' });

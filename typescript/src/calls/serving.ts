@@ -11,6 +11,7 @@ import { Caller } from './caller.js';
 import { execute } from './execute.js';
 import { type Host, Incoming } from './incoming.js';
 import { Shares } from './shares.js';
+import { Stopping } from './stopping.js';
 import type { Cache, Handler, Health, ServeOptions } from './types.js';
 
 const MAX_VARY = 8;
@@ -163,18 +164,28 @@ export class Provider implements Part {
   readonly open = new Map<Id, Incoming>();
 
   readonly leases: Leases;
+  readonly #stopping: Stopping;
 
   constructor(connection: Connection) {
     this.leases = connection.use(Leases);
     connection.parts.add(this);
 
+    // The other parts that finish are the runners of jobs, which leave the connection when their handlers have ended.
+    const hasRunners = (): boolean => [...connection.parts].some((part) => part !== this && part.finish !== undefined);
+    const stopping = new Stopping(connection, () => this.open.size > 0 || hasRunners());
+    this.#stopping = stopping;
+
     const caller = connection.use(Caller);
     const serves = (name: string): boolean =>
-      [...this.leases.all.values()].some((lease) => lease.name === name && lease instanceof Serving);
+      [...this.leases.all.values()].some((lease) => lease.name === name && lease instanceof Serving) ||
+      stopping.has(name);
     const shares = new Shares(connection, caller, serves);
     const perform = caller.perform.bind(caller);
 
-    caller.perform = (spec, ...rest) => shares.admit(spec, () => perform(spec, ...rest));
+    caller.perform = (spec, ...rest) => {
+      const admit = (): ReturnType<typeof perform> => shares.admit(spec, () => perform(spec, ...rest));
+      return serves(spec.procedure) ? stopping.use(spec, admit) : admit();
+    };
     caller.readFrame = readCallFrame;
     caller.onIncoming = (frame, link) => {
       if (frame.type !== 'Request') {
@@ -186,6 +197,11 @@ export class Provider implements Part {
       if (serving instanceof Serving) serving.admit(frame, link);
       else new Incoming(connection, link, frame, NO_HOST).withdraw();
     };
+  }
+
+  finish(until: number): Promise<unknown> {
+    const procedures = [...this.leases.all.values()].filter((lease) => lease.isProcedure);
+    return this.#stopping.stop(procedures, until);
   }
 
   down(_: Link, error: SinewError): void {

@@ -283,13 +283,13 @@ export class Connection {
     if (error) this.warn(new SinewError(error.code, `the client is closed: ${error.message}`));
   }
 
-  /** Ends the link without waiting for the node. The client connects again, to the next server. */
-  leave(error: SinewError): void {
+  /**
+   * Ends the link without waiting for the node. The client connects again, to the next server. Unless it
+   * `isReturning`, its announcements leave all views at once, and the store remembers its writes for only a minute.
+   */
+  leave(error: SinewError, isReturning = [...this.parts].some((part) => part.mayRepeat)): void {
     const { link } = this;
-
-    // After the reason 'Closed', the store remembers the client's writes for only a minute.
-    const mayRepeat = [...this.parts].some((part) => part.mayRepeat);
-    if (link) this.#sayGoodbye(link, mayRepeat ? 'Replaced' : 'Closed');
+    if (link) this.#sayGoodbye(link, isReturning ? 'Replaced' : 'Closed');
     link?.end(error);
   }
 

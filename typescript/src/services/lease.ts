@@ -8,7 +8,14 @@ import { isPage } from '../core/page.js';
 import { cancelled, invalid, refused, SinewError } from '../errors.js';
 import { checkSize } from '../payload.js';
 import { utf8 } from '../wire/bytes.js';
-import { type Control, type ControlOf, type Refusal, RELEASE_016, useAllMessages } from '../wire/control.js';
+import {
+  type Control,
+  type ControlOf,
+  type Refusal,
+  RELEASE_016,
+  RELEASE_017,
+  useAllMessages,
+} from '../wire/control.js';
 import type { AnnounceOptions, ServiceOptions } from './types.js';
 
 /** @internal */
@@ -32,7 +39,7 @@ export class Announcement extends Resource {
   /** @internal */
   protected offer: ControlOf<'Announce'>;
 
-  readonly #all: Map<number, Announcement>;
+  readonly #owner: Leases;
   readonly #showsLogin: boolean;
 
   /** The client's id under the login that has made it. It is absent until the client has connected with that login. */
@@ -40,6 +47,9 @@ export class Announcement extends Resource {
 
   #phase: 'asked' | 'active' | 'resuming' | 'withdrawing' | 'ended' = 'asked';
   #ttl = 0;
+
+  /** When the application has announced or last updated it. */
+  #changed = now();
   #failure: SinewError | undefined;
   #closing: Promise<void> | undefined;
   #stopTimer = nothing;
@@ -57,7 +67,7 @@ export class Announcement extends Resource {
     checkTopic(name);
     this.name = name;
     this.connection = owner.connection;
-    this.#all = owner.all;
+    this.#owner = owner;
     this.#showsLogin = options.showLogin ?? false;
     this.#login = owner.connection.id;
 
@@ -88,6 +98,7 @@ export class Announcement extends Resource {
     const about = Object.fromEntries(this.offer.metadata.filter(([key]) => key === 'about'));
     this.offer = { ...this.offer, metadata: metadataOf({ metadata: { ...about, ...asRecord(metadata) } }) };
 
+    this.#changed = now();
     const update = ++this.#updates.made;
     if (connection.link && this.isAnnounced && !this.#isAsking) this.request(connection.link);
 
@@ -110,7 +121,12 @@ export class Announcement extends Resource {
 
   /** Withdraws the service. This is safe at any moment, and never fails. */
   close(): Promise<void> {
-    return (this.#closing ??= this.#withdraw());
+    return this.closeBy(now() + this.connection.config.closeTimeout);
+  }
+
+  /** @internal */
+  closeBy(until: number): Promise<void> {
+    return (this.#closing ??= this.#close(until));
   }
 
   /** @internal Asks for the lease, and waits for the answer. */
@@ -122,7 +138,7 @@ export class Announcement extends Resource {
       return this.#phase !== 'asked';
     };
 
-    this.#all.set(this.offer.lease, this);
+    this.#owner.all.set(this.offer.lease, this);
     this.#stopListening = onAbort(signal, () => void this.close());
     if (connection.link) this.request(connection.link);
 
@@ -158,6 +174,9 @@ export class Announcement extends Resource {
     this.#stopTimer();
     this.#isAsking = true;
     this.#updates.sent = this.#updates.made;
+    if (this.#owner.hasVersions) {
+      link.send({ type: 'LeaseVersion', version: ++this.#owner.version, ageMs: Math.round(now() - this.#changed) });
+    }
     link.send(this.message());
   }
 
@@ -220,7 +239,7 @@ export class Announcement extends Resource {
     this.#isAsking = false;
     this.#stopTimer();
     this.#stopListening();
-    this.#all.delete(this.offer.lease);
+    this.#owner.all.delete(this.offer.lease);
     this.connection.changed.wake();
   }
 
@@ -233,18 +252,34 @@ export class Announcement extends Resource {
   /** @internal Completes the work that was accepted before the withdrawal. */
   protected drain?(until: number): Promise<void>;
 
-  async #withdraw(): Promise<void> {
+  /** @internal Whether it has been closed, or has failed. */
+  get isOver(): boolean {
+    return this.#closing !== undefined || this.#failure !== undefined;
+  }
+
+  /** @internal Asks for the lease again after `withdraw`. */
+  reopen(): void {
+    this.#phase = 'asked';
+    this.#owner.all.set(this.offer.lease, this);
+    if (this.connection.link) this.request(this.connection.link);
+  }
+
+  /** @internal Ends the lease, and waits for the node's answer. */
+  async withdraw(until: number): Promise<void> {
     const { connection } = this;
-    const until = now() + connection.config.closeTimeout;
 
     if (connection.link && this.#phase !== 'ended') {
+      if (this.#phase !== 'withdrawing') connection.link.send({ type: 'Withdraw', lease: this.offer.lease });
       this.#phase = 'withdrawing';
       this.#stopTimer();
-      connection.link.send({ type: 'Withdraw', lease: this.offer.lease });
       await connection.linger(() => this.#phase === 'ended', until);
     }
 
     this.end();
+  }
+
+  async #close(until: number): Promise<void> {
+    await this.withdraw(until);
     await this.drain?.(until);
   }
 
@@ -259,6 +294,9 @@ export class Leases implements Part {
   readonly all = new Map<number, Announcement>();
   last = 0;
 
+  /** Counts the announcements and updates that were sent, over all links. */
+  version = 0;
+
   constructor(readonly connection: Connection) {
     useAllMessages();
     connection.parts.add(this);
@@ -266,8 +304,16 @@ export class Leases implements Part {
     connection.onControl('LeaseEnded', ({ lease, refusal }, link) => this.all.get(lease)?.lost(refusal, link));
   }
 
+  get hasVersions(): boolean {
+    return ((this.connection.welcome?.features ?? 0n) & RELEASE_017) !== 0n;
+  }
+
   up(link: Link): void {
+    const { version } = this;
     for (const lease of this.all.values()) lease.resume(link);
+
+    // Also without a lease, because the application may have closed its last one while the link was silent.
+    if (version > 0 && this.hasVersions) link.send({ type: 'Reconnected', version });
   }
 
   down(): void {
@@ -278,11 +324,6 @@ export class Leases implements Part {
     // What was announced between a logout and the next start belongs to the user who starts.
     if (this.connection.user) return;
     for (const lease of this.all.values()) lease.loggedOut();
-  }
-
-  finish(): Promise<unknown> {
-    const procedures = [...this.all.values()].filter((lease) => lease.isProcedure);
-    return Promise.all(procedures.map((procedure) => procedure.close()));
   }
 
   finished(): void {

@@ -1,4 +1,5 @@
 import { now } from '../core/alarms.js';
+import type { Id } from '../wire/bytes.js';
 import type { Variant } from '../wire/layout.js';
 import type { ViewEvent } from '../wire/views.js';
 import { type Row, Table } from './table.js';
@@ -7,6 +8,9 @@ import type { Presence } from './types.js';
 /** How long an instance stays after its connection has ended, so that a reconnect within 5 s shows no leave. */
 const GRACE = 6000;
 
+/** A view remembers the versions of this many leases, those that have changed last. */
+const MAX_VERSIONS = 4096;
+
 /** @internal The entries of a view of presence. */
 export class Instances extends Table<Presence> {
   readonly #byName: boolean;
@@ -14,13 +18,18 @@ export class Instances extends Table<Presence> {
   /** Whether the node has ended the list since the view was last opened. */
   #isListed = false;
 
+  /** The latest version of each lease, also of those that have left, and the version of the next instance. */
+  readonly #versions = new Map<string, Id>();
+  #next: Variant<ViewEvent, 'Version'> | undefined;
+
   constructor(byName: boolean) {
     super();
     this.#byName = byName;
   }
 
   apply(event: ViewEvent): void {
-    if (event.type === 'Instance') this.set(this.#keyOf(event), rowOf(event));
+    if (event.type === 'Version') this.#next = event;
+    else if (event.type === 'Instance') this.#present(event);
     else if (event.type === 'Left') this.#left(this.#keyOf(event), event.mayReturn);
     else if (event.type === 'State') this.#listed();
     else throw new RangeError(`a view of presence has the event ${event.type}`);
@@ -29,6 +38,7 @@ export class Instances extends Table<Presence> {
   override interrupt(): void {
     super.interrupt();
     this.#isListed = false;
+    this.#next = undefined;
 
     // Meanwhile the view cannot learn that an instance has returned.
     for (const row of this.rows.values()) row.until = Infinity;
@@ -37,6 +47,32 @@ export class Instances extends Table<Presence> {
   #keyOf({ name, provider, instance }: Variant<ViewEvent, 'Instance' | 'Left'>): string {
     // A space sorts before every character of a name, so the keys sort by name first.
     return this.#byName ? name : `${name} ${provider} ${instance}`;
+  }
+
+  #present(event: Variant<ViewEvent, 'Instance'>): void {
+    const key = this.#keyOf(event);
+    const row = this.rows.get(key);
+
+    // A node that is behind will send the later state when it has caught up.
+    if (this.#advance(event)) this.set(key, rowOf(event));
+    else if (row) this.set(key, { ...row, until: Infinity });
+  }
+
+  /** Records the version of an instance. Returns `false` if the view has seen a later one. */
+  #advance({ provider, instance }: Variant<ViewEvent, 'Instance'>): boolean {
+    const next = this.#next;
+    this.#next = undefined;
+    if (!next) return true;
+
+    const versions = this.#versions;
+    const lease = `${provider} ${instance} ${next.lease}`;
+    if ((versions.get(lease) ?? 0) > next.version) return false;
+
+    versions.delete(lease);
+    versions.set(lease, next.version);
+    const [oldest] = versions.keys();
+    if (oldest && versions.size > MAX_VERSIONS) versions.delete(oldest);
+    return true;
   }
 
   #left(key: string, mayReturn: boolean): void {

@@ -55,6 +55,8 @@ export const control = choice({
   CloseView: [52, { view: u32 }],
   ViewEvents: [53, { view: u32, events: list(viewEvent) }],
   ViewEnded: [54, { view: u32, refusal }],
+  LeaseVersion: [57, { version: u64, ageMs: u64 }],
+  Reconnected: [58, { version: u64 }],
 });
 
 /** A welcome has the fields that `BASIC_MESSAGES` reads. */

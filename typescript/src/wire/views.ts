@@ -29,6 +29,7 @@ export const viewEvent = choice({
   Part: [3, { bytes }],
   Deleted: [4, { topic: text, time: id64 }],
   State: [5, { isComplete: bool }],
+  Version: [6, { lease: u32, version: id64 }],
 });
 
 export type ViewSource = Value<typeof viewSource>;

@@ -43,4 +43,12 @@ impl CallBuilder {
         }
         self
     }
+
+    /// For a handler that runs outside the SDK's task, as in Python: names its [call](Request::number), so that it can
+    /// still call a procedure that stops together with its own.
+    #[doc(hidden)]
+    pub const fn made_for(mut self, call: Option<u64>) -> Self {
+        self.options.parent = call;
+        self
+    }
 }

@@ -99,7 +99,8 @@ impl Request {
     }
 
     /// The node's number of the call.
-    pub(crate) fn number(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn number(&self) -> u64 {
         self.pipe.call
     }
 

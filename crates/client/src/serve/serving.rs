@@ -84,6 +84,13 @@ impl Serving {
         self.stop().await
     }
 
+    /// Counts the procedure as stopping. Call it for all procedures that are about to [stop](Serving::stop) in separate
+    /// tasks, so that the first waits for the others.
+    #[doc(hidden)]
+    pub fn begin_stop(&self) {
+        self.client.shared().change_stopping(|state| state.begin_stop(&self.lease));
+    }
+
     /// Withdraws the procedure and waits for its open calls to finish. Calls that the node has already sent to this
     /// client are executed. New calls, and those that wait at the node for a free slot, go to other providers. If there
     /// is none, the waiting calls wait for one until their deadline. Endless streams are ended after the
