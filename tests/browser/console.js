@@ -5,13 +5,14 @@ import * as checks from './checks/console.js';
 import { Mesh } from './mesh.js';
 import { securedRealm } from './realm.js';
 
-const ORDER = ['login', 'unheard', 'payloads', 'failingProvider', 'call', 'deadLetters', 'jobsAndObjects', 'key', 'stream', 'disconnect', 'withoutPermission', 'everyPage'];
+const ORDER = ['login', 'unheard', 'payloads', 'failingProvider', 'call', 'views', 'announcements', 'pool', 'deadLetters', 'jobsAndObjects', 'key', 'stream', 'disconnect', 'withoutPermission', 'everyPage'];
 
 const mesh = new Mesh(process.argv[2]);
 const browser = await openBrowser();
 let failed = false;
+let realm;
 try {
-  const realm = await securedRealm(mesh);
+  realm = await securedRealm(mesh);
   const world = { ...(await openPage(browser, 'about:blank')), browser, realm };
   world.page.on('dialog', (dialog) => dialog.accept());
   for (const name of ORDER) {
@@ -21,6 +22,7 @@ try {
   }
 } finally {
   await browser.close();
+  await Promise.all(realm?.clients.map((client) => client.close()) ?? []);
   await mesh.end();
 }
 process.exit(failed ? 1 : 0);

@@ -3,6 +3,8 @@
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { connect } from 'sinew';
+import { WebSocket } from 'ws';
 
 const PIXEL = 'iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg==';
 
@@ -43,5 +45,10 @@ export async function securedRealm(mesh) {
   await fetch(`${http(3)}/sub/alarms.**`, { headers: { authorization: `Bearer ${siren.token}` } });
   const call = (i) => fetch(`${http(i)}/req/labels.print`, { method: 'POST', headers: { authorization: `Bearer ${ops.token}` } });
   const startCalls = () => setInterval(() => [2, 3].forEach((i) => call(i).then((reply) => reply.text(), () => {})), 500).unref();
-  return { admin: mesh.page(1), http, api, sinew, startCalls, passwords: { ops: ops.secret, siren: siren.secret } };
+  const clients = [];
+  const client = (i) => {
+    clients.push(connect({ WebSocket, servers: `ws://${mesh.ip(i)}:4700`, token: ops.token, closeTimeout: 100 }));
+    return clients.at(-1);
+  };
+  return { admin: mesh.page(1), http, api, sinew, client, clients, startCalls, passwords: { ops: ops.secret, siren: siren.secret } };
 }

@@ -1,6 +1,8 @@
 // The console of a secured mesh of three, used by clicks and typing alone.
 
 import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { announce, presence, retained, serve } from 'sinew';
 
 import { openPage } from '../browser.js';
 import { judge } from './access.js';
@@ -11,6 +13,8 @@ const click = (page, name) => page.getByRole('link', { name, exact: true }).firs
 const press = (page, name) => page.getByRole('button', { name, exact: true }).click();
 const see = (page, text) => page.getByText(text).locator('visible=true').first().waitFor();
 const open = (page, name) => page.locator('#pages a', { hasText: name }).click();
+const fact = (page, name, value) => page.locator('.pane .facts div', { hasText: new RegExp(`^${name}${value}$`) }).waitFor();
+const picture = (page, name) => process.env.BROWSER_PICTURES && page.screenshot({ path: join(process.env.BROWSER_PICTURES, `${name}.png`) });
 
 export async function logIn(page, user, password) {
   await page.getByLabel('User').fill(user);
@@ -73,6 +77,73 @@ export async function call({ page }) {
   await page.getByLabel('Request').fill('hello');
   await press(page, 'Call');
   await see(page, 'HELLO');
+}
+
+export async function views({ page, realm }) {
+  // The siren was denied a subscription that matches this topic.
+  const clients = [realm.client(2), realm.client(3)];
+  const opened = clients.flatMap((client) => Array.from({ length: 6 }, () => retained(client, 'alarms.mode')));
+  await Promise.all([...opened, presence(clients[1], 'rooms.')].map((view) => view.ready()));
+  await realm.api('POST', '/pub/alarms.mode?retain', 'armed');
+
+  await open(page, 'Topics');
+  await page.locator('tr', { hasText: 'mode' }).getByRole('cell', { name: '12', exact: true }).waitFor();
+  await click(page, 'mode');
+  await fact(page, 'Listeners', 12);
+  await see(page, /ops on host-3 has a live view of alarms\.mode/);
+  assert.doesNotMatch(await page.textContent('.pane'), /Nobody listens|denied/);
+  await picture(page, 'views');
+
+  await page.locator('.pane p', { hasText: 'host-3' }).getByRole('link').click();
+  await page.getByRole('region', { name: 'Live views' }).getByRole('row', { name: 'rooms. presence' }).waitFor();
+  await picture(page, 'client');
+
+  await Promise.all(opened.map((view) => view.close()));
+  await page.goBack();
+  await see(page, 'Nobody listens to this topic.');
+}
+
+export async function announcements({ page, realm }) {
+  const [ann, crowd] = [realm.client(2), realm.client(3)];
+  const me = await announce(ann, 'rooms.sales.ann', { metadata: { typing: 'yes', status: '<b>away</b>' }, showLogin: true });
+  await Promise.all(Array.from({ length: 30 }, (_, n) => announce(crowd, `rooms.sales.guest${n + 10}`, { metadata: { typing: 'no' } })));
+
+  await open(page, 'Services');
+  const [services, announced] = ['Services', 'Announcements'].map((name) => page.getByRole('region', { name, exact: true }));
+  await announced.getByRole('row', { name: 'rooms.sales.ann ops status: <b>away</b>, typing: yes 1' }).waitFor();
+  await announced.getByText('rooms.sales.guest33').waitFor();
+  assert.deepEqual(await services.getByRole('link').allTextContents(), ['labels.print', 'text.upper']);
+  assert.equal(await page.locator('b').count(), 0);
+  await picture(page, 'announcements');
+
+  await click(page, 'rooms.sales.ann');
+  await me.update({ typing: 'no' });
+  await page.getByRole('region', { name: 'Announced instances' }).getByRole('row', { name: 'host-2 ops typing: no' }).waitFor();
+  assert.equal(await page.getByRole('button', { name: 'Call', exact: true }).count(), 0);
+  await picture(page, 'announcement');
+
+  await press(page, 'Next');
+  await announced.getByText('rooms.sales.guest39').waitFor();
+}
+
+export async function pool({ page, realm }) {
+  let finish;
+  const finished = new Promise((resolve) => (finish = resolve));
+  const [caller, ...workers] = [1, 2, 3].map(realm.client);
+  for (const worker of workers) await serve(worker, 'agents.answer', () => finished, { concurrency: 1 });
+
+  await page.goto(`${realm.http(1)}/#/services/agents.answer`);
+  await fact(page, 'Free slots', 2);
+  const calls = Array.from({ length: 7 }, () => caller.call('agents.answer', 0, { timeout: 60_000 }));
+  try {
+    await fact(page, 'Running calls', 2);
+    await fact(page, 'Waiting calls', 5);
+    await picture(page, 'pool');
+  } finally {
+    finish('done');
+    await Promise.all(calls);
+  }
+  await fact(page, 'Waiting calls', 0);
 }
 
 export async function deadLetters({ page, realm }) {
@@ -169,7 +240,7 @@ export async function withoutPermission({ browser, realm }) {
 
 export async function everyPage({ page, requests, console: said, realm }) {
   await page.setViewportSize({ width: 390, height: 844 });
-  for (const [at, name] of ['topics/alarms.smoke', 'services/labels.print', 'streams/orders', 'buckets/settings/currency', 'clients', 'access'].entries()) {
+  for (const [at, name] of ['topics/alarms.smoke', 'services/labels.print', 'services', 'services/rooms.sales.ann', 'streams/orders', 'buckets/settings/currency', 'clients', 'access'].entries()) {
     await page.emulateMedia({ colorScheme: at % 2 ? 'dark' : 'light' });
     await page.goto(`${realm.http(1)}/#/${name}`);
     await page.locator('#page tbody tr').first().waitFor();

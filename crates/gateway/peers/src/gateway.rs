@@ -7,6 +7,7 @@ use sinew_access::{Access, Login, Name, Refusal};
 use sinew_link::{Incoming, Listener};
 use sinew_observe::{Metrics, Pulse, TrustLoopback};
 use sinew_replica::serve::{Logins, Streams};
+use sinew_wire::view::ViewSource;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -161,6 +162,11 @@ impl Gateway {
     /// The connected clients, by session number.
     pub fn clients(&self) -> Vec<ClientInfo> {
         self.0.clients.list()
+    }
+
+    /// The live views of the connected clients, each with its client's session.
+    pub fn views(&self) -> Vec<(u64, Arc<ViewSource>)> {
+        self.0.clients.views()
     }
 
     /// The name that the client of a session gave itself.

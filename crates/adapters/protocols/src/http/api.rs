@@ -129,7 +129,7 @@ impl Api {
             Action::Store(action) => store::respond(action, session, asked).boxed().await,
             Action::ListTopics => topics::list(survey, &context.pubsub, permit, asked).boxed().await,
             Action::Peek => topics::peek(survey, &context.pubsub, permit, asked).boxed().await,
-            Action::ListServices => services::list(context, permit, asked).boxed().await,
+            Action::ListServices => services::list(context, survey, permit, asked).boxed().await,
             Action::GetService => services::show(context, survey, permit, asked.name).boxed().await,
             Action::ListClients => admin::clients(survey, asked).boxed().await,
             Action::Disconnect => admin::disconnect(survey, asked).boxed().await,

@@ -31,8 +31,10 @@ fn operation(route: &Route) -> Value {
     let others = route.parameters.split_whitespace().chain(headers.iter().copied());
     // These names have another meaning on other paths.
     let is_call = route.action == Request;
-    let component = |name: &str| {
-        if is_call && ["key", "stream"].contains(&name) { format!("call-{name}") } else { name.to_owned() }
+    let component = |name: &str| match name {
+        "key" | "stream" if is_call => format!("call-{name}"),
+        "kind" if route.action == Action::ListServices => "service-kind".to_owned(),
+        _ => name.to_owned(),
     };
     let action = format!("{:?}", route.action);
     let error = refer("responses", if is_call { "CallError" } else { "Error" });

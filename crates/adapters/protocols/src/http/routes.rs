@@ -114,7 +114,7 @@ pub(super) static ROUTES: &[Route] = {
         GET "/last/{topic}", Last, "", Payload, "Read a retained value";
         GET "/topics", ListTopics, "under q after limit", Topics, "List one level of the topics, or search them";
         GET "/peek", Peek, "topic preview", Values, "Read the last messages of topics without subscribing";
-        GET "/services", ListServices, "q after limit", Services, "List or search the services";
+        GET "/services", ListServices, "q kind after limit", Services, "List or search the services";
         GET "/services/{service}", GetService, "", Service, "Show the providers of a service";
 
         GET "/streams", Store(ListStreams), "after", Streams, "List streams, buckets and queues";

@@ -4,26 +4,97 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::Response;
+use futures::future::join_all;
+use hashbrown::HashSet;
 use serde_json::{Map, Value, json};
 use sinew_access::Permit;
 use sinew_wire::find::{FoundRow, check_question};
-use sinew_wire::{Features, LookupOutcome, ServiceInstance, ServiceSummaryRow};
+use sinew_wire::view::Presence;
+use sinew_wire::{Features, LookupOutcome, PeerId, ServiceInstance, ServiceSummaryRow};
 
 use super::asked::Asked;
 use super::error::{HttpError, ok};
 use crate::context::Context;
-use crate::survey::Survey;
-use crate::survey::question::{Calls, Question};
+use crate::survey::question::{Calls, Load, Question};
+use crate::survey::{Member, Survey};
 
-pub(super) async fn list(context: &Context, permit: &Permit, asked: Asked) -> Result<Response, HttpError> {
+/// The most instances of one name that a listing of announcements shows.
+const MAX_STATES: usize = 3;
+
+pub(super) async fn list(
+    context: &Context,
+    survey: &Survey,
+    permit: &Permit,
+    asked: Asked,
+) -> Result<Response, HttpError> {
     let (parameters, limit) = (&asked.parameters, asked.parameters.limit()?);
-    let Some(words) = parameters.text("q") else {
-        let (rows, has_more) = context.discovery.list(permit, parameters.text("after"), limit);
-        let row = |row: &ServiceSummaryRow| json!({ "name": row.name, "instances": row.instances, "nodes": row.nodes });
-        let next = rows.last().filter(|_| has_more).map(|row| &row.name);
-        return Ok(ok(&json!({ "services": rows.iter().map(row).collect::<Value>(), "next": next })));
+    let wants_announcements = parameters.get("kind", |kind| match kind {
+        "procedures" => Ok(false),
+        "announcements" => Ok(true),
+        _ => Err("write procedures or announcements"),
+    })?;
+
+    let served = match wants_announcements {
+        Some(_) => Some(Served::ask(survey).await),
+        None => None,
     };
-    parameters.refuse(&["after"], "a search has one page")?;
+    let is_wanted = |name: &str| served.as_ref().map(|served| served.lacks(context, name)) == wants_announcements;
+
+    let mut listing = match parameters.text("q") {
+        None => page(context, permit, parameters.text("after"), limit, is_wanted),
+        Some(words) => {
+            parameters.refuse(&["after"], "a search has one page")?;
+            search(context, permit, words, limit, is_wanted).await?
+        }
+    };
+
+    if wants_announcements == Some(true) {
+        let members = survey.members();
+        let rows = listing["services"].as_array_mut().into_iter().flatten();
+        join_all(rows.map(|row| add_states(context, permit, &members, row))).await;
+    }
+    Ok(ok(&listing))
+}
+
+/// The procedures on the nodes that have answered.
+struct Served {
+    nodes: HashSet<PeerId>,
+    names: HashSet<String>,
+}
+
+impl Served {
+    async fn ask(survey: &Survey) -> Self {
+        let answers = survey.ask::<Vec<String>>(survey.members(), &Question::Procedures).await.given;
+        let nodes = answers.iter().map(|(member, _)| member.id).collect();
+        Self { nodes, names: answers.into_iter().flat_map(|(_, names)| names).collect() }
+    }
+
+    /// Whether a name is known to be only announced. On a node that has not answered, it may be a procedure.
+    fn lacks(&self, context: &Context, name: &str) -> bool {
+        !self.names.contains(name) && context.discovery.nodes_of(name).iter().all(|node| self.nodes.contains(node))
+    }
+}
+
+fn page(
+    context: &Context,
+    permit: &Permit,
+    after: Option<&str>,
+    limit: usize,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Value {
+    let (rows, has_more) = context.discovery.list_where(permit, after, limit, is_wanted);
+    let row = |row: &ServiceSummaryRow| json!({ "name": row.name, "instances": row.instances, "nodes": row.nodes });
+    let next = rows.last().filter(|_| has_more).map(|row| &row.name);
+    json!({ "services": rows.iter().map(row).collect::<Value>(), "next": next })
+}
+
+async fn search(
+    context: &Context,
+    permit: &Permit,
+    words: &str,
+    limit: usize,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Value, HttpError> {
     check_question(words).map_err(|error| HttpError::bad_request(error.to_string()))?;
     let members = context.gateway.services().mesh.map(|mesh| mesh.members_with(Features::FIND)).unwrap_or_default();
     let found = context.discovery.search(permit, words, &members, Duration::ZERO).await?;
@@ -31,8 +102,24 @@ pub(super) async fn list(context: &Context, permit: &Permit, asked: Asked) -> Re
         let about = sinew_search::about(&row.metadata);
         json!({ "name": row.name, "instances": row.instances, "about": about, "fit": row.fit() })
     };
-    let rows: Value = found.rows.iter().take(limit).map(row).collect();
-    Ok(ok(&json!({ "services": rows, "next": null, "missing": found.missing })))
+    let rows: Value = found.rows.iter().filter(|row| is_wanted(&row.name)).take(limit).map(row).collect();
+    Ok(json!({ "services": rows, "next": null, "missing": found.missing }))
+}
+
+/// Adds the newest instances to a row of a listing.
+async fn add_states(context: &Context, permit: &Permit, members: &[Member], row: &mut Value) {
+    let state = |(node, one): (PeerId, Presence)| json!({ "node_name": name_of(members, node), "login": one.login, "metadata": object(&one.metadata) });
+
+    let present = context.discovery.present(permit, row["name"].as_str().unwrap_or_default(), MAX_STATES).await;
+    row["states"] = present.into_iter().map(state).collect();
+}
+
+fn name_of(members: &[Member], node: PeerId) -> Option<&str> {
+    members.iter().find(|member| member.id == node).map(|member| member.name.as_str())
+}
+
+fn object(metadata: &[(String, String)]) -> Map<String, Value> {
+    metadata.iter().map(|(key, value)| (key.clone(), json!(value))).collect()
 }
 
 pub(super) async fn show(
@@ -49,7 +136,14 @@ pub(super) async fn show(
         _ => return Err(HttpError(StatusCode::SERVICE_UNAVAILABLE, "the other nodes do not answer".to_owned())),
     };
     let members = survey.members();
-    let answers = survey.ask::<Calls>(members.clone(), &Question::Calls { service: name.clone() }).await;
+    let question = Question::Calls { service: name.clone() };
+    let (answers, (mut loads, without_load), present) = futures::join!(
+        survey.ask::<Calls>(members.clone(), &question),
+        survey.loads(),
+        context.discovery.present(permit, &name, usize::MAX),
+    );
+    let Load { running, free, waiting, .. } = loads.remove(&name).unwrap_or_default();
+
     let callable = context.discovery.all_providers(&name).await;
     let mut callable: Vec<_> = callable.iter().flat_map(|providers| &providers.instances).collect();
     let provider = |one: &ServiceInstance| {
@@ -62,13 +156,16 @@ pub(super) async fn show(
         let clients =
             answers.given.iter().filter(|(member, _)| member.id == one.node).flat_map(|(_, calls)| &calls.clients);
         let busiest = sent.iter().filter(|sent| sent.latency_us.is_some()).max_by_key(|sent| sent.calls);
+        let shown = present.iter().find(|(node, other)| (*node, other.provider, other.instance) == owner);
         json!({
             "node": node,
-            "node_name": members.iter().find(|member| member.id == one.node).map(|member| &member.name),
+            "node_name": name_of(&members, one.node),
             "instance": id.unwrap_or(one.instance).to_string(),
             "client": clients.filter(|(instance, _)| Some(*instance) == id).map(|(_, name)| name).next(),
+            "serves": id.is_some(),
+            "login": shown.and_then(|(_, shown)| shown.login.as_ref()),
             "region": one.region,
-            "metadata": one.metadata.iter().map(|(key, value)| (key.clone(), json!(value))).collect::<Map<_, _>>(),
+            "metadata": object(&one.metadata),
             "calls": sent.iter().map(|sent| sent.calls).fold(0, u64::saturating_add),
             "failed": sent.iter().map(|sent| sent.failed).fold(0, u64::saturating_add),
             "latency_us": busiest.map(|sent| sent.latency_us),
@@ -82,6 +179,7 @@ pub(super) async fn show(
         "about": about.unwrap_or_default(),
         "instances": context.discovery.instances(&name),
         "providers": providers,
+        "load": { "running": running, "free": free, "waiting": waiting, "missing": without_load },
         "missing": answers.missing,
         "complete": lookup.missing.is_empty() && !lookup.is_cut,
         "unlisted": lookup.missing.iter().map(ToString::to_string).collect::<Vec<_>>(),

@@ -1,5 +1,6 @@
 //! `GET /topics` and `GET /peek`: looking at topics without subscribing.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::response::Response;
@@ -38,6 +39,7 @@ pub(super) async fn list(
     }
     let missing = survey.topics.update().await;
     let pubsub = pubsub.clone();
+    let surveyed = Arc::clone(&survey.topics);
     let read = survey.topics.with_index(move |index| {
         let (is_visible, now) = (|topic: &str| permit.may(Verb::Subscribe, topic), Instant::now());
         let Page { rows, has_more, topics } = match text.as_str() {
@@ -50,7 +52,9 @@ pub(super) async fn list(
         let next = rows.last().filter(|_| has_more).map(|row| row.name.clone());
         let with_listeners = |row: Row| {
             let listeners = Topic::parse(&row.name).ok().filter(|_| row.is_topic).map(|topic| pubsub.listeners(&topic));
+            let views = row.is_topic.then(|| surveyed.views_of(&row.name));
             let mut row = json!(row);
+            row["views"] = views.into();
             row["listeners"] = listeners.into();
             row
         };
@@ -102,6 +106,7 @@ pub(super) async fn peek(
         json!({
             "topic": topic.as_str(),
             "listeners": pubsub.listeners(topic),
+            "views": survey.topics.views_of(topic.as_str()),
             "last": newest.map(|(_, last)| &last.message),
             "age_ms": newest.map(|(_, last)| last.age_ms),
             "node": newest.map(|(node, _)| &node.name),

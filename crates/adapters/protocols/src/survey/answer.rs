@@ -1,7 +1,7 @@
 //! Answers questions about this node.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use sinew_access::report::DeniedRow;
 use sinew_peers::{ClientInfo, Gateway, Line};
 use sinew_pubsub::Recording;
 use sinew_services::calls::{BreakerState, InstanceView, ProcedureLoad};
+use sinew_wire::view::ViewSource;
 
 use super::question::{Calls, Changes, Last, Load, Mark, Question, Rows, Sent};
 use crate::shown;
@@ -55,6 +56,9 @@ impl Answerer {
             Question::Denials { limit } => encode(rows(this.gateway.denials(), limit, denial)),
             Question::Calls { service } => encode(this.calls(&service)),
             Question::Load => encode(this.load()),
+            Question::Procedures => {
+                encode(this.gateway.services().calls.served().iter().map(|name| &**name).collect::<Vec<_>>())
+            }
         });
         answering.await.ok()?
     }
@@ -80,6 +84,13 @@ impl Answerer {
     }
 
     fn changes(&self, since: Option<Mark>) -> Changes {
+        let mut views = BTreeMap::new();
+        for (_, source) in self.gateway.views() {
+            if let ViewSource::Retained(pattern) = &*source {
+                *views.entry(pattern.clone()).or_default() += 1;
+            }
+        }
+
         self.recorded(|Running { recording, id, started, asked }| {
             let since = since.filter(|mark| mark.recording == *id);
             let since =
@@ -89,6 +100,7 @@ impl Answerer {
                 mark: Mark { recording: *id, micros: (*asked - *started).as_micros() as u64 },
                 topics: topics.map(|(topic, messages)| (topic.as_str().to_owned(), messages)).collect(),
                 is_full: recording.is_full(),
+                views: views.into_iter().collect(),
             }
         })
     }
@@ -106,14 +118,28 @@ impl Answerer {
 
     fn clients(&self, text: &str, limit: usize) -> Rows {
         let (mut clients, text) = (self.gateway.clients(), text.to_lowercase());
+        let all_views = self.gateway.views();
+        let mut views: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (session, source) in &all_views {
+            views.entry(*session).or_default().insert(match &**source {
+                ViewSource::Presence { prefix, .. } => ("presence", prefix.as_str()),
+                ViewSource::Retained(pattern) => ("retained", pattern.as_str()),
+            });
+        }
+        let views_of = |session| views.get(&session).into_iter().flatten().take(ClientInfo::MAX_PATTERNS);
+
         clients.retain(|client| {
             let patterns = client.patterns.iter().map(|(pattern, _)| pattern.as_str());
+            let patterns = patterns.chain(views_of(client.session).map(|(_, pattern)| *pattern));
             let names =
                 [&client.name, client.access_name.as_deref().unwrap_or_default(), &client.remote, client.protocol];
             names.into_iter().chain(patterns).any(|field| field.to_lowercase().contains(&text))
         });
         clients.sort_by_key(|client| Reverse((client.missed, client.queued)));
-        rows(clients, limit, client)
+        rows(clients, limit, |one| {
+            let views = views_of(one.session).map(|(kind, pattern)| json!({ "kind": kind, "pattern": pattern }));
+            client(one, views.collect())
+        })
     }
 
     fn load(&self) -> BTreeMap<String, Load> {
@@ -144,11 +170,11 @@ impl Answerer {
     }
 }
 
-fn rows<T>(all: Vec<T>, limit: usize, row: fn(T) -> Value) -> Rows {
+fn rows<T>(all: Vec<T>, limit: usize, row: impl Fn(T) -> Value) -> Rows {
     Rows { total: all.len(), rows: all.into_iter().take(limit).map(row).collect() }
 }
 
-fn client(mut client: ClientInfo) -> Value {
+fn client(mut client: ClientInfo, views: Vec<Value>) -> Value {
     client.patterns.sort_unstable();
     let patterns = client.patterns.iter();
     let patterns = patterns.map(|(pattern, queue)| json!({ "pattern": pattern.as_str(), "queue": queue.as_deref() }));
@@ -162,6 +188,7 @@ fn client(mut client: ClientInfo) -> Value {
         "connected_seconds": client.since.elapsed().as_secs(),
         "subscriptions": client.subscriptions,
         "patterns": patterns.collect::<Value>(),
+        "views": views,
         "queued": client.queued,
         "missed": client.missed,
     })

@@ -85,7 +85,7 @@ impl Index {
     }
 
     /// Returns how many topics found no room.
-    pub(super) fn merge(&mut self, id: PeerId, Changes { mark, topics, is_full }: Changes, now: Instant) -> u64 {
+    pub(super) fn merge(&mut self, id: PeerId, Changes { mark, topics, is_full, .. }: Changes, now: Instant) -> u64 {
         if self.topics.len() >= MAX_TOPICS {
             self.topics.retain(|_, counts| counts.iter().any(|count| now.saturating_duration_since(count.at) < QUIET));
         }
@@ -204,7 +204,11 @@ mod tests {
         let mark = Mark { recording: 1, micros: second * 1_000_000 };
         let topics = topics.iter().map(|(topic, n)| ((*topic).to_owned(), *n)).collect();
         let now = start + Duration::from_secs(second);
-        index.merge(PeerId::from_public_key([node; 32]), Changes { mark, topics, is_full: false }, now);
+        index.merge(
+            PeerId::from_public_key([node; 32]),
+            Changes { mark, topics, is_full: false, views: Vec::new() },
+            now,
+        );
     }
 
     #[test]

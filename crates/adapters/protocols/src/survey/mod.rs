@@ -80,6 +80,12 @@ impl Survey {
     }
 
     async fn load(&self) -> Value {
+        let (sums, missing) = self.loads().await;
+        json!({ "procedures": sums, "missing": missing })
+    }
+
+    /// The load of each procedure, summed over the realm, and the names of the nodes that the sums lack.
+    pub(crate) async fn loads(&self) -> (BTreeMap<String, Load>, Vec<String>) {
         let answers = self.ask::<BTreeMap<String, Load>>(self.members(), &Question::Load).await;
 
         let mut sums: BTreeMap<String, Load> = BTreeMap::new();
@@ -90,7 +96,7 @@ impl Survey {
             sum.waiting = sum.waiting.saturating_add(part.waiting);
             sum.no_provider = sum.no_provider.saturating_add(part.no_provider);
         }
-        json!({ "procedures": sums, "missing": answers.missing })
+        (sums, answers.missing)
     }
 
     /// This node first.

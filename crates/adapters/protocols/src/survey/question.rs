@@ -20,6 +20,8 @@ pub(crate) enum Question {
     Calls { service: String },
     /// Answered by the [`Load`] of each procedure, by name. Since 0.1.6.
     Load,
+    /// Answered by the names of the procedures that have a provider on the node. Since 0.1.7.
+    Procedures,
 }
 
 /// A moment in a node's recording.
@@ -37,6 +39,9 @@ pub(crate) struct Changes {
     /// The topics with new messages, each with the number of all its messages on this node.
     pub(crate) topics: Vec<(String, u64)>,
     pub(crate) is_full: bool,
+    /// The patterns of the node's views of retained values, each with the number of its views. Since 0.1.7.
+    #[serde(default)]
+    pub(crate) views: Vec<(String, u64)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

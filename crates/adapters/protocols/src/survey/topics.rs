@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, Shared, join_all};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_pubsub::PubSub;
-use sinew_topic::Topic;
+use sinew_topic::{Pattern, Topic};
 use sinew_wire::PeerId;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::answer::RECORD_FOR;
 use super::index::{Index, MAX_TOPICS};
 use super::links::{Links, Member};
-use super::question::Question;
+use super::question::{Changes, Question};
 
 /// A node is asked at most this often, however many clients read the index.
 const FRESH: Duration = Duration::from_millis(900);
@@ -33,6 +33,8 @@ pub(crate) struct Topics {
     /// Locked only on blocking threads.
     index: Mutex<Option<Index>>,
     updates: Mutex<HashMap<PeerId, Update>>,
+    /// The patterns of each node's views of retained values, with their numbers, as of its last answer.
+    views: Mutex<HashMap<PeerId, Vec<(Pattern, u64)>>>,
     unlisted: AtomicU64,
 }
 
@@ -48,7 +50,14 @@ struct Update {
 
 impl Topics {
     pub(super) fn new(links: Arc<Links>, pubsub: PubSub) -> Self {
-        Self { links, pubsub, index: Mutex::default(), updates: Mutex::default(), unlisted: AtomicU64::new(0) }
+        Self {
+            links,
+            pubsub,
+            index: Mutex::default(),
+            updates: Mutex::default(),
+            views: Mutex::default(),
+            unlisted: AtomicU64::new(0),
+        }
     }
 
     /// Asks the nodes for their changes. Returns the names of those that the index lacks.
@@ -57,7 +66,17 @@ impl Topics {
             let (done, was_answered) = self.update_of(id);
             async move { (!timeout(READER_WAIT, done).await.map_or(was_answered, |done| done.is_some())).then_some(name) }
         };
-        join_all(self.links.members().into_iter().map(update)).await.into_iter().flatten().collect()
+
+        let members = self.links.members();
+        self.views.lock().retain(|node, _| members.iter().any(|member| member.id == *node));
+        join_all(members.into_iter().map(update)).await.into_iter().flatten().collect()
+    }
+
+    /// How many views of retained values follow this topic on all nodes, as of the last [`Self::update`].
+    pub(crate) fn views_of(&self, topic: &str) -> u64 {
+        let views = self.views.lock();
+        let matching = views.values().flatten().filter(|(pattern, _)| pattern.matches(topic));
+        matching.fold(0, |sum, (_, views)| sum.saturating_add(*views))
     }
 
     fn update_of(self: &Arc<Self>, node: PeerId) -> (Shared<BoxFuture<'static, Option<()>>>, bool) {
@@ -67,7 +86,12 @@ impl Topics {
             let this = Arc::clone(self);
             let task = tokio::spawn(async move {
                 let since = this.with_index(move |index| index.mark(node)).await?;
-                let changes = this.links.ask(node, &Question::Topics { since }, PATIENCE).await?;
+                let mut changes: Changes = this.links.ask(node, &Question::Topics { since }, PATIENCE).await?;
+
+                let parse = |(pattern, views): (String, u64)| Some((Pattern::parse(&pattern).ok()?, views));
+                let views = std::mem::take(&mut changes.views).into_iter().filter_map(parse).collect();
+                this.views.lock().insert(node, views);
+
                 let left_out = this.with_index(move |index| index.merge(node, changes, Instant::now())).await?;
                 this.unlisted.fetch_add(left_out, Relaxed);
                 Some(())

@@ -124,7 +124,11 @@ impl Requests {
             }
             Control::WatchNodes => self.watch_nodes(),
             Control::OpenView { view, source } => {
-                self.views.open(&self.context, &self.outgoing, &self.permit, view, &source);
+                let source = Arc::new(source);
+                if let Some(client) = self.context.clients.get(self.owner.instance, self.owner.session) {
+                    client.add_view(&source);
+                }
+                self.views.open(&self.context, &self.outgoing, &self.permit, view, source);
             }
             Control::CloseView { view } => self.views.close(view),
             _ => return false,

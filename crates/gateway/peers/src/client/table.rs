@@ -2,7 +2,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
@@ -11,6 +11,7 @@ use sinew_access::Permit;
 use sinew_connection::clock;
 use sinew_pubsub::{Lagging, Subscription};
 use sinew_topic::Pattern;
+use sinew_wire::view::ViewSource;
 use sinew_wire::{PeerId, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
@@ -72,6 +73,8 @@ pub(crate) struct Client {
     pub(crate) since: Instant,
     /// By the client's subscription number. The session that removes one from this map ends it, while holding the lock.
     pub(crate) subscriptions: Mutex<HashMap<u32, Arc<Subscription>>>,
+    /// What its live views show. The task of a view holds its source until the view ends.
+    pub(crate) views: Mutex<Vec<Weak<ViewSource>>>,
     pub(crate) admission: Admission,
     pub(crate) listing: Listing,
     /// Cancelled by [`Client::dismiss`].
@@ -118,6 +121,7 @@ impl Client {
             endpoint,
             since,
             subscriptions,
+            views: Mutex::default(),
             admission,
             listing,
             dismissed,
@@ -133,6 +137,12 @@ impl Client {
 
     pub(crate) fn dismissal(&self) -> Option<Dismissal> {
         self.dismissal.get().copied()
+    }
+
+    pub(crate) fn add_view(&self, source: &Arc<ViewSource>) {
+        let mut views = self.views.lock();
+        views.retain(|view| view.strong_count() > 0);
+        views.push(Arc::downgrade(source));
     }
 
     pub(crate) fn permit(&self) -> &Permit {
@@ -333,6 +343,22 @@ impl ClientTable {
         let stripe = self.stripe(of.instance).lock();
         let sessions = stripe.range((of.instance, 0)..=(of.instance, u64::MAX)).map(|(_, client)| client);
         sessions.filter(|client| client.peer == of.peer && client.session != of.session).cloned().collect()
+    }
+
+    /// Faster than [`Self::find`], if the client's instance number is known.
+    pub(crate) fn get(&self, instance: u64, session: u64) -> Option<Arc<Client>> {
+        self.stripe(instance).lock().get(&(instance, session)).cloned()
+    }
+
+    /// The live views of all clients, each with its client's session.
+    pub(crate) fn views(&self) -> Vec<(u64, Arc<ViewSource>)> {
+        let mut all = Vec::new();
+        for stripe in &self.stripes {
+            for client in stripe.lock().values() {
+                all.extend(client.views.lock().iter().filter_map(|view| Some((client.session, view.upgrade()?))));
+            }
+        }
+        all
     }
 
     pub(crate) fn find(&self, session: u64) -> Option<Arc<Client>> {

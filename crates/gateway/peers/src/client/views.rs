@@ -59,22 +59,28 @@ impl Views {
         outgoing: &Arc<Outgoing>,
         permit: &Permit,
         number: u32,
-        source: &ViewSource,
+        source: Arc<ViewSource>,
     ) {
         self.running.retain(|_, view| !view.task.is_finished());
-        let permissions = matches!(source, ViewSource::Retained(_)).then(|| permit.permissions());
+        let permissions = matches!(*source, ViewSource::Retained(_)).then(|| permit.permissions());
         let opened = if self.running.contains_key(&number) {
             Err(Refusal::Protocol("a view number that is in use".to_owned()))
         } else if self.running.len() >= MAX_VIEWS {
             Err(Refusal::Limit { limit: Limit::Watches, allowed: MAX_VIEWS as u64 })
         } else {
-            View::open(context, permit, source)
+            View::open(context, permit, &source)
         };
 
         match opened {
             Ok(view) => {
                 let reads_versions = self.reads_versions;
-                let sender = Sender { number, reads_versions, outgoing: Arc::clone(outgoing), frames: Arc::default() };
+                let sender = Sender {
+                    number,
+                    _source: source,
+                    reads_versions,
+                    outgoing: Arc::clone(outgoing),
+                    frames: Arc::default(),
+                };
                 let permit_changed = Arc::<Notify>::default();
                 let task = AbortOnDropHandle::new(tokio::spawn(send_view(view, sender, Arc::clone(&permit_changed))));
                 self.running.insert(number, Running { task, permissions, permit_changed });
@@ -160,6 +166,8 @@ async fn send_view(mut view: View, sender: Sender, permit_changed: Arc<Notify>) 
 /// Sends the events of one view. They take turns with the client's subscriptions, and do not delay its control frames.
 struct Sender {
     number: u32,
+    /// Keeps the view in the listing of its client.
+    _source: Arc<ViewSource>,
     reads_versions: bool,
     outgoing: Arc<Outgoing>,
     frames: Arc<Frames>,

@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -209,6 +209,11 @@ impl Calls {
     /// The load of each procedure that has providers, waiting calls or unserved calls on this node.
     pub fn load(&self) -> BTreeMap<Arc<str>, ProcedureLoad> {
         load::by_procedure(self.router())
+    }
+
+    /// The procedures that have a provider on this node.
+    pub fn served(&self) -> BTreeSet<Arc<str>> {
+        load::served(self.router())
     }
 
     /// The heartbeat of the timer task, for health checks.

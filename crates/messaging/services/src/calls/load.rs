@@ -1,7 +1,7 @@
 //! The load of each procedure, for autoscalers. Each call counts on one node, so the numbers of all nodes add up.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sinew_observe::Readings;
@@ -25,6 +25,11 @@ pub struct ProcedureLoad {
     pub waiting: u64,
     /// Calls of this node's clients that have failed because there was no provider.
     pub no_provider: u64,
+}
+
+/// The procedures that have a provider on this node.
+pub(crate) fn served(router: &Router) -> BTreeSet<Arc<str>> {
+    router.instances.read().by_id.values().map(|instance| Arc::clone(&instance.name)).collect()
 }
 
 pub(crate) fn by_procedure(router: &Router) -> BTreeMap<Arc<str>, ProcedureLoad> {

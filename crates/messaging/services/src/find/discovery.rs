@@ -10,7 +10,7 @@ use sinew_membership::knowledge::Knowledge;
 use sinew_observe::{Metrics, Pulse};
 use sinew_overlay::{Ask, Overlay};
 use sinew_wire::find::FoundRows;
-use sinew_wire::view::check_login;
+use sinew_wire::view::{Presence, check_login};
 use sinew_wire::{
     Limit, LookupOutcome, LookupReport, MeshControl, PeerId, Procedure, ProviderHealth, Refusal, ServiceSummaryRow,
 };
@@ -408,12 +408,23 @@ impl Discovery {
     /// Lists up to `max` services (at most 10,000) whose names sort after `after`, and says whether more follow.
     /// Leaves out those that the client may not call.
     pub fn list(&self, permit: &Permit, after: Option<&str>, max: usize) -> (Vec<ServiceSummaryRow>, bool) {
+        self.list_where(permit, after, max, |_| true)
+    }
+
+    /// Like [`Discovery::list`], with only the names for which `is_wanted` holds.
+    pub fn list_where(
+        &self,
+        permit: &Permit,
+        after: Option<&str>,
+        max: usize,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> (Vec<ServiceSummaryRow>, bool) {
         let (max, mut after, mut rows) = (max.min(MAX_ROWS), after.map(str::to_owned), Vec::new());
         // Page by page, so that a long stretch of hidden names does not hold the lock.
         loop {
             let (page, more) = self.shared().state.lock().directory.list(after.as_deref(), max + 1);
             after = page.last().map(|row| row.name.clone());
-            rows.extend(page.into_iter().filter(|row| permit.may(Verb::Call, &row.name)));
+            rows.extend(page.into_iter().filter(|row| permit.may(Verb::Call, &row.name) && is_wanted(&row.name)));
             if rows.len() > max {
                 rows.truncate(max);
                 return (rows, true);
@@ -422,6 +433,20 @@ impl Discovery {
                 return (rows, false);
             }
         }
+    }
+
+    /// The other nodes on which the directory lists this service.
+    pub fn nodes_of(&self, name: &str) -> Vec<PeerId> {
+        self.shared().state.lock().directory.nodes_of(name).collect()
+    }
+
+    /// Up to `max` instances of a name as a view of presence shows them, the newest first, each with its node. Leaves
+    /// out the nodes that do not answer within 2 s, and everything if the client may not call the name. Cancel safe.
+    pub async fn present(&self, permit: &Permit, name: &str, max: usize) -> Vec<(PeerId, Presence)> {
+        if !permit.may(Verb::Call, name) {
+            return Vec::new();
+        }
+        self.shared().present(name, max).await
     }
 
     /// Ranks the services that the client may call by the words they share with `question`. Cancel safe.

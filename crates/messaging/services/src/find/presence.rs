@@ -15,7 +15,7 @@ use sinew_connection::{clock, sleep_until};
 use sinew_core::Progress;
 use sinew_membership::knowledge::Knowledge;
 use sinew_wire::PeerId;
-use sinew_wire::view::{Presence, ViewEvent};
+use sinew_wire::view::ViewEvent;
 use tokio::sync::watch;
 
 use crate::find::fetch::RETRY_PAUSE;
@@ -392,14 +392,10 @@ fn show(name: &str, listed: &Listed<'_>, old: Option<Shown>, now: Instant, event
     // The version counts too, because the client may have ignored the previous one as outdated.
     let digest = digest((provider, instance, metadata, login, version.number));
     if old.is_none_or(|old| old.digest != digest || old.has_left) {
-        let mut presence = Presence::new(name.to_owned(), provider, instance);
-        presence.metadata = metadata.to_vec();
-        presence.login = login.map(str::to_owned);
-
         events.extend(
             (version.number > 0).then_some(ViewEvent::Version { lease: version.lease, version: version.number }),
         );
-        events.push(ViewEvent::Instance(presence));
+        events.push(ViewEvent::Instance(listed.presence(name)));
     }
     Shown::new(listed, digest, old, now)
 }

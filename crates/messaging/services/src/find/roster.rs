@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use sinew_connection::clock;
 use sinew_wire::PeerId;
+use sinew_wire::view::Presence;
 
 use crate::find::listing::{Listing, Version};
 use crate::find::state::DiscoveryState;
@@ -17,6 +18,9 @@ const MAX_INSTANCES: usize = 2_048;
 
 /// A node that has not answered for this long makes a view incomplete.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
+
+/// How often a single reading checks whether the nodes have answered.
+const ANSWER_POLL: Duration = Duration::from_millis(20);
 
 /// The instances of one service at one moment.
 pub(crate) struct Roster {
@@ -100,6 +104,18 @@ impl DiscoveryState {
         roster
     }
 
+    /// See [`Discovery::present`](crate::find::Discovery::present).
+    pub(crate) async fn present(self: &Arc<Self>, name: &str, max: usize) -> Vec<(PeerId, Presence)> {
+        let since = clock::now();
+        let mut roster = self.roster(name, since);
+        while !roster.silent.is_empty() && !roster.is_overdue && clock::since(since) < ANSWER_TIME {
+            tokio::time::sleep(ANSWER_POLL).await;
+            roster = self.roster(name, since);
+        }
+
+        self.current(&roster).iter().take(max).map(|one| (one.node, one.presence(name))).collect()
+    }
+
     /// The instances of a roster, the newest first, without those that a client's later connection has replaced.
     pub(crate) fn current<'a>(&self, roster: &'a Roster) -> Vec<Listed<'a>> {
         let mut all = roster.newest_first();
@@ -107,6 +123,15 @@ impl DiscoveryState {
         let state = self.state.lock();
         all.retain(|one| state.successions.replacing((one.provider, one.instance), one.version.number).is_none());
         all
+    }
+}
+
+impl Listed<'_> {
+    pub(crate) fn presence(&self, name: &str) -> Presence {
+        let mut presence = Presence::new(name.to_owned(), self.provider, self.instance);
+        presence.metadata = self.metadata.to_vec();
+        presence.login = self.login.map(str::to_owned);
+        presence
     }
 }
 

@@ -11,7 +11,7 @@ const isBrowser = (client) => client.protocol === 'http' && client.name === 'Moz
 const nameOf = (client) => (isBrowser(client) ? 'A browser' : client.name || `Client ${client.session}`);
 
 /** Those that are behind come first, and the idle connections of browsers, such as this one, last. */
-const rank = (client) => (client.missed > 0 ? 0 : client.subscriptions > 0 ? 1 : isBrowser(client) ? 3 : 2);
+const rank = (client) => (client.missed > 0 ? 0 : client.subscriptions > 0 || client.views?.length ? 1 : isBrowser(client) ? 3 : 2);
 const inOrder = (a, b) => rank(a) - rank(b) || b.missed - a.missed || nameOf(a).localeCompare(nameOf(b)) || a.session - b.session;
 
 /** A browser keeps several connections open. Those without a subscription share the row of the oldest. @param {any[]} clients in order */
@@ -35,7 +35,7 @@ export function clients(host, signal) {
       ['Login', (row) => row.access_name ?? '–', 'wide'],
       ['Node', (row) => row.node_name],
       ['Protocol', (row) => row.protocol, 'extra'],
-      ['Subscriptions', (row) => h('code', {}, row.patterns.slice(0, 5).map((one) => one.pattern).join(' ')), 'fill'],
+      ['Subscriptions', (row) => h('code', {}, [...row.patterns, ...(row.views ?? [])].slice(0, 5).map((one) => one.pattern).join(' ')), 'fill'],
       ['Connected', (row) => duration(row.connected_seconds), 'num extra'],
       ['Queued', (row) => count(row.queued), 'num extra'],
       ['Missed', (row) => count(row.missed), 'num extra'],
@@ -61,13 +61,22 @@ export function clients(host, signal) {
       ],
       (row) => `${row.pattern} ${row.queue}`,
     );
+    const views = table(
+      'Live views',
+      [
+        ['Live view', (row) => h('code', {}, row.pattern || '(all names)'), 'wrap'],
+        ['Shows', (row) => (row.kind === 'retained' ? 'retained values' : 'presence')],
+      ],
+      (row) => `${row.kind} ${row.pattern}`,
+    );
     const disconnect = () => send('DELETE', path('clients', node, session)).then(refresh).then(() => 'Disconnected. It may connect again, unless you revoke its login.');
     const action = button('Disconnect', () => confirm('Disconnect this client?') && report(done, disconnect), 'danger');
-    const box = detail('Client', address('clients'), figures, patterns.element, bar(action), done);
+    const box = detail('Client', address('clients'), figures, patterns.element, views.element, bar(action), done);
     redraw = () => {
       const client = rows?.find((row) => keyOf(row) === `${node} ${session}`);
       action.hidden = !client;
       patterns.show(client?.patterns ?? []);
+      views.show(client?.views ?? []);
       if (!client) return fill(figures, rows && 'It is gone, or not in this list.');
       fill(box.querySelector('h2'), nameOf(client));
       const { access_name: Login, node_name: Node, remote: Address } = client;

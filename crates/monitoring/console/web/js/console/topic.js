@@ -17,38 +17,44 @@ export function topic(pane, name, signal) {
   const [payload, chart] = [viewer(), plot(signal)];
   const remove = () => send('POST', path('pub', name), { query: { clear: true } }).then(() => refresh(0));
   const clear = button('Clear the retained value', () => confirm(`Clear the retained value of ${name}?`) && report(cleared, remove), 'danger');
-  let [due, seen] = [0, ''];
+  let [due, seen, viewing] = [0, '', 0];
   clear.hidden = true;
   const load = poll(signal, 500, outcome, async () => {
     if (performance.now() < due) return outcome.textContent;
     const { values, missing } = await get('/peek', { topic: name, preview: MAX_BYTES }, signal);
-    const [{ last, retained, age_ms: age, node, listeners: heard }] = values;
+    const [{ last, retained, age_ms: age, node, listeners: subscribed, views }] = values;
+    const heard = subscribed + views;
+    viewing = views;
     const message = last ?? retained;
     due = performance.now() + (1000 * ((last?.size ?? 0) + (retained?.size ?? 0))) / BYTES_PER_SECOND;
     const ago = last && (age < 1000 ? 'just now' : `${duration(age / 1000)} ago`);
-    fill(figures, facts({ Listeners: count(heard), 'Last message': ago, 'Published on': node, Retained: retained ? 'yes' : 'no' }));
+    fill(figures, facts({ Listeners: count(heard), 'Live views among them': views > 0 && count(views), 'Last message': ago, 'Published on': node, Retained: retained ? 'yes' : 'no' }));
     payload.show(message && bytesOf(message), message?.headers);
     clear.hidden = !retained;
     if (last && seen !== (seen = `${last.publisher} ${last.seq} ${last.payload}`)) chart.add(Date.now() - age, last.payload);
-    if (!me.admin) fill(listeners, heard === 0 && h('p', { class: 'why' }, 'No subscription matches this topic.'));
+    if (!me.admin) fill(listeners, heard === 0 && h('p', { class: 'why' }, 'No subscription or live view matches this topic.'));
     const cut = message?.size > MAX_BYTES ? 'Only the start of the payload is shown.' : '';
     return (message ? cut : 'Waiting for its next message.') + lacking(missing);
   });
   const refresh = (at = 0) => ((due = at), load());
   if (me.admin) poll(signal, 3000, status(), async () => fill(listeners, await explain(name, signal)));
   pane.append(detail(name, address('topics'), figures, listeners, payload.element, chart.element, outcome));
-  if (may('publish', name)) pane.append(card(h('h2', {}, 'Publish'), publishForm(name, refresh, clear), cleared));
+  if (may('publish', name)) pane.append(card(h('h2', {}, 'Publish'), publishForm(name, refresh, clear, () => viewing), cleared));
 }
 
-/** @param {string | null} name `null` asks for the topic @param {() => any} published @param {Node} [beside] */
-export function publishForm(name, published, beside) {
+/**
+ * @param {string | null} name `null` asks for the topic @param {() => any} published @param {Node} [beside]
+ * @param {() => number} [views] counts the topic's live views, which get only retained values
+ */
+export function publishForm(name, published, beside, views = () => 0) {
   const [message, retain] = [editor('Payload'), h('input', { type: 'checkbox' })];
   const other = name === null && h('input', { required: '', spellcheck: 'false' });
   const submit = async () => {
     const response = await send('POST', path('pub', name ?? other.value.trim()), message.request({ retain: retain.checked }));
     const { matched, dropped } = await response.json();
     published();
-    return `Published to ${counted(matched, 'listener')}${dropped ? `, and dropped for ${dropped}` : ''}.`;
+    const unseen = !retain.checked && views() > 0 ? ' Live views show only retained values.' : '';
+    return `Published to ${counted(matched + (retain.checked ? views() : 0), 'listener')}${dropped ? `, and dropped for ${dropped}` : ''}.${unseen}`;
   };
   const fields = [other && field('Topic', other), ...message.fields];
   return form('Publish', submit, fields, h('label', { class: 'check grow' }, retain, 'Retain'), beside);
@@ -71,12 +77,13 @@ async function explain(name, signal) {
     get('/peek', { topic: name, preview: 0 }, signal),
     get('/clients', query, signal),
   ]);
-  const all = clients.flatMap((client) => client.patterns.map(({ pattern }) => ({ client, pattern })));
-  const line = ({ client, pattern }, end) => {
+  const followed = (client) => [...client.patterns, ...(client.views ?? []).filter(({ kind }) => kind === 'retained')];
+  const all = clients.flatMap((client) => followed(client).map(({ pattern, kind }) => ({ client, pattern, kind })));
+  const line = ({ client, pattern, kind }, end) => {
     const who = link(client.access_name ?? (client.name || client.remote), address('clients', client.node, client.session));
-    return h('p', {}, who, ` on ${client.node_name} subscribes to `, h('code', {}, pattern), end);
+    return h('p', {}, who, ` on ${client.node_name} ${kind ? 'has a live view of' : 'subscribes to'} `, h('code', {}, pattern), end);
   };
-  if (values[0].listeners > 0) return h('div', {}, ...all.filter((one) => matches(one.pattern, name)).slice(0, 5).map((one) => line(one, '')));
+  if (values[0].listeners + values[0].views > 0) return h('div', {}, ...all.filter((one) => matches(one.pattern, name)).slice(0, 5).map((one) => line(one, '')));
   const { denials } = await get('/denials', { limit: 200 }, signal);
   const denied = denials.filter((row) => row.enforced && row.action === 'subscribe' && matches(row.subject, name));
   const reasons = [

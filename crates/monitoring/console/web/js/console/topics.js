@@ -67,7 +67,7 @@ export function topics(host, signal) {
       ['Last value', valueCell, 'fill'],
       ['Per second', (row) => !row.isPager && rate(row.rate), 'num wide'],
       ['Messages', (row) => !row.isPager && count(row.messages), 'num extra'],
-      ['Listeners', (row) => row.is_topic && (row.listeners ? count(row.listeners) : badge('none', 'warning')), 'num'],
+      ['Listeners', (row) => row.is_topic && (row.listeners + row.views ? count(row.listeners + row.views) : badge('none', 'warning')), 'num'],
     ],
     (row) => row.name,
   );
