@@ -111,10 +111,11 @@ impl AddressBook {
     }
 
     pub(crate) fn failed(&mut self, peer: &PeerId, at: Multiaddr, problem: String) {
-        // libp2p also dials the loopback addresses of a peer on another host, which explains nothing.
+        // libp2p also dials the loopback addresses of a peer on another host, and the hostless end of a detour. Their
+        // failures explain nothing.
         if let Some(Entry { failures, listed, .. }) = self.entries.peek_mut(peer)
             && (!address::is_loopback(&at) || listed.contains(&at))
-            && (!address::is_web(&at) || address::check(&at).is_ok())
+            && address::check(&at).is_ok()
         {
             failures.retain(|(one, _)| *one != at);
             failures.insert(0, (at, problem));

@@ -64,7 +64,7 @@ fn unanswered(name: &str, row: &Value, own: &Value) -> Line {
     match row["path"].as_str().unwrap_or("none") {
         "relayed" | "none, overlay relayed" => {
             let relay = relay_name(row).map_or_else(|| "a relay".to_owned(), |relay| format!("a relay ({relay})"));
-            Line { mend: Some(way_to_direct_path(row, own)), ..through(&relay) }
+            Line { mend: Some(ip_versions_differ(row, own).unwrap_or_else(|| why_no_hole(own))), ..through(&relay) }
         }
         // For a member that is not behind a NAT, this path points to a firewall or a wrong advertised address.
         "overlay direct" | "none, overlay direct" if is_behind_nat(row) => through("the mesh port"),
@@ -74,22 +74,25 @@ fn unanswered(name: &str, row: &Value, own: &Value) -> Line {
         path => Line::failed(
             "peer",
             format!("{name} (path: {path}) answers on none of its advertised addresses"),
-            "if it is running, open its client port (4400, UDP or TCP) to this host, or set mesh.advertise on it",
+            ip_versions_differ(row, own).as_deref().unwrap_or(
+                "if it is running, open its client port (4400, UDP or TCP) to this host, or set mesh.advertise on it",
+            ),
         ),
     }
 }
 
-/// Why a member is relayed, and what would give it a direct path.
-fn way_to_direct_path(row: &Value, own: &Value) -> String {
-    if let (Some(ours), Some(theirs)) = (only_ip_version(&own["addresses"]), only_ip_version(&row["mesh"]))
-        && ours != theirs
-    {
-        return format!(
-            "this node has only {ours} addresses, and that node has only {theirs} addresses. For a direct path, give \
-             one of the two hosts an address of the other kind, and let its node listen there"
-        );
-    }
+/// The advice if the two nodes have no version of IP in common. No open port helps then.
+fn ip_versions_differ(row: &Value, own: &Value) -> Option<String> {
+    let ours = only_ip_version(&own["addresses"])?;
+    let theirs = only_ip_version(&row["mesh"]).filter(|theirs| *theirs != ours)?;
 
+    Some(format!(
+        "this node has only {ours} addresses, and that node has only {theirs} addresses. For a direct path, give one of \
+         the two hosts an address of the other kind, and let its node listen there"
+    ))
+}
+
+fn why_no_hole(own: &Value) -> String {
     let why = if own["symmetric_nat"] == true {
         "this node's NAT takes a new port for each destination, so no hole can be punched"
     } else {
@@ -145,6 +148,9 @@ mod tests {
         let apart = line(&["/ip6/2001:db8::1/tcp/4500", "/ip4/203.0.113.1/tcp/4500/p2p/x/p2p-circuit"]);
         assert!(apart.detail.starts_with("hall is reached through a relay (hub)"));
         assert!(apart.mend.unwrap().starts_with("this node has only IPv4 addresses, and that node has only IPv6"));
+
+        let lost = unanswered("hall", &json!({ "path": "none", "mesh": ["/ip6/2001:db8::1/tcp/4500"] }), &own);
+        assert!(lost.mend.unwrap().starts_with("this node has only IPv4"));
 
         let both = line(&["/ip6/2001:db8::1/tcp/4500", "/ip4/10.0.0.2/tcp/4500"]);
         assert!(both.mend.unwrap().contains("forward the mesh port"));
