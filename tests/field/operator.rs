@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use crate::kernel::clock::now;
 use crate::kernel::host_name;
 use crate::network::HostId;
+use crate::plan::Plan;
 use crate::truth::truth;
 
 pub(crate) const REALM: &str = "field";
@@ -32,11 +33,15 @@ pub(crate) struct Operator {
 }
 
 impl Operator {
-    pub(crate) fn new(hosts: usize) -> Result<Self> {
+    pub(crate) fn new(plan: &Plan) -> Result<Self> {
         let key = RecoveryCode::from_seed(rand::random()).realm_key(REALM, 1, rand::random())?;
 
-        let mut list: List = format!("version = 0\nrealm = '{REALM}'\n").parse()?;
-        for host in 0..hosts {
+        let visitor = visitor_identity().peer_id();
+        let visitor = format!("clients.visitor = {{ key = '{visitor}', serve = ['lobby.>'], call = ['lobby.>'] }}");
+        let visitor = if has_visitors(plan) { visitor.as_str() } else { "" };
+
+        let mut list: List = format!("version = 0\nrealm = '{REALM}'\n{visitor}\n").parse()?;
+        for host in 0..plan.hosts.len() {
             let invite = secret_of(host).public();
             list = list.add_invite(&host_name(host).parse()?, invite, &InviteScope::Nodes, None)?;
             list = list.mark_device_invite(invite)?;
@@ -90,6 +95,20 @@ impl Operator {
         newest.offer(&signed.head().to_string(), &signed.list().to_string())?;
         Ok(signed)
     }
+}
+
+/// Whether clients from outside the programs move between the realm's servers.
+pub(crate) fn has_visitors(plan: &Plan) -> bool {
+    // If the list has a login, a node without a data directory warns until a member has confirmed that list.
+    let would_warn = plan.is_secured && plan.hosts.iter().any(|host| !host.has_data_dir);
+
+    let servers = plan.hosts.iter().filter(|host| host.is_daemon).count();
+    servers >= 2 && !plan.has_light_traffic && !(would_warn && plan.has_good_links())
+}
+
+/// The login that all visitors share.
+pub(crate) fn visitor_identity() -> Identity {
+    Identity::from_seed([2; 32])
 }
 
 fn secret_of(host: HostId) -> SecretKey {

@@ -53,7 +53,7 @@ impl Realm {
             note(format_args!("{} is {host:?}", host_name(id)));
         }
 
-        let operator = plan.is_secured.then(|| Arc::new(Operator::new(plan.hosts.len()).expect("the list is valid")));
+        let operator = plan.is_secured.then(|| Arc::new(Operator::new(&plan).expect("the list is valid")));
         truth::begin(plan.clone());
         Self { world, processes: vec![None; plan.hosts.len()], plan, operator }
     }

@@ -1,5 +1,8 @@
 //! Presence. Each program has one user at a time, whose state changes, and a view of all users.
 
+mod roaming;
+mod visitors;
+
 use std::time::Duration;
 
 use anyhow::Result;
@@ -39,6 +42,11 @@ impl Program {
     }
 
     pub(super) async fn follow_presence(self) -> Result<()> {
+        tokio::try_join!(self.follow_room(), self.follow_lobby(), self.host_visitor())?;
+        Ok(())
+    }
+
+    async fn follow_room(&self) -> Result<()> {
         let mut view = self.client.presence("room.").await?;
         self.record_presence(&view);
 

@@ -22,3 +22,6 @@ pub(crate) fn check_executions(truth: &Truth) {
         }
     }
 }
+
+#[path = "presence.rs"]
+pub(crate) mod presence;

@@ -33,3 +33,6 @@ fn twenty_four_nodes_with_light_traffic_keep_the_rules_for_ten_minutes() {
         realm.finish();
     });
 }
+
+#[path = "visitors.rs"]
+mod visitors;
