@@ -133,6 +133,7 @@ impl Components {
             realm,
             budget,
             viewers: Viewers::default(),
+            is_retiring: false.into(),
         });
         crate::metrics::register(&handles, readings, config.mesh.pool_max as u64);
         let protocol_server = protocols.server.clone();

@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use sinew_core::Budget;
@@ -43,4 +44,6 @@ pub(crate) struct Handles {
     pub(crate) realm: Realm,
     pub(crate) budget: Arc<Budget>,
     pub(crate) viewers: Viewers,
+    /// Whether an operator has said that the node will not return once it has stopped.
+    pub(crate) is_retiring: AtomicBool,
 }

@@ -27,7 +27,7 @@ pub(crate) fn views(handles: &Arc<Handles>, mut routes: Vec<Route>) -> Views {
     routes.extend([crate::find::route(handles), crate::uplinks::route(&handles.leaves)]);
 
     let mesh = handles.realm.others.as_ref().map(|others| others.mesh.clone());
-    routes.extend(crate::leaving::routes(&handles.log, mesh.clone()));
+    routes.extend(crate::leaving::routes(handles));
     routes.push(crate::forget::route(mesh));
     let view = |show: fn(&Handles) -> Value| {
         let handles = Arc::clone(handles);

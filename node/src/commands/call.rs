@@ -59,7 +59,7 @@ pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::R
 }
 
 /// Tells an outage from a procedure that nobody has ever provided.
-async fn name_missing_nodes(client: &Client, name: &str, output: Output) {
+pub(super) async fn name_missing_nodes(client: &Client, name: &str, output: Output) {
     let Ok(report) = client.lookup_report(name, LOOKUP_TIMEOUT).await else { return };
     let own = client.connection().map(|connection| connection.node);
     let nodes: Vec<_> =

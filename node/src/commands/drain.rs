@@ -33,6 +33,9 @@ pub(crate) async fn run(drain: Drain, common: Common, output: Output) -> anyhow:
 
     match admin::post(&admin, "/api/v1/drain", common.timeout()).await? {
         (202, _) => {}
+        (501, _) if drain.retire => {
+            bail!("the node is embedded, and keeps running: stop its program cleanly to finish the retirement")
+        }
         (status, answer) => bail!("{}: status {status}: {answer}", admin.address),
     }
     let bar = output.shows_progress().then(ProgressBar::new_spinner);

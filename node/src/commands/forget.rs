@@ -16,7 +16,7 @@ use crate::output::Output;
 const LEAST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) async fn run(forget: Forget, common: Common, output: Output) -> anyhow::Result<Code> {
-    let admin = Admin::find_named(forget.admin, &common).await?;
+    let admin = Admin::find(forget.admin, &common).await?;
     let mut unconfirmed = Vec::new();
 
     for node in &forget.nodes {
@@ -28,7 +28,11 @@ pub(crate) async fn run(forget: Forget, common: Common, output: Output) -> anyho
             (status, answer) => bail!("{}: status {status}: {answer}", admin.address),
         };
 
-        output.result(&answer, format_args!("forgotten: {}", names(&answer["forgotten"]).join(", ")))?;
+        // A program without a data directory leaves a node of its name behind at each crash.
+        let mut forgotten = names(&answer["forgotten"]);
+        forgotten.dedup();
+
+        output.result(&answer, format_args!("forgotten: {}", forgotten.join(", ")))?;
         unconfirmed.extend(names(&answer["unconfirmed"]));
     }
 

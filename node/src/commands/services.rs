@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use sinew_client::{Client, ListError, LookupError, Reconnect, Service, ServiceInstance, ServiceSummaryRow};
 
 use super::admin::{self, Admin};
+use super::call::name_missing_nodes;
 use super::connect::{close_on_error, connect, ensure_responsive, lease_refused, within};
 use super::signals::Signals;
 use super::table::Listing;
@@ -100,6 +101,7 @@ async fn get(client: &Client, name: &str, common: &Common, output: Output) -> an
         Ok(instances) => instances,
         Err(error @ (LookupError::NotFound | LookupError::NoPeers)) => {
             output.error(format_args!("{name}: {error}"));
+            name_missing_nodes(client, name, output).await;
             return Ok(Code::NobodyThere);
         }
         Err(error) => return Err(error.into()),

@@ -1,7 +1,9 @@
 //! Changes of the list while a node with a saved key is stopped.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use sinew_tests::{Launch, Node};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::plant::Plant;
 
@@ -50,7 +52,9 @@ async fn a_node_that_is_forgotten_or_has_retired_is_expected_again_only_after_it
     plant.operator.expect(&forget, 2, "is running").await?;
 
     let launch = stop(&mut plant).await?;
-    plant.operator.expect(&forget, 0, "forgotten: n1").await?;
+    for _ in 0..2 {
+        plant.operator.expect(&forget, 0, "forgotten: n1").await?;
+    }
     plant.operator.expect("sinew revoke guest --yes", 0, "1 of 1").await?;
 
     start(&mut plant, launch).await?;
@@ -61,4 +65,23 @@ async fn a_node_that_is_forgotten_or_has_retired_is_expected_again_only_after_it
     plant.operator.ok(&format!("sinew drain --retire {}", admin(&plant.nodes[1])?)).await?;
     plant.nodes[0].sees("that it is alone", <[_]>::is_empty).await?;
     plant.operator.expect("sinew revoke guest --yes", 0, "1 of 1").await.map(drop)
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_node_whose_retirement_has_not_stopped_it_is_still_expected() -> Result<()> {
+    let mut plant = Plant::start(2).await?;
+    plant.operator.ok("sinew grant guest --secret --publish door").await?;
+
+    // Only the first step of `sinew drain --retire`, as when the command is interrupted or the node is embedded.
+    let mut admin = TcpStream::connect(plant.nodes[1].admin_address()?).await?;
+    admin.write_all(b"POST /api/v1/drain/retire HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await?;
+    let mut answer = String::new();
+    admin.read_to_string(&mut answer).await?;
+    ensure!(answer.starts_with("HTTP/1.1 200") && answer.to_lowercase().contains("done"), "{answer}");
+
+    plant.operator.expect("sinew grant other --secret --publish door", 0, "2 of 2").await?;
+    plant.nodes.pop().context("a node")?.kill().await?;
+    plant.nodes[0].sees("the failure", |peers| peers.iter().all(|peer| peer.state == "down")).await?;
+    plant.operator.expect("sinew revoke guest --yes", 3, "not yet on n1").await.map(drop)
 }

@@ -143,6 +143,7 @@ impl Node {
         let left = |step| budget.left(step, clock::now());
         let longest_left = || limits.longest.saturating_sub(clock::since(begun));
 
+        crate::leaving::announce_retirement(&self.handles);
         let closing = self.handles.realm.begin_closing();
         self.serving.fail("draining");
         self.tasks.end();

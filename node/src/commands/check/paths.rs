@@ -27,5 +27,7 @@ pub(super) fn relayed(members: &Value, node: &Value) -> Option<Finding> {
 
 pub(super) fn lost(samples: &Samples<'_>) -> Option<Finding> {
     let (_, count) = samples.rows("sinew_membership_now", "count").find(|(name, n)| *name == "lost" && *n > 0.0)?;
-    Some(Finding::new("lost", State::Ok, format!("{count} nodes were lost over 15 min ago and are still tried")))
+    let detail =
+        format!("{count} nodes were lost over 15 min ago and are still tried; forgotten nodes count here at once");
+    Some(Finding::new("lost", State::Ok, detail))
 }

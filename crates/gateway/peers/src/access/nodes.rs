@@ -128,20 +128,15 @@ impl NodeGate {
         });
     }
 
-    /// The nodes that a change which takes rights away has to reach, by their own names and those of their lines.
+    /// The nodes that a change of the list may be expected to reach, by their own names and those of their lines. The
+    /// forgotten ones are included, because an operator repeats `sinew forget` for a member that has missed it.
     pub(crate) fn expected(&self) -> Vec<(PeerId, String)> {
         let known = self.known.lock();
-        let mut nodes: Vec<_> = known
-            .values()
-            .filter(|(node, _)| is_expected(node))
-            .map(|(node, _)| (node.key, node.name.clone()))
-            .collect();
+        let mut nodes: Vec<_> = known.values().map(|(node, _)| (node.key, node.name.clone())).collect();
 
         let access = self.access.load();
         for (_, entry) in access.signed().iter().flat_map(|signed| signed.list().entries()) {
-            if let Entry::Node(name, key) = entry
-                && known.get(key).is_none_or(|(node, _)| is_expected(node))
-            {
+            if let Entry::Node(name, key) = entry {
                 nodes.push((*key, name.to_string()));
             }
         }
