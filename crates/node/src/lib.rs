@@ -59,6 +59,7 @@ mod leaving;
 mod lifetime;
 mod link_sockets;
 mod live;
+mod locations;
 mod meeting;
 mod memory;
 mod metrics;

@@ -13,7 +13,7 @@ use sinew_overlay::BootstrapStatus;
 use sinew_peers::{NodeInfo, PeerInfo, Standing};
 use sinew_pubsub::PubSub;
 use sinew_replica::serve::{Settle, Streams};
-use sinew_replica::{Log, LogConfig, Network, Outage, Peer, PeerPath, Tag};
+use sinew_replica::{Log, LogConfig, Network, NodeLocation, Outage, Peer, PeerPath, Tag};
 use sinew_wire::{Features, PeerId};
 use tokio_util::sync::DropGuard;
 
@@ -253,6 +253,14 @@ impl Network for LogNetwork {
             is_relayed: peer.overlay == Some(false),
         };
         self.others.mesh.peers().into_iter().map(path).collect()
+    }
+
+    fn locations(&self) -> Vec<NodeLocation> {
+        crate::locations::of(&self.others, self.node)
+    }
+
+    fn is_meeting_realm(&self) -> bool {
+        self.others.mesh.is_meeting_realm()
     }
 
     fn is_joining(&self) -> bool {

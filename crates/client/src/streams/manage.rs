@@ -1,5 +1,6 @@
 //! Creates and lists streams.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_connection::clock;
@@ -86,6 +87,13 @@ impl Client {
             (Response::Replicas(nodes), _) => Ok(nodes),
             _ => Err(StreamError::Protocol),
         }
+    }
+
+    /// Waits until this client has found no store and has had one created. Returns the names of its replicas' nodes.
+    #[doc(hidden)]
+    pub async fn new_store(&self) -> Vec<String> {
+        let nodes = Arc::clone(&self.shared().state.lock().streams.new_store);
+        nodes.wait().await.clone()
     }
 
     /// The streams, buckets and queues that this client may use, sorted by name.

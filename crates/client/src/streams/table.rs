@@ -8,7 +8,7 @@ use sinew_connection::clock;
 use sinew_link::Signs;
 use sinew_wire::Features;
 use sinew_wire::stream::{ConsumerRef, Rejection, Request, Response};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, SetOnce, oneshot};
 
 use super::pages::PageSender;
 use super::writes::{WRITE_ID, Writes};
@@ -53,6 +53,10 @@ pub(crate) struct StreamTable {
     pub(super) lost_links: u64,
     /// The log has answered before.
     log_exists: bool,
+    /// A node has said that the realm has no store.
+    has_missed_log: bool,
+    /// The nodes of the store, if this client has then asked for one.
+    pub(super) new_store: Arc<SetOnce<Vec<String>>>,
     /// A read that waits for no message. It may have been answered since.
     pub(super) prompt_read: Option<u64>,
     /// A request has found the store unavailable.
@@ -134,7 +138,12 @@ impl StreamTable {
             Response::NotExecuted(Rejection::NoLog) if self.log_exists => {
                 response = Response::unavailable("the node knows no replica");
             }
+            Response::NotExecuted(Rejection::NoLog) => self.has_missed_log = true,
             Response::NotExecuted(_) => {}
+            Response::Replicas(ref nodes) if self.has_missed_log && !self.log_exists => {
+                _ = self.new_store.set(nodes.clone());
+                self.log_exists = true;
+            }
             _ => self.log_exists = true,
         }
         match response {

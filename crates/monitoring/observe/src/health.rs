@@ -2,6 +2,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -23,6 +24,18 @@ pub struct Health(Arc<Inner>);
 struct Inner {
     rows: Mutex<Vec<Row>>,
     facts: Mutex<BTreeMap<&'static str, Value>>,
+    first_readiness: FirstReadiness,
+}
+
+/// Whether a report has called the node ready yet. Unlike [`Health`], a probe may ask it.
+#[derive(Debug, Clone, Default)]
+pub struct FirstReadiness(Arc<AtomicBool>);
+
+impl FirstReadiness {
+    /// True from the first such report on.
+    pub fn is_past(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// Which question a check answers. Each includes the ones before it.
@@ -173,18 +186,26 @@ impl Health {
         self.0.facts.lock().insert(name, value.into());
     }
 
+    /// For a check that holds a starting node back, but must not turn its clients away later.
+    pub fn first_readiness(&self) -> FirstReadiness {
+        self.0.first_readiness.clone()
+    }
+
     /// Evaluates the checks that `scope` includes.
     pub fn report(&self, scope: Scope) -> Report {
         let rows = self.0.rows.lock();
         let asked = rows.iter().filter(|row| row.scope <= scope);
         let checks: Vec<CheckState> = asked.map(Row::evaluate).collect();
+        let ok = checks.iter().all(|state| state.ok);
+        self.0.first_readiness.0.fetch_or(ok && scope >= Scope::Ready, Ordering::Relaxed);
         drop(rows);
+
         let failing = |state: &CheckState| {
             let reason = state.reason.clone()?;
             Some(Failing { check: state.check.clone(), reason, for_seconds: state.for_seconds })
         };
         Report {
-            ok: checks.iter().all(|state| state.ok),
+            ok,
             failing: checks.iter().filter_map(failing).collect(),
             passing: checks.iter().filter(|state| state.ok).map(|state| state.check.clone()).collect(),
             checks,

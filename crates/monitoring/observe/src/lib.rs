@@ -22,7 +22,7 @@ mod viewers;
 
 pub use admin::{Admin, AdminConfig, Query, Route, RouteError, View, Views, console_file};
 pub use events::{Events, Recorded, RoutingEvent, wall_clock_ms};
-pub use health::{Check, CheckState, Failing, Health, Heartbeat, Report, Scope, StatusChange};
+pub use health::{Check, CheckState, Failing, FirstReadiness, Health, Heartbeat, Report, Scope, StatusChange};
 pub use loopback::{CLIENT_ADDRESS_HEADER, FORWARDING_HEADERS, TrustLoopback};
 pub use metrics::{
     CacheCounters, Fill, Handles, Histogram, Metrics, Queues, Reading, Readings, Registry, encode, register_node_info,

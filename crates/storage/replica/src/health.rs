@@ -6,6 +6,7 @@ use sinew_store::Space;
 use crate::consensus::lag::CAUGHT_UP;
 use crate::error::LogError;
 use crate::hold::Hold;
+use crate::majority_site::MajoritySite;
 use crate::notice::{Counts, DiskFault};
 use crate::shared::Shared;
 use crate::status::{ReplicaStatus, Status};
@@ -104,7 +105,7 @@ impl StoreHealth {
     }
 
     /// The field `store` of the health reports.
-    pub(crate) fn fact(&self) -> Value {
+    pub(crate) fn fact(&self, majority_site: Option<&MajoritySite>) -> Value {
         json!({
             "has_leader": self.has_leader,
             "writable": self.is_writable(),
@@ -122,6 +123,7 @@ impl StoreHealth {
             "full_streams": self.counts.full,
             "time_unconfirmed": self.counts.jump,
             "second_log_on": self.losers,
+            "majority_site": majority_site,
             "free_bytes": self.free_bytes,
             "retired": self.is_retired,
         })

@@ -1,6 +1,7 @@
 //! What the log needs from the mesh.
 
 use std::fmt::Debug;
+use std::net::IpAddr;
 use std::time::Instant;
 
 use futures::future::BoxFuture;
@@ -24,6 +25,8 @@ pub trait Network: Debug + Send + Sync + 'static {
     fn set_tag(&self, tag: Tag, value: Option<String>);
     /// Whether this node is configured to join other nodes, and has found none yet.
     fn is_joining(&self) -> bool;
+    /// Whether another node has answered, and this node is still meeting its realm.
+    fn is_meeting_realm(&self) -> bool;
     /// Whether this node has met a node at one of its addresses to join, or has no such addresses.
     fn has_reached_realm(&self) -> bool;
     /// The bootstrap addresses and hosts of the invite at which no node answers.
@@ -36,6 +39,8 @@ pub trait Network: Debug + Send + Sync + 'static {
     fn misses_earlier_hosts(&self) -> bool;
     /// The paths to the members that are up.
     fn paths(&self) -> Vec<PeerPath>;
+    /// Where this node and the members that are up are.
+    fn locations(&self) -> Vec<NodeLocation>;
 }
 
 /// The log's tags in a membership record.
@@ -60,6 +65,26 @@ pub struct PeerPath {
     pub since: Instant,
     /// Whether the path leads through a third node.
     pub is_relayed: bool,
+}
+
+/// Where a node is.
+#[derive(Debug, Clone, Copy)]
+pub struct NodeLocation {
+    /// The node.
+    pub node: PeerId,
+    /// Whether all members can dial it.
+    pub is_public: bool,
+    /// The outer address of the NAT that it is behind.
+    pub router: Option<IpAddr>,
+    /// Whether it is this node, or this node is connected to it within a local network. The pods of one cluster may
+    /// each have another router.
+    pub is_nearby: bool,
+}
+
+impl NodeLocation {
+    pub(crate) fn shares_site(&self, other: &Self) -> bool {
+        (self.is_nearby && other.is_nearby) || (self.router.is_some() && self.router == other.router)
+    }
 }
 
 /// Another node.

@@ -24,7 +24,7 @@ use crate::consensus::message::Envelope;
 use crate::consensus::overview::Overview;
 use crate::error::{LogError, Result};
 use crate::host;
-use crate::network::{LogId, Network, Peer, PeerPath, Purpose, Tag};
+use crate::network::{LogId, Network, NodeLocation, Peer, PeerPath, Purpose, Tag};
 use crate::notice::{Claim, Notice, Standing};
 use crate::outage::Outage;
 use crate::proposals::Proposals;
@@ -380,6 +380,10 @@ impl Shared {
 
     pub(crate) fn paths(&self) -> Vec<PeerPath> {
         self.network.iter().flat_map(|network| network.paths()).collect()
+    }
+
+    pub(crate) fn locations(&self) -> Vec<NodeLocation> {
+        self.network.iter().flat_map(|network| network.locations()).collect()
     }
 
     pub(crate) fn tags(&self) -> Tags {

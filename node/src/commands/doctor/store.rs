@@ -2,12 +2,30 @@
 
 use serde_json::Value;
 
-use super::report::Line;
+use super::report::{Line, Verdict};
 use crate::commands::store_health::warnings;
 use crate::human;
 
-/// `None` in a realm without a store.
-pub(super) fn line(readiness: &Value) -> Option<Line> {
+/// Empty in a realm without a store.
+pub(super) fn line(readiness: &Value) -> impl Iterator<Item = Line> {
+    state(readiness).into_iter().chain(uplink(&readiness["store"]["majority_site"]))
+}
+
+fn uplink(site: &Value) -> Option<Line> {
+    let nodes: Vec<_> = site["nodes"].as_array()?.iter().filter_map(Value::as_str).collect();
+    let detail = format!(
+        "a majority of the replicas ({} of {}: {}) depends on the uplink of the site behind {}",
+        nodes.len(),
+        site["replicas"],
+        nodes.join(", "),
+        site["router"].as_str()?,
+    );
+    let mend =
+        "if other sites need the store while that uplink is down, move replicas with `sinew store replace OLD NEW`";
+    Some(Line { verdict: Verdict::Warning, ..Line::failed("store", detail, mend) })
+}
+
+fn state(readiness: &Value) -> Option<Line> {
     if let Some(cause) =
         readiness["stored_topics"]["unknown"].as_str().filter(|_| readiness["store"]["problem"].is_null())
     {

@@ -21,7 +21,12 @@ pub(crate) async fn with_client(
 ) -> anyhow::Result<Code> {
     let client = connect(common, name, Reconnect::default()).await?;
     tokio::spawn(report_events(client.events(), Output::new(common)));
-    let result = close_on_error(std::slice::from_ref(&client), work(&client)).await;
+    let working = close_on_error(std::slice::from_ref(&client), work(&client));
+    let result = tokio::select! {
+        biased;
+        never = report_new_store(&client, Output::new(common)) => never,
+        result = working => result,
+    };
     if client.stale_reads() > 0 {
         report_stale_once(Output::new(common));
     }
@@ -30,6 +35,13 @@ pub(crate) async fn with_client(
     // What was reported as stored is stored, however the connection ends.
     let _closed = client.close().await;
     Ok(Code::Ok)
+}
+
+/// A bucket or a queue creates the store in passing, and the user may not expect it on another machine.
+async fn report_new_store<Never>(client: &Client, output: Output) -> Never {
+    let nodes = client.new_store().await.join(", ");
+    output.say(format_args!("the realm's store is new, and is on {nodes}; see `sinew store`"));
+    std::future::pending().await
 }
 
 /// For a command that reads a copy which it has itself kept from following its origin.

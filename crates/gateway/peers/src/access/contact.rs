@@ -210,6 +210,9 @@ async fn contact(state: &Arc<State>, target: Target) -> (Target, Outcome) {
             let url = address.to_string();
             let at = if url.starts_with("wss://") { url } else { link.remote().to_owned() };
 
+            // On a slow link the rest takes seconds, in which this node must not pass for one that is alone.
+            let _running = (node != state.node).then(|| Arc::clone(&state.control.introducing.lock().running));
+
             match open(state, link).await {
                 Ok(_) if node == state.node => Outcome::Ourselves,
                 Ok(client) => Outcome::Answered { node, address, joined: join(state, client, &at).await },

@@ -29,7 +29,7 @@ pub struct InviteHosts {
     pub includes_own: bool,
 }
 
-/// The introductions on the overlay, which take seconds on a slow link.
+/// The introductions on the overlay and at client listeners, which take seconds on a slow link.
 #[derive(Debug, Default)]
 pub(crate) struct Introducing {
     /// Each running introduction to a node holds a clone.

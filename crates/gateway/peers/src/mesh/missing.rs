@@ -33,6 +33,12 @@ impl Mesh {
         self.context.knowledge().is_cut_off()
     }
 
+    /// Whether another node has answered, and this node has not met its realm yet. Unlike [`Self::is_joining`], a search
+    /// that has found nobody so far does not count.
+    pub fn is_meeting_realm(&self) -> bool {
+        self.is_joining() && self.is_answered()
+    }
+
     /// What this node knows of its realm. Release a borrowed value at once, because it blocks the membership.
     pub(crate) fn watch_knowledge(&self) -> watch::Receiver<Knowledge> {
         self.context.discovery.knowledge().subscribe()

@@ -12,6 +12,7 @@ use crate::health::{StoreHealth, own_disk};
 use crate::hold::Reason;
 use crate::host;
 use crate::machine::Application;
+use crate::majority_site::MajoritySite;
 use crate::network::Tag;
 use crate::notice::{Counts, Notice};
 use crate::outage::{Departures, Outage};
@@ -21,7 +22,7 @@ use crate::shared::Shared;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The least time between two rounds, however fast the members change.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Counting the full streams visits all streams.
+/// Counting the full streams visits all streams, and finding the sites of the replicas visits all members.
 const STREAMS_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a guest's log must be unbeaten among its inviters to become the realm's. Their tags arrive long before.
 const PROBATION: Duration = Duration::from_secs(5);
@@ -39,6 +40,8 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
     let mut was_reported = false;
     let mut departures = Departures::default();
     let mut hold = None;
+    let mut majority_site = None;
+    let mut has_news = true;
     loop {
         review_standing(&shared, &mut probation_end);
         shared.renew_claim();
@@ -47,6 +50,7 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
         if clock::since(counted_at) >= STREAMS_INTERVAL {
             counted_at = clock::now();
             full_streams = application.full_streams().try_into().unwrap_or(u16::MAX);
+            has_news = true;
         }
         // A replica that is gone by the end of this round, as one that has found no files, needs another round.
         let had_replica = shared.has_replica();
@@ -59,16 +63,19 @@ pub(crate) async fn run(shared: Arc<Shared>, application: Arc<dyn Application>, 
         update_outage(&shared, state.as_ref(), &mut departures);
         was_reported |= state.is_some();
         if was_reported {
-            health.state_fact("store", state.map(|state| state.fact()));
+            if has_news {
+                majority_site = MajoritySite::of(&shared);
+            }
+            health.state_fact("store", state.map(|state| state.fact(majority_site.as_ref())));
         }
 
         sleep(PAUSE).await;
-        tokio::select! {
-            Some(Ok(())) = OptionFuture::from(members.as_mut().map(|members| members.changed())) => {}
-            _ = view.changed() => {}
-            _ = seen.changed() => {}
-            () = sleep(INTERVAL), if had_replica || shared.has_replica() => {}
-        }
+        has_news = tokio::select! {
+            Some(Ok(())) = OptionFuture::from(members.as_mut().map(|members| members.changed())) => true,
+            _ = view.changed() => true,
+            _ = seen.changed() => true,
+            () = sleep(INTERVAL), if had_replica || shared.has_replica() => false,
+        };
     }
 }
 

@@ -1,12 +1,14 @@
 //! Finds the nodes that could take a replica, and chooses among them.
 
 use std::cmp::Reverse;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use sinew_connection::clock;
 
 use super::calls::{Call, Info, PARALLEL, call_on};
+use super::sites::{Rank, Sites};
 use crate::network::{Peer, Purpose};
 use crate::shared::{Offer, Shared};
 
@@ -19,6 +21,9 @@ const PROBES: usize = 3;
 pub(super) struct Candidate {
     pub(super) peer: Peer,
     info: Info,
+    rank: Rank,
+    /// See [`Sites::router`].
+    router: Option<IpAddr>,
     /// Whether it is suitable, apart from its path.
     pub(super) is_willing: bool,
     /// Whether it may get a replica that nobody has asked for.
@@ -37,6 +42,8 @@ impl Candidate {
 pub(super) struct Candidates {
     /// The nodes that have a replica.
     used: Vec<Info>,
+    /// Their routers, each as often as it has replicas behind it.
+    used_routers: Vec<IpAddr>,
     pub(super) free: Vec<Candidate>,
     /// Whether a member is up, but has not answered.
     has_silent: bool,
@@ -47,7 +54,7 @@ impl Candidates {
     pub(super) async fn find(shared: &Shared) -> Self {
         let members = shared.members();
         let own = Info::of(shared);
-        let mut found = Self { used: vec![own.clone()], free: Vec::new(), has_silent: false };
+        let mut found = Self { used: vec![own.clone()], used_routers: Vec::new(), free: Vec::new(), has_silent: false };
         let mut peers = shared.peers();
         peers.retain(|peer| peer.up);
         if peers.iter().all(|peer| members.includes(peer.node)) {
@@ -57,6 +64,9 @@ impl Candidates {
         let probes = futures::stream::iter(peers).map(|peer| probe(shared, peer));
         let answers: Vec<_> = probes.buffer_unordered(PARALLEL).collect().await;
         found.has_silent = answers.iter().any(Option::is_none);
+
+        let sites = Sites::of(shared, &own, answers.iter().flatten().map(|(peer, info, _)| (peer.node, info)));
+        found.used_routers = members.placements.iter().filter_map(|it| sites.router(it.node)).collect();
 
         let paths = shared.paths();
         let votes = |peer: &Peer| members.newest_on(peer.node).is_some_and(|id| members.votes(id));
@@ -69,13 +79,16 @@ impl Candidates {
             {
                 // Where the log is in a passing directory already, more such copies are better than one.
                 let lasts = !info.ephemeral || own.ephemeral;
+                let rank = sites.rank(peer.node);
                 // A node whose disk hangs cannot even give up the replica that was replaced.
-                let is_willing = info.offer == Offer::Auto && !info.has_replica && lasts;
+                let is_willing = info.offer == Offer::Auto && !info.has_replica && lasts && rank != Rank::Lone;
                 let is_near = round_trip <= longest_path(&info, slowest_voter);
                 let is_suitable = is_willing && is_near && !path.is_relayed;
                 found.free.push(Candidate {
+                    router: sites.router(peer.node),
                     peer,
                     info,
+                    rank,
                     is_willing,
                     is_suitable,
                     has_stayed: has_stayed(shared, path.since),
@@ -90,19 +103,23 @@ impl Candidates {
         self.has_silent || self.free.iter().any(|it| it.is_willing && it.is_newcomer())
     }
 
-    /// Prefers volunteers, then the regions and hosts with the fewest replicas, then nodes that have stayed, then free
-    /// space. Among equals the first name wins, so that numbered nodes can be scaled down from the end.
+    /// Prefers volunteers, then the regions, sites and hosts with the fewest replicas, then public nodes, then nodes that
+    /// have stayed, then free space. Among equals the first name wins, so that numbered nodes can be scaled down from the
+    /// end.
     pub(super) fn choose(self, count: usize) -> Vec<Peer> {
-        let Self { mut used, mut free, .. } = self;
+        let Self { mut used, mut used_routers, mut free, .. } = self;
         let next = || {
-            free.sort_by_cached_key(|Candidate { peer, info, has_stayed, .. }| {
+            free.sort_by_cached_key(|Candidate { peer, info, rank, router, has_stayed, .. }| {
                 let other_regions = used.iter().filter(|other| other.region != info.region).count();
                 let other_hosts = used.iter().filter(|other| other.host != info.host).count();
                 let gibibytes = info.free_bytes.map(|bytes| bytes >> 30);
-                (info.fitness(), other_regions, other_hosts, *has_stayed, gibibytes, Reverse(peer.name.clone()))
+                let at_its_site = used_routers.iter().filter(|other| Some(**other) == *router).count();
+                let spread = (other_regions, *rank != Rank::Lone, Reverse(at_its_site), other_hosts);
+                (info.fitness(), spread, *rank, *has_stayed, gibibytes, Reverse(peer.name.clone()))
             });
-            let Candidate { peer, info, .. } = free.pop()?;
+            let Candidate { peer, info, router, .. } = free.pop()?;
             used.push(info);
+            used_routers.extend(router);
             Some(peer)
         };
         std::iter::from_fn(next).take(count).collect()
@@ -151,8 +168,16 @@ fn a_slow_or_silent_newcomer_is_not_given_up() {
     let may_have = |is_willing, has_silent| {
         let peer = Peer { node: sinew_wire::PeerId::from_public_key([0; 32]), name: "new".into(), up: true };
         let info = Info { newcomer: Some(true), ..Info::default() };
-        let slow = Candidate { peer, info, is_willing, is_suitable: false, has_stayed: false };
-        Candidates { used: Vec::new(), free: vec![slow], has_silent }.may_have_newcomer()
+        let slow = Candidate {
+            peer,
+            info,
+            rank: Rank::Ordinary,
+            router: None,
+            is_willing,
+            is_suitable: false,
+            has_stayed: false,
+        };
+        Candidates { used: Vec::new(), used_routers: Vec::new(), free: vec![slow], has_silent }.may_have_newcomer()
     };
     assert_eq!([may_have(true, false), may_have(false, true), may_have(false, false)], [true, true, false]);
 }
@@ -162,14 +187,16 @@ fn replicas_spread_over_regions_then_hosts_then_by_free_space() {
     let node = |(name, region, host, free): (&str, &str, &str, u64)| Candidate {
         peer: Peer { node: sinew_wire::PeerId::from_public_key([0; 32]), name: name.into(), up: true },
         info: Info { region: region.into(), host: host.into(), free_bytes: Some(free << 30), ..Info::default() },
+        rank: Rank::Ordinary,
+        router: None,
         is_willing: true,
         is_suitable: true,
         has_stayed: true,
     };
     let others = [("same host", "a", "1", 9), ("small", "a", "2", 2), ("far", "b", "3", 1), ("large", "a", "4", 3)];
 
+    let used = vec![node(("leader", "a", "1", 5)).info];
     let chosen =
-        Candidates { used: vec![node(("leader", "a", "1", 5)).info], free: others.map(node).into(), has_silent: false }
-            .choose(3);
+        Candidates { used, used_routers: Vec::new(), free: others.map(node).into(), has_silent: false }.choose(3);
     assert_eq!(chosen.iter().map(|peer| &peer.name).collect::<Vec<_>>(), ["far", "large", "small"]);
 }

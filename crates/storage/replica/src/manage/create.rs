@@ -11,13 +11,14 @@ use tokio::time::sleep;
 
 use super::calls::{Call, Info, PARALLEL, call, survey};
 use super::locate::{no_answer, not_joined};
+use super::sites::Sites;
 use crate::arrival::Arrival;
 use crate::consensus::members::FORMAT;
 use crate::error::{LogError, Result};
 use crate::hold::{Hold, Reason};
 use crate::host;
 use crate::network::{Peer, is_named, names};
-use crate::shared::{Command, Shared};
+use crate::shared::{Command, Offer, Shared};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a bootstrap node may take to answer. Less than the clients' default timeout, so that they get the reason.
@@ -114,12 +115,17 @@ async fn attempt(shared: &Shared, without: &[String], single: bool) -> Result<bo
     }
 
     let obstacle = own.obstacle(shared);
+    let sites = Sites::of(shared, &own, answers.iter().map(|(peer, info)| (peer.node, info)));
+    // A location is no reason to put the store on a node that has not volunteered.
+    let merit = |node, info: &Info| (info.fitness(), (info.offer == Offer::Auto).then(|| sites.rank(node)));
+    let own_merit = merit(shared.config.node, &own);
+
     // Earlier releases do not tell their fitness.
-    let is_fitter = |info: &Info| {
-        obstacle.is_some() || (info.format >= sinew_stream::PLAIN_WRITES_FORMAT && info.fitness() > own.fitness())
+    let is_fitter = |peer: &Peer, info: &Info| {
+        obstacle.is_some() || (info.format >= sinew_stream::PLAIN_WRITES_FORMAT && merit(peer.node, info) > own_merit)
     };
-    let fitter = answers.iter().filter(|(_, info)| info.obstacle(shared).is_none() && is_fitter(info));
-    if let Some((peer, _)) = fitter.max_by_key(|(_, info)| (info.fitness(), info.free_bytes)) {
+    let fitter = answers.iter().filter(|(peer, info)| info.obstacle(shared).is_none() && is_fitter(peer, info));
+    if let Some((peer, _)) = fitter.max_by_key(|(peer, info)| (merit(peer.node, info), info.free_bytes)) {
         drop(creating);
         return call(shared, peer.node, &Call::Create { without: without.to_vec(), single }).await.map(|()| false);
     } else if let Some(obstacle) = obstacle {

@@ -13,4 +13,5 @@ mod place;
 mod readiness;
 pub(crate) mod rollout;
 mod room;
+mod sites;
 pub(crate) mod supervisor;

@@ -1,14 +1,15 @@
 //! Keeps a new node unready while the leader replaces a replica, so that a rollout does not stop the next machine.
 //!
 //! With `store.expected`, it is also unready until it has reached its realm: nobody copies the store to it before that.
-//! Once the leader has said that nothing is missing, the node stays ready: by then it has clients.
+//! Once the leader has said that nothing is missing, the node stays ready: by then it has clients. For the same reason,
+//! a node that has been ready before it met anybody becomes unready only if the leader says that a replica is missing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sinew_connection::clock;
-use sinew_observe::{Health, Scope};
+use sinew_observe::{FirstReadiness, Health, Scope};
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
@@ -59,18 +60,23 @@ pub(crate) fn start(shared: &Arc<Shared>, health: &Health) {
         }
 
         let weak = Arc::downgrade(shared);
-        let probe = move || weak.upgrade().and_then(|shared| why_unready(&shared)).map_or(Ok(()), Err);
+        let first = health.first_readiness();
+        let probe = move || weak.upgrade().and_then(|shared| why_unready(&shared, &first)).map_or(Ok(()), Err);
         health.probe(ROLLOUT_CHECK, Scope::Ready, probe);
-        tokio::spawn(shared.stop.clone().run_until_cancelled_owned(arrive(Arc::clone(shared))));
+
+        let arriving = arrive(Arc::clone(shared), health.first_readiness());
+        tokio::spawn(shared.stop.clone().run_until_cancelled_owned(arriving));
     }
 }
 
-fn why_unready(shared: &Shared) -> Option<String> {
+fn why_unready(shared: &Shared, first: &FirstReadiness) -> Option<String> {
     let arrival = shared.arrival.lock().clone();
     match arrival {
-        Arrival::Joining(since) if clock::since(since) < LEADER_WAIT => {
-            let is_invited = !shared.network.as_ref()?.inviters().is_empty();
-            (is_invited && (shared.is_joining() || !shared.paths().is_empty())).then(|| LOOKING.to_owned())
+        Arrival::Joining(since) if clock::since(since) < LEADER_WAIT && !first.is_past() => {
+            let network = shared.network.as_ref().filter(|network| !network.inviters().is_empty())?;
+            // In the order of the join, so that no step slips through between two readings.
+            let has_realm = network.is_meeting_realm() || network.is_joining() || !network.paths().is_empty();
+            has_realm.then(|| LOOKING.to_owned())
         }
         Arrival::Waiting(reason) => Some(reason),
         _ => None,
@@ -109,7 +115,7 @@ async fn search_realm(shared: &Shared) {
     shared.arrival.lock().restart();
 }
 
-async fn arrive(shared: Arc<Shared>) {
+async fn arrive(shared: Arc<Shared>, first: FirstReadiness) {
     if matches!(*shared.arrival.lock(), Arrival::Waiting(_)) {
         search_realm(&shared).await;
     }
@@ -117,7 +123,7 @@ async fn arrive(shared: Arc<Shared>) {
     let Some(mut changes) = shared.network.as_ref().map(|network| network.changes()) else { return };
     while shared.paths().is_empty() && changes.changed().await.is_ok() {}
 
-    if let Some(reason) = why_unready(&shared) {
+    if let Some(reason) = why_unready(&shared, &first) {
         shared.arrival.lock().hold(reason);
         if has_store(&shared).await {
             return wait_for_replacement(&shared).await;
@@ -191,7 +197,7 @@ async fn wait_for_replacement(shared: &Shared) {
 }
 
 fn hold(shared: &Shared, reason: String) {
-    if why_unready(shared).as_ref() != Some(&reason) {
+    if !matches!(&*shared.arrival.lock(), Arrival::Waiting(known) if *known == reason) {
         info!(%reason, "this new node is not ready yet");
     }
     shared.arrival.lock().hold(reason);

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::dice::Dice;
 use super::trace;
 use super::wires::{self, Receiver, Sender, Wires};
-use crate::network::{Network, Peer, PeerPath, Tag};
+use crate::network::{Network, NodeLocation, Peer, PeerPath, Tag};
 use crate::serve::Settle;
 
 pub(super) const REALM: &str = "simulation";
@@ -43,6 +43,8 @@ pub(super) struct Realm {
     pub(super) wires: Arc<Mutex<Wires>>,
     /// The latest process of each machine.
     presences: Mutex<BTreeMap<usize, Presence>>,
+    /// Empty for a realm within one network.
+    pub(super) locations: Mutex<Vec<NodeLocation>>,
 }
 
 impl Realm {
@@ -325,6 +327,10 @@ impl Network for Mesh {
         self.inviters.iter().any(|inviter| *inviter != self.machine) && self.paths().is_empty()
     }
 
+    fn is_meeting_realm(&self) -> bool {
+        false
+    }
+
     fn has_reached_realm(&self) -> bool {
         self.inviters.is_empty() || self.inviters.iter().any(|inviter| self.is_up(*inviter))
     }
@@ -349,6 +355,13 @@ impl Network for Mesh {
     fn paths(&self) -> Vec<PeerPath> {
         let path = |machine, since| PeerPath { node: id_of(machine), since, is_relayed: false };
         self.members.lock().iter().filter_map(|(machine, member)| Some(path(*machine, member.up_since?))).collect()
+    }
+
+    fn locations(&self) -> Vec<NodeLocation> {
+        let own = id_of(self.machine);
+        let all = self.realm.locations.lock().clone();
+        let known = all.into_iter().filter(|it| it.node == own || self.is_up(machine_of(it.node)));
+        known.map(|it| NodeLocation { is_nearby: it.node == own, ..it }).collect()
     }
 }
 

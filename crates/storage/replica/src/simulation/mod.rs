@@ -14,6 +14,7 @@ mod node;
 mod operator;
 mod process;
 mod setup;
+mod sites;
 mod trace;
 mod wires;
 mod world;

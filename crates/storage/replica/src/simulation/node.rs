@@ -126,6 +126,11 @@ impl Node {
         }
     }
 
+    /// The body of `/readyz`.
+    pub(super) fn report(&self) -> serde_json::Value {
+        serde_json::to_value(self.health.report(Scope::Ready)).unwrap()
+    }
+
     pub(super) fn store(&self) -> StoreClient {
         StoreClient::new(self.streams.caller(id_of(255), Permit::unrestricted()), DEADLINE)
     }

@@ -124,7 +124,7 @@ impl World {
         }
     }
 
-    fn check_nodes(&self) -> Result<(), String> {
+    pub(super) fn check_nodes(&self) -> Result<(), String> {
         self.all().into_iter().try_for_each(|machine| {
             self.on(machine, |node| match self.all().into_iter().find(|it| *it != machine && !node.mesh.is_up(*it)) {
                 Some(other) => Err(format!("progress: n{machine} has not met n{other}")),

@@ -63,6 +63,10 @@ impl World {
         self.realm.wires.lock()
     }
 
+    pub(super) fn locate(&self, location: crate::NodeLocation) {
+        self.realm.locations.lock().push(location);
+    }
+
     pub(super) fn all(&self) -> Vec<usize> {
         self.machines.keys().copied().collect()
     }

@@ -1,0 +1,53 @@
+//! Notices that a majority of the replicas is behind one router.
+
+use std::net::IpAddr;
+
+use serde::Serialize;
+
+use crate::network::Peer;
+use crate::shared::Shared;
+
+/// While this site's uplink is down, the rest of the realm has no store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct MajoritySite {
+    /// The outer address of its NAT.
+    pub(crate) router: IpAddr,
+    /// The names of its nodes with a replica.
+    pub(crate) nodes: Vec<String>,
+    /// How many replicas there are at all sites.
+    pub(crate) replicas: usize,
+}
+
+impl MajoritySite {
+    pub(crate) fn of(shared: &Shared) -> Option<Self> {
+        let replicas = voters(shared);
+        let mut locations = shared.locations();
+        locations.retain(|location| replicas.iter().any(|peer| peer.node == location.node));
+
+        locations.iter().filter_map(|location| location.router).find_map(|router| {
+            let site: Vec<_> = locations.iter().filter(|location| location.router == Some(router)).collect();
+
+            // A server in a cloud often has a NAT of its own.
+            let is_one_server = matches!(site[..], [only] if only.is_public);
+            if 2 * site.len() <= replicas.len() || is_one_server {
+                return None;
+            }
+
+            let there = replicas.iter().filter(|peer| site.iter().any(|location| location.node == peer.node));
+            let mut nodes: Vec<_> = there.map(|peer| peer.name.clone()).collect();
+            nodes.sort();
+            Some(Self { router, nodes, replicas: replicas.len() })
+        })
+    }
+}
+
+/// A node without a replica does not know which replicas vote, so it counts all.
+fn voters(shared: &Shared) -> Vec<Peer> {
+    if !shared.has_replica() {
+        return shared.other_replicas().into_iter().map(|(peer, _)| peer).collect();
+    }
+
+    let members = shared.members();
+    let voters = members.placements.iter().filter(|it| members.newest_on(it.node).is_some_and(|id| members.votes(id)));
+    voters.map(|it| Peer { node: it.node, name: it.name.clone(), up: true }).collect()
+}
