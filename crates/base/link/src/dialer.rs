@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use quinn::Endpoint;
 use sinew_wire::PeerId;
 use sinew_wire::round_trip::patience;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::address::WebAddress;
@@ -18,6 +19,43 @@ use crate::tls::Credentials;
 use crate::unix_auth::Binding;
 use crate::web::dial::{Plane, open_websocket};
 use crate::{Address, DialError, Identity, Link, LinkConfig, LinkError, memory, quic, socket, tcp};
+
+/// A QUIC handshake ends within this many of TCP's round trips, even if its larger packets wait in a queue.
+const QUIC_ROUND_TRIPS: u32 = 4;
+
+/// A listener closes a TCP connection on which no handshake has started after 1.5 s.
+const LONGEST_HOLD: Duration = Duration::from_secs(1);
+
+/// What the attempts of one [`Dialer::dial_first_noting`] have found out so far.
+#[derive(Debug, Default)]
+pub struct DialProgress {
+    /// When the first QUIC attempt began, and how many are pending.
+    quic: watch::Sender<(Option<Instant>, usize)>,
+    round_trip: Mutex<Duration>,
+    took: Mutex<Option<Duration>>,
+}
+
+impl DialProgress {
+    /// How long a TCP connection took to open, or zero if none has opened.
+    pub fn round_trip(&self) -> Duration {
+        *self.round_trip.lock()
+    }
+
+    /// How long the handshake of the successful attempt took, if it went over QUIC or TLS.
+    pub fn took(&self) -> Option<Duration> {
+        *self.took.lock()
+    }
+
+    /// A slow TCP connection shows that QUIC is probably slow too, and not blocked. A second handshake would delay it.
+    async fn yield_to_quic(&self, round_trip: Duration) {
+        *self.round_trip.lock() = round_trip;
+
+        let mut quic = self.quic.subscribe();
+        let Some(begun) = quic.borrow().0 else { return };
+        let until = (begun + QUIC_ROUND_TRIPS * round_trip).min(Instant::now() + LONGEST_HOLD);
+        let _is_silent = timeout_at(until, quic.wait_for(|(_, pending)| *pending == 0)).await;
+    }
+}
 
 /// Opens links. Cheap to clone: clones share one UDP socket per address family, which is bound on first use.
 #[derive(Debug, Clone)]
@@ -59,12 +97,12 @@ impl Dialer {
     /// Tries all IP addresses of a host name, 250 ms apart and each for at most [`LinkConfig::handshake_timeout`].
     /// Dropping the future cancels the dial.
     pub async fn dial(&self, address: &Address) -> Result<Link, DialError> {
-        self.dial_boxed(address, None).await
+        self.dial_boxed(address, None, &DialProgress::default()).await
     }
 
     /// Opens a link to `peer`. If a different peer answers, the dial fails before this side authenticates itself.
     pub async fn dial_peer(&self, address: &Address, peer: PeerId) -> Result<Link, DialError> {
-        self.dial_boxed(address, Some(peer)).await
+        self.dial_boxed(address, Some(peer), &DialProgress::default()).await
     }
 
     /// Opens a link to a peer with several addresses, some of which may be unreachable.
@@ -81,7 +119,22 @@ impl Dialer {
         peer: PeerId,
         stagger: Duration,
     ) -> Result<Link, Option<DialError>> {
-        let dials: Vec<_> = addresses.iter().map(|address| self.dial_peer(address, peer)).collect();
+        self.dial_first_noting(addresses, peer, stagger, &DialProgress::default()).await
+    }
+
+    /// Like [`Dialer::dial_first`], and notes in `progress` how slow the path is.
+    ///
+    /// # Errors
+    ///
+    /// The last error if all dials fail, or `None` if `addresses` is empty.
+    pub async fn dial_first_noting(
+        &self,
+        addresses: &[Address],
+        peer: PeerId,
+        stagger: Duration,
+        progress: &DialProgress,
+    ) -> Result<Link, Option<DialError>> {
+        let dials: Vec<_> = addresses.iter().map(|address| self.dial_boxed(address, Some(peer), progress)).collect();
         race(dials, stagger).await.map_err(|mut errors| errors.pop())
     }
 
@@ -97,11 +150,17 @@ impl Dialer {
         &'a self,
         address: &'a Address,
         expected: Option<PeerId>,
+        progress: &'a DialProgress,
     ) -> Pin<Box<dyn Future<Output = Result<Link, DialError>> + Send + 'a>> {
-        Box::pin(self.dial_any(address, expected))
+        Box::pin(self.dial_any(address, expected, progress))
     }
 
-    async fn dial_any(&self, address: &Address, expected: Option<PeerId>) -> Result<Link, DialError> {
+    async fn dial_any(
+        &self,
+        address: &Address,
+        expected: Option<PeerId>,
+        progress: &DialProgress,
+    ) -> Result<Link, DialError> {
         if let Some(target) = address.web() {
             return self.dial_web(address, target, expected).await;
         }
@@ -123,8 +182,8 @@ impl Dialer {
         for at in resolved {
             dials.push(async move {
                 match address {
-                    Address::Quic { .. } => self.dial_quic(address, at, expected).await,
-                    _ => self.dial_tls(address, host, at, expected).await,
+                    Address::Quic { .. } => self.dial_quic(address, at, expected, progress).await,
+                    _ => self.dial_tls(address, host, at, expected, progress).await,
                 }
             });
         }
@@ -137,12 +196,25 @@ impl Dialer {
         dialled.map_err(|errors| errors.into_iter().max_by_key(has_answered).expect("a resolved host has an address"))
     }
 
-    async fn dial_quic(&self, address: &Address, at: SocketAddr, expected: Option<PeerId>) -> Result<Link, DialError> {
+    async fn dial_quic(
+        &self,
+        address: &Address,
+        at: SocketAddr,
+        expected: Option<PeerId>,
+        progress: &DialProgress,
+    ) -> Result<Link, DialError> {
         let endpoint = self.endpoint(at).map_err(|error| DialError::from_io(address, error))?;
         let failed = |error| DialError::from_link(address, error, expected);
         let credentials = self.credentials().map_err(failed)?;
         let config = &self.0.config;
-        let established = quic::connect(&endpoint, at, &credentials, expected, config).await.map_err(failed)?;
+
+        let begun = Instant::now();
+        progress.quic.send_modify(|(first, pending)| (*first, *pending) = (first.or(Some(begun)), *pending + 1));
+        let established = quic::connect(&endpoint, at, &credentials, expected, config).await;
+        progress.quic.send_modify(|(_, pending)| *pending -= 1);
+
+        let established = established.map_err(failed)?;
+        *progress.took.lock() = Some(begun.elapsed());
         Ok(Link::quic(established, at.to_string(), config))
     }
 
@@ -152,6 +224,7 @@ impl Dialer {
         host: &str,
         at: SocketAddr,
         expected: Option<PeerId>,
+        progress: &DialProgress,
     ) -> Result<Link, DialError> {
         let failed = |error| DialError::from_link(address, error, expected);
         let credentials = self.credentials().map_err(failed)?;
@@ -161,10 +234,16 @@ impl Dialer {
         let connected = timeout(after, tokio::net::TcpStream::connect(at)).await.map_err(|_| timed_out(after))?;
         let stream = connected.map_err(|error| DialError::from_io(address, error))?;
         // Connecting took one round trip.
-        let after = patience(after, begun.elapsed());
-        let established =
-            timeout_at(begun + after, tcp::connect(Carrier::Tcp(stream), host, &credentials, expected)).await;
-        Ok(Link::tls(established.map_err(|_| timed_out(after))?.map_err(failed)?, at.to_string(), config))
+        let round_trip = begun.elapsed();
+        let after = patience(after, round_trip);
+        progress.yield_to_quic(round_trip).await;
+
+        let resumed = Instant::now();
+        let connecting = tcp::connect(Carrier::Tcp(stream), host, &credentials, expected);
+        let established = timeout(after.saturating_sub(round_trip), connecting).await;
+        let established = established.map_err(|_| timed_out(after))?.map_err(failed)?;
+        *progress.took.lock() = Some(resumed.elapsed().max(round_trip));
+        Ok(Link::tls(established, at.to_string(), config))
     }
 
     async fn dial_web(

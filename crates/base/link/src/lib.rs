@@ -26,6 +26,7 @@
 #![warn(missing_docs)]
 
 mod address;
+mod budget;
 mod carrier;
 mod certificate;
 mod config;
@@ -35,6 +36,7 @@ mod error;
 mod frame_buffer;
 mod identity;
 mod inline;
+mod knock;
 mod link;
 mod listener;
 mod memory;
@@ -71,20 +73,22 @@ mod writability;
 mod writer;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, Transport, WebAddress};
+pub use budget::{HandshakeBudget, HandshakeTurn};
 pub use carrier::{ByteStream, byte_stream};
 #[cfg(feature = "fuzzing")]
 pub use certificate::fuzz_certificate;
 pub use config::LinkConfig;
-pub use dialer::Dialer;
+pub use dialer::{DialProgress, Dialer};
 pub use error::{AcceptError, BindError, DialError, LinkError};
 pub use identity::{Identity, IdentityError};
+pub use knock::{QUIC_KNOCK_BYTES, TCP_KNOCK_BYTES, knock_quic, knock_tcp};
 pub use link::Link;
 pub use listener::{Incoming, Listener, WebAcceptor};
 pub use probe::Probe;
 pub use profile::RealmProfile;
 #[cfg(feature = "proxy")]
 pub use proxy::{Proxies, read_proxy_header};
-pub use race::{ATTEMPT_DELAY, race};
+pub use race::{ATTEMPT_DELAY, head_start, race};
 pub use reader::{Fill, LinkReader};
 pub use server_tls::{ServerTls, listen_tcp};
 pub use signs::Signs;

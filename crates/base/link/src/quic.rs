@@ -65,6 +65,10 @@ const LARGEST_SEGMENT: u16 = 6550;
 /// The initial payload size, which every path supports (RFC 9000).
 const INITIAL_PAYLOAD: u16 = 1200;
 
+/// The precision of MTU discovery between hosts, with which it reaches Ethernet's size in two probes. The default needs
+/// four in each direction, which cost twice as much as the handshake.
+const PAYLOAD_STEP: u16 = 126;
+
 /// The QUIC connection that both halves of a link share. It is closed when the second half is dropped.
 #[derive(Debug)]
 pub(crate) struct SharedConnection {
@@ -225,6 +229,8 @@ fn transport(config: &LinkConfig, local: bool, streams_of_peer: u32) -> Transpor
         // takes a third of the CPU time of a new connection. If the probe is lost, as with a container port published
         // on loopback, packets keep their initial size.
         discovery.minimum_change(payload.saturating_sub(INITIAL_PAYLOAD).max(1));
+    } else {
+        discovery.minimum_change(PAYLOAD_STEP);
     }
     transport
         .max_concurrent_bidi_streams(streams_of_peer.into())

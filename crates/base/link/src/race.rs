@@ -5,15 +5,38 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 /// How long one IP address of a name may be silent before the next is tried as well.
 pub const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
+/// How often [`head_start`] looks whether the process is late, and the lateness that any timer may have.
+const STEPS: u32 = 5;
+const ON_TIME: Duration = Duration::from_millis(10);
+
+/// Waits for `duration`, without counting the time by which this process is late. While it is short of CPU, the answer
+/// to an attempt may only be waiting to be read, and a second attempt would add to the work.
+pub async fn head_start(duration: Duration) {
+    if duration.is_zero() {
+        return;
+    }
+
+    let mut deadline = Instant::now();
+    for _ in 0..STEPS {
+        deadline += duration / STEPS;
+        sleep_until(deadline).await;
+
+        let late = deadline.elapsed();
+        if late > ON_TIME {
+            deadline += late;
+        }
+    }
+}
+
 /// Returns the result of the first attempt that succeeds, and drops the others.
 ///
-/// Each attempt starts `stagger` after the previous one, or as soon as all earlier ones have failed. An attempt must do
-/// nothing before it is polled. Dropping the future cancels them all.
+/// Each attempt starts after a [`head_start`] of `stagger`, or as soon as all earlier ones have failed. An attempt must
+/// do nothing before it is polled. Dropping the future cancels them all.
 ///
 /// # Errors
 ///
@@ -22,7 +45,7 @@ pub async fn race<T, E, F: Future<Output = Result<T, E>>>(attempts: Vec<F>, stag
     let mut waiting = attempts.into_iter();
     let mut running: Vec<Pin<Box<F>>> = Vec::new();
     let mut errors = Vec::new();
-    let mut next = pin!(sleep(stagger));
+    let mut next = pin!(head_start(stagger));
 
     poll_fn(|cx| {
         loop {
@@ -44,7 +67,7 @@ pub async fn race<T, E, F: Future<Output = Result<T, E>>>(attempts: Vec<F>, stag
 
             let Some(attempt) = waiting.next() else { return Poll::Ready(Err(std::mem::take(&mut errors))) };
             running.push(Box::pin(attempt));
-            next.as_mut().reset(Instant::now() + stagger);
+            next.set(head_start(stagger));
         }
     })
     .await
@@ -68,6 +91,17 @@ mod tests {
     async fn silent_addresses_do_not_hide_a_later_one() {
         let attempts = [None, Some(Err(1)), None, Some(Ok(3)), Some(Ok(4))].map(attempt);
         assert_eq!(race(Vec::from(attempts), Duration::from_millis(1)).await, Ok(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_process_starts_no_second_attempt() {
+        let mut racing = pin!(race(Vec::from([None, Some(Ok(1))].map(attempt)), ATTEMPT_DELAY));
+        assert!(poll_fn(|cx| Poll::Ready(racing.as_mut().poll(cx))).await.is_pending());
+
+        tokio::time::advance(4 * ATTEMPT_DELAY).await;
+        let resumed = Instant::now();
+        assert_eq!(racing.await, Ok(1));
+        assert_eq!(resumed.elapsed(), ATTEMPT_DELAY - ATTEMPT_DELAY / STEPS);
     }
 
     #[tokio::test]
