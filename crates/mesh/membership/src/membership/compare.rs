@@ -26,6 +26,9 @@ const MAX_COMPARED: usize = 3;
 /// Maximum records sent after one comparison.
 const MAX_PUSHED: usize = 256;
 
+/// A peer that lacks only this many records gets them without asking.
+const FEW: usize = 4;
+
 /// For this long after the member table changes, a node of a small realm sends extra messages to spread its hash.
 const RECENT: Duration = Duration::from_secs(10);
 
@@ -64,8 +67,14 @@ impl Membership {
     }
 
     pub(super) fn start_comparison(&mut self, peer: PeerId, now: Instant) {
+        // The first answer names all members. Any other that is under way by then would name them again.
+        let is_first_pending = self.requests.values().any(|ask| matches!(ask.purpose, Purpose::Compare { buckets: 0 }));
+        if !self.has_compared && is_first_pending {
+            return;
+        }
+
         let members = self.table.up_len();
-        let count = if members == 0 { 0 } else { members.next_power_of_two().min(BUCKETS) };
+        let count = if members == 0 || !self.has_compared { 0 } else { members.next_power_of_two().min(BUCKETS) };
         let buckets = if count == 0 { Vec::new() } else { self.table.buckets(count) };
         self.differing.remove(&peer);
         let request = Request::Compare { record: Blob(self.own.record().signed.clone()), buckets };
@@ -156,7 +165,13 @@ impl Membership {
         if buckets > 0 {
             let differing: BTreeSet<usize> = differing.iter().map(|index| usize::from(*index)).collect();
             let silent = self.table.iter_up().map(|member| member.record.peer());
-            behind.extend(silent.filter(|p| !mentioned.contains(p) && differing.contains(&bucket(p, buckets))));
+            let lacked: Vec<_> =
+                silent.filter(|p| !mentioned.contains(p) && differing.contains(&bucket(p, buckets))).collect();
+
+            // A peer that lacks most members is joining, and has asked one member for them.
+            if lacked.len() <= FEW.max(self.table.up_len() / 2) {
+                behind.extend(lacked);
+            }
         }
         if self.slowness() == 1 && !wanted.is_empty() {
             // The gossip has missed this node, and may have done so more than once.

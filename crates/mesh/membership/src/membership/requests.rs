@@ -160,17 +160,22 @@ impl Membership {
         match (ask.purpose, response) {
             (Purpose::Compare { buckets }, Response::Differ { differing, stamps, gone, records }) => {
                 self.joins.remove(&from);
-                if !std::mem::replace(&mut self.has_compared, true) {
-                    self.joins.retain(|peer, _| self.table.get_up(peer).is_none());
-                }
-
-                let was_alone = self.table.up_len() <= 1;
+                let is_first = !std::mem::replace(&mut self.has_compared, true);
+                let was_alone = is_first || self.table.up_len() <= 1;
                 let taken = self.on_records(from, &records, now);
                 if was_alone && self.detector.is_large() {
                     // What a joiner is told is no news to its neighbours.
                     self.rumours.news.retain(|_, source| *source != Some(from));
                 }
                 self.on_differences(from, buckets, &differing, &stamps, &gone, now);
+
+                if is_first {
+                    // These nodes have waited for the first comparison, and it has not named them.
+                    self.joins.retain(|peer, _| self.table.get_up(peer).is_none());
+                    for peer in self.joins.keys().copied().collect::<Vec<_>>() {
+                        self.start_comparison(peer, now);
+                    }
+                }
                 taken
             }
             (Purpose::Records { asked, rest }, Response::Records { records }) => {
