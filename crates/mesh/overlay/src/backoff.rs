@@ -78,12 +78,20 @@ impl Backoff {
         }
     }
 
+    /// Ends all pauses, and lets them grow from the start.
+    pub(crate) fn retry_now(&mut self, now: Instant) {
+        for (_, failed) in &mut self.failed {
+            failed.times = 0;
+            failed.until = now;
+        }
+    }
+
     pub(crate) fn succeeded(&mut self, peer: &PeerId) {
         self.failed.pop(peer);
     }
 }
 
-/// Limits the dials of all peers that are probably gone, so that many of them cost no more traffic than a few.
+/// Limits the dials that this node makes to carry the detours of other nodes.
 pub(crate) struct DialBudget {
     /// When the dials so far will have been earned.
     paid: Instant,
@@ -100,7 +108,7 @@ impl DialBudget {
         Self { paid: now }
     }
 
-    /// Whether more than half is left. The other half is kept for failed members.
+    /// Whether more than half is left.
     pub(crate) fn has_spare(&self, now: Instant) -> bool {
         self.paid < now + Self::INTERVAL * Self::BURST / 2
     }

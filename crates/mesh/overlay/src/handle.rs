@@ -216,6 +216,46 @@ impl Overlay {
         self.shared.neighbours.load_full()
     }
 
+    /// The budget that the dials of both planes share.
+    pub fn handshake_budget(&self) -> &sinew_link::HandshakeBudget {
+        &self.shared.dials.budget
+    }
+
+    /// How long a link to a member has to wait, so that all `members` of the realm do not dial it at once.
+    pub fn pause_before_link(&self, peer: PeerId, members: u32) -> Duration {
+        let is_large = self.shared.neighbours.load().is_some();
+        self.shared.dials.crowds.lock().pause(peer, members, is_large, Instant::now())
+    }
+
+    /// Reports how the dial of a link has ended. `was_slow` means that the member has answered, but slowly.
+    pub fn link_dialled(&self, peer: PeerId, has_opened: bool, was_slow: bool, members: u32) {
+        let mut crowds = self.shared.dials.crowds.lock();
+        if has_opened {
+            crowds.linked(peer, was_slow, Instant::now());
+        } else {
+            crowds.dial_failed(peer, was_slow, members, Instant::now());
+        }
+    }
+
+    /// Whether a member has recently answered a dial slowly.
+    pub fn is_congested(&self, peer: PeerId) -> bool {
+        self.shared.dials.crowds.lock().is_congested(&peer, Instant::now())
+    }
+
+    /// Runs a dial of these addresses outside the overlay, once it has a turn in the budget of handshakes.
+    ///
+    /// # Errors
+    ///
+    /// The error of `dial`. After a failure, later calls repeat that error without dialling, until one of the addresses
+    /// answers a small probe. These probes count against the bytes that all retries share.
+    pub async fn within_budgets<T>(
+        &self,
+        addresses: &[sinew_link::Address],
+        dial: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
+        self.shared.dials.within_budgets(addresses, dial).await
+    }
+
     /// Reports that this node is short of CPU. It then waits `factor` times as long for answers, and dials less.
     pub fn set_slowness(&self, factor: u32) {
         self.shared.slowness.store(factor.max(1), Ordering::Relaxed);

@@ -1,7 +1,12 @@
-//! Lets handshakes queue at a node that is short of CPU, instead of failing there.
+//! Lets handshakes queue at a node that is short of CPU or has a thin link, instead of failing there.
 //!
 //! A node that answers all of them at once finishes none in time, and gets each again. So it takes a few at a time. The
 //! rest wait in the bounded backlogs of QUIC and TCP, and a node that is trying to join waits for its turn.
+
+pub(crate) mod circuits;
+pub(crate) mod crowds;
+pub(crate) mod dials;
+pub(crate) mod retries;
 
 use std::io;
 use std::pin::Pin;
@@ -15,9 +20,11 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, Transport, TransportError, TransportEvent};
 use libp2p::{Multiaddr, quic};
+use sinew_wire::round_trip::patience;
 use tokio::sync::oneshot;
-use tokio::time::{Timeout, timeout};
+use tokio::time::{Instant, Timeout, timeout};
 
+use self::dials::Stage;
 use crate::address;
 use crate::shared::Shared;
 
@@ -26,6 +33,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Timeout of QUIC's handshake while [`Shared::is_patient`].
 pub(crate) const PATIENT_TIMEOUT: Duration = Duration::from_secs(18);
+
+/// TCP and noise need this many round trips together, where QUIC needs one.
+const TCP_ROUND_TRIPS: u32 = 2;
 
 /// Handshakes under way at once, in each direction. The square of the node's slowness divides it, down to the least.
 const MOST: u32 = 128;
@@ -54,7 +64,9 @@ impl<T: Send + 'static> Handshakes<T> {
     }
 
     fn is_full(&self) -> bool {
+        let link = &self.shared.dials.budget;
         self.turns.len() >= budget(self.shared.slowness.load(Ordering::Relaxed)) as usize
+            || (link.is_strained() && self.turns.len() >= link.limit())
     }
 
     fn with_timeout(&self, handshake: Handshake<T>, at: &Multiaddr) -> Handshake<T> {
@@ -62,7 +74,8 @@ impl<T: Send + 'static> Handshakes<T> {
             return handshake;
         }
 
-        let limit = if self.shared.is_patient.load(Ordering::Relaxed) { PATIENT_TIMEOUT } else { TIMEOUT };
+        let usual = patience(TIMEOUT, self.shared.dials.budget.usual_time()).min(PATIENT_TIMEOUT);
+        let limit = if self.shared.is_patient.load(Ordering::Relaxed) { PATIENT_TIMEOUT } else { usual };
         async move { timeout(limit, handshake).await.map_err(|_| io::Error::other(quic::Error::HandshakeTimedOut))? }
             .boxed()
     }
@@ -84,7 +97,26 @@ impl<T: Send + 'static> Transport for Handshakes<T> {
 
     fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
         let dial = self.inner.dial(address.clone(), options)?;
-        Ok(self.with_timeout(dial, &address))
+        let dial = self.with_timeout(dial, &address);
+        let shared = Arc::clone(&self.shared);
+
+        Ok(async move {
+            let begun = Instant::now();
+            let connection = dial.await?;
+
+            if !address::is_quic(&address) {
+                shared.dials.budget.answered(begun.elapsed() / TCP_ROUND_TRIPS);
+                return Ok(connection);
+            }
+
+            shared.dials.budget.answered(begun.elapsed());
+            let pending = shared.dials.pending.lock();
+            if let Some(stage) = address::host_and_port(&address).and_then(|target| pending.get(&target)) {
+                stage.send_replace(Stage::Answered);
+            }
+            Ok(connection)
+        }
+        .boxed())
     }
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<TransportEvent<Handshake<T>, io::Error>> {
@@ -115,7 +147,6 @@ mod tests {
     use libp2p::core::Endpoint;
     use libp2p::core::transport::{MemoryTransport, PortUse};
     use sinew_wire::PeerId;
-    use tokio::time::Instant;
 
     use super::*;
 

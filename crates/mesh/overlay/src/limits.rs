@@ -13,6 +13,7 @@ use libp2p::swarm::{
     dummy,
 };
 use libp2p::{Multiaddr, PeerId};
+use sinew_link::HandshakeTurn;
 
 /// Maximum connections to one peer. There are briefly two when both sides dial, and more during hole punching or an
 /// AutoNAT test.
@@ -38,7 +39,8 @@ fn check(count: usize, limit: usize, what: &'static str) -> Result<(), Connectio
 pub(crate) struct Behaviour {
     max_connections: usize,
     pending_incoming: HashSet<ConnectionId>,
-    pending_outgoing: HashSet<ConnectionId>,
+    /// Each with its turn, if the overlay task has started it.
+    pending_outgoing: HashMap<ConnectionId, Option<HandshakeTurn>>,
     established: usize,
     established_incoming: usize,
     per_peer: HashMap<PeerId, usize>,
@@ -47,6 +49,13 @@ pub(crate) struct Behaviour {
 impl Behaviour {
     pub(crate) fn new(max_connections: usize) -> Self {
         Self { max_connections, ..Self::default() }
+    }
+
+    /// Keeps a turn until the dial has ended.
+    pub(crate) fn hold(&mut self, dial: ConnectionId, turn: HandshakeTurn) {
+        if let Some(held) = self.pending_outgoing.get_mut(&dial) {
+            *held = Some(turn);
+        }
     }
 
     fn admit(&self, peer: &PeerId) -> Result<dummy::ConnectionHandler, ConnectionDenied> {
@@ -94,7 +103,7 @@ impl NetworkBehaviour for Behaviour {
         _: Endpoint,
     ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
         check(self.pending_outgoing.len(), PENDING, "pending outgoing connections")?;
-        self.pending_outgoing.insert(connection);
+        self.pending_outgoing.insert(connection, None);
         Ok(Vec::new())
     }
 

@@ -15,6 +15,7 @@ use sinew_wire::PeerId;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::book::AddressBook;
+use crate::handshakes::dials::Dials;
 use crate::mailbox::{Budget, Outgoing};
 use crate::status::AtomicCounters;
 use crate::web::Arrival;
@@ -71,6 +72,7 @@ pub(crate) struct Shared {
     /// `None` in a small realm.
     pub(crate) neighbours: ArcSwapOption<Vec<PeerId>>,
     pub(crate) slowness: AtomicU32,
+    pub(crate) dials: Dials,
     /// Whether a late handshake is more likely queued than lost.
     pub(crate) is_patient: AtomicBool,
     pub(crate) beat: OnceLock<Beat>,
@@ -94,6 +96,7 @@ impl Shared {
             idle_links: Mutex::default(),
             neighbours: ArcSwapOption::empty(),
             slowness: AtomicU32::new(1),
+            dials: Dials::default(),
             is_patient: AtomicBool::new(false),
             beat: OnceLock::new(),
             websockets: OnceLock::new(),

@@ -15,6 +15,7 @@ use libp2p::{PeerId, Swarm, noise, quic, relay, swarm, tcp, yamux};
 
 use crate::behaviour::{Behaviour, ProtocolNames};
 use crate::detour::DetourTransport;
+use crate::handshakes::circuits::Circuits;
 use crate::handshakes::{self, Handshakes};
 use crate::introductions::Introductions;
 use crate::names::DnsTransport;
@@ -74,7 +75,8 @@ fn transport(
     let mut muxer = yamux::Config::default();
     muxer.set_max_num_streams(STREAMS as usize);
 
-    let mut settings = quic::Config::new(keypair);
+    // The probes for a larger packet size would cost twice as much as the handshake.
+    let mut settings = quic::Config::new(keypair).disable_path_mtu_discovery();
     settings.handshake_timeout = handshakes::PATIENT_TIMEOUT;
     settings.max_idle_timeout = u32::try_from(QUIC_IDLE.as_millis()).expect("seconds fit in 32 bits of milliseconds");
     settings.keep_alive_interval = QUIC_KEEP_ALIVE;
@@ -94,10 +96,10 @@ fn transport(
     let direct = direct.and_then(|(peer, muxer), point| ready(check_peer(peer, point).map(|()| (peer, muxer)))).boxed();
     // A TCP dial also waits for the introduction over QUIC, because only then does the swarm cancel it.
     let direct = introductions.after(Handshakes::new(direct, Arc::clone(shared)).boxed());
-    let direct = DnsTransport::new(QuicFirst::new(direct));
+    let direct = DnsTransport::new(QuicFirst::new(direct, Arc::clone(shared)));
     // They share one upgrade, because each adds its own copy of noise and yamux to the program.
     let carried = detours
-        .or_transport(relay)
+        .or_transport(Circuits::new(relay))
         .or_transport(web)
         .upgrade(Version::V1Lazy)
         .authenticate(noise)

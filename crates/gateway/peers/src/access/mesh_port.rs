@@ -15,6 +15,9 @@ use super::targets::Target;
 /// A host that has a client listener usually answers there within this time.
 const HEAD_START: Duration = Duration::from_millis(300);
 
+/// About this many members contact an absent node in each round.
+const LOOKING: usize = 4;
+
 /// The multiaddresses of the usual mesh port, for QUIC and TCP, on a host that is named with the usual client port.
 pub fn mesh_port_of(server: &Address) -> Option<[String; 2]> {
     let (Address::Quic { host, port } | Address::Tls { host, port }) = server else { return None };
@@ -26,33 +29,68 @@ pub fn mesh_port_of(server: &Address) -> Option<[String; 2]> {
     Some([format!("/{kind}/{host}/udp/{DEFAULT_PORT}/quic-v1"), format!("/{kind}/{host}/tcp/{DEFAULT_PORT}")])
 }
 
+/// The same hosts and transports, with the usual mesh port.
+fn at_mesh_port(servers: &[Address]) -> Vec<Address> {
+    let mut addresses = servers.to_vec();
+    for address in &mut addresses {
+        if let Address::Quic { port, .. } | Address::Tls { port, .. } = address {
+            *port = DEFAULT_PORT;
+        }
+    }
+    addresses
+}
+
+/// The overlay's part in the contact of a target.
 pub(super) struct MeshPort<'a> {
     state: &'a State,
     overlay: &'a Overlay,
-    quic: String,
-    tcp: String,
+    /// All addresses at which the target may answer, on both planes.
+    addresses: Vec<Address>,
+    /// The port for QUIC and for TCP. `None` for a known node, which the overlay dials by itself.
+    port: Option<[String; 2]>,
+    is_known: bool,
 }
 
 impl<'a> MeshPort<'a> {
-    /// `None` for a known node, which the overlay dials by itself.
+    /// `None` on a node without a mesh.
     pub(super) fn of(state: &'a State, target: &Target) -> Option<Self> {
-        let [quic, tcp] = mesh_port_of(target.addresses.first().filter(|_| target.key.is_none())?)?;
-        Some(Self { state, overlay: state.mesh.as_ref()?.overlay(), quic, tcp })
+        let port = target.addresses.first().filter(|_| target.key.is_none()).and_then(mesh_port_of);
+
+        let mut addresses = target.addresses.clone();
+        if port.is_some() {
+            addresses.extend(at_mesh_port(&target.addresses));
+        }
+        Some(Self { state, overlay: state.mesh.as_ref()?.overlay(), addresses, port, is_known: target.key.is_some() })
     }
 
-    /// Awaits the dial of the client port. Dials the mesh port over QUIC if that takes long, and over TCP if it fails.
-    pub(super) async fn dial_beside<T, E>(&self, client_port: impl Future<Output = Result<T, E>>) -> Result<T, E> {
-        let mut client_port = pin!(client_port);
-        let early = timeout(HEAD_START, &mut client_port).await;
-        if !matches!(early, Ok(Ok(_))) {
-            self.dial(&self.quic);
+    /// Runs the dial of the client port within the node's budgets of handshakes and retries. Dials the mesh port over QUIC
+    /// if that takes long, and over TCP if it fails.
+    pub(super) async fn dial_beside<T>(
+        &self,
+        client_port: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
+        // Each member misses the same node, which must not get a handshake from all of them when it returns.
+        let is_starting = !self.state.control.started.is_cancelled();
+        if self.is_known && !is_starting && rand::random_range(0..=self.state.members().len()) >= LOOKING {
+            return Err("other members are looking for it".to_owned());
         }
 
-        let result = match early {
-            Ok(result) => result,
-            Err(_) => client_port.await,
+        let dialling = async {
+            let Some([quic, tcp]) = &self.port else { return client_port.await };
+
+            let mut client_port = pin!(client_port);
+            let early = timeout(HEAD_START, &mut client_port).await;
+            if !matches!(early, Ok(Ok(_))) {
+                self.dial(quic);
+            }
+
+            let result = match early {
+                Ok(result) => result,
+                Err(_) => client_port.await,
+            };
+            result.inspect_err(|_| self.dial(tcp))
         };
-        result.inspect_err(|_| self.dial(&self.tcp))
+        self.overlay.within_budgets(&self.addresses, dialling).await
     }
 
     fn dial(&self, address: &str) {
@@ -63,8 +101,9 @@ impl<'a> MeshPort<'a> {
 
     /// The admitted node that is connected at this port.
     pub(super) fn node(&self) -> Option<PeerId> {
+        let port = self.port.as_ref()?;
         let is_here =
-            |address: &String| address.split("/p2p/").next().is_some_and(|at| at == self.quic || at == self.tcp);
+            |address: &String| address.split("/p2p/").next().is_some_and(|at| port.iter().any(|one| one == at));
 
         let peers = self.overlay.peers();
         let found =

@@ -12,6 +12,10 @@ pub(super) const PER_ROUND: usize = 8;
 /// The pause before a known node is contacted again is a quarter of its absence, up to this.
 const LONGEST_PAUSE: Duration = Duration::from_secs(90);
 
+/// The pause before a host of the invite is contacted again, once it has been silent for [`RECENT`].
+const HOST_PAUSE: Duration = Duration::from_secs(15);
+const RECENT: Duration = Duration::from_secs(120);
+
 /// The addresses of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Target {
@@ -27,11 +31,18 @@ struct History {
     /// The node that last answered.
     node: Option<PeerId>,
     problem: Option<String>,
+    /// When the first of the attempts began that nobody has answered.
+    silent_since: Option<Instant>,
 }
 
 impl History {
     fn has_rested(&self, now: Instant) -> bool {
         self.tried.is_none_or(|tried| tried + LONGEST_PAUSE.min((tried - self.since) / 4) <= now)
+    }
+
+    fn has_rested_as_host(&self, now: Instant) -> bool {
+        let silence = self.tried.zip(self.silent_since);
+        silence.is_none_or(|(tried, since)| tried < since + RECENT || tried + HOST_PAUSE <= now)
     }
 }
 
@@ -45,7 +56,7 @@ impl Targets {
         let mut before = std::mem::take(&mut self.0);
 
         for target in targets.filter(|target| !target.addresses.is_empty()) {
-            let new = History { since: now, tried: None, node: None, problem: None };
+            let new = History { since: now, tried: None, node: None, problem: None, silent_since: None };
             let history = before.remove(&target).unwrap_or(new);
             self.0.entry(target).or_insert(history);
         }
@@ -55,7 +66,7 @@ impl Targets {
     pub(super) fn round(&mut self, is_needed: impl Fn(&PeerId) -> bool, is_alone: bool, now: Instant) -> Vec<Target> {
         let mut due: Vec<_> = self.0.iter_mut().collect();
         due.retain(|(target, history)| match target.key {
-            None => history.node.as_ref().is_none_or(&is_needed),
+            None => history.node.as_ref().is_none_or(&is_needed) && history.has_rested_as_host(now),
             Some(_) => history.has_rested(now),
         });
         due.sort_by_key(|(target, history)| (history.tried, target.key.is_some()));
@@ -75,6 +86,7 @@ impl Targets {
         if let Some(history) = self.0.get_mut(target) {
             history.node = node.or(history.node);
             history.problem = problem;
+            history.silent_since = history.silent_since.or(history.tried).filter(|_| node.is_none());
         }
     }
 

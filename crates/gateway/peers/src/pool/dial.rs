@@ -2,11 +2,13 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures::{FutureExt, TryFutureExt};
 use sinew_connection::{End, Greeting};
-use sinew_link::{Address, DialError, Link, race};
+use sinew_link::{Address, DialError, DialProgress, Link, head_start, race};
 use sinew_membership::MAX_ADDRESSES;
+use sinew_wire::round_trip::patience;
 use sinew_wire::{Limit, PeerId, Refusal};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -22,6 +24,9 @@ use crate::realm::member::Member;
 /// After this many direct links in a row have ended before the hello was answered, the next dial uses only the overlay.
 /// A proxy may be in the way, or the peer may reject our certificate because its clock is wrong.
 const CUT_SHORT: u32 = 2;
+
+/// A failed dial whose packets took this long has probably met a full queue.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(200);
 
 /// What a dial is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,15 +48,27 @@ pub(super) async fn run(
 ) {
     // Boxed, so that an idle link does not keep the memory of its dial.
     let dialling = Box::pin(async {
+        let members = u32::try_from(context.members.len()).unwrap_or(u32::MAX);
+        head_start(context.overlay.pause_before_link(member.peer, members)).await;
+
         let Ok(permit) = context.dials.acquire().await else {
             return Err(Failure::Failed("this node stops".to_owned()));
         };
+        let turn = context.overlay.handshake_budget().turn().await;
         let limit = context.config.dial_timeout;
         let socket = context.socket_of(&member);
-        let connected = tokio::time::timeout(limit, connect(&context, &member, socket, goal)).await;
-        let link = connected.unwrap_or_else(|_| Err(format!("no answer within {limit:?}"))).map_err(Failure::Failed)?;
-        drop(permit);
-        introduce(&context, &member, dial, link).await
+        let progress = DialProgress::default();
+        let connected = tokio::time::timeout(limit, connect_now(&context, &member, socket, goal, &progress)).await;
+        drop((permit, turn));
+
+        let opened = match connected.unwrap_or_else(|_| Err(format!("no answer within {limit:?}"))) {
+            Ok(link) => introduce(&context, &member, dial, link).await,
+            Err(problem) => Err(Failure::Failed(problem)),
+        };
+        if goal == Goal::Any && matches!(opened, Ok(_) | Err(Failure::Failed(_))) {
+            context.overlay.link_dialled(member.peer, opened.is_ok(), is_slow(&progress), members);
+        }
+        opened
     });
     let opened = tokio::select! {
         biased;
@@ -64,13 +81,28 @@ pub(super) async fn run(
     }
 }
 
-/// Tries the member's Unix socket and the addresses in its record, and after a delay the overlay as well. Returns the
-/// first link, or all errors.
+/// Waits for a turn in the budget of handshakes, and then returns the first link to the member, or all errors.
 pub(crate) async fn connect(
+    context: &Context,
+    member: &Member,
+    socket: Option<PathBuf>,
+    goal: Goal,
+) -> Result<Link, String> {
+    let _turn = context.overlay.handshake_budget().turn().await;
+    connect_now(context, member, socket, goal, &DialProgress::default()).await
+}
+
+fn is_slow(progress: &DialProgress) -> bool {
+    progress.round_trip() >= SLOW_ROUND_TRIP || progress.took().is_some_and(|took| took >= 4 * SLOW_ROUND_TRIP)
+}
+
+/// Tries the member's Unix socket and the addresses in its record, and after a delay the overlay as well.
+async fn connect_now(
     context: &Context,
     member: &Member,
     mut socket: Option<PathBuf>,
     goal: Goal,
+    progress: &DialProgress,
 ) -> Result<Link, String> {
     let config = &context.config;
     let mut addresses = addresses(&member.record.load().info.data);
@@ -92,18 +124,40 @@ pub(crate) async fn connect(
         Goal::BetterThan(_) => false,
     };
     let wait = match context.overlay_path(&member.peer) {
-        _ if addresses.is_empty() && socket.is_none() => std::time::Duration::ZERO,
+        _ if addresses.is_empty() && socket.is_none() => Duration::ZERO,
         // What blocks its mesh port probably blocks these too.
         Some(Path::Relayed | Path::Wss) => config.direct_first / 4,
         // A node in the same network still answers in time.
         _ if anchors::cannot_be_dialled(&member.record.load().info) => config.direct_first / 4,
         _ => config.direct_first,
     };
-    let direct = dial_directly(context, member.peer, socket, &addresses);
+    let budget = context.overlay.handshake_budget();
+
+    // A member on a congested link needs no further handshake, and even less the detours that follow a slow one.
+    // Some dials try the overlay anyway, because the member may only be far away and behind a firewall.
+    let tries_anyway = rand::random_bool(0.1);
+    let would_add_to_congestion = || {
+        !tries_anyway
+            && (is_slow(progress) || context.overlay.is_congested(member.peer))
+            && !addresses.is_empty()
+            && context.overlay_path(&member.peer).is_none()
+            && !anchors::cannot_be_dialled(&member.record.load().info)
+    };
+    let direct = dial_directly(context, member.peer, socket, &addresses, progress);
     let overlay = context.overlay.open_link(member.peer, config.dial_timeout);
     tokio::pin!(direct, overlay);
     let (mut direct_failed, mut overlay_failed) = (false, !may_overlay);
-    let start = tokio::time::sleep(wait);
+    let start = async {
+        if !wait.is_zero() {
+            head_start(budget.head_start(wait)).await;
+        }
+
+        // The member has answered over a slow path, which a handshake of the overlay would have to share.
+        head_start(patience(wait, progress.round_trip()) - wait).await;
+        if would_add_to_congestion() {
+            std::future::pending::<()>().await;
+        }
+    };
     tokio::pin!(start);
     let mut started = false;
     let mut problems = Vec::new();
@@ -111,10 +165,14 @@ pub(crate) async fn connect(
         tokio::select! {
             biased;
             dialled = &mut direct, if !direct_failed => match dialled {
-                Ok(link) => return Ok(link),
+                Ok(link) => {
+                    progress.took().into_iter().for_each(|took| budget.answered(took));
+                    return Ok(link);
+                }
                 Err(error) => {
                     direct_failed = true;
                     started = true;
+                    overlay_failed |= matches!(error, Some(DialError::TimedOut { .. })) && would_add_to_congestion();
                     if let Some(error) = error {
                         debug!(peer = %member.peer.short(), %error, "no direct link");
                         problems.push(error.to_string());
@@ -141,9 +199,12 @@ async fn dial_directly(
     peer: PeerId,
     socket: Option<PathBuf>,
     addresses: &[Address],
+    progress: &DialProgress,
 ) -> Result<Link, Option<DialError>> {
-    let stagger = context.config.stagger;
-    let network = context.dialer.dial_first(addresses, peer, stagger);
+    let stagger = context.overlay.handshake_budget().head_start(context.config.stagger);
+    let stagger =
+        if context.overlay.is_congested(peer) { stagger.max(context.config.direct_first * 3 / 2) } else { stagger };
+    let network = context.dialer.dial_first_noting(addresses, peer, stagger, progress);
     let Some(socket) = socket else { return network.await };
 
     // The network's error is the one that an operator can act on.

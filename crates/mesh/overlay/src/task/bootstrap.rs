@@ -16,8 +16,8 @@ use crate::{BootstrapStatus, address};
 /// Delay after the first failure. It doubles with each failure.
 const FIRST: Duration = Duration::from_secs(1);
 
-/// Maximum delay.
-const LONGEST: Duration = Duration::from_secs(30);
+/// Maximum delay. With the time of the dials, a host that is back is found within 30 s.
+const LONGEST: Duration = Duration::from_secs(20);
 
 /// An unanswered dial is repeated in parallel after this time. A node that starts just after this one misses the first
 /// packet, and QUIC retransmits at growing intervals.
@@ -255,6 +255,22 @@ impl Bootstrap {
             entry.problem = Some(problem());
         }
         entry.schedule_retry(now);
+    }
+
+    /// Records that a dial was not needed, because another has connected to its host and port.
+    pub(super) fn superseded(&mut self, connection: ConnectionId, now: Instant) {
+        if let Some((index, _)) = self.dials.remove(&connection)
+            && let Some(entry) = self.entries.get_mut(index)
+        {
+            entry.dials = entry.dials.saturating_sub(1);
+            if entry.dials == 0 && entry.peers.is_empty() {
+                entry.next = Some(now);
+            }
+        }
+    }
+
+    pub(super) fn is_dialling(&self, at: &Multiaddr) -> bool {
+        self.dials.values().any(|(_, address)| address == at)
     }
 
     /// Records that the peer belongs to the realm.

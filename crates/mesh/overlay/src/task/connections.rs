@@ -35,6 +35,7 @@ impl Task {
             SwarmEvent::Behaviour(event) => self.on_behaviour(event, now),
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
                 self.on_established(peer_id, connection_id, &endpoint, now);
+                self.pass_turn(now);
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, cause, .. } => {
                 tracing::debug!(peer = %peer_id, ?cause, "connection closed");
@@ -42,6 +43,7 @@ impl Task {
             }
             SwarmEvent::OutgoingConnectionError { connection_id, peer_id, error } => {
                 self.on_dial_failed(connection_id, peer_id, &error, now);
+                self.pass_turn(now);
             }
             SwarmEvent::IncomingConnectionError { error: ListenError::Denied { cause }, peer_id, .. }
                 if cause.downcast_ref::<Exceeded>().is_some() =>

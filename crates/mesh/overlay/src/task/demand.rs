@@ -15,6 +15,9 @@ const HEAD_START: Duration = Duration::from_millis(300);
 /// In a large realm, an unused connection to another than a neighbour is closed after this time.
 const IDLE: Duration = Duration::from_secs(20);
 
+/// For this long after its start, a node does not leave its candidates to the next sweep.
+const STARTING: Duration = Duration::from_secs(8);
+
 /// Members that one sweep enters into the DHT's routing table, or removes.
 const ROUTES_PER_SWEEP: usize = 32;
 
@@ -58,13 +61,26 @@ impl Task {
 
     /// Whether there is room for a retry, a detour or a better path. Half of the budget is kept for first dials.
     pub(super) fn has_spare_handshakes(&self) -> bool {
-        self.handshakes() < self.max_handshakes() / 2
+        let link = &self.shared.dials.budget;
+        self.handshakes() < self.max_handshakes() / 2 && link.in_use() < link.limit() / 2
     }
 
     /// Whether the dial of a peer has to wait for a later tick.
     pub(super) fn must_wait(&self, peer: &Peer, now: Instant) -> bool {
         let yields = self.is_large() && self.own > peer.id && peer.waiting.is_empty() && self.is_neighbour(&peer.id);
-        (yields && now < peer.since + HEAD_START * self.slowness()) || self.handshakes() >= self.max_handshakes()
+        (yields && now < peer.since + HEAD_START * self.slowness()) || !self.has_room_for_dial()
+    }
+
+    /// Whether both the CPU and the link have room for a first dial.
+    pub(super) fn has_room_for_dial(&self) -> bool {
+        self.handshakes() < self.max_handshakes() && self.shared.dials.has_room()
+    }
+
+    /// A handshake has ended, so a dial that waits for the budget need not wait for the next tick.
+    pub(super) fn pass_turn(&mut self, now: Instant) {
+        if self.shared.dials.take_waiting() {
+            self.dial_waiting(now);
+        }
     }
 
     /// Starts the dials that have waited, those of neighbours first.
@@ -75,6 +91,10 @@ impl Task {
 
         for (_, _, peer) in waiting {
             self.connect(peer, now);
+        }
+
+        if now.saturating_duration_since(self.started) < STARTING {
+            self.dial_candidates(now);
         }
     }
 

@@ -14,7 +14,9 @@ use super::peer::{Connection, Peer};
 use super::{Task, count};
 use crate::backoff::{Backoff, jittered};
 use crate::gate::DenyReason;
+use crate::handshakes::retries::Rank;
 use crate::limits::Exceeded;
+use crate::quic_first::SUPERSEDED;
 use crate::{address, peer_id};
 
 /// First delay before retrying a better path to a peer that is relayed or connected over TCP. It doubles each time.
@@ -34,6 +36,15 @@ const REMEMBERED: Duration = Duration::from_secs(60);
 
 /// Nodes from multicast DNS or an earlier run that are dialled at a time. One that answers names all the others.
 pub(super) const CANDIDATES: u32 = 8;
+
+/// How long the first candidate has to answer, before others are dialled too.
+const CANDIDATE_FIRST: Duration = Duration::from_millis(150);
+
+/// After a handshake, the introduction and the list of members take at most as long as this many handshakes.
+const MEETING: u32 = 12;
+
+/// What a retry costs besides its knocks, which the transport counts: mostly a request to a relay.
+const RETRY_BYTES: u32 = 150;
 
 impl Task {
     /// Dials a bootstrap address.
@@ -69,8 +80,10 @@ impl Task {
 
     /// Starts a dial and lets it pass the gate.
     pub(super) fn dial(&mut self, options: DialOpts) -> Result<(), DialError> {
-        self.swarm.behaviour_mut().gate.expect(options.connection_id());
+        let connection = options.connection_id();
+        self.swarm.behaviour_mut().gate.expect(connection);
         self.swarm.dial(options)?;
+        self.swarm.behaviour_mut().limits.hold(connection, self.shared.dials.budget.take());
         count!(self, dials);
         Ok(())
     }
@@ -95,8 +108,7 @@ impl Task {
             return;
         }
 
-        let may_dial =
-            self.backoff.may_dial(&peer, now) && (!is_gone || (self.has_spare_handshakes() && self.budget.take(now)));
+        let may_dial = self.backoff.may_dial(&peer, now) && (!is_gone || self.take_retry(peer, now));
         if may_dial || !is_gone {
             // A peer with anchors has said that a dial will probably fail.
             let has_anchors = !self.shared.book.lock().anchors(&peer).is_empty();
@@ -126,12 +138,57 @@ impl Task {
         }
     }
 
+    /// Takes the bytes to retry a node that is probably gone. Returns whether both budgets allow that.
+    fn take_retry(&self, peer: PeerId, now: Instant) -> bool {
+        let mut retries = self.shared.dials.retries.lock();
+        let rank = retries.rank(&peer);
+
+        let has_room = if rank == Rank::Likely { self.has_room_for_dial() } else { self.has_spare_handshakes() };
+        let is_allowed = has_room && retries.allows(rank, now);
+        if is_allowed {
+            retries.charge(RETRY_BYTES, now);
+        }
+        is_allowed
+    }
+
+    /// Retries the members that had a direct connection when they failed. The membership may take minutes to get to them.
+    pub(super) fn dial_last_neighbours(&mut self, now: Instant) {
+        let neighbours = self.shared.dials.retries.lock().last_neighbours();
+        for peer in neighbours {
+            let is_gone = self.shared.book.lock().is_gone(&peer);
+            let is_admitted = !self.swarm.behaviour().gate.is_filtered(&peer_id::to_libp2p(&peer));
+
+            if is_gone && is_admitted && !self.peers.contains_key(&peer) && self.backoff.may_dial(&peer, now) {
+                self.peer_mut(peer, now);
+                self.connect(peer, now);
+            }
+        }
+    }
+
+    /// This host has a new address, from which the unreachable nodes may be in reach.
+    pub(super) fn on_network_changed(&mut self, now: Instant) {
+        self.shared.dials.retries.lock().network_changed(now);
+        self.shared.dials.budget.restart();
+        self.backoff.retry_now(now);
+        self.bootstrap.retry_now(now);
+        self.dial_last_neighbours(now);
+    }
+
     /// Handles a peer that does not answer the failure detector. A peer that sent something recently is only busy and
     /// is left alone. Redials are rate-limited, in case this node is the overloaded one.
     pub(super) fn doubt(&mut self, peer: PeerId, gone: bool, now: Instant) {
         if let Some(entry) = self.peers.get_mut(&peer) {
             entry.suspected = Some(now);
         }
+        if gone {
+            let was_neighbour = self.peers.get(&peer).is_some_and(|entry| entry.is_member() && entry.is_direct());
+            self.shared.dials.retries.lock().member_failed(peer, was_neighbour, now);
+            self.shared.dials.crowds.lock().member_failed(peer);
+        }
+        if gone && !self.peers.values().any(|other| other.id != peer && other.is_member() && other.answers()) {
+            self.shared.dials.budget.restart();
+        }
+
         self.probe(peer, now);
         let limit = if gone { SILENT } else { DOUBTFUL * self.slowness().saturating_pow(2) };
         let silent = |entry: &&Peer| now.saturating_duration_since(entry.last_received) > limit;
@@ -161,15 +218,31 @@ impl Task {
         }
     }
 
-    /// Whether this member waits for a node that multicast DNS has just found. A new node dials a few members by itself,
-    /// and must not get the access list from all of them at once. The next sweep dials it if it is still a stranger.
-    pub(super) fn leaves_dial_to(&self, peer: &Libp2pId) -> bool {
-        self.swarm.behaviour().gate.is_filtered(peer) && self.peers.values().any(Peer::is_member)
+    /// Whether a node that multicast DNS has just found is left to [`Task::dial_candidates`]. A new node dials a member by
+    /// itself, and must not get the access list and the members from all of them at once.
+    pub(super) fn leaves_dial_to(&self, _: &Libp2pId) -> bool {
+        let now = Instant::now();
+        if self.peers.values().any(Peer::is_member) || self.awaits_candidate(now) {
+            return true;
+        }
+
+        *self.shared.dials.last_candidate.lock() = Some(now);
+        false
+    }
+
+    /// Whether a node that has been dialled may be about to name the members, which makes further candidates needless.
+    fn awaits_candidate(&self, now: Instant) -> bool {
+        let link = &self.shared.dials.budget;
+        let is_meeting = link.last_answer().is_some_and(|at| now < at.into_std() + link.usual_time() * MEETING);
+        let is_dialling = self.shared.dials.last_candidate.lock().is_some_and(|at| now < at + CANDIDATE_FIRST);
+
+        let book = self.shared.book.lock();
+        (is_meeting || is_dialling) && !self.peers.keys().any(|peer| book.is_live(peer))
     }
 
     /// Dials an address once, unless a connection leads there already.
     pub(super) fn dial_once(&mut self, at: Multiaddr) {
-        if self.connected_at(&at).is_none() && self.has_spare_handshakes() {
+        if self.connected_at(&at).is_none() && !self.bootstrap.is_dialling(&at) && self.handshakes() < CANDIDATES * 2 {
             let _own_address = self.dial(DialOpts::unknown_peer_id().address(at).build());
         }
     }
@@ -195,24 +268,45 @@ impl Task {
         let is_over = has_peers && now.saturating_duration_since(self.started) > REMEMBERED;
         self.config.remembered.retain(|(peer, _)| !is_over && !self.peers.get(peer).is_some_and(Peer::is_member));
 
-        let remembered = self.config.remembered.iter().map(|(peer, _)| *peer);
-        let mut candidates: Vec<_> = self.nearby_nodes().chain(remembered).collect();
-        candidates.retain(|peer| !self.is_on_demand(peer));
+        if self.awaits_candidate(now) {
+            return;
+        }
+
+        let mut candidates = self.nearby_candidates_to_dial();
+        candidates.extend(self.config.remembered.iter().map(|(peer, _)| *peer));
+        candidates.retain(|peer| !self.is_on_demand(peer) && !self.peers.contains_key(peer));
         candidates.shuffle(&mut rand::rng());
 
-        let limit = self.handshakes() + CANDIDATES;
+        // The first candidate is likely to answer. While none does, each call tries more.
+        let more = if has_peers { CANDIDATES } else { self.handshakes().clamp(1, CANDIDATES) };
+        let limit = self.handshakes() + more;
+
         for peer in candidates {
-            if self.handshakes() >= limit || !self.has_spare_handshakes() {
+            if self.handshakes() >= limit || !self.has_room_for_dial() {
                 break;
             }
 
-            let libp2p_id = peer_id::to_libp2p(&peer);
-            if !self.backoff.has_failed(&peer) {
-                self.dial_nearby(libp2p_id, now);
-            } else if self.budget.has_spare(now) && self.dial_nearby(libp2p_id, now) {
-                self.budget.take(now);
+            let is_retry = self.backoff.has_failed(&peer);
+            if is_retry && !(self.has_spare_handshakes() && self.shared.dials.retries.lock().allows(Rank::Other, now)) {
+                continue;
+            }
+
+            if self.dial_nearby(peer_id::to_libp2p(&peer), now) {
+                *self.shared.dials.last_candidate.lock() = Some(now);
+                self.shared.dials.retries.lock().charge(if is_retry { RETRY_BYTES } else { 0 }, now);
             }
         }
+    }
+
+    /// All members in a local network hear of a stranger at once. Each takes the chance that lets one of them dial it.
+    fn nearby_candidates_to_dial(&self) -> Vec<PeerId> {
+        let nearby: Vec<_> = self.nearby_nodes().collect();
+        let book = self.shared.book.lock();
+        let (mut members, mut strangers): (Vec<_>, Vec<_>) = nearby.into_iter().partition(|peer| book.is_live(peer));
+
+        strangers.retain(|_| rand::random_range(0..=members.len()) == 0);
+        members.append(&mut strangers);
+        members
     }
 
     pub(super) fn on_dial_failed(
@@ -222,8 +316,12 @@ impl Task {
         error: &DialError,
         now: Instant,
     ) {
-        count!(self, dials_failed);
         self.dirty = true;
+        if is_superseded(error) {
+            return self.bootstrap.superseded(id, now);
+        }
+
+        count!(self, dials_failed);
         let to_ourselves = matches!(error, DialError::LocalPeerId { .. })
             || matches!(error, DialError::WrongPeerId { obtained, .. } if *obtained == self.libp2p_id);
         self.bootstrap.failed(id, to_ourselves, || problem(error), now);
@@ -290,6 +388,11 @@ impl Task {
             let _under_way = self.dial(options);
         }
     }
+}
+
+/// Whether the dial has given way to another, which has connected.
+fn is_superseded(error: &DialError) -> bool {
+    matches!(error, DialError::Transport(errors) if errors.iter().all(|(_, one)| transport_problem(one) == SUPERSEDED))
 }
 
 /// The error as one short line.

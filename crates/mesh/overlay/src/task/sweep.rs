@@ -66,6 +66,7 @@ impl Task {
             self.punch_again(now);
         }
         self.dial_candidates(now);
+        self.dial_last_neighbours(now);
 
         if !self.is_quiet(now) {
             self.update_nat_status();
@@ -217,9 +218,20 @@ impl Task {
         let complete = advertised.into_iter().filter_map(|one| one.with_p2p(self.libp2p_id).ok());
         let texts: Vec<String> = complete.map(|one| one.to_string()).collect();
         if texts != **self.shared.addresses.load() {
+            if self.has_new_interface(&texts) {
+                self.on_network_changed(Instant::now());
+            }
             self.shared.addresses.store(Arc::new(texts));
             self.event_queue.addresses_changed();
         }
+    }
+
+    /// Whether the addresses to publish have a new one of this host itself, and not of its router or its relay.
+    fn has_new_interface(&self, texts: &[String]) -> bool {
+        let before = self.shared.addresses.load();
+        let own = self.swarm.listeners().filter(|one| !address::is_relayed(one) && !address::is_loopback(one));
+        let mut own = own.filter_map(|one| one.clone().with_p2p(self.libp2p_id).ok()).map(|one| one.to_string());
+        own.any(|one| texts.contains(&one) && !before.contains(&one))
     }
 
     /// The peers whose dials fail, and those whose connections are all stalled.
