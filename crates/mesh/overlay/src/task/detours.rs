@@ -19,6 +19,9 @@ use crate::{Rank, Reserve, peer_id};
 /// How long a dial may try before a detour is looked for as well.
 pub(super) const DIRECT_FIRST: Duration = Duration::from_millis(1500);
 
+/// The same, if only a peer in this node's own network can answer the dial.
+const NEIGHBOUR_FIRST: Duration = Duration::from_millis(250);
+
 /// Peers that one search asks, one per tick. The next search picks others.
 const CANDIDATES: usize = 8;
 
@@ -47,6 +50,10 @@ impl Task {
 
     /// Looks for a detour to a peer from `start` on, unless a connection to it works by then.
     pub(super) fn seek_detour(&mut self, to: PeerId, start: Instant) {
+        // From behind a NAT, a member without a public address answers at once or not at all.
+        let is_doubtful = self.reach.router().is_some() && self.shared.book.lock().rank(&to) > Rank::Public;
+        let start = if is_doubtful { start.min(Instant::now() + NEIGHBOUR_FIRST * self.slowness()) } else { start };
+
         if let Some(search) = self.detours.searches.get_mut(&to) {
             search.start = search.start.min(start);
         } else if self.takes_detours()
@@ -137,7 +144,10 @@ impl Task {
         }
         near.truncate(CANDIDATES);
 
-        near.sort_by_cached_key(|peer| (!peer.is_direct(), self.rank(peer), !is_likely(peer), peer.least_rtt()));
+        // The anchors are the best of the members that `to` is known to reach.
+        near.sort_by_cached_key(|peer| {
+            (!anchors.contains(&peer.id), self.rank(peer), !is_likely(peer), peer.least_rtt())
+        });
         near.iter().rev().map(|peer| peer.id).collect()
     }
 

@@ -31,7 +31,7 @@ const EXCHANGE: Duration = Duration::from_secs(4);
 const MAX_BYTES: u64 = 512;
 
 impl Task {
-    /// Starts the attempt that has been due longest.
+    /// Looks for better paths: compares carriers, and starts the attempt to punch a hole that has been due longest.
     pub(super) fn punch_again(&mut self, now: Instant) {
         self.review_carriers(now);
 
