@@ -9,7 +9,8 @@ use sinew_wire::PeerId;
 
 /// Limits and timing. With the defaults, all nodes learn of a crash within 10 s, and a pause of 2 s is tolerated.
 ///
-/// The timeouts are those for near members. None is shorter than six round trips to the member that it waits for.
+/// The timeouts are those for near members. None is shorter than six round trips to the member that it waits for,
+/// and a suspicion lasts for 18.
 ///
 /// All nodes of a realm must use the same timing. Each field's comment ends with its default.
 #[derive(Debug, Clone)]

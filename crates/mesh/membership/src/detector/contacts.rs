@@ -9,6 +9,9 @@ use sinew_wire::round_trip::RoundTrip;
 /// Unanswered probes that are remembered. The answer of a far member arrives after later probes have begun.
 const MAX_PROBES: usize = 128;
 
+/// The measurements that must agree before a member counts as far away.
+const DISTANCE_SAMPLES: usize = 8;
+
 /// One probe of one member.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Probe {
@@ -20,6 +23,8 @@ pub(crate) struct Probe {
 #[derive(Debug, Default)]
 struct Contact {
     round_trip: RoundTrip,
+    /// The last measurements, or zero.
+    recent: [Duration; DISTANCE_SAMPLES],
     heard: Option<Instant>,
 }
 
@@ -45,8 +50,12 @@ impl Contacts {
         let found = self.probes.iter().rposition(|probe| (probe.peer, probe.number) == (peer, number));
         let Some(probe) = found.and_then(|at| self.probes.remove(at)) else { return };
         let took = now.saturating_duration_since(probe.sent);
-        self.members.entry(peer).or_default().round_trip.measured(took);
         self.any.measured(took);
+
+        let contact = self.members.entry(peer).or_default();
+        contact.round_trip.measured(took);
+        contact.recent.rotate_right(1);
+        contact.recent[0] = took;
     }
 
     pub(crate) fn heard(&mut self, peer: PeerId, at: Instant) {
@@ -65,6 +74,11 @@ impl Contacts {
     pub(crate) fn round_trip(&self, peer: &PeerId) -> Duration {
         let measured = self.members.get(peer).and_then(|contact| contact.round_trip.get());
         measured.or_else(|| self.any.get()).unwrap_or_default()
+    }
+
+    /// The least of the recent round trips. Unlike [`Self::round_trip`], a pause of either process does not raise it.
+    pub(crate) fn distance(&self, peer: &PeerId) -> Duration {
+        self.members.get(peer).and_then(|contact| contact.recent.into_iter().min()).unwrap_or_default()
     }
 
     pub(crate) fn forget(&mut self, peer: &PeerId) {

@@ -12,6 +12,10 @@ use crate::packet::{Message, State, SwimId, Update};
 /// For how many probe periods an update rides on other packets, in case its gossip is lost.
 const RUMOUR_PERIODS: u32 = 4;
 
+/// A far suspect gets this many times the usual six round trips. Its refutation may have to wait for a new connection,
+/// whose handshakes take as long, and lose packets too.
+const FAR_FACTOR: u32 = 3;
+
 impl Detector {
     fn spread(&mut self, update: Update, now: Instant) {
         if self.rumours.get(&update.id.peer).is_none_or(|rumour| rumour.update != update) {
@@ -127,7 +131,8 @@ impl Detector {
     }
 
     fn end_of(&self, peer: &PeerId, suspicion: &Suspicion) -> Instant {
-        let time = patience(self.patience(self.config.suspicion, peer), suspicion.round_trip);
+        let round_trip = suspicion.round_trip.max(self.contacts.distance(peer) * FAR_FACTOR);
+        let time = patience(self.patience(self.config.suspicion, peer), round_trip);
         let silent_since = self.contacts.last_heard(peer).map_or(suspicion.since, |at| at.max(suspicion.since));
 
         let end = if suspicion.is_declared {

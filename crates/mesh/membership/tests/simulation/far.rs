@@ -39,7 +39,7 @@ fn a_far_member_is_never_suspected_and_its_death_is_noticed() {
         }
         assert!(world.nodes.iter().all(|node| node.lost.is_empty()), "{case}");
         world.crash(0);
-        world.run(Duration::from_millis(round_trip * 25));
+        world.run(Duration::from_millis(round_trip * 35));
         assert!(world.nodes[1..].iter().all(|node| node.view.len() == nodes - 2), "{case}");
     }
 }
