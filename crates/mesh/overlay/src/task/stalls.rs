@@ -14,6 +14,7 @@ use super::detours::DIRECT_FIRST;
 use super::peer::{Connection, Operation, Peer};
 use super::sweep::SWEEP;
 use super::{Opening, Task, count, pings};
+use crate::Nat;
 use crate::limits::PER_PEER;
 use crate::streams::Kind;
 
@@ -29,7 +30,24 @@ const REDIAL: Duration = Duration::from_secs(2);
 /// How long a detour stays open beside a direct connection, so that links can move without a break.
 const HANDOVER: Duration = Duration::from_secs(15);
 
+/// Behind a NAT, the time between two dials of a relayed peer without traffic.
+const IDLE_UPGRADE: Duration = Duration::from_secs(600);
+
 impl Task {
+    /// Behind a NAT, most dials for a direct path go to private addresses of other networks, and each costs 8 kB. So after
+    /// the first dial, a relayed peer gets the next ones soon only if it has traffic.
+    pub(super) fn postpone_idle_upgrades(&mut self, now: Instant) {
+        let is_early = |peer: &&Peer| now < peer.since + IDLE_UPGRADE * peer.upgrade.0.saturating_sub(1);
+        let relayed = self.peers.values().filter(|peer| self.nat == Nat::Private && !peer.is_direct());
+        let idle: Vec<_> = relayed.filter(is_early).filter(|peer| !self.is_in_use(peer)).map(|peer| peer.id).collect();
+
+        for id in idle {
+            if let Some(peer) = self.peers.get_mut(&id) {
+                peer.upgrade.1 = peer.upgrade.1.max(now + SWEEP);
+            }
+        }
+    }
+
     /// Probes the connections to a peer that have been silent for a moment.
     pub(super) fn probe(&mut self, peer: PeerId, now: Instant) {
         self.probe_if(peer, now, |connection| now.saturating_duration_since(connection.heard) > FRESH);
