@@ -135,3 +135,20 @@ fn two_operators_lose_no_revocation_and_a_partition_heals_within_five_seconds() 
     }
     println!("partition: worst {worst} ms");
 }
+
+#[test]
+fn an_idle_node_asks_twice_a_minute_until_its_members_or_its_list_change() {
+    let mut node = node("");
+    let members = [key(1), key(2)];
+    let requests = |node: &mut Spread, members: &[PeerId], seconds: std::ops::Range<u64>| {
+        let messages = seconds.flat_map(|second| node.poll(members, Duration::from_secs(second)));
+        messages.filter(|(_, message)| message.starts_with("request")).count()
+    };
+
+    assert_eq!(requests(&mut node, &members, 0..40), 31);
+    assert_eq!(requests(&mut node, &members, 40..100), 2);
+    assert_eq!(requests(&mut node, &members[..1], 100..110), 6);
+
+    revoke(&mut node, key(3));
+    assert_eq!(requests(&mut node, &members[..1], 110..130), 20);
+}
