@@ -271,6 +271,17 @@ impl<B: NetworkBehaviour> NetworkBehaviour for CandidateFilter<B> {
                 if address::ip(candidate.addr).is_none_or(|ip| ip.is_loopback()) {
                     return;
                 }
+
+                // The verdict is by IP address, and a test for a second transport would upload up to 100 KB.
+                let ip = address::ip(candidate.addr);
+                let is_second = |other: &Multiaddr| other != candidate.addr && address::ip(other) == ip;
+                if self.listening.contains(&address::split_peer(candidate.addr.clone()).0)
+                    && !address::is_quic(candidate.addr)
+                    && self.forwarded.iter().any(is_second)
+                {
+                    return;
+                }
+
                 if !self.forwarded.contains(candidate.addr) {
                     if self.forwarded.len() >= CANDIDATES {
                         return;

@@ -216,9 +216,11 @@ where
             return Ok(PendingDial::new(target, first, &shared).run(dial, port).boxed());
         }
 
+        // The swarm delays this future, and a QUIC dial may begin or end meanwhile.
+        let earlier = shared.dials.pending.lock().get(&target).map(watch::Sender::subscribe);
         let inner = Arc::clone(&self.inner);
         Ok(async move {
-            let quic = shared.dials.pending.lock().get(&target).map(watch::Sender::subscribe);
+            let quic = shared.dials.pending.lock().get(&target).map(watch::Sender::subscribe).or(earlier);
             if let Some(stage) = quic {
                 follow(stage, shared.dials.budget.head_start(HEAD_START)).await?;
             }

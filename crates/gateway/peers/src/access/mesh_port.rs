@@ -70,12 +70,17 @@ impl<'a> MeshPort<'a> {
         client_port: impl Future<Output = Result<T, String>>,
     ) -> Result<T, String> {
         // Each member misses the same node, which must not get a handshake from all of them when it returns.
-        let is_starting = !self.state.control.started.is_cancelled();
-        if self.is_known && !is_starting && rand::random_range(0..=self.state.members().len()) >= LOOKING {
+        let is_optional = || self.is_known && self.state.control.started.is_cancelled();
+        if is_optional() && rand::random_range(0..=self.state.members().len()) >= LOOKING {
             return Err("other members are looking for it".to_owned());
         }
 
         let dialling = async {
+            // A node that is connected is about to name the members.
+            if is_optional() && self.state.members().is_empty() && !self.overlay.peers().is_empty() {
+                return Err("another node has answered first".to_owned());
+            }
+
             let Some([quic, tcp]) = &self.port else { return client_port.await };
 
             let mut client_port = pin!(client_port);

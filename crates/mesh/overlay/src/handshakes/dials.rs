@@ -102,7 +102,12 @@ impl Dials {
         }
 
         let _turn = self.budget.turn().await;
+        let begun = Instant::now();
         let dialled = dial.await;
+        if dialled.is_ok() {
+            self.budget.answered(begun.elapsed());
+        }
+
         match (key, &dialled) {
             (Some(key), Ok(_)) => _ = self.problems.lock().pop(&key),
             (Some(key), Err(problem)) => _ = self.problems.lock().put(key, problem.clone()),
