@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, TryFutureExt};
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use pyo3::prelude::*;
 use sinew_client::{
     Answers, CallBuilder, CallError, CallSender, PeerId, Request, SendError, ServiceInstance, Strategy,
@@ -100,16 +100,22 @@ pub(crate) fn call(
         let outcome = if asks_subscribers { call.request(body).await } else { call.send(body).await };
         match outcome {
             Ok(reply) => Ok(result(reply)),
-            Err(error @ (CallError::NoProvider | CallError::NoPeers)) => {
-                Err(Failure::from(error).followed_by(&missing_nodes(&sdk, &procedure).await))
-            }
-            Err(error) => Err(error.into()),
+            Err(error) => Err(failure(&sdk, &procedure, error).await),
         }
     })
 }
 
+async fn failure(client: &sinew_client::Client, name: &str, error: CallError) -> Failure {
+    match error {
+        CallError::NoProvider | CallError::NoPeers => {
+            Failure::from(error).followed_by(&missing_nodes(client, name).await)
+        }
+        _ => error.into(),
+    }
+}
+
 /// Tells an outage from a procedure that nobody has ever provided. Empty if no node is missing.
-async fn missing_nodes(client: &sinew_client::Client, name: &str) -> String {
+pub(crate) async fn missing_nodes(client: &sinew_client::Client, name: &str) -> String {
     let missing = client.lookup_report(name, LOOKUP_TIMEOUT).await.map(|report| report.missing).unwrap_or_default();
     let own = client.connection().map(|connection| connection.node);
     let nodes: Vec<_> =
@@ -152,8 +158,15 @@ pub(crate) fn gather(
     options: &Options<'_>,
 ) -> PyResult<Operation> {
     let (call, body) = (builder(client, name, options)?.answers(answers), Bytes::copy_from_slice(body));
+    let (sdk, procedure) = (client.sdk()?.clone(), name.to_owned());
+
     calling(name, async {
-        let answers = call.gather(body).await?.map(|answer| {
+        let answers = call.gather(body).await?.or_else(move |error| {
+            let (sdk, procedure) = (sdk.clone(), procedure.clone());
+            async move { Err(failure(&sdk, &procedure, error).await) }
+        });
+
+        let answers = answers.boxed().map(|answer| {
             let answer = answer?;
             Ok(made(move |py| {
                 let result = match answer.result {

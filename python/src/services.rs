@@ -1,10 +1,12 @@
 //! Announcing and finding services.
 
 use pyo3::prelude::*;
-use sinew_client::{Service, ServiceEvent};
+use sinew_client::{LookupError, Service, ServiceEvent};
 
 use crate::arguments::{Options, configure, flag, metadata, time, unknown};
+use crate::calls::missing_nodes;
 use crate::client::Client;
+use crate::failure::Failure;
 use crate::lease::Offer;
 use crate::operation::Operation;
 use crate::source::Source;
@@ -27,7 +29,15 @@ pub(crate) fn announce(client: &Client, name: &str, options: &Options<'_>) -> Py
 #[pyfunction]
 pub(crate) fn lookup(client: &Client, name: String, timeout: &Bound<'_, PyAny>) -> PyResult<Operation> {
     let deadline = time(timeout)?;
-    client.operation(|client| async move { Ok(value(instance_rows(client.lookup_within(name, deadline).await?))) })
+    client.operation(|client| async move {
+        match client.lookup_within(&name, deadline).await {
+            Ok(instances) => Ok(value(instance_rows(instances))),
+            Err(error @ (LookupError::NotFound | LookupError::NoPeers)) => {
+                Err(Failure::from(error).followed_by(&missing_nodes(&client, &name).await))
+            }
+            Err(error) => Err(error.into()),
+        }
+    })
 }
 
 /// Gives the instances, the missing nodes, and whether the result is complete.

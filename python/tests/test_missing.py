@@ -31,6 +31,10 @@ def test_a_report_and_a_failed_call_name_the_missing_node(start, meeting_point):
         advice = rf"robot\.name.*a missing node may have it: {node[-8:]}.*sinew forget"
         with pytest.raises(sinew.Error, match=advice):
             client.call("robot.name")
+        with pytest.raises(sinew.Error, match="a missing node may have it"):
+            list(client.gather("robot.name"))
+        with pytest.raises(sinew.Error, match="a missing node may have it"):
+            client.lookup("robot.name")
 
         http = next(address for address in client.node.addresses if address.startswith("http"))
         with pytest.raises(urllib.error.HTTPError) as failed:
