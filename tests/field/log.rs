@@ -12,11 +12,14 @@ use tracing_subscriber::filter::Targets;
 use crate::kernel::{self, clock, host_name};
 use crate::network::HostId;
 use crate::network::packet::Packet;
-use crate::rules::{Rule, broken};
+use crate::rules::{Rule, broken, idle};
 use crate::runner::variable;
 
 /// The warning that every unoptimised node logs.
 const UNOPTIMISED: &str = "sinew_node::optimisation";
+
+/// Logs each member that goes down. A look at the members would miss one that returns at once.
+const MEMBERS: &str = "sinew_peers::realm::driver";
 
 static FILTER: OnceLock<Targets> = OnceLock::new();
 
@@ -67,7 +70,8 @@ struct Log;
 
 impl Subscriber for Log {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && (*metadata.level() <= Level::WARN || is_printed(metadata))
+        let least = if metadata.target() == MEMBERS { Level::INFO } else { Level::WARN };
+        metadata.is_event() && (*metadata.level() <= least || is_printed(metadata))
     }
 
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
@@ -75,7 +79,7 @@ impl Subscriber for Log {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        FILTER.get().is_none().then_some(LevelFilter::WARN)
+        FILTER.get().is_none().then_some(LevelFilter::INFO)
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -85,6 +89,13 @@ impl Subscriber for Log {
 
         if is_printed(metadata) {
             print(format_args!("{}", line.0));
+        }
+        if metadata.target() == MEMBERS
+            && line.0.contains("a node is gone")
+            && line.0.contains("reason=Failed")
+            && let Some(host) = kernel::with(|kernel| kernel.current_host())
+        {
+            idle::record_verdict(host, &line.0);
         }
         if *metadata.level() <= Level::WARN && metadata.target() != UNOPTIMISED && crate::truth::is_undisturbed() {
             broken(Rule::Undisturbed, || format!("without a fault, {} logged {}", current_host(), line.0));

@@ -44,6 +44,8 @@ pub(crate) struct Plan {
     pub(crate) large_values: usize,
     /// Whether the programs only publish and call, and do nothing that concerns all nodes.
     pub(crate) has_light_traffic: bool,
+    /// Whether the programs do nothing but run their nodes. Such a story cannot end with `Realm::finish`.
+    pub(crate) is_idle: bool,
 }
 
 impl Host {
@@ -75,6 +77,7 @@ impl Plan {
             bootstrap: vec![0],
             large_values: 0,
             has_light_traffic: false,
+            is_idle: false,
         }
     }
 
@@ -138,6 +141,7 @@ impl Plan {
             bootstrap: (0..servers).collect(),
             large_values: 0,
             has_light_traffic: false,
+            is_idle: false,
         };
 
         while plan.hosts.len() < count {

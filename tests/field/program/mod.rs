@@ -100,6 +100,10 @@ async fn watch_members<Never>(run: RunId, node: &Node) -> Never {
 impl Program {
     /// Ends only if something fails that no fault of the network can explain.
     async fn work(self) -> Result<()> {
+        if truth().plan.is_idle {
+            return std::future::pending().await;
+        }
+
         let host = truth().plan.hosts[self.host].clone();
         let mut parts = vec![
             self.clone().publish().boxed(),

@@ -2,6 +2,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod complete;
+pub(crate) mod idle;
 pub(crate) mod messages;
 pub(crate) mod recovery;
 
@@ -36,6 +37,9 @@ pub(crate) enum Rule {
     Rejoins,
     ValuesRecover,
     PresenceRecovers,
+    Quiet,
+    Alive,
+    CrashKnown,
     /// No task panics, and every program starts.
     Runs,
 }
