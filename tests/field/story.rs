@@ -51,7 +51,8 @@ struct Story {
 /// Plays the story of a seed.
 pub(crate) fn play(seed: u64) {
     let mut random = SmallRng::seed_from_u64(seed);
-    let plan = Plan::random(&mut random);
+    let mut plan = Plan::random(&mut random);
+    choose_relays(&mut plan, &mut SmallRng::seed_from_u64(!seed));
     let events = choose_events(&mut random);
     describe(format_args!("{plan}: {}", events.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")));
 
@@ -79,6 +80,13 @@ pub(crate) fn play(seed: u64) {
         step(&mut realm);
     }
     realm.finish();
+}
+
+/// Half of the public servers have the default settings, without `mesh.relay_server`.
+fn choose_relays(plan: &mut Plan, random: &mut SmallRng) {
+    for host in &mut plan.hosts {
+        host.is_relay &= random.random_bool(0.5);
+    }
 }
 
 fn choose_events(random: &mut SmallRng) -> Vec<(&'static str, Event)> {

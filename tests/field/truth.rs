@@ -87,6 +87,8 @@ pub(crate) struct Run {
     /// The nodes that its node lists now, and when it has last listed each node.
     pub(crate) peers: BTreeSet<RunId>,
     pub(crate) last_listed: BTreeMap<RunId, Duration>,
+    /// The relay of each of its relayed links, by the host at the other end.
+    pub(crate) relays: BTreeMap<HostId, HostId>,
     /// When it has sent each of its live messages.
     pub(crate) sent: Vec<Duration>,
     pub(crate) feeds: Vec<Feed>,

@@ -88,6 +88,7 @@ async fn watch_members<Never>(run: RunId, node: &Node) -> Never {
         let members = node.peers();
         {
             let mut truth = truth();
+            crate::rules::paths::record(&mut truth, run, &members);
             let peers = members.iter().filter_map(|member| truth.run_of(member.info.peer, member.info.epoch)).collect();
             let run = &mut truth.runs[run];
             run.peers = peers;

@@ -4,6 +4,7 @@ pub(crate) mod calls;
 pub(crate) mod complete;
 pub(crate) mod idle;
 pub(crate) mod messages;
+pub(crate) mod paths;
 pub(crate) mod recovery;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ pub(crate) enum Rule {
     Executed,
     Revoked,
     Undisturbed,
+    BestPath,
     Rejoins,
     ValuesRecover,
     PresenceRecovers,

@@ -1,9 +1,9 @@
-//! After the faults have ended, every node rejoins, and every view becomes complete and right.
+//! After the faults have ended, every node rejoins, every view becomes complete and right, and traffic takes its best path.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Rule, broken, name};
+use super::{Rule, broken, name, paths};
 use crate::kernel::clock::now;
 use crate::truth::{DELETED, Run, Truth};
 
@@ -28,6 +28,7 @@ pub(crate) fn has_ended(truth: &Truth, faults_ended: Duration) -> bool {
         (Rule::ValuesRecover, if may_lack_half { LIMIT_AFTER_LOST_KEY } else { limit }, incomplete_values(truth)),
         (Rule::PresenceRecovers, limit, wrong_presence(truth)),
         (Rule::PresenceRecovers, if lost_keys > 0 { LIMIT_AFTER_LOST_KEY } else { limit }, incomplete_presence(truth)),
+        (Rule::BestPath, paths::LIMIT, paths::worse_path(truth)),
     ];
 
     let mut has_ended = true;

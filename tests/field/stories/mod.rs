@@ -4,5 +4,6 @@ mod faults;
 mod idle;
 mod known_faults;
 mod machine;
+mod paths;
 mod seeds;
 mod steering;
