@@ -45,6 +45,8 @@ pub(crate) struct Reachability {
     reached: HashSet<IpAddr>,
     missed: HashSet<IpAddr>,
     router: Option<Router>,
+    /// The same facts about a public address of this host itself.
+    firewall: Option<Router>,
 }
 
 impl Reachability {
@@ -54,13 +56,14 @@ impl Reachability {
         let is_exposed =
             |router: IpAddr| own.iter().any(|ip| address::is_global(*ip) && ip.is_ipv4() == router.is_ipv4());
         self.router.take_if(|router| is_exposed(router.address));
-        if !address::is_global(seen) || is_exposed(seen) {
+        if !address::is_global(seen) || (is_exposed(seen) && !own.contains(&seen)) {
             return;
         }
 
         // The hosts of one site share their IPv4 address.
-        self.router.take_if(|router| router.address != seen && (seen.is_ipv4() || router.address.is_ipv6()));
-        let router = self.router.get_or_insert(Router { address: seen, entered: None, has_holes: false });
+        let known = if own.contains(&seen) { &mut self.firewall } else { &mut self.router };
+        known.take_if(|router| router.address != seen && (seen.is_ipv4() || router.address.is_ipv6()));
+        let router = known.get_or_insert(Router { address: seen, entered: None, has_holes: false });
         match origin {
             Origin::Dialled => router.has_holes |= router.entered.is_none_or(|entered| now < entered + OWN_DIALS),
             Origin::Unaided => _ = router.entered.get_or_insert(now),
@@ -90,7 +93,11 @@ impl Reachability {
     /// Whether all tests so far have failed. An incoming connection does not refute that: a firewall lets a peer in
     /// while this node is dialling it.
     pub(crate) fn is_firewalled(&self) -> bool {
-        self.reached.is_empty() && !self.missed.is_empty()
+        // A test also fails if the tester has too many connections, and it is never repeated. So an IPv4 address stays
+        // open once a peer has got in without a hole. Over IPv6, that peer may be a neighbour behind the same firewall.
+        let firewall = self.firewall.as_ref().filter(|firewall| firewall.address.is_ipv4());
+        let is_open = firewall.is_some_and(|firewall| firewall.entered.is_some() && !firewall.has_holes);
+        !is_open && self.reached.is_empty() && !self.missed.is_empty()
     }
 
     /// The verdict for a node that owns the addresses `own` and is observed at `seen`. `dialled` means that it has a
