@@ -45,6 +45,7 @@ impl Membership {
         let member = self.sender(from, beat.summary, now)?;
         if is_in_step {
             member.confirmed = member.confirmed.max(Some(version));
+            member.knows = true;
         }
 
         // If a record has changed meanwhile, the answer is a whole message, which shows the sender what it lacks.
