@@ -10,10 +10,11 @@ use tokio_util::sync::CancellationToken;
 use crate::access::Trust;
 use crate::client::Client;
 use crate::config::{Config, DEFAULT_MAX_CALLS, DEFAULT_MAX_IN_FLIGHT, Reconnect};
-use crate::defaults::{Defaults, Variables, this_host};
+use crate::defaults::{Defaults, Variables};
 use crate::dial::Connector;
 use crate::error::messages::ConnectError;
 use crate::login::{Credentials, Login};
+use crate::own_host::this_host;
 use crate::reconnect::connect_and_spawn;
 use crate::search::{Servers, parse_servers};
 

@@ -9,11 +9,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures::FutureExt;
 use futures::future::FusedFuture;
-use sinew_link::Fill;
+use sinew_link::{Address, DEFAULT_PORT, Fill};
 use sinew_wire::{Control, Features, NodeAddresses, encode_control};
 use tokio::time::timeout;
 
-use crate::defaults::this_host;
 use crate::dial::{Connector, Established, decline, establish_if_present};
 use crate::discovery::shows_contact;
 use crate::error::messages::ConnectError;
@@ -30,6 +29,14 @@ enum Answer {
     Nobody,
     OutOfContact,
     InContact(Box<Established>),
+}
+
+/// The addresses of the node on this host, fastest first.
+///
+/// Its Unix socket would be faster still, but allows everything, whatever the node's access list says.
+pub(crate) fn this_host() -> Vec<Address> {
+    let (host, port) = ("127.0.0.1".to_owned(), DEFAULT_PORT);
+    vec![Address::Tls { host: host.clone(), port }, Address::Quic { host, port }]
 }
 
 /// Connects to the node on this host if it is in contact with its realm. Otherwise that node comes after `configured`.

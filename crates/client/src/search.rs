@@ -11,11 +11,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::defaults::this_host;
 use crate::dial::{Connector, Established, establish};
 use crate::discovery::{Discovered, is_direct};
 use crate::error::messages::ConnectError;
-use crate::own_host;
+use crate::own_host::{self, this_host};
 
 /// The delay before the next server is dialled in parallel. It is longer than a healthy handshake, so that the order of
 /// servers is respected, and shorter than the connect timeout.

@@ -6,7 +6,7 @@ mod variables;
 
 use std::path::PathBuf;
 
-use sinew_link::{Address, DEFAULT_PORT};
+use sinew_link::Address;
 
 use self::contexts::{Contexts, NONE};
 pub use self::variables::Variables;
@@ -45,14 +45,6 @@ impl Defaults {
             identity: self.identity.or_else(|| saved.identity.clone()),
         })
     }
-}
-
-/// The addresses of the node on this host, fastest first.
-///
-/// Its Unix socket would be faster still, but allows everything, whatever the node's access list says.
-pub(crate) fn this_host() -> Vec<Address> {
-    let (host, port) = ("127.0.0.1".to_owned(), DEFAULT_PORT);
-    vec![Address::Tls { host: host.clone(), port }, Address::Quic { host, port }]
 }
 
 #[cfg(test)]
