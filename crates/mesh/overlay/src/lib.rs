@@ -24,6 +24,7 @@ mod book;
 mod codec;
 mod config;
 mod detour;
+mod ended_streams;
 mod error;
 mod event;
 mod filter;

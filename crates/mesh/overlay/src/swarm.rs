@@ -22,7 +22,7 @@ use crate::names::DnsTransport;
 use crate::quic_first::QuicFirst;
 use crate::shared::Shared;
 use crate::web::WebTransport;
-use crate::{OverlayConfig, OverlayError, address};
+use crate::{OverlayConfig, OverlayError, address, ended_streams};
 
 /// Timeout of a whole connection. Over TCP it takes four round trips, and through a relay twice as many.
 const CONNECT: Duration = Duration::from_secs(20);
@@ -83,14 +83,14 @@ fn transport(
     settings.max_concurrent_stream_limit = STREAMS;
     settings.max_stream_data = STREAM_WINDOW;
     settings.max_connection_data = CONNECTION_WINDOW;
-    let quic = quic::tokio::Transport::new(settings).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
+    let quic = quic::tokio::Transport::new(settings).map(|(peer, muxer), _| (peer, ended_streams::boxed(muxer)));
 
     let tcp = TransportTimeout::new(tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)), handshakes::TIMEOUT)
         .upgrade(Version::V1Lazy)
         .authenticate(noise.clone())
         .multiplex(muxer.clone())
         .timeout(CONNECT / 2)
-        .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
+        .map(|(peer, muxer), _| (peer, ended_streams::boxed(muxer)));
 
     let direct = quic.or_transport(tcp).map(|either, _| either.into_inner());
     let direct = direct.and_then(|(peer, muxer), point| ready(check_peer(peer, point).map(|()| (peer, muxer)))).boxed();
@@ -104,7 +104,7 @@ fn transport(
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
         .multiplex(muxer)
-        .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
+        .map(|(peer, muxer), _| (peer, ended_streams::boxed(muxer)));
     let all = introductions.after(carried.boxed()).or_transport(direct).map(|either, _| either.into_inner());
     Ok(TransportTimeout::new(all, CONNECT).boxed())
 }
