@@ -25,6 +25,13 @@ const FIRST_WINDOW: u64 = 32 << 10;
 const MIN_WINDOW: u64 = 12 << 10;
 const MAX_WINDOW: u64 = 32 << 20;
 
+/// The window of a link that would need longer than [`MAX_TARGET`] for [`MIN_WINDOW`] may shrink to two pieces.
+/// Otherwise a backlog would overflow the link's buffer, and the packets of all other connections would be lost too.
+const THINNEST_WINDOW: u64 = 2 * MIN_PIECE;
+
+/// About what two packets carry. Each piece costs three small packets for its marker and its acknowledgement.
+const MIN_PIECE: u64 = 2_700;
+
 /// The most bytes between two markers, so that a fast link that turns thin is noticed soon.
 const MAX_SPACING: u64 = 1 << 20;
 
@@ -132,7 +139,8 @@ impl Pace {
         let span = gain * round_trip + target;
 
         // A thin link may let a first burst through at once, so the window grows only with the bytes that were read.
-        let window = ((rate * span) as u64).min(state.window + 4 * newly_read).clamp(MIN_WINDOW, MAX_WINDOW);
+        let least = ((rate * MAX_TARGET) as u64).clamp(THINNEST_WINDOW, MIN_WINDOW);
+        let window = ((rate * span) as u64).min(state.window + 4 * newly_read).clamp(least, MAX_WINDOW);
 
         // A low rate without a wait means only that there was little to send.
         if waited > target || window > state.window {
@@ -148,7 +156,7 @@ impl Pace {
         let state = self.state.lock();
         let room = if state.is_open(now) { state.spacing() as usize } else { 0 };
         let capacity = (state.window < MAX_WINDOW).then(|| Capacity {
-            piece: (state.window / 8) as usize,
+            piece: (state.window / 8).max(MIN_PIECE) as usize,
             bytes_per_second: state.window as f64 / state.span,
             wait: state.wait,
         });
@@ -189,7 +197,7 @@ impl State {
     }
 
     fn spacing(&self) -> u64 {
-        (self.window / 8).min(MAX_SPACING)
+        (self.window / 8).clamp(MIN_PIECE, MAX_SPACING)
     }
 
     fn mark(&mut self, is_base: bool, now: Instant) -> Bytes {
@@ -262,6 +270,12 @@ mod tests {
     fn little_waits_in_the_transport_of_a_radio() {
         let (used, wait) = flood(625e3, 0.02, 0.02);
         assert!(used > 0.95 && wait < 0.12, "{used} used, {wait} s of waiting");
+    }
+
+    #[test]
+    fn little_waits_in_the_buffer_of_a_link_of_128_kilobits() {
+        let (used, wait) = flood(16e3, 0.002, 0.002);
+        assert!(used > 0.95 && wait < 0.3, "{used} used, {wait} s of waiting");
     }
 
     #[test]
