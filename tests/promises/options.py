@@ -53,7 +53,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--field", "--peers", action="store_true", help=f"check a secured realm of 24 and more daemons, embedded nodes and scripts instead, with the events {', '.join(PEER_EVENTS)}")
     parser.add_argument("--clients", type=some_of(clients), default=clients, help=f"only these; comma separated, of {', '.join(clients)}")
     parser.add_argument("--nodes", type=int, choices=[1, 3, 5], default=3, help="each has a replica; with --fleet, those of the hub (default 3)")
-    parser.add_argument("--old", type=program, metavar="BINARY", help="the first nodes run this earlier release")
+    parser.add_argument("--old", type=program, metavar="BINARY", help="the first nodes run this earlier release; with --field, the hub and the gateway do")
     parser.add_argument("--old-nodes", type=int, default=1, metavar="N", help="how many do (default 1)")
     parser.add_argument("--rate", type=float, default=1, help="messages per second of each publisher (default 1)")
     parser.add_argument("--transport", choices=["quic", "tls"], default="quic", help="of the SDK and the command (default quic)")
@@ -76,8 +76,8 @@ def parse() -> argparse.Namespace:
         parser.error("--tokens needs --ordinary, and at least 4 seconds")
     if options.fleet and options.old:
         parser.error("--fleet needs new nodes at both ends")
-    if options.field and (options.fleet or options.ordinary or options.old):
-        parser.error("--field cannot be combined with --fleet, --ordinary or --old")
+    if options.field and (options.fleet or options.ordinary):
+        parser.error("--field cannot be combined with --fleet or --ordinary")
     if options.rate <= 0:
         parser.error("--rate must be above 0")
     if options.extension and not options.extension.is_file():

@@ -16,7 +16,7 @@ from ..history import History, now
 from ..rig import shell
 from .internet import Site
 from .records import Program
-from .roles import HUB, Role, topics_of
+from .roles import HUB, OLD, Role, topics_of
 from .running import Running
 
 PROGRAM = pathlib.Path(__file__).with_name("program.py")
@@ -47,7 +47,8 @@ class Machine:
         self.prefix = [*site.inside, "env", f"HOME={self.home}", f"XDG_RUNTIME_DIR={self.home}", "NO_COLOR=1"]
 
         relay = ["--set", "mesh.relay_server=true"] * (role is HUB)
-        self.daemon = Node(run, options.sinew, self.data_dir, ["--name", role.name, *relay], self.prefix)
+        binary = options.old if options.old and role in OLD else options.sinew
+        self.daemon = Node(run, binary, self.data_dir, ["--name", role.name, *relay], self.prefix)
         self.daemon.name = f"peer-{role.name}-daemon"
 
     def tell(self, text: str) -> None:

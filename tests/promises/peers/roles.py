@@ -53,6 +53,9 @@ BOOTSTRAP = Role("robot.6", has_data_dir=False)
 
 # It keeps the pool of workers busy.
 SERVER = Role("server.1", is_daemon=True, duties=("publish", "ask"))
+GATEWAY = Role("gateway.1", "home", 0.015, is_daemon=True, duties=("subscribe",), way="relay")
+# With `--old`, these run the earlier release.
+OLD = [HUB, GATEWAY]
 # Its frames need 8 Mbit/s.
 CAMERA = Role("camera.1", delay_secs=0.02, uplink="5mbit")
 VIEWER = Role("viewer.1", has_data_dir=False)
@@ -70,7 +73,7 @@ RESIDENTS = [
     HUB,
     LAPTOP,
     SERVER,
-    Role("gateway.1", "home", 0.015, is_daemon=True, duties=("subscribe",), way="relay"),
+    GATEWAY,
     Role("robot.1", duties=("subscribe",)),
     Role("robot.2", "home", 0.015, duties=("publish", "ask")),
     Role("robot.3", "home", 0.04, duties=("subscribe", "ask")),
