@@ -93,6 +93,7 @@ impl Subscriber for Log {
         if metadata.target() == MEMBERS
             && line.0.contains("a node is gone")
             && line.0.contains("reason=Failed")
+            && crate::truth::has_realm()
             && let Some(host) = kernel::with(|kernel| kernel.current_host())
         {
             idle::record_verdict(host, &line.0);

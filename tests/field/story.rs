@@ -7,7 +7,7 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{RngExt, SeedableRng};
 
 use crate::kernel::clock::now;
-use crate::network::HostId;
+use crate::network::{HostId, Link};
 use crate::plan::Plan;
 use crate::realm::Realm;
 use crate::runner::{describe, variable};
@@ -53,6 +53,7 @@ pub(crate) fn play(seed: u64) {
     let mut random = SmallRng::seed_from_u64(seed);
     let mut plan = Plan::random(&mut random);
     choose_relays(&mut plan, &mut SmallRng::seed_from_u64(!seed));
+    choose_far_link(&mut plan, &mut SmallRng::seed_from_u64(seed.rotate_left(32) ^ 1));
     let events = choose_events(&mut random);
     describe(format_args!("{plan}: {}", events.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")));
 
@@ -86,6 +87,16 @@ pub(crate) fn play(seed: u64) {
 fn choose_relays(plan: &mut Plan, random: &mut SmallRng) {
     for host in &mut plan.hosts {
         host.is_relay &= random.random_bool(0.5);
+    }
+}
+
+/// In a small realm without large values, every third thin link has only 64 kbit/s, and a round trip of 600 ms.
+fn choose_far_link(plan: &mut Plan, random: &mut SmallRng) {
+    let is_possible = plan.hosts.len() <= MOST_NODES_FOR_HOURS && plan.large_values == 0;
+    let robot = plan.hosts.last_mut().expect("there are hosts");
+
+    if is_possible && robot.link.bits_per_second < 1_000_000 && random.random_bool(0.33) {
+        robot.link = Link { delay: Duration::from_millis(300), ..Link::radio(64) };
     }
 }
 

@@ -24,6 +24,11 @@ pub(crate) fn truth() -> MappedMutexGuard<'static, Truth> {
     MutexGuard::map(guard, |truth| truth.as_mut().expect("a realm exists"))
 }
 
+/// Stories of the simulator itself, and those with programs of their own, have no realm.
+pub(crate) fn has_realm() -> bool {
+    TRUTH.try_lock().is_none_or(|truth| truth.is_some())
+}
+
 pub(crate) fn begin(plan: Plan) {
     *TRUTH.lock() = Some(Truth {
         troubled: BTreeSet::new(),
@@ -87,6 +92,8 @@ pub(crate) struct Run {
     /// The nodes that its node lists now, and when it has last listed each node.
     pub(crate) peers: BTreeSet<RunId>,
     pub(crate) last_listed: BTreeMap<RunId, Duration>,
+    /// When it has last looked at its members without finding each node.
+    pub(crate) last_unlisted: BTreeMap<RunId, Duration>,
     /// The relay of each of its relayed links, by the host at the other end.
     pub(crate) relays: BTreeMap<HostId, HostId>,
     /// When it has sent each of its live messages.
@@ -101,6 +108,8 @@ pub(crate) struct Run {
     /// The versions of each retained value that its view has shown, and since when.
     pub(crate) values: BTreeMap<String, Vec<(u64, Duration)>>,
     pub(crate) is_presence_complete: bool,
+    /// When that has last changed.
+    pub(crate) presence_changed: Duration,
     pub(crate) presence: BTreeMap<String, u64>,
 }
 

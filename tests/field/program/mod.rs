@@ -90,9 +90,11 @@ async fn watch_members<Never>(run: RunId, node: &Node) -> Never {
             let mut truth = truth();
             crate::rules::paths::record(&mut truth, run, &members);
             let peers = members.iter().filter_map(|member| truth.run_of(member.info.peer, member.info.epoch)).collect();
+            let all = 0..truth.runs.len();
             let run = &mut truth.runs[run];
             run.peers = peers;
             run.last_listed.extend(run.peers.iter().map(|peer| (*peer, now())));
+            run.last_unlisted.extend(all.filter(|other| !run.peers.contains(other)).map(|other| (other, now())));
         }
         sleep(LOOK).await;
     }

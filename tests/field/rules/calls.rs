@@ -22,6 +22,3 @@ pub(crate) fn check_executions(truth: &Truth) {
         }
     }
 }
-
-#[path = "presence.rs"]
-pub(crate) mod presence;

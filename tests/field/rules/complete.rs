@@ -16,6 +16,9 @@ const MISSING_FOR: Duration = Duration::from_secs(14 * 60);
 /// A member that answers after another one has failed is listed for at least this much longer than that one.
 const OUTLASTS: Duration = Duration::from_secs(2);
 
+/// A complete view waits for 2 s for the data of a new member, and a program looks at the members every 2 s.
+const ARRIVAL: Duration = Duration::from_secs(4);
+
 /// A view of retained values is incomplete until its node has caught up, and while that node is cut off from half of
 /// the realm. So a complete view does not stay behind half of the running nodes that its node counts.
 pub(crate) fn check_values(truth: &Truth, id: RunId) {
@@ -69,6 +72,7 @@ pub(crate) fn check_presence(truth: &Truth, id: RunId) {
 
         let fault = match truth.end_of(instance) {
             Some(end) if shown.is_some() && end + GRACE <= now() => "still has",
+            None if is_arriving(run, instance.run) => continue,
             None if shown < due && (is_expected(truth, id, instance.run, Duration::ZERO) || is_awaited()) => {
                 match shown {
                     Some(_) => "has an old state of",
@@ -81,6 +85,12 @@ pub(crate) fn check_presence(truth: &Truth, id: RunId) {
             format!("the complete view of {} {fault} {instance_name}", name(truth, id))
         });
     }
+}
+
+/// Whether the node has only just listed another one, without which its view was complete already.
+fn is_arriving(run: &Run, other: RunId) -> bool {
+    let is_recent = |unlisted: &Duration| run.presence_changed <= *unlisted && now() < *unlisted + ARRIVAL;
+    run.peers.contains(&other) && run.last_unlisted.get(&other).is_some_and(is_recent)
 }
 
 /// A complete lookup, or a call to all without a failure, has the provider of every node that was known to have one.

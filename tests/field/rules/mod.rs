@@ -5,6 +5,7 @@ pub(crate) mod complete;
 pub(crate) mod idle;
 pub(crate) mod messages;
 pub(crate) mod paths;
+pub(crate) mod presence;
 pub(crate) mod recovery;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,8 @@ pub(crate) enum Rule {
     CompletePresence,
     CompleteProviders,
     CompleteReport,
+    PresenceOrder,
+    PresenceLeaves,
     Confirmed,
     Accounted,
     Order,

@@ -60,7 +60,7 @@ impl Lobby {
             let latest = self.latest.entry(user.name.clone()).or_default();
             if state < *latest {
                 let user = &user.name;
-                broken(Rule::Order, || format!("a view on {host} shows {user} as {state} after {latest}"));
+                broken(Rule::PresenceOrder, || format!("a view on {host} shows {user} as {state} after {latest}"));
             }
             *latest = state.max(*latest);
         }
@@ -86,7 +86,7 @@ impl Lobby {
         for user in &self.shown {
             let Some((node, confirmed)) = WITHDRAWN.lock().get(user).copied().flatten() else { continue };
             if is_member(truth, node) && confirmed.max(together_since) + LEAVE_TIME <= now() {
-                broken(Rule::PresenceRecovers, || {
+                broken(Rule::PresenceLeaves, || {
                     let (host, time) = (name(truth, self.run), confirmed.as_secs_f64());
                     format!("a view on {host} still shows {user}, whose withdrawal was confirmed at {time:.1} s")
                 });

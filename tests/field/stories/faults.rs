@@ -1,5 +1,6 @@
 //! Scripted stories in which the nodes keep all rules.
 
+use crate::kernel;
 use crate::network::{HostId, Link, NatKind};
 use crate::plan::Plan;
 use crate::realm::Realm;
@@ -114,6 +115,28 @@ fn a_view_on_a_slow_link_is_complete_only_with_all_values() {
         realm.wait(40);
         realm.start_all(2..5);
         realm.finish();
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_on_a_slow_link_fetches_each_retained_value_once() {
+    scripted(|| {
+        let mut plan = Plan { large_values: 400, ..Plan::local(3) };
+        plan.hosts.iter_mut().for_each(|host| host.sources.clear());
+        plan.hosts[2].link = Link::radio(256);
+
+        let mut realm = Realm::new(plan.clone());
+        realm.start_all(0..2);
+        realm.wait(20);
+        realm.start(2);
+
+        realm.run_for(plan.transfer_time() * 2);
+        assert!(truth().runs[2].are_values_complete);
+
+        // That includes the headers of the packets, the join, and the traffic of the programs.
+        let (_, received) = kernel::with(|kernel| kernel.network.ports[2].bytes());
+        assert!(received < 400 * 4_096 * 14 / 10, "the node has received {received} bytes");
     });
 }
 

@@ -1,9 +1,11 @@
 //! The tests: random stories, scripted stories, and tests of the simulator itself.
 
 mod faults;
+mod homes;
 mod idle;
-mod known_faults;
 mod machine;
 mod paths;
 mod seeds;
 mod steering;
+mod thin;
+mod visitors;

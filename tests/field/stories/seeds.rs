@@ -33,6 +33,3 @@ fn twenty_four_nodes_with_light_traffic_keep_the_rules_for_ten_minutes() {
         realm.finish();
     });
 }
-
-#[path = "visitors.rs"]
-mod visitors;

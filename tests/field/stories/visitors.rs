@@ -2,7 +2,7 @@
 
 use crate::plan::Plan;
 use crate::realm::Realm;
-use crate::rules::calls::presence::confirmed_withdrawals;
+use crate::rules::presence::confirmed_withdrawals;
 use crate::runner::scripted;
 
 fn servers(count: usize) -> Plan {

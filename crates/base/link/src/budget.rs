@@ -27,6 +27,9 @@ const FIRST_TURN: Duration = Duration::from_secs(1);
 const SHORTEST_TURN: Duration = Duration::from_millis(250);
 const LONGEST_TURN: Duration = Duration::from_secs(4);
 
+/// Until a handshake has been answered, the link may be one that needs this long for the first packets of each.
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
+
 /// The handshakes that may be under way at once, from 2 to 128. Clones share the budget.
 ///
 /// Only answered handshakes change the limit. It grows while they are quick, and shrinks when they are slow.
@@ -44,6 +47,8 @@ struct Inner {
 #[derive(Debug)]
 struct State {
     limit: usize,
+    /// See [`HandshakeBudget::set_narrow`].
+    most: usize,
     /// The number and the start of each turn, the oldest first.
     turns: VecDeque<(u64, Instant)>,
     last_number: u64,
@@ -56,6 +61,7 @@ impl Default for State {
     fn default() -> Self {
         Self {
             limit: FIRST,
+            most: MOST,
             turns: VecDeque::new(),
             last_number: 0,
             usual: RoundTrip::default(),
@@ -68,6 +74,11 @@ impl State {
     fn next_expiry(&self) -> Option<Instant> {
         let length = self.usual.get().map_or(FIRST_TURN, |usual| (2 * usual).clamp(SHORTEST_TURN, LONGEST_TURN));
         self.turns.front().map(|(_, begun)| *begun + length)
+    }
+
+    fn end_of_first_pause(&self) -> Option<Instant> {
+        let (_, begun) = self.turns.back().filter(|_| self.usual.get().is_none())?;
+        Some(*begun + FIRST_PAUSE).filter(|end| Instant::now() < *end)
     }
 
     fn in_use(&mut self) -> usize {
@@ -97,6 +108,12 @@ impl HandshakeBudget {
     /// When the last handshake was answered.
     pub fn last_answer(&self) -> Option<Instant> {
         self.0.state.lock().answers.back().copied()
+    }
+
+    /// Whether a slow handshake has been answered a moment ago, so that its connection is probably still being set up.
+    pub fn has_just_had_slow_answer(&self) -> bool {
+        let is_recent = |at: Instant| at.elapsed() < LONGEST_TURN;
+        self.usual_time() > FIRST_PAUSE && self.last_answer().is_some_and(is_recent)
     }
 
     /// Whether the last answered handshakes were slow enough to shrink the limit.
@@ -133,7 +150,7 @@ impl HandshakeBudget {
             let expiry = {
                 let mut state = self.0.state.lock();
                 let is_full = state.in_use() >= state.limit;
-                state.next_expiry().filter(|_| is_full)
+                state.next_expiry().filter(|_| is_full).or_else(|| state.end_of_first_pause())
             };
 
             let Some(expiry) = expiry else { return };
@@ -145,6 +162,9 @@ impl HandshakeBudget {
     pub fn answered(&self, took: Duration) {
         let now = Instant::now();
         let mut state = self.0.state.lock();
+        if state.usual.get().is_none() && took > FIRST_PAUSE {
+            state.limit = state.limit.min(LEAST);
+        }
         state.usual.measured(took);
         if state.answers.len() == MOST {
             state.answers.pop_front();
@@ -158,10 +178,17 @@ impl HandshakeBudget {
         // A single answer can mislead: a shaped link lets a short burst through at full speed.
         let limit = state.limit;
         let allowed = if took <= TARGET { limit..=2 * limit } else { limit / 2..=limit };
-        state.limit = possible.clamp(*allowed.start(), *allowed.end()).clamp(LEAST, MOST);
+        state.limit = possible.clamp(*allowed.start(), *allowed.end()).clamp(LEAST, MOST).min(state.most);
 
         drop(state);
         self.0.changed.notify_waiters();
+    }
+
+    /// Allows only one handshake at a time, for a link that is known to be thin, or ends that.
+    pub fn set_narrow(&self, is_narrow: bool) {
+        let mut state = self.0.state.lock();
+        state.most = if is_narrow { 1 } else { MOST };
+        state.limit = state.limit.max(LEAST).min(state.most);
     }
 
     /// Forgets that the link was fast. A node that has lost its network may come back on another one.
@@ -231,7 +258,7 @@ mod tests {
 
         dead.pop();
         dead.push(budget.turn().await);
-        assert_eq!(start.elapsed(), Duration::ZERO);
+        assert_eq!(start.elapsed(), FIRST_PAUSE);
 
         let _live = budget.turn().await;
         assert_eq!(start.elapsed(), FIRST_TURN);

@@ -64,6 +64,13 @@ impl Backoff {
         failed.until = now + jittered(FIRST, failed.times, max);
     }
 
+    /// Makes the pause after the last failure of this peer as long as it can get.
+    pub(crate) fn pause_longest(&mut self, peer: &PeerId) {
+        if let Some(failed) = self.failed.peek_mut(peer) {
+            failed.until = failed.last + jittered(LONGEST, 1, LONGEST);
+        }
+    }
+
     /// The peers whose latest failure is recent.
     pub(crate) fn recent(&self, now: Instant) -> impl Iterator<Item = Unreached> {
         let latest_first =

@@ -232,11 +232,19 @@ pub(crate) struct CandidateFilter<B> {
     forwarded: HashSet<Multiaddr>,
     listening: HashSet<Multiaddr>,
     tests_left: usize,
+    /// Whether this node's link is thin.
+    pub(crate) is_thin: bool,
 }
 
 impl<B> CandidateFilter<B> {
     fn new(inner: B) -> Self {
-        Self { inner, forwarded: HashSet::new(), listening: HashSet::new(), tests_left: 0 }
+        Self { inner, forwarded: HashSet::new(), listening: HashSet::new(), tests_left: 0, is_thin: false }
+    }
+
+    /// Behind a NAT, most tests upload 30 to 100 KB, which would fill a thin link for many seconds each.
+    fn may_test(&self) -> bool {
+        let is_own = |address: &Multiaddr| self.listening.iter().any(|own| address::ip(own) == address::ip(address));
+        self.tests_left > 0 && (!self.is_thin || self.forwarded.iter().all(is_own))
     }
 }
 
@@ -311,7 +319,7 @@ impl<B: NetworkBehaviour> NetworkBehaviour for CandidateFilter<B> {
                 Poll::Ready(ToSwarm::ExternalAddrConfirmed(confirmed))
                     if self.listening.contains(&address::split_peer(confirmed.clone()).0) => {}
                 // The client takes a dropped test for one that still runs, and does not start another.
-                Poll::Ready(ToSwarm::NotifyHandler { .. }) if self.tests_left == 0 => {}
+                Poll::Ready(ToSwarm::NotifyHandler { .. }) if !self.may_test() => {}
                 test @ Poll::Ready(ToSwarm::NotifyHandler { .. }) => {
                     self.tests_left -= 1;
                     return test;

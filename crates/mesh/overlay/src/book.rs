@@ -141,7 +141,10 @@ impl AddressBook {
         let entry = self.entry(peer);
         entry.live = approach.is_some();
         entry.departed = !entry.live;
-        entry.approach = approach.unwrap_or_default();
+
+        // A member is likely to return on the same link. But a public one may be unable to dial the others then.
+        let is_thin = entry.approach.is_thin && entry.approach.rank > Rank::Public;
+        entry.approach = approach.unwrap_or_else(|| Approach { is_thin, ..Approach::default() });
 
         if self.changed.len() < PEERS {
             self.changed.insert(peer);
@@ -177,6 +180,10 @@ impl AddressBook {
 
     pub(crate) fn anchors(&self, peer: &PeerId) -> Vec<PeerId> {
         self.entries.peek(peer).map(|entry| entry.approach.anchors.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn is_thin(&self, peer: &PeerId) -> bool {
+        self.entries.peek(peer).is_some_and(|entry| entry.approach.is_thin)
     }
 
     pub(crate) fn rank(&self, peer: &PeerId) -> Rank {

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use crate::book::AddressBook;
 use crate::filter::PeerFilter;
 use crate::peer_id;
+use crate::rank::Rank;
 use crate::status::AtomicCounters;
 
 /// How many peers of other realms are remembered. The oldest is evicted.
@@ -62,6 +63,8 @@ pub(crate) struct Behaviour {
     expected: Option<ConnectionId>,
     /// One of our DHT queries is running.
     querying: bool,
+    /// Whether this node's link is thin.
+    pub(crate) is_thin: bool,
 }
 
 impl Behaviour {
@@ -71,7 +74,7 @@ impl Behaviour {
         filter: Option<Arc<dyn PeerFilter>>,
     ) -> Self {
         let foreign = LruCache::new(const { NonZeroUsize::new(REMEMBERED).unwrap() });
-        Self { book, counters, filter, foreign, expected: None, querying: false }
+        Self { book, counters, filter, foreign, expected: None, querying: false, is_thin: false }
     }
 
     pub(crate) const fn expect(&mut self, dial: ConnectionId) {
@@ -157,6 +160,12 @@ impl NetworkBehaviour for Behaviour {
             return Err(ConnectionDenied::new(DenyReason::Needless));
         }
         let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return Ok(Vec::new()) };
+
+        // DCUtR punches holes for all relayed connections at once. The task does that too, for one link at a time.
+        if !is_ours && self.is_thin && self.book.lock().rank(&peer) == Rank::Hidden {
+            return Err(ConnectionDenied::new(DenyReason::Needless));
+        }
+
         // Append the peer id, as the other protocols do. Otherwise the swarm would dial both forms of the address.
         let known = self.book.lock().get(&peer);
         Ok(known.into_iter().filter_map(|address| address.with_p2p(libp2p_id).ok()).collect())

@@ -237,9 +237,20 @@ impl Overlay {
         }
     }
 
-    /// Whether a member has recently answered a dial slowly.
+    /// Whether this node's link was slow when the node last got its first connection. The other nodes should learn
+    /// that, as [`Approach::is_thin`].
+    pub fn is_link_thin(&self) -> bool {
+        self.shared.is_thin.load(Ordering::Relaxed)
+    }
+
+    /// Whether the link of this node or that of a member is thin.
+    pub fn is_path_thin(&self, peer: PeerId) -> bool {
+        self.shared.is_path_thin(&peer)
+    }
+
+    /// Whether the path to a member is thin, or the member has recently answered a dial slowly.
     pub fn is_congested(&self, peer: PeerId) -> bool {
-        self.shared.dials.crowds.lock().is_congested(&peer, Instant::now())
+        self.is_path_thin(peer) || self.shared.dials.crowds.lock().is_congested(&peer, Instant::now())
     }
 
     /// Runs a dial of these addresses outside the overlay, once it has a turn in the budget of handshakes.
@@ -247,13 +258,16 @@ impl Overlay {
     /// # Errors
     ///
     /// The error of `dial`. After a failure, later calls repeat that error without dialling, until one of the addresses
-    /// answers a small probe. These probes count against the bytes that all retries share.
+    /// answers a small probe. A `peer` that has failed gets such a probe from the first call on. These probes count
+    /// against the bytes that all retries share.
     pub async fn within_budgets<T>(
         &self,
+        peer: Option<PeerId>,
         addresses: &[sinew_link::Address],
         dial: impl Future<Output = Result<T, String>>,
     ) -> Result<T, String> {
-        self.shared.dials.within_budgets(addresses, dial).await
+        let is_lost = peer.is_some_and(|peer| self.shared.book.lock().is_gone(&peer));
+        self.shared.dials.within_budgets(addresses, is_lost, dial).await
     }
 
     /// Reports that this node is short of CPU. It then waits `factor` times as long for answers, and dials less.

@@ -48,6 +48,11 @@ pub(crate) fn budget(slowness: u32) -> u32 {
     (MOST / slowness.saturating_pow(2)).max(LEAST)
 }
 
+/// The time of a handshake that has just ended, comparable between the transports.
+fn time_for_one_round_trip(at: &Multiaddr, begun: Instant) -> Duration {
+    begun.elapsed() / if address::is_quic(at) { 1 } else { TCP_ROUND_TRIPS }
+}
+
 type Handshake<T> = BoxFuture<'static, io::Result<T>>;
 
 /// A transport that accepts connections within the [`budget`], and times out QUIC's handshakes.
@@ -104,12 +109,13 @@ impl<T: Send + 'static> Transport for Handshakes<T> {
             let begun = Instant::now();
             let connection = dial.await?;
 
+            let took = time_for_one_round_trip(&address, begun);
+            shared.dials.budget.answered(took);
+            shared.dials.note_handshake(took);
             if !address::is_quic(&address) {
-                shared.dials.budget.answered(begun.elapsed() / TCP_ROUND_TRIPS);
                 return Ok(connection);
             }
 
-            shared.dials.budget.answered(begun.elapsed());
             let pending = shared.dials.pending.lock();
             if let Some(stage) = address::host_and_port(&address).and_then(|target| pending.get(&target)) {
                 stage.send_replace(Stage::Answered);
@@ -137,7 +143,15 @@ impl<T: Send + 'static> Transport for Handshakes<T> {
             self.shared.counters.accepts_paused.fetch_add(1, Ordering::Relaxed);
         }
 
-        let upgrade = self.with_timeout(upgrade, &send_back_addr).inspect(move |_| drop(turn)).boxed();
+        let (shared, from, begun) = (Arc::clone(&self.shared), send_back_addr.clone(), Instant::now());
+        let on_end = move |ended: &io::Result<T>| {
+            drop(turn);
+            if ended.is_ok() {
+                shared.dials.note_handshake(time_for_one_round_trip(&from, begun));
+            }
+        };
+
+        let upgrade = self.with_timeout(upgrade, &send_back_addr).inspect(on_end).boxed();
         Poll::Ready(TransportEvent::Incoming { listener_id, upgrade, local_addr, send_back_addr })
     }
 }

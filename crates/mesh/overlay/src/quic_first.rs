@@ -19,6 +19,7 @@ use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, quic};
 use parking_lot::Mutex;
 use sinew_link::{TCP_KNOCK_BYTES, head_start, knock_quic, knock_tcp};
+use sinew_wire::PeerId;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -155,14 +156,16 @@ impl<T> QuicFirst<T> {
     /// Whether this dial is a retry of a node that is out of reach. A hole to a live node is punched with real packets.
     fn is_retry(&self, address: &Multiaddr, at: SocketAddr) -> bool {
         let is_silent = self.shared.dials.port(at).is_silent;
-        let Some(peer) = address::split_peer(address.clone()).1.as_ref().and_then(peer_id::from_libp2p) else {
-            return is_silent;
-        };
+        let Some(peer) = peer_of(address) else { return is_silent };
 
         let is_connected = self.shared.peers.load().iter().any(|connected| connected.peer == peer);
         let book = self.shared.book.lock();
         !is_connected && !book.is_live(&peer) && (is_silent || book.is_gone(&peer))
     }
+}
+
+fn peer_of(address: &Multiaddr) -> Option<PeerId> {
+    address::split_peer(address.clone()).1.as_ref().and_then(peer_id::from_libp2p)
 }
 
 /// The socket of a host and port, unless dials to it never leave this host.
@@ -222,7 +225,9 @@ where
         Ok(async move {
             let quic = shared.dials.pending.lock().get(&target).map(watch::Sender::subscribe).or(earlier);
             if let Some(stage) = quic {
-                follow(stage, shared.dials.budget.head_start(HEAD_START)).await?;
+                let is_thin = peer_of(&address).is_some_and(|peer| shared.is_path_thin(&peer));
+                let least = if is_thin { TIMEOUT } else { HEAD_START };
+                follow(stage, shared.dials.budget.head_start(least)).await?;
             }
             if is_retry {
                 shared.dials.retries.lock().charge(TCP_KNOCK_BYTES, Instant::now());

@@ -23,4 +23,6 @@ pub struct Approach {
     pub rank: Rank,
     /// The members that it stays connected to, because it can't be dialled. They are asked for a detour to it.
     pub anchors: Vec<PeerId>,
+    /// Whether it has said that [its link is thin](crate::Overlay::is_link_thin).
+    pub is_thin: bool,
 }

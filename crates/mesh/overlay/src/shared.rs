@@ -1,7 +1,7 @@
 //! State and commands shared by the handles and the task.
 
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     /// `None` in a small realm.
     pub(crate) neighbours: ArcSwapOption<Vec<PeerId>>,
     pub(crate) slowness: AtomicU32,
+    /// Whether this node's link is thin.
+    pub(crate) is_thin: AtomicBool,
     pub(crate) dials: Dials,
     /// Whether a late handshake is more likely queued than lost.
     pub(crate) is_patient: AtomicBool,
@@ -96,11 +98,17 @@ impl Shared {
             idle_links: Mutex::default(),
             neighbours: ArcSwapOption::empty(),
             slowness: AtomicU32::new(1),
+            is_thin: AtomicBool::new(false),
             dials: Dials::default(),
             is_patient: AtomicBool::new(false),
             beat: OnceLock::new(),
             websockets: OnceLock::new(),
         })
+    }
+
+    /// Whether the link of this node or that of the peer is thin. It locks the address book.
+    pub(crate) fn is_path_thin(&self, peer: &PeerId) -> bool {
+        self.is_thin.load(Ordering::Relaxed) || self.book.lock().is_thin(peer)
     }
 }
 

@@ -17,8 +17,8 @@ use crate::network::HostId;
 use crate::operator::{REALM, has_visitors, visitor_identity};
 use crate::plan::Plan;
 use crate::program::{Program, pause_before};
-use crate::rules::calls::presence::{Lobby, withdrawn};
 use crate::rules::disturbance;
+use crate::rules::presence::{Lobby, withdrawn};
 use crate::truth::{Phase, truth};
 
 /// How often a view of the lobby that does not change is judged.

@@ -32,6 +32,10 @@ pub(super) const ENOUGH_ANSWERS: usize = 3;
 const SHORT_PAUSE: Duration = Duration::from_millis(500);
 const LONG_PAUSE: Duration = Duration::from_secs(5);
 
+/// For this long, a lost member is left to the overlay's retries. After a short dropout, the contacts would only
+/// compete with those for the link.
+const OVERLAY_FIRST: Duration = Duration::from_secs(30);
+
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The delay between the dials to one node's addresses.
@@ -164,13 +168,15 @@ async fn due(state: &State, targets: &mut Targets) -> Vec<Target> {
     let hosts = hosts.into_iter().flatten().map(|addresses| Target { addresses, key: None });
 
     let members: HashSet<_> = state.members().into_iter().collect();
-    let down: HashSet<_> = state.mesh.iter().flat_map(|mesh| mesh.lost_peers()).map(|peer| peer.info.peer).collect();
+    let lost: Vec<_> = state.mesh.iter().flat_map(|mesh| mesh.lost_peers()).collect();
+    let down: HashSet<_> = lost.iter().map(|peer| peer.info.peer).collect();
     state.control.nodes.forget_absent(|key| members.contains(&key) || down.contains(&key));
 
     let has_list = state.access().signed().is_some();
     let is_needed = |key: &PeerId| *key != state.node && !(has_list && members.contains(key));
     let known = state.control.nodes.known();
-    let absent = known.iter().filter(|node| is_needed(&node.key)).map(target_of);
+    let is_just_lost = |key: PeerId| lost.iter().any(|one| one.info.peer == key && one.since.elapsed() < OVERLAY_FIRST);
+    let absent = known.iter().filter(|node| is_needed(&node.key) && !is_just_lost(node.key)).map(target_of);
 
     let now = Instant::now();
     targets.set(hosts.chain(absent), now);

@@ -48,7 +48,8 @@ pub(super) struct MeshPort<'a> {
     addresses: Vec<Address>,
     /// The port for QUIC and for TCP. `None` for a known node, which the overlay dials by itself.
     port: Option<[String; 2]>,
-    is_known: bool,
+    /// `None` for a host of the invite.
+    known: Option<PeerId>,
 }
 
 impl<'a> MeshPort<'a> {
@@ -60,7 +61,7 @@ impl<'a> MeshPort<'a> {
         if port.is_some() {
             addresses.extend(at_mesh_port(&target.addresses));
         }
-        Some(Self { state, overlay: state.mesh.as_ref()?.overlay(), addresses, port, is_known: target.key.is_some() })
+        Some(Self { state, overlay: state.mesh.as_ref()?.overlay(), addresses, port, known: target.key })
     }
 
     /// Runs the dial of the client port within the node's budgets of handshakes and retries. Dials the mesh port over QUIC
@@ -70,14 +71,17 @@ impl<'a> MeshPort<'a> {
         client_port: impl Future<Output = Result<T, String>>,
     ) -> Result<T, String> {
         // Each member misses the same node, which must not get a handshake from all of them when it returns.
-        let is_optional = || self.is_known && self.state.control.started.is_cancelled();
-        if is_optional() && rand::random_range(0..=self.state.members().len()) >= LOOKING {
+        let is_optional = || self.known.is_some() && self.state.control.started.is_cancelled();
+        let looking = if self.known.is_some_and(|node| self.overlay.is_path_thin(node)) { 1 } else { LOOKING };
+        if is_optional() && rand::random_range(0..=self.state.members().len()) >= looking {
             return Err("other members are looking for it".to_owned());
         }
 
         let dialling = async {
-            // A node that is connected is about to name the members.
-            if is_optional() && self.state.members().is_empty() && !self.overlay.peers().is_empty() {
+            // A node that is connected is about to name the members. On a slow link, a dial would only delay that.
+            let is_connected = is_optional() && !self.overlay.peers().is_empty();
+            let is_connecting = self.known.is_some() && self.overlay.handshake_budget().has_just_had_slow_answer();
+            if (is_connected || is_connecting) && self.state.members().is_empty() {
                 return Err("another node has answered first".to_owned());
             }
 
@@ -95,7 +99,7 @@ impl<'a> MeshPort<'a> {
             };
             result.inspect_err(|_| self.dial(tcp))
         };
-        self.overlay.within_budgets(&self.addresses, dialling).await
+        self.overlay.within_budgets(self.known, &self.addresses, dialling).await
     }
 
     fn dial(&self, address: &str) {

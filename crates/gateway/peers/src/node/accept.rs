@@ -24,7 +24,7 @@ pub(crate) async fn greet(context: Arc<Context>, link: Link) {
 
 /// Reads the hello of a link that has not come through the gateway. On failure it counts the link and closes it.
 pub(super) async fn read_hello(context: &Context, link: Link) -> Option<(Greeting, Hello)> {
-    let mut greeting = Greeting::new(link, context.config.handshake_timeout);
+    let mut greeting = context.greeting(link);
     match greeting.read_hello().await {
         Ok(hello) => Some((greeting, hello)),
         Err(error) => {

@@ -381,8 +381,8 @@ impl Session<'_> {
             self.liveness.reset();
             self.member.activity.heard(now);
         }
-        let ping_timeout =
-            patience(ping_timeout, self.signs.round_trip().max(self.round_trip.get().unwrap_or_default()));
+        let round_trip = self.round_trip.get().unwrap_or_else(|| self.context.assumed_round_trip(self.member.peer));
+        let ping_timeout = patience(ping_timeout, self.signs.round_trip().max(round_trip));
         self.liveness.set_probing(silence >= ping_after && self.calls.endpoint.is_busy());
         match self.liveness.unanswered(now) {
             Some(waited) if waited >= ping_timeout => return Err(End::Silent(silence)),

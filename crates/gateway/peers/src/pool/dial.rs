@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{FutureExt, TryFutureExt};
-use sinew_connection::{End, Greeting};
+use sinew_connection::End;
 use sinew_link::{Address, DialError, DialProgress, Link, head_start, race};
 use sinew_membership::MAX_ADDRESSES;
 use sinew_wire::round_trip::patience;
@@ -113,6 +113,14 @@ async fn connect_now(
         member.cut_short.store(0, Ordering::Relaxed);
         addresses.clear();
         socket = None;
+    }
+    // A thin link should carry one handshake for each neighbour, and not one on each plane.
+    let is_neighbour = || context.overlay.neighbours().is_none_or(|neighbours| neighbours.contains(&member.peer));
+    if goal == Goal::Any
+        && context.overlay.is_path_thin(member.peer)
+        && (context.is_direct(&member.peer) || is_neighbour())
+    {
+        addresses.clear();
     }
     if goal == Goal::BetterThan(Path::Tls) {
         addresses.retain(is_quic);
@@ -260,7 +268,7 @@ async fn introduce(
     link: Link,
 ) -> Result<session::Opened, Failure> {
     let peer = member.peer;
-    let mut greeting = Greeting::new(link, context.config.handshake_timeout);
+    let mut greeting = context.greeting(link);
     let info = context.link_info(&greeting, true);
     context.pool.reached(peer, dial).await;
     let (epoch, position, features) = match greet::say_hello(&mut greeting, context).await {

@@ -332,7 +332,10 @@ impl Task {
         *slot.member.failed.lock() = None;
         // Staggered, so that the two nodes don't try to upgrade at the same time.
         let delay = if info.dialled { rules::SIMULTANEOUS * 2 } else { rules::SIMULTANEOUS * 4 };
-        slot.upgrade = Instant::now() + delay.min(interval);
+        // The members of a node on a thin link have got their links at about the same time.
+        let is_thin = self.context.overlay.is_path_thin(peer);
+        let spread = if is_thin { interval.mul_f64(rand::random_range(1.0..4.0)) } else { Duration::ZERO };
+        slot.upgrade = Instant::now() + delay.min(interval) + spread;
         slot.failed_upgrades = 0;
         slot.link = Some(Up { id: admitted.link, close: close.clone(), info: info.clone(), received: slot.received() });
         Ok(Admission { link: admitted.link, close, info })

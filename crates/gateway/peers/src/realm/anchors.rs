@@ -29,7 +29,9 @@ const ANCHORS: usize = 2;
 /// The rank and the anchors in a record.
 pub(super) fn of(info: &NodeInfo) -> Approach {
     let named = tags::get(info, TAG).into_iter().flat_map(|list| list.split(','));
-    Approach { rank: rank(info), anchors: named.take(ANCHORS).filter_map(|id| id.parse().ok()).collect() }
+    let anchors = named.take(ANCHORS).filter_map(|id| id.parse().ok()).collect();
+
+    Approach { rank: rank(info), anchors, is_thin: traits::has(info, traits::THIN) }
 }
 
 pub(crate) fn rank(info: &NodeInfo) -> Rank {

@@ -3,14 +3,14 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use futures::FutureExt;
 use hashbrown::HashMap;
 use parking_lot::RwLock;
 use sinew_connection::{Channel, Greeting};
-use sinew_link::Dialer;
+use sinew_link::{Dialer, Link};
 use sinew_membership::knowledge::{Knowledge, Probes};
 use sinew_membership::{NodeInfo, Record};
 use sinew_observe::{Counter, Metrics, Pulse};
@@ -18,6 +18,7 @@ use sinew_overlay::Overlay;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
 use sinew_wire::PeerId;
+use sinew_wire::round_trip::patience;
 use tokio::net::UnixStream;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -193,6 +194,17 @@ impl Context {
         let peers = self.overlay.peers();
         let best = peers.iter().find(|known| known.peer == *peer)?.addresses.first()?;
         Some(Path::new(sinew_link::Transport::Overlay, best))
+    }
+
+    /// The round trip to a peer until it has been measured. A new link may have to share a thin path with others.
+    pub(crate) fn assumed_round_trip(&self, peer: PeerId) -> Duration {
+        if self.overlay.is_path_thin(peer) { Duration::from_secs(2) } else { Duration::ZERO }
+    }
+
+    /// Begins the exchange of hellos on a new link.
+    pub(crate) fn greeting(&self, link: Link) -> Greeting {
+        let timeout = patience(self.config.handshake_timeout, self.assumed_round_trip(link.peer()));
+        Greeting::new(link, timeout)
     }
 
     /// The Unix socket of a member on this host.

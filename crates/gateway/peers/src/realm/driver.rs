@@ -82,6 +82,8 @@ pub(crate) struct Driver {
     /// Whether members have come or gone since the knowledge was last reviewed.
     is_review_due: bool,
     absence: Absence,
+    /// Whether this node's record says that its link is thin.
+    is_thin: bool,
     /// Gathered from one batch of the membership's events.
     overlooked: Overlooked,
     requests: JoinSet<Response>,
@@ -113,6 +115,7 @@ impl Driver {
             on_first_member: Some(on_first_member),
             is_review_due: true,
             absence: Absence::new(),
+            is_thin: false,
             overlooked: Overlooked::default(),
             requests: JoinSet::new(),
             settles: HashMap::new(),
@@ -191,6 +194,14 @@ impl Driver {
 
     fn take_event(&mut self, event: overlay::Event) {
         let now = Instant::now();
+
+        // The first record that the others get must already say so, because they dial this node at once.
+        let is_thin = self.context.overlay.is_link_thin();
+        if std::mem::replace(&mut self.is_thin, is_thin) != is_thin {
+            self.context.set_trait(traits::THIN, is_thin);
+            self.set_addresses();
+        }
+
         if let overlay::Event::Message { from, .. } | overlay::Event::Request(overlay::Ask { from, .. }) = &event {
             self.context.note(|knowledge| knowledge.heard(from, now));
         }
@@ -258,6 +269,7 @@ impl Driver {
                 self.settles.insert(self.next_settle, answer);
                 self.membership.settle_within(self.next_settle, limit, now);
             }
+            Command::Introduce(peer) if self.may_find_link_thin(peer) => self.context.overlay.dial(peer, &[]),
             Command::Introduce(peer) => self.membership.introduce(peer, now),
             Command::ApplyFilter { expelled } => {
                 self.membership.apply_filter(now);
@@ -294,6 +306,11 @@ impl Driver {
                 let _gave_up = done.send(());
             }
         }
+    }
+
+    /// Whether a connection to this peer may show that the link is thin, so that the record should wait for it.
+    fn may_find_link_thin(&self, peer: PeerId) -> bool {
+        self.context.members.len() == 0 && self.context.overlay_path(&peer).is_none()
     }
 
     fn set_addresses(&mut self) {
@@ -406,6 +423,10 @@ impl Driver {
     fn review(&mut self) {
         self.is_review_due = false;
         let now = Instant::now();
+
+        // A node that is cut off from a large realm must not turn to the DHT as soon as it returns.
+        self.discovery.set_members(self.context.members.len() + self.away.len());
+
         let probes = self.membership.probes();
         let has_changed = self.discovery.knowledge().send_if_modified(|knowledge| knowledge.review(probes, now));
 
@@ -484,6 +505,9 @@ impl Driver {
 
     fn insert(&mut self, member: Arc<Member>) {
         self.context.overlay.member_up(member.peer, anchors::of(&member.record.load().info));
+        if self.context.overlay.is_path_thin(member.peer) {
+            self.membership.expect_slow_answer(member.peer);
+        }
 
         let record = member.record.load();
         let traits = traits::of(&record.info, self.context.socket_of(&member).is_some());
@@ -496,7 +520,6 @@ impl Driver {
         }
         self.context.members.insert(member);
         self.context.metrics.peers.set(self.context.members.len() as i64);
-        self.discovery.set_members(self.context.members.len());
     }
 
     /// The same incarnation is reachable again, so forwarding resumes where it stopped.
@@ -593,7 +616,6 @@ impl Driver {
         self.note_down(&member, reason);
         self.discovery.remote_gone(peer);
         self.context.metrics.peers.set(self.context.members.len() as i64);
-        self.discovery.set_members(self.context.members.len());
         if reason == Some(DownReason::Failed) {
             self.context.overlay.disconnect(peer);
             self.away.insert(peer, member);

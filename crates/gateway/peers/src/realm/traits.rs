@@ -18,6 +18,9 @@ pub(crate) const RELAY: &str = "relay,";
 /// The node is behind a NAT, and can be dialled through it.
 pub(crate) const PUBLIC: &str = "public,";
 
+/// The node's link is thin, so that dials and probes of it need more time.
+pub(crate) const THIN: &str = "thin,";
+
 /// The tag of a node whose key ends with its process. Only nodes with an access list set it.
 pub(crate) const UNSAVED_TAG: &str = "unsaved";
 

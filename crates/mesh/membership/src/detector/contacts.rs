@@ -12,6 +12,9 @@ const MAX_PROBES: usize = 128;
 /// The measurements that must agree before a member counts as far away.
 const DISTANCE_SAMPLES: usize = 8;
 
+/// The round trip of a member whose connection may have to wait for others on a thin link.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(2_500);
+
 /// One probe of one member.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Probe {
@@ -26,6 +29,8 @@ struct Contact {
     /// The last measurements, or zero.
     recent: [Duration; DISTANCE_SAMPLES],
     heard: Option<Instant>,
+    /// The round trip to assume until the next measurement.
+    assumed: Option<Duration>,
 }
 
 /// Has at most one entry for each member of the table.
@@ -58,6 +63,12 @@ impl Contacts {
         contact.recent[0] = took;
     }
 
+    pub(crate) fn expect_slow_answer(&mut self, peer: PeerId) {
+        let contact = self.members.entry(peer).or_default();
+        contact.round_trip = RoundTrip::default();
+        contact.assumed = Some(SLOW_ROUND_TRIP);
+    }
+
     pub(crate) fn heard(&mut self, peer: PeerId, at: Instant) {
         let contact = self.members.entry(peer).or_default();
         contact.heard = contact.heard.max(Some(at));
@@ -72,7 +83,7 @@ impl Contacts {
     }
 
     pub(crate) fn round_trip(&self, peer: &PeerId) -> Duration {
-        let measured = self.members.get(peer).and_then(|contact| contact.round_trip.get());
+        let measured = self.members.get(peer).and_then(|contact| contact.round_trip.get().or(contact.assumed));
         measured.or_else(|| self.any.get()).unwrap_or_default()
     }
 

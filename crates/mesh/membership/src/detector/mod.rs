@@ -210,6 +210,12 @@ impl Detector {
         }
     }
 
+    pub(crate) fn expect_slow_answer(&mut self, peer: PeerId) {
+        if self.members.contains_key(&peer) {
+            self.contacts.expect_slow_answer(peer);
+        }
+    }
+
     /// Handles a packet whose sender and receiver have been checked.
     pub(crate) fn packet(&mut self, packet: &Packet, may_renew: bool, now: Instant) {
         let Header { src, src_incarnation, dst, message } = packet.header;

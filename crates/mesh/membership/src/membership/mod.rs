@@ -201,6 +201,11 @@ impl Membership {
         self.detector.estimated(peer, round_trip);
     }
 
+    /// Gives a member more time until it answers its next probe, because its connection has to cross a thin link.
+    pub fn expect_slow_answer(&mut self, peer: PeerId) {
+        self.detector.expect_slow_answer(peer);
+    }
+
     /// How long the response to an [`Output::Request`] is still awaited.
     pub fn time_left(&self, request: u64, now: Instant) -> Duration {
         self.requests.get(&request).map_or(Duration::ZERO, |ask| ask.deadline.saturating_duration_since(now))
@@ -210,6 +215,10 @@ impl Membership {
     /// [`crate::MAX_ADDRESS`], which other nodes would refuse.
     pub fn set_addresses(&mut self, data: Vec<String>, mesh: Vec<String>, now: Instant) {
         if self.own.set_addresses(data, mesh) {
+            // The first member may be about to ask for the record.
+            if self.table.up_len() == 0 {
+                self.sign(now);
+            }
             self.schedule_flush(now);
         }
     }

@@ -18,6 +18,12 @@ fn peer_of(record: &Blob) -> Result<PeerId, Refused> {
     Ok(UnverifiedRecord::peek(&record.0)?.peer)
 }
 
+/// An answer with more records than this can take seconds on a thin link.
+const MANY: usize = 8;
+
+/// How many times as long such an answer may take. A second request would only share the link with it.
+const LARGE_ANSWER: u32 = 4;
+
 impl Membership {
     /// Sends a request and returns its id. Returns `None` at a limit, or if the peer has one of this kind in flight.
     pub(super) fn ask(&mut self, to: PeerId, request: &Request, purpose: Purpose, now: Instant) -> Option<u64> {
@@ -41,7 +47,16 @@ impl Membership {
         const MAX_FACTOR: u32 = 6;
         let pulled = self.table.get(to).filter(|_| matches!(purpose, Purpose::Pull { .. }));
         let factor = pulled.map_or(1, |member| member.late_pulls.saturating_mul(2).saturating_add(1).min(MAX_FACTOR));
-        self.detector.patience(self.config.request_timeout.saturating_mul(factor), to)
+        self.detector.patience(self.timeout_for(purpose).saturating_mul(factor), to)
+    }
+
+    fn timeout_for(&self, purpose: &Purpose) -> Duration {
+        let is_large = match purpose {
+            Purpose::Compare { buckets } => *buckets == 0,
+            Purpose::Records { asked, .. } | Purpose::Copies { asked } => asked.len() > MANY,
+            _ => false,
+        };
+        self.config.request_timeout * if is_large { LARGE_ANSWER } else { 1 }
     }
 
     pub(super) fn is_asking(&self, to: PeerId, wanted: impl Fn(&Purpose) -> bool) -> bool {
@@ -49,6 +64,15 @@ impl Membership {
     }
 
     pub(super) fn ask_records(&mut self, to: PeerId, mut peers: Vec<PeerId>, now: Instant) {
+        // Several members may name the same missing records, and a thin link must carry them only once.
+        for ask in self.requests.values() {
+            if let Purpose::Records { asked, .. } = &ask.purpose
+                && asked.len() > MANY
+            {
+                peers.retain(|peer| !asked.contains(peer));
+            }
+        }
+
         let rest = peers.split_off(peers.len().min(MAX_ASKED));
         if !peers.is_empty() {
             let purpose = Purpose::Records { asked: peers.clone(), rest };

@@ -59,6 +59,8 @@ pub(crate) struct Dials {
     problems: Mutex<LruCache<SocketAddr, String>>,
     /// When a node from multicast DNS or from an earlier run was last dialled.
     pub(crate) last_candidate: Mutex<Option<Instant>>,
+    /// The longest handshake in either direction, since a new peer was last identified.
+    longest_handshake: Mutex<Duration>,
     /// Whether a dial of the overlay task waits for the budget.
     is_waiting: AtomicBool,
 }
@@ -73,12 +75,22 @@ impl Default for Dials {
             ports: Mutex::new(cache()),
             problems: Mutex::new(cache()),
             last_candidate: Mutex::default(),
+            longest_handshake: Mutex::default(),
             is_waiting: AtomicBool::new(false),
         }
     }
 }
 
 impl Dials {
+    pub(crate) fn note_handshake(&self, took: Duration) {
+        let mut longest = self.longest_handshake.lock();
+        *longest = took.max(*longest);
+    }
+
+    pub(crate) fn take_longest_handshake(&self) -> Duration {
+        std::mem::take(&mut self.longest_handshake.lock())
+    }
+
     pub(crate) fn port(&self, at: SocketAddr) -> Port {
         self.ports.lock().peek(&at).copied().unwrap_or_default()
     }
@@ -91,10 +103,12 @@ impl Dials {
     pub(crate) async fn within_budgets<T>(
         &self,
         addresses: &[Address],
+        is_lost: bool,
         dial: impl Future<Output = Result<T, String>>,
     ) -> Result<T, String> {
         let key = addresses.first().and_then(remote_socket);
         let problem = key.and_then(|key| self.problems.lock().get(&key).cloned());
+        let problem = problem.or_else(|| key.filter(|_| is_lost).map(|key| format!("{key}: no answer")));
         if let Some(problem) = problem
             && !self.knock(addresses).await
         {

@@ -292,6 +292,7 @@ impl Task {
         // Until the first ping is answered, this exchange stands in for it. It takes about two round trips.
         let estimate = entry.connection(connection).map(|one| now.saturating_duration_since(one.opened) / 2);
         entry.rtt = entry.rtt.or(estimate);
+        let is_remote = entry.connection(connection).is_some_and(|one| !one.relayed && !one.is_web()) && !same_host;
 
         let new = entry.member.is_none();
         let early: Vec<_> = entry.early.extract_if(.., |early| early.connection() == connection).collect();
@@ -301,6 +302,9 @@ impl Task {
             entry.used = now;
         }
         self.dirty = true;
+        if let Some(estimate) = estimate.filter(|_| new && is_remote) {
+            self.judge_link(peer, 2 * estimate, now);
+        }
         self.set_routes(&libp2p_id, routes);
         self.learn_addresses(peer, connection, &info.observed_addr, now);
         if !former.is_empty() {

@@ -30,7 +30,7 @@ impl Task {
         self.shared.slowness.load(Ordering::Relaxed)
     }
 
-    fn is_neighbour(&self, peer: &PeerId) -> bool {
+    pub(super) fn is_neighbour(&self, peer: &PeerId) -> bool {
         self.shared.neighbours.load().as_ref().is_none_or(|neighbours| neighbours.contains(peer))
     }
 
@@ -62,13 +62,15 @@ impl Task {
     /// Whether there is room for a retry, a detour or a better path. Half of the budget is kept for first dials.
     pub(super) fn has_spare_handshakes(&self) -> bool {
         let link = &self.shared.dials.budget;
-        self.handshakes() < self.max_handshakes() / 2 && link.in_use() < link.limit() / 2
+        self.handshakes() < self.max_handshakes() / 2 && link.in_use() < link.limit().div_ceil(2)
     }
 
     /// Whether the dial of a peer has to wait for a later tick.
     pub(super) fn must_wait(&self, peer: &Peer, now: Instant) -> bool {
         let yields = self.is_large() && self.own > peer.id && peer.waiting.is_empty() && self.is_neighbour(&peer.id);
-        (yields && now < peer.since + HEAD_START * self.slowness()) || !self.has_room_for_dial()
+        (yields && now < peer.since + HEAD_START * self.slowness())
+            || self.awaits_dial_of(peer, now)
+            || !self.has_room_for_dial()
     }
 
     /// Whether both the CPU and the link have room for a first dial.

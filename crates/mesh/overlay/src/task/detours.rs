@@ -51,8 +51,11 @@ impl Task {
     /// Looks for a detour to a peer from `start` on, unless a connection to it works by then.
     pub(super) fn seek_detour(&mut self, to: PeerId, start: Instant) {
         // From behind a NAT, a member without a public address answers at once or not at all.
-        let is_doubtful = self.reach.router().is_some() && self.shared.book.lock().rank(&to) > Rank::Public;
-        let start = if is_doubtful { start.min(Instant::now() + NEIGHBOUR_FIRST * self.slowness()) } else { start };
+        let is_doubtful = self.reach.router().is_some()
+            && self.shared.book.lock().rank(&to) > Rank::Public
+            && !self.may_dial_through_relay(&to);
+        let start =
+            if is_doubtful { start.min(Instant::now() + NEIGHBOUR_FIRST * self.slowness_towards(&to)) } else { start };
 
         if let Some(search) = self.detours.searches.get_mut(&to) {
             search.start = search.start.min(start);
@@ -227,6 +230,7 @@ impl Task {
             Some(Some(relay)) if relay != peer_id::to_libp2p(&request.from) => self.carry_later(request),
             None if !self.peers.contains_key(&request.to)
                 && self.is_on_demand(&request.to)
+                && !self.shared.is_path_thin(&request.to)
                 && self.has_spare_handshakes()
                 && self.budget.has_spare(now) =>
             {

@@ -46,8 +46,9 @@ impl Task {
     pub(super) fn provide(&mut self, key: Key, reply: oneshot::Sender<Result<(), DhtError>>, now: Instant) {
         let inserted = self.shared.provided.lock().insert(key, now + self.config.provider_interval);
         let answer = match inserted {
-            Ok(()) if self.dht.table == 0 => {
-                // Publish it when the first node joins. Until then, only store it.
+            Ok(()) if self.dht.table == 0 || self.busy_until(now).is_some() => {
+                // Publish it when the first node joins, and the link has room. Until then, only store it.
+                self.dht.renew = self.dht.renew.or_else(|| self.busy_until(now));
                 let record = ProviderRecord::new(RecordKey::new(&key), self.libp2p_id, Vec::new());
                 let stored = self.swarm.behaviour_mut().kad.store_mut().offer(record);
                 (stored == Offered::Stored).then_some(()).ok_or(DhtError::TooMany(crate::shared::PROVIDED))
@@ -223,6 +224,10 @@ impl Task {
             self.stirred = now;
             self.end_lookups(now);
             self.swarm.behaviour_mut().gate.set_querying(!self.dht.queries.is_empty());
+        }
+        if let Some(until) = self.busy_until(now) {
+            self.dht.renew = self.dht.renew.map(|renew| renew.max(until));
+            self.dht.next = self.dht.next.map(|next| next.max(until));
         }
         if self.dht.renew.take_if(|renew| *renew <= now).is_some() {
             self.dht.renewed = Some(now);

@@ -111,8 +111,8 @@ impl Task {
         let may_dial = self.backoff.may_dial(&peer, now) && (!is_gone || self.take_retry(peer, now));
         if may_dial || !is_gone {
             // A peer with anchors has said that a dial will probably fail.
-            let has_anchors = !self.shared.book.lock().anchors(&peer).is_empty();
-            self.seek_detour(peer, if has_anchors { now } else { now + DIRECT_FIRST * self.slowness() });
+            let has_anchors = !self.shared.book.lock().anchors(&peer).is_empty() && !self.may_dial_through_relay(&peer);
+            self.seek_detour(peer, if has_anchors { now } else { now + DIRECT_FIRST * self.slowness_towards(&peer) });
         }
         if !may_dial {
             count!(self, dials_held_back);
@@ -190,7 +190,7 @@ impl Task {
         }
 
         self.probe(peer, now);
-        let limit = if gone { SILENT } else { DOUBTFUL * self.slowness().saturating_pow(2) };
+        let limit = if gone { SILENT } else { DOUBTFUL * self.slowness_towards(&peer).saturating_pow(2) };
         let silent = |entry: &&Peer| now.saturating_duration_since(entry.last_received) > limit;
         let Some(entry) = self.peers.get(&peer).filter(|entry| !entry.connections.is_empty()).filter(silent) else {
             return;
@@ -272,13 +272,19 @@ impl Task {
             return;
         }
 
+        // On a thin link, the candidates would delay the answers that show most of them to be members.
+        let is_thin = has_peers && self.thin_since.is_some();
+        if is_thin && (self.handshakes() > 0 || self.peers.values().any(|peer| peer.asked > 0)) {
+            return;
+        }
+
         let mut candidates = self.nearby_candidates_to_dial();
         candidates.extend(self.config.remembered.iter().map(|(peer, _)| *peer));
         candidates.retain(|peer| !self.is_on_demand(peer) && !self.peers.contains_key(peer));
         candidates.shuffle(&mut rand::rng());
 
         // The first candidate is likely to answer. While none does, each call tries more.
-        let more = if has_peers { CANDIDATES } else { self.handshakes().clamp(1, CANDIDATES) };
+        let more = if has_peers && !is_thin { CANDIDATES } else { self.handshakes().clamp(1, CANDIDATES) };
         let limit = self.handshakes() + more;
 
         for peer in candidates {
@@ -339,6 +345,9 @@ impl Task {
         tracing::debug!(%peer, %error, "dial failed");
         if !refused {
             self.backoff.failed(peer, now);
+            if self.leaves_return_to(&peer) {
+                self.backoff.pause_longest(&peer);
+            }
             if !self.is_on_demand(&peer) {
                 self.forget_route(&libp2p_id);
             }

@@ -26,6 +26,7 @@ mod stalls;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod thin;
 mod traffic;
 
 use std::sync::Arc;
@@ -175,6 +176,8 @@ pub(crate) struct Task {
     dirty: bool,
     addresses_dirty: bool,
     started: Instant,
+    /// When this node's link was found to be thin.
+    thin_since: Option<Instant>,
     /// When something last happened that may need the following ticks.
     stirred: Instant,
     next_sweep: Instant,
@@ -243,6 +246,7 @@ impl Task {
             dirty: true,
             addresses_dirty: true,
             started: now,
+            thin_since: None,
             stirred: now,
             next_sweep: now,
             config,

@@ -31,10 +31,8 @@ const EXCHANGE: Duration = Duration::from_secs(4);
 const MAX_BYTES: u64 = 512;
 
 impl Task {
-    /// Looks for better paths: compares carriers, and starts the attempt to punch a hole that has been due longest.
+    /// Starts the attempt to punch a hole that has been due longest.
     pub(super) fn punch_again(&mut self, now: Instant) {
-        self.review_carriers(now);
-
         let moved = self.holes_changed;
         let relayed = self.peers.values().filter(|peer| !peer.is_direct());
         let in_use: HashSet<PeerId> = relayed.filter(|peer| self.is_in_use(peer)).map(|peer| peer.id).collect();

@@ -120,7 +120,7 @@ impl Task {
     }
 
     fn mark_stalled(&mut self, id: PeerId, pause: Duration, now: Instant) {
-        let slowness = self.slowness();
+        let slowness = self.slowness_towards(&id);
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let (patience, mut stalled) = (patience(peer) * slowness, 0);
         for connection in peer.connections.iter_mut().filter(|one| !one.stalled) {
@@ -139,7 +139,7 @@ impl Task {
     }
 
     fn replace_stalled(&mut self, id: PeerId, now: Instant) {
-        let slowness = self.slowness();
+        let slowness = self.slowness_towards(&id);
         let may_dial = self.has_spare_handshakes();
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if !peer.answers() {

@@ -63,6 +63,7 @@ impl Task {
         }
         if self.has_spare_handshakes() {
             self.upgrade_paths(now);
+            self.review_carriers(now);
             self.punch_again(now);
         }
         self.dial_candidates(now);
@@ -170,7 +171,11 @@ impl Task {
             let connections = || self.peers.values().flat_map(|peer| &peer.connections);
             let seen = connections().filter_map(|connection| connection.seen_at).collect();
             let dialled = connections().any(|one| !one.dialled && !one.relayed && !one.is_web());
-            self.reach.verdict(&own, &seen, dialled)
+            match self.reach.verdict(&own, &seen, dialled) {
+                // Such a node runs no tests.
+                Nat::Unknown if self.thin_since.is_some() && self.reach.router().is_some() => Nat::Private,
+                verdict => verdict,
+            }
         };
     }
 

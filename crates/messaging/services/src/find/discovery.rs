@@ -548,10 +548,11 @@ impl Discovery {
         }
     }
 
-    /// Records how many other nodes are up.
+    /// Records how many other nodes are up, or have failed and may return.
     pub fn set_members(&self, members: usize) {
-        self.shared().state.lock().coverage.members = members;
-        self.shared().maintenance_due.notify_one();
+        if std::mem::replace(&mut self.shared().state.lock().coverage.members, members) != members {
+            self.shared().maintenance_due.notify_one();
+        }
     }
 
     /// Removes all services of a node that has left the realm.
