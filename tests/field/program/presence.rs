@@ -67,7 +67,7 @@ impl Program {
         let run = &mut truth.runs[self.run];
         run.presence = users.map(|(state, name)| (name, state)).collect();
         if std::mem::replace(&mut run.is_presence_complete, view.is_complete()) != view.is_complete() {
-            run.presence_changed = crate::kernel::clock::now();
+            run.presence_changed = now();
             crate::log::note(format_args!("view of {} users, complete: {}", view.len(), view.is_complete()));
         }
     }
