@@ -45,7 +45,9 @@ pub(crate) async fn main(run: RunId, settings: Settings, commands: mpsc::Receive
 
     let Err(error) = start_and_serve(run, settings, commands).await else { return };
     let mut truth = truth();
-    if truth.is_member(run) {
+
+    // A program that is frozen while it connects may run into its timeout.
+    if truth.is_member(run) && truth.runs[run].thawed.is_none() {
         broken(Rule::Runs, || format!("the program of {} has failed: {error:#}", host_name(truth.runs[run].host)));
     }
     truth.runs[run].ended.get_or_insert_with(now);

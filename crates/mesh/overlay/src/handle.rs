@@ -237,8 +237,8 @@ impl Overlay {
         }
     }
 
-    /// Whether this node's link was slow when the node last got its first connection. The other nodes should learn
-    /// that, as [`Approach::is_thin`].
+    /// Whether this node's first connections have shown that its link is thin. The other nodes should learn that, as
+    /// [`Approach::is_thin`].
     pub fn is_link_thin(&self) -> bool {
         self.shared.is_thin.load(Ordering::Relaxed)
     }

@@ -47,6 +47,7 @@ mod store;
 mod streams;
 mod swarm;
 mod task;
+mod thinness;
 mod web;
 
 pub use address::{is_public_address, is_websocket, relay_in, websocket_url};

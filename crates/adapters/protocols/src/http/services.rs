@@ -48,6 +48,10 @@ pub(super) async fn list(
         }
     };
 
+    if let Some(served) = &served {
+        listing["missing"] = listing["missing"].as_u64().unwrap_or(0).max(served.missing).into();
+    }
+
     if wants_announcements == Some(true) {
         let members = survey.members();
         let rows = listing["services"].as_array_mut().into_iter().flatten();
@@ -60,13 +64,17 @@ pub(super) async fn list(
 struct Served {
     nodes: HashSet<PeerId>,
     names: HashSet<String>,
+    /// How many nodes have not answered.
+    missing: u64,
 }
 
 impl Served {
     async fn ask(survey: &Survey) -> Self {
-        let answers = survey.ask::<Vec<String>>(survey.members(), &Question::Procedures).await.given;
-        let nodes = answers.iter().map(|(member, _)| member.id).collect();
-        Self { nodes, names: answers.into_iter().flat_map(|(_, names)| names).collect() }
+        let answers = survey.ask::<Vec<String>>(survey.members(), &Question::Procedures).await;
+        let nodes = answers.given.iter().map(|(member, _)| member.id).collect();
+        let names = answers.given.into_iter().flat_map(|(_, names)| names).collect();
+
+        Self { nodes, names, missing: answers.missing.len() as u64 }
     }
 
     /// Whether a name is known to be only announced. On a node that has not answered, it may be a procedure.

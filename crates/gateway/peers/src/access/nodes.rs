@@ -130,7 +130,7 @@ impl NodeGate {
 
     /// The nodes that a change of the list may be expected to reach, by their own names and those of their lines. The
     /// forgotten ones are included, because an operator repeats `sinew forget` for a member that has missed it.
-    pub(crate) fn expected(&self) -> Vec<(PeerId, String)> {
+    pub(crate) fn forgettable(&self) -> Vec<(PeerId, String)> {
         let known = self.known.lock();
         let mut nodes: Vec<_> = known.values().map(|(node, _)| (node.key, node.name.clone())).collect();
 

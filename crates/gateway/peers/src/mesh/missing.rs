@@ -68,7 +68,7 @@ impl Mesh {
     /// those that a change of the access list expects. A node may occur with several names.
     pub fn forgettable(&self) -> Vec<(PeerId, String)> {
         let missing = self.missing().into_iter().map(|member| (member.node, member.name));
-        let all = missing.chain(self.context.config.access.nodes.expected());
+        let all = missing.chain(self.context.config.access.nodes.forgettable());
         all.filter(|(node, _)| *node != self.context.peer && !self.is_member(node)).collect()
     }
 

@@ -44,7 +44,8 @@ impl Task {
     /// Starts the comparisons that are due, and closes the connections that a better one has replaced.
     pub(super) fn review_carriers(&mut self, now: Instant) {
         for peer in self.peers.values_mut() {
-            note_rtt(peer);
+            // A carrier that has granted its detour has not refused, even if it fails before the next round.
+            peer.review.asked = peer.review.asked.filter(|asked| peer.through(peer_id::to_libp2p(asked)).is_none());
 
             let replaced = if self.own < peer.id { replaced(peer, now) } else { Vec::new() };
             for connection in replaced {
@@ -168,19 +169,17 @@ impl Task {
     }
 
     fn prefer(&mut self, id: PeerId, carrier: PeerId, now: Instant) {
+        // The route to the carrier may have changed, so it is pinged in each round.
+        for connection in self.peers.get_mut(&carrier).into_iter().flat_map(|peer| &mut peer.connections) {
+            connection.pinged.take_if(|pinged| *pinged + ROUND / 2 < now);
+        }
+
         let carrier = Some(peer_id::to_libp2p(&carrier));
         if let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.carrier != carrier) {
             peer.carrier = carrier;
             peer.review.changed = now;
             self.dirty = true;
         }
-    }
-}
-
-/// Until a connection has answered, the peer's round trip may be that of an earlier path.
-fn note_rtt(peer: &mut Peer) {
-    for connection in peer.connections.iter_mut().filter(|one| !one.relayed && one.heard > one.opened) {
-        connection.least_rtt = connection.least_rtt.into_iter().chain(peer.rtt).min();
     }
 }
 

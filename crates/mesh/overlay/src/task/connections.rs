@@ -292,7 +292,7 @@ impl Task {
         // Until the first ping is answered, this exchange stands in for it. It takes about two round trips.
         let estimate = entry.connection(connection).map(|one| now.saturating_duration_since(one.opened) / 2);
         entry.rtt = entry.rtt.or(estimate);
-        let is_remote = entry.connection(connection).is_some_and(|one| !one.relayed && !one.is_web()) && !same_host;
+        let is_remote = entry.connection(connection).is_some_and(|one| !one.is_web()) && !same_host;
 
         let new = entry.member.is_none();
         let early: Vec<_> = entry.early.extract_if(.., |early| early.connection() == connection).collect();

@@ -273,7 +273,7 @@ impl Task {
         }
 
         // On a thin link, the candidates would delay the answers that show most of them to be members.
-        let is_thin = has_peers && self.thin_since.is_some();
+        let is_thin = has_peers && self.thinness.is_thin();
         if is_thin && (self.handshakes() > 0 || self.peers.values().any(|peer| peer.asked > 0)) {
             return;
         }

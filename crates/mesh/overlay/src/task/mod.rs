@@ -58,6 +58,7 @@ use crate::event::Reply;
 use crate::lazy::Lazy;
 use crate::reach::Reachability;
 use crate::shared::{Command, Shared};
+use crate::thinness::Thinness;
 use crate::web::WebTransport;
 use crate::{Ask, Event, Nat, OverlayConfig, OverlayError, Purpose, RequestError, address, swarm};
 
@@ -176,8 +177,7 @@ pub(crate) struct Task {
     dirty: bool,
     addresses_dirty: bool,
     started: Instant,
-    /// When this node's link was found to be thin.
-    thin_since: Option<Instant>,
+    thinness: Thinness,
     /// When something last happened that may need the following ticks.
     stirred: Instant,
     next_sweep: Instant,
@@ -246,7 +246,7 @@ impl Task {
             dirty: true,
             addresses_dirty: true,
             started: now,
-            thin_since: None,
+            thinness: Thinness::new(now),
             stirred: now,
             next_sweep: now,
             config,

@@ -110,8 +110,8 @@ pub(super) struct Connection {
     pub(super) opened: Instant,
     /// When the last ping or probe was answered.
     pub(super) heard: Instant,
-    /// The shortest round trip so far. Later ones may be long only because the connection carries traffic.
-    pub(super) least_rtt: Option<Duration>,
+    /// The latest round trips. One may be long only because of traffic, and older ones may be of an earlier route.
+    pub(super) rtts: [Option<Duration>; 3],
     pub(super) ping: Ping,
     pub(super) pinged: Option<Instant>,
     /// Number of incoming streams of pings.
@@ -160,7 +160,7 @@ impl Connection {
             from_listener: !matches!(point, ConnectedPoint::Dialer { port_use: PortUse::New, .. }),
             opened: now,
             heard: now,
-            least_rtt: None,
+            rtts: [None; 3],
             ping: Ping::Closed,
             pinged: None,
             echoes: Arc::default(),
@@ -352,8 +352,8 @@ impl Peer {
 
     /// The round trip of its direct path without load, as far as is known.
     pub(super) fn least_rtt(&self) -> Duration {
-        let working = self.connections.iter().filter(|one| one.works());
-        working.filter_map(|one| one.least_rtt).min().or(self.rtt).unwrap_or(UNMEASURED)
+        let working = self.connections.iter().filter(|one| one.works() && !one.relayed);
+        working.flat_map(|one| one.rtts).flatten().min().or(self.rtt).unwrap_or(UNMEASURED)
     }
 
     /// A working connection through this carrier.

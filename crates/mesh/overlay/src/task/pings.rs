@@ -122,6 +122,7 @@ impl Task {
         };
 
         connection.ping = Ping::Idle(stream);
+        connection.rtts = [Some(rtt), connection.rtts[0], connection.rtts[1]];
         peer.rtt = Some(rtt);
         peer.last_received = now;
         answered(peer, on);

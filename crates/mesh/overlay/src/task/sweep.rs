@@ -173,7 +173,7 @@ impl Task {
             let dialled = connections().any(|one| !one.dialled && !one.relayed && !one.is_web());
             match self.reach.verdict(&own, &seen, dialled) {
                 // Such a node runs no tests.
-                Nat::Unknown if self.thin_since.is_some() && self.reach.router().is_some() => Nat::Private,
+                Nat::Unknown if self.thinness.is_thin() && self.reach.router().is_some() => Nat::Private,
                 verdict => verdict,
             }
         };

@@ -1,4 +1,4 @@
-//! Notices that this node's link is thin, and gives dials over a thin link more time.
+//! Gives dials over a thin link more time.
 //!
 //! Such a link carries two or three handshakes at once. The other nodes cannot see that: their dials would meet there,
 //! and each slow dial would bring a second transport and detours. So the node says in its record that its link is
@@ -12,14 +12,7 @@ use sinew_wire::PeerId;
 use super::Task;
 use super::peer::Peer;
 use crate::address;
-
-/// A link is thin if its first handshake and the exchange after it take longer. A handshake alone may have waited for
-/// a peer that was still starting. The link of a far node counts as thin too, which only makes the others patient.
-const SLOW_HANDSHAKE: Duration = Duration::from_millis(250);
-const SLOW_EXCHANGE: Duration = Duration::from_millis(50);
-
-/// A quick connection ends that verdict only after this time, because a shaped link lets short bursts through.
-const THIN_FOR: Duration = Duration::from_secs(60);
+use crate::thinness::Times;
 
 /// The factor by which the timeouts of dials and probes grow on a thin link.
 const SLOWNESS: u32 = 4;
@@ -27,22 +20,25 @@ const SLOWNESS: u32 = 4;
 /// How long a node waits for the dial of a neighbour on a thin link, which may have 15 others to dial.
 const TIME_TO_DIAL: Duration = Duration::from_secs(12);
 
+/// A node has wanted all its neighbours within this time after its first connection.
+const SETTLED: Duration = Duration::from_secs(2);
+
 impl Task {
     /// Judges the link by a new connection to another host, whose ends have needed `exchange` to identify themselves.
     pub(super) fn judge_link(&mut self, peer: PeerId, exchange: Duration, now: Instant) {
-        let handshake = self.shared.dials.take_longest_handshake();
-        let is_slow = handshake > SLOW_HANDSHAKE && exchange > SLOW_EXCHANGE;
+        // A node that is short of CPU is slow on any link.
+        let handshake = self.shared.dials.take_longest_handshake() / self.slowness();
+        let times = Times { handshake, exchange: exchange / self.slowness() };
 
-        // Later connections are as likely to be slow because of the peer.
-        let is_first = !self.peers.values().any(|other| other.id != peer && other.is_member() && other.answers());
-        if is_slow && is_first && self.slowness() == 1 && !self.shared.book.lock().is_thin(&peer) {
-            tracing::debug!(?handshake, ?exchange, "this node's link is thin");
-            self.thin_since = Some(now);
-        } else if handshake < SLOW_HANDSHAKE / 4 && exchange < SLOW_EXCHANGE {
-            self.thin_since.take_if(|since| *since + THIN_FOR < now);
+        if !self.peers.values().any(|other| other.id != peer && other.is_member() && other.answers()) {
+            self.thinness.begin(now);
+        }
+        if !self.is_public && !self.shared.book.lock().is_thin(&peer) {
+            self.thinness.connected(times, now);
         }
 
-        let is_thin = self.thin_since.is_some();
+        let is_thin = self.thinness.is_thin();
+        tracing::debug!(%peer, ?times, is_thin, "judged this node's link");
         self.shared.is_thin.store(is_thin, Ordering::Relaxed);
         self.shared.dials.budget.set_narrow(is_thin);
         self.swarm.behaviour_mut().gate.is_thin = is_thin;
@@ -51,7 +47,7 @@ impl Task {
 
     /// Until when this node leaves its link to the dials of its neighbours. Kademlia's dials know no budget.
     pub(super) fn busy_until(&self, now: Instant) -> Option<Instant> {
-        self.thin_since.map(|since| since + 2 * TIME_TO_DIAL).filter(|until| now < *until)
+        Some(self.thinness.begun() + 2 * TIME_TO_DIAL).filter(|until| self.thinness.is_thin() && now < *until)
     }
 
     /// The factor for the timeouts that concern this peer.
@@ -61,18 +57,20 @@ impl Task {
 
     /// Whether an early detour would only double the dial through the peer's relay, which a thin link cannot afford.
     pub(super) fn may_dial_through_relay(&self, peer: &PeerId) -> bool {
-        self.thin_since.is_some() && self.shared.book.lock().get(peer).iter().any(address::is_relayed)
+        self.thinness.is_thin() && self.shared.book.lock().get(peer).iter().any(address::is_relayed)
     }
 
     /// Whether the peer was lost on a thin link. It dials its neighbours when it returns, so retries can be rare.
     pub(super) fn leaves_return_to(&self, peer: &PeerId) -> bool {
         let book = self.shared.book.lock();
-        self.thin_since.is_none() && book.is_thin(peer) && book.is_gone(peer)
+        !self.thinness.is_thin() && book.is_thin(peer) && book.is_gone(peer)
     }
 
     /// Whether the peer is a neighbour on a thin link, and may still get round to dialling this node.
     pub(super) fn awaits_dial_of(&self, peer: &Peer, now: Instant) -> bool {
-        let is_its_turn = self.thin_since.is_none() || self.own > peer.id;
+        // A node that has just joined is the only one that dials, and its clients are waiting.
+        let is_settled = self.thinness.begun() + SETTLED < peer.since;
+        let is_its_turn = is_settled && (!self.thinness.is_thin() || self.own > peer.id);
 
         is_its_turn
             && now < peer.since + TIME_TO_DIAL

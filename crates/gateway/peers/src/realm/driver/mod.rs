@@ -1,6 +1,9 @@
 //! The membership task. It owns the state machine, sends its messages over the overlay, and passes its events to
 //! pub/sub, discovery and the pool.
 
+mod publishing;
+mod snapshots;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -9,9 +12,7 @@ use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use sinew_connection::sleep_until;
 use sinew_membership::knowledge::Requests;
-use sinew_membership::{
-    Counters, DownReason, Event, Interest, Key, MAX_GROUPS, Membership, Output, Record, ServiceSummary, Value,
-};
+use sinew_membership::{DownReason, Event, Interest, Key, Membership, Output, Record, ServiceSummary, Value};
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{NodeInterest, Overlooked, PubSub};
 use sinew_services::find::{Discovery, LocalChanges};
@@ -29,16 +30,13 @@ use crate::realm::context::Context;
 use crate::realm::farewell::Gaps;
 use crate::realm::info::Settled;
 use crate::realm::member::Member;
-use crate::realm::{anchors, departed, partners, tags, traits};
+use crate::realm::{anchors, departed, tags, traits};
 
 /// Local changes published in one go, so that a flood of them does not delay other members' messages.
 const CHANGES: usize = 4_096;
 
 /// Overlay events handled before the membership's outputs are processed.
 const EVENTS: usize = 64;
-
-/// How often the counters and the suspects are copied for other tasks.
-const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A request from [`crate::Mesh`].
 #[derive(Debug)]
@@ -200,6 +198,10 @@ impl Driver {
         if std::mem::replace(&mut self.is_thin, is_thin) != is_thin {
             self.context.set_trait(traits::THIN, is_thin);
             self.set_addresses();
+
+            for member in self.context.members.list().iter().filter(|_| is_thin) {
+                self.membership.expect_slow_answer(member.peer);
+            }
         }
 
         if let overlay::Event::Message { from, .. } | overlay::Event::Request(overlay::Ask { from, .. }) = &event {
@@ -311,44 +313,6 @@ impl Driver {
     /// Whether a connection to this peer may show that the link is thin, so that the record should wait for it.
     fn may_find_link_thin(&self, peer: PeerId) -> bool {
         self.context.members.len() == 0 && self.context.overlay_path(&peer).is_none()
-    }
-
-    fn set_addresses(&mut self) {
-        let data = tags::append((self.data)(&self.mesh), &self.context.tags.borrow());
-        self.membership.set_addresses(data, self.mesh.clone(), Instant::now());
-    }
-
-    fn take_interest(&mut self, max: usize) {
-        for (pattern, mut interest) in self.pubsub.interest().take(max) {
-            if let Some(NodeInterest { groups, .. }) = &mut interest
-                && groups.len() > MAX_GROUPS
-            {
-                self.context.counters.unpublished.inc();
-                warn!(
-                    pattern = pattern.as_str(),
-                    "only {MAX_GROUPS} queue groups of this pattern are published to other nodes"
-                );
-                groups.truncate(MAX_GROUPS);
-            }
-            self.publish(Key::Interest(pattern.as_str().to_owned()), interest.map(published));
-        }
-    }
-
-    fn take_services(&mut self, max: usize) {
-        for (name, instances) in self.changes.take(max) {
-            let value = instances.map(|instances| Value::Service(ServiceSummary { instances }));
-            self.publish(Key::Service(name), value);
-        }
-    }
-
-    fn publish(&mut self, key: Key, value: Option<Value>) {
-        match self.membership.set(key, value, Instant::now()) {
-            Ok(version) => self.pubsub.interest().published(version),
-            Err(error) => {
-                self.context.counters.unpublished.inc();
-                warn!(%error, "a subscription or service could not be published to other nodes");
-            }
-        }
     }
 
     fn take_response(&mut self, (from, id, answer): Response) {
@@ -586,6 +550,9 @@ impl Driver {
             self.context.overlay.add_addresses(peer, &record.info.mesh);
         }
         self.context.overlay.member_up(peer, anchors::of(&record.info));
+        if traits::has(&record.info, traits::THIN) && !traits::has(&before.info, traits::THIN) {
+            self.membership.expect_slow_answer(peer);
+        }
         if before.info.data != record.info.data {
             self.context.note(|knowledge| knowledge.updated(&peer, traits::of(&record.info, false)));
             self.is_review_due = true;
@@ -683,52 +650,6 @@ impl Driver {
             }
         }
     }
-
-    fn snapshot(&mut self) {
-        if self.last_snapshot.elapsed() >= SNAPSHOT_INTERVAL {
-            self.last_snapshot = Instant::now();
-            let counters: Counters = self.membership.counters();
-            self.context.membership.store(Arc::new(counters));
-            let suspects: HashSet<PeerId> = self.membership.suspects().collect();
-            for member in suspects.union(&self.suspects).filter_map(|peer| self.context.members.get(peer)) {
-                if let Some(at) = member.activity.take_heard() {
-                    self.membership.heard(member.peer, at);
-                }
-                let suspect = suspects.contains(&member.peer);
-                if suspect {
-                    self.context.note(|knowledge| knowledge.suspected(&member.peer, self.last_snapshot));
-
-                    // The signs of life on its link and a long round trip may speak for it.
-                    member.alarm.ring();
-                    let peers = self.context.overlay.peers();
-                    if let Some(round_trip) =
-                        peers.iter().find(|peer| peer.peer == member.peer).and_then(|peer| peer.rtt)
-                    {
-                        self.membership.estimated(member.peer, round_trip);
-                    }
-                }
-                if suspect && !member.suspect.swap(suspect, Ordering::Relaxed) {
-                    self.context.overlay.doubt(member.peer);
-                }
-                member.suspect.store(suspect, Ordering::Relaxed);
-            }
-            self.suspects = suspects;
-            self.membership.set_partners(partners::of(&self.context, self.last_snapshot));
-            self.review();
-            self.snapshot_failed();
-        }
-    }
-
-    fn snapshot_failed(&self) {
-        let failed = self.membership.failed().map(|member| (Arc::clone(member.record()), member.since()));
-        self.context.failed.store(Arc::new(failed.collect()));
-    }
-}
-
-fn published(interest: NodeInterest) -> Value {
-    let NodeInterest { direct, blocking, groups } = interest;
-    let groups = groups.into_iter().map(|(name, members)| (name.as_ref().to_owned(), members)).collect();
-    Value::Interest(Interest { direct, blocking, groups })
 }
 
 fn from_published(interest: Interest) -> NodeInterest {

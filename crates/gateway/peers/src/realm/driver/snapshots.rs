@@ -1,0 +1,57 @@
+//! Copies the membership's counters, suspects and failed members for other tasks.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use hashbrown::HashSet;
+use sinew_membership::Counters;
+use sinew_wire::PeerId;
+
+use super::Driver;
+use crate::realm::partners;
+
+/// How often the counters and the suspects are copied for other tasks.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Driver {
+    pub(super) fn snapshot(&mut self) {
+        if self.last_snapshot.elapsed() >= SNAPSHOT_INTERVAL {
+            self.last_snapshot = Instant::now();
+            let counters: Counters = self.membership.counters();
+            self.context.membership.store(Arc::new(counters));
+            let suspects: HashSet<PeerId> = self.membership.suspects().collect();
+            for member in suspects.union(&self.suspects).filter_map(|peer| self.context.members.get(peer)) {
+                if let Some(at) = member.activity.take_heard() {
+                    self.membership.heard(member.peer, at);
+                }
+                let suspect = suspects.contains(&member.peer);
+                if suspect {
+                    self.context.note(|knowledge| knowledge.suspected(&member.peer, self.last_snapshot));
+
+                    // The signs of life on its link and a long round trip may speak for it.
+                    member.alarm.ring();
+                    let peers = self.context.overlay.peers();
+                    if let Some(round_trip) =
+                        peers.iter().find(|peer| peer.peer == member.peer).and_then(|peer| peer.rtt)
+                    {
+                        self.membership.estimated(member.peer, round_trip);
+                    }
+                }
+                if suspect && !member.suspect.swap(suspect, Ordering::Relaxed) {
+                    self.context.overlay.doubt(member.peer);
+                }
+                member.suspect.store(suspect, Ordering::Relaxed);
+            }
+            self.suspects = suspects;
+            self.membership.set_partners(partners::of(&self.context, self.last_snapshot));
+            self.review();
+            self.snapshot_failed();
+        }
+    }
+
+    pub(super) fn snapshot_failed(&self) {
+        let failed = self.membership.failed().map(|member| (Arc::clone(member.record()), member.since()));
+        self.context.failed.store(Arc::new(failed.collect()));
+    }
+}

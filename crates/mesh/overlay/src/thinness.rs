@@ -1,0 +1,129 @@
+//! Concludes from the times of a node's first connections whether its own link is thin. This does no I/O.
+
+use std::time::{Duration, Instant};
+
+/// Only the connections of this time after the first one count. Later ones are as likely to be slow because of the peer.
+const JOINING: Duration = Duration::from_secs(20);
+
+/// After this time, one quick connection ends the verdict. A shaped link lets short bursts through at full speed.
+const THIN_FOR: Duration = Duration::from_secs(60);
+
+/// At 256 kbit/s, the 7 kB of a handshake and the 3 kB of the identification need about this long.
+const SLOW_HANDSHAKE: Duration = Duration::from_millis(250);
+const SLOW_EXCHANGE: Duration = Duration::from_millis(50);
+
+/// No distance explains these times.
+const CONGESTED_HANDSHAKE: Duration = Duration::from_secs(1);
+const CONGESTED_EXCHANGE: Duration = Duration::from_millis(750);
+
+/// The most connections that have to be outweighed before the link counts as thin.
+const MAX_DOUBTS: i32 = 3;
+
+/// How long a new connection has taken.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Times {
+    /// The transport's handshake, which takes one round trip. Zero if it is not known.
+    pub(crate) handshake: Duration,
+    /// The identification of both ends, which takes about two round trips, but has fewer bytes.
+    pub(crate) exchange: Duration,
+}
+
+impl Times {
+    fn is_quick(self) -> bool {
+        self.handshake < SLOW_HANDSHAKE / 4 && self.exchange < SLOW_EXCHANGE
+    }
+
+    /// Whether the time has gone into sending and queueing, and not only into the distance.
+    fn is_slow(self, quickest_exchange: Duration) -> bool {
+        // A handshake alone may have waited for a peer that was still starting.
+        let is_handshake_slow = self.handshake > SLOW_HANDSHAKE.max(CONGESTED_HANDSHAKE.min(self.exchange * 3 / 2));
+        (is_handshake_slow && self.exchange > SLOW_EXCHANGE)
+            || self.exchange > CONGESTED_EXCHANGE.max(quickest_exchange.saturating_mul(3))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Thinness {
+    /// When the node last got a connection while it had no working one.
+    begun: Instant,
+    /// The slow connections since then, less the others.
+    votes: i32,
+    quickest_exchange: Duration,
+    is_thin: bool,
+}
+
+impl Thinness {
+    pub(crate) const fn new(now: Instant) -> Self {
+        Self { begun: now, votes: 0, quickest_exchange: Duration::MAX, is_thin: false }
+    }
+
+    pub(crate) const fn is_thin(&self) -> bool {
+        self.is_thin
+    }
+
+    /// When the node has last joined or returned.
+    pub(crate) const fn begun(&self) -> Instant {
+        self.begun
+    }
+
+    /// The node has been alone. It probably still has the same link.
+    pub(crate) fn begin(&mut self, now: Instant) {
+        *self = Self { votes: self.is_thin.into(), is_thin: self.is_thin, ..Self::new(now) };
+    }
+
+    pub(crate) fn connected(&mut self, times: Times, now: Instant) {
+        self.quickest_exchange = self.quickest_exchange.min(times.exchange);
+        if now > self.begun + JOINING {
+            self.is_thin &= !(times.is_quick() && now > self.begun + THIN_FOR);
+            return;
+        }
+
+        // A node that knows of its thin link dials more slowly, so only a quick connection speaks against it then.
+        if times.is_slow(self.quickest_exchange) {
+            self.votes = self.votes.saturating_add(1);
+        } else if times.is_quick() || !self.is_thin {
+            self.votes = (self.votes - 1).max(-MAX_DOUBTS);
+        }
+        self.is_thin = self.votes > 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each connection has its second, and the milliseconds of its handshake and its exchange.
+    fn is_thin_after(connections: &[(u64, u64, u64)]) -> bool {
+        let start = Instant::now();
+        let mut thinness = Thinness::new(start);
+
+        for &(second, handshake, exchange) in connections {
+            let times =
+                Times { handshake: Duration::from_millis(handshake), exchange: Duration::from_millis(exchange) };
+            thinness.connected(times, start + Duration::from_secs(second));
+        }
+        thinness.is_thin()
+    }
+
+    #[test]
+    fn a_thin_link_is_found_at_once_or_after_its_burst() {
+        assert!(is_thin_after(&[(0, 430, 90)]));
+        assert!(is_thin_after(&[(0, 430, 90), (1, 150, 130), (2, 150, 130)]));
+        assert!(is_thin_after(&[(0, 20, 30), (1, 1_900, 400), (2, 0, 1_400)]));
+    }
+
+    #[test]
+    fn a_far_link_a_late_peer_and_a_peer_on_a_thin_link_make_no_link_thin() {
+        assert!(!is_thin_after(&[(0, 310, 600), (1, 0, 1_250), (2, 1_300, 620), (2, 320, 610)]));
+        assert!(!is_thin_after(&[(0, 3_000, 2)]));
+        assert!(!is_thin_after(&[(0, 45, 80), (1, 45, 80), (8, 670, 410), (9, 0, 900)]));
+        assert!(!is_thin_after(&[(0, 2, 2), (30, 670, 160), (31, 670, 160), (32, 670, 160)]));
+    }
+
+    #[test]
+    fn a_quick_connection_ends_the_verdict() {
+        assert!(!is_thin_after(&[(0, 630, 160), (1, 2, 2)]));
+        assert!(is_thin_after(&[(0, 630, 160), (30, 2, 2)]));
+        assert!(!is_thin_after(&[(0, 630, 160), (61, 2, 2)]));
+    }
+}
