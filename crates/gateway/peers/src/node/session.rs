@@ -381,7 +381,7 @@ impl Session<'_> {
             self.liveness.reset();
             self.member.activity.heard(now);
         }
-        let round_trip = self.round_trip.get().unwrap_or_else(|| self.context.assumed_round_trip(self.member.peer));
+        let round_trip = self.round_trip.get().unwrap_or_default().max(self.context.least_round_trip(self.member.peer));
         let ping_timeout = patience(ping_timeout, self.signs.round_trip().max(round_trip));
         self.liveness.set_probing(silence >= ping_after && self.calls.endpoint.is_busy());
         match self.liveness.unanswered(now) {

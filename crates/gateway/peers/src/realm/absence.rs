@@ -79,6 +79,11 @@ impl Absence {
         self.cut_off = Some(now);
     }
 
+    /// Whether this node has been out of contact so recently that it may still be learning what it has missed.
+    pub(crate) fn is_recent(&self, now: Instant) -> bool {
+        self.cut_off.is_some_and(|at| now < at + VERDICT_DELAY)
+    }
+
     /// Returns the new value of [`DEPARTURES`].
     pub(crate) fn count_departure(&mut self) -> String {
         self.departures += 1;
@@ -91,7 +96,7 @@ impl Absence {
 
         // The answer to a comparison can bring the verdict before any message has ended the silence.
         let is_silent = self.heard + longest_silence <= now;
-        has_verdict && (is_silent || self.cut_off.is_some_and(|at| now < at + VERDICT_DELAY))
+        has_verdict && (is_silent || self.is_recent(now))
     }
 
     /// Call it for each new connection. Returns whether it ends an absence that the others have forgotten.

@@ -196,14 +196,14 @@ impl Context {
         Some(Path::new(sinew_link::Transport::Overlay, best))
     }
 
-    /// The round trip to a peer until it has been measured. A new link may have to share a thin path with others.
-    pub(crate) fn assumed_round_trip(&self, peer: PeerId) -> Duration {
+    /// The round trip that the timeouts of a link allow for in any case. A thin path fills up from one moment to the next.
+    pub(crate) fn least_round_trip(&self, peer: PeerId) -> Duration {
         if self.overlay.is_path_thin(peer) { Duration::from_secs(2) } else { Duration::ZERO }
     }
 
     /// Begins the exchange of hellos on a new link.
     pub(crate) fn greeting(&self, link: Link) -> Greeting {
-        let timeout = patience(self.config.handshake_timeout, self.assumed_round_trip(link.peer()));
+        let timeout = patience(self.config.handshake_timeout, self.least_round_trip(link.peer()));
         Greeting::new(link, timeout)
     }
 

@@ -9,7 +9,7 @@ use super::facts::{Knowledge, Standing};
 use super::member::{AbsentMember, KeyStorage, Loss, Memory, Source};
 
 /// A new subscription takes a moment to reach the other nodes. What it misses within this time is no gap.
-const USUAL_DELAY: Duration = Duration::from_secs(1);
+pub const USUAL_DELAY: Duration = Duration::from_secs(1);
 
 /// How long after a suspicion the changes of that time may still arrive.
 const DOUBT: Duration = Duration::from_secs(5);

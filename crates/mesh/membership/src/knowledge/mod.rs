@@ -12,7 +12,7 @@ mod standing;
 #[cfg(test)]
 mod tests;
 
-pub use self::answers::MissingMember;
+pub use self::answers::{MissingMember, USUAL_DELAY};
 pub use self::facts::{Knowledge, Requests, Standing, UNKNOWN_TIME};
 pub use self::majority::Probes;
 pub use self::member::{AbsentMember, KeyStorage, Memory, Traits};

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use sinew_connection::sleep_until;
-use sinew_membership::knowledge::Requests;
+use sinew_membership::knowledge::{Requests, USUAL_DELAY};
 use sinew_membership::{DownReason, Event, Interest, Key, Membership, Output, Record, ServiceSummary, Value};
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{NodeInterest, Overlooked, PubSub};
@@ -425,6 +425,11 @@ impl Driver {
     fn review_absence(&mut self) {
         let has_others = self.context.members.len() > 0 || !self.away.is_empty();
         let has_slept = self.absence.has_slept(self.context.config.membership.forget_down) && has_others;
+        if has_slept {
+            // If the others have declared this node down, it misses their messages until it has heard of that.
+            self.absence.note_cut_off(Instant::now());
+        }
+
         let longest_silence = self.context.config.membership.suspicion;
         let was_declared_down = self.absence.was_declared_down(self.membership.life(), longest_silence, Instant::now());
 
@@ -622,6 +627,7 @@ impl Driver {
         let Some(member) = self.context.members.get(&peer) else { return };
         self.context.note(|knowledge| knowledge.changed(&peer, Instant::now()));
         let late_after = self.context.knowledge().late_after(&peer, Instant::now());
+        let late_after = late_after.or_else(|| self.absence.is_recent(Instant::now()).then_some(USUAL_DELAY));
 
         match (key, value) {
             (Key::Interest(text), value) => {
