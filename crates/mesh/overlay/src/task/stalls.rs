@@ -38,7 +38,10 @@ impl Task {
     /// the first dial, a relayed peer gets the next ones soon only if it has traffic.
     pub(super) fn postpone_idle_upgrades(&mut self, now: Instant) {
         let is_early = |peer: &&Peer| now < peer.since + IDLE_UPGRADE * peer.upgrade.0.saturating_sub(1);
-        let relayed = self.peers.values().filter(|peer| self.nat == Nat::Private && !peer.is_direct());
+
+        // The test of its address may end without a verdict.
+        let is_behind_nat = self.nat == Nat::Private || (self.nat == Nat::Unknown && self.reach.router().is_some());
+        let relayed = self.peers.values().filter(|peer| is_behind_nat && !peer.is_direct());
         let idle: Vec<_> = relayed.filter(is_early).filter(|peer| !self.is_in_use(peer)).map(|peer| peer.id).collect();
 
         for id in idle {
