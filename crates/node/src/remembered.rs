@@ -167,8 +167,15 @@ impl Remembered {
         }
 
         let local = self.local_nodes.as_ref().map(|nodes| nodes.list()).unwrap_or_default();
-        let up = mesh.peers().into_iter().filter(|peer| !local.contains(&peer.info.peer));
-        let up: Vec<_> = up.map(|peer| Member::new(peer.info, false).updated(mesh)).collect();
+
+        // The members of the file keep their places, so that the joins of a large realm cause no writes.
+        let listed: Vec<_> = self.content.members.iter().filter_map(|member| member.node.parse().ok()).collect();
+        let mut up = mesh.some_members(&listed, MEMBERS + local.len());
+        up.retain(|info| !local.contains(&info.peer));
+        up.truncate(MEMBERS);
+        up.sort_unstable_by_key(|info| info.peer);
+
+        let up: Vec<_> = up.into_iter().map(|info| Member::new(info, false).updated(mesh)).collect();
         let mut lost: Vec<_> =
             mesh.lost_peers().into_iter().map(|peer| Member::new(peer.info, true).updated(mesh)).collect();
         let mut earlier: Vec<_> = self.content.members.iter().map(|member| member.clone().updated(mesh)).collect();

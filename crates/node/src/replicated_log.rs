@@ -260,7 +260,9 @@ impl Network for LogNetwork {
     }
 
     fn is_meeting_realm(&self) -> bool {
-        self.others.mesh.is_meeting_realm()
+        let mesh = &self.others.mesh;
+        let is_behind = matches!(mesh.standing(), Standing::Searching | Standing::CatchingUp);
+        mesh.is_meeting_realm() || (is_behind && mesh.peer_count() > 0)
     }
 
     fn is_joining(&self) -> bool {

@@ -3,12 +3,22 @@
 
 use std::time::Duration;
 
-use sinew_peers::{Gateway, JOIN_TIMEOUT, Services};
+use futures::future::OptionFuture;
+use sinew_peers::{Gateway, JOIN_TIMEOUT, Mesh, Services};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::context::Context;
+
 /// Nodes that start together then need this long to elect the leader of their log.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Waits until a client can be served.
+pub(crate) async fn wait(context: &Context) {
+    let mesh = context.gateway.services().mesh;
+    let known = OptionFuture::from(mesh.as_ref().map(Mesh::make_known));
+    tokio::join!(known, context.joined.cancelled());
+}
 
 /// Returns a token that is cancelled once the node has joined, or has stopped waiting for that. A node that
 /// `expected` others also waits for their election.
@@ -23,7 +33,7 @@ pub(crate) fn join(gateway: &Gateway, expected: usize) -> CancellationToken {
         let _done = done;
         let meet = async {
             mesh.joined(JOIN_TIMEOUT).await;
-            mesh.settle(JOIN_TIMEOUT).await;
+            mesh.settle_join(JOIN_TIMEOUT).await;
         };
         let _alone = timeout(JOIN_TIMEOUT, meet).await;
         mesh.catch_up().await;
@@ -35,7 +45,7 @@ pub(crate) fn join(gateway: &Gateway, expected: usize) -> CancellationToken {
             }
             let elect = async {
                 streams.leader_found().await;
-                mesh.settle(ELECTION_TIMEOUT).await;
+                mesh.settle_join(ELECTION_TIMEOUT).await;
             };
             let _no_majority = timeout(ELECTION_TIMEOUT, elect).await;
         }

@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 use sinew_connection::{Channel, Greeting};
 use sinew_link::{Dialer, Listener};
 use sinew_membership::knowledge::Standing;
-use sinew_membership::{Membership, NodeInfo, Record, Refused, Signer};
+use sinew_membership::{Membership, MembershipConfig, NodeInfo, Record, Refused, Signer};
 use sinew_observe::{Metrics, Pulse, Readings};
 use sinew_overlay::{Event, Overlay, Unreached};
 use sinew_pubsub::PubSub;
@@ -25,6 +25,7 @@ use tokio::task::JoinHandle;
 use crate::node::channel::{self, ChannelError};
 use crate::node::{accept, local};
 use crate::pool::handle::Pool;
+use crate::realm::arrival;
 use crate::realm::config::MeshConfig;
 use crate::realm::context::Context;
 use crate::realm::counters::{MeshCounters, counted, held};
@@ -91,8 +92,11 @@ impl Mesh {
         let context =
             Arc::new(Context::new(config, &info, pool, overlay, dialer, (calls, parts.discovery.clone()), metrics));
         info.data = tags::append(info.data, &context.tags.borrow());
-        let (membership_config, seed) = (context.config.membership.clone(), context.config.seed);
-        let mut membership = Membership::new(membership_config, info, signer, seed, Instant::now());
+
+        // An embedded node has a client from its start.
+        let can_wait = !context.config.is_embedded;
+        let membership_config = MembershipConfig { can_wait, ..context.config.membership.clone() };
+        let mut membership = Membership::new(membership_config, info, signer, context.config.seed, Instant::now());
         membership.set_filter(context.config.access.nodes.clone());
         membership.remember_former(context.config.remembered.iter().map(|former| former.peer));
         crate::realm::listings::connect(&context);
@@ -103,6 +107,9 @@ impl Mesh {
             Driver::new(Arc::clone(&context), membership, services, parts.client_addresses, join.on_first_member());
         context.tasks.spawn(driver.run(events, receiver));
         context.tasks.spawn(crate::pool::task::run(Arc::clone(&context), requests));
+
+        let arrival = arrival::run(Arc::clone(&context), commands.clone());
+        context.tasks.spawn(context.stop.clone().run_until_cancelled_owned(arrival));
 
         let shared = Arc::clone(&context);
         context.tasks.spawn(async move { shared.stop.run_until_cancelled(shared.members.signal_watchers()).await });
@@ -124,6 +131,22 @@ impl Mesh {
         }
 
         self.catch_up().await;
+    }
+
+    /// Call it before a client is served. While many nodes join, the news of a node without clients travels slowly. This
+    /// ends that, and waits for a short time until the members know this node. Cancel safe.
+    pub async fn make_known(&self) {
+        self.context.arrival.make_known().await;
+    }
+
+    /// Like [`Self::settle`], for the start of a node. It is left to [`Self::make_known`] if the node's news can wait.
+    pub async fn settle_join(&self, limit: Duration) {
+        let (answer, settled) = oneshot::channel();
+        let asking = async {
+            let _stopped = self.commands.send(Command::SettleJoin { limit, answer }).await;
+            settled.await
+        };
+        let _late = tokio::time::timeout(limit, asking).await;
     }
 
     fn is_answered(&self) -> bool {
@@ -197,7 +220,8 @@ impl Mesh {
 
     /// The live and failed members that have this tag, sorted by id.
     pub fn tagged(&self, key: &str) -> Vec<Tagged> {
-        let (live, failed) = (self.records(), self.context.failed.load());
+        let live: Vec<_> = self.context.members.with_tag(key).iter().map(|member| member.record.load_full()).collect();
+        let failed = self.context.failed.load();
         let records = live.iter().map(|record| (record, true)).chain(failed.iter().map(|(record, _)| (record, false)));
         let tagged = records.filter_map(|(record, up)| {
             let (value, name) = (tags::get(&record.info, key)?.to_owned(), tags::name(&record.info).map(str::to_owned));
@@ -208,6 +232,14 @@ impl Mesh {
         tagged.sort_by_key(|member| member.peer);
         tagged.dedup_by_key(|member| member.peer);
         tagged
+    }
+
+    /// At most `limit` live members. Those of `preferred` come first.
+    pub fn some_members(&self, preferred: &[PeerId], limit: usize) -> Vec<NodeInfo> {
+        let mut members: Vec<_> = preferred.iter().filter_map(|peer| self.context.members.get(peer)).collect();
+        members.extend(self.context.members.some(limit).into_iter().filter(|other| !preferred.contains(&other.peer)));
+
+        members.iter().take(limit).map(|member| tags::split(&member.record.load().info).1).collect()
     }
 
     /// The features of a live member.

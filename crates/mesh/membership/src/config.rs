@@ -41,6 +41,11 @@ pub struct MembershipConfig {
     pub coalesce: Duration,
     /// By how much [`Self::coalesce`] grows per member: 50 µs.
     pub spread: Duration,
+    /// The longest time for which a node of a large realm holds the news of joins back, for each 100 members up
+    /// to 500: 1 s.
+    pub join_pause: Duration,
+    /// Whether the others may hold the news of this node's join back, until it [hurries](crate::Membership::hurry): no.
+    pub can_wait: bool,
     /// How often this node probes one of its partners. Neighbours are probed after 4.5 periods of silence: 500 ms.
     pub probe_period: Duration,
     /// Timeout of a direct probe, after which other members probe indirectly: 200 ms.
@@ -80,6 +85,8 @@ impl MembershipConfig {
             inline_bytes: 512,
             coalesce: Duration::from_millis(5),
             spread: Duration::from_micros(50),
+            join_pause: Duration::from_secs(1),
+            can_wait: false,
             probe_period: Duration::from_millis(500),
             probe_rtt: Duration::from_millis(200),
             suspicion: Duration::from_secs(4),

@@ -39,6 +39,9 @@ const DOMAIN: &[u8] = b"sinew membership record 1\0";
 /// The digest travels as the last client address, because earlier releases refuse a record with a new field.
 const DIGEST_TAG: &str = "state=";
 
+/// The mark of a record that [can wait](Record::can_wait). It travels before the digest.
+const CAN_WAIT_TAG: &str = "wait=1";
+
 const PREFIX: usize = PeerId::LEN + 16;
 const SIGNATURE: usize = 64;
 
@@ -83,6 +86,8 @@ pub struct Record {
     pub seq: u64,
     /// Rises each time the node refutes that it is down.
     pub(crate) life: u32,
+    /// Nothing depends on this record yet, so its gossip may be slow.
+    pub(crate) can_wait: bool,
     /// The node has left the realm.
     pub(crate) left: bool,
     /// The version to which `changes` apply. They lead to `version`.
@@ -154,6 +159,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) info: &'a NodeInfo,
     pub(crate) seq: u64,
     pub(crate) life: u32,
+    pub(crate) can_wait: bool,
     pub(crate) left: bool,
     pub(crate) version: u64,
     pub(crate) expires_after: Duration,
@@ -166,13 +172,19 @@ impl Draft<'_> {
     pub(crate) fn sign(self, signer: &dyn Signer) -> Arc<Record> {
         let info = self.info.clone();
         let digest = self.digest.filter(|_| info.data.len() < MAX_ADDRESSES);
+        let can_wait = self.can_wait && info.data.len() + 1 < MAX_ADDRESSES;
+
+        let mut data = info.data.clone();
+        data.extend(can_wait.then(|| CAN_WAIT_TAG.to_owned()));
+        data.extend(digest.iter().map(|hex| format!("{DIGEST_TAG}{hex}")));
+
         let body = Body {
             realm: self.realm.to_owned(),
             life: self.life,
             left: self.left,
             version: self.version,
             expires_after_ms: u64::try_from(self.expires_after.as_millis()).unwrap_or(u64::MAX),
-            data: info.data.iter().cloned().chain(digest.iter().map(|hex| format!("{DIGEST_TAG}{hex}"))).collect(),
+            data,
             mesh: info.mesh.clone(),
             region: info.region.clone(),
             features: info.features,
@@ -192,6 +204,7 @@ impl Draft<'_> {
             expires_after: self.expires_after,
             seq: self.seq,
             life: self.life,
+            can_wait,
             left: self.left,
             base: self.base,
             changes: body.changes,
@@ -241,6 +254,7 @@ impl<'a> UnverifiedRecord<'a> {
         }
 
         let tag = body.data.pop_if(|last| last.starts_with(DIGEST_TAG));
+        let can_wait = body.data.pop_if(|last| last == CAN_WAIT_TAG).is_some();
         Ok(Record {
             info: NodeInfo {
                 peer: self.peer,
@@ -254,6 +268,7 @@ impl<'a> UnverifiedRecord<'a> {
             expires_after: Duration::from_millis(body.expires_after_ms),
             seq: self.seq,
             life: body.life,
+            can_wait,
             left: body.left,
             base: body.base,
             changes: body.changes,

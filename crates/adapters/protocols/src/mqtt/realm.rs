@@ -53,7 +53,7 @@ pub(super) fn join(sessions: &Arc<Sessions>) -> CancellationToken {
 
 async fn meet_others(sessions: &Sessions, mesh: &Mesh) {
     if mesh.peer_count() > 0 {
-        mesh.settle(JOIN_TIMEOUT).await;
+        mesh.settle_join(JOIN_TIMEOUT).await;
         sessions.claims.knows_all_members().await;
     }
 }

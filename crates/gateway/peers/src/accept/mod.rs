@@ -202,7 +202,7 @@ async fn enter(
                 };
                 let _endless = timeout(EMBEDDED_JOIN_TIMEOUT, join).await;
             } else {
-                mesh.joined(SDK_JOIN_TIMEOUT).await;
+                tokio::join!(mesh.make_known(), mesh.joined(SDK_JOIN_TIMEOUT));
             }
         };
         context.draining.run_until_cancelled(joined).await.ok_or(Refusal::Draining)?;

@@ -27,6 +27,7 @@ use tokio_util::task::TaskTracker;
 use crate::clocks::Clocks;
 use crate::pool::Closed;
 use crate::pool::handle::Pool;
+use crate::realm::arrival::Arrival;
 use crate::realm::config::MeshConfig;
 use crate::realm::counters::MeshCounters;
 use crate::realm::info::{LinkInfo, Path};
@@ -63,6 +64,7 @@ pub(crate) struct Context {
     /// See [`Context::epoch`].
     epoch: AtomicU64,
     pub(crate) members: Members,
+    pub(crate) arrival: Arrival,
     /// Signals when the knowledge has drawn a new conclusion about the lost members.
     pub(crate) conclusions: watch::Sender<()>,
     /// The tags for this node's record.
@@ -127,6 +129,7 @@ impl Context {
             started: now,
             epoch: AtomicU64::new(info.epoch),
             members: Members::default(),
+            arrival: Arrival::default(),
             conclusions: watch::Sender::new(()),
             tags: watch::Sender::new(first_tags),
             channels: ChannelHandlers::default(),

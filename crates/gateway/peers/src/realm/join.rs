@@ -222,8 +222,8 @@ impl Follower {
         // The others must know this node before its clients subscribe, or they would report a gap. While further
         // nodes keep joining, a settle never completes, so it must end when the clients stop waiting.
         let (answer, settled) = oneshot::channel();
-        let _stopped = commands.send(Command::Settle { limit: JOIN_TIMEOUT, answer }).await;
-        let _stopped = settled.await;
+        let _stopped = commands.send(Command::SettleJoin { limit: JOIN_TIMEOUT, answer }).await;
+        let _needless = settled.await;
 
         wait_while(|| self.standing() == Standing::CatchingUp).await;
     }

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use hashbrown::{HashMap, HashSet};
 use parking_lot::{Mutex, RwLock};
+use sinew_membership::Record;
 use sinew_wire::PeerId;
 use tokio::sync::{Notify, watch};
 
 use crate::realm::member::Member;
+use crate::realm::tags;
 
 /// Up to this many members, watchers learn of each change at once.
 const FEW_MEMBERS: usize = 16;
@@ -19,6 +21,8 @@ const PAUSE_PER_MEMBER: Duration = Duration::from_millis(2);
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     up: RwLock<HashMap<PeerId, Arc<Member>>>,
+    /// The members that have a tag, for each tag that has been asked for. Locked before `up`.
+    by_tag: Mutex<HashMap<String, HashSet<PeerId>>>,
     /// Wakes the callers of [`Self::known`].
     changed: Notify,
     pending: Mutex<MemberChanges>,
@@ -53,17 +57,52 @@ impl Members {
         self.up.read().values().cloned().collect()
     }
 
+    /// Any members, at most so many.
+    pub(crate) fn some(&self, limit: usize) -> Vec<Arc<Member>> {
+        self.up.read().values().take(limit).cloned().collect()
+    }
+
+    /// The members that have this tag. Only the first call for a tag reads all members.
+    pub(crate) fn with_tag(&self, key: &str) -> Vec<Arc<Member>> {
+        let mut by_tag = self.by_tag.lock();
+        let up = self.up.read();
+
+        let scan = || up.values().filter(|member| has_tag(member, key)).map(|member| member.peer).collect();
+        by_tag.entry_ref(key).or_insert_with(scan).iter().filter_map(|peer| up.get(peer).cloned()).collect()
+    }
+
     /// Adds a member, replacing one with the same id.
     pub(crate) fn insert(&self, member: Arc<Member>) {
         let peer = member.peer;
-        self.up.write().insert(peer, member);
+        self.edit(peer, |up| _ = up.insert(peer, member));
         self.mark_changed(peer);
         self.changed.notify_waiters();
     }
 
     pub(crate) fn remove(&self, peer: &PeerId) {
-        self.up.write().remove(peer);
+        self.edit(*peer, |up| _ = up.remove(peer));
         self.mark_changed(*peer);
+    }
+
+    /// Gives a member its newer record, and returns the previous one.
+    pub(crate) fn set_record(&self, member: &Member, record: Arc<Record>) -> Arc<Record> {
+        self.edit(member.peer, |_| member.record.swap(record))
+    }
+
+    /// Changes one member, and its places in the index of tags in the same step.
+    fn edit<T>(&self, peer: PeerId, change: impl FnOnce(&mut HashMap<PeerId, Arc<Member>>) -> T) -> T {
+        let mut by_tag = self.by_tag.lock();
+        let mut up = self.up.write();
+        let outcome = change(&mut up);
+
+        for (key, tagged) in by_tag.iter_mut() {
+            if up.get(&peer).is_some_and(|member| has_tag(member, key)) {
+                tagged.insert(peer);
+            } else {
+                tagged.remove(&peer);
+            }
+        }
+        outcome
     }
 
     /// Notifies the pool and the watchers that a member has changed.
@@ -80,7 +119,7 @@ impl Members {
 
     /// Signals the changes of a large realm in batches. Never returns.
     ///
-    /// Each watcher reads all members at a signal. While many nodes join, a signal for each change would therefore cost
+    /// Some watchers read all members at a signal. While many nodes join, a signal for each change would therefore cost
     /// every node time in the square of their number.
     pub(crate) async fn signal_watchers(&self) {
         loop {
@@ -126,4 +165,8 @@ impl Members {
         };
         tokio::time::timeout(limit, waiting).await.ok()
     }
+}
+
+fn has_tag(member: &Member, key: &str) -> bool {
+    tags::get(&member.record.load().info, key).is_some()
 }

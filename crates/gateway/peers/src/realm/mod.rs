@@ -2,6 +2,7 @@
 
 mod absence;
 pub(crate) mod anchors;
+pub(crate) mod arrival;
 pub(crate) mod call_session;
 pub(crate) mod config;
 pub(crate) mod context;

@@ -12,7 +12,7 @@ use crate::realm::tags;
 const RECENT: Duration = Duration::from_secs(10);
 
 /// The tag of a node with a replica of the store.
-const REPLICA: &str = "log0";
+pub(super) const REPLICA: &str = "log0";
 
 /// The members that this node exchanges traffic with, and the other replicas if it has one.
 pub(super) fn of(context: &Context, now: Instant) -> Vec<PeerId> {

@@ -45,7 +45,7 @@ impl Membership {
         let unchanged = self.schedule.unchanged_for(self.table.summary(), now);
         !self.detector.is_large()
             || self.schedule.trust_gossip_until <= now
-            || unchanged >= self.config.anti_entropy / 4 * self.slowness()
+            || unchanged >= self.config.anti_entropy / 4 * self.slowness() + 2 * self.join_pause(now)
     }
 
     /// Compares with a few members whose hash differed, and advertises our hash after recent changes.
@@ -55,7 +55,8 @@ impl Membership {
 
         let is_large = self.detector.is_large();
         for peer in sample(&differing, if is_large { 1 } else { MAX_COMPARED }, &mut self.rng) {
-            self.schedule.trust_gossip_until = now + self.config.anti_entropy * ROUNDS_IN_FLUX * self.slowness();
+            let round = self.join_pause(now).max(self.config.anti_entropy * self.slowness());
+            self.schedule.trust_gossip_until = now + round * ROUNDS_IN_FLUX;
             self.start_comparison(peer, now);
         }
         // In a quiet realm, the detector's messages carry the hash often enough.
@@ -173,11 +174,11 @@ impl Membership {
                 behind.extend(lacked);
             }
         }
-        if self.slowness() == 1 && !wanted.is_empty() {
+        if self.slowness() == 1 && self.join_pause(now).is_zero() && !wanted.is_empty() {
             // The gossip has missed this node, and may have done so more than once.
             self.schedule.trust_gossip_until = now;
         }
-        self.ask_records(from, wanted, now);
+        self.ask_for(from, wanted, buckets == 0, now);
         let news: Vec<Blob> = behind
             .into_iter()
             .take(MAX_PUSHED)

@@ -139,11 +139,14 @@ impl Membership {
         let Some(held) = self.table.get(&id.peer) else {
             self.lost.remove(id.peer);
             if !record.left {
+                let can_wait = record.can_wait;
                 self.remember(record, from, now);
                 self.detector.alive(id, release);
                 self.apply_detector(now);
-                self.rumours.add(id.peer, Some(from));
-                self.schedule_flush(now);
+                if can_wait {
+                    self.count_join(now);
+                }
+                self.pass_on(id.peer, from, can_wait, now);
             } else if self.former.remove(&id.peer) {
                 self.departed.push(id.peer);
             }
@@ -173,8 +176,9 @@ impl Membership {
         // Records of down members are not forwarded, except for a goodbye.
         let up = self.table.get_up(&id.peer).is_some();
         if up || record.left {
-            self.rumours.add(id.peer, Some(from));
-            self.schedule_flush(now);
+            // The news of a restart or a return is also the news of a failure or its end.
+            let can_wait = record.can_wait && status == Status::Up && !has_new_identity;
+            self.pass_on(id.peer, from, can_wait, now);
         }
         if up && status == Status::Up && !restarted {
             if record.info != before.info {

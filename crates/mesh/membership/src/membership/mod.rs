@@ -11,6 +11,7 @@ mod intake;
 mod lost;
 mod member;
 mod own;
+mod pace;
 mod pending;
 mod pull;
 mod receipts;
@@ -33,6 +34,7 @@ use sinew_wire::PeerId;
 use self::lost::Lost;
 pub use self::member::Member;
 use self::own::LocalNode;
+use self::pace::Pace;
 use self::pending::{Join, PendingRequest, Purpose, Rumours, Schedule, Settle};
 use self::table::MemberTable;
 use crate::detector::Detector;
@@ -59,6 +61,7 @@ pub struct Membership {
     rng: ChaCha8Rng,
     outputs: VecDeque<Output>,
     rumours: Rumours,
+    pace: Pace,
     requests: BTreeMap<u64, PendingRequest>,
     next_request: u64,
     joins: BTreeMap<PeerId, Join>,
@@ -98,6 +101,7 @@ impl Membership {
         table.toggle(own.record());
         Self {
             schedule: Schedule::new(&config, now),
+            pace: Pace::new(now),
             config,
             signer,
             filter: None,
@@ -229,6 +233,10 @@ impl Membership {
     /// # Errors
     /// If other nodes would refuse the change. The state is then unchanged.
     pub fn set(&mut self, key: Key, value: Option<Value>, now: Instant) -> Result<u64, TooMany> {
+        if !sinew_topic::is_reserved(key.name()) {
+            self.own.stop_waiting(now);
+        }
+
         let version = self.own.published.set(key, value, &self.config)?;
         if self.own.is_dirty() {
             self.schedule_flush(now);
@@ -322,6 +330,7 @@ impl Membership {
 
     /// Like [`Self::settle`], but reports after `limit` at the latest.
     pub fn settle_within(&mut self, token: u64, limit: Duration, now: Instant) {
+        self.hurry(now);
         self.open_settle(token, limit, now);
         self.finish(now);
     }

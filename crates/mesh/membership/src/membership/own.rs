@@ -14,6 +14,9 @@ use crate::{
 /// Minimum time between two refutations, so that false claims of this node's death cannot keep it busy.
 const RENEWAL_GAP: Duration = Duration::from_millis(250);
 
+/// A record that is signed this long after the join is no news of the join any more.
+const JOIN_TIME: Duration = Duration::from_secs(30);
+
 /// This node: its record, and what it publishes.
 #[derive(Debug)]
 pub(super) struct LocalNode {
@@ -24,8 +27,12 @@ pub(super) struct LocalNode {
     pub(super) published: Published,
     record: Arc<Record>,
     started: Instant,
+    /// When a member first answered. A node that is short of CPU may need minutes for that.
+    pub(super) joined_at: Option<Instant>,
     signed_at: Instant,
     addresses_changed: bool,
+    /// Nothing depends on the news of this node yet.
+    is_patient: bool,
     /// Records have the digest of a state that they can't carry whole.
     has_digests: bool,
     pub(super) renewed_at: Option<Instant>,
@@ -42,7 +49,7 @@ impl LocalNode {
             ..info
         };
         let published = Published::default();
-        let record = draft(config, &info, &published, 1, 0, false).sign(signer);
+        let record = Draft { can_wait: config.can_wait, ..draft(config, &info, &published, 1, 0, false) }.sign(signer);
         Self {
             info,
             life: 0,
@@ -51,8 +58,10 @@ impl LocalNode {
             published,
             record,
             started: now,
+            joined_at: None,
             signed_at: now,
             addresses_changed: false,
+            is_patient: config.can_wait,
             has_digests: false,
             renewed_at: None,
             superseded_at: None,
@@ -75,6 +84,17 @@ impl LocalNode {
     /// Returns whether the current record lacks a digest that it should have now.
     pub(super) fn set_digests(&mut self, wanted: bool) -> bool {
         !std::mem::replace(&mut self.has_digests, wanted) && wanted && self.record.base > 0
+    }
+
+    /// Whether a record that is signed now can wait. A refutation and a goodbye never do.
+    pub(super) fn can_wait(&self, now: Instant) -> bool {
+        self.is_patient && self.life == 0 && !self.left && self.joined_at.is_none_or(|at| now < at + JOIN_TIME)
+    }
+
+    /// No later record can wait. Returns for how long the current one has been on its way.
+    pub(super) fn stop_waiting(&mut self, now: Instant) -> Duration {
+        self.is_patient = false;
+        now.saturating_duration_since(self.signed_at.max(self.joined_at.unwrap_or(now)))
     }
 
     /// Whether the record is due for renewal.
@@ -112,6 +132,7 @@ impl LocalNode {
         self.signed_at = now;
 
         let mut draft = draft(config, &self.info, &self.published, self.seq, self.life, self.left);
+        draft.can_wait = self.can_wait(now);
         if self.has_digests && draft.base > 0 {
             draft.digest = self.published.digest();
         }
@@ -135,6 +156,7 @@ fn draft<'a>(
         info,
         seq,
         life,
+        can_wait: false,
         left,
         version: published.version(),
         expires_after: config.record_lifetime.clamp(Duration::from_secs(1), MAX_LIFETIME),

@@ -29,6 +29,8 @@ pub(super) enum Purpose {
     Records {
         asked: Vec<PeerId>,
         rest: Vec<PeerId>,
+        /// They are the part of the first comparison's answer that has not fitted into it.
+        is_introduction: bool,
     },
     Pull {
         id: SwimId,

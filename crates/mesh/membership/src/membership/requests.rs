@@ -8,6 +8,7 @@ use bytes::Bytes;
 use sinew_wire::PeerId;
 
 use super::Membership;
+use super::pace::Pace;
 use super::pending::{PendingRequest, Purpose};
 use crate::record::{UnverifiedRecord, fill_response};
 use crate::wire::{self, Blob, MAX_ASKED, Request, Response};
@@ -63,7 +64,11 @@ impl Membership {
         self.requests.values().any(|ask| ask.to == to && wanted(&ask.purpose))
     }
 
-    pub(super) fn ask_records(&mut self, to: PeerId, mut peers: Vec<PeerId>, now: Instant) {
+    pub(super) fn ask_records(&mut self, to: PeerId, peers: Vec<PeerId>, now: Instant) {
+        self.ask_for(to, peers, false, now);
+    }
+
+    pub(super) fn ask_for(&mut self, to: PeerId, mut peers: Vec<PeerId>, is_introduction: bool, now: Instant) {
         // Several members may name the same missing records, and a thin link must carry them only once.
         for ask in self.requests.values() {
             if let Purpose::Records { asked, .. } = &ask.purpose
@@ -75,7 +80,7 @@ impl Membership {
 
         let rest = peers.split_off(peers.len().min(MAX_ASKED));
         if !peers.is_empty() {
-            let purpose = Purpose::Records { asked: peers.clone(), rest };
+            let purpose = Purpose::Records { asked: peers.clone(), rest, is_introduction };
             self.ask(to, &Request::Records { peers }, purpose, now);
         }
     }
@@ -185,11 +190,12 @@ impl Membership {
             (Purpose::Compare { buckets }, Response::Differ { differing, stamps, gone, records }) => {
                 self.joins.remove(&from);
                 let is_first = !std::mem::replace(&mut self.has_compared, true);
+                self.own.joined_at.get_or_insert(now);
+
                 let was_alone = is_first || self.table.up_len() <= 1;
                 let taken = self.on_records(from, &records, now);
-                if was_alone && self.detector.is_large() {
-                    // What a joiner is told is no news to its neighbours.
-                    self.rumours.news.retain(|_, source| *source != Some(from));
+                if was_alone {
+                    self.take_as_introduction(from, now);
                 }
                 self.on_differences(from, buckets, &differing, &stamps, &gone, now);
 
@@ -202,8 +208,12 @@ impl Membership {
                 }
                 taken
             }
-            (Purpose::Records { asked, rest }, Response::Records { records }) => {
+            (Purpose::Records { asked, rest, is_introduction }, Response::Records { records }) => {
                 let taken = self.on_records(from, &records, now);
+                if is_introduction {
+                    self.take_as_introduction(from, now);
+                }
+
                 // Request again the records that may not have fitted. If none was returned, the peer does not have
                 // them.
                 let received: BTreeSet<PeerId> = records.iter().filter_map(|record| peer_of(record).ok()).collect();
@@ -212,7 +222,7 @@ impl Membership {
                     let is_missing = |peer: &PeerId| !received.contains(peer) && self.table.get(peer).is_none();
                     missing.extend(asked.into_iter().filter(is_missing));
                 }
-                self.ask_records(from, missing, now);
+                self.ask_for(from, missing, is_introduction, now);
                 taken
             }
             (Purpose::Pull { id, asked }, Response::Page(page)) => self.on_page(id, asked, page, now),
@@ -225,6 +235,22 @@ impl Membership {
                 self.unanswered(PendingRequest { to: from, purpose, deadline: ask.deadline }, now);
                 Err(Refused::Unsolicited)
             }
+        }
+    }
+
+    /// What a joiner is told is no news to its neighbours, and no sign that many nodes are joining.
+    fn take_as_introduction(&mut self, from: PeerId, now: Instant) {
+        if !self.detector.is_large() {
+            return;
+        }
+
+        self.rumours.news.retain(|_, source| *source != Some(from));
+        self.pace = Pace::new(now);
+
+        // The neighbours pass no changes on to this node until they know it, and its gossip may take seconds.
+        if self.own.record().can_wait {
+            self.rumours.add(self.own.record().peer(), None);
+            self.schedule_flush(now);
         }
     }
 

@@ -86,12 +86,22 @@ impl Membership {
     }
 
     pub(super) fn schedule_flush(&mut self, now: Instant) {
-        if self.rumours.flush_at.is_some() {
-            return;
-        }
-        let window = self.window();
-        let after_last = self.rumours.flushed_at.map(|at| at + window);
-        self.rumours.flush_at = Some(after_last.unwrap_or(now).max(now + self.config.coalesce));
+        self.flush_after(self.window(), now);
+    }
+
+    /// Queues another node's record for gossip.
+    pub(super) fn pass_on(&mut self, subject: PeerId, source: PeerId, can_wait: bool, now: Instant) {
+        self.rumours.add(subject, Some(source));
+
+        let pause = if can_wait { self.join_pause(now) } else { Duration::ZERO };
+        self.flush_after(self.window().max(pause), now);
+    }
+
+    /// Schedules a flush for this long after the last one, unless an earlier one is due.
+    fn flush_after(&mut self, window: Duration, now: Instant) {
+        let after_last = self.rumours.flushed_at.map_or(now, |at| at + window);
+        let due = after_last.max(now + self.config.coalesce);
+        self.rumours.flush_at = Some(self.rumours.flush_at.map_or(due, |at| at.min(due)));
     }
 
     pub(super) fn flush_due(&mut self, now: Instant) {

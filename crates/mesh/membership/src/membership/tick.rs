@@ -27,8 +27,14 @@ impl Membership {
         if peer == self.own.record().peer() || self.joins.contains_key(&peer) || is_needless {
             return;
         }
-        if self.joins.len() < MAX_JOINS {
-            self.joins.insert(peer, Join { tries: 0, again_at: now });
+        if self.joins.len() >= MAX_JOINS {
+            return;
+        }
+
+        // While many nodes join, a stranger is one whose news is still under way. Its first message brings its record.
+        let pause = if self.has_compared { self.join_pause(now) } else { Duration::ZERO };
+        self.joins.insert(peer, Join { tries: 0, again_at: now + pause.min(self.config.join_pause) });
+        if pause.is_zero() {
             self.try_join(peer, now);
         }
     }
@@ -66,10 +72,12 @@ impl Membership {
 
     pub(super) fn next_tick(&self) -> Option<Instant> {
         // The periodic jobs share the detector's timer.
-        let idle =
-            self.requests.is_empty() && self.joins.is_empty() && self.settles.is_empty() && self.pulls.is_empty();
-        let busy = !idle || self.pulls_paused;
-        busy.then_some(self.schedule.busy_at)
+        let idle = self.requests.is_empty() && self.settles.is_empty() && self.pulls.is_empty();
+        if !idle || self.pulls_paused {
+            return Some(self.schedule.busy_at);
+        }
+
+        self.joins.values().map(|join| join.again_at.max(self.schedule.busy_at)).min()
     }
 
     pub(super) fn tick(&mut self, now: Instant) {

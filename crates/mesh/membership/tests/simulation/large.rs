@@ -187,3 +187,78 @@ fn a_goodbye_outweighs_a_verdict_whichever_comes_first() {
         );
     }
 }
+
+/// Nodes that have just joined, ten in a second.
+fn crowd(nodes: usize, can_wait: bool) -> World {
+    let net = Net { loss: 0.0, duplicates: 0.0, delay: (200, 2_000), cuts: Default::default() };
+    let mut world = World::new(1, nodes, net, MembershipConfig { can_wait, ..MembershipConfig::new("simulated") });
+    world.judge = Some(invariants::ignorant);
+
+    for node in 0..nodes {
+        world.start(node, if node == 0 { &[] } else { &[0] });
+        world.run(SECOND / 10);
+    }
+    world
+}
+
+#[test]
+fn the_news_of_a_crowd_of_joins_shares_its_messages() {
+    let [unpaced, paced] = [false, true].map(|can_wait| {
+        let mut world = crowd(100, can_wait);
+        converges(&mut world, 10 * SECOND);
+        assert_eq!(verdicts(&world).next(), None);
+
+        let members = world.nodes.iter().filter_map(|node| node.membership.as_ref());
+        members.map(|member| member.counters().messages_out).sum::<u64>()
+    });
+
+    assert!(2 * paced < unpaced, "{paced} messages instead of {unpaced}");
+}
+
+#[test]
+fn a_change_of_a_client_does_not_wait_for_the_news_of_joins() {
+    // The last node has only just joined, and most members have not heard of it.
+    for node in [7, 59] {
+        let mut world = crowd(60, true);
+        world.told.clear();
+        announce(&mut world, node, 1);
+        world.run(SECOND / 2);
+
+        let peer = crate::world::keys::peer(node);
+        let is_change = |event: &Event| matches!(event, Event::Changed { peer: of, .. } if *of == peer);
+        assert_eq!(world.told.iter().filter(|told| is_change(&told.event)).count(), 59, "node {node}");
+    }
+}
+
+#[test]
+fn a_settle_covers_the_members_whose_news_is_held_back() {
+    for node in [7, 59] {
+        let mut world = crowd(60, true);
+        world.told.clear();
+        announce(&mut world, node, 1);
+        world.settle(node);
+        converges(&mut world, 10 * SECOND);
+
+        let told = world.told.iter().find(|told| matches!(told.event, Event::Settled { missing: 0, .. }));
+        assert_eq!(told.expect("all have confirmed").wrong, None);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_crash_is_known_as_soon_among_a_crowd_of_joins() {
+    // The suspicion of the last node may overtake the news of its join.
+    for node in [7, 219] {
+        let mut world = crowd(220, true);
+        world.run(SECOND / 10);
+        world.crash(node);
+        world.run(10 * SECOND);
+
+        let peer = crate::world::keys::peer(node);
+        let members = world.nodes.iter().filter_map(|node| node.membership.as_ref());
+        let listing = members.filter(|member| member.member(&peer).is_some_and(|crashed| crashed.is_up()));
+        assert_eq!(listing.count(), 0, "node {node}");
+
+        converges(&mut world, 10 * SECOND);
+    }
+}

@@ -69,7 +69,7 @@ fn small_realms_d() {
 
 #[test]
 fn a_hundred_nodes() {
-    run("a_hundred_nodes", 0..size(1, 2), |seed| Scenario::large(seed, 100));
+    run("a_hundred_nodes", 0..size(2, 4), |seed| Scenario::large(seed, 100));
 }
 
 #[test]

@@ -75,6 +75,7 @@ impl Scenario {
         let config = MembershipConfig {
             inline_bytes: [0, 120, 512][chance.below(3)],
             max_tombstones: [1, 4, 4_096][chance.below(3)],
+            can_wait: self.seed % 2 == 1,
             ..MembershipConfig::new("simulated")
         };
         let mut world = World::new(chance.word(), self.nodes, net, config);

@@ -26,6 +26,8 @@ use crate::status::{Status, StoreRequest};
 pub const ROLLOUT_CHECK: &str = "rollout";
 
 const INTERVAL: Duration = Duration::from_millis(500);
+/// Nothing signals the end of a join, which takes milliseconds on one host.
+const SHORTEST_POLL: Duration = Duration::from_millis(2);
 /// Nothing signals the answer of an address to join.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new node waits for a first member, and then for a leader. Without one, nobody can make a copy.
@@ -36,6 +38,9 @@ const BUSY_LEADER_WAIT: Duration = Duration::from_secs(60);
 const SUITABLE_WAIT: Duration = Duration::from_secs(30);
 /// How many members are asked whether there is a store.
 const INFORMANTS: usize = 3;
+/// A node that has got more members from its realm has got the tags of the replicas with them. It asks nobody, because
+/// each question would cost a handshake.
+const FEW_MEMBERS: usize = 16;
 const LOOKING: &str = "this new node does not know yet whether the store lacks a replica";
 
 /// How far the leader is with replacing a replica. Nodes are given by name.
@@ -141,7 +146,19 @@ async fn has_store(shared: &Shared) -> bool {
     let knows_replica = |info: &Info| info.running || info.replicas_seen.iter().any(|peer| peer.up);
     let begun = clock::now();
     while !sees_replica() && clock::since(begun) < LEADER_WAIT {
-        let members = shared.peers().iter().filter(|peer| peer.up).map(|peer| peer.node).take(INFORMANTS).collect();
+        let mut members: Vec<_> = shared.peers().iter().filter(|peer| peer.up).map(|peer| peer.node).collect();
+        let is_large = members.len() > FEW_MEMBERS;
+        let is_meeting = shared.network.as_ref().is_some_and(|network| network.is_meeting_realm());
+
+        // The size of the realm is known only with the list of its members.
+        if is_meeting && (is_large || clock::since(begun) < INTERVAL) {
+            sleep((clock::since(begun) / 4).clamp(SHORTEST_POLL, INTERVAL)).await;
+            continue;
+        } else if is_large {
+            break;
+        }
+
+        members.truncate(INFORMANTS);
         let answers = roll_call(shared, members).await;
         if !answers.is_empty() {
             return answers.values().any(knows_replica) || sees_replica();

@@ -43,6 +43,10 @@ const EVENTS: usize = 64;
 pub(crate) enum Command {
     /// Wait up to `limit` until all members know what we published.
     Settle { limit: Duration, answer: oneshot::Sender<Settled> },
+    /// The same, unless the news of this node may travel slowly. Then `answer` is dropped.
+    SettleJoin { limit: Duration, answer: oneshot::Sender<Settled> },
+    /// End the slow travel of that news, and settle if some of it may be under way. Otherwise `answer` is dropped.
+    Hurry { limit: Duration, answer: oneshot::Sender<Settled> },
     /// Exchange records with a node that has just been admitted.
     Introduce(PeerId),
     /// Remove the members that the access list no longer admits, and stop expecting these of an earlier run.
@@ -260,16 +264,17 @@ impl Driver {
     fn command(&mut self, command: Command) {
         let now = Instant::now();
         match command {
-            Command::Settle { limit, answer } => {
-                // The answer must cover every earlier subscription and service.
-                self.pubsub.interest().hurry();
-                self.take_interest(usize::MAX);
-                self.take_services(usize::MAX);
-                self.next_settle += 1;
-                // Drop the requests that have timed out.
-                self.settles.retain(|_, waiting| !waiting.is_closed());
-                self.settles.insert(self.next_settle, answer);
-                self.membership.settle_within(self.next_settle, limit, now);
+            Command::Settle { limit, answer } => self.settle(limit, answer),
+            Command::SettleJoin { limit, answer } => {
+                self.take_changes();
+                if !self.membership.is_paced(now) {
+                    self.settle(limit, answer);
+                }
+            }
+            Command::Hurry { limit, answer } => {
+                if self.membership.hurry(now) {
+                    self.settle(limit, answer);
+                }
             }
             Command::Introduce(peer) if self.may_find_link_thin(peer) => self.context.overlay.dial(peer, &[]),
             Command::Introduce(peer) => self.membership.introduce(peer, now),
@@ -308,6 +313,17 @@ impl Driver {
                 let _gave_up = done.send(());
             }
         }
+    }
+
+    fn settle(&mut self, limit: Duration, answer: oneshot::Sender<Settled>) {
+        // The answer must cover every earlier subscription and service.
+        self.take_changes();
+        self.next_settle += 1;
+
+        // Drop the requests that have timed out.
+        self.settles.retain(|_, waiting| !waiting.is_closed());
+        self.settles.insert(self.next_settle, answer);
+        self.membership.settle_within(self.next_settle, limit, Instant::now());
     }
 
     /// Whether a connection to this peer may show that the link is thin, so that the record should wait for it.
@@ -550,7 +566,7 @@ impl Driver {
     fn updated(&mut self, record: Arc<Record>) {
         let peer = record.info.peer;
         let Some(member) = self.context.members.get(&peer) else { return };
-        let before = member.record.swap(Arc::clone(&record));
+        let before = self.context.members.set_record(&member, Arc::clone(&record));
         if before.info.mesh != record.info.mesh {
             self.context.overlay.add_addresses(peer, &record.info.mesh);
         }

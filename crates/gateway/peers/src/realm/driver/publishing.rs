@@ -7,12 +7,25 @@ use sinew_pubsub::NodeInterest;
 use tracing::warn;
 
 use super::Driver;
+use crate::realm::partners::REPLICA;
 use crate::realm::tags;
 
 impl Driver {
     pub(super) fn set_addresses(&mut self) {
+        // A node that does not know of a replica may conclude that the realm has no store.
+        if self.context.tags.borrow().contains_key(REPLICA) {
+            self.context.arrival.hurry();
+        }
+
         let data = tags::append((self.data)(&self.mesh), &self.context.tags.borrow());
         self.membership.set_addresses(data, self.mesh.clone(), Instant::now());
+    }
+
+    /// Publishes all changes of subscriptions and services so far.
+    pub(super) fn take_changes(&mut self) {
+        self.pubsub.interest().hurry();
+        self.take_interest(usize::MAX);
+        self.take_services(usize::MAX);
     }
 
     pub(super) fn take_interest(&mut self, max: usize) {
