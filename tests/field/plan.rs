@@ -25,6 +25,8 @@ pub(crate) struct Host {
     pub(crate) has_data_dir: bool,
     /// Whether the node has the listeners of `sinew up`, instead of those of an embedded node.
     pub(crate) is_daemon: bool,
+    /// The node of a daemon embeds no client. Its program connects over the network, this long after the start.
+    pub(crate) client_after: Option<Duration>,
     pub(crate) is_relay: bool,
     pub(crate) wall_clock_error_ms: i64,
     /// The hosts whose messages this host's program reads.
@@ -56,6 +58,7 @@ impl Host {
             link,
             has_data_dir: true,
             is_daemon: false,
+            client_after: None,
             is_relay: false,
             wall_clock_error_ms: 0,
             sources: Vec::new(),

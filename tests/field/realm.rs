@@ -91,6 +91,7 @@ impl Realm {
 
         let run = truth().runs.len();
         truth().runs.push(Run { host, ..Run::default() });
+        truth().runs_by_host.entry(host).or_default().push(run);
 
         let settings = self.settings(host, run).expect("the settings are valid");
         let (commands, received) = mpsc::channel(8);
@@ -237,6 +238,10 @@ impl Realm {
         let mut settings = Settings::embedded(&format!("run{run}"));
         settings.data_dir = host.has_data_dir.then(|| home_of(id).join("data"));
         settings.mesh.relay_server = host.is_relay;
+
+        if host.client_after.is_some() {
+            settings.listen = None;
+        }
 
         if host.is_daemon {
             let listeners = ["quic://0.0.0.0:4400".parse()?, "tls://0.0.0.0:4400".parse()?];

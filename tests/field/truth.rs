@@ -35,6 +35,7 @@ pub(crate) fn begin(plan: Plan) {
         phase: Phase::Story,
         plan,
         runs: Vec::new(),
+        runs_by_host: BTreeMap::new(),
         hosts_by_key: BTreeMap::new(),
         revoked: BTreeSet::new(),
         values: BTreeMap::new(),
@@ -66,6 +67,7 @@ pub(crate) struct Truth {
     pub(crate) troubled: BTreeSet<HostId>,
     pub(crate) phase: Phase,
     pub(crate) runs: Vec<Run>,
+    pub(crate) runs_by_host: BTreeMap<HostId, Vec<RunId>>,
     pub(crate) hosts_by_key: BTreeMap<PeerId, HostId>,
     pub(crate) revoked: BTreeSet<HostId>,
     /// The last write of each retained topic. Only one host writes a topic.
@@ -191,7 +193,7 @@ impl Truth {
     /// The run that has made a node's record.
     pub(crate) fn run_of(&self, key: PeerId, epoch: u64) -> Option<RunId> {
         let host = *self.hosts_by_key.get(&key)?;
-        self.runs.iter().rposition(|run| run.host == host && run.started_ms <= epoch)
+        self.runs_by_host.get(&host)?.iter().copied().rfind(|run| self.runs[*run].started_ms <= epoch)
     }
 
     /// When the instance has ended, with its program or before.

@@ -61,7 +61,13 @@ async fn start_and_serve(run: RunId, settings: Settings, mut commands: mpsc::Rec
 
     let own_node = node.client_addresses()[0].clone();
     let builder = Client::builder().ignore_environment().server(own_node.to_string()).realm(node.realm_name());
-    let connecting = builder.connect();
+    let delay = truth().plan.hosts[host].client_after;
+    let connecting = async {
+        if let Some(delay) = delay {
+            sleep(delay).await;
+        }
+        builder.connect().await
+    };
     let client = tokio::select! {
         client = connecting => client.context("the client does not connect")?,
         never = watch_members(run, &node) => never,
@@ -86,6 +92,9 @@ async fn start_and_serve(run: RunId, settings: Settings, mut commands: mpsc::Rec
 }
 
 async fn watch_members<Never>(run: RunId, node: &Node) -> Never {
+    // The looks of all programs cost time in the square of their number.
+    let pause = LOOK * truth().plan.hosts.len().div_ceil(200) as u32;
+
     loop {
         let members = node.peers();
         {
@@ -98,7 +107,7 @@ async fn watch_members<Never>(run: RunId, node: &Node) -> Never {
             run.last_listed.extend(run.peers.iter().map(|peer| (*peer, now())));
             run.last_unlisted.extend(all.filter(|other| !run.peers.contains(other)).map(|other| (other, now())));
         }
-        sleep(LOOK).await;
+        sleep(pause).await;
     }
 }
 

@@ -3,6 +3,7 @@
 mod faults;
 mod homes;
 mod idle;
+mod large;
 mod machine;
 mod paths;
 mod seeds;
