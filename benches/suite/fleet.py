@@ -63,8 +63,11 @@ def connected(node: Node) -> int | None:
 
 
 class Fleet:
-    def __init__(self, nodes: Sequence[Node], said: report.Report) -> None:
+    def __init__(self, nodes: Sequence[Node], said: report.Report, stretch: int = 1) -> None:
+        """The phases and the periods of the traffic last `stretch` times as long."""
         self.nodes = nodes
+        self.stretch = stretch
+        self.are_processes = len({node.process for node in nodes}) == len(nodes)
         self.said = said
         self.sinew: Any = importlib.import_module("sinew")
         self.clients: list[Any] = []
@@ -84,6 +87,8 @@ class Fleet:
         phases = []
         rows = []
         for name in PHASE_SECS:
+            if name == "freeze" and not self.are_processes:
+                continue
             phases.append(await self.run(name))
             rows.append(await self.judge(phases[-1]))
         self.said.text(tables.table(COLUMNS, rows))
@@ -97,7 +102,7 @@ class Fleet:
         await asyncio.gather(*(client.close() for client in self.clients), return_exceptions=True)
 
     async def attach(self, n: int) -> Any:
-        client = await self.sinew.connect(self.nodes[n].url("unix"), wait=True, context="none")
+        client = await self.sinew.connect(self.nodes[n].url("unix" if self.are_processes else "quic"), wait=True, context="none")
         await client.serve(PROCEDURE, version)
         for pattern in ["command.>", "report.>"] if n in COLLECTORS else ["command.>"]:
             self.readers.append(asyncio.create_task(self.read(n, await client.subscribe(pattern))))
@@ -113,12 +118,12 @@ class Fleet:
 
     async def publish(self, phase: Phase, n: int, topic: str, period: int, retain: bool = False) -> None:
         for turn in range(PHASE_SECS[phase.name] // period):
-            await asyncio.sleep(phase.begun + (turn + n / len(self.nodes)) * period - time.monotonic())
+            await asyncio.sleep(phase.begun + (turn + n / len(self.nodes)) * period * self.stretch - time.monotonic())
             await self.clients[n].publish(topic, STAMP.pack(phase.name.encode(), time.monotonic()), retain=retain)
             phase.due += len(self.nodes) if topic.startswith("command.") else len(COLLECTORS)
 
     async def call_all(self, phase: Phase, delay: float) -> None:
-        await asyncio.sleep(delay)
+        await asyncio.sleep(delay * self.stretch)
         asked = time.monotonic()
         answers = 0
         try:
@@ -142,7 +147,7 @@ class Fleet:
         self.with_gap.clear()
 
         await asyncio.gather(
-            asyncio.sleep(secs),
+            asyncio.sleep(secs * self.stretch),
             *map(self.freeze, phase.frozen),
             *(self.call_all(phase, delay) for delay in range(0, secs, CALL_PERIOD_SECS)),
             self.publish(phase, COMMANDER, "command.go", PERIOD_SECS),
