@@ -60,7 +60,8 @@ async fn start_and_serve(run: RunId, settings: Settings, mut commands: mpsc::Rec
     truth().hosts_by_key.insert(node.peer_id(), host);
 
     let own_node = node.client_addresses()[0].clone();
-    let builder = Client::builder().ignore_environment().server(own_node.to_string()).realm(node.realm_name());
+    let server = own_node.to_string().replace("0.0.0.0", "127.0.0.1");
+    let builder = Client::builder().ignore_environment().server(server).realm(node.realm_name());
     let delay = truth().plan.hosts[host].client_after;
     let connecting = async {
         if let Some(delay) = delay {

@@ -8,16 +8,14 @@ use sinew_peers::{Gateway, JOIN_TIMEOUT, Mesh, Services};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::context::Context;
-
 /// Nodes that start together then need this long to elect the leader of their log.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Waits until a client can be served.
-pub(crate) async fn wait(context: &Context) {
-    let mesh = context.gateway.services().mesh;
+/// Waits until a client can be served. `joined` is the token of [`join`].
+pub(crate) async fn wait(gateway: &Gateway, joined: &CancellationToken) {
+    let mesh = gateway.services().mesh;
     let known = OptionFuture::from(mesh.as_ref().map(Mesh::make_known));
-    tokio::join!(known, context.joined.cancelled());
+    tokio::join!(known, joined.cancelled());
 }
 
 /// Returns a token that is cancelled once the node has joined, or has stopped waiting for that. A node that

@@ -25,7 +25,6 @@ use tokio::task::JoinHandle;
 use crate::node::channel::{self, ChannelError};
 use crate::node::{accept, local};
 use crate::pool::handle::Pool;
-use crate::realm::arrival;
 use crate::realm::config::MeshConfig;
 use crate::realm::context::Context;
 use crate::realm::counters::{MeshCounters, counted, held};
@@ -107,9 +106,6 @@ impl Mesh {
             Driver::new(Arc::clone(&context), membership, services, parts.client_addresses, join.on_first_member());
         context.tasks.spawn(driver.run(events, receiver));
         context.tasks.spawn(crate::pool::task::run(Arc::clone(&context), requests));
-
-        let arrival = arrival::run(Arc::clone(&context), commands.clone());
-        context.tasks.spawn(context.stop.clone().run_until_cancelled_owned(arrival));
 
         let shared = Arc::clone(&context);
         context.tasks.spawn(async move { shared.stop.run_until_cancelled(shared.members.signal_watchers()).await });

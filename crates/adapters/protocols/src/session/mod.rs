@@ -126,7 +126,7 @@ impl ClientSession {
         lasting_id: Option<PeerId>,
     ) -> Result<Self, Refusal> {
         let warnings = Warnings::new(&hello.name);
-        context.draining.run_until_cancelled(crate::joining::wait(context)).await;
+        context.draining.run_until_cancelled(crate::joining::wait(&context.gateway, &context.joined)).await;
         let entry = hello.log_in(&context.gateway).await?;
         let peer = entry.permit().permissions().id().or(lasting_id).unwrap_or_else(|| entry.peer());
         let origin = Origin { peer, instance: lasting_id.map_or_else(|| entry.instance(), echo::marked_instance) };

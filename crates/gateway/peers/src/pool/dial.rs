@@ -16,10 +16,10 @@ use tracing::debug;
 use super::handle::Failure;
 use crate::node::greet;
 use crate::node::session;
+use crate::realm::anchors;
 use crate::realm::context::Context;
 use crate::realm::info::Path;
 use crate::realm::member::Member;
-use crate::realm::{anchors, arrival};
 
 /// After this many direct links in a row have ended before the hello was answered, the next dial uses only the overlay.
 /// A proxy may be in the way, or the peer may reject our certificate because its clock is wrong.
@@ -48,7 +48,7 @@ pub(super) async fn run(
 ) {
     // Boxed, so that an idle link does not keep the memory of its dial.
     let dialling = Box::pin(async {
-        arrival::make_known_to(&context, &member.peer).await;
+        context.make_known_to(&member.peer).await;
 
         let members = u32::try_from(context.members.len()).unwrap_or(u32::MAX);
         head_start(context.overlay.pause_before_link(member.peer, members)).await;
@@ -90,7 +90,7 @@ pub(crate) async fn connect(
     socket: Option<PathBuf>,
     goal: Goal,
 ) -> Result<Link, String> {
-    arrival::make_known_to(context, &member.peer).await;
+    context.make_known_to(&member.peer).await;
 
     let _turn = context.overlay.handshake_budget().turn().await;
     connect_now(context, member, socket, goal, &DialProgress::default()).await

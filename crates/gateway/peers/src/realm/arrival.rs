@@ -2,19 +2,13 @@
 //!
 //! Until then, a large realm may spread the news of the node slowly, together with that of other joins.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_wire::PeerId;
-use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::realm::context::Context;
-use crate::realm::driver::Command;
-
 /// While further nodes keep joining, a settle never completes. NATS clients give up on a node after 2 s.
-const SETTLE_TIME: Duration = Duration::from_millis(1_500);
+pub(crate) const SETTLE_TIME: Duration = Duration::from_millis(1_500);
 
 #[derive(Debug, Default)]
 pub(crate) struct Arrival {
@@ -35,20 +29,15 @@ impl Arrival {
             let _busy = timeout(SETTLE_TIME, self.known.cancelled()).await;
         }
     }
-}
 
-/// Call it before a dial, because a member admits only the nodes that it knows. A connected member knows this node.
-pub(crate) async fn make_known_to(context: &Context, peer: &PeerId) {
-    if !context.arrival.known.is_cancelled() && context.overlay_path(peer).is_none() {
-        context.arrival.make_known().await;
+    pub(crate) fn is_known(&self) -> bool {
+        self.known.is_cancelled()
     }
-}
 
-pub(crate) async fn run(context: Arc<Context>, commands: mpsc::Sender<Command>) {
-    let _known = context.arrival.known.clone().drop_guard();
-    context.arrival.wanted.cancelled().await;
-
-    let (answer, settled) = oneshot::channel();
-    let _stopped = commands.send(Command::Hurry { limit: SETTLE_TIME, answer }).await;
-    let _needless = settled.await;
+    /// Awaits `spreading` once the news is wanted. The node counts as known when this ends or is dropped.
+    pub(crate) async fn when_wanted(&self, spreading: impl Future<Output = ()>) {
+        let _known = self.known.clone().drop_guard();
+        self.wanted.cancelled().await;
+        spreading.await;
+    }
 }

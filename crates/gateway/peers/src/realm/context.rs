@@ -192,6 +192,13 @@ impl Context {
         self.overlay.peers().iter().any(|known| known.peer == *peer && known.direct)
     }
 
+    /// Call it before a dial, because a member admits only the nodes that it knows. A connected member knows this node.
+    pub(crate) async fn make_known_to(&self, peer: &PeerId) {
+        if !self.arrival.is_known() && self.overlay_path(peer).is_none() {
+            self.arrival.make_known().await;
+        }
+    }
+
     /// The path that a new link over the overlay would take, if the node is connected.
     pub(crate) fn overlay_path(&self, peer: &PeerId) -> Option<Path> {
         let peers = self.overlay.peers();

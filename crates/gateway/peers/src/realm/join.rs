@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until, timeout};
 use tracing::info;
 
+use crate::realm::arrival;
 use crate::realm::context::Context;
 use crate::realm::driver::{Command, FirstMember};
 use crate::realm::member::Member;
@@ -85,6 +86,8 @@ impl Join {
         });
         let join = Self { waiting, follower: Arc::downgrade(&follower) };
 
+        let hurrying = hurry_when_wanted(Arc::clone(context), commands.clone());
+        context.tasks.spawn(context.stop.clone().run_until_cancelled_owned(hurrying));
         context.tasks.spawn(context.stop.clone().run_until_cancelled_owned(follower.run(commands, progress)));
         join
     }
@@ -134,6 +137,16 @@ impl Join {
     pub(crate) async fn finish(&self, context: &Context) {
         wait_while(|| self.is_under_way(context)).await;
     }
+}
+
+/// Spreads the news of this node at full speed, once something depends on it.
+async fn hurry_when_wanted(context: Arc<Context>, commands: mpsc::Sender<Command>) {
+    let spreading = async {
+        let (answer, settled) = oneshot::channel();
+        let _stopped = commands.send(Command::Hurry { limit: arrival::SETTLE_TIME, answer }).await;
+        let _needless = settled.await;
+    };
+    context.arrival.when_wanted(spreading).await;
 }
 
 /// The pause grows with the wait. Otherwise, nodes that start together take the CPU from the node that they wait for.
