@@ -49,12 +49,14 @@ pub(crate) struct Thinness {
     /// The slow connections since then, less the others.
     votes: i32,
     quickest_exchange: Duration,
+    /// The slowest connection that has not voted, because there was no quicker one to compare it with.
+    undecided: Option<Times>,
     is_thin: bool,
 }
 
 impl Thinness {
     pub(crate) const fn new(now: Instant) -> Self {
-        Self { begun: now, votes: 0, quickest_exchange: Duration::MAX, is_thin: false }
+        Self { begun: now, votes: 0, quickest_exchange: Duration::MAX, undecided: None, is_thin: false }
     }
 
     pub(crate) const fn is_thin(&self) -> bool {
@@ -78,10 +80,16 @@ impl Thinness {
             return;
         }
 
-        // A node that knows of its thin link dials more slowly, so only a quick connection speaks against it then.
+        if self.undecided.take_if(|earlier| earlier.is_slow(self.quickest_exchange)).is_some() {
+            self.votes = self.votes.saturating_add(1);
+        }
+
         if times.is_slow(self.quickest_exchange) {
             self.votes = self.votes.saturating_add(1);
+        } else if times.exchange > CONGESTED_EXCHANGE {
+            self.undecided = self.undecided.into_iter().chain([times]).max_by_key(|times| times.exchange);
         } else if times.is_quick() || !self.is_thin {
+            // A node that knows of its thin link dials more slowly, so only a quick connection speaks against it then.
             self.votes = (self.votes - 1).max(-MAX_DOUBTS);
         }
         self.is_thin = self.votes > 0;
@@ -110,6 +118,12 @@ mod tests {
         assert!(is_thin_after(&[(0, 430, 90)]));
         assert!(is_thin_after(&[(0, 430, 90), (1, 150, 130), (2, 150, 130)]));
         assert!(is_thin_after(&[(0, 20, 30), (1, 1_900, 400), (2, 0, 1_400)]));
+    }
+
+    #[test]
+    fn a_link_that_is_congested_from_the_first_connection_is_thin() {
+        assert!(is_thin_after(&[(0, 640, 1_580), (0, 0, 450), (0, 0, 780), (2, 1_660, 2_170)]));
+        assert!(!is_thin_after(&[(0, 45, 900), (1, 45, 80)]));
     }
 
     #[test]
