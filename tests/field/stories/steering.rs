@@ -11,31 +11,23 @@ use crate::truth::truth;
 #[test]
 #[ignore = "slow"]
 fn no_expired_command_arrives_over_a_new_link() {
-    scripted(|| steer_through_dropouts(Plan { has_light_traffic: true, ..Plan::local(5) }));
-}
+    scripted(|| {
+        let mut plan = Plan::local(5);
+        for robot in &mut plan.hosts[1..] {
+            robot.steered_by = Some(0);
+            robot.link = Link::radio(256);
+        }
 
-/// The signs of life on a link keep a robot up, although its news does not get through for over 30 s.
-#[test]
-#[ignore = "known fault: a complete view of presence shows a user who has left a robot that is mostly out of range"]
-fn known_fault_a_view_is_incomplete_while_the_news_of_a_member_is_stuck() {
-    scripted(|| steer_through_dropouts(Plan::local(5)));
-}
+        let mut realm = Realm::running(plan);
+        for round in 0..48 {
+            (1..5).for_each(|robot| realm.set_in_range(robot, false));
+            realm.wait(if round % 8 == 0 { 12 } else { 3 });
 
-fn steer_through_dropouts(mut plan: Plan) {
-    for robot in &mut plan.hosts[1..] {
-        robot.steered_by = Some(0);
-        robot.link = Link::radio(256);
-    }
-
-    let mut realm = Realm::running(plan);
-    for round in 0..48 {
-        (1..5).for_each(|robot| realm.set_in_range(robot, false));
-        realm.wait(if round % 8 == 0 { 12 } else { 3 });
-
-        (1..5).for_each(|robot| realm.set_in_range(robot, true));
-        realm.wait(if round % 8 == 7 { 8 } else { 1 });
-    }
-    realm.finish();
+            (1..5).for_each(|robot| realm.set_in_range(robot, true));
+            realm.wait(if round % 8 == 7 { 8 } else { 1 });
+        }
+        realm.finish();
+    });
 }
 
 #[test]

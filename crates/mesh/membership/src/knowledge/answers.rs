@@ -83,7 +83,7 @@ impl Knowledge {
         unseen
     }
 
-    /// For views of presence: whether a node that cannot be reached may have a name that `matters`. Unlike a lookup,
+    /// For views of presence: whether a node that is lost or unsteady may have a name that `matters`. Unlike a lookup,
     /// this covers new names, and has no time limit while this node is cut off.
     pub fn may_lack(&self, matters: impl Fn(&str) -> bool, now: Instant) -> bool {
         let may_have = |loss: &Loss| {
@@ -93,7 +93,15 @@ impl Knowledge {
             (is_held || loss.is_missing(now)) && (has_any_name || loss.had(&matters))
         };
 
-        self.verdict.has_joined_minority || self.doubts_hosts(now) || self.lost.values().any(may_have)
+        let may_hide = |(peer, services): (&PeerId, &BTreeSet<String>)| {
+            let Some(contact) = self.up.get(peer) else { return false };
+            !contact.traits.has_only_own_clients || services.iter().any(|name| matters(name))
+        };
+
+        self.verdict.has_joined_minority
+            || self.doubts_hosts(now)
+            || self.lost.values().any(may_have)
+            || self.unsteady.members(now).any(may_hide)
     }
 
     fn doubts_hosts(&self, now: Instant) -> bool {

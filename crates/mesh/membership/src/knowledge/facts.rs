@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use sinew_wire::PeerId;
 
 use super::member::{AbsentMember, Contact, KeyStorage, Loss, Memory, Source, Traits};
+use super::unsteady::Unsteady;
 
 /// For how long an unreachable node whose services are unknown counts as a possible provider of all.
 pub const UNKNOWN_TIME: Duration = Duration::from_secs(60);
@@ -27,6 +28,7 @@ pub struct Knowledge {
     /// Those of `up` whose published state has not arrived, with the version that it had when they came up.
     pub(super) arriving: BTreeMap<PeerId, u64>,
     pub(super) lost: BTreeMap<PeerId, Loss>,
+    pub(super) unsteady: Unsteady,
     /// The services that a member had before it crashed, and the time in which their providers are expected back.
     pub(super) restarted: BTreeMap<PeerId, (BTreeSet<String>, Range<Instant>)>,
     /// The members of the last run that may still be running.
@@ -87,6 +89,7 @@ impl Knowledge {
             up: BTreeMap::new(),
             arriving: BTreeMap::new(),
             lost: BTreeMap::new(),
+            unsteady: Unsteady::default(),
             restarted: BTreeMap::new(),
             awaited: BTreeSet::new(),
             arrivals: 0,
@@ -181,11 +184,11 @@ impl Knowledge {
         }
     }
 
-    /// A member does not answer its probes.
-    pub fn suspected(&mut self, peer: &PeerId, now: Instant) {
-        if let Some(contact) = self.up.get_mut(peer) {
-            contact.suspected = Some(now);
-        }
+    /// A member with these `services` does not answer its probes. Returns whether that may change a result.
+    pub fn suspected(&mut self, peer: &PeerId, services: impl FnOnce() -> BTreeSet<String>, now: Instant) -> bool {
+        let Some(contact) = self.up.get_mut(peer) else { return false };
+        contact.suspected = Some(now);
+        self.unsteady.suspected(*peer, services, now)
     }
 
     /// A member's process is known to have ended.

@@ -11,6 +11,7 @@ mod member;
 mod standing;
 #[cfg(test)]
 mod tests;
+mod unsteady;
 
 pub use self::answers::{MissingMember, USUAL_DELAY};
 pub use self::facts::{Knowledge, Requests, Standing, UNKNOWN_TIME};

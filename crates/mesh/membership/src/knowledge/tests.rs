@@ -207,6 +207,21 @@ fn a_member_without_a_saved_key_counts_until_it_has_ended_or_its_time_is_up() {
 }
 
 #[test]
+fn presence_doubts_a_member_that_keeps_failing_its_probes() {
+    let mut node = Node::among(&[daemon(), daemon(), script()], false);
+    for second in [0, 4, 8, 12] {
+        assert!(!node.may_lack(""));
+        let is_news = node.knowledge.suspected(&id(3), || ["robots.a".to_owned()].into(), node.now);
+        assert_eq!(is_news, second == 12);
+        node.wait(4, &[1, 2, 3]);
+    }
+    assert!(node.may_lack("robots.") && !node.may_lack("rooms."));
+
+    node.wait(6, &[1, 2, 3]);
+    assert!(!node.may_lack(""));
+}
+
+#[test]
 fn presence_doubts_every_name_only_for_a_node_that_takes_clients() {
     let mut node = Node::among(&[daemon(), daemon(), daemon(), script(), daemon()], false);
     node.lose(4, &["robots.a"]);

@@ -27,7 +27,9 @@ impl Driver {
                 }
                 let suspect = suspects.contains(&member.peer);
                 if suspect {
-                    self.context.note(|knowledge| knowledge.suspected(&member.peer, self.last_snapshot));
+                    let services = || self.services_of(&member.peer).map(|(name, _)| name.to_owned()).collect();
+                    let knowledge = self.context.discovery.knowledge();
+                    knowledge.send_if_modified(|known| known.suspected(&member.peer, services, self.last_snapshot));
 
                     // The signs of life on its link and a long round trip may speak for it.
                     member.alarm.ring();
