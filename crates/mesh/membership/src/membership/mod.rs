@@ -12,6 +12,7 @@ mod lost;
 mod member;
 mod own;
 mod pace;
+mod pacing;
 mod pending;
 mod pull;
 mod receipts;
