@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
-use tracing::{Event, Level, Metadata, Subscriber, warn};
+use tracing::{Event, Level, Metadata, Subscriber, info, warn};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
@@ -25,7 +25,9 @@ const BURST: u32 = 20;
 const WINDOW: Duration = Duration::from_secs(10);
 
 /// Target of the reports. They are exempt, being at most one line per cause and window.
-const REPORT: &str = "sinew::log";
+pub(super) const REPORT: &str = "sinew::log";
+
+const HELD_BACK: &str = "lines of one cause were held back";
 
 /// Line counts per cause.
 #[derive(Debug)]
@@ -112,7 +114,14 @@ impl Suppressed {
         let overdue = self.limiter().overdue(now);
         for (CallSite(metadata), suppressed) in overdue {
             let place = format!("{}:{}", metadata.file().unwrap_or("?"), metadata.line().unwrap_or(0));
-            warn!(target: REPORT, cause = metadata.target(), place, suppressed, "lines of one cause were held back");
+            let cause = metadata.target();
+
+            // Many ordinary events, such as the joins of a fleet, are no reason for an alert.
+            if *metadata.level() == Level::INFO {
+                info!(target: REPORT, cause, place, suppressed, "{HELD_BACK}");
+            } else {
+                warn!(target: REPORT, cause, place, suppressed, "{HELD_BACK}");
+            }
         }
     }
 
@@ -273,6 +282,20 @@ mod tests {
             report.contains("held back") && report.contains("limit.rs:") && report.ends_with("suppressed=5"),
             "{report}"
         );
+    }
+
+    #[test]
+    fn only_suppressed_warnings_cause_a_warning() {
+        let lines = log(false, |suppressed| {
+            (0..=BURST).for_each(|_| info!("again"));
+            suppressed.finish();
+
+            (0..=BURST).for_each(|_| warn!("again"));
+            suppressed.finish();
+        });
+
+        let reports: Vec<_> = lines.iter().filter(|line| line.contains(HELD_BACK)).collect();
+        assert!(matches!(reports[..], [first, last] if first.contains("INFO") && last.contains("WARN")), "{reports:?}");
     }
 
     #[test]
