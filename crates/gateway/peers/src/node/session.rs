@@ -269,56 +269,56 @@ impl Session<'_> {
         loop {
             let deadline = self.inbound.deadline();
             tokio::select! {
-                        biased;
-                        reason = close.wanted() => {
-                            // A member's leave announcement travels over the overlay, and may overtake its last
-                            // replies on this link.
-                            if self.member.left.load(Ordering::Acquire) {
-                                connection.read_to_end(self, LEAVE_TIME + SHORT_CLOSE_TIMEOUT).await;
-                            }
-                            return Err(closed(self.context, reason));
-                        }
-                        () = unblocked.notified(), if self.inbound.is_blocked() => {
-                self.inbound.advance(Instant::now());
-                // This branch may be ready after every yield, and must not keep frames from being read.
-                if let Some(readable) = connection.readable().now_or_never() {
-                    self.read(readable, connection, deadline).await?;
+                biased;
+                reason = close.wanted() => {
+                    // A member's leave announcement travels over the overlay, and may overtake its last
+                    // replies on this link.
+                    if self.member.left.load(Ordering::Acquire) {
+                        connection.read_to_end(self, LEAVE_TIME + SHORT_CLOSE_TIMEOUT).await;
+                    }
+                    return Err(closed(self.context, reason));
                 }
-                if self.inbound.is_blocked() {
-                    connection.end_slice();
+                () = unblocked.notified(), if self.inbound.is_blocked() => {
+                    self.inbound.advance(Instant::now());
+                    // This branch may be ready after every yield, and must not keep frames from being read.
+                    if let Some(readable) = connection.readable().now_or_never() {
+                        self.read(readable, connection, deadline).await?;
+                    }
+                    if self.inbound.is_blocked() {
+                        connection.end_slice();
+                    }
+                }
+                readable = connection.readable() => self.read(readable, connection, deadline).await?,
+                () = sleep_until(deadline) => self.inbound.advance(Instant::now()),
+                () = calls_held.notified() => if self.calls.queue.is_held() {
+                    self.send_ping(Instant::now());
+                },
+                () = self.liveness.port_closed() => match self.ping {
+                    Some(sent) if self.heard <= sent => {
+                        self.is_dead = true;
+                        return Err(End::Silent(self.heard.elapsed()));
+                    }
+                    _ => self.liveness.set_probing(false),
+                },
+                _ = checks.tick() => {
+                    self.check(Instant::now())?;
+                    self.review_backlog();
+                    connection.reader().shrink();
+                    self.calls.acknowledge(self.outgoing);
+                    self.calls.queue.shrink();
+
+                    is_asleep = self.is_quiet();
+                    if is_asleep {
+                        checks.reset_at(next_tick(interval, self.heard + config.keep_alive).into());
+                    }
+                }
+                () = self.member.alarm.rung(), if is_asleep => {
+                    is_asleep = false;
+                    checks.reset_at(next_tick(interval, Instant::now()).into());
+                    // Signs of life from during the sleep may be old.
+                    self.last_signs = self.signs.total();
                 }
             }
-            readable = connection.readable() => self.read(readable, connection, deadline).await?,
-            () = sleep_until(deadline) => self.inbound.advance(Instant::now()),
-                        () = calls_held.notified() => if self.calls.queue.is_held() {
-                            self.send_ping(Instant::now());
-                        },
-                        () = self.liveness.port_closed() => match self.ping {
-                            Some(sent) if self.heard <= sent => {
-                                self.is_dead = true;
-                                return Err(End::Silent(self.heard.elapsed()));
-                            }
-                            _ => self.liveness.set_probing(false),
-                        },
-                        _ = checks.tick() => {
-                            self.check(Instant::now())?;
-                            self.review_backlog();
-                            connection.reader().shrink();
-                            self.calls.acknowledge(self.outgoing);
-                            self.calls.queue.shrink();
-
-                            is_asleep = self.is_quiet();
-                            if is_asleep {
-                                checks.reset_at(next_tick(interval, self.heard + config.keep_alive).into());
-                            }
-                        }
-                        () = self.member.alarm.rung(), if is_asleep => {
-                            is_asleep = false;
-                            checks.reset_at(next_tick(interval, Instant::now()).into());
-                            // Signs of life from during the sleep may be old.
-                            self.last_signs = self.signs.total();
-                        }
-                    }
             if let Some(reason) = overflow(self.outgoing, &self.calls.queue) {
                 return Err(reason.into());
             }
