@@ -13,7 +13,7 @@ use futures::FutureExt;
 use rand::RngExt;
 use sinew_client::{Client, View};
 use sinew_node::{Node, Settings};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
 
 use crate::kernel::clock::now;
@@ -38,6 +38,8 @@ struct Program {
     run: RunId,
     host: HostId,
     client: Client,
+    /// Makes the program look at its node's members at once.
+    look: Arc<Notify>,
 }
 
 pub(crate) async fn main(run: RunId, settings: Settings, commands: mpsc::Receiver<Command>) {
@@ -69,9 +71,10 @@ async fn start_and_serve(run: RunId, settings: Settings, mut commands: mpsc::Rec
         }
         builder.connect().await
     };
+    let look = Arc::new(Notify::new());
     let client = tokio::select! {
         client = connecting => client.context("the client does not connect")?,
-        never = watch_members(run, &node) => never,
+        never = watch_members(run, &node, &look) => never,
     };
 
     let obeying = async {
@@ -80,11 +83,11 @@ async fn start_and_serve(run: RunId, settings: Settings, mut commands: mpsc::Rec
         }
     };
 
-    let program = Program { run, host, client: client.clone() };
+    let program = Program { run, host, client: client.clone(), look: Arc::clone(&look) };
     tokio::select! {
         () = obeying => {}
         failed = program.work() => failed?,
-        never = watch_members(run, &node) => never,
+        never = watch_members(run, &node, &look) => never,
     }
 
     let _unflushed = client.close().await;
@@ -92,7 +95,7 @@ async fn start_and_serve(run: RunId, settings: Settings, mut commands: mpsc::Rec
     Ok(())
 }
 
-async fn watch_members<Never>(run: RunId, node: &Node) -> Never {
+async fn watch_members<Never>(run: RunId, node: &Node, look: &Notify) -> Never {
     // The looks of all programs cost time in the square of their number.
     let pause = LOOK * truth().plan.hosts.len().div_ceil(200) as u32;
 
@@ -108,7 +111,7 @@ async fn watch_members<Never>(run: RunId, node: &Node) -> Never {
             run.last_listed.extend(run.peers.iter().map(|peer| (*peer, now())));
             run.last_unlisted.extend(all.filter(|other| !run.peers.contains(other)).map(|other| (other, now())));
         }
-        sleep(pause).await;
+        let _is_due = timeout(pause, look.notified()).await;
     }
 }
 

@@ -68,6 +68,11 @@ impl Program {
         run.presence = users.map(|(state, name)| (name, state)).collect();
         if std::mem::replace(&mut run.is_presence_complete, view.is_complete()) != view.is_complete() {
             run.presence_changed = now();
+
+            // The rules must know which members have come only after this change.
+            if view.is_complete() {
+                self.look.notify_one();
+            }
             crate::log::note(format_args!("view of {} users, complete: {}", view.len(), view.is_complete()));
         }
     }

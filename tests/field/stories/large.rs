@@ -9,7 +9,8 @@ use crate::realm::Realm;
 use crate::runner::{scripted, variable};
 use crate::truth::truth;
 
-const HOSTS_PER_SITE: usize = 200;
+/// In a site, each host answers the multicast DNS of each other host, and all read that answer.
+const HOSTS_PER_SITE: usize = 25;
 
 /// Public hosts with light traffic. A round trip between any two takes 40 ms.
 fn plan(count: usize) -> Plan {

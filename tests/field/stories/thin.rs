@@ -25,6 +25,23 @@ fn a_robot_on_a_thin_link_returns_to_a_busy_realm() {
     });
 }
 
+/// All nodes have a view of the robot's users, and so they all ask it at the same moment.
+#[test]
+#[ignore = "slow"]
+fn a_robot_on_a_thin_link_joins_a_busy_realm() {
+    scripted(|| {
+        let mut plan = Plan::local(28);
+        plan.hosts[27].link = Link::radio(128);
+
+        let mut realm = Realm::new(plan);
+        realm.start_all(0..27);
+        realm.wait(15);
+        realm.start(27);
+        realm.wait(100);
+        realm.finish();
+    });
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_robot_on_a_thin_link_joins_forty_nodes_returns_and_reboots() {

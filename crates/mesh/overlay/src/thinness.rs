@@ -5,6 +5,9 @@ use std::time::{Duration, Instant};
 /// Only the connections of this time after the first one count. Later ones are as likely to be slow because of the peer.
 const JOINING: Duration = Duration::from_secs(20);
 
+/// A slow connection that leaves the verdict open is followed by more if the link is thin. These count for this long.
+const FOLLOWING: Duration = Duration::from_secs(10);
+
 /// After this time, one quick connection ends the verdict. A shaped link lets short bursts through at full speed.
 const THIN_FOR: Duration = Duration::from_secs(60);
 
@@ -46,7 +49,9 @@ impl Times {
 pub(crate) struct Thinness {
     /// When the node last got a connection while it had no working one.
     begun: Instant,
-    /// The slow connections since then, less the others.
+    /// Until when new connections vote.
+    votes_until: Instant,
+    /// The slow connections among them, less the others.
     votes: i32,
     quickest_exchange: Duration,
     /// The slowest connection that has not voted, because there was no quicker one to compare it with.
@@ -55,8 +60,15 @@ pub(crate) struct Thinness {
 }
 
 impl Thinness {
-    pub(crate) const fn new(now: Instant) -> Self {
-        Self { begun: now, votes: 0, quickest_exchange: Duration::MAX, undecided: None, is_thin: false }
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            begun: now,
+            votes_until: now + JOINING,
+            votes: 0,
+            quickest_exchange: Duration::MAX,
+            undecided: None,
+            is_thin: false,
+        }
     }
 
     pub(crate) const fn is_thin(&self) -> bool {
@@ -75,7 +87,7 @@ impl Thinness {
 
     pub(crate) fn connected(&mut self, times: Times, now: Instant) {
         self.quickest_exchange = self.quickest_exchange.min(times.exchange);
-        if now > self.begun + JOINING {
+        if now > self.votes_until {
             self.is_thin &= !(times.is_quick() && now > self.begun + THIN_FOR);
             return;
         }
@@ -86,6 +98,9 @@ impl Thinness {
 
         if times.is_slow(self.quickest_exchange) {
             self.votes = self.votes.saturating_add(1);
+            if self.votes <= 0 {
+                self.votes_until = self.votes_until.max(now + FOLLOWING);
+            }
         } else if times.exchange > CONGESTED_EXCHANGE {
             self.undecided = self.undecided.into_iter().chain([times]).max_by_key(|times| times.exchange);
         } else if times.is_quick() || !self.is_thin {
@@ -124,6 +139,13 @@ mod tests {
     fn a_link_that_is_congested_from_the_first_connection_is_thin() {
         assert!(is_thin_after(&[(0, 640, 1_580), (0, 0, 450), (0, 0, 780), (2, 1_660, 2_170)]));
         assert!(!is_thin_after(&[(0, 45, 900), (1, 45, 80)]));
+    }
+
+    #[test]
+    fn a_link_that_fills_up_while_its_node_joins_is_thin() {
+        let first = [(0, 430, 390), (0, 0, 500), (6, 3_460, 420), (6, 0, 430), (12, 540, 3_370), (21, 2_200, 4_830)];
+        assert!(is_thin_after(&[&first[..], &[(25, 1_400, 3_550)]].concat()));
+        assert!(!is_thin_after(&[&first[..], &[(35, 1_400, 3_550)]].concat()));
     }
 
     #[test]

@@ -48,7 +48,14 @@ fn both_have(context: &Context, member: &Member, feature: Features) -> bool {
 /// Without a link, an open connection of the overlay saves a dial, and a new one saves waiting out the pool's backoff.
 fn prefers_link(context: &Context, member: &Member) -> bool {
     let has_link = member.link.lock().is_some();
-    has_link || (context.overlay_path(&member.peer).is_none() && member.blocked().is_none())
+    has_link
+        || would_congest(context, member)
+        || (context.overlay_path(&member.peer).is_none() && member.blocked().is_none())
+}
+
+/// Whether asking over the overlay would add a second handshake to a congested link. All nodes with a view ask at once.
+fn would_congest(context: &Context, member: &Member) -> bool {
+    context.overlay.is_congested(member.peer) && context.overlay_path(&member.peer).is_none()
 }
 
 impl Network for Links {
@@ -63,7 +70,7 @@ impl Network for Links {
             if prefers_link(&context, &member) {
                 let without_link = async {
                     sleep(LINK_FIRST).await;
-                    if member.link.lock().is_some() {
+                    if member.link.lock().is_some() || would_congest(&context, &member) {
                         return None;
                     }
                     context.overlay.ask(node, question.clone(), limit).await.ok()

@@ -39,7 +39,8 @@ impl Knowledge {
         !self.arriving.is_empty()
     }
 
-    /// How often a member has come up. A reader that sees this number rise has yet to read that member's services.
+    /// How often a member has come up or fallen behind. A reader that sees this number rise has yet to read that
+    /// member's services.
     pub const fn arrivals(&self) -> u64 {
         self.arrivals
     }
@@ -84,12 +85,11 @@ impl Knowledge {
     }
 
     /// For views of presence: whether a node that is lost or unsteady may have a name that `matters`. Unlike a lookup,
-    /// this covers new names, and has no time limit while this node is cut off.
+    /// this covers new names and unread ones, and has no time limit while this node is cut off.
     pub fn may_lack(&self, matters: impl Fn(&str) -> bool, now: Instant) -> bool {
         let may_have = |loss: &Loss| {
             let is_held = loss.counts && self.is_cut_off();
-            let has_any_name =
-                loss.counts_for_all(now) || loss.may_have_any_name() || (is_held && loss.unknown_until.is_some());
+            let has_any_name = loss.may_have_any_name() || loss.unknown_until.is_some();
             (is_held || loss.is_missing(now)) && (has_any_name || loss.had(&matters))
         };
 

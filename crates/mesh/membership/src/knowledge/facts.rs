@@ -25,7 +25,7 @@ pub struct Knowledge {
     pub(super) standing: Standing,
     /// Bounded by the membership.
     pub(super) up: BTreeMap<PeerId, Contact>,
-    /// Those of `up` whose published state has not arrived, with the version that it had when they came up.
+    /// Those of `up` whose published state has not arrived, with the version that it had when they came up or fell behind.
     pub(super) arriving: BTreeMap<PeerId, u64>,
     pub(super) lost: BTreeMap<PeerId, Loss>,
     pub(super) unsteady: Unsteady,
@@ -33,7 +33,7 @@ pub struct Knowledge {
     pub(super) restarted: BTreeMap<PeerId, (BTreeSet<String>, Range<Instant>)>,
     /// The members of the last run that may still be running.
     pub(super) awaited: BTreeSet<PeerId>,
-    /// How often a member has come up.
+    /// How often a member has come up or fallen behind.
     pub(super) arrivals: u64,
     /// When this node last met another, or got a part of the state that it lacks.
     pub(super) progressed: Option<Instant>,
@@ -156,6 +156,17 @@ impl Knowledge {
             contact.passes_doubt_on &= traits.is_cut_off;
             contact.traits = Traits { is_local: contact.traits.is_local, ..traits };
         }
+    }
+
+    /// A member has announced this `version` of its published state, whose changes have not arrived in their usual time.
+    /// Returns whether that may change a result.
+    pub fn fell_behind(&mut self, peer: PeerId, version: u64) -> bool {
+        let is_news = self.up.contains_key(&peer) && !self.arriving.contains_key(&peer);
+        if is_news {
+            self.arriving.insert(peer, version);
+            self.arrivals += 1;
+        }
+        is_news
     }
 
     /// A part of a member's published state has arrived.

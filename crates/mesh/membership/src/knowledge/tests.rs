@@ -293,3 +293,30 @@ fn state_is_expected_only_while_the_missing_part_keeps_arriving() {
     assert_eq!(knowledge.applied(|_| 7, Requests::default()), [id(2)]);
     assert!(!knowledge.expects_state(later));
 }
+
+#[test]
+fn a_member_that_has_fallen_behind_is_unseen_until_its_announced_changes_arrive() {
+    let Node { mut knowledge, now, .. } = Node::among(&[daemon()], false);
+    assert!(knowledge.fell_behind(id(1), 7) && !knowledge.fell_behind(id(2), 7));
+
+    // A member that keeps changing must not move the goal.
+    assert!(!knowledge.fell_behind(id(1), 9));
+    knowledge.applied(|_| 6, Requests::default());
+    assert_eq!(knowledge.unseen("any", now), [id(1)]);
+
+    knowledge.applied(|_| 7, Requests::default());
+    assert_eq!(knowledge.unseen("any", now), []);
+}
+
+#[test]
+fn a_member_that_is_lost_before_its_state_arrives_may_have_any_name_while_it_is_missing() {
+    let mut node = Node::among(&[daemon(), daemon()], false);
+    node.knowledge.came_up(id(3), script(), 1, node.now);
+    node.lose(3, &[]);
+
+    node.wait(2 * UNKNOWN_TIME.as_secs(), &[1, 2]);
+    assert!(node.may_lack("rooms."));
+
+    node.wait(MISSING, &[1, 2]);
+    assert!(!node.may_lack("rooms."));
+}

@@ -20,10 +20,14 @@ const PAUSE: Duration = Duration::from_millis(40);
 
 impl Membership {
     /// The member to ask for a copy of `peer`'s state: the one that brought its record, and now and then another.
-    pub(super) fn copy_source(&self, peer: &PeerId) -> Option<PeerId> {
+    pub(super) fn copy_source(&self, peer: &PeerId, now: Instant) -> Option<PeerId> {
         let member = self.table.get(peer).filter(|member| member.record.digest.is_some())?;
         let neighbours = self.detector.neighbours();
-        if !self.detector.is_large() || member.copy_tries >= TRIES || neighbours.contains(peer) {
+
+        // The neighbours of a member on a thin link need longer for their own pulls, and all others would dial it at once.
+        let patience = self.detector.patience(Duration::ZERO, peer);
+        let has_waited = member.copy_tries >= TRIES && member.stalled.is_none_or(|since| since + patience <= now);
+        if !self.detector.is_large() || has_waited || neighbours.contains(peer) {
             return None;
         }
 

@@ -366,6 +366,21 @@ fn pattern(number: usize) -> Change {
 }
 
 #[test]
+fn announced_changes_are_overdue_until_they_arrive() {
+    let start = now();
+    let later = start + Duration::from_secs(2);
+    let peer = Key25519::new(2);
+    let mut node = node(1, start);
+
+    let request = pulling(&mut node, &peer, 1, start);
+    assert_eq!(node.overdue(start), []);
+    assert_eq!(node.overdue(later), [(peer.peer(), 1)]);
+
+    node.handle_response(peer.peer(), request, Ok(&page(vec![pattern(0)])), later).expect("a page");
+    assert_eq!(node.overdue(later + Duration::from_secs(60)), []);
+}
+
+#[test]
 fn a_page_with_more_than_a_node_may_publish() {
     let (now, peer) = (now(), Key25519::new(2));
     let key = Key25519::new(1);

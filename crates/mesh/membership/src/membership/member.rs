@@ -35,6 +35,8 @@ pub struct Member {
     pub(super) asked: bool,
     pub(super) replica: Replica,
     pub(super) pull: Pull,
+    /// Since when the replica has been behind the record, without any progress.
+    pub(super) stalled: Option<Instant>,
     /// Consecutive failed pulls.
     pub(super) pull_failures: u32,
     /// Pulls that timed out since the replica was last complete.
@@ -93,6 +95,7 @@ impl Member {
             asked: false,
             replica: Replica::default(),
             pull: Pull::Idle,
+            stalled: None,
             pull_failures: 0,
             late_pulls: 0,
             copy_tries: 0,
@@ -138,6 +141,12 @@ impl Member {
     /// Whether it has said goodbye.
     pub fn has_left(&self) -> bool {
         self.record.left
+    }
+
+    /// Call it after a record or a page has been applied.
+    pub(super) fn note_progress(&mut self, has_advanced: bool, now: Instant) {
+        let since = self.stalled.filter(|_| !has_advanced).unwrap_or(now);
+        self.stalled = (self.version() < self.record.version).then_some(since);
     }
 
     /// A signed goodbye outweighs a verdict, whichever came first.

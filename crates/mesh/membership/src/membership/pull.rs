@@ -19,7 +19,21 @@ use crate::{Event, Record, Refused};
 const PAUSE: Duration = Duration::from_millis(250);
 const LONGEST: Duration = Duration::from_secs(1);
 
+/// A member's changes are overdue if none of them has arrived for this long.
+const OVERDUE: Duration = Duration::from_secs(2);
+
 impl Membership {
+    /// The members whose records announce changes that this node has been unable to fetch, with the announced version.
+    pub fn overdue(&self, now: Instant) -> Vec<(PeerId, u64)> {
+        if self.next_tick().is_none() {
+            return Vec::new();
+        }
+
+        let patience = OVERDUE * self.slowness();
+        let overdue = self.table.iter_up().filter(|member| member.stalled.is_some_and(|since| since + patience <= now));
+        overdue.map(|member| (member.record.peer(), member.record.version)).collect()
+    }
+
     /// Applies the changes that a record carries inline, and queues a pull if they are not enough.
     pub(super) fn apply_inline(&mut self, record: &Arc<Record>, now: Instant) {
         let spare = self.config.max_bytes.saturating_sub(self.held_bytes);
@@ -28,6 +42,7 @@ impl Membership {
         let before = (member.replica.len(), member.replica.bytes());
         let taken =
             member.replica.apply(record.base, record.version, &record.changes, &self.config, spare, &mut updates);
+        member.note_progress(false, now);
         let after = (member.replica.len(), member.replica.bytes());
         self.account(before, after);
         self.emit_changes(record.peer(), updates);
@@ -74,7 +89,7 @@ impl Membership {
             let Some(peer) = self.pulls.pop_front() else { break };
             let Some(member) = self.table.get_up(&peer).filter(|member| member.pull == Pull::Queued) else { continue };
             let (id, asked) = (member.identity(), member.replica.next());
-            if let Some(source) = self.copy_source(&peer) {
+            if let Some(source) = self.copy_source(&peer, now) {
                 copies.entry(source).or_default().push(peer);
                 continue;
             }
@@ -122,6 +137,7 @@ impl Membership {
         let before = (member.replica.len(), member.replica.bytes());
         let mut updates = Vec::new();
         let taken = member.replica.apply_page(asked, page, &self.config, spare, &mut updates);
+        member.note_progress(taken.is_ok(), now);
         let after = (member.replica.len(), member.replica.bytes());
         self.account(before, after);
         self.emit_changes(id.peer, updates);

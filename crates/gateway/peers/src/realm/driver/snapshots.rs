@@ -46,6 +46,11 @@ impl Driver {
                 member.suspect.store(suspect, Ordering::Relaxed);
             }
             self.suspects = suspects;
+
+            for (peer, version) in self.membership.overdue(self.last_snapshot) {
+                self.context.discovery.knowledge().send_if_modified(|known| known.fell_behind(peer, version));
+            }
+
             self.membership.set_partners(partners::of(&self.context, self.last_snapshot));
             self.review();
             self.snapshot_failed();
