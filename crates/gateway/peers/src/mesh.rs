@@ -230,6 +230,18 @@ impl Mesh {
         tagged
     }
 
+    /// The live members that have this tag, sorted.
+    pub(crate) fn live_with(&self, key: &str) -> Vec<PeerId> {
+        let mut live: Vec<_> = self.context.members.read_tagged(key, |tagged| tagged.iter().copied().collect());
+        live.sort_unstable();
+        live
+    }
+
+    /// Whether a live member has this tag.
+    pub(crate) fn has_live_with(&self, key: &str) -> bool {
+        self.context.members.read_tagged(key, |tagged| !tagged.is_empty())
+    }
+
     /// At most `limit` live members. Those of `preferred` come first.
     pub fn some_members(&self, preferred: &[PeerId], limit: usize) -> Vec<NodeInfo> {
         let mut members: Vec<_> = preferred.iter().filter_map(|peer| self.context.members.get(peer)).collect();

@@ -76,7 +76,7 @@ pub(super) async fn run(state: Arc<State>) {
 }
 
 fn is_waiting(state: &State) -> bool {
-    state.access().signed().is_none() || (state.mesh.is_some() && state.members().is_empty())
+    state.access().signed().is_none() || (state.mesh.is_some() && !state.has_members())
 }
 
 /// Contacts the targets that are due. Returns whether one of them has refused this node.
@@ -129,7 +129,7 @@ async fn round(state: &Arc<State>, targets: &mut Targets) -> bool {
         state.control.started.cancel();
     }
 
-    if !state.members().is_empty() {
+    if state.has_members() {
         *joining.lock() = Joining::default();
     } else if answers == 0 {
         // A host of the invite may be all there is of its realm.

@@ -81,7 +81,7 @@ impl<'a> MeshPort<'a> {
             // A node that is connected is about to name the members. On a slow link, a dial would only delay that.
             let is_connected = is_optional() && !self.overlay.peers().is_empty();
             let is_connecting = self.known.is_some() && self.overlay.handshake_budget().has_just_had_slow_answer();
-            if (is_connected || is_connecting) && self.state.members().is_empty() {
+            if (is_connected || is_connecting) && !self.state.has_members() {
                 return Err("another node has answered first".to_owned());
             }
 

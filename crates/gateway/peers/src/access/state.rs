@@ -411,8 +411,12 @@ impl State {
 
     /// The live members that enforce a list.
     pub(super) fn members(&self) -> Vec<PeerId> {
-        let tagged = self.mesh.iter().flat_map(|mesh| mesh.tagged(REALM_TAG));
-        tagged.filter(|member| member.up).map(|member| member.peer).collect()
+        self.mesh.as_ref().map(|mesh| mesh.live_with(REALM_TAG)).unwrap_or_default()
+    }
+
+    /// Whether there are [such members](Self::members).
+    pub(super) fn has_members(&self) -> bool {
+        self.mesh.as_ref().is_some_and(|mesh| mesh.has_live_with(REALM_TAG))
     }
 
     /// Opens the access channel to a member.

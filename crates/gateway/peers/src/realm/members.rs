@@ -62,13 +62,17 @@ impl Members {
         self.up.read().values().take(limit).cloned().collect()
     }
 
-    /// The members that have this tag. Only the first call for a tag reads all members.
+    /// The members that have this tag.
     pub(crate) fn with_tag(&self, key: &str) -> Vec<Arc<Member>> {
-        let mut by_tag = self.by_tag.lock();
-        let up = self.up.read();
+        self.read_tagged(key, |tagged| tagged.iter().filter_map(|peer| self.get(peer)).collect())
+    }
 
-        let scan = || up.values().filter(|member| has_tag(member, key)).map(|member| member.peer).collect();
-        by_tag.entry_ref(key).or_insert_with(scan).iter().filter_map(|peer| up.get(peer).cloned()).collect()
+    /// Reads the ids of the members that have this tag. Only the first call for a tag reads all members.
+    pub(crate) fn read_tagged<T>(&self, key: &str, read: impl FnOnce(&HashSet<PeerId>) -> T) -> T {
+        let mut by_tag = self.by_tag.lock();
+
+        let scan = || self.up.read().values().filter(|member| has_tag(member, key)).map(|member| member.peer).collect();
+        read(by_tag.entry_ref(key).or_insert_with(scan))
     }
 
     /// Adds a member, replacing one with the same id.
