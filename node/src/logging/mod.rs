@@ -111,10 +111,13 @@ pub(crate) fn node(common: &Common, log: &Log, nodes: u16) -> anyhow::Result<Nod
 }
 
 fn start(log: &Log, writer: BoxMakeWriter) -> anyhow::Result<Suppressed> {
-    let filter =
+    let mut filter =
         EnvFilter::try_new(renamed::translate(&log.level)).with_context(|| format!("log level {:?}", log.level))?;
-    // The reports count only lines that have passed the filter, so they must pass it too.
-    let filter = filter.add_directive(format!("{}=info", limit::REPORT).parse()?);
+
+    // The reports count only lines that have passed the filter, so they pass it too, unless the user names their target.
+    if !log.level.contains(limit::REPORT) {
+        filter = filter.add_directive(format!("{}=info", limit::REPORT).parse()?);
+    }
 
     let colour = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(colour);
