@@ -9,19 +9,17 @@ use parking_lot::Mutex;
 use sinew_replica::serve::StoreClient;
 use sinew_uplink::message::{Answer, Ask, Follow, Message, Violation, encode};
 use sinew_uplink::{Lane, Pipe};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::answer::{LeafNames, answer};
-use super::ask::Asked;
+use super::ask::{Answered, Asked, OpenRequests};
 use super::list::{CopyList, Plan};
 use super::task::CopyTask;
 use crate::status::{CopyStatus, LinkStatus, printable};
 
 /// The most streams that a hub serves for one leaf. A leaf has at most half as many at a time.
 const MAX_STREAMS: usize = 512;
-
-type Answered = Result<(Answer, Bytes), String>;
 
 /// Something for [`Copies::handle`].
 #[derive(Debug)]
@@ -39,8 +37,7 @@ pub(crate) enum Copies {
         has_new_plans: bool,
         tasks: HashMap<String, (Plan, AbortOnDropHandle<()>)>,
         asked: (mpsc::Sender<Asked>, mpsc::Receiver<Asked>),
-        /// At most one for each stream.
-        open: HashMap<u64, oneshot::Sender<Answered>>,
+        open: OpenRequests,
         last_number: u64,
     },
     Hub {
@@ -111,15 +108,14 @@ impl Copies {
         match (self, event) {
             (Self::Leaf { open, last_number, .. }, Event::Asked((stream, ask, body, answer))) => {
                 *last_number += 1;
-                open.retain(|_, waiting| !waiting.is_closed());
                 let lane = if body.is_empty() { Lane::Control } else { Lane::Copies };
-                match encode(&Message::Ask(stream, *last_number, ask), &body) {
+                match encode(&Message::Ask(stream.clone(), *last_number, ask), &body) {
                     message if message.len() > lane.max_message() => {
                         drop(answer.send(Err("a page is too large".to_owned())))
                     }
                     message => {
                         pipe.send(lane, message);
-                        open.insert(*last_number, answer);
+                        open.insert(stream, *last_number, answer);
                     }
                 }
             }
@@ -189,10 +185,8 @@ impl Copies {
 
     /// Takes an answer of the hub.
     pub(crate) fn answered(&mut self, number: u64, answer: Result<Answer, String>, body: Bytes) {
-        if let Self::Leaf { open, .. } = self
-            && let Some(waiting) = open.remove(&number)
-        {
-            let _task_has_ended = waiting.send(answer.map(|answer| (answer, body)));
+        if let Self::Leaf { open, .. } = self {
+            open.answer(number, answer.map(|answer| (answer, body)));
         }
     }
 }
