@@ -42,6 +42,38 @@ fn a_robot_on_a_thin_link_joins_a_busy_realm() {
     });
 }
 
+/// No node knows of the firewall, and in a realm of this size, most of these pairs have no connection yet.
+#[test]
+#[ignore = "slow"]
+fn a_robot_on_a_thin_link_and_the_nodes_behind_a_firewall_reach_each_other() {
+    scripted(|| {
+        let robot = 23;
+        let hidden = [17, 18, 19, 20, 21, 22];
+
+        let mut plan = Plan { has_light_traffic: true, ..Plan::local(24) };
+        plan.hosts[robot].link = Link::radio(256);
+        plan.hosts.iter_mut().for_each(|host| host.sources.clear());
+        hidden.iter().for_each(|host| plan.hosts[*host].sources = vec![robot]);
+        plan.hosts[robot].sources = hidden.to_vec();
+
+        let mut realm = Realm::new(plan);
+        realm.cut(&[robot], &hidden);
+        realm.cut(&hidden, &[robot]);
+        realm.start_all(0..robot);
+        realm.wait(15);
+        realm.start(robot);
+
+        let begun = now();
+        let working_feeds =
+            || truth().runs.iter().flat_map(|run| &run.feeds).filter(|it| !it.received.is_empty()).count();
+        while working_feeds() < 2 * hidden.len() {
+            assert!(now() < begun + Duration::from_secs(45), "only {} subscriptions work", working_feeds());
+            realm.wait(1);
+        }
+        note(format_args!("all subscriptions work after {:?}", now() - begun));
+    });
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_robot_on_a_thin_link_joins_forty_nodes_returns_and_reboots() {

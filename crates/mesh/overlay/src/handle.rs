@@ -250,7 +250,12 @@ impl Overlay {
 
     /// Whether the path to a member is thin, or the member has recently answered a dial slowly.
     pub fn is_congested(&self, peer: PeerId) -> bool {
-        self.is_path_thin(peer) || self.shared.dials.crowds.lock().is_congested(&peer, Instant::now())
+        self.is_path_thin(peer) || self.has_answered_slowly(peer)
+    }
+
+    /// Whether a member has recently answered a dial slowly.
+    pub fn has_answered_slowly(&self, peer: PeerId) -> bool {
+        self.shared.dials.crowds.lock().is_congested(&peer, Instant::now())
     }
 
     /// Runs a dial of these addresses outside the overlay, once it has a turn in the budget of handshakes.

@@ -28,6 +28,9 @@ const CUT_SHORT: u32 = 2;
 /// A failed dial whose packets took this long has probably met a full queue.
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(200);
 
+/// On a thin path, the member's addresses get this many further head starts over the overlay.
+const THIN_PATH_WAITS: u32 = 3;
+
 /// What a dial is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goal {
@@ -148,12 +151,14 @@ async fn connect_now(
     // A member on a congested link needs no further handshake, and even less the detours that follow a slow one.
     // Some dials try the overlay anyway, because the member may only be far away and behind a firewall.
     let tries_anyway = rand::random_bool(0.1);
-    let would_add_to_congestion = || {
-        !tries_anyway
-            && (is_slow(progress) || context.overlay.is_congested(member.peer))
-            && !addresses.is_empty()
+    let would_add_handshake = || {
+        !addresses.is_empty()
             && context.overlay_path(&member.peer).is_none()
             && !anchors::cannot_be_dialled(&member.record.load().info)
+    };
+    let would_add_to_congestion = || {
+        let is_congested = is_slow(progress) || context.overlay.has_answered_slowly(member.peer);
+        is_congested && !tries_anyway && would_add_handshake()
     };
     let direct = dial_directly(context, member.peer, socket, &addresses, progress);
     let overlay = context.overlay.open_link(member.peer, config.dial_timeout);
@@ -166,6 +171,13 @@ async fn connect_now(
 
         // The member has answered over a slow path, which a handshake of the overlay would have to share.
         head_start(patience(wait, progress.round_trip()) - wait).await;
+
+        // On a thin path, an answer may still be on its way. But silence is no sign of congestion: a NAT or a firewall
+        // may be in the way, and the member may not know that.
+        if context.overlay.is_path_thin(member.peer) && would_add_handshake() {
+            head_start(THIN_PATH_WAITS * config.direct_first).await;
+        }
+
         if would_add_to_congestion() {
             std::future::pending::<()>().await;
         }
