@@ -19,6 +19,9 @@ const SLOW_EXCHANGE: Duration = Duration::from_millis(50);
 const CONGESTED_HANDSHAKE: Duration = Duration::from_secs(1);
 const CONGESTED_EXCHANGE: Duration = Duration::from_millis(750);
 
+/// A mobile network alone does not explain this time.
+const SLOWED_EXCHANGE: Duration = Duration::from_millis(400);
+
 /// The most connections that have to be outweighed before the link counts as thin.
 const MAX_DOUBTS: i32 = 3;
 
@@ -36,12 +39,24 @@ impl Times {
         self.handshake < SLOW_HANDSHAKE / 4 && self.exchange < SLOW_EXCHANGE
     }
 
+    /// Whether the distance explains all of the time: the handshake has more bytes than an exchange, and took no longer.
+    fn is_only_far(self, quickest_exchange: Duration) -> bool {
+        !self.handshake.is_zero()
+            && self.handshake < quickest_exchange + SLOW_EXCHANGE / 2
+            && self.exchange < quickest_exchange + SLOW_EXCHANGE
+    }
+
     /// Whether the time has gone into sending and queueing, and not only into the distance.
     fn is_slow(self, quickest_exchange: Duration) -> bool {
         // A handshake alone may have waited for a peer that was still starting.
         let is_handshake_slow = self.handshake > SLOW_HANDSHAKE.max(CONGESTED_HANDSHAKE.min(self.exchange * 3 / 2));
         (is_handshake_slow && self.exchange > SLOW_EXCHANGE)
             || self.exchange > CONGESTED_EXCHANGE.max(quickest_exchange.saturating_mul(3))
+    }
+
+    /// Whether the link is much slower than before an outage. A node rarely moves so far away from its peers.
+    fn has_slowed(self, former_exchange: Duration) -> bool {
+        self.exchange > SLOWED_EXCHANGE.max(former_exchange.saturating_mul(10))
     }
 }
 
@@ -54,6 +69,10 @@ pub(crate) struct Thinness {
     /// The slow connections among them, less the others.
     votes: i32,
     quickest_exchange: Duration,
+    /// The quickest exchange before the node was last alone.
+    former_exchange: Duration,
+    /// Whether the distance has explained all the time of a connection.
+    has_been_fast: bool,
     /// The slowest connection that has not voted, because there was no quicker one to compare it with.
     undecided: Option<Times>,
     is_thin: bool,
@@ -66,6 +85,8 @@ impl Thinness {
             votes_until: now + JOINING,
             votes: 0,
             quickest_exchange: Duration::MAX,
+            former_exchange: Duration::MAX,
+            has_been_fast: false,
             undecided: None,
             is_thin: false,
         }
@@ -82,7 +103,8 @@ impl Thinness {
 
     /// The node has been alone. It probably still has the same link.
     pub(crate) fn begin(&mut self, now: Instant) {
-        *self = Self { votes: self.is_thin.into(), is_thin: self.is_thin, ..Self::new(now) };
+        let former_exchange = self.former_exchange.min(self.quickest_exchange);
+        *self = Self { votes: self.is_thin.into(), is_thin: self.is_thin, former_exchange, ..Self::new(now) };
     }
 
     pub(crate) fn connected(&mut self, times: Times, now: Instant) {
@@ -96,15 +118,21 @@ impl Thinness {
             self.votes = self.votes.saturating_add(1);
         }
 
-        if times.is_slow(self.quickest_exchange) {
+        // A link that has carried a handshake without delay would also delay the exchange if it were full.
+        let is_only_far = times.is_only_far(self.quickest_exchange);
+        self.has_been_fast |= is_only_far;
+        let is_peer_late = self.has_been_fast && times.exchange < self.quickest_exchange + SLOW_EXCHANGE;
+
+        if (times.is_slow(self.quickest_exchange) && !is_peer_late) || times.has_slowed(self.former_exchange) {
             self.votes = self.votes.saturating_add(1);
             if self.votes <= 0 {
                 self.votes_until = self.votes_until.max(now + FOLLOWING);
             }
         } else if times.exchange > CONGESTED_EXCHANGE {
             self.undecided = self.undecided.into_iter().chain([times]).max_by_key(|times| times.exchange);
-        } else if times.is_quick() || !self.is_thin {
-            // A node that knows of its thin link dials more slowly, so only a quick connection speaks against it then.
+        } else if times.is_quick() || is_only_far || !self.is_thin {
+            // A node that knows of its thin link dials more slowly, so only a connection that has lost no time speaks
+            // against it then.
             self.votes = (self.votes - 1).max(-MAX_DOUBTS);
         }
         self.is_thin = self.votes > 0;
@@ -154,6 +182,31 @@ mod tests {
         assert!(!is_thin_after(&[(0, 3_000, 2)]));
         assert!(!is_thin_after(&[(0, 45, 80), (1, 45, 80), (8, 670, 410), (9, 0, 900)]));
         assert!(!is_thin_after(&[(0, 2, 2), (30, 670, 160), (31, 670, 160), (32, 670, 160)]));
+    }
+
+    #[test]
+    fn lost_packets_in_handshakes_make_no_far_link_thin() {
+        assert!(!is_thin_after(&[(0, 426, 200), (1, 200, 201), (1, 0, 200)]));
+        assert!(!is_thin_after(&[(0, 1_060, 125), (2, 65, 120)]));
+        assert!(!is_thin_after(&[(0, 200, 201), (1, 426, 201), (1, 701, 201), (1, 801, 201)]));
+    }
+
+    #[test]
+    fn a_link_that_is_much_slower_after_an_outage_is_thin() {
+        let is_thin_after_outage = |before, after| {
+            let now = Instant::now();
+            let times = |ms| Times { handshake: Duration::from_millis(ms / 2), exchange: Duration::from_millis(ms) };
+
+            let mut thinness = Thinness::new(now);
+            thinness.connected(times(before), now);
+            thinness.begin(now);
+            thinness.connected(times(after), now);
+            thinness.is_thin()
+        };
+
+        assert!(is_thin_after_outage(2, 560));
+        assert!(!is_thin_after_outage(2, 250));
+        assert!(!is_thin_after_outage(500, 560));
     }
 
     #[test]

@@ -69,6 +69,12 @@ impl Contacts {
         contact.assumed = Some(SLOW_ROUND_TRIP);
     }
 
+    pub(crate) fn expect_usual_answer(&mut self, peer: &PeerId) {
+        if let Some(contact) = self.members.get_mut(peer) {
+            contact.assumed = None;
+        }
+    }
+
     pub(crate) fn heard(&mut self, peer: PeerId, at: Instant) {
         let contact = self.members.entry(peer).or_default();
         contact.heard = contact.heard.max(Some(at));

@@ -216,6 +216,10 @@ impl Detector {
         }
     }
 
+    pub(crate) fn expect_usual_answer(&mut self, peer: &PeerId) {
+        self.contacts.expect_usual_answer(peer);
+    }
+
     /// Handles a packet whose sender and receiver have been checked.
     pub(crate) fn packet(&mut self, packet: &Packet, may_renew: bool, now: Instant) {
         let Header { src, src_incarnation, dst, message } = packet.header;

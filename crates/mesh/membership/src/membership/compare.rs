@@ -74,8 +74,10 @@ impl Membership {
             return;
         }
 
+        // A returning node still has the records of its members, and a thin link should not carry them again.
         let members = self.table.up_len();
-        let count = if members == 0 || !self.has_compared { 0 } else { members.next_power_of_two().min(BUCKETS) };
+        let wants_all = !self.has_compared || (members == 0 && !self.is_link_thin);
+        let count = if wants_all { 0 } else { members.next_power_of_two().min(BUCKETS) };
         let buckets = if count == 0 { Vec::new() } else { self.table.buckets(count) };
         self.differing.remove(&peer);
         let request = Request::Compare { record: Blob(self.own.record().signed.clone()), buckets };

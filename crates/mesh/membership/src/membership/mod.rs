@@ -68,6 +68,7 @@ pub struct Membership {
     joins: BTreeMap<PeerId, Join>,
     /// Whether a member has answered a comparison. A node that has only been contacted knows just that one member.
     has_compared: bool,
+    is_link_thin: bool,
     /// Lost members that are not in the table. The caller bounds their number.
     former: BTreeSet<PeerId>,
     /// Those of them that have left.
@@ -117,6 +118,7 @@ impl Membership {
             next_request: 0,
             joins: BTreeMap::new(),
             has_compared: false,
+            is_link_thin: false,
             former: BTreeSet::new(),
             departed: Vec::new(),
             differing: BTreeSet::new(),
@@ -209,6 +211,16 @@ impl Membership {
     /// Gives a member more time until it answers its next probe, because its connection has to cross a thin link.
     pub fn expect_slow_answer(&mut self, peer: PeerId) {
         self.detector.expect_slow_answer(peer);
+    }
+
+    /// Takes [`Self::expect_slow_answer`] back. Most members of a large realm are never probed.
+    pub fn expect_usual_answer(&mut self, peer: &PeerId) {
+        self.detector.expect_usual_answer(peer);
+    }
+
+    /// Reports whether this node's own link is thin. Such a node spends fewer bytes on finding its members again.
+    pub const fn set_link_thin(&mut self, is_thin: bool) {
+        self.is_link_thin = is_thin;
     }
 
     /// How long the response to an [`Output::Request`] is still awaited.

@@ -20,6 +20,9 @@ const MAX_JOINS: usize = 1_024;
 const TRIES: u32 = 6;
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 
+/// A node that retries sparingly tries one failed member in this many rounds.
+const SPARING_ROUNDS: u32 = 4;
+
 impl Membership {
     /// Asks a node that is not a live member for its member list. Until one list has arrived, it asks members too.
     pub(super) fn join(&mut self, peer: PeerId, now: Instant) {
@@ -100,7 +103,8 @@ impl Membership {
             }
         }
         if self.schedule.retry_at <= now {
-            self.schedule.retry_at = now + self.config.retry_down * self.slowness();
+            let rounds = if self.retries_sparingly() { SPARING_ROUNDS } else { 1 };
+            self.schedule.retry_at = now + self.config.retry_down * self.slowness() * rounds;
             if self.lacks_first_comparison() && self.joins.is_empty() {
                 self.table.choose(1, &mut self.rng).into_iter().for_each(|peer| self.join(peer, now));
             }
@@ -172,11 +176,18 @@ impl Membership {
         }
     }
 
+    /// Each retry of a failed member costs a handshake. On a thin link, these delay the news of the same members that a
+    /// live one can bring.
+    fn retries_sparingly(&self) -> bool {
+        self.is_link_thin && self.table.up_len() > 0
+    }
+
     /// Tries some of the members that failed: a partition may have healed.
     fn retry_down(&mut self, now: Instant) {
         let failed = self.failed().map(|member| member.record.peer());
         let failed: Vec<PeerId> = failed.filter(|peer| self.detector.looks_for(*peer)).collect();
-        for peer in sample(&failed, self.fan_out().max(2), &mut self.rng) {
+        let count = if self.retries_sparingly() { 1 } else { self.fan_out().max(2) };
+        for peer in sample(&failed, count, &mut self.rng) {
             if let Some(id) = self.table.get(&peer).map(|member| member.identity()) {
                 self.detector.announce(id);
             }

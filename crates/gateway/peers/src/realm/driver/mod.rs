@@ -201,10 +201,11 @@ impl Driver {
         let is_thin = self.context.overlay.is_link_thin();
         if std::mem::replace(&mut self.is_thin, is_thin) != is_thin {
             self.context.set_trait(traits::THIN, is_thin);
+            self.membership.set_link_thin(is_thin);
             self.set_addresses();
 
-            for member in self.context.members.list().iter().filter(|_| is_thin) {
-                self.membership.expect_slow_answer(member.peer);
+            for member in self.context.members.list().iter() {
+                self.review_path(member.peer);
             }
         }
 
@@ -488,11 +489,18 @@ impl Driver {
         self.insert(Member::new(record, remote, inbound, self.context.calls.clone()));
     }
 
+    /// Tells the membership whether the path to a member is thin. Call it when that may have changed.
+    fn review_path(&mut self, peer: PeerId) {
+        if self.context.overlay.is_path_thin(peer) {
+            self.membership.expect_slow_answer(peer);
+        } else {
+            self.membership.expect_usual_answer(&peer);
+        }
+    }
+
     fn insert(&mut self, member: Arc<Member>) {
         self.context.overlay.member_up(member.peer, anchors::of(&member.record.load().info));
-        if self.context.overlay.is_path_thin(member.peer) {
-            self.membership.expect_slow_answer(member.peer);
-        }
+        self.review_path(member.peer);
 
         let record = member.record.load();
         let traits = traits::of(&record.info, self.context.socket_of(&member).is_some());
@@ -571,8 +579,8 @@ impl Driver {
             self.context.overlay.add_addresses(peer, &record.info.mesh);
         }
         self.context.overlay.member_up(peer, anchors::of(&record.info));
-        if traits::has(&record.info, traits::THIN) && !traits::has(&before.info, traits::THIN) {
-            self.membership.expect_slow_answer(peer);
+        if traits::has(&record.info, traits::THIN) != traits::has(&before.info, traits::THIN) {
+            self.review_path(peer);
         }
         if before.info.data != record.info.data {
             self.context.note(|knowledge| knowledge.updated(&peer, traits::of(&record.info, false)));
