@@ -69,19 +69,22 @@ impl Membership {
 
     pub(super) fn start_comparison(&mut self, peer: PeerId, now: Instant) {
         // The first answer names all members. Any other that is under way by then would name them again.
-        let is_first_pending = self.requests.values().any(|ask| matches!(ask.purpose, Purpose::Compare { buckets: 0 }));
+        let is_first_pending =
+            self.requests.values().any(|ask| matches!(ask.purpose, Purpose::Compare { buckets: 0, .. }));
         if !self.has_compared && is_first_pending {
             return;
         }
 
-        // A returning node still has the records of its members, and a thin link should not carry them again.
         let members = self.table.up_len();
-        let wants_all = !self.has_compared || (members == 0 && !self.is_link_thin);
-        let count = if wants_all { 0 } else { members.next_power_of_two().min(BUCKETS) };
+        let is_arriving = members == 0 || !self.has_compared;
+
+        // A returning node may still have the records of its members, and a thin link should not carry them again.
+        let spares_records = self.is_link_thin && self.has_compared && self.table.down_len() > 0;
+        let count = if is_arriving && !spares_records { 0 } else { members.next_power_of_two().min(BUCKETS) };
         let buckets = if count == 0 { Vec::new() } else { self.table.buckets(count) };
         self.differing.remove(&peer);
         let request = Request::Compare { record: Blob(self.own.record().signed.clone()), buckets };
-        self.ask(peer, &request, Purpose::Compare { buckets: count }, now);
+        self.ask(peer, &request, Purpose::Compare { buckets: count, is_arriving }, now);
     }
 
     /// Answers a peer's comparison request.

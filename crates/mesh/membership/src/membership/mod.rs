@@ -164,7 +164,7 @@ impl Membership {
     /// Whether this node is waiting for a list of members, or for their records.
     pub fn is_learning(&self) -> bool {
         let is_about_members =
-            |purpose: &Purpose| matches!(purpose, Purpose::Compare { buckets: 0 } | Purpose::Records { .. });
+            |purpose: &Purpose| matches!(purpose, Purpose::Compare { is_arriving: true, .. } | Purpose::Records { .. });
         self.lacks_first_comparison()
             || self.is_joining()
             || self.requests.values().any(|request| is_about_members(&request.purpose))

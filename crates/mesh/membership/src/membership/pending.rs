@@ -24,6 +24,8 @@ pub(super) enum Purpose {
     Compare {
         /// The number of buckets, or 0 if this node knew no members.
         buckets: usize,
+        /// This node has just joined or returned, so the answer may name any number of members that it lacks.
+        is_arriving: bool,
     },
     /// Fetches the records of `asked`. Those of `rest` follow in later requests.
     Records {

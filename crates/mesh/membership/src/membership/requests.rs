@@ -53,7 +53,7 @@ impl Membership {
 
     fn timeout_for(&self, purpose: &Purpose) -> Duration {
         let is_large = match purpose {
-            Purpose::Compare { buckets } => *buckets == 0,
+            Purpose::Compare { buckets, .. } => *buckets == 0,
             Purpose::Records { asked, .. } | Purpose::Copies { asked } => asked.len() > MANY,
             _ => false,
         };
@@ -187,7 +187,7 @@ impl Membership {
     fn answered(&mut self, ask: PendingRequest, response: Response, now: Instant) -> Result<(), Refused> {
         let from = ask.to;
         match (ask.purpose, response) {
-            (Purpose::Compare { buckets }, Response::Differ { differing, stamps, gone, records }) => {
+            (Purpose::Compare { buckets, .. }, Response::Differ { differing, stamps, gone, records }) => {
                 self.joins.remove(&from);
                 let is_first = !std::mem::replace(&mut self.has_compared, true);
                 self.own.joined_at.get_or_insert(now);
