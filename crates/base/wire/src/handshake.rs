@@ -17,6 +17,21 @@ pub enum Role {
     Channel,
 }
 
+/// A node or leaf is of a release that this one does not work with. Clients are never refused for their features.
+///
+/// The text has no subject, so that it can follow "the node is" or "the leaf plant-1 is". It names no version of the
+/// peer, because not every release reports its own correctly.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("older than 0.1.7: upgrade it to 0.1.7 first, or stop all nodes and upgrade them together")]
+pub struct TooOld;
+
+impl TooOld {
+    /// Checks the features of a node or leaf. One that passes has all features that nodes use between each other.
+    pub const fn check(features: Features) -> Result<(), Self> {
+        if features.contains(Features::RELEASE_0_1_7) { Ok(()) } else { Err(Self) }
+    }
+}
+
 /// The dialer's first frame.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {

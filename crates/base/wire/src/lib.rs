@@ -69,7 +69,7 @@ pub use error::DecodeError;
 pub use features::Features;
 pub use frame::{Frame, FrameHeader, FrameKind, HEADER_LEN, encode_control};
 pub use frame_limits::FrameLimits;
-pub use handshake::{Goodbye, Hello, Role, SecretLogin, Welcome};
+pub use handshake::{Goodbye, Hello, Role, SecretLogin, TooOld, Welcome};
 pub use hash::stable_hash;
 pub use headers::{HeaderIter, Headers, encode_call_header, encode_header};
 pub use label::{check_group, check_name, check_realm, check_region};
