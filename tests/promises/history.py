@@ -339,10 +339,6 @@ class History:
     answers: list[Answer] = field(default_factory=list)
     # When a worker of the pool got SIGTERM.
     pool_stops: list[float] = field(default_factory=list)
-    # Those before 0.1.3, which promise less.
-    old_nodes: list[str] = field(default_factory=list)
-    # The NATS publishers on nodes of 0.1.3, if JetStream has made the stream. Their messages wait only 15 s for the store.
-    impatient: list[str] = field(default_factory=list)
     lives: list[Life] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)

@@ -22,8 +22,7 @@ class Load:
         self.clients: list[Client] = []
         for name in sorted({*names, *sources}):
             kind: type[Client] = parts.load("clients", name).CLIENT
-            if not (kind.needs_new_nodes and cluster.history.old_nodes) and not (kind.needs_this_release and cluster.options.old):
-                self.clients += [kind(name, cluster, host, rate) for host in cluster.everyone[: kind.most]]
+            self.clients += [kind(name, cluster, host, rate) for host in cluster.everyone[: kind.most]]
 
     def start(self) -> None:
         if not self.clients:

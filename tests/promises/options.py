@@ -30,7 +30,7 @@ def is_possible(name: str, options: argparse.Namespace) -> bool:
     event = parts.load(options.folder, name)
     if getattr(event, "NEEDS_LOGINS", False) and not options.setup.logins:
         return False
-    return options.nodes >= getattr(event, "LEAST_NODES", 1) and not (options.old and getattr(event, "NEEDS_NEW_NODES", False))
+    return options.nodes >= getattr(event, "LEAST_NODES", 1)
 
 
 def parse() -> argparse.Namespace:
@@ -53,7 +53,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--field", "--peers", action="store_true", help=f"check a secured realm of 24 and more daemons, embedded nodes and scripts instead, with the events {', '.join(PEER_EVENTS)}")
     parser.add_argument("--clients", type=some_of(clients), default=clients, help=f"only these; comma separated, of {', '.join(clients)}")
     parser.add_argument("--nodes", type=int, choices=[1, 3, 5], default=3, help="each has a replica; with --fleet, those of the hub (default 3)")
-    parser.add_argument("--old", type=program, metavar="BINARY", help="the first nodes run this earlier release; with --field, the hub and the gateway do")
+    parser.add_argument("--old", type=program, metavar="BINARY", help="the first nodes run this binary of the last release; with --field, the hub and the gateway do")
     parser.add_argument("--old-nodes", type=int, default=1, metavar="N", help="how many do (default 1)")
     parser.add_argument("--rate", type=float, default=1, help="messages per second of each publisher (default 1)")
     parser.add_argument("--transport", choices=["quic", "tls"], default="quic", help="of the SDK and the command (default quic)")
@@ -69,7 +69,7 @@ def parse() -> argparse.Namespace:
         possible = list(PEER_EVENTS)
 
     if impossible := set(options.events or []) - set(possible):
-        parser.error(f"the event {min(impossible)} needs more nodes, only new ones, logins, or another choice of --fleet, --field and --ordinary")
+        parser.error(f"the event {min(impossible)} needs more nodes, logins, or another choice of --fleet, --field and --ordinary")
     if options.ordinary and (options.fleet or options.old or options.nodes != 3):
         parser.error("--ordinary needs three new nodes")
     if options.tokens is not None and (options.tokens < 4 or not options.ordinary):

@@ -25,7 +25,7 @@ def kind_of(client: str) -> str:
 def publishers(history: History) -> str:
     groups: dict[str, list[Write]] = collections.defaultdict(list)
     for write in history.writes:
-        groups[kind_of(write.publisher) + " (old node)" * (write.node in history.old_nodes)].append(write)
+        groups[kind_of(write.publisher)].append(write)
 
     copies = history.copies()
     outcomes = ["acknowledged", "taken", "refused", "unknown"]

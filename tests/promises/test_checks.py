@@ -207,14 +207,6 @@ class Checks(unittest.TestCase):
         history.writes[1].outcome = "unknown"
         self.expect(history)
 
-    def test_an_old_node_may_lose_only_during_a_fault(self) -> None:
-        history = history_with(0, 2)
-        history.old_nodes = ["n1"]
-        self.expect(history, "acknowledged, but not stored")
-
-        history.events = [Event("kill", 10, 12, 13)]
-        self.expect(history)
-
     def test_sixteen_seeds_have_all_setups(self) -> None:
         self.assertEqual(len({Setup.pick(seed, []) for seed in range(100, 116)}), 16)
         self.assertEqual(str(Setup.pick(3, ["open", "no-ids"])), "made-by-nats,open,no-gateway,no-ids")
@@ -387,19 +379,10 @@ class Checks(unittest.TestCase):
         history.writes[0].answered = 10.5
         self.expect(history, "stored behind a message that was sent after its acknowledgement")
 
-    def test_only_release_0_1_3_gives_up_a_plain_publish_and_only_after_15_seconds(self) -> None:
+    def test_a_plain_publish_outlasts_a_partition(self) -> None:
         history = history_with(0, 2)
         history.writes[1].outcome = "taken"
         history.events = [Event("partition", 10, 30, 32)]
-        self.expect(history, "taken by a node that did not crash, but not stored")
-
-        history.impatient = ["p"]
-        self.expect(history, "taken by a node that did not crash, but not stored")
-
-        history.writes[2].answered = 31
-        self.expect(history)
-
-        history.events = [Event("partition", 10, 20, 22)]
         self.expect(history, "taken by a node that did not crash, but not stored")
 
     def test_only_a_fault_repeats_a_message_of_a_session(self) -> None:

@@ -20,5 +20,5 @@ def dropped(history: History) -> Iterator[Write]:
     for write in history.missing("taken"):
         life = history.life_at(write.node, write.answered)
         was_queued = life.crashed and write.number > last_stored.get((write.publisher, life.began), -1)
-        if write.node not in history.old_nodes and not was_queued:
+        if not was_queued:
             yield write

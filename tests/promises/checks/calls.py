@@ -50,7 +50,7 @@ def flaws(history: History, provider: str, visit: list[Attachment]) -> Iterator[
 
         if provider in call.answered:
             knowing |= through if len(through) == 1 else set()
-        elif through and through <= knowing - set(history.old_nodes) and call.ended < last_answer and (own | hosts).isdisjoint(call.failed):
+        elif through and through <= knowing and call.ended < last_answer and (own | hosts).isdisjoint(call.failed):
             yield Violation(f"calls.{call.caller}", "a call to all has left out a provider silently", call.began, detail)
 
 

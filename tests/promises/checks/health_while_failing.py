@@ -14,7 +14,7 @@ def check(history: History) -> Iterator[Violation]:
     copies = history.copies()
     acknowledging = {write.publisher for write in history.writes if write.outcome == "acknowledged"}
 
-    for node in sorted({health.node for health in history.health} - set(history.old_nodes)):
+    for node in sorted({health.node for health in history.health}):
         writes = [write for write in history.writes if write.node == node and write.publisher in acknowledging]
         attempts = sorted(write.sent for write in writes)
         successes = sorted([0, *(write.answered for write in writes if write.outcome == "acknowledged" and copies[write.key])])

@@ -22,11 +22,6 @@ def unreceived(history: History, writes: dict[int, Write], numbers: list[int]) -
             yield write
 
 
-def is_after_start(history: History, write: Write) -> bool:
-    event = history.event_at(write.sent)
-    return event is not None and any(event.began <= life.began <= event.recovered for life in history.lives)
-
-
 def missed(notices: list[Notice]) -> int:
     return sum(notice.value for notice in notices if notice.kind == "missed")
 
@@ -54,6 +49,4 @@ def check(history: History) -> Iterator[Violation]:
                     del lost[max(0, end - notice.value) : end]
 
             for write in lost:
-                # A gap after a restart is reported only between new nodes.
-                if not (history.old_nodes and is_after_start(history, write)):
-                    yield Violation(name, "neither received nor reported as missed", write.sent, write.payload)
+                yield Violation(name, "neither received nor reported as missed", write.sent, write.payload)

@@ -2,19 +2,12 @@
 
 from collections.abc import Iterator
 
-from ..history import History, Stored, Violation, Write
-
-
-def is_known_loss(history: History, write: Write) -> bool:
-    """An old node acknowledges before the write, and so loses messages during a fault. At other times it must lose none."""
-    event = history.event_at(write.sent)
-    return write.node in history.old_nodes and event is not None and event.name != "rest"
+from ..history import History, Stored, Violation
 
 
 def check(history: History) -> Iterator[Violation]:
     for write in history.missing("acknowledged"):
-        if not is_known_loss(history, write):
-            yield write.violation("acknowledged, but not stored")
+        yield write.violation("acknowledged, but not stored")
 
     copies = history.copies()
     stream = set(history.stream)

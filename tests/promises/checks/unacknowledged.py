@@ -2,11 +2,8 @@
 
 from collections.abc import Iterator
 
-from ..history import History, Violation, Write
+from ..history import History, Violation
 from ._dropped import dropped
-
-# Seconds after which 0.1.3 gives up a plain NATS publish.
-OLD_PATIENCE = 15
 
 # In these the store has room, and no node stops while it lacks a majority, except by a crash.
 MILD_EVENTS = {
@@ -15,22 +12,8 @@ MILD_EVENTS = {
 }
 
 
-def outlasted_old_patience(history: History, write: Write) -> bool:
-    """Whether its node of 0.1.3 has stored nothing for that long."""
-    until = write.sent + OLD_PATIENCE
-    event = history.event_at(write.answered)
-    if write.publisher not in history.impatient or event is None or event.recovered <= until:
-        return False
-
-    stored = (other for other in history.writes if other.node == write.node and other.outcome == "acknowledged")
-    return not any(write.answered < other.sent and other.answered < until for other in stored)
-
-
 def check(history: History) -> Iterator[Violation]:
     for write in dropped(history):
-        if outlasted_old_patience(history, write):
-            continue
-
         event = history.event_at(write.answered)
         if history.is_ordinary or event is None or event.name in MILD_EVENTS:
             yield write.violation("taken by a node that did not crash, but not stored")

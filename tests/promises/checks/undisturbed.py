@@ -12,10 +12,6 @@ FORBIDDEN = [
 
 
 def check(history: History) -> Iterator[Violation]:
-    # Old nodes do not promise this, and a client that roams may be on one.
-    if history.old_nodes:
-        return
-
     for error in history.errors:
         event = history.event_at(error.at)
         for client, text, events in FORBIDDEN:

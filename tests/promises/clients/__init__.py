@@ -32,10 +32,6 @@ class Client(abc.ABC):
     usual_deadline = 10
     # What fails for the program when `work` ends with a transient error.
     interrupted: Operation | None = None
-    # Whether it is left out of a run with nodes of an earlier release.
-    needs_new_nodes = False
-    # The same for any run with --old, whose log may have an earlier format.
-    needs_this_release = False
     # The most clients of this kind.
     most: int | None = None
     # The errors after which `work` is called again. Any other fails the run.

@@ -11,7 +11,6 @@ PREFIXES = (STATUS, LIVE_STATUS)
 class Dashboard(Client):
     source = "mqtt-will-live"
     on_ordinary_days = False
-    needs_this_release = True
 
     def prepare(self) -> None:
         # By topic.

@@ -61,8 +61,6 @@ class Remote:
 class NodeJsClient(Client):
     """Starts programs that use the package."""
 
-    needs_this_release = True
-
     def command(self, program: str, skip: int = 0, **settings: object) -> list[str]:
         return ["node", str(PROGRAMS / program), json.dumps({"connecting": self.options(skip), **settings})]
 

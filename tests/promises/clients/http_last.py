@@ -7,7 +7,6 @@ from . import Client, _http
 class Poller(Client):
     source = "mqtt-will"
     on_ordinary_days = False
-    needs_this_release = True
 
     def prepare(self) -> None:
         self.seen: dict[tuple[str, str], str] = {}

@@ -10,7 +10,6 @@ from ._event_source import EventSource
 class Page(Reader):
     source = "http-id"
     once_in_order = True
-    needs_this_release = True
     transient = _http.TRANSIENT
     # A browser reconnects by itself.
     interrupted = None

@@ -15,7 +15,6 @@ class LatePage(Client):
     roams = True
     most = 1
     on_ordinary_days = False
-    needs_this_release = True
     transient = _http.TRANSIENT
 
     def prepare(self) -> None:

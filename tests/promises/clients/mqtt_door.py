@@ -11,7 +11,6 @@ PATIENCE_SECS = 5
 class Door(Device):
     roams = True
     on_ordinary_days = False
-    needs_this_release = True
     clean_session = False
     window = 1
 

@@ -8,7 +8,6 @@ from . import Client, _http, _mqtt
 
 class Setter(Client):
     is_stored = False
-    needs_this_release = True
     transient = (OSError,)
 
     def prepare(self) -> None:

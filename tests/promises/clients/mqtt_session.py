@@ -12,7 +12,6 @@ from . import Client, _mqtt
 class Persistent(Client):
     source = "mqtt3"
     roams = True
-    needs_this_release = True
     transient = (OSError,)
     version = paho.MQTTv5
     qos = 1

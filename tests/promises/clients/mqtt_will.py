@@ -17,7 +17,6 @@ from ._dashboard import LIVE_STATUS
 
 class Announcer(Client):
     roams = True
-    needs_this_release = True
     transient = (OSError,)
     clean_session = True
 

@@ -24,7 +24,6 @@ MOST_WAITING = 4
 class Transfers(SdkClient, Client):
     roams = True
     most = 1
-    needs_this_release = True
 
     def prepare(self) -> None:
         self.bank = self.history.bank

@@ -27,8 +27,7 @@ class Calls(SdkClient, Client):
     def detach(self, was_drained: bool) -> None:
         if self.attachments and self.attachments[-1].ended > now():
             self.attachments[-1].ended = now()
-            # The nodes of earlier releases do not wait for a provider.
-            self.attachments[-1].was_drained = was_drained and not self.cluster.options.old
+            self.attachments[-1].was_drained = was_drained
 
     async def follow_connection(self, client: sinew.Client) -> None:
         events = client.events()

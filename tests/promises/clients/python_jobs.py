@@ -65,7 +65,6 @@ class Worker:
 class JobQueues(SdkClient, Client):
     roams = True
     most = 1
-    needs_new_nodes = True
 
     def prepare(self) -> None:
         self.jobs = self.history.jobs

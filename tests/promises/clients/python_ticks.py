@@ -14,7 +14,6 @@ QUEUE = "ticks"
 class Ticks(SdkClient, Client):
     roams = True
     most = 1
-    needs_this_release = True
 
     async def use(self, client: sinew.Client) -> None:
         queue = client.queue(QUEUE)

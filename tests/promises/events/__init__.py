@@ -1,6 +1,6 @@
 """An event is a file with `happen(cluster, chance)`, which returns when its fault is over and all nodes run.
 
-It may set `LEAST_NODES`, `NEEDS_IMAGES`, `NEEDS_LOGINS` and `NEEDS_NEW_NODES`.
+It may set `LEAST_NODES`, `NEEDS_IMAGES` and `NEEDS_LOGINS`.
 """
 
 from collections.abc import Callable

@@ -26,8 +26,7 @@ def happen(cluster: Cluster, chance: random.Random) -> None:
     leader = cluster.settle()
     kept = leader.must("pub", "probe.a", "x", "--level=durable")[0]["seq"]
     offset = chance.choice([3600, -3600, 10 * YEAR_SECS, -3 * YEAR_SECS])
-    # The log of an earlier release survives only a minority of wrong clocks.
-    wrong = [leader] if cluster.history.old_nodes or chance.random() < 0.4 else cluster.hosts
+    wrong = [leader] if chance.random() < 0.4 else cluster.hosts
     for host in wrong:
         host.tell(f"has its clock at {offset:+} s")
         set_clock(host.disk.path / "clock", offset)

@@ -9,7 +9,6 @@ from . import until
 from ._fsync import fsync_fault
 
 LEAST_NODES = 3
-NEEDS_NEW_NODES = True
 
 
 def blames_a_disk(host: Host) -> bool:

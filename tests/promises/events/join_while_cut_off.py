@@ -7,7 +7,6 @@ from ..rig.cluster import LOCKS, Cluster
 from . import expect
 
 LEAST_NODES = 3
-NEEDS_NEW_NODES = True
 # Longer than a node waits for others before it is ready alone.
 ALONE_SECS = 12
 NOT_FOUND = 4

@@ -6,8 +6,6 @@ import time
 from ..history import now
 from ..rig.cluster import TELLER_ACK_WAIT_SECS, Cluster
 
-NEEDS_NEW_NODES = True
-
 
 def happen(cluster: Cluster, chance: random.Random) -> None:
     if cluster.tellers:

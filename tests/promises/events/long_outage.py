@@ -7,7 +7,6 @@ from ..rig.cluster import Cluster
 from . import LONG_FAULT_SECS
 
 LEAST_NODES = 3
-NEEDS_NEW_NODES = True
 
 
 def happen(cluster: Cluster, chance: random.Random) -> None:

@@ -8,7 +8,6 @@ import random
 from ..rig.cluster import Cluster
 
 LEAST_NODES = 3
-NEEDS_NEW_NODES = True
 
 
 def happen(cluster: Cluster, chance: random.Random) -> None:

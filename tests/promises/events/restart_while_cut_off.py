@@ -8,7 +8,6 @@ from ..rig.cluster import Cluster
 from . import until
 
 LEAST_NODES = 3
-NEEDS_NEW_NODES = True
 
 
 def happen(cluster: Cluster, chance: random.Random) -> None:

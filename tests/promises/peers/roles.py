@@ -54,7 +54,7 @@ BOOTSTRAP = Role("robot.6", has_data_dir=False)
 # It keeps the pool of workers busy.
 SERVER = Role("server.1", is_daemon=True, duties=("publish", "ask"))
 GATEWAY = Role("gateway.1", "home", 0.015, is_daemon=True, duties=("subscribe",), way="relay")
-# With `--old`, these run the earlier release.
+# With `--old`, these run the last release.
 OLD = [HUB, GATEWAY]
 # Its frames need 8 Mbit/s.
 CAMERA = Role("camera.1", delay_secs=0.02, uplink="5mbit")

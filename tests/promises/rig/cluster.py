@@ -16,7 +16,6 @@ from suite.process import Failed, Process, Run, wait_until
 
 from ..history import History, Status, Stored, Violation, now
 from ..setups import Setup
-from . import shell
 from .balancer import Balancer
 from .host import PATIENCE_SECS, PORTS, Host
 from .logins import Login, Realm
@@ -93,10 +92,6 @@ class Cluster:
         self.spare = self.machines[running]
         self.known = self.machines[: running + options.ordinary]
 
-        # Releases before 0.1.3 all call themselves 0.1.0.
-        history.old_nodes = [host.name for host in self.hosts[:old] if " 0.1.0" in shell(host.binary, "--version")]
-        if self.setup.made_by_nats:
-            history.impatient = [f"nats.{host.name}" for host in self.hosts[:old] if " 0.1.3" in shell(host.binary, "--version")]
         self.realm = Realm(run, options.sinew, [host.ip for host in self.hosts]) if self.setup.logins else None
         for host in self.machines:
             self.configure(host, host in self.gateways)
@@ -121,7 +116,7 @@ class Cluster:
             host.flags.append("--admin=0.0.0.0:4600")
             # Otherwise NATS clients learn the nodes' own addresses and bypass the balancer. nats-py never forgets such an address.
             host.flags.append(f"--set=protocols.advertise=nats://{BRIDGE_IP}:{PORTS['nats']}")
-        elif host.name not in self.history.old_nodes:
+        else:
             host.flags.append(HEAL_SOON)
 
     def create(self) -> None:
@@ -147,7 +142,7 @@ class Cluster:
 
         # The invite names these hosts. One that is wiped and cut off cannot tell that it is not the realm's first.
         for host in self.hosts:
-            if self.realm and not self.history.is_ordinary and host.binary != self.options.old:
+            if self.realm and not self.history.is_ordinary:
                 host.flags.append("--set=store.expected=true")
 
         if self.history.is_ordinary:
