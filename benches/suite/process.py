@@ -21,7 +21,7 @@ READY_SECS = 15
 PORTS = itertools.cycle(random.sample(range(20_000, 32_000), 12_000))
 # A saved default context would change the realm or identity of the clients.
 os.environ["SINEW_CONTEXT"] = "none"
-# Nodes on loopback stand for several hosts. Older releases ignore this variable.
+# Nodes on loopback stand for several hosts.
 os.environ["SINEW_UNIX_LINKS"] = "false"
 
 
