@@ -20,9 +20,8 @@ export PACKAGING_PROFILE=release
 export PATH=$repository/.ci/lib/unoptimised:$CARGO_TARGET_DIR/conda/bin:${CARGO_HOME:-${HOME:-/root}/.cargo}/bin:$PATH
 export SINEW_CONTEXT=none # ignore the saved contexts of the user who runs this
 static_target=x86_64-unknown-linux-gnu
-# The commits of 0.1.0 to 0.1.5, and that of 0.1.6, whose binary calls itself 0.1.5.
-older_releases=(c45bf61 ef1b4b9 b4de42d5 32a112e0 991584fe bdf61652)
-last_release=3f805cf1
+# The commit of 0.1.7.
+last_release=41f8e177
 # The directory with the programs of the checked build.
 checked=$CARGO_TARGET_DIR/checked/debug
 # With these arguments cargo builds test programs, and prints their list for nextest.
@@ -122,13 +121,13 @@ need_commit() {
   git -C "$repository" cat-file -e "$1^{commit}" || fail "this clone lacks the commit $1; run: git fetch --unshallow"
 }
 
-# with_release SCRIPT COMMIT: runs the script with that release's binary and today's.
+# with_release SCRIPT: runs the script with the last release's binary and today's.
 with_release() {
   local released
   build_checked
-  released=$("$repository/.ci/compatibility" binaries "$2")
+  released=$("$repository/.ci/compatibility" binaries)
 
-  echo "--- $1 with $2"
+  echo "--- $1"
   "$1" "$released" "$checked/sinew" </dev/null
 }
 

@@ -5,6 +5,8 @@
 # - The wide hash is that of all files, except that a slow step leaves out the pages that it does not cover. With
 #   --release, any step is skipped while it matches.
 
+manual_check='.ci/compatibility tests/compatibility'
+
 # The slow steps, and the files of their narrow hashes. Paths are git pathspecs.
 declare -A covers=(
   ['system tests']='tests/system tests/harness Dockerfile docker-compose.yml crates/base/link/src crates/base/connection/src
@@ -27,12 +29,11 @@ declare -A covers=(
   ['promises']="$product $checker"
   ['field set-up']="$product $checker tests/promises/peers/suspend.c"
   ['ordinary days']="$product $checker"
-  ['compatibility: programs']="$product .ci/compatibility tests/compatibility"
-  ['compatibility: command line']="$product .ci/compatibility"
-  ['compatibility: HTTP']="$product .ci/compatibility tests/clients/requirements.txt"
-  ['compatibility: TypeScript']="$product .ci/compatibility typescript/src typescript/compile.js typescript/short-names.js typescript/package.json"
+  ['compatibility: Rust']="$product $manual_check"
+  ['compatibility: examples']="$product $manual_check examples/tests tests/harness"
+  ['compatibility: web pages']="$manual_check tests/browser examples/wall examples/login typescript/src crates/gateway/peers/src/access"
   ['compatibility: mixed versions']="$product .ci/compatibility .ci/mixed-* benches/suite"
-  ['compatibility: stored data']="$product .ci/compatibility .ci/rolling-upgrade"
+  ['compatibility: stored data']="$product .ci/compatibility .ci/rolling-upgrade tests/clients/data"
 )
 covered_by_all='.cargo .ci/run .ci/lib :!.ci/lib/fault-runs Cargo.toml Cargo.lock'
 passes=$CARGO_TARGET_DIR/passed

@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154 # `last_release` is set by common.sh
+# shellcheck shell=bash
 # Reads and runs the lines of the file fault-runs.
 
 fault_runs_file=.ci/lib/fault-runs
@@ -19,7 +19,7 @@ run_checker() {
   read -r -a flags <<<"$2"
 
   if [[ $2 == *LAST_RELEASE* ]]; then
-    released=$(.ci/compatibility binaries "$last_release")
+    released=$(.ci/compatibility binaries)
     flags=("${flags[@]/#LAST_RELEASE/$released}")
   fi
   .ci/promises --seed "$1" "${flags[@]}"

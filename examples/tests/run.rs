@@ -1,11 +1,5 @@
 //! Runs the examples as processes. `cargo test -p sinew-examples` builds them first.
 
-// A program that was written for a release, with tests of its own. It stays as its author wrote it.
-#[path = "../../tests/compatibility/web.rs"]
-#[rustfmt::skip]
-#[allow(warnings)]
-mod released_web;
-
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 

@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import os
 import pathlib
 import re
 import signal
@@ -11,8 +12,9 @@ import textwrap
 import pytest
 from conftest import output, pause, wait_until
 
-REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
-EXAMPLES = REPOSITORY / "examples/python"
+# `.ci/compatibility` names a directory with the last release's pages and examples.
+MANUAL = pathlib.Path(os.environ.get("MANUAL_DIR") or pathlib.Path(__file__).resolve().parents[2])
+EXAMPLES = MANUAL / "examples/python"
 PROGRAM = re.compile(r"^```python\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", re.MULTILINE | re.DOTALL)
 PAGES_WITH_PROGRAMS = [
     "README.md",
@@ -37,7 +39,7 @@ def interrupt(process):
 
 @pytest.mark.parametrize("page", PAGES_WITH_PROGRAMS)
 def test_the_programs_print_what_the_page_says(page, hub, start, meeting_point, tmp_path):
-    programs, running = PROGRAM.findall((REPOSITORY / page).read_text()), []
+    programs, running = PROGRAM.findall((MANUAL / page).read_text()), []
     programs = [(text, printed) for text, printed in programs if is_run(page, text)]
     assert programs
     for number, (text, printed) in enumerate(programs):
@@ -55,10 +57,10 @@ def test_the_programs_print_what_the_page_says(page, hub, start, meeting_point, 
 
 
 def test_the_fragments_of_the_guides_have_the_right_types(start, tmp_path):
-    guides = [str(path.relative_to(REPOSITORY)) for path in REPOSITORY.glob("docs/guides/*.md")]
+    guides = [str(path.relative_to(MANUAL)) for path in MANUAL.glob("docs/guides/*.md")]
     files = []
     for page in sorted({*guides, *PAGES_WITH_PROGRAMS}):
-        for number, (text, _) in enumerate(PROGRAM.findall((REPOSITORY / page).read_text()), 1):
+        for number, (text, _) in enumerate(PROGRAM.findall((MANUAL / page).read_text()), 1):
             if not is_run(page, text):
                 files.append(tmp_path / f"{re.sub('[^a-zA-Z]', '_', page)}_{number}.py")
                 body = textwrap.indent(text, "    ")

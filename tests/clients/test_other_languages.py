@@ -1,17 +1,20 @@
 """A client that has nothing of this repository but the page on the protocol."""
 
 import json
+import os
 import subprocess
 import sys
 
 from nodes import HERE, PATIENCE, SINEW, environment, sinew, wait_until
+
+MANUAL = os.environ.get("MANUAL_DIR") or HERE.parents[1]
 
 
 def test_a_python_client_publishes_and_subscribes_over_tls(nodes, request):
     node = nodes.node(listen=("quic", f"unix://{nodes.home}/sinew.sock"))
 
     def python(*arguments):
-        return [sys.executable, HERE.parents[1] / "examples/clients/sinew.py", *arguments, "127.0.0.1", str(node.port("tls"))]
+        return [sys.executable, f"{MANUAL}/examples/clients/sinew.py", *arguments, "127.0.0.1", str(node.port("tls"))]
 
     def subscribe(command):
         before = node.metric("sinew_subscriptions")

@@ -57,7 +57,8 @@ test('while its tokens are refused, a client says so and goes on trying', async 
 });
 
 test('the logins of the guide can do their work', async (t) => {
-  const guide = readFileSync(new URL('../../docs/guides/typescript.md', import.meta.url), 'utf8');
+  const manual = process.env.MANUAL_DIR ?? `${import.meta.dirname}/../..`;
+  const guide = readFileSync(`${manual}/docs/guides/typescript.md`, 'utf8');
   const admin = open(t, node, { user: 'backend', password });
   await bucket(admin, 'board').create();
   await queue(admin, 'mail').create();

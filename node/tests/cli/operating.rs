@@ -11,8 +11,10 @@ use sinew_tests::{Cluster, Finished, Launch, Node, Running, signal, sinew};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
+/// `.ci/compatibility` sets `MANUAL_DIR` to a directory with the last release's pages.
 fn docs(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(path)
+    let own = || Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    std::env::var_os("MANUAL_DIR").map_or_else(own, PathBuf::from).join("docs").join(path)
 }
 
 async fn check(node: &Node, flags: &[&str]) -> Result<Finished> {

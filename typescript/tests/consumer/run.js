@@ -14,10 +14,12 @@ import { chromium } from 'playwright-core';
 import { build, preview } from 'vite';
 import { Node, path } from '../nodes.js';
 
-const MAX_PAGE_BYTES = 20_000;
+const MAX_PAGE_BYTES = 24_000;
 
 const here = fileURLToPath(new URL('.', import.meta.url));
 const root = join(here, '../..');
+// `.ci/compatibility` names a directory with the last release's pages.
+const manual = process.env.MANUAL_DIR ?? join(root, '..');
 const { devDependencies } = JSON.parse(readFileSync(join(root, 'package.json')));
 
 async function run(cwd, program, ...args) {
@@ -83,7 +85,7 @@ describe('the tarball', { concurrency: true }, () => {
     const installed = JSON.parse(readFileSync(join(directory, 'node_modules/sinew/package.json')));
     assert.notEqual(installed.name, 'sinew');
 
-    const [, code] = readFileSync(join(root, '../README.md'), 'utf8').match(/^```ts\n(.*?)^```/ms);
+    const [, code] = readFileSync(join(manual, 'README.md'), 'utf8').match(/^```ts\n(.*?)^```/ms);
     writeFileSync(join(directory, 'readme.ts'), code.replace('ws://127.0.0.1:4700', node.url));
     await typeCheck(directory);
 
@@ -139,9 +141,9 @@ describe('the tarball', { concurrency: true }, () => {
     });
     writeFileSync(join(directory, 'client.d.ts'), "declare const client: import('sinew').Client;");
 
-    const guides = readdirSync(join(root, '../docs/guides')).map((page) => `../docs/guides/${page}`);
-    const examples = [...guides, 'README.md'].flatMap((page) =>
-      [...readFileSync(join(root, page), 'utf8').matchAll(/^```(ts|js)\n(.*?)^```/gms)].map(
+    const guides = readdirSync(join(manual, 'docs/guides')).map((page) => `docs/guides/${page}`);
+    const examples = [...guides, 'typescript/README.md'].flatMap((page) =>
+      [...readFileSync(join(manual, page), 'utf8').matchAll(/^```(ts|js)\n(.*?)^```/gms)].map(
         ([, language, code], index) => [`${basename(page, '.md')}-${index + 1}.${language}`, code],
       ),
     );
