@@ -8,7 +8,7 @@ const ENTRIES = /\/src\/(index|store|attention)\.ts$/;
 /** The classes and interfaces of these modules get short names. */
 const SHORTENED = /\/src\/(core|calls|topics)\//;
 
-/** Tests import these modules, and so do the tests of earlier releases. */
+/** Tests import these modules. */
 const TESTED_MODULES = /\/src\/(wire\/.*|core\/clock)\.ts$/;
 
 /** Tests reach these members through a client. Add a member here if a new test needs it. */

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { announce, presence, retained } from 'sinew';
 import { EMPTY, utf8, Writer } from '../dist/wire/bytes.js';
-import { FEATURES, readControl, RELEASE_016, writeControl } from '../dist/wire/control.js';
+import { FEATURES, readControl, RELEASE_017, writeControl } from '../dist/wire/control.js';
 import { FrameSplitter } from '../dist/wire/frames.js';
 import { peerId } from '../dist/wire/peer.js';
 import { writeEntry } from '../dist/wire/runs.js';
@@ -287,29 +287,36 @@ test('a view that a full node refuses after a reconnect keeps trying', async (t)
   assert.deepEqual(contents(view), ['live', 'a at 2']);
 });
 
-test('on an older node, views stay stale and nothing new is sent', async (t) => {
+test('a node that is too old is refused, and the client keeps trying until it is upgraded', async (t) => {
   const script = await scripted(t, ofValues);
   const { view, client } = script;
   script.show(value('a', 1), COMPLETE);
   await announce(client, 'ann', { showLogin: true });
   assert.equal(script.node.received.at(-1).type, 'AnnounceWithLogin');
 
-  script.features = FEATURES & ~RELEASE_016;
-  await script.reconnect();
-  const room = ofPresence(client);
-  await room.ready();
-  assert.deepEqual([view, room].map(contents), [['stale', 'a at 1'], ['stale']]);
-
-  await Promise.all([room.close(), announce(client, 'ben')]);
-  const sent = script.node.received.map(({ type }) => type).filter((type) => /View|Announce/.test(type));
-  assert.deepEqual(sent, ['Announce', 'Announce']);
-  assert.equal(client.warnings.length, 1);
-  assert.match(client.warnings[0].message, /older than 0\.1\.6/);
+  script.features = FEATURES & ~RELEASE_017;
+  script.node.close();
+  await until(() => /the node is older than 0\.1\.7: upgrade it/.test(client.status.get().error?.message));
+  assert.deepEqual(contents(view), ['stale', 'a at 1']);
+  assert.equal(script.node.received.length, 1);
 
   script.features = FEATURES;
-  await script.reconnect();
+  await until(() => script.node.views.length > 0);
   script.show(COMPLETE);
   assert.deepEqual(contents(view), ['live']);
+});
+
+test('a node that is too old is passed over for the next server', async (t) => {
+  const [old, current] = ['ws://127.0.0.1:4701/', 'ws://127.0.0.1:4702/'];
+  const dialled = [];
+  const WebSocket = function (server, protocol) {
+    dialled.push(server);
+    return new ScriptedNode(protocol, server === old ? FEATURES & ~RELEASE_017 : FEATURES);
+  };
+
+  const client = open(t, [old, current], { WebSocket });
+  await until(() => client.status.get().state === 'connected');
+  assert.deepEqual(dialled, [old, current]);
 });
 
 test('a view ends at its limit of entries', async (t) => {

@@ -58,7 +58,6 @@ export class LinkClock {
 
   constructor(send: (timing: Timing) => void) {
     this.#send = send;
-    this.received(0);
   }
 
   /** Asks for the node's time, if that is due. */

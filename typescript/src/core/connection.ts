@@ -1,11 +1,10 @@
 import { type ErrorCode, type Executed, invalid, messageOf, refused, SinewError } from '../errors.js';
 import type { Config } from '../options.js';
 import type { Reader } from '../wire/bytes.js';
-import { codec, type Control, type ControlOf, LAST_PING, RELEASE_016 } from '../wire/control.js';
+import { codec, type Control, type ControlOf, LAST_PING } from '../wire/control.js';
 import { CONTROL } from '../wire/frames.js';
 import { nothing } from './abort.js';
 import { Alarms, type Cancel, now } from './alarms.js';
-import { LinkClock } from './clock.js';
 import type { Welcome } from './dial.js';
 import { Gate } from './gate.js';
 import type { Link } from './link.js';
@@ -330,7 +329,7 @@ export class Connection {
       received: (bytes) => {
         const time = now();
         liveness.received(bytes, time);
-        link.clock?.received(bytes);
+        link.clock.received(bytes);
         this.alarms.poll(time);
         this.wake();
       },
@@ -340,11 +339,7 @@ export class Connection {
       },
     };
 
-    if (welcome.features & RELEASE_016) {
-      link.clock = new LinkClock((timing) => {
-        link.send({ type: 'Timing', timing });
-      });
-    }
+    link.clock.received(0);
 
     // The function for the token has returned the token of another user.
     if (this.id && this.id !== id) this.changeUser({});
@@ -380,7 +375,7 @@ export class Connection {
     } else if (message?.type === 'Ping' && message.nonce !== LAST_PING) {
       link.send({ type: 'Pong', nonce: message.nonce });
     } else if (message?.type === 'Timing') {
-      link.clock?.handle(message.timing);
+      link.clock.handle(message.timing);
     } else if (message) {
       this.#controlHandlers.get(message.type)?.(message, link);
     }

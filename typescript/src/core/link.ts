@@ -3,7 +3,7 @@ import type { WebSocketLike } from '../options.js';
 import { type Reader, Writer } from '../wire/bytes.js';
 import { codec, type Control } from '../wire/control.js';
 import { FrameSplitter } from '../wire/frames.js';
-import type { LinkClock } from './clock.js';
+import { LinkClock } from './clock.js';
 
 /** A batch of this size is sent without waiting for further frames. It is also the largest WebSocket message. */
 const BATCH_BYTES = 64 << 10;
@@ -37,8 +37,9 @@ export class Link {
   /** The node has announced that it shuts down, so new work waits for the next link. */
   isDraining = false;
 
-  /** A node before 0.1.6 has none. */
-  clock: LinkClock | undefined;
+  readonly clock = new LinkClock((timing) => {
+    this.send({ type: 'Timing', timing });
+  });
 
   readonly frames = new FrameSplitter((kind, body) => {
     if (!this.#hasEnded) this.handler?.frame(kind, body);

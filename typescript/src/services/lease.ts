@@ -8,14 +8,7 @@ import { isPage } from '../core/page.js';
 import { cancelled, invalid, refused, SinewError } from '../errors.js';
 import { checkSize } from '../payload.js';
 import { utf8 } from '../wire/bytes.js';
-import {
-  type Control,
-  type ControlOf,
-  type Refusal,
-  RELEASE_016,
-  RELEASE_017,
-  useAllMessages,
-} from '../wire/control.js';
+import { type Control, type ControlOf, type Refusal, useAllMessages } from '../wire/control.js';
 import type { AnnounceOptions, ServiceOptions } from './types.js';
 
 /** @internal */
@@ -174,9 +167,7 @@ export class Announcement extends Resource {
     this.#stopTimer();
     this.#isAsking = true;
     this.#updates.sent = this.#updates.made;
-    if (this.#owner.hasVersions) {
-      link.send({ type: 'LeaseVersion', version: ++this.#owner.version, ageMs: Math.round(now() - this.#changed) });
-    }
+    link.send({ type: 'LeaseVersion', version: ++this.#owner.version, ageMs: Math.round(now() - this.#changed) });
     link.send(this.message());
   }
 
@@ -245,8 +236,7 @@ export class Announcement extends Resource {
 
   /** @internal What announces it on a link. */
   protected message(): Control {
-    const isKnown = ((this.connection.welcome?.features ?? 0n) & RELEASE_016) !== 0n;
-    return this.#showsLogin && isKnown ? { ...this.offer, type: 'AnnounceWithLogin' } : this.offer;
+    return this.#showsLogin ? { ...this.offer, type: 'AnnounceWithLogin' } : this.offer;
   }
 
   /** @internal Completes the work that was accepted before the withdrawal. */
@@ -304,16 +294,12 @@ export class Leases implements Part {
     connection.onControl('LeaseEnded', ({ lease, refusal }, link) => this.all.get(lease)?.lost(refusal, link));
   }
 
-  get hasVersions(): boolean {
-    return ((this.connection.welcome?.features ?? 0n) & RELEASE_017) !== 0n;
-  }
-
   up(link: Link): void {
     const { version } = this;
     for (const lease of this.all.values()) lease.resume(link);
 
     // Also without a lease, because the application may have closed its last one while the link was silent.
-    if (version > 0 && this.hasVersions) link.send({ type: 'Reconnected', version });
+    if (version > 0) link.send({ type: 'Reconnected', version });
   }
 
   down(): void {

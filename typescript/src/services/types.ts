@@ -17,7 +17,7 @@ export interface ServiceOptions extends Lifetime {
 
 /** The options of `announce`. */
 export interface AnnounceOptions extends ServiceOptions {
-  /** Lets views of presence show the client's login, as the node has verified it. A node before 0.1.6 ignores this. */
+  /** Lets views of presence show the client's login, as the node has verified it. */
   readonly showLogin?: boolean | undefined;
 }
 

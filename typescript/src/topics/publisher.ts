@@ -6,9 +6,9 @@ import type { Connection, Part } from '../core/connection.js';
 import type { Welcome } from '../core/dial.js';
 import type { Gate } from '../core/gate.js';
 import type { Link } from '../core/link.js';
-import { cancelled, type ErrorCode, invalid, refused, SinewError } from '../errors.js';
+import { cancelled, type ErrorCode, refused, SinewError } from '../errors.js';
 import { checkSize, encodeEntry } from '../payload.js';
-import { type ControlOf, LAST_PING, RELEASE_017 } from '../wire/control.js';
+import { type ControlOf, LAST_PING } from '../wire/control.js';
 import { ACKED, beginRun, endRun, type Entry, entrySize, REPORT, writeEntry } from '../wire/runs.js';
 import { HIGH, LOW, REQUIRE_SUBSCRIBERS, RETAIN } from '../wire/runs.js';
 import type { PublishOptions, Report, Timed } from './types.js';
@@ -73,7 +73,6 @@ export class Publisher implements Part {
   readonly #unreachable = new Map<number, number>();
   #run: OpenRun | undefined;
   #credit = 0;
-  #hasWarnedOfTtl = false;
 
   /** The number of the last message. A ping has the number of the message before it, and its pong confirms that. */
   #published = 0;
@@ -236,19 +235,9 @@ export class Publisher implements Part {
     if (!link || !welcome) return false;
     checkEntry(entry, welcome);
 
-    const isLong = ttlMs >= MAX_U32;
-    if (ttlMs > MAX_TTL) {
-      ttlMs = 0;
-    } else if (isLong && !(welcome.features & RELEASE_017)) {
-      ttlMs = 0;
-      this.#warnOfTtl();
-    }
-
-    if (!link.clock) {
-      // An older node knows no priorities, and starts a time to live when the message arrives.
-      flags &= ~(LOW | HIGH);
-    } else if (ttlMs > 0) {
-      link.send({ type: 'Timing', timing: { type: isLong ? 'ExpiresLate' : 'Expires', fromMs, ttlMs } });
+    if (ttlMs > MAX_TTL) ttlMs = 0;
+    if (ttlMs > 0) {
+      link.send({ type: 'Timing', timing: { type: ttlMs >= MAX_U32 ? 'ExpiresLate' : 'Expires', fromMs, ttlMs } });
     }
 
     const out = link.batch();
@@ -277,16 +266,6 @@ export class Publisher implements Part {
 
     this.#stopConfirming ??= this.#confirmSoon(link);
     return true;
-  }
-
-  #warnOfTtl(): void {
-    if (this.#hasWarnedOfTtl) return;
-    this.#hasWarnedOfTtl = true;
-
-    // The application may publish from its listener, so it is called after this message is queued.
-    queueMicrotask(() => {
-      this.#connection.warn(invalid('a node before 0.1.7 takes no ttl above 49 days, so the message does not expire'));
-    });
   }
 
   #confirmSoon(link: Link): Cancel {

@@ -159,7 +159,7 @@ export class Subscription extends Feed<Message> {
 
     this.#position += run.messages;
     this.#queuedBytes += run.bytes.length - run.start;
-    this.#queue.push({ type: 'run', run, link, expiry: link.clock?.expiry, at: run.start, taken: 0 });
+    this.#queue.push({ type: 'run', run, link, expiry: link.clock.expiry, at: run.start, taken: 0 });
     this.wake();
   }
 
@@ -315,7 +315,7 @@ export class Subscriptions implements Part {
     connection.onFrame(DELIVER, (body, link) => {
       const run = readDeliveredRun(body);
       all.get(run.subscription)?.deliver(run, link);
-      if (link.clock) link.clock.expiry = undefined;
+      link.clock.expiry = undefined;
     });
   }
 

@@ -7,7 +7,7 @@ import type { Link } from '../core/link.js';
 import { Cell, type Observable } from '../core/observable.js';
 import { refused, SinewError } from '../errors.js';
 import type { Timed } from '../topics/types.js';
-import { type Refusal, RELEASE_016, useAllMessages } from '../wire/control.js';
+import { type Refusal, useAllMessages } from '../wire/control.js';
 import type { ViewEvent, ViewSource } from '../wire/views.js';
 import { Changes } from './changes.js';
 import type { Difference, Table } from './table.js';
@@ -86,7 +86,7 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
   }
 
   /**
-   * Waits until the view is complete, which it never is on a node before 0.1.6. There is no default timeout.
+   * Waits until the view is complete. There is no default timeout.
    *
    * @throws SinewError if the node refuses the view, or the view is closed.
    */
@@ -115,17 +115,12 @@ export class LiveView<T> extends Resource implements Observable<LiveSnapshot<T>>
 
   /** @internal Asks the current node for its list. */
   open(): void {
-    const { link, welcome } = this.#owner.connection;
-    if (!link || !welcome || link === this.#link) return;
+    const { link } = this.#owner.connection;
+    if (!link || link === this.#link) return;
 
-    if (welcome.features & RELEASE_016) {
-      this.#link = link;
-      this.#number = this.#owner.register(this);
-      link.send({ type: 'OpenView', view: this.#number, source: this.#source });
-    } else {
-      this.#show('stale');
-      this.#owner.warnOfOldNode();
-    }
+    this.#link = link;
+    this.#number = this.#owner.register(this);
+    link.send({ type: 'OpenView', view: this.#number, source: this.#source });
   }
 
   /** @internal */
@@ -286,7 +281,6 @@ export class Views implements Part {
   readonly all = new Set<LiveView<unknown>>();
   readonly byNumber = new Map<number, LiveView<unknown>>();
   #last = 0;
-  #hasWarned = false;
 
   /** The client's id under the login with which the views were filled. */
   #login: string | undefined;
@@ -307,13 +301,6 @@ export class Views implements Part {
 
     this.byNumber.set(this.#last, view);
     return this.#last;
-  }
-
-  warnOfOldNode(): void {
-    if (this.#hasWarned) return;
-
-    this.#hasWarned = true;
-    this.connection.warn(new SinewError('unavailable', 'live views stay stale, because the node is older than 0.1.6'));
   }
 
   up(): void {

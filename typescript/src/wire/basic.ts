@@ -33,17 +33,14 @@ const FEATURE_BITS = [
   48, // lasting calls
   50, // leases
   52, // transactions
-  60, // release 0.1.5
-  62, // release 0.1.6
+  60, // lookup reports, lists of nodes, notices
+  62, // priorities, timing, live views
   63, // release 0.1.7
 ];
 
 export const FEATURES = FEATURE_BITS.reduce((bits, bit) => bits | (1n << BigInt(bit)), 0n);
 
-/** The feature of a node that knows priorities, `Timing` and live views. */
-export const RELEASE_016 = 1n << 62n;
-
-/** The feature of a node that knows a time to live above 49 days. */
+/** A node with this feature has all the others too. The client uses no other node. */
 export const RELEASE_017 = 1n << 63n;
 
 /** The further features of a client that has a password or a token. */
