@@ -134,7 +134,9 @@ async fn a_link_of_a_node_that_is_no_member_is_refused() -> Result<()> {
         ensure!(stranger.goodbye().await? == Refusal::Realm("other".to_owned()), "{scheme}");
 
         let mut stranger = Stranger::dial(&node.url(scheme)).await?;
-        stranger.control(&Control::Hello(Hello { role: Role::Node, ..hello() })).await?;
+        stranger
+            .control(&Control::Hello(Hello { role: Role::Node, features: sinew_wire::Features::OURS, ..hello() }))
+            .await?;
         let reason = stranger.goodbye().await?;
         ensure!(matches!(reason, Refusal::Denied(_)), "{scheme}: {reason:?}");
     }

@@ -101,7 +101,14 @@ async fn the_socket_serves_only_members() -> Result<()> {
         (Role::Node, "", "not a member"),
     ] {
         let mut stranger = Stranger::over(dialer.dial_local_node(&socket, node).await?);
-        stranger.control(&Control::Hello(Hello { role, name: name.to_owned(), ..hello() })).await?;
+        stranger
+            .control(&Control::Hello(Hello {
+                role,
+                name: name.to_owned(),
+                features: sinew_wire::Features::OURS,
+                ..hello()
+            }))
+            .await?;
         let refusal = stranger.goodbye().await?;
         ensure!(matches!(&refusal, Refusal::Denied(text) if text.contains(reason)), "{role:?}: {refusal}");
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use serde_json::{Map, Value, json};
 use sinew_access::Permit;
 use sinew_observe::{Query, Route, RouteError};
-use sinew_wire::Features;
 use sinew_wire::find::{FoundRow, MAX_FOUND, check_question};
 use tokio::runtime::Handle;
 
@@ -26,10 +25,8 @@ async fn find(handles: &Handles, query: &Query) -> Result<Value, RouteError> {
     let limit = limit.filter(|n| (1..=MAX_FOUND).contains(n)).ok_or_else(|| bad("limit must be from 1 to 20"))?;
     let wait_ms = query.get("wait_ms").map_or(Ok(0), |text| text.parse());
     let wait = Duration::from_millis(wait_ms.map_err(|_| bad("wait_ms must be a whole number of milliseconds"))?);
-    let searchable =
-        handles.realm.others.as_ref().map(|others| others.mesh.members_with(Features::FIND)).unwrap_or_default();
     // The admin API shows all services, as /api/v1/services does.
-    let found = handles.realm.discovery.search(&Permit::unrestricted(), &question, &searchable, wait).await;
+    let found = handles.realm.discovery.search(&Permit::unrestricted(), &question, wait).await;
     let found = found.map_err(|refusal| RouteError::Unavailable(refusal.to_string()))?;
     Ok(json!({ "services": found.rows.iter().take(limit).map(row).collect::<Value>(), "missing": found.missing }))
 }

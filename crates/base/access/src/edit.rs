@@ -113,7 +113,7 @@ impl List {
     /// have only a certificate.
     pub fn revoke(&self, target: &str, at: Timestamp) -> Result<Self, Error> {
         if let Some(user) = self.user_named(target) {
-            // Older nodes and retained values know a user only by the id that it has on each line.
+            // Retained values know a user only by the id that it has on each line.
             let was = toml::Value::from(target);
             let line = |id| Line::parse(&format!("revoked.{id} = {{ was = {was}, at = {at} }}")).map(Arc::new);
             return self.with_revocations(&user.ids(self).into_iter().map(line).collect::<Result<Vec<_>, _>>()?);

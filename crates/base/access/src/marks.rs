@@ -1,6 +1,6 @@
 //! What the operator's commands note about a line. Nodes ignore these marks.
 //!
-//! A mark is the start of the line's comment, because a new field would void the line on older nodes.
+//! A mark is the start of the line's comment, because a new field would void the line on nodes that do not know the field.
 
 use sinew_wire::PeerId;
 

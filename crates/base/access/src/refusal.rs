@@ -23,7 +23,7 @@ pub enum Refusal {
     #[error("{}", sinew_wire::NODE_EXPELLED)]
     NodeExpelled,
     /// The node's record does not say that it enforces the realm's list.
-    #[error("this node does not enforce the access list; upgrade it, and run on its host: sinew realm join INVITE")]
+    #[error("this node does not enforce the access list; run on its host: sinew realm join INVITE")]
     NotEnforcing,
     /// The key, the secret, the certificate's name or its invite is revoked.
     #[error("this identity is revoked permanently; the operator can create a new one: sinew grant NAME")]

@@ -16,9 +16,6 @@ pub enum AccessError {
     /// The node has joined, but has no valid list. It accepts an offer.
     #[error("the node has not received an access list yet")]
     NoList,
-    /// The node's version has no access control.
-    #[error("the node's version of Sinew has no access control: upgrade it")]
-    Unsupported,
     /// The sender may not make this request.
     #[error("{0}")]
     Denied(String),
@@ -36,7 +33,7 @@ pub enum NodeState {
     Silent,
     /// It has failed or left.
     Down,
-    /// Its version has no access control.
+    /// Its version has no access control. Only a node of release 0.1.7 can have such a member.
     Outdated,
 }
 
@@ -64,7 +61,7 @@ pub struct NodeReport {
     pub clock: Timestamp,
     /// Its `access.sig`.
     pub head: Option<String>,
-    /// Whether its list is saved or confirmed. Nodes before 0.1.6 do not say.
+    /// Whether its list is saved or confirmed.
     #[serde(default)]
     pub confirmed: Option<bool>,
     /// Whether it was started with `--open`.
@@ -86,7 +83,7 @@ pub struct NodeReport {
     pub would_remove: u64,
     /// The `access.sig` of each list that it has stored, oldest first, if requested.
     pub history: Vec<String>,
-    /// The nodes with a saved key that it knows, and that are not up. Nodes before 0.1.7 name none.
+    /// The nodes with a saved key that it knows, and that are not up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stopped: Vec<StoppedNode>,
     /// The nodes that it does not expect back, because they have retired or an operator has forgotten them.

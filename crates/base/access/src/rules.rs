@@ -14,7 +14,7 @@ use crate::placeholder::{CLIENT, NAME, USER, claim_name, is_placeholder, token};
 use crate::spelling;
 use crate::text::Name;
 
-/// The field for `manage` by the start of a name. In `manage` itself, `team-*` would make an older node refuse the list.
+/// The field for `manage` by the start of a name. In `manage` itself, `team-*` is no valid pattern.
 pub(crate) const MANAGE_PREFIX: &str = "manage_prefix";
 
 const PERSONAL: &str = "personal";

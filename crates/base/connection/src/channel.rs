@@ -25,8 +25,6 @@ pub struct Channel {
 
 impl Channel {
     /// Requests the channel `name` on a new link. Both halves fail once `closed` is cancelled.
-    ///
-    /// A node without channels refuses with [`Refusal::Protocol`].
     pub async fn open(mut greeting: Greeting, realm: &str, name: &str, closed: CancellationToken) -> Result<Self, End> {
         let hello = Hello {
             version: PROTOCOL_VERSION,

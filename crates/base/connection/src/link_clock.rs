@@ -12,7 +12,7 @@ use crate::clock::Stamp;
 #[derive(Debug)]
 pub struct LinkClock {
     peer: PeerClock,
-    /// `None` if the peer is too old to be asked.
+    /// `None` if the peer is a client that cannot be asked.
     signs: Option<Signs>,
     next_expiry: Option<Stamp>,
 }

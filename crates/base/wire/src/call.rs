@@ -22,7 +22,7 @@
 //! An [endless](Request::is_endless) stream has a deadline only until its provider answers [`DataFlags::ACCEPTED`]. The
 //! caller sends no data before that.
 //!
-//! Peers with [`crate::Features::RELEASE_0_1_5`] also exchange a sixth frame, the [`Notice`], and can
+//! Nodes, and clients with [`crate::Features::RELEASE_0_1_5`], also exchange a sixth frame, the [`Notice`], and can
 //! [send a large argument again](DataFlags::AGAIN).
 
 mod notice;
@@ -58,8 +58,7 @@ pub const MAX_CHUNK: usize = 64 << 10;
 /// Bytes of data frames that a caller may send before the first credit.
 pub const INITIAL_WINDOW: u32 = 64 << 10;
 
-/// The value of [`Request::answers`] that asks for a stream without a deadline. It is no flag, because releases before
-/// 0.1.4 close the link on an unknown one. They clear this field, so it reaches a provider only if every hop knows it.
+/// The value of [`Request::answers`] that asks for a stream without a deadline.
 pub const ENDLESS: u16 = u16::MAX;
 
 /// The [codes](Reply::code) of [`Status::NotSent`]. The code is 0 if none of them applies.
@@ -93,7 +92,7 @@ flags! {
         /// Between nodes, where the same bit has this meaning: the call takes up a [`Notice::Offer`].
         OFFERED = 6,
         /// The sender can send the whole call again. A client sets it if it will [repeat](DataFlags::AGAIN) the data
-        /// frames of its argument. Only to a node with [`crate::Features::RELEASE_0_1_5`], or to a provider that has
+        /// frames of its argument. Only to a node, or to a provider that has
         /// sent [`Notice::Held`]. That provider may [return](not_sent::RETURNED) such a call.
         MOVABLE = 7,
     }
@@ -240,7 +239,7 @@ pub struct Request<'a> {
     /// The initial credit for data frames towards the caller, in bytes.
     pub window: u32,
     /// With [`Strategy::All`]: stop after this many answers, or wait for all if 0. Otherwise see [`ENDLESS`].
-    /// Between nodes with [`crate::Features::NODES_0_1_6`], any other value but 0 is a hash of the call's sticky key.
+    /// Between nodes, any other value but 0 is a hash of the call's sticky key.
     pub answers: u16,
     /// The procedure, not yet validated as a name.
     pub name: &'a str,

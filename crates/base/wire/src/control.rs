@@ -288,7 +288,7 @@ pub enum Control {
     WatchNodes,
     /// Node to a client that has sent [`Control::WatchNodes`]: some other nodes that are up. Sent after each change.
     Nodes(Vec<NodeAddresses>),
-    /// Between any two peers of release 0.1.6 or later: their clocks, and the time to live of the next run.
+    /// Between nodes, or with a client that has [`crate::Features::CLIENTS_0_1_6`]: their clocks, and the time to live of the next run.
     Timing(Timing),
     /// Client to a node that has sent [`Timing::Expires`]: messages have expired before the application took them.
     Expired {

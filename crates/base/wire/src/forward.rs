@@ -39,9 +39,9 @@ flags! {
         /// The entries are packed by lz4: [`crate::pack`].
         PACKED = 3,
         /// The sender received the run for queue groups whose local members cannot take it. Only a receiver without
-        /// members may forward it again. Sent only to nodes with [`crate::Features::PASSED_ON`].
+        /// members may forward it again.
         PASSED_ON = 4,
-        /// The publisher's node writes the run to its stream. Sent only to nodes with [`crate::Features::PLAIN_WRITES`].
+        /// The publisher's node writes the run to its stream.
         STORED = 5,
         /// The entries have arrived in [pieces](crate::piece). In their place, the frame has the number of their slot.
         IN_PIECES = 6,
@@ -128,7 +128,7 @@ impl GroupList {
 pub struct ForwardHeader<'a> {
     /// Properties.
     pub flags: Flags,
-    /// How often the run was forwarded before. Always 0 for nodes without [`crate::Features::HOPS`].
+    /// How often the run was forwarded before.
     pub hops: u8,
     /// Topic, not yet validated as a name.
     pub topic: &'a str,
@@ -151,7 +151,7 @@ pub struct ForwardHeader<'a> {
     /// The queue groups to deliver to.
     pub groups: Groups<'a>,
     /// Unless it is 0, the last message is its topic's retained value, with this [time](crate::retained::Stamp::time)
-    /// and the sender as its node. Always 0 for nodes without [`crate::Features::NODES_0_1_6`].
+    /// and the sender as its node.
     pub stamp: u64,
 }
 

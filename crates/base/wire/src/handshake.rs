@@ -13,7 +13,7 @@ pub enum Role {
     Client,
     /// Another node of the realm.
     Node,
-    /// A node or an operator that requests the channel [`Hello::name`] from a node with [`Features::CHANNELS`].
+    /// A node or an operator that requests the channel [`Hello::name`] from a node.
     Channel,
 }
 

@@ -4,8 +4,7 @@
 //! on [`EVENTS_TOPIC`], a [`State`] twice a second on [`STATE_TOPIC`]. Decoding checks the size before allocating and
 //! then validates the contents, so every index in a decoded batch is in range.
 //!
-//! [`Inventory`] and [`History`] have topics outside `$live.>`, because older nodes count every unknown message there as
-//! forged.
+//! [`Inventory`] and [`History`] have topics outside `$live.>`, because nodes count every unknown message there as forged.
 
 mod bounds;
 mod history;

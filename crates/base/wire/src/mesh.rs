@@ -27,7 +27,7 @@ pub enum MeshControl {
         received: u64,
         /// Entry bytes that the peer may send before it needs a [`MeshControl::ForwardAck`].
         window: u64,
-        /// The features that both sides support.
+        /// The features of the accepting node. A node may leave out those that the hello lacks.
         features: Features,
     },
     /// The dialling node's answer to `Accepted`. After it, both sides may send forward frames.
@@ -57,7 +57,7 @@ pub enum MeshControl {
         unknown: u64,
     },
     /// Blocks a publisher until [`MeshControl::Release`], because its runs are waiting for a subscriber and would soon
-    /// delay other publishers. Runs already in flight are still accepted. From release 0.1.6 on, a node repeats the
+    /// delay other publishers. Runs already in flight are still accepted. A node repeats the
     /// hold while it works off those runs, so that the publisher's node keeps waiting.
     Hold {
         /// The publisher.
@@ -83,8 +83,7 @@ pub enum MeshControl {
         /// They were for these queue groups: at most [`forward::MAX_GROUPS`] names.
         groups: Vec<String>,
     },
-    /// Like [`MeshControl::Missed`], but counted per pattern, so that it works for any number of topics. Sent only to
-    /// nodes with [`Features::MISSED_BY`].
+    /// Like [`MeshControl::Missed`], but counted per pattern, so that it works for any number of topics.
     MissedBy {
         /// The subscribed pattern.
         pattern: String,
@@ -95,13 +94,13 @@ pub enum MeshControl {
         /// The version of the receiver's interest that the sender had. Newer subscriptions have missed nothing.
         known: u64,
     },
-    /// Asks a node with [`Features::EVERY`] to forward at most one message per topic and interval. An interval holds
+    /// Asks a node to forward at most one message per topic and interval. An interval holds
     /// until it is replaced, even while its pattern has no subscriptions.
     Every {
         /// Patterns and their intervals in milliseconds: 0 for every message, `u32::MAX` for a pause.
         patterns: Vec<(String, u32)>,
     },
-    /// Tells a node with [`Features::BEHIND`] that a subscriber here is behind one of its publishers, so that it can
+    /// Tells a node that a subscriber here is behind one of its publishers, so that it can
     /// slow that publisher down. It holds for a second.
     Behind {
         /// The publishing client.
@@ -111,7 +110,7 @@ pub enum MeshControl {
         /// How full the subscriber's queue is.
         percent: u8,
     },
-    /// Tells a node with [`Features::OVERLOOKED`] that the sender has published on a pattern before it knew of all
+    /// Tells a node that the sender has published on a pattern before it knew of all
     /// subscriptions to it. Those that existed at the time have a gap of unknown size.
     Overlooked {
         /// The subscribed pattern.
@@ -123,7 +122,7 @@ pub enum MeshControl {
         /// The subscriptions in this version of the receiver's interest were not overlooked.
         known: u64,
     },
-    /// Follows `Accepted` and `Resume` if both nodes have [`Features::RESUMED_CALLS`]. Call frames are counted like
+    /// Follows `Accepted` and `Resume`. Call frames are counted like
     /// forward frames, but in bytes and apart from them.
     ResumeCalls {
         /// Identifies the sender's state of the calls with the receiver. It changes when the sender gives them up.
@@ -138,14 +137,14 @@ pub enum MeshControl {
         /// The bytes so far.
         received: u64,
     },
-    /// Asks a node with [`Features::MARKERS`] when it has read the link up to here.
+    /// Asks a node when it has read the link up to here.
     Marker,
     /// Answers the oldest unanswered [`MeshControl::Marker`] of this link.
     MarkerRead {
         /// Microseconds since a moment of the sender's choice, which is the same for the whole link.
         at_us: u64,
     },
-    /// Asks a node with [`Features::NODES_0_1_6`] for its instances of a service. It is repeated on the next link if
+    /// Asks a node for its instances of a service. It is repeated on the next link if
     /// this one ends first.
     Question {
         /// Chosen by the sender.

@@ -1,4 +1,4 @@
-//! A piece of a large run, between nodes with [`crate::Features::NODES_0_1_6`]. Other frames can pass between pieces.
+//! A piece of a large run, between nodes. Other frames can pass between pieces.
 //!
 //! ```text
 //! slot u8 | total u32 | offset u32 | data

@@ -37,7 +37,7 @@ flags! {
 }
 
 impl Flags {
-    /// Sets the class of a priority. A node without [`crate::Features::CLIENTS_0_1_6`] accepts only 128, the default.
+    /// Sets the class of a priority.
     #[must_use]
     pub const fn with_priority(self, priority: u8) -> Self {
         let others = self.without(Self::LOW).without(Self::HIGH);

@@ -11,7 +11,7 @@ use crate::Features;
 /// The longest time that is counted: 200 years. Every clock can add that much.
 pub const MAX: u64 = 200 * 365 * 24 * 60 * 60 * 1_000;
 
-/// In a field of 32 bits: at least this long. Clients before 0.1.7 also send it for any longer time.
+/// In a field of 32 bits: at least this long. Clients without [`Features::RELEASE_0_1_7`] also send it for any longer time.
 pub const LONG: u32 = u32::MAX;
 
 /// Rounds up to at least 1 ms. A time beyond [`MAX`] becomes none.

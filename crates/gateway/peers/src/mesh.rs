@@ -18,7 +18,7 @@ use sinew_overlay::{Event, Overlay, Unreached};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::{Discovery, LocalChanges};
-use sinew_wire::{Features, Hello, PeerId};
+use sinew_wire::{Hello, PeerId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
@@ -248,17 +248,6 @@ impl Mesh {
         members.extend(self.context.members.some(limit).into_iter().filter(|other| !preferred.contains(&other.peer)));
 
         members.iter().take(limit).map(|member| tags::split(&member.record.load().info).1).collect()
-    }
-
-    /// The features of a live member.
-    pub fn member_features(&self, peer: &PeerId) -> Option<Features> {
-        self.context.members.get(peer).map(|member| Features(member.record.load().info.features))
-    }
-
-    /// The live members that have these features.
-    pub fn members_with(&self, features: Features) -> Vec<PeerId> {
-        let records = self.records().into_iter();
-        records.filter(|record| Features(record.info.features).contains(features)).map(|record| record.peer()).collect()
     }
 
     /// Whether the realm is so large that this node stays in contact only with a few neighbours.

@@ -58,8 +58,6 @@ pub struct MembershipConfig {
     pub retry_down: Duration,
     /// How long a failed member's record and published state are kept. After that it is retried less often: 15 min.
     pub forget_down: Duration,
-    /// Lifetime of this node's record, for members up to 0.1.3. It is renewed after a third of it: 10 min.
-    pub record_lifetime: Duration,
     /// Timeout of a request: 5 s.
     pub request_timeout: Duration,
     /// Timeout after which a settle reports how many members have not confirmed: 10 s.
@@ -93,7 +91,6 @@ impl MembershipConfig {
             anti_entropy: Duration::from_secs(1),
             retry_down: Duration::from_secs(1),
             forget_down: Duration::from_secs(900),
-            record_lifetime: Duration::from_secs(600),
             request_timeout: Duration::from_secs(5),
             settle_timeout: Duration::from_secs(10),
             verifier: VerifierHandle::default(),

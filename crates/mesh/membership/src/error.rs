@@ -1,6 +1,6 @@
 //! The errors of this crate.
 
-use sinew_wire::DecodeError;
+use sinew_wire::{DecodeError, TooOld};
 
 /// Why something that another node sent was refused. Each reason is counted ([`crate::Counters::refused`]).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -58,11 +58,14 @@ pub enum Refused {
     /// The [filter](crate::RecordFilter) does not admit the record's node.
     #[error("a record of a node that is not admitted")]
     NotAdmitted,
+    /// The record's node is of a release that this one does not work with.
+    #[error("a record of a node that is {0}")]
+    TooOld(#[from] TooOld),
 }
 
 impl Refused {
     /// Number of reasons.
-    pub const REASONS: usize = 15;
+    pub const REASONS: usize = 16;
 
     /// The names of all reasons, in the order of [`Self::index`].
     pub const NAMES: [&'static str; Self::REASONS] = [
@@ -81,6 +84,7 @@ impl Refused {
         "busy",
         "left",
         "not_admitted",
+        "too_old",
     ];
 
     /// Position of the reason among all, for counters.
@@ -101,6 +105,7 @@ impl Refused {
             Self::Busy => 12,
             Self::Left => 13,
             Self::NotAdmitted => 14,
+            Self::TooOld(_) => 15,
         }
     }
 

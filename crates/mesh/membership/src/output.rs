@@ -66,6 +66,14 @@ pub enum Event {
         /// The version of the member's state after this change.
         version: u64,
     },
+    /// A node of the realm is running, but is no member, because it is [too old](sinew_wire::TooOld). Repeated every 10 s
+    /// at most, while there are signs that it is running.
+    TooOld {
+        /// Its record.
+        record: Arc<Record>,
+        /// Whether this is the first event about this incarnation.
+        is_new: bool,
+    },
     /// The answer to [`crate::Membership::settle`].
     Settled {
         /// The caller's token.
@@ -80,12 +88,12 @@ pub enum Event {
 /// Why a member went down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DownReason {
-    /// It does not answer, or its record has expired.
+    /// It does not answer.
     Failed,
     /// It said goodbye.
     Left,
     /// It has restarted. [`Event::Up`] follows.
     Restarted,
-    /// The [filter](crate::RecordFilter) no longer admits it.
+    /// The [filter](crate::RecordFilter) no longer admits it, or it has restarted with a release that is too old.
     Expelled,
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sinew_wire::{Features, PeerId, check_realm, codec};
+use sinew_wire::{PeerId, check_realm, codec};
 
 use crate::state::Change;
 use crate::wire::{Blob, RECORDS_ROOM};
@@ -36,7 +36,7 @@ pub(crate) const MAX_COUNT: u64 = 1 << 60;
 /// Domain separation: keeps a record's signature from being valid for any other purpose.
 const DOMAIN: &[u8] = b"sinew membership record 1\0";
 
-/// The digest travels as the last client address, because earlier releases refuse a record with a new field.
+/// The digest travels as the last client address, because nodes refuse a record with a field that they do not know.
 const DIGEST_TAG: &str = "state=";
 
 /// The mark of a record that [can wait](Record::can_wait). It travels before the digest.
@@ -58,7 +58,7 @@ pub struct NodeInfo {
     pub mesh: Vec<String>,
     /// A free-form label for its location. At most [`MAX_REGION`] bytes.
     pub region: String,
-    /// Feature bits. This crate reads only [`Features::NEIGHBOURS`] and the bits of the releases since 0.1.5.
+    /// Feature bits. They must pass [`sinew_wire::TooOld::check`].
     pub features: u64,
 }
 
@@ -80,8 +80,6 @@ pub struct Record {
     pub info: NodeInfo,
     /// The version of its published state at the time of signing.
     pub version: u64,
-    /// How long the record stays valid after it was first received.
-    pub expires_after: Duration,
     /// Rises with each record of an epoch.
     pub seq: u64,
     /// Rises each time the node refutes that it is down.
@@ -103,21 +101,6 @@ impl Record {
     /// The node that the record describes.
     pub const fn peer(&self) -> PeerId {
         self.info.peer
-    }
-
-    /// Whether the node keeps to its neighbours in a large realm.
-    pub(crate) fn knows_rings(&self) -> bool {
-        Features(self.info.features).contains(Features::NEIGHBOURS)
-    }
-
-    /// Whether the node can read a note that marks a broadcast.
-    pub(crate) fn knows_broadcasts(&self) -> bool {
-        Features(self.info.features).contains(Features::RELEASE_0_1_5)
-    }
-
-    /// Whether the node can read a beat, and watches its neighbours in a small realm too.
-    pub(crate) fn knows_beats(&self) -> bool {
-        Features(self.info.features).contains(Features::RELEASE_0_1_7)
     }
 
     /// Orders the records of one node: higher is newer.
@@ -201,7 +184,6 @@ impl Draft<'_> {
         Arc::new(Record {
             info,
             version: self.version,
-            expires_after: self.expires_after,
             seq: self.seq,
             life: self.life,
             can_wait,
@@ -265,7 +247,6 @@ impl<'a> UnverifiedRecord<'a> {
                 features: body.features,
             },
             version: body.version,
-            expires_after: Duration::from_millis(body.expires_after_ms),
             seq: self.seq,
             life: body.life,
             can_wait,

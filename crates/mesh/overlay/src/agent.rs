@@ -26,7 +26,7 @@ mod tests {
 
     #[test]
     fn round_trip() {
-        for name in ["sinew/0.1.0", "", "a;run=b", "ä"] {
+        for name in ["sinew/1.2.3", "", "a;run=b", "ä"] {
             assert_eq!(split(&join(name, u64::MAX)), (name, Some(u64::MAX)));
         }
         assert_eq!(join(&"x".repeat(100), 0).len(), MAX_NAME + SEPARATOR.len() + 1);

@@ -114,7 +114,7 @@ impl Aggregate {
         self.nodes.set_inventory(from, inventory);
     }
 
-    /// Sets the usage that came with a node's last [state](Self::state). Release 0.1.0 sends an empty one.
+    /// Sets the usage that came with a node's last [state](Self::state).
     pub fn usage(&mut self, from: PeerId, usage: Usage) {
         self.nodes.usage(from, usage);
     }

@@ -193,7 +193,7 @@ pub enum NodeState {
 pub struct Node {
     /// Its id.
     pub node: String,
-    /// Its name. Nodes of 0.1.0 have none.
+    /// Its name, if it is known.
     pub name: Option<String>,
     /// Its region label; may be empty.
     pub region: String,
@@ -232,7 +232,7 @@ pub struct Node {
     pub links: Vec<Link>,
 }
 
-/// A node's resource usage over the last ten seconds. Release 0.1.0 doesn't report it.
+/// A node's resource usage over the last ten seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Usage {

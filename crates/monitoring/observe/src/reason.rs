@@ -60,9 +60,9 @@ reasons! {
         NodeAway = "node_away",
         /// The access list does not allow the publish, or no longer allows the delivery.
         Denied = "denied",
-        /// The headers are larger than a client or node of an older version accepts.
+        /// The headers are larger than a client accepts.
         HeadersTooLarge = "headers_too_large",
-        /// The payload is larger than a client, or a node of an older version, accepts.
+        /// The payload is larger than a client accepts.
         PayloadTooLarge = "payload_too_large",
         /// This node has stalled with a stored message, and its publisher has sent newer ones through another.
         Overtaken = "overtaken",

@@ -71,10 +71,9 @@ pub(super) async fn disconnect(survey: &Survey, asked: Asked) -> Result<Response
     let answers = survey.ask::<bool>(members, &Question::Disconnect { session }).await;
     match answers.given.first() {
         Some((_, true)) => Ok(done()),
-        None if !answers.missing.is_empty() => Err(HttpError(
-            StatusCode::SERVICE_UNAVAILABLE,
-            format!("{node} does not answer, or is of an older release than 0.1.2"),
-        )),
+        None if !answers.missing.is_empty() => {
+            Err(HttpError(StatusCode::SERVICE_UNAVAILABLE, format!("{node} does not answer")))
+        }
         _ => Err(HttpError(StatusCode::NOT_FOUND, format!("there is no client {session} on a node {node}"))),
     }
 }

@@ -49,7 +49,7 @@ fn named_address(headers: &HeaderMap) -> Option<IpAddr> {
     with_port.or_else(|| text.trim_matches(['[', ']']).parse().ok())
 }
 
-/// The rule of release 0.1.4, which [`TrustLoopback::Always`] keeps.
+/// The rule of [`TrustLoopback::Always`].
 fn address_on_another_host(headers: &HeaderMap) -> Option<IpAddr> {
     let named = headers.get(CLIENT_ADDRESS_HEADER)?;
     let ip = named.to_str().ok().and_then(|text| text.parse().ok()).unwrap_or(UNKNOWN);

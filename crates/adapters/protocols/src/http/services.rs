@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use sinew_access::Permit;
 use sinew_wire::find::{FoundRow, check_question};
 use sinew_wire::view::Presence;
-use sinew_wire::{Features, LookupOutcome, PeerId, ServiceInstance, ServiceSummaryRow};
+use sinew_wire::{LookupOutcome, PeerId, ServiceInstance, ServiceSummaryRow};
 
 use super::asked::Asked;
 use super::error::{HttpError, ok};
@@ -104,8 +104,7 @@ async fn search(
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<Value, HttpError> {
     check_question(words).map_err(|error| HttpError::bad_request(error.to_string()))?;
-    let members = context.gateway.services().mesh.map(|mesh| mesh.members_with(Features::FIND)).unwrap_or_default();
-    let found = context.discovery.search(permit, words, &members, Duration::ZERO).await?;
+    let found = context.discovery.search(permit, words, Duration::ZERO).await?;
     let row = |row: &FoundRow| {
         let about = sinew_search::about(&row.metadata);
         json!({ "name": row.name, "instances": row.instances, "about": about, "fit": row.fit() })

@@ -28,9 +28,9 @@ pub(super) enum Purpose {
         incarnation: u64,
     },
     Move,
+    /// Not used any more.
+    Unused,
     Compare,
-    /// A comparison of nodes that merge their copies.
-    Merge,
 }
 
 pub(super) async fn open(mesh: &Mesh, peer: PeerId, purpose: Purpose) -> Result<Exchange, AskError> {

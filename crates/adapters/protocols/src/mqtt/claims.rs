@@ -44,7 +44,7 @@ const CONNECTED: u8 = 1;
 const COMING: u8 = 2;
 const BACKUP: u8 = 3;
 
-/// Starts a [`Seen`] on either topic. Release 0.1.3 takes it for the token and the kind of a query or a late answer.
+/// Starts a [`Seen`] on either topic. No query or answer begins with these bytes.
 const SEEN: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 4];
 
 type Token = [u8; 8];

@@ -4,8 +4,6 @@
 //! session then moves to the better one, which merges the two.
 //!
 //! A date in the future does not say which connection was later. Then their ages decide, and the younger gets a new date.
-//!
-//! Release 0.1.3 merges nothing, and prefers a connected copy to a later one. With it, the worse copy just ends.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -22,7 +20,6 @@ use tokio::time::{sleep, timeout};
 
 use super::channel::{self, Purpose};
 use super::key::Key;
-use super::members::Members;
 use super::sessions::Sessions;
 
 /// Comparisons that a process starts at the same time.
@@ -44,12 +41,8 @@ enum Item {
         used_ms: u64,
         recovered_ms: u64,
     },
-    /// The will of the connection that began at this time. Only with release 0.1.3.
-    Will {
-        key: Vec<u8>,
-        used_ms: u64,
-    },
-    /// Never with release 0.1.3.
+    /// Not used any more. Variants are encoded by their index.
+    Unused,
     Seen {
         key: Vec<u8>,
         connected_ms: u64,
@@ -64,14 +57,6 @@ fn ranks(sessions: &Sessions) -> impl Iterator<Item = Item> + use<> {
     sessions.records.ranks().into_iter().map(|(key, Rank(used_ms, is_connected, Reverse(recovered_ms)))| {
         Item::Session { key: key.0.to_vec(), is_connected, used_ms, recovered_ms }
     })
-}
-
-fn wills(sessions: &Sessions) -> Vec<Item> {
-    // `Seen::after` has rounded their times up.
-    let items = |(key, will_ms): (Key, u64)| {
-        [1, 2].map(|less| Item::Will { key: key.0.to_vec(), used_ms: will_ms.saturating_sub(less) })
-    };
-    sessions.records.wills().into_iter().flat_map(items).collect()
 }
 
 /// What makes the other node's sessions out of date.
@@ -127,44 +112,37 @@ pub(super) async fn repeat(sessions: Arc<Sessions>, mesh: Mesh) {
 
 async fn ask(sessions: &Sessions, mesh: &Mesh, peer: PeerId) -> Result<(), AskError> {
     let _turn = SENDING.acquire().await;
-    let merges = Members::merges(mesh, peer);
-    let mut channel = channel::open(mesh, peer, if merges { Purpose::Merge } else { Purpose::Compare }).await?;
-
-    let mut ours = if merges { Vec::new() } else { wills(sessions) };
-    ours.extend(ranks(sessions));
+    let mut channel = channel::open(mesh, peer, Purpose::Compare).await?;
+    let ours: Vec<_> = ranks(sessions).collect();
     channel::send_list(&mut channel, &ours).await?;
 
     let theirs: Vec<Item> = channel::receive_list(&mut channel).await?;
     let news = news_for(sessions, &theirs);
-    apply(sessions, peer, theirs, merges, &mut HashSet::new());
+    apply(sessions, peer, theirs, &mut HashSet::new());
 
-    if merges {
-        channel::send_list(&mut channel, &news).await?;
-        channel::receive_list::<()>(&mut channel).await?;
-    }
+    channel::send_list(&mut channel, &news).await?;
+    channel::receive_list::<()>(&mut channel).await?;
     Ok(())
 }
 
-pub(super) async fn answer(sessions: &Sessions, mut channel: Exchange, merges: bool) -> Result<(), AskError> {
+pub(super) async fn answer(sessions: &Sessions, mut channel: Exchange) -> Result<(), AskError> {
     let theirs: Vec<Item> = channel::receive_list(&mut channel).await?;
-    let mut ours = if merges { news_for(sessions, &theirs) } else { wills(sessions) };
+    let mut ours = news_for(sessions, &theirs);
     ours.extend(ranks(sessions));
     channel::send_list(&mut channel, &ours).await?;
 
     let mut redated = HashSet::new();
-    if merges {
-        let news = channel::receive_list(&mut channel).await?;
-        apply(sessions, channel.peer(), news, merges, &mut redated);
-        channel::send_list::<()>(&mut channel, &[]).await?;
-    }
+    let news = channel::receive_list(&mut channel).await?;
+    apply(sessions, channel.peer(), news, &mut redated);
+    channel::send_list::<()>(&mut channel, &[]).await?;
 
-    apply(sessions, channel.peer(), theirs, merges, &mut redated);
+    apply(sessions, channel.peer(), theirs, &mut redated);
     channel.finish().await;
     Ok(())
 }
 
 /// The sessions in `redated` are waiting for their new date, and are left to the next comparison.
-fn apply(sessions: &Sessions, peer: PeerId, theirs: Vec<Item>, merges: bool, redated: &mut HashSet<Key>) {
+fn apply(sessions: &Sessions, peer: PeerId, theirs: Vec<Item>, redated: &mut HashSet<Key>) {
     for item in theirs {
         match item {
             Item::Session { key, is_connected, used_ms, recovered_ms } => {
@@ -173,15 +151,10 @@ fn apply(sessions: &Sessions, peer: PeerId, theirs: Vec<Item>, merges: bool, red
                     sessions.learn_late(&key, used_ms);
                 }
                 if !redated.contains(&key) {
-                    choose(sessions, &key, peer, Rank(used_ms, is_connected, Reverse(recovered_ms)), merges);
+                    choose(sessions, &key, peer, Rank(used_ms, is_connected, Reverse(recovered_ms)));
                 }
             }
-            Item::Will { key, used_ms } => {
-                let key = Key(key.into());
-                if sessions.records.rank(&key).is_some_and(|Rank(ours, ..)| ours == used_ms) {
-                    sessions.registry.outdate(&key);
-                }
-            }
+            Item::Unused => {}
             Item::Seen { key, connected_ms, ended_ms, will_ms, age_ms } => {
                 let key = Key(key.into());
                 let seen = Seen { connected_ms, ended_ms, will_ms };
@@ -215,19 +188,15 @@ fn redate(sessions: &Sessions, key: &Key, theirs: Seen, age: Duration) -> bool {
 }
 
 /// Gives up this node's copy of a session, if that of `peer` is better.
-fn choose(sessions: &Sessions, key: &Key, peer: PeerId, theirs: Rank, merges: bool) {
+fn choose(sessions: &Sessions, key: &Key, peer: PeerId, theirs: Rank) {
     // Equal ranks are those of a session that is moving, and is on both nodes for a moment.
     let Some(ours) = sessions.records.rank(key).filter(|ours| *ours != theirs || theirs.2 != Reverse(0)) else {
         return;
     };
     let node = sessions.context.limits.node;
 
-    if merges {
-        sessions.has_copies.notify_one();
-        if (ours, node) < (theirs, peer) {
-            sessions.registry.give_way(key, Some(peer));
-        }
-    } else if (ours.1, ours, node) < (theirs.1, theirs, peer) {
-        sessions.registry.give_way(key, None);
+    sessions.has_copies.notify_one();
+    if (ours, node) < (theirs, peer) {
+        sessions.registry.give_way(key, Some(peer));
     }
 }

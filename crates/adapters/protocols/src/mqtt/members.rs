@@ -12,10 +12,9 @@ use tokio::sync::watch;
 const TAG: &str = "mqtt";
 /// The version of what the nodes send each other.
 const VERSION: &str = "1";
-/// The tag of the nodes that merge two copies of a session.
-const MERGES: &str = "mqtt.merges";
-/// Its value from release 0.1.6 on, whose nodes tell the others when a client returns after its will.
-const TELLS_RETURNS: u8 = 2;
+/// Without this tag and value, nodes of release 0.1.7 would neither merge two copies of a session with this node, nor
+/// expect it to tell when a client returns after its will.
+const MERGES: (&str, &str) = ("mqtt.merges", "2");
 
 /// A node that was cut off meets the others within this time of each other.
 pub(super) const MEETING: Duration = Duration::from_secs(3);
@@ -27,7 +26,6 @@ pub(super) struct Members {
     /// Sorted by id.
     up: watch::Sender<Vec<PeerId>>,
     has_failed: AtomicBool,
-    has_older: AtomicBool,
     last_silence: Mutex<Option<Instant>>,
     last_met: Mutex<Option<Instant>>,
 }
@@ -35,18 +33,8 @@ pub(super) struct Members {
 impl Members {
     /// Says whether this node takes sessions.
     pub(super) fn announce(mesh: &Mesh, takes_sessions: bool) {
-        mesh.set_tag(MERGES, Some(TELLS_RETURNS.to_string()));
+        mesh.set_tag(MERGES.0, Some(MERGES.1.to_owned()));
         mesh.set_tag(TAG, takes_sessions.then(|| VERSION.to_owned()));
-    }
-
-    pub(super) fn merges(mesh: &Mesh, peer: PeerId) -> bool {
-        mesh.tagged(MERGES).iter().any(|member| member.peer == peer)
-    }
-
-    /// Whether all members say when a client returns after its will. If not, a connection that this node has not heard
-    /// of is no sign of a fault.
-    pub(super) fn all_tell_returns(&self) -> bool {
-        !self.has_older.load(Relaxed)
     }
 
     /// Notes that a member has not answered. One that only this node cannot reach may never count as failed.
@@ -71,10 +59,6 @@ impl Members {
 
         let tagged = tagged.into_iter().filter(|member| member.up && member.value == VERSION);
         let (now, mut new) = (tagged.map(|member| member.peer).collect::<Vec<_>>(), Vec::new());
-
-        let mut telling = mesh.tagged(MERGES);
-        telling.retain(|member| member.value.parse().is_ok_and(|value: u8| value >= TELLS_RETURNS));
-        self.has_older.store(now.iter().any(|peer| telling.iter().all(|member| member.peer != *peer)), Relaxed);
 
         self.up.send_if_modified(|before| {
             new.extend(now.iter().filter(|peer| !before.contains(peer)));

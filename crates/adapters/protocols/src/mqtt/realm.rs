@@ -153,8 +153,8 @@ async fn serve(sessions: &Arc<Sessions>, mesh: &Mesh, mut exchange: Exchange) ->
     match channel::read_purpose(&mut exchange).await? {
         Purpose::Backup { incarnation } => keep_backup(sessions, mesh, exchange.channel, incarnation).await,
         Purpose::Move => receive_sessions(sessions, mesh, exchange).await?,
-        Purpose::Compare => compare::answer(sessions, exchange, false).await?,
-        Purpose::Merge => compare::answer(sessions, exchange, true).await?,
+        Purpose::Compare => compare::answer(sessions, exchange).await?,
+        Purpose::Unused => return Err(AskError::unusable("the channel has no known purpose")),
     }
     Ok(())
 }

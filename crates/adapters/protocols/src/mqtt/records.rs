@@ -121,12 +121,6 @@ impl Records {
         self.state.lock().table.past.note(&key.0, Seen::connection(used_ms), Instant::now());
     }
 
-    /// The keys that have a [`Seen::will_ms`].
-    pub(super) fn wills(&self) -> Vec<(Key, u64)> {
-        let past = &self.state.lock().table.past;
-        past.iter().filter(|(_, seen)| seen.will_ms > 0).map(|(key, seen)| (Key(key.clone()), seen.will_ms)).collect()
-    }
-
     /// The number of keys in the past.
     pub(super) fn remembered(&self) -> usize {
         self.state.lock().table.past.iter().len()

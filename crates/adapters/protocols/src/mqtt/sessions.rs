@@ -168,7 +168,7 @@ impl Sessions {
     /// that will counts as later than the connection. So the next comparison makes the client connect again.
     pub(super) fn learn_late(&self, key: &Key, connected_ms: u64) {
         let known = self.records.seen(key);
-        if known.connected_ms < known.will_ms && known.will_ms <= connected_ms && self.members.all_tell_returns() {
+        if known.connected_ms < known.will_ms && known.will_ms <= connected_ms {
             self.records.note(key, Seen { will_ms: Seen::after(connected_ms), ..Seen::default() });
             self.has_copies.notify_one();
         }

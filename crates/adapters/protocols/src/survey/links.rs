@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use sinew_peers::{AskError, ChannelError, Effort, Exchange, Mesh, Subject};
+use sinew_peers::{AskError, Effort, Exchange, Mesh, Subject};
 use sinew_wire::PeerId;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -41,13 +41,11 @@ pub(super) struct Links {
     mesh: Option<Mesh>,
     answerer: Arc<Answerer>,
     idle: Mutex<HashMap<PeerId, Vec<(Exchange, Instant)>>>,
-    /// The members of a release before 0.1.2, and when they said so.
-    outdated: Mutex<HashMap<PeerId, Instant>>,
 }
 
 impl Links {
     pub(super) fn new(own: Member, mesh: Option<Mesh>, answerer: Arc<Answerer>) -> Self {
-        Self { own, mesh, answerer, idle: Mutex::default(), outdated: Mutex::default() }
+        Self { own, mesh, answerer, idle: Mutex::default() }
     }
 
     pub(super) fn members(&self) -> Vec<Member> {
@@ -71,13 +69,9 @@ impl Links {
             return answer.inspect_err(|error| debug!(%error, "this node's part of a survey is unusable")).ok();
         }
 
-        let mesh = self.mesh.as_ref().filter(|_| !self.outdated.lock().contains_key(&node))?;
+        let mesh = self.mesh.as_ref()?;
         let effort = Effort { attempts: ATTEMPTS, deadline: patience };
-        let answer = mesh.ask(node, SUBJECT, effort, || self.attempt(mesh, node, question)).await;
-        if matches!(answer, Err(AskError::Open(ChannelError::Unsupported))) {
-            self.outdated.lock().insert(node, Instant::now());
-        }
-        answer.ok()
+        mesh.ask(node, SUBJECT, effort, || self.attempt(mesh, node, question)).await.ok()
     }
 
     async fn attempt<T: DeserializeOwned + Send + 'static>(
@@ -111,7 +105,6 @@ impl Links {
     }
 
     pub(super) fn tidy(&self) {
-        self.outdated.lock().retain(|_, since| since.elapsed() < IDLE);
         self.idle.lock().retain(|_, kept| {
             kept.retain(|(_, used)| used.elapsed() < IDLE);
             !kept.is_empty()

@@ -42,7 +42,7 @@ pub struct Survey {
 #[derive(Debug)]
 pub(crate) struct Answers<T> {
     pub(crate) given: Vec<(Member, T)>,
-    /// The names of the nodes that are silent, or of a release before 0.1.2.
+    /// The names of the nodes that are silent.
     pub(crate) missing: Vec<String>,
 }
 

@@ -18,9 +18,9 @@ pub(crate) enum Question {
     Denials { limit: usize },
     /// Answered by [`Calls`].
     Calls { service: String },
-    /// Answered by the [`Load`] of each procedure, by name. Since 0.1.6.
+    /// Answered by the [`Load`] of each procedure, by name.
     Load,
-    /// Answered by the names of the procedures that have a provider on the node. Since 0.1.7.
+    /// Answered by the names of the procedures that have a provider on the node.
     Procedures,
 }
 
@@ -39,8 +39,7 @@ pub(crate) struct Changes {
     /// The topics with new messages, each with the number of all its messages on this node.
     pub(crate) topics: Vec<(String, u64)>,
     pub(crate) is_full: bool,
-    /// The patterns of the node's views of retained values, each with the number of its views. Since 0.1.7.
-    #[serde(default)]
+    /// The patterns of the node's views of retained values, each with the number of its views.
     pub(crate) views: Vec<(String, u64)>,
 }
 

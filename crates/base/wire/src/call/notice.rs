@@ -71,7 +71,7 @@ pub enum Notice<'a> {
         /// How many slots are occupied in this way. The number replaces that of the previous notice.
         slots: u32,
     },
-    /// Kind 8, from the provider's node, only to nodes of 0.1.6 or later: the provider of an idempotent call does not
+    /// Kind 8, from the provider's node, only to other nodes: the provider of an idempotent call does not
     /// answer pings. The call stays open, and the caller's node may also send it to another provider.
     Silent {
         /// Number of the call on this link.

@@ -102,7 +102,7 @@ pub(crate) async fn serve(incoming: Box<Incoming>, queued: Queued, context: Arc<
             }
         }
         (Ok(Admitted::Node), _) if hello.role == Role::Channel && hello.name == ACCESS_CHANNEL => {
-            return context.config.access.accept(greeting);
+            return context.config.access.accept(greeting, hello.features);
         }
         (Ok(Admitted::Node), _) if hello.role == Role::Channel && hello.name == UPLINK_CHANNEL => {
             match Box::pin(enter(&mut greeting, hello, (session, "leaf"), Arrival::Link, permit.take(), &context)).await

@@ -9,7 +9,7 @@ use sinew_access::request::{Detail, Request};
 use sinew_access::{List, MAX_MESSAGE_BYTES, SignedList, Spread};
 use sinew_connection::{Channel, End, Greeting};
 use sinew_link::Link;
-use sinew_wire::{PeerId, Refusal};
+use sinew_wire::PeerId;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +29,6 @@ impl AccessClient {
     pub async fn open(link: Link, realm: &str) -> Result<Self, AccessError> {
         match Channel::open(Greeting::new(link, GREETING_TIMEOUT), realm, CHANNEL, CancellationToken::new()).await {
             Ok(channel) => Ok(Self(channel)),
-            Err(End::Goodbye(Refusal::Protocol(_))) => Err(AccessError::Unsupported),
             Err(End::Goodbye(refusal)) => Err(failed(refusal)),
             Err(end) => Err(failed(end)),
         }

@@ -1,7 +1,6 @@
 //! Gets the list of a node confirmed that has started without a saved one.
 //!
-//! Usually the introduction to its first member does that. This task covers the members that are confirmed later, and
-//! those of releases without introductions.
+//! Usually the introduction to its first member does that. This task covers the members that are confirmed later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +21,11 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub(super) async fn run(state: Arc<State>) {
     let Some(mesh) = &state.mesh else { return };
     let mut changes = mesh.members_changed();
-    // Members of older releases that have no data directory.
-    let mut unable = HashSet::new();
 
     while !state.is_confirmed() {
         let mut members = state.members();
-        unable.retain(|peer| members.contains(peer));
         let unconfirmed: HashSet<_> = mesh.tagged(UNCONFIRMED_TAG).iter().map(|member| member.peer).collect();
-        members.retain(|peer| !unconfirmed.contains(peer) && !unable.contains(peer));
+        members.retain(|peer| !unconfirmed.contains(peer));
 
         let chosen = members.choose(&mut rand::rng()).copied();
         let Some(member) = chosen else {
@@ -40,8 +36,7 @@ pub(super) async fn run(state: Arc<State>) {
         };
 
         match ask(&state, member).await {
-            Ok(Some(true)) if state.control.nodes.is_listed(member) => state.confirm().await,
-            Ok(None) => _ = unable.insert(member),
+            Ok(true) if state.control.nodes.is_listed(member) => state.confirm().await,
             answer => {
                 debug!(peer = %member.short(), ?answer, "a member has not confirmed the access list");
                 sleep(RETRY_PAUSE).await;
@@ -50,14 +45,13 @@ pub(super) async fn run(state: Arc<State>) {
     }
 }
 
-/// Fetches the member's list. Returns whether that list is saved or confirmed, or `None` if it never will be.
-async fn ask(state: &Arc<State>, member: PeerId) -> Result<Option<bool>, AccessError> {
+/// Fetches the member's list. Returns whether that list is saved or confirmed.
+async fn ask(state: &Arc<State>, member: PeerId) -> Result<bool, AccessError> {
     let mut client = state.connect(member).await?;
-    let [report]: [NodeReport; 1] = client.ask(&Request::Report { detail: Detail::History, all: false }).await?;
+    let [report]: [NodeReport; 1] = client.ask(&Request::Report { detail: Detail::None, all: false }).await?;
 
     let update = client.ask(&Request::Sync(state.request().await?)).await?;
     state.take_update(member, update).await?;
 
-    // Before 0.1.6, exactly the nodes with a history have saved their list.
-    Ok(report.confirmed.or_else(|| (!report.history.is_empty()).then_some(true)))
+    Ok(report.confirmed == Some(true))
 }

@@ -1,7 +1,7 @@
 //! Reaches the hosts of the invite and the known nodes that are not members, at their client listeners.
 //!
-//! An invite names client listeners, and nodes before 0.1.6 admit a new node nowhere else. A node shows its certificate
-//! there, receives the list and the other node's overlay addresses, and then connects.
+//! An invite names client listeners. A node shows its certificate there, receives the list and the other node's overlay
+//! addresses, and then connects.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

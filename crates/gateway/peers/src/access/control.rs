@@ -10,7 +10,7 @@ use sinew_connection::Greeting;
 use sinew_link::Transport;
 use sinew_observe::{Counter, TrustLoopback};
 use sinew_overlay::PeerFilter;
-use sinew_wire::{Control, PeerId};
+use sinew_wire::{Control, Features, PeerId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -50,7 +50,7 @@ pub struct AccessControl {
 /// The queues of the service.
 #[derive(Debug)]
 pub(crate) struct Inbox {
-    pub(crate) links: mpsc::Sender<Box<Greeting>>,
+    pub(crate) links: mpsc::Sender<(Box<Greeting>, Features)>,
     pub(crate) messages: mpsc::Sender<(PeerId, Bytes)>,
 }
 
@@ -141,9 +141,9 @@ impl AccessControl {
         self.nodes.clone()
     }
 
-    /// Passes on a link that has requested the access channel.
-    pub(crate) fn accept(&self, greeting: Box<Greeting>) {
-        if self.inbox.get().is_none_or(|inbox| inbox.links.try_send(greeting).is_err()) {
+    /// Passes on a link that has requested the access channel, with the features in its hello.
+    pub(crate) fn accept(&self, greeting: Box<Greeting>, features: Features) {
+        if self.inbox.get().is_none_or(|inbox| inbox.links.try_send((greeting, features)).is_err()) {
             self.dropped.inc();
         }
     }

@@ -105,8 +105,8 @@ impl Session {
         dialogue::send(&mut self.with.stream, &urls).await.map_err(failed)?;
 
         let mut greeting = Greeting::new(self.with.into_link(), TRANSFER_TIMEOUT);
-        greeting.read_hello().await.map_err(failed)?;
-        self.state.control.accept(Box::new(greeting));
+        let hello = greeting.read_hello().await.map_err(failed)?;
+        self.state.control.accept(Box::new(greeting), hello.features);
         Ok(())
     }
 

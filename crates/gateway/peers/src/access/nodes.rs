@@ -1,6 +1,6 @@
 //! Decides which nodes may connect to the overlay and become members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -10,8 +10,9 @@ use sinew_access::{Access, Certificate, Entry, Invite, MAX_NODES, Name, NodeAdmi
 use sinew_membership::{NodeInfo, RecordFilter};
 use sinew_observe::Counter;
 use sinew_overlay::{Introduction, PeerFilter};
-use sinew_wire::{Features, PeerId};
+use sinew_wire::{PeerId, TooOld};
 use tokio::sync::mpsc;
+use tracing::warn;
 
 use super::denials::{Denial, Denials, JOIN, Source, now};
 use super::store::KnownNode;
@@ -37,12 +38,17 @@ const MAX_KNOWN: usize = 2 * MAX_NODES;
 /// show its certificate again.
 const REMEMBERED: Duration = Duration::from_secs(900);
 
+/// The most nodes that the log names as too old in one run. Further ones are only counted.
+const MAX_OUTDATED: usize = 1_024;
+
 #[derive(Debug)]
 pub(crate) struct NodeGate {
     access: SharedAccess,
     denials: Arc<Denials>,
     /// Nodes that the current list admits, and when each was last seen.
     known: Mutex<BTreeMap<PeerId, (KnownNode, Instant)>>,
+    /// The nodes that the log has named as too old.
+    outdated: Mutex<BTreeSet<PeerId>>,
     /// Overlay connections and dials that were refused.
     pub(crate) refused: Counter,
     /// Whether this node has a certificate to introduce itself with.
@@ -60,6 +66,7 @@ impl NodeGate {
             access,
             denials,
             known: Mutex::default(),
+            outdated: Mutex::default(),
             refused: Counter::default(),
             introductions,
             arrivals: Mutex::new(Some(arrivals)),
@@ -183,6 +190,18 @@ impl NodeGate {
         self.known.lock().values().map(|(node, _)| node).eq(nodes)
     }
 
+    /// Returns the reason to send to a node that is too old, and logs it once for each node.
+    pub(crate) fn refuse_outdated(&self, peer: PeerId, name: Option<&str>) -> String {
+        let mut outdated = self.outdated.lock();
+        let is_new = outdated.len() < MAX_OUTDATED && outdated.insert(peer);
+        drop(outdated);
+
+        if is_new {
+            warn!(peer = %peer.short(), name, "a node is refused, because it is {TooOld}");
+        }
+        format!("the node {} is {TooOld}", peer.short())
+    }
+
     pub(crate) fn record(&self, key: PeerId, address: String, refusal: Refusal, enforced: bool) {
         let (source, key, reason) =
             (&Source { protocol: "sinew", address, listener: None }, Some(key), refusal.to_string());
@@ -250,9 +269,9 @@ impl RecordFilter for NodeGate {
     fn admits(&self, info: &NodeInfo) -> bool {
         let access = self.access.load();
         let Some(signed) = access.signed() else { return access.is_unrestricted() };
-        // A node that was downgraded or has left the realm still has its line, but would admit any client.
-        let enforces = Features(info.features).contains(Features::ACCESS)
-            && tags::get(info, REALM_TAG).and_then(|root| root.parse().ok()) == Some(signed.head().realm().root());
+        // A node that has left the realm still has its line, but would admit any client.
+        let enforces =
+            tags::get(info, REALM_TAG).and_then(|root| root.parse().ok()) == Some(signed.head().realm().root());
         let node = describe(info);
         let address = node.addresses.first().cloned().unwrap_or_default();
         let refusal = match self.admit(node) {

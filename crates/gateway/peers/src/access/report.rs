@@ -14,7 +14,7 @@ use sinew_access::request::{Detail, Request};
 use sinew_access::{Access, Entry, FIELDS, SignedList, Verb};
 use sinew_membership::NodeInfo;
 use sinew_topic::Topic;
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 use tokio::time::timeout;
 
 use super::denials::now;
@@ -154,9 +154,6 @@ async fn of_member(state: &State, info: &NodeInfo, request: &Request, limit: Dur
     // The operator turns certificates into lines, so only those that this node has accepted are passed on.
     let is_listed = state.control.nodes.is_listed(node.key);
     node.certificate = node.certificate.filter(|certificate| is_listed && certificate.key == info.peer);
-    if !Features(info.features).contains(Features::ACCESS) {
-        return empty(node, NodeState::Outdated);
-    }
     if !is_listed || tags::get(info, REALM_TAG).is_none() {
         let mut report = empty(node, NodeState::Answered);
         report.clock = now();

@@ -9,7 +9,7 @@ use sinew_access::report::AccessError;
 use sinew_access::request::{Introduction, JoinAnswer, Request};
 use sinew_access::{Head, MAX_LIST_BYTES, Origin, Refusal};
 use sinew_connection::{Channel, Greeting};
-use sinew_wire::PeerId;
+use sinew_wire::{Features, PeerId, TooOld};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -37,12 +37,13 @@ const TRUSTED_BYTES: usize = 3 * MAX_LIST_BYTES;
 /// How long the answer to an offer waits for the disk.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn run(state: Arc<State>, mut links: mpsc::Receiver<Box<Greeting>>) {
+pub(super) async fn run(state: Arc<State>, mut links: mpsc::Receiver<(Box<Greeting>, Features)>) {
     let mut channels = [JoinSet::new(), JoinSet::new()];
     let uploads = Arc::new(Semaphore::new(UNTRUSTED_UPLOADS));
-    while let Some(greeting) = links.recv().await {
+    while let Some((greeting, features)) = links.recv().await {
         let (peer, origin, address) = (greeting.peer, origin_of_link(&greeting), greeting.remote.clone());
-        let session = Session { state: Arc::clone(&state), uploads: Arc::clone(&uploads), peer, origin, address };
+        let session =
+            Session { state: Arc::clone(&state), uploads: Arc::clone(&uploads), peer, features, origin, address };
         let channels = &mut channels[usize::from(session.is_trusted())];
         while channels.try_join_next().is_some() {}
         if channels.len() < MAX_CHANNELS {
@@ -57,6 +58,7 @@ struct Session {
     state: Arc<State>,
     uploads: Arc<Semaphore>,
     peer: PeerId,
+    features: Features,
     origin: Origin,
     address: String,
 }
@@ -123,6 +125,12 @@ impl Session {
     }
 
     async fn join(&self, Introduction { certificate, mesh, sync }: Introduction) -> Result<JoinAnswer, AccessError> {
+        // Only this request shows that the peer is a node. An operator's command may be of any release.
+        if TooOld::check(self.features).is_err() {
+            let name = certificate.name.to_string();
+            return Err(AccessError::Denied(self.state.control.nodes.refuse_outdated(self.peer, Some(&name))));
+        }
+
         self.require_list()?;
         if let Err(refusal) = self.state.admit_node(self.peer, certificate.clone()) {
             self.state.control.nodes.record(self.peer, self.address.clone(), refusal, true);

@@ -294,11 +294,10 @@ impl Requests {
             let outcome = Err(Refusal::Limit { limit: Limit::Lookups, allowed: MAX_OPEN as u64 });
             return self.outgoing.control(&Control::ServicesFound { request, outcome });
         }
-        let searchable = self.context.mesh.as_ref().map(|mesh| mesh.members_with(Features::FIND)).unwrap_or_default();
         let (discovery, outgoing) = (self.context.discovery.clone(), Arc::clone(&self.outgoing));
         let (permit, wait) = (self.permit.clone(), Duration::from_millis(wait_ms.into()));
         self.open.spawn(async move {
-            let outcome = discovery.search(&permit, &question, &searchable, wait).await;
+            let outcome = discovery.search(&permit, &question, wait).await;
             outgoing.control(&Control::ServicesFound { request, outcome });
         });
     }

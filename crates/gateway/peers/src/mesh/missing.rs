@@ -12,7 +12,7 @@ use tracing::info;
 use super::Mesh;
 use crate::ask::{AskError, Effort, Exchange, Subject};
 use crate::realm::driver::Command;
-use crate::realm::{tags, traits};
+use crate::realm::traits;
 
 /// The question is a series of public keys. The answer is empty.
 const SUBJECT: Subject = Subject { channel: "forget", step: Duration::from_secs(5), max_answering: 8 };
@@ -73,16 +73,12 @@ impl Mesh {
     }
 
     /// Makes this node and all members stop waiting for these nodes, until they return. Returns the members that have not
-    /// confirmed. Those of releases before 0.1.7 are not asked. Cancel safe.
+    /// confirmed. Cancel safe.
     pub async fn forget(&self, nodes: &[PeerId]) -> Vec<PeerId> {
         self.forget_here(nodes.to_vec()).await;
 
         let question: Bytes = nodes.iter().take(MAX_NODES).flat_map(|node| *node.public_key()).collect();
-        let records = self.records().into_iter();
-        let members: Vec<_> = records
-            .filter(|record| tags::get(&record.info, traits::TAG).is_some())
-            .map(|record| record.peer())
-            .collect();
+        let members: Vec<_> = self.context.members.list().iter().map(|member| member.peer).collect();
 
         let ask = |member| {
             let question = &question;

@@ -14,8 +14,8 @@ use crate::realm::{anchors, tags};
 pub struct Place {
     /// Whether all members can dial the node, as far as is known. In a realm within one network, that holds for all nodes.
     pub is_public: bool,
-    /// The public address of the NAT that the node is behind. Nodes with the same router share a site. Releases before
-    /// 0.1.7 do not name it, and neither does a node that has met only nodes of its own site.
+    /// The public address of the NAT that the node is behind. Nodes with the same router share a site. A node that has
+    /// met only nodes of its own site does not name it.
     pub router: Option<IpAddr>,
 }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use sinew_connection::{End, Greeting};
 use sinew_link::Link;
-use sinew_wire::{Hello, PeerId, Refusal, Role};
+use sinew_wire::{Hello, PeerId, Refusal, Role, TooOld};
 use tracing::debug;
 
 use crate::node::channel;
@@ -40,13 +40,18 @@ pub(super) async fn read_hello(context: &Context, link: Link) -> Option<(Greetin
 
 /// Serves a link whose hello has been read, or refuses it.
 pub(crate) async fn serve(context: Arc<Context>, greeting: Greeting, hello: Hello) {
+    if hello.role != Role::Client && TooOld::check(hello.features).is_err() {
+        context.counters.hellos_refused.inc();
+        let reason = context.config.access.nodes.refuse_outdated(greeting.peer, None);
+        return greeting.refuse(Refusal::Denied(reason)).await;
+    }
     if hello.role == Role::Channel {
         return Box::pin(channel::accept(&context, greeting, hello)).await;
     }
     let (peer, info) = (greeting.peer, context.link_info(&greeting, false));
     match admit(&context, peer, info, &hello).await {
         Ok((member, admission)) => {
-            let opened = Opened { member, admission, greeting, position: None, features: hello.features };
+            let opened = Opened { member, admission, greeting, position: None };
             session::run(&context, opened).await;
         }
         Err(refusal) => {

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use sinew_connection::{Channel, End, Greeting};
-use sinew_wire::{Features, Hello, PeerId, Refusal};
+use sinew_wire::{Hello, PeerId, Refusal};
 use tokio::time::timeout;
 
 use crate::access::message::CHANNEL as ACCESS_CHANNEL;
@@ -15,8 +15,8 @@ pub enum ChannelError {
     /// The node is not a live member.
     #[error("the node is not a member of the realm")]
     NotMember,
-    /// The node has no handler for this channel, or no channels at all.
-    #[error("the node does not support this: upgrade it")]
+    /// The node has no handler for this channel, or has not set it yet.
+    #[error("the node does not serve this, or is still starting")]
     Unsupported,
     /// The dial or the greeting failed.
     #[error("the node cannot be reached: {0}")]
@@ -31,9 +31,6 @@ pub(crate) fn open<'a>(
     // Boxed so that it is compiled here, and not again in every crate that awaits it.
     Box::pin(async move {
         let (member, config) = (context.members.get(&peer).ok_or(ChannelError::NotMember)?, &context.config);
-        if !Features(member.record.load().info.features).contains(Features::CHANNELS) {
-            return Err(ChannelError::Unsupported);
-        }
         let socket = context.socket_of(&member).filter(|_| may_use_unix_socket(name));
         let link = timeout(config.dial_timeout, Box::pin(connect(context, &member, socket, Goal::Any))).await;
         let link = link.unwrap_or_else(|_| Err("no answer".to_owned())).map_err(ChannelError::Unreachable)?;
@@ -55,7 +52,7 @@ pub(crate) async fn accept(context: &Context, greeting: Greeting, hello: Hello) 
     let handler = context.channels.get(&hello.name);
     let refusal = match (hello.admitted_to(&context.config.realm), context.members.get(&greeting.peer), handler) {
         (Err(refusal), ..) => refusal,
-        _ if hello.name == ACCESS_CHANNEL => return context.config.access.accept(Box::new(greeting)),
+        _ if hello.name == ACCESS_CHANNEL => return context.config.access.accept(Box::new(greeting), hello.features),
         (_, None, _) => Refusal::Denied("not a member of the realm".to_owned()),
         (_, _, None) => Refusal::Unavailable(format!("there is no channel {:?}", hello.name)),
         (_, Some(member), Some(handler)) => {

@@ -15,9 +15,7 @@ use sinew_observe::next_tick;
 use sinew_pubsub::{Congestion, Inbound};
 use sinew_wire::forward::ForwardHeader;
 use sinew_wire::round_trip::{RoundTrip, patience};
-use sinew_wire::{
-    Control, Features, Frame, FrameKind, FrameLimits, HEADER_LEN, Limit, MAX_LARGE_PAYLOAD, MeshControl, Refusal,
-};
+use sinew_wire::{Control, Frame, FrameKind, FrameLimits, HEADER_LEN, Limit, MAX_LARGE_PAYLOAD, MeshControl, Refusal};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -49,7 +47,6 @@ pub(crate) struct Opened {
     pub(crate) greeting: Greeting,
     /// How much the peer has received on earlier links. Known only if this node dialled.
     pub(crate) position: Option<Position>,
-    pub(crate) features: Features,
 }
 
 /// What a link continues with after its greeting.
@@ -62,21 +59,19 @@ struct Resumed<'a> {
 
 /// Finishes the greeting, serves the link, and reports its end to the pool.
 pub(crate) async fn run(context: &Arc<Context>, opened: Opened) {
-    let Opened { member, admission: Admission { link, close, info }, mut greeting, position, features } = opened;
+    let Opened { member, admission: Admission { link, close, info }, mut greeting, position } = opened;
     let mut guard = None;
     let resuming = async {
         let inbound = guard.insert(lock_inbound(context, &member, &close).await?).inbound();
-        let common = features.common(context.config.features);
-        let resumes_calls = common.contains(Features::RESUMED_CALLS);
-        let calls = resumes_calls.then(|| member.call_slot.position());
+        let calls = member.call_slot.position();
         let ours = Position { received: inbound.received(), window: inbound.window(), calls };
         let theirs = match position {
             Some(theirs) => greet::resume(&mut greeting, ours).await.map(|()| theirs)?,
-            None => greet::accept(&mut greeting, context, ours, features).await?,
+            None => greet::accept(&mut greeting, context, ours).await?,
         };
 
-        let create = || CallSession::new(&context.calls, member.peer, common, context.config.call_queue);
-        let (calls, has_calls) = member.call_slot.resume(ours.calls.zip(theirs.calls), create)?;
+        let create = || CallSession::new(&context.calls, member.peer, context.config.call_queue);
+        let (calls, has_calls) = member.call_slot.resume(ours.calls, theirs.calls, create)?;
         if has_calls {
             context.counters.calls_resumed.inc();
         }
@@ -88,7 +83,7 @@ pub(crate) async fn run(context: &Arc<Context>, opened: Opened) {
         resumed = resuming => resumed,
     };
     let end = match resumed {
-        Ok(resumed) => serve(context, &member, resumed, greeting, features, &close).await,
+        Ok(resumed) => serve(context, &member, resumed, greeting, &close).await,
         Err(end) => {
             // The replacing link is waiting for the inbound lock, so don't delay it by sending a goodbye.
             let is_awaited = guard.is_some() && matches!(end, End::Closed(Refusal::Replaced));
@@ -153,17 +148,14 @@ async fn serve(
     member: &Arc<Member>,
     Resumed { inbound, calls, position, path }: Resumed<'_>,
     greeting: Greeting,
-    features: Features,
     close: &Close,
 ) -> End {
     let round_trip = greeting.round_trip();
     let ((mut reader, writer), now) = (greeting.finish(), Instant::now());
     // The session's own pings find a dead link, with fewer bytes.
     reader.stop_keep_alive();
-    if features.contains(Features::LARGE_PAYLOADS) {
-        reader.set_frame_limits(FrameLimits::for_payload(MAX_LARGE_PAYLOAD));
-    }
-    let outgoing = member.remote.link_up(position.received, position.window, features);
+    reader.set_frame_limits(FrameLimits::for_payload(MAX_LARGE_PAYLOAD));
+    let outgoing = member.remote.link_up(position.received, position.window);
     let queue = Arc::clone(&calls.queue);
     let pace = Arc::new(Pace::new(now));
     let mut session = Session {
@@ -173,7 +165,7 @@ async fn serve(
         outgoing: &outgoing,
         calls,
         pace: &pace,
-        clock: LinkClock::new(reader.signs(), features.contains(Features::NODES_0_1_6))
+        clock: LinkClock::new(reader.signs(), true)
             .resume(context.clocks.of((member.peer, member.epoch)), round_trip.get()),
         is_dead: false,
         liveness: Liveness::default(),
@@ -198,8 +190,7 @@ async fn serve(
 
     let calls_held = Arc::new(Notify::new());
     let (to, held, bytes_out) = (Arc::clone(member), Arc::clone(&calls_held), context.metrics.peer_bytes_out.clone());
-    let paced = features.contains(Features::MARKERS).then(|| Arc::clone(&pace));
-    let writer = write_paced(writer, Arc::clone(&outgoing), queue, paced, move |wrote| match wrote {
+    let writer = write_paced(writer, Arc::clone(&outgoing), queue, Some(Arc::clone(&pace)), move |wrote| match wrote {
         Wrote::Begun => to.alarm.ring(),
         Wrote::Sent { bytes, calls } => {
             to.traffic.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);

@@ -287,7 +287,7 @@ async fn introduce(
     let mut greeting = context.greeting(link);
     let info = context.link_info(&greeting, true);
     context.pool.reached(peer, dial).await;
-    let (epoch, position, features) = match greet::say_hello(&mut greeting, context).await {
+    let (epoch, position) = match greet::say_hello(&mut greeting, context).await {
         Ok(accepted) => {
             member.cut_short.store(0, Ordering::Relaxed);
             accepted
@@ -304,14 +304,14 @@ async fn introduce(
             return Err(Failure::Failed(error.to_string()));
         }
     };
-    if !member.is_incarnation(epoch).await {
+    if epoch != member.epoch {
         // It has restarted, and its new record has not arrived yet.
         greeting.refuse(Refusal::Replaced).await;
         return Err(Failure::Failed("it has restarted".to_owned()));
     }
     match context.pool.accepted(peer, dial, info).await {
         Ok(admission) => {
-            Ok(session::Opened { member: Arc::clone(member), admission, greeting, position: Some(position), features })
+            Ok(session::Opened { member: Arc::clone(member), admission, greeting, position: Some(position) })
         }
         Err(refusal) => {
             greeting.refuse(refusal).await;

@@ -135,7 +135,7 @@ impl Slot {
         let connected = peers.iter().find(|connected| connected.peer == self.member.peer);
         let best = connected.and_then(|connected| connected.addresses.first()).filter(|best| **best != link.remote);
         let carrier = best.and_then(|best| relay_in(best));
-        carrier.is_some() && carrier != relay_in(&link.remote) && !self.member.has_fragile_calls()
+        carrier.is_some() && carrier != relay_in(&link.remote)
     }
 
     /// The path of its link, if it is time to look for a better one.
@@ -143,7 +143,7 @@ impl Slot {
         let up = self.link.as_ref()?;
         let may_be = match up.info.path {
             Path::Unix | Path::Quic => false,
-            Path::Tls => dial::has_quic(&self.member) && !self.member.has_fragile_calls(),
+            Path::Tls => dial::has_quic(&self.member),
             Path::Overlay | Path::Wss => true,
             Path::Relayed => self.failed_upgrades == 0 || self.is_in_use(now),
         };
@@ -273,15 +273,7 @@ impl Task {
     /// Decides whether a dial may send its hello, which will end the current link.
     fn reached(&mut self, peer: PeerId, dial: u64, answer: oneshot::Sender<()>) {
         let Some(slot) = self.slots.get_mut(&peer) else { return };
-        let has_calls = slot.member.has_fragile_calls();
         let Some(dialling) = slot.dial.as_mut().filter(|dialling| dialling.number == dial) else { return };
-        if dialling.goal == Goal::BetterThan(Path::Tls) && has_calls {
-            // Open calls would fail with the old link, and TLS is good enough for now.
-            dialling.given_up.cancel();
-            slot.dial = None;
-            slot.upgrade = Instant::now() + self.context.config.upgrade_interval;
-            return;
-        }
         dialling.said_hello = true;
         let _given_up = answer.send(());
     }

@@ -21,7 +21,7 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 
 const TAG: &str = "via";
 
-/// The public address of the NAT that the node is behind. Releases before 0.1.7 lack this tag.
+/// The public address of the NAT that the node is behind.
 const ROUTER: &str = "router";
 
 const ANCHORS: usize = 2;

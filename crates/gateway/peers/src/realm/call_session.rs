@@ -9,7 +9,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use sinew_connection::{CallQueue, Outgoing, not_sent};
 use sinew_services::calls::{CallEndpoint, Calls};
-use sinew_wire::{Features, HEADER_LEN, MeshControl, PeerId, Refusal};
+use sinew_wire::{HEADER_LEN, MeshControl, PeerId, Refusal};
 
 /// Received frames are acknowledged after this many bytes, and otherwise at the link's next liveness check.
 const ACK_BYTES: u64 = 1 << 20;
@@ -27,16 +27,16 @@ pub(crate) struct CallPosition {
 pub(crate) struct CallSession {
     pub(crate) queue: Arc<CallQueue>,
     pub(crate) endpoint: CallEndpoint,
-    /// `None` if the node can't resume calls.
+    /// `None` until the first greeting.
     peer_session: Option<u64>,
     received: u64,
     acknowledged: u64,
 }
 
 impl CallSession {
-    pub(crate) fn new(calls: &Calls, peer: PeerId, features: Features, max_bytes: usize) -> Self {
+    pub(crate) fn new(calls: &Calls, peer: PeerId, max_bytes: usize) -> Self {
         let queue = CallQueue::new(max_bytes);
-        let endpoint = calls.node(peer, features, Arc::clone(&queue));
+        let endpoint = calls.node(peer, Arc::clone(&queue));
         Self { queue, endpoint, peer_session: None, received: 0, acknowledged: 0 }
     }
 
@@ -50,8 +50,7 @@ impl CallSession {
     }
 
     pub(crate) fn acknowledge(&mut self, outgoing: &Outgoing) {
-        let is_news = std::mem::replace(&mut self.acknowledged, self.received) != self.received;
-        if is_news && self.peer_session.is_some() {
+        if std::mem::replace(&mut self.acknowledged, self.received) != self.received {
             outgoing.mesh_control(&MeshControl::CallAck { received: self.received });
         }
     }
@@ -79,7 +78,6 @@ struct State {
     parked: Option<CallSession>,
     /// Counts the times that a session was parked.
     outage: u64,
-    resumes: bool,
     is_closed: bool,
 }
 
@@ -95,11 +93,6 @@ impl CallSlot {
         Arc::new(Self(Mutex::new(State { session: rand::random(), ..State::default() })))
     }
 
-    /// Whether the calls of the latest link can go on over another.
-    pub(crate) fn resumes(&self) -> bool {
-        self.0.lock().resumes
-    }
-
     pub(crate) fn position(&self) -> CallPosition {
         let state = self.0.lock();
         CallPosition {
@@ -112,15 +105,11 @@ impl CallSlot {
     /// The session for a link in whose greeting the nodes have stated these positions, and whether open calls go on.
     pub(crate) fn resume(
         &self,
-        positions: Option<(CallPosition, CallPosition)>,
+        ours: CallPosition,
+        theirs: CallPosition,
         create: impl FnOnce() -> CallSession,
     ) -> Result<(CallSession, bool), Refusal> {
         let mut state = self.0.lock();
-        state.resumes = positions.is_some();
-        let Some((ours, theirs)) = positions else {
-            state.abandon();
-            return Ok((create(), false));
-        };
         if ours.session != state.session {
             return Err(Refusal::Unavailable("the calls were given up during the greeting".to_owned()));
         }
@@ -140,7 +129,7 @@ impl CallSlot {
     /// Takes the session of a link that has ended. Returns the number of this outage, or `None` if the calls end too.
     pub(crate) fn park(&self, calls: CallSession, may_resume: bool) -> Option<u64> {
         let mut state = self.0.lock();
-        if !may_resume || !state.resumes || state.is_closed {
+        if !may_resume || state.is_closed {
             state.abandon();
             return None;
         }

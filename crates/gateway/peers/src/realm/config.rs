@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sinew_membership::MembershipConfig;
 use sinew_membership::knowledge::Memory;
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 
 use crate::access::control::AccessControl;
 use crate::pool::PoolConfig;
@@ -73,8 +73,6 @@ pub struct MeshConfig {
     pub membership: MembershipConfig,
     /// How many links there may be, and how long an idle one stays.
     pub pool: PoolConfig,
-    /// What this node can do beyond the base protocol.
-    pub features: Features,
     /// Timeout for each step of a greeting. Default 3 s.
     pub handshake_timeout: Duration,
     /// How long a link from a node whose record is not known yet may wait for it. Default 3 s.
@@ -127,7 +125,6 @@ impl MeshConfig {
             local_nodes: None,
             local_sockets: None,
             pool: PoolConfig::default(),
-            features: Features::OURS,
             handshake_timeout: Duration::from_secs(3),
             stranger_timeout: Duration::from_secs(3),
             max_strangers: 64,

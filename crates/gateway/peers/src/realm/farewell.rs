@@ -10,7 +10,7 @@ use sinew_wire::PeerId;
 
 use crate::realm::tags;
 
-/// The tag in the last record of a node. Releases before 0.1.5 ignore it.
+/// The tag in the last record of a node.
 pub(crate) const TAG: &str = "gaps";
 
 const BYTES: usize = 128;

@@ -87,7 +87,7 @@ pub struct Blocked {
 /// failure.
 #[derive(Debug, Clone)]
 pub struct PeerInfo {
-    /// Its name. Nodes of release 0.1.0 have none.
+    /// Its name, if it has one.
     pub name: Option<String>,
     /// Its identity, addresses and region, from its record.
     pub info: NodeInfo,
@@ -124,7 +124,7 @@ pub struct PeerInfo {
 /// A member that has failed without a goodbye. The membership keeps trying to reach it for some minutes.
 #[derive(Debug, Clone)]
 pub struct LostPeer {
-    /// Its name. Nodes of release 0.1.0 have none.
+    /// Its name, if it has one.
     pub name: Option<String>,
     /// Its identity, addresses and region, from its last record.
     pub info: NodeInfo,

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use sinew_membership::knowledge::{Outlook, Standing, UNKNOWN_TIME};
 use sinew_pubsub::{PubSub, RealmInterest};
-use sinew_wire::Features;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until, timeout};
@@ -15,7 +14,6 @@ use tracing::info;
 use crate::realm::arrival;
 use crate::realm::context::Context;
 use crate::realm::driver::{Command, FirstMember};
-use crate::realm::member::Member;
 use crate::realm::reach::{LocalMembers, expects_realm, found_nearby, has_reached_realm};
 use crate::realm::search::Search;
 use crate::realm::tags;
@@ -300,10 +298,8 @@ impl Follower {
         let asking = async move {
             let peers = context.overlay.peers();
             let connected = peers.iter().filter_map(|peer| context.members.get(&peer.peer));
-            let can_answer =
-                |member: &Arc<Member>| Features(member.record.load().info.features).contains(Features::RELEASE_0_1_5);
 
-            if let Some(oldest) = connected.filter(can_answer).min_by_key(|member| member.epoch) {
+            if let Some(oldest) = connected.min_by_key(|member| member.epoch) {
                 context.discovery.learn_absent(oldest.peer).await;
             }
         };
@@ -356,9 +352,10 @@ fn awaits_local_node(context: &Context) -> bool {
     context.config.local_nodes.as_ref().is_some_and(|nodes| nodes.are_awaited())
 }
 
-/// Whether a connection is open to a node that is no member yet.
+/// Whether a connection is open to a node that is neither a member nor refused.
 pub(crate) fn is_greeting(context: &Context) -> bool {
     let peers = context.overlay.peers();
-    let members = peers.iter().filter(|peer| context.members.get(&peer.peer).is_some());
-    context.overlay.status().connections > members.map(|peer| peer.addresses.len()).sum()
+    let is_decided = |peer| context.members.get(peer).is_some() || context.knowledge().is_refused(peer);
+    let decided = peers.iter().filter(|peer| is_decided(&peer.peer));
+    context.overlay.status().connections > decided.map(|peer| peer.addresses.len()).sum()
 }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use sinew_connection::Outgoing;
 use sinew_overlay::RequestError;
 use sinew_services::find::Network;
-use sinew_wire::{Features, MeshControl, PeerId};
+use sinew_wire::{MeshControl, PeerId};
 use tokio::time::{sleep, timeout};
 
 use crate::realm::context::Context;
@@ -37,14 +37,6 @@ pub(crate) fn answer(context: &Context, link: &Outgoing, id: u64, question: &[u8
     link.mesh_control(&MeshControl::Answer { id, body: body.into() });
 }
 
-fn is_recent(context: &Context, member: &Member) -> bool {
-    both_have(context, member, Features::NODES_0_1_6)
-}
-
-fn both_have(context: &Context, member: &Member, feature: Features) -> bool {
-    Features(member.record.load().info.features).common(context.config.features).contains(feature)
-}
-
 /// Without a link, an open connection of the overlay saves a dial, and a new one saves waiting out the pool's backoff.
 fn prefers_link(context: &Context, member: &Member) -> bool {
     let has_link = member.link.lock().is_some();
@@ -62,7 +54,7 @@ impl Network for Links {
     fn ask(&self, node: PeerId, question: Bytes, limit: Duration) -> BoxFuture<'_, Result<Bytes, RequestError>> {
         Box::pin(async move {
             let context = self.0.upgrade().ok_or(RequestError::Closed)?;
-            let Some(member) = context.members.get(&node).filter(|member| is_recent(&context, member)) else {
+            let Some(member) = context.members.get(&node) else {
                 return context.overlay.ask(node, question, limit).await;
             };
 
@@ -88,13 +80,7 @@ impl Network for Links {
     }
 
     fn gossips_changes(&self, node: &PeerId) -> bool {
-        let Some(context) = self.0.upgrade() else { return false };
-        context.members.get(node).is_some_and(|member| is_recent(&context, &member))
-    }
-
-    fn lists_versions(&self, node: &PeerId) -> bool {
-        let Some(context) = self.0.upgrade() else { return false };
-        context.members.get(node).is_some_and(|member| both_have(&context, &member, Features::RELEASE_0_1_7))
+        self.0.upgrade().is_some_and(|context| context.members.get(node).is_some())
     }
 
     fn is_suspect(&self, node: &PeerId) -> bool {

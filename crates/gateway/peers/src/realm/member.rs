@@ -161,9 +161,6 @@ pub(crate) struct FailedDials {
 /// For how long a failed dial keeps the member reported as blocked. Longer than the longest backoff.
 const WANTED: Duration = Duration::from_secs(35);
 
-/// How long to wait for a new record from a node whose hello has an earlier epoch than its current record.
-const RENEWAL: Duration = Duration::from_millis(500);
-
 impl Member {
     pub(crate) fn new(record: Arc<Record>, remote: Arc<Remote>, inbound: Inbound, calls: Calls) -> Arc<Self> {
         Self::with(record, remote, InboundLock::new(inbound), calls, CallSlot::new())
@@ -212,19 +209,6 @@ impl Member {
         })
     }
 
-    /// Whether a link whose greeting names the epoch `said` belongs to this incarnation.
-    ///
-    /// Usually the epochs are equal. A node restarted with an earlier clock names an earlier epoch until it learns of
-    /// its old record, and its new record then replaces this entry. A node of release 0.1.0 keeps naming the
-    /// earlier epoch, so that epoch is accepted if no new record arrives.
-    pub(crate) async fn is_incarnation(&self, said: u64) -> bool {
-        match said.cmp(&self.epoch) {
-            std::cmp::Ordering::Equal => true,
-            std::cmp::Ordering::Greater => false,
-            std::cmp::Ordering::Less => tokio::time::timeout(RENEWAL, self.gone.cancelled()).await.is_err(),
-        }
-    }
-
     /// Whether messages or calls are queued or in flight. The pool never evicts a busy link.
     pub(crate) fn is_busy(&self) -> bool {
         !self.remote.is_idle() || self.has_calls() || self.questions.are_open()
@@ -233,11 +217,6 @@ impl Member {
     /// Whether calls to or from the node are under way.
     pub(crate) fn has_calls(&self) -> bool {
         self.calls.busy_with(&self.peer)
-    }
-
-    /// Whether calls would fail with the current link, as those with a node before 0.1.4 do.
-    pub(crate) fn has_fragile_calls(&self) -> bool {
-        !self.call_slot.resumes() && self.has_calls()
     }
 
     pub(crate) fn dial_failed(&self, reason: String, now: Instant) {

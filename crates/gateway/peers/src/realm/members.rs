@@ -151,23 +151,19 @@ impl Members {
         std::mem::take(&mut self.pending.lock())
     }
 
-    /// Waits up to `limit` for the incarnation of `peer` that has this epoch.
+    /// Waits up to `limit` for the incarnation of `peer` that has this epoch. An earlier one than the member's never comes.
     pub(crate) async fn known(&self, peer: &PeerId, epoch: u64, limit: Duration) -> Option<Arc<Member>> {
         let waiting = async {
             loop {
                 // Created before the check, so that a change in between is not missed.
                 let changed = self.changed.notified();
                 match self.get(peer) {
-                    Some(member) if member.epoch >= epoch => {
-                        if member.is_incarnation(epoch).await {
-                            return member;
-                        }
-                    }
+                    Some(member) if member.epoch >= epoch => return (member.epoch == epoch).then_some(member),
                     _ => changed.await,
                 }
             }
         };
-        tokio::time::timeout(limit, waiting).await.ok()
+        tokio::time::timeout(limit, waiting).await.ok().flatten()
     }
 }
 

@@ -1,5 +1,5 @@
-//! Short texts in a node's record, such as its name. Each travels as `key=value` among the client addresses. Nodes of
-//! release 0.1.0 skip an entry that is not a URL, but would reject a record with a new field.
+//! Short texts in a node's record, such as its name. Each travels as `key=value` among the client addresses. Nodes
+//! skip an entry that is not a URL, but would reject a record with a new field.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The tag in which a node tells the others what its loss would mean, and how it is reached. Releases before 0.1.7 lack it.
+//! The tag in which a node tells the others what its loss would mean, and how it is reached.
 
 use sinew_membership::NodeInfo;
 use sinew_membership::knowledge::{KeyStorage, Traits};
@@ -40,13 +40,7 @@ pub(crate) fn has(info: &NodeInfo, word: &str) -> bool {
 }
 
 pub(crate) fn of(info: &NodeInfo, is_local: bool) -> Traits {
-    let key = if has(info, SAVED_KEY) {
-        KeyStorage::Saved
-    } else if tags::get(info, TAG).or_else(|| tags::get(info, UNSAVED_TAG)).is_some() {
-        KeyStorage::Unsaved
-    } else {
-        KeyStorage::Unknown
-    };
+    let key = if has(info, SAVED_KEY) { KeyStorage::Saved } else { KeyStorage::Unsaved };
 
     Traits {
         name: tags::name(info).unwrap_or_default().to_owned(),

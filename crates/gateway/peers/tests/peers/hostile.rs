@@ -4,7 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use crate::support::{Node, PATIENCE, eventually, nodes};
+use crate::support::{Node, PATIENCE, Setup, eventually, nodes};
 use bytes::{BufMut, Bytes, BytesMut};
 use sinew_connection::{CLOSE_TIMEOUT, Greeting};
 use sinew_link::{Dialer, Fill, Identity, Link, LinkConfig, LinkReader, LinkWriter, Transport};
@@ -86,9 +86,15 @@ impl Rogue {
         let accepted = rogue.hear().await;
         let Heard::Mesh(MeshControl::Accepted { received, .. }) = accepted else { panic!("{accepted:?}") };
         rogue.base = received;
-        rogue.send(|out| encode_mesh(&MeshControl::Resume { received: 0, window: 1 << 20 }, out)).await;
+        assert!(matches!(rogue.hear().await, Heard::Mesh(MeshControl::ResumeCalls { .. })));
+        rogue.send(resume).await;
         rogue
     }
+}
+
+fn resume(out: &mut BytesMut) {
+    encode_mesh(&MeshControl::Resume { received: 0, window: 1 << 20 }, out);
+    encode_mesh(&MeshControl::ResumeCalls { session: 1, peer_session: None, received: 0 }, out);
 }
 
 fn hello(realm: &str, instance: u64) -> Hello {
@@ -98,7 +104,7 @@ fn hello(realm: &str, instance: u64) -> Hello {
         realm: realm.to_owned(),
         instance,
         name: String::new(),
-        features: Features::default(),
+        features: Features::OURS,
     }
 }
 
@@ -164,22 +170,40 @@ async fn another_realm_or_epoch_is_refused() {
     let mut rogue = Rogue::dial(&node, &disguise.identity).await;
     rogue.hello("another", disguise.epoch).await;
     assert_eq!(rogue.goodbye().await, Refusal::Realm("another".to_owned()));
-    for epoch in [disguise.epoch + 1, u64::MAX] {
+    for epoch in [1, disguise.epoch + 1, u64::MAX] {
         let mut rogue = Rogue::dial(&node, &disguise.identity).await;
         rogue.hello(&realm, epoch).await;
         assert!(matches!(rogue.goodbye().await, Refusal::Denied(_)), "{epoch}");
     }
 }
 
-/// A node of release 0.1.0 whose clock went back has raised the epoch of its record, but not what it says on links.
+const TOO_OLD: Features = Features::OURS.without(Features::RELEASE_0_1_7);
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_earlier_epoch_than_that_of_the_record_is_accepted() {
-    let [node, disguise] = nodes(|_| {}).await;
-    let realm = node.realm.clone();
-    let mut rogue = Rogue::dial(&node, &disguise.identity).await;
-    rogue.hello(&realm, 1).await;
-    let accepted = rogue.hear().await;
-    assert!(matches!(accepted, Heard::Mesh(MeshControl::Accepted { .. })), "{accepted:?}");
+async fn the_hello_of_a_node_that_is_too_old_is_refused_with_the_upgrade_step() {
+    let ([node, disguise], realm) = pair().await;
+    for (role, name) in [(Role::Node, ""), (Role::Channel, "forget")] {
+        let hello = Hello { role, name: name.to_owned(), features: TOO_OLD, ..hello(&realm, disguise.epoch) };
+        let mut rogue = Rogue::dial(&node, &disguise.identity).await;
+        rogue.send(|out| encode_control(&Control::Hello(hello), out)).await;
+
+        let reason = rogue.goodbye().await.to_string();
+        assert!(reason.contains("is older than 0.1.7: upgrade it to 0.1.7 first"), "{reason}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_record_is_too_old_is_no_member_and_counts_as_missing_until_it_leaves() {
+    let [node] = nodes(|_| {}).await;
+    let old = Setup::new(&node.realm).knows(&[&node]).with(|setup| setup.features = TOO_OLD).start().await;
+
+    eventually("it is missing", || node.mesh.missing().iter().any(|missing| missing.node == old.peer())).await;
+    assert_eq!(node.discovery.knowledge().borrow().unseen("any.name", std::time::Instant::now()), [old.peer()]);
+    assert_eq!((node.mesh.peer_count(), node.mesh.is_cut_off()), (0, false));
+
+    eventually("it has this node's record", || old.mesh.peer_count() == 1).await;
+    old.leave().await;
+    eventually("it has left", || node.mesh.missing().is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -310,7 +334,7 @@ async fn what_waits_for_a_slow_subscriber_goes_on_though_more_comes_without_end(
     slow.subscribe_with(1, "a", |spec| (spec.policy, spec.buffer) = (Policy::Block, 1));
     let (mut entry, mut next, mut again) = (BytesMut::new(), BytesMut::new(), BytesMut::new());
     sinew_wire::entry::Entry { id: &[], headers: &[], payload: b"x" }.encode(&mut entry);
-    encode_mesh(&MeshControl::Resume { received: 0, window: 1 << 20 }, &mut next);
+    resume(&mut next);
     for _ in 0..MESSAGES {
         forward(&mut next, &disguise, &entry, 1);
     }

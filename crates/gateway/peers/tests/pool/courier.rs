@@ -40,7 +40,7 @@ fn introduction(realm: &str, fake: &Fake, address: &str, to: PeerId, now: Instan
         data: vec![address.to_owned()],
         mesh: Vec::new(),
         region: String::new(),
-        features: 0,
+        features: sinew_wire::Features::OURS.0,
     };
     let mut own = Membership::new(unprobed(realm), info, Box::new(SigningKey(fake.identity.clone())), 0, now);
     let interest = Value::Interest(Interest { direct: 1, blocking: 0, groups: Vec::new() });

@@ -85,9 +85,9 @@ impl Fake {
                     instance: fake.epoch(),
                     received: fake.state.lock().received,
                     window: 1 << 20,
-                    features: Features::default(),
+                    features: Features::OURS,
                 };
-                link.send(encoded(|out| encode_mesh(&accepted, out))).await;
+                link.send(greeting(&accepted)).await;
                 if let Heard::Mesh(MeshControl::Resume { .. }) = link.hear().await {
                     fake.serve(link).await;
                 }
@@ -105,13 +105,13 @@ impl Fake {
             realm,
             instance: self.epoch(),
             name: String::new(),
-            features: Features::default(),
+            features: Features::OURS,
         };
         link.send(encoded(|out| encode_control(&Control::Hello(hello), out))).await;
         let answer = link.hear().await;
         assert!(matches!(answer, Heard::Mesh(MeshControl::Accepted { .. })), "{answer:?}");
         let received = self.state.lock().received;
-        link.send(encoded(|out| encode_mesh(&MeshControl::Resume { received, window: 1 << 20 }, out))).await;
+        link.send(greeting(&MeshControl::Resume { received, window: 1 << 20 })).await;
         self.serve(link).await;
     }
 
@@ -119,6 +119,7 @@ impl Fake {
         let (sender, mut orders) = mpsc::channel(8);
         self.state.lock().orders = Some(sender);
         self.tell(Told::Opened(self.number));
+        let opened = std::time::Instant::now();
         let why = loop {
             let heard = tokio::select! {
                 Some(frame) = orders.recv() => {
@@ -134,7 +135,11 @@ impl Fake {
                         link.send(ack).await;
                     }
                 }
-                Heard::Mesh(_) => {}
+                Heard::Mesh(MeshControl::Marker) => {
+                    let at_us = opened.elapsed().as_micros() as u64;
+                    link.send(encoded(|out| encode_mesh(&MeshControl::MarkerRead { at_us }, out))).await;
+                }
+                Heard::Mesh(_) | Heard::Control(Control::Timing(_)) => {}
                 Heard::Control(Control::Ping { nonce }) => {
                     self.tell(Told::Pinged(self.number));
                     link.send(encoded(|out| encode_control(&Control::Pong { nonce }, out))).await;
@@ -219,6 +224,14 @@ fn encoded(write: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut out = BytesMut::new();
     write(&mut out);
     out.freeze()
+}
+
+/// The last frames of a greeting, from a node without calls.
+fn greeting(first: &MeshControl) -> Bytes {
+    encoded(|out| {
+        encode_mesh(first, out);
+        encode_mesh(&MeshControl::ResumeCalls { session: 1, peer_session: None, received: 0 }, out);
+    })
 }
 
 /// Both halves of a link.

@@ -76,7 +76,7 @@ async fn start_courier(realm: &str, fakes: &[Arc<Fake>], addresses: Vec<String>)
         data: Vec::new(),
         mesh: overlay.listen_addresses(),
         region: String::new(),
-        features: 0,
+        features: sinew_wire::Features::OURS.0,
     };
     let known: Vec<(&Fake, String)> = fakes.iter().map(|fake| &**fake).zip(addresses).collect();
     let membership = courier::membership(realm, info, Key(identity), &known);

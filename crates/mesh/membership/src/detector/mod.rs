@@ -22,7 +22,6 @@ use sinew_wire::round_trip::patience;
 use self::contacts::Contacts;
 use self::lag::Lag;
 use self::rings::Rings;
-pub(crate) use self::state::Release;
 use self::state::{MISSES, OpenProbe, Rumour, Suspicion, Watched};
 use crate::MembershipConfig;
 use crate::packet::{Header, Message, Packet, State, SwimId, Update};
@@ -57,8 +56,6 @@ pub(crate) struct Detector {
     rng: ChaCha8Rng,
     members: BTreeMap<PeerId, Watched>,
     rings: Rings,
-    /// Live members of releases that know no rings. They contact every node, and so are everybody's neighbours.
-    older: BTreeSet<PeerId>,
     /// See [`crate::Membership::set_partners`].
     partners: BTreeSet<PeerId>,
     /// See [`Self::alert`].
@@ -87,7 +84,6 @@ impl Detector {
             rng,
             members: BTreeMap::new(),
             rings: Rings::new(me.peer),
-            older: BTreeSet::new(),
             partners: BTreeSet::new(),
             alert_until: now,
             probes: BTreeMap::new(),
@@ -125,10 +121,6 @@ impl Detector {
         })
     }
 
-    pub(crate) const fn older(&self) -> &BTreeSet<PeerId> {
-        &self.older
-    }
-
     /// Whether it is up to this node to look for a member that has failed.
     pub(crate) fn looks_for(&self, peer: PeerId) -> bool {
         !self.is_large() || self.rings.would_adjoin(peer)
@@ -145,7 +137,7 @@ impl Detector {
     }
 
     /// Marks a new identity as alive. That needs no gossip: every member receives its record and does the same.
-    pub(crate) fn alive(&mut self, id: SwimId, release: Release) {
+    pub(crate) fn alive(&mut self, id: SwimId) {
         if self.members.get(&id.peer).is_some_and(|held| held.id.order() >= id.order()) {
             return;
         }
@@ -153,13 +145,9 @@ impl Detector {
         self.stop_watching(id.peer);
         self.rumours.remove(&id.peer);
         self.news.remove(&id.peer);
-        if release == Release::WithoutRings {
-            self.older.insert(id.peer);
-        } else {
-            self.rings.insert(id.peer);
-        }
+        self.rings.insert(id.peer);
 
-        if self.members.insert(id.peer, Watched::new(id, release)).is_none_or(|before| !before.is_up) {
+        if self.members.insert(id.peer, Watched::new(id)).is_none_or(|before| !before.is_up) {
             self.events.push(DetectorEvent::Up(id));
         }
     }
@@ -175,7 +163,6 @@ impl Detector {
 
     fn stop_watching(&mut self, peer: PeerId) {
         self.rings.remove(peer);
-        self.older.remove(&peer);
         self.probes.remove(&peer);
         self.suspicions.remove(&peer);
     }
@@ -334,12 +321,7 @@ impl Detector {
             .unwrap_or_default()
     }
 
-    fn compose(&self, dst: SwimId, message: Message, mut updates: Vec<Update>) -> Packet {
-        if self.older.contains(&dst.peer) {
-            // It would apply a verdict at once that is still open here.
-            updates.retain(|update| update.state != State::Down || !self.suspicions.contains_key(&update.id.peer));
-        }
-
+    fn compose(&self, dst: SwimId, message: Message, updates: Vec<Update>) -> Packet {
         Packet { header: Header { src: self.me, src_incarnation: self.incarnation, dst, message }, updates }
     }
 
@@ -376,7 +358,7 @@ mod tests {
         let start = Instant::now();
         let mut detector = Detector::new(id(0), &MembershipConfig::new("default"), ChaCha8Rng::seed_from_u64(1), start);
         for key in 1..=members {
-            detector.alive(id(key), Release::Current);
+            detector.alive(id(key));
         }
         prepare(&mut detector);
 

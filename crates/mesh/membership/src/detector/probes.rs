@@ -26,12 +26,12 @@ impl Detector {
         let number = self.probe_number;
 
         // On the rings several misses make a suspect, so these share the round trips that a far member gets.
-        let tries = if self.talks_to_all(&peer) || !self.contacts.is_measured(&peer) { 1 } else { MISSES };
+        let tries = if !self.is_large() || !self.contacts.is_measured(&peer) { 1 } else { MISSES };
         let timeout = self.patience(self.config.probe_period * tries, &peer) / tries;
         let direct = timeout.mul_f64(self.config.probe_rtt.div_duration_f64(self.config.probe_period));
 
         // On the rings a helper would need a handshake. There the gossip of a suspicion takes the other paths.
-        let indirect_at = self.talks_to_all(&peer).then(|| now + direct);
+        let indirect_at = (!self.is_large()).then(|| now + direct);
         self.probes.insert(peer, OpenProbe { number, indirect_at, deadline: now + timeout, is_postponed: false });
         self.contacts.probed(Probe { peer, number, sent: now });
         self.send(id, Message::Ping(number));
@@ -74,7 +74,7 @@ impl Detector {
     }
 
     fn missed(&mut self, peer: PeerId, now: Instant) {
-        if self.talks_to_all(&peer) {
+        if !self.is_large() {
             return self.accuse(peer, now);
         }
 

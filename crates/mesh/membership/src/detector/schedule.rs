@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use sinew_wire::PeerId;
 
 use super::Detector;
-use super::state::{Release, Watched};
+use super::state::Watched;
 use crate::packet::Message;
 use crate::sample::sample;
 
@@ -28,21 +28,12 @@ const GREETING_PERIODS: u32 = 15;
 const DOUBLINGS: u32 = 7;
 
 impl Detector {
-    /// Whether the member is in contact with all others, and so with this node.
-    pub(super) fn talks_to_all(&self, peer: &PeerId) -> bool {
-        !self.is_large() || self.older.contains(peer)
-    }
-
-    /// The live members that are in contact with all others.
+    /// The live members that are in contact with all others: all in a small realm, and none in a large one.
     pub(super) fn talking_to_all(&self) -> Vec<PeerId> {
         if self.is_large() {
-            return self.older.iter().copied().collect();
+            return Vec::new();
         }
-        self.live().map(|member| member.id.peer).collect()
-    }
-
-    fn live(&self) -> impl Iterator<Item = &Watched> {
-        self.members.values().filter(|member| member.is_up)
+        self.members.values().filter(|member| member.is_up).map(|member| member.id.peer).collect()
     }
 
     pub(crate) fn set_partners(&mut self, partners: BTreeSet<PeerId>) {
@@ -80,12 +71,10 @@ impl Detector {
             self.alert(now);
         }
 
-        // Earlier releases leave their neighbours in a small realm to the others.
-        let are_all_partners = is_large || self.live().any(|member| member.release != Release::Current);
-        let is_hurried = !is_large && (are_all_partners || !self.partners.is_empty() || self.is_alert(now));
+        let is_hurried = !is_large && (!self.partners.is_empty() || self.is_alert(now));
         self.tick_at = now + if is_hurried { period } else { 2 * period };
 
-        let suspects = self.suspicions.iter().filter(|(peer, one)| one.is_own || self.talks_to_all(peer));
+        let suspects = self.suspicions.iter().filter(|(_, one)| one.is_own || !is_large);
         let mut due: Vec<PeerId> = suspects.map(|(peer, _)| *peer).collect();
 
         let silence = period * 9 / 2 * self.slowness().div_ceil(2);
@@ -98,13 +87,13 @@ impl Detector {
         for peer in due {
             self.probe(peer, now);
         }
-        if let Some(peer) = self.most_overdue(are_all_partners, now) {
+        if let Some(peer) = self.most_overdue(now) {
             self.probe(peer, now);
         }
     }
 
     /// Of the members that talk to all, each tick probes only one, so that the cost does not grow with their number.
-    fn most_overdue(&mut self, are_all_partners: bool, now: Instant) -> Option<PeerId> {
+    fn most_overdue(&mut self, now: Instant) -> Option<PeerId> {
         let period = self.config.probe_period;
         let mut candidates = self.talking_to_all();
         candidates.retain(|peer| !self.probes.contains_key(peer));
@@ -112,8 +101,7 @@ impl Detector {
         // A random member wins a tie, so that the nodes do not all begin with the same one.
         let first = sample(&candidates, 1, &mut self.rng);
         let times = first.into_iter().chain(candidates).filter_map(|peer| {
-            let is_partner = are_all_partners || self.partners.contains(&peer);
-            let silence = if is_partner { period / 2 } else { period * DISTANT_PERIODS };
+            let silence = if self.partners.contains(&peer) { period / 2 } else { period * DISTANT_PERIODS };
             Some((self.due_at(self.members.get(&peer)?, silence), peer))
         });
 

@@ -2,36 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use crate::Record;
 use crate::packet::{State, SwimId, Update};
 
 /// Unanswered probes in a row that make a neighbour on a ring suspect. The first may have to wait for a handshake.
 pub(super) const MISSES: u32 = 3;
 
-/// The releases, by the members that they probe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Release {
-    /// Up to 0.1.3: all members in turn.
-    WithoutRings,
-    /// Up to 0.1.6: the same in a small realm, and the neighbours in a large one.
-    WithoutBeats,
-    Current,
-}
-
-impl Release {
-    pub(crate) fn of(record: &Record) -> Self {
-        match (record.knows_rings(), record.knows_beats()) {
-            (false, _) => Self::WithoutRings,
-            (true, false) => Self::WithoutBeats,
-            (true, true) => Self::Current,
-        }
-    }
-}
-
 #[derive(Debug)]
 pub(super) struct Watched {
     pub(super) id: SwimId,
-    pub(super) release: Release,
     /// Rises each time it refutes a suspicion.
     pub(super) incarnation: u16,
     pub(super) is_up: bool,
@@ -46,8 +24,8 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    pub(super) const fn new(id: SwimId, release: Release) -> Self {
-        Self { id, release, incarnation: 0, is_up: true, spoke: None, misses: 0, probed: None, tolerated: MISSES }
+    pub(super) const fn new(id: SwimId) -> Self {
+        Self { id, incarnation: 0, is_up: true, spoke: None, misses: 0, probed: None, tolerated: MISSES }
     }
 
     pub(super) const fn update(&self, state: State) -> Update {

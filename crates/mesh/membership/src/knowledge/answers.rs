@@ -108,6 +108,11 @@ impl Knowledge {
         matches!(self.standing, Standing::MayBeCutOff(until) if now < until)
     }
 
+    /// Whether the node is missing because it is refused as too old.
+    pub fn is_refused(&self, node: &PeerId) -> bool {
+        self.lost.get(node).is_some_and(|loss| loss.source == Source::Refusal)
+    }
+
     /// Whether the node has failed, or has restarted since that time.
     pub fn was_lost(&self, node: &PeerId, since: Instant) -> bool {
         self.lost.contains_key(node) || self.restarted.get(node).is_some_and(|(_, expected)| since <= expected.start)

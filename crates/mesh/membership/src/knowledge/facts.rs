@@ -232,6 +232,18 @@ impl Knowledge {
         self.add_loss(peer, loss);
     }
 
+    /// A node is running, but is refused as too old. Its services are unknown, so it counts for all.
+    pub fn refused(&mut self, peer: PeerId, traits: Traits, now: Instant) {
+        // A member of the last run still counts towards half of the realm, and that run's end is when it was lost.
+        let before = self.lost.remove(&peer);
+        let counts = before.as_ref().is_some_and(|loss| loss.counts);
+        let since = before.map_or(now, |loss| loss.since);
+
+        let loss = Loss::new(Source::Refusal, traits, since, now + self.missing_time);
+        self.awaited.remove(&peer);
+        self.add_loss(peer, Loss { unknown_until: Some(now + UNKNOWN_TIME), counts, ..loss });
+    }
+
     /// Another member has said that a node has been unreachable. What this node has seen itself stays.
     pub fn reported(&mut self, absent: AbsentMember, now: Instant) {
         let AbsentMember { node, services, may_have_any_name, age } = absent;
@@ -239,7 +251,9 @@ impl Knowledge {
         if node == self.node
             || age >= self.missing_time
             || self.up.contains_key(&node)
-            || known.is_some_and(|loss| loss.source == Source::Report || loss.has_known_services())
+            || known.is_some_and(|loss| {
+                matches!(loss.source, Source::Report | Source::Refusal) || loss.has_known_services()
+            })
         {
             return;
         }

@@ -12,7 +12,7 @@ pub enum KeyStorage {
     Saved,
     /// Its key ends with its process.
     Unsaved,
-    /// Its release does not say. It may return, so it is awaited like a node with a saved key.
+    /// Nobody has said. It may return, so it is awaited like a node with a saved key.
     #[default]
     Unknown,
 }
@@ -83,6 +83,8 @@ pub(super) enum Source {
     Goodbye,
     /// Another member has said what it provided.
     Report,
+    /// It is running, but is refused as too old.
+    Refusal,
 }
 
 /// A member that cannot be reached, but may be running.

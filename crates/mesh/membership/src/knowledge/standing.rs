@@ -42,7 +42,8 @@ impl Knowledge {
             Standing::Searching
         } else if outlook.lacks_nearby_node || outlook.awaits_report || self.is_learning(now) {
             Standing::CatchingUp
-        } else if is_alone && self.counted_losses().any(|loss| loss.source == Source::Memory) {
+        } else if is_alone && self.counted_losses().any(|loss| matches!(loss.source, Source::Memory | Source::Refusal))
+        {
             Standing::Rejoining
         } else {
             outlook.doubt_until.filter(|_| is_alone).map_or(Standing::Met, Standing::MayBeCutOff)

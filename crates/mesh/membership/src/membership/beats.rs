@@ -31,7 +31,7 @@ impl Membership {
 
         let summary = self.table.summary();
         let member = self.table.get(&packet.header.dst.peer).filter(|member| member.is_up())?;
-        let is_understood = member.record.knows_beats() && member.knows && member.summary == Some(summary);
+        let is_understood = member.knows && member.summary == Some(summary);
         let has_its_state = member.replica.version() >= member.record.version;
 
         (packet.updates.is_empty() && is_understood && has_its_state).then_some(Beat { is_answer, number, summary })

@@ -20,9 +20,8 @@ impl Membership {
     /// Gossip is still needed while a member may be unreachable from here, or does not know this node's identity.
     pub(super) fn can_broadcast(&self) -> bool {
         !self.detector.is_large()
-            && self.own.record().knows_broadcasts()
             && self.detector.suspects().next().is_none()
-            && self.table.iter_up().all(|member| member.knows && member.record.knows_broadcasts())
+            && self.table.iter_up().all(|member| member.knows)
     }
 
     /// Sends this node's record to every member.

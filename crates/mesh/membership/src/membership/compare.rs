@@ -140,10 +140,6 @@ impl Membership {
         now: Instant,
     ) {
         let most = self.config.max_members.saturating_mul(2);
-        let former = stamps.iter().find(|theirs| theirs.peer == self.own.record().peer());
-        if let Some(former) = former.filter(|former| self.own.accepts_unsigned_epoch(former.epoch, now)) {
-            self.supersede_epoch(former.epoch, now);
-        }
         let me = self.own.record().clone();
         let (mut wanted, mut behind) = (Vec::new(), Vec::new());
         let mut mentioned: BTreeSet<PeerId> = BTreeSet::from([from]);
@@ -153,10 +149,16 @@ impl Membership {
             if theirs.left && self.former.remove(&theirs.peer) && self.table.get(&theirs.peer).is_none() {
                 self.departed.push(theirs.peer);
             }
+            // Only the goodbye of a refused node is worth a request.
+            if !theirs.left && self.is_outdated(&theirs.peer, theirs.epoch) {
+                self.note_outdated(&theirs.peer, now);
+                continue;
+            }
+            let is_awaited = self.lost.contains(&theirs.peer) || self.outdated.contains_key(&theirs.peer);
             let held =
                 if theirs.peer == me.peer() { Some(&me) } else { self.table.get(&theirs.peer).map(|m| &m.record) };
             match held.map(|record| record.stamp()) {
-                None if !theirs.left || self.lost.contains(&theirs.peer) => wanted.push(theirs.peer),
+                None if !theirs.left || is_awaited => wanted.push(theirs.peer),
                 None => {}
                 Some(ours) if ours < stamp => wanted.push(theirs.peer),
                 Some(ours) if ours > stamp => behind.push(theirs.peer),

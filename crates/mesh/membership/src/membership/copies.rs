@@ -31,8 +31,8 @@ impl Membership {
             return None;
         }
 
-        let is_able = self.table.get(&member.source).is_some_and(|one| one.is_up() && one.record.knows_rings());
-        let source = if is_able && member.copy_tries % 3 < 2 {
+        let is_up = self.table.get(&member.source).is_some_and(|one| one.is_up());
+        let source = if is_up && member.copy_tries % 3 < 2 {
             member.source
         } else {
             *neighbours.iter().cycle().nth(member.copy_tries as usize)?

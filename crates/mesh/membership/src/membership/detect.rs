@@ -50,7 +50,13 @@ impl Membership {
         if matches!(packet.header.message, Message::TurnUndead) && !may_renew {
             return Ok(());
         }
-        if packet.third().is_some_and(|third| !self.is_held(&third)) {
+        // A refused node that has joined a member of release 0.1.7 probes this node through it. Without an answer, it
+        // would spread one suspicion after another.
+        let is_from_outdated = matches!(
+            packet.header.message,
+            Message::IndirectPing { origin, .. } if self.is_outdated(&origin.peer, origin.epoch)
+        );
+        if !is_from_outdated && packet.third().is_some_and(|third| !self.is_held(&third)) {
             return Ok(());
         }
         self.detector.packet(&packet, may_renew, now);
@@ -62,7 +68,7 @@ impl Membership {
     /// The live nodes in a packet whose latest record this node lacks.
     fn unknown_in(&self, packet: &Packet) -> Vec<PeerId> {
         let live = packet.updates.iter().filter(|update| update.state != State::Down).map(|update| update.id);
-        live.filter(|id| id.peer != self.own.info.peer)
+        live.filter(|id| id.peer != self.own.info.peer && !self.is_outdated(&id.peer, id.epoch))
             .filter(|id| self.table.get(&id.peer).is_none_or(|held| id.order() > held.identity().order()))
             .map(|id| id.peer)
             .collect()

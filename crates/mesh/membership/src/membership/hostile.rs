@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ring::signature::{Ed25519KeyPair, KeyPair};
-use sinew_wire::PeerId;
+use sinew_wire::{Features, PeerId, TooOld};
 
 use super::Membership;
 use crate::packet::{self, Header, Packet, State, SwimId, Update};
@@ -37,7 +37,7 @@ impl Signer for Key25519 {
 }
 
 fn info(peer: PeerId, epoch: u64) -> NodeInfo {
-    NodeInfo { peer, epoch, data: vec![], mesh: vec![], region: String::new(), features: 0 }
+    NodeInfo { peer, epoch, data: vec![], mesh: vec![], region: String::new(), features: Features::OURS.0 }
 }
 
 #[expect(clippy::disallowed_methods, reason = "time has to begin somewhere")]
@@ -66,6 +66,7 @@ struct Forged<'a> {
     lifetime: Duration,
     changes: Vec<Change>,
     region: String,
+    features: Features,
 }
 
 impl<'a> Forged<'a> {
@@ -80,11 +81,12 @@ impl<'a> Forged<'a> {
             lifetime: Duration::from_secs(60),
             changes: Vec::new(),
             region: String::new(),
+            features: Features::OURS,
         }
     }
 
     fn blob(self) -> Blob {
-        let info = NodeInfo { region: self.region, ..info(self.claims, self.epoch) };
+        let info = NodeInfo { region: self.region, features: self.features.0, ..info(self.claims, self.epoch) };
         let version = self.changes.len() as u64;
         let draft = Draft {
             realm: self.realm,
@@ -208,6 +210,50 @@ fn a_replayed_record_changes_nothing() {
     assert_eq!(count(&node, "replayed"), 10);
     let member = node.members().next().expect("it is up");
     assert_eq!((member.record().info.region.as_str(), node.members().count()), ("new", 1));
+}
+
+fn outdated(key: &Key25519) -> Forged<'_> {
+    Forged { features: Features::OURS.without(Features::RELEASE_0_1_7), ..Forged::new(key) }
+}
+
+#[test]
+fn a_node_that_is_too_old_is_refused_cheaply_until_it_is_upgraded() {
+    let (now, old, member) = (now(), Key25519::new(2), Key25519::new(3));
+    let mut node = node(1, now);
+    node.handle_message(member.peer(), &with_record(Forged::new(&member).blob()), now).expect("a member");
+    drain(&mut node);
+
+    let verified = node.counters().verified;
+    let record = with_record(outdated(&old).blob());
+    for from in [&member, &old].repeat(50) {
+        assert_eq!(node.handle_message(from.peer(), &record, now), Err(Refused::TooOld(TooOld)));
+        node.introduce(old.peer(), now);
+    }
+    assert!(matches!(drain(&mut node)[..], [Output::Event(Event::TooOld { is_new: true, .. })]));
+    assert_eq!((node.counters().verified - verified, count(&node, "too_old"), node.members().count()), (1, 100, 1));
+
+    node.introduce(old.peer(), now + Duration::from_secs(10));
+    assert!(matches!(drain(&mut node)[..], [Output::Event(Event::TooOld { is_new: false, .. })]));
+
+    let upgraded = with_record(Forged { epoch: 101, ..Forged::new(&old) }.blob());
+    node.handle_message(old.peer(), &upgraded, now).expect("a member");
+    assert_eq!(node.handle_message(member.peer(), &record, now), Err(Refused::Replayed));
+    assert_eq!(node.members().count(), 2);
+}
+
+#[test]
+fn a_member_that_is_downgraded_is_expelled_and_may_still_say_goodbye() {
+    let (now, peer) = (now(), Key25519::new(2));
+    let mut node = node(1, now);
+    node.handle_message(peer.peer(), &with_record(Forged::new(&peer).blob()), now).expect("a member");
+
+    let downgraded = Forged { epoch: 101, ..outdated(&peer) }.blob();
+    node.handle_message(peer.peer(), &with_record(downgraded), now).expect_err("too old");
+    assert!(node.member(&peer.peer()).is_none() && node.take_departed().is_empty());
+
+    let goodbye = Forged { epoch: 101, seq: 6, left: true, ..outdated(&peer) }.blob();
+    node.handle_message(peer.peer(), &with_record(goodbye), now).expect_err("too old");
+    assert_eq!(node.take_departed(), [peer.peer()]);
 }
 
 #[test]

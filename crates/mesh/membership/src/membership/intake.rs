@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sinew_wire::PeerId;
+use sinew_wire::{Features, PeerId, TooOld};
 
 use super::Membership;
 use super::member::{Member, Status, identity};
-use crate::detector::Release;
 use crate::record::UnverifiedRecord;
 use crate::wire::{self, Beat, Blob};
 use crate::{DownReason, Event, Record, Refused};
@@ -90,6 +89,10 @@ impl Membership {
             }
             return Ok(());
         }
+        if self.outdated.get(&peer).is_some_and(|known| known.record.stamp() == stamp) {
+            self.note_outdated(&peer, now);
+            return Err(TooOld.into());
+        }
         if let Some(held) = self.table.get(&peer) {
             let newest = held.record.stamp();
             if stamp == newest {
@@ -105,6 +108,13 @@ impl Membership {
         let record = Arc::new(self.check(unchecked)?);
         if self.filter.as_ref().is_some_and(|filter| !filter.admits(&record.info)) {
             return Err(Refused::NotAdmitted);
+        }
+        if let Err(too_old) = TooOld::check(Features(record.info.features)) {
+            self.refuse_outdated(from, record, now);
+            return Err(too_old.into());
+        }
+        if self.outdated.remove(&peer).is_some() && record.left {
+            self.departed.push(peer);
         }
         self.accept(from, record, now);
         Ok(())
@@ -135,13 +145,12 @@ impl Membership {
     /// Stores a verified record that is newer than any known one.
     fn accept(&mut self, from: PeerId, record: Arc<Record>, now: Instant) {
         let id = identity(&record);
-        let release = Release::of(&record);
         let Some(held) = self.table.get(&id.peer) else {
             self.lost.remove(id.peer);
             if !record.left {
                 let can_wait = record.can_wait;
                 self.remember(record, from, now);
-                self.detector.alive(id, release);
+                self.detector.alive(id);
                 self.apply_detector(now);
                 if can_wait {
                     self.count_join(now);
@@ -157,16 +166,16 @@ impl Membership {
         if status == Status::Up && restarted {
             self.set_down(id.peer, DownReason::Restarted, now);
         }
-        self.table.replace(record.clone(), from, now);
+        self.table.replace(record.clone(), from);
         if restarted || record.left {
             self.forget_replica(id.peer);
         }
         if record.left {
-            self.detector.alive(id, release);
+            self.detector.alive(id);
             self.detector.down(id);
             self.apply_detector(now);
         } else if has_new_identity {
-            self.detector.alive(id, release);
+            self.detector.alive(id);
             self.apply_detector(now);
             if status == Status::Up && restarted {
                 // The detector never saw it go down, so it will not report it as up.

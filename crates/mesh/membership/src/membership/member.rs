@@ -21,8 +21,6 @@ pub struct Member {
     pub(super) met: Instant,
     /// When `status` last changed.
     pub(super) since: Instant,
-    /// When its latest record arrived.
-    pub(super) heard: Instant,
     /// It has sent a message to this node directly.
     pub(super) direct: bool,
     /// The hash of its member table in its last message.
@@ -87,7 +85,6 @@ impl Member {
             away: false,
             met: now,
             since: now,
-            heard: now,
             direct: false,
             summary: None,
             knows: false,

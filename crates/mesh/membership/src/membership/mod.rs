@@ -10,6 +10,7 @@ mod hostile;
 mod intake;
 mod lost;
 mod member;
+mod outdated;
 mod own;
 mod pace;
 mod pacing;
@@ -34,6 +35,7 @@ use sinew_wire::PeerId;
 
 use self::lost::Lost;
 pub use self::member::Member;
+use self::outdated::OutdatedNode;
 use self::own::LocalNode;
 use self::pace::Pace;
 use self::pending::{Join, PendingRequest, Purpose, Rumours, Schedule, Settle};
@@ -58,6 +60,8 @@ pub struct Membership {
     own: LocalNode,
     table: MemberTable,
     lost: Lost,
+    /// At most [`MembershipConfig::max_members`].
+    outdated: BTreeMap<PeerId, OutdatedNode>,
     detector: Detector,
     rng: ChaCha8Rng,
     outputs: VecDeque<Output>,
@@ -71,7 +75,7 @@ pub struct Membership {
     is_link_thin: bool,
     /// Lost members that are not in the table. The caller bounds their number.
     former: BTreeSet<PeerId>,
-    /// Those of them that have left.
+    /// Those of them that have left, and the outdated nodes that have.
     departed: Vec<PeerId>,
     /// Members whose latest message had another hash of the table than ours.
     differing: BTreeSet<PeerId>,
@@ -110,6 +114,7 @@ impl Membership {
             own,
             table,
             lost: Lost::default(),
+            outdated: BTreeMap::new(),
             detector,
             rng,
             outputs: VecDeque::new(),
@@ -184,7 +189,7 @@ impl Membership {
         }
     }
 
-    /// The former members that the others have seen leave, each once.
+    /// The former members that the others have seen leave, each once, and the [refused](Event::TooOld) nodes that have left.
     pub fn take_departed(&mut self) -> Vec<PeerId> {
         std::mem::take(&mut self.departed)
     }
@@ -362,8 +367,7 @@ impl Membership {
 
     /// The members that this node stays in contact with. `None` in a small realm, where these are all.
     pub fn neighbours(&self) -> Option<Vec<PeerId>> {
-        let older = self.detector.older().iter().copied();
-        self.detector.is_large().then(|| self.detector.neighbours().into_iter().chain(older).collect())
+        self.detector.is_large().then(|| self.detector.neighbours())
     }
 
     /// The factor, from 1 to 8, by which this node stretches its timeouts because its own timers fire late.

@@ -7,15 +7,16 @@ use super::member::identity;
 use crate::packet::SwimId;
 use crate::published::Published;
 use crate::record::{Draft, MAX_COUNT};
-use crate::{
-    MAX_ADDRESS, MAX_ADDRESSES, MAX_LIFETIME, MAX_RECORD, MAX_REGION, MembershipConfig, NodeInfo, Record, Signer,
-};
+use crate::{MAX_ADDRESS, MAX_ADDRESSES, MAX_RECORD, MAX_REGION, MembershipConfig, NodeInfo, Record, Signer};
 
 /// Minimum time between two refutations, so that false claims of this node's death cannot keep it busy.
 const RENEWAL_GAP: Duration = Duration::from_millis(250);
 
 /// A record that is signed this long after the join is no news of the join any more.
 const JOIN_TIME: Duration = Duration::from_secs(30);
+
+/// The lifetime that a record states. The encoding requires one, but no node lets a record expire.
+const LIFETIME: Duration = Duration::from_secs(600);
 
 /// This node: its record, and what it publishes.
 #[derive(Debug)]
@@ -26,7 +27,6 @@ pub(super) struct LocalNode {
     pub(super) left: bool,
     pub(super) published: Published,
     record: Arc<Record>,
-    started: Instant,
     /// When a member first answered. A node that is short of CPU may need minutes for that.
     pub(super) joined_at: Option<Instant>,
     signed_at: Instant,
@@ -57,7 +57,6 @@ impl LocalNode {
             left: false,
             published,
             record,
-            started: now,
             joined_at: None,
             signed_at: now,
             addresses_changed: false,
@@ -97,11 +96,6 @@ impl LocalNode {
         now.saturating_duration_since(self.signed_at.max(self.joined_at.unwrap_or(now)))
     }
 
-    /// Whether the record is due for renewal.
-    pub(super) fn is_stale(&self, config: &MembershipConfig, now: Instant) -> bool {
-        now.saturating_duration_since(self.signed_at) >= config.record_lifetime / 3
-    }
-
     /// Returns whether the addresses changed.
     pub(super) fn set_addresses(&mut self, data: Vec<String>, mesh: Vec<String>) -> bool {
         let (data, mesh) = (fitting(data), fitting(mesh));
@@ -110,14 +104,6 @@ impl LocalNode {
         }
         (self.info.data, self.info.mesh, self.addresses_changed) = (data, mesh, true);
         true
-    }
-
-    /// Whether to accept an unsigned claim that this node once had a higher epoch. Nodes of release 0.1.0 do not
-    /// send the signed record of a failed member. The limits on uptime and epoch prevent false claims from keeping this
-    /// node busy or exhausting its epochs.
-    pub(super) fn accepts_unsigned_epoch(&self, epoch: u64, now: Instant) -> bool {
-        const NEW: Duration = Duration::from_secs(10);
-        epoch > self.info.epoch && epoch < MAX_COUNT / 4 * 3 && now.saturating_duration_since(self.started) < NEW
     }
 
     /// Whether [`RENEWAL_GAP`] has passed since the last refutation.
@@ -159,7 +145,7 @@ fn draft<'a>(
         can_wait: false,
         left,
         version: published.version(),
-        expires_after: config.record_lifetime.clamp(Duration::from_secs(1), MAX_LIFETIME),
+        expires_after: LIFETIME,
         base,
         changes,
         digest: None,

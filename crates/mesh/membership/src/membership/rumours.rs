@@ -10,7 +10,6 @@ use super::Membership;
 use crate::detector::MAX_UPDATES;
 use crate::packet::{SwimId, Update};
 use crate::record::MAX_COUNT;
-use crate::sample::sample;
 use crate::wire::{Blob, MESSAGE_ROOM, Note};
 
 /// How much longer a node of a large realm batches its gossip for each step of its slowness.
@@ -148,15 +147,11 @@ impl Membership {
     }
 
     fn gossip_targets(&mut self) -> Vec<PeerId> {
-        if !self.detector.is_large() {
-            return self.table.choose(self.fan_out(), &mut self.rng);
+        if self.detector.is_large() {
+            self.detector.neighbours()
+        } else {
+            self.table.choose(self.fan_out(), &mut self.rng)
         }
-
-        let older: Vec<PeerId> = self.detector.older().iter().copied().collect();
-        let share = (self.fan_out() * older.len()).div_ceil(self.table.up_len().max(1));
-        let mut targets = self.detector.neighbours();
-        targets.extend(sample(&older, share, &mut self.rng));
-        targets
     }
 
     pub(super) fn send_records(&mut self, to: PeerId, records: Vec<Blob>) {

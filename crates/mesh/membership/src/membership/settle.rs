@@ -48,12 +48,11 @@ impl Membership {
             return;
         }
 
-        for peer in silent {
-            if self.detector.is_large() && !self.detector.older().contains(&peer) {
-                self.request_receipts(version, now);
-                continue;
-            }
+        if self.detector.is_large() {
+            return self.request_receipts(version, now);
+        }
 
+        for peer in silent {
             let request = Request::Confirm { record: Blob(self.own.record().signed.clone()) };
             self.ask(peer, &request, Purpose::Confirm, now);
         }

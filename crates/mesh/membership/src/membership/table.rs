@@ -77,11 +77,10 @@ impl MemberTable {
     }
 
     /// Replaces a member's record with a newer one.
-    pub(super) fn replace(&mut self, record: Arc<Record>, source: PeerId, now: Instant) {
+    pub(super) fn replace(&mut self, record: Arc<Record>, source: PeerId) {
         let Some(member) = self.members.get_mut(&record.peer()) else { return };
         let up = member.is_up();
         let old = std::mem::replace(&mut member.record, record.clone());
-        member.heard = now;
         member.source = source;
         if up {
             self.toggle(&old);

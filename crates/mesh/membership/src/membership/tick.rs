@@ -30,7 +30,8 @@ impl Membership {
         if peer == self.own.record().peer() || self.joins.contains_key(&peer) || is_needless {
             return;
         }
-        if self.joins.len() >= MAX_JOINS {
+        // After its upgrade, a refused node sends its new record by itself.
+        if self.note_outdated(&peer, now) || self.joins.len() >= MAX_JOINS {
             return;
         }
 
@@ -95,12 +96,6 @@ impl Membership {
             self.schedule.compare_at = now + self.config.anti_entropy * self.slowness();
             self.start_comparisons(now);
             self.expire(now);
-            // Only older releases let records expire. Renewals would cost each node more the larger its realm is.
-            let may_expire = !self.detector.older().is_empty() || !self.own.record().knows_rings();
-            if may_expire && self.own.is_stale(&self.config, now) {
-                self.sign(now);
-                self.schedule_flush(now);
-            }
         }
         if self.schedule.retry_at <= now {
             let rounds = if self.retries_sparingly() { SPARING_ROUNDS } else { 1 };
@@ -138,21 +133,10 @@ impl Membership {
         }
     }
 
-    /// Marks older members with expired records as down, and forgets members that have been down for too long.
+    /// Forgets the members that have been down for too long, and the refused nodes that have been silent for as long.
     fn expire(&mut self, now: Instant) {
         let age = |since: Instant| now.saturating_duration_since(since);
-        let expired: Vec<SwimId> = self
-            .detector
-            .older()
-            .iter()
-            .filter_map(|peer| self.table.get(peer))
-            .filter(|member| age(member.heard) >= member.record.expires_after)
-            .map(|member| member.identity())
-            .collect();
-        for id in expired {
-            self.detector.down(id);
-            self.apply_detector(now);
-        }
+        self.outdated.retain(|_, known| age(known.reported) < self.config.forget_down);
 
         let forgotten: Vec<SwimId> = self
             .table

@@ -113,24 +113,6 @@ fn a_joiner_exchanges_large_states_with_all_through_its_neighbours() {
 
 #[test]
 #[ignore = "slow"]
-fn a_member_without_rings_takes_part_for_longer_than_a_record_lives() {
-    let mut world = realm(1, 30, MANY);
-    world.older.insert(30);
-    world.start(30, &[0]);
-    converges(&mut world, 700 * SECOND);
-    assert_eq!(verdicts(&world).next(), None);
-
-    for node in [7, 30] {
-        announce(&mut world, node, 2 * MANY);
-        settles(&mut world, node);
-    }
-
-    world.crash(30);
-    converges(&mut world, 10 * SECOND);
-}
-
-#[test]
-#[ignore = "slow"]
 fn twenty_crashes_are_known_within_ten_seconds() {
     let mut world = realm(1, 200, 0);
     (0..20).for_each(|node| world.crash(node));

@@ -30,7 +30,7 @@ pub(crate) struct Offers {
 }
 
 impl Offers {
-    /// Sends the offers, and returns the choice. A release before 0.1.7 closes the stream instead.
+    /// Sends the offers, and returns the choice.
     pub(crate) async fn ask(
         self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,

@@ -154,7 +154,7 @@ impl Task {
         near.iter().rev().map(|peer| peer.id).collect()
     }
 
-    /// A relay of an older release says that it is one only when it identifies itself.
+    /// A relay says that it is one when it identifies itself, which may be before its record arrives.
     pub(super) fn rank(&self, peer: &Peer) -> Rank {
         if peer.relays { Rank::Relay } else { self.shared.book.lock().rank(&peer.id) }
     }

@@ -16,8 +16,7 @@ use super::peer::{Connection, Peer, Ping};
 use super::{Opening, Task, TaskResult};
 use crate::streams::Kind;
 
-/// The least time between two pings. Releases up to 0.1.3 answer late if they get two between their own, which come
-/// every 5 s.
+/// The least time between two pings.
 const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
 
 /// The pause grows with the age of the connection up to this time.

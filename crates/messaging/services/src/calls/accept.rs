@@ -113,7 +113,7 @@ impl Router {
         let login = login(link, request);
         let key = KeyHash::of_request(link, request);
         let may_name_instance = request.strategy == Strategy::Sticky && key.is_none_or(|key| key == KeyHash::UNKNOWN);
-        let is_movable_elsewhere = link.moves_calls && flags.contains(Flags::MOVABLE) && !may_name_instance;
+        let is_movable_elsewhere = !link.is_client() && flags.contains(Flags::MOVABLE) && !may_name_instance;
         let is_balanced_elsewhere = is_movable_elsewhere && request.strategy == Strategy::Balanced;
         let _memory = Some(memory);
         let entry = Box::new(CallEntry {

@@ -57,7 +57,7 @@ impl Router {
             Some((
                 entry.request.clone(),
                 onward_options(entry, link),
-                entry.key.filter(|_| link.is_0_1_6),
+                entry.key.filter(|_| !link.is_client()),
                 entry.caller,
                 entry.login.clone(),
                 target,
@@ -166,7 +166,7 @@ fn onward_options(entry: &CallEntry, link: &CallLink) -> (Flags, Strategy) {
         return (if is_movable { plain.with(Flags::MOVABLE) } else { plain }, Strategy::Balanced);
     }
 
-    let Some(route) = entry.route.as_ref().filter(|_| link.moves_calls && entry.is_movable()) else {
+    let Some(route) = entry.route.as_ref().filter(|_| !link.is_client() && entry.is_movable()) else {
         return (plain, Strategy::Balanced);
     };
 

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use sinew_connection::CallQueueError;
 use sinew_observe::RoutingEvent;
-use sinew_wire::call::{Flags, Reply, Status, encode_cancel, not_sent, refused_body};
-use sinew_wire::{MAX_TEXT, PeerId, ProviderHealth, Refusal, live};
+use sinew_wire::call::{Flags, Reply, Status, encode_cancel, not_sent};
+use sinew_wire::{PeerId, ProviderHealth, live};
 
 use crate::calls::entry::{Caching, CallEntry, FailedAttempt, NextAttempt, ReplyTo, Stage, is_not_sent};
 use crate::calls::id::{Attempt, CallId};
 use crate::calls::link::{CallLink, PeerKind};
 use crate::calls::procedure::Procedure;
 use crate::calls::provider::LocalProvider;
-use crate::calls::replies::{refused, too_late};
+use crate::calls::replies::too_late;
 use crate::calls::router::Router;
 use crate::calls::service_time::TimeSample;
 use crate::calls::table::{Step, Stepped};
@@ -442,12 +442,6 @@ fn is_too_large_to_cache(entry: &CallEntry) -> bool {
 
 /// Sends a reply to the caller. If the link has no room for it, sends a short failure instead.
 fn deliver(link: &Arc<CallLink>, number: u64, reply: &Reply<'_>) {
-    // An older node would take a provider that declines for an unreachable one, and avoid it for up to a minute.
-    if link.kind == PeerKind::Node && !link.moves_calls && is_not_sent(reply, not_sent::DECLINED) {
-        let reason = String::from_utf8_lossy(&reply.body[..reply.body.len().min(MAX_TEXT / 3)]);
-        return deliver(link, number, &refused(&refused_body(&Refusal::Unavailable(reason.into_owned()))));
-    }
-
     let reply = Reply { call: number, ..*reply };
     if link.queue.send_reply(&reply) != Err(CallQueueError::Full) {
         return;

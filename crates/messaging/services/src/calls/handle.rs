@@ -7,7 +7,7 @@ use sinew_connection::{CallQueue, clock};
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Pulse, Readings};
 use sinew_wire::call::{Reply, Status};
-use sinew_wire::{Features, PeerId, ProviderHealth, Refusal, Serve};
+use sinew_wire::{PeerId, ProviderHealth, Refusal, Serve};
 use tokio::task::JoinHandle;
 
 use crate::calls::config::CallsConfig;
@@ -106,14 +106,10 @@ impl Calls {
     }
 
     /// Registers a connection to another node. Call frames for that node go to `queue`. Calls on an older connection to
-    /// the same node stay there until its endpoint is dropped. `features` are those that both nodes have.
-    pub fn node(&self, peer: PeerId, features: Features, queue: Arc<CallQueue>) -> CallEndpoint {
+    /// the same node stay there until its endpoint is dropped.
+    pub fn node(&self, peer: PeerId, queue: Arc<CallQueue>) -> CallEndpoint {
         let router = self.router();
-        let mut link = router.plain_link(peer, PeerKind::Node, Permit::unrestricted(), queue);
-        link.moves_calls = features.contains(Features::RELEASE_0_1_5);
-        link.is_0_1_6 = features.contains(Features::NODES_0_1_6);
-
-        let link = Arc::new(link);
+        let link = Arc::new(router.plain_link(peer, PeerKind::Node, Permit::unrestricted(), queue));
         router.attach(&link, clock::now());
         CallEndpoint::new(Arc::clone(router), link)
     }

@@ -23,10 +23,6 @@ pub(crate) struct CallLink {
     /// Unrestricted for a node, which checks its own clients.
     pub(crate) permit: Permit,
     pub(crate) queue: Arc<CallQueue>,
-    /// Whether the peer is a node that knows the notices and codes for moving calls.
-    pub(crate) moves_calls: bool,
-    /// Whether the peer is a node of 0.1.6 or later, which knows [`Notice::Silent`] and the hashes of sticky keys.
-    pub(crate) is_0_1_6: bool,
     /// Whether the peer stands for all providers of another realm, whose slots are not known here.
     pub(crate) is_bridge: bool,
     /// Calls that the peer has opened.
@@ -69,8 +65,6 @@ impl CallLink {
             kind,
             permit,
             queue,
-            moves_calls: false,
-            is_0_1_6: false,
             is_bridge: false,
             incoming: Mutex::default(),
             endless_served: Tally::default(),
@@ -93,7 +87,7 @@ impl CallLink {
     /// Sends a want, an offer or a decline. If the link is congested, the notice is dropped, and a later want makes up
     /// for it.
     pub(crate) fn advise(&self, notice: &Notice<'_>) {
-        if self.moves_calls {
+        if !self.is_client() {
             let _is_repeated = self.queue.push(|out| notice.encode(out), &[][..]);
         }
     }

@@ -161,7 +161,7 @@ impl CallEntry {
     fn keep_open(&mut self) -> Option<Repeat> {
         let Some(route) = &self.route else {
             let ReplyTo::Peer { link, number } = &self.reply_to else { return None };
-            return link.is_0_1_6.then(|| {
+            return (!link.is_client()).then(|| {
                 link.queue.push_always(|out| Notice::Silent { call: *number }.encode(out));
                 Repeat::No
             });

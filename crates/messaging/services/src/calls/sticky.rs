@@ -22,7 +22,7 @@ impl KeyHash {
         if link.is_client() {
             return (is_sticky && !request.flags.contains(Flags::INSTANCE)).then(|| Self::of(request.key));
         }
-        if link.is_0_1_6 && !request.is_endless() {
+        if !request.is_endless() {
             return NonZeroU16::new(request.answers).map(Self);
         }
 

@@ -1,7 +1,7 @@
 //! Tells a node that has just joined which nodes had become unreachable before it came, and what they provided.
 //!
 //! The membership does not pass on failed members. Without this exchange, a short script would take its list of
-//! providers for complete, while every older node knows that a provider is missing. And a restarted node would suspect
+//! providers for complete, while every node that has run for longer knows that a provider is missing. And a restarted node would suspect
 //! each unreachable member of its last run of having every service.
 
 use std::collections::BTreeSet;
@@ -24,12 +24,12 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 const ANY_NAME: &str = "$any";
 
 impl DiscoveryState {
-    /// The answer to [`Question::Absent`], or with `wants_all` to [`Question::AllAbsent`].
-    pub(crate) fn absent_nodes(&self, wants_all: bool, now: Instant) -> Bytes {
+    /// The answer to [`Question::Absent`].
+    pub(crate) fn absent_nodes(&self, now: Instant) -> Bytes {
         let mut room = MAX_ANSWER / 2;
 
         let entry = |AbsentMember { node, mut services, may_have_any_name, age }| {
-            if let Some(names) = services.as_mut().filter(|_| wants_all && may_have_any_name) {
+            if let Some(names) = services.as_mut().filter(|_| may_have_any_name) {
                 names.insert(ANY_NAME.to_owned());
             }
 
@@ -45,9 +45,7 @@ impl DiscoveryState {
         // The nodes without services must not crowd out the others.
         let has_none = |absent: &AbsentMember| absent.services.as_ref().is_some_and(BTreeSet::is_empty);
         let (without_services, mut absent): (Vec<_>, Vec<_>) = self.knowledge.borrow().absent(now).partition(has_none);
-        if wants_all {
-            absent.extend(without_services);
-        }
+        absent.extend(without_services);
 
         Answer::Absent(absent.into_iter().take(MAX_ABSENT).map(entry).collect()).encode()
     }
@@ -56,9 +54,7 @@ impl DiscoveryState {
     pub(crate) async fn learn_absent(&self, member: PeerId) {
         let Some(network) = self.network.as_deref() else { return };
         let limit = self.patience(ANSWER_TIME, &[member]);
-        let is_recent = self.links.get().is_some_and(|links| links.gossips_changes(&member));
-        let question = if is_recent { Question::AllAbsent } else { Question::Absent };
-        let Ok(answer) = request_with_retry(network, member, question.encode(), limit).await else {
+        let Ok(answer) = request_with_retry(network, member, Question::Absent.encode(), limit).await else {
             return debug!(%member, "a member has not said which nodes are unreachable");
         };
         let Ok(absent) = Answer::decode_absent(&answer) else { return self.counts.answers_refused.inc() };

@@ -50,31 +50,24 @@ impl DiscoveryState {
     /// The answer to any question but a search. A page of instances has at most `max_bytes`.
     pub(crate) fn answer(&self, question: Question, max_bytes: usize, now: Instant) -> Option<Bytes> {
         let region = self.config.region.clone();
-        let has_versions = matches!(question, Question::Versions { .. });
         let answer = match question {
-            Question::Search(_) => return None,
-            Question::Absent | Question::AllAbsent => {
-                return Some(self.absent_nodes(question == Question::AllAbsent, now));
-            }
+            Question::Search(_) | Question::Unused2 | Question::Unused3 => return None,
+            Question::Absent => return Some(self.absent_nodes(now)),
             Question::Instances { name, start, max } => {
                 let (instances, more) = self.page(&name, start, max, max_bytes, now);
                 let instances = instances.into_iter().map(|(detail, _)| detail).collect();
                 Answer::Instances { name, region, instances, more }
             }
-            Question::Listing { name, start, max } | Question::Versions { name, start, max } => {
+            Question::Listing { name, start, max } => {
                 // In this order, every instance that the page lacks because it has departed is among the departures.
                 let (instances, more) = self.page(&name, start, max, max_bytes - MAX_DEPARTURES * DEPARTURE_BYTES, now);
                 let departures = self.own_departures(&name, now);
-                if has_versions {
-                    let split = |(detail, extra): (Detail, Extra)| {
-                        let version = extra.version;
-                        (detail, extra, version)
-                    };
-                    let instances = instances.into_iter().map(split).collect();
-                    Answer::Versions { name, region, instances, more, departures }
-                } else {
-                    Answer::Listing { name, region, instances, more, departures }
-                }
+                let split = |(detail, extra): (Detail, Extra)| {
+                    let version = extra.version;
+                    (detail, extra, version)
+                };
+                let instances = instances.into_iter().map(split).collect();
+                Answer::Listing { name, region, instances, more, departures }
             }
         };
 

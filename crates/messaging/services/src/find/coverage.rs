@@ -1,6 +1,6 @@
 //! What the directory lacks, and whether the DHT is needed for it.
 //!
-//! Nodes tell each other through two reserved names among their services, which earlier releases ignore.
+//! Nodes tell each other through a reserved name among their services.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -10,8 +10,8 @@ use sinew_wire::PeerId;
 /// The node's directory is incomplete, so it asks all others to publish their names in the DHT.
 pub(crate) const WANTED: &str = "$dht.wanted";
 
-/// All names of the node are in the DHT. It says so only while somebody wants them. Nodes before 0.1.6 read it.
-pub(crate) const COMPLETE: &str = "$dht.complete";
+/// Nodes of release 0.1.7 send this flag too. It is no service, and nobody reads it.
+const COMPLETE: &str = "$dht.complete";
 
 /// Each operation of the DHT talks to this many nodes. In a larger realm they differ by name, and cost handshakes.
 const SMALL_REALM: usize = 20;

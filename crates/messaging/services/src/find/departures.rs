@@ -3,7 +3,7 @@
 //! Views of presence keep such an instance for a while. A call to all waits for a provider that a node has sent away.
 //!
 //! A node gossips each departure as a reserved name among its services, ahead of the service's own change. The entry
-//! has no instances, so earlier releases ignore it. Listings repeat the departures, because they can overtake gossip.
+//! has no instances. Listings repeat the departures, because they can overtake gossip.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

@@ -451,9 +451,7 @@ impl Discovery {
 
     /// Ranks the services that the client may call by the words they share with `question`. Cancel safe.
     ///
-    /// `searchable` are the members with [`Features::FIND`](sinew_wire::Features::FIND). Each gets `wait` to answer, or
-    /// 4.5 s if that is zero. On older nodes each service needs its own lookup. These lookups run concurrently, and
-    /// time out after `wait` or 2 s, whichever is longer.
+    /// Each member gets `wait` to answer, or 4.5 s if that is zero.
     ///
     /// # Errors
     /// The question is too long, or [`Refusal::Limit`] with [`Limit::Lookups`] after waiting 2 s for other searches.
@@ -461,11 +459,10 @@ impl Discovery {
         &'a self,
         permit: &'a Permit,
         question: &'a str,
-        searchable: &'a [PeerId],
         wait: Duration,
     ) -> BoxFuture<'a, Result<FoundRows, Refusal>> {
         // Boxed, or every crate that awaits the search would compile its own copy.
-        Box::pin(self.shared().search(permit, question, searchable, wait))
+        Box::pin(self.shared().search(permit, question, wait))
     }
 
     /// Watches the services whose names begin with `prefix`. Reports the existing ones first, then changes.

@@ -127,13 +127,7 @@ impl DiscoveryState {
         while instances.len() < limit && bytes < MAX_LISTING_BYTES {
             let max = (limit - instances.len()).min(MAX_INSTANCES);
             let start = instances.len() as u32;
-            let question = match network.gossips_changes(&node) {
-                true if network.lists_versions(&node) => {
-                    Question::Versions { name: name.to_owned(), start, max: max as u32 }
-                }
-                true => Question::Listing { name: name.to_owned(), start, max: max as u32 },
-                false => Question::Instances { name: name.to_owned(), start, max: max as u32 },
-            };
+            let question = Question::Listing { name: name.to_owned(), start, max: max as u32 };
             let left = self.config.fetch_timeout.saturating_sub(clock::since(begun));
             let answer =
                 request_with_retry(network, node, question.encode(), left).await.map_err(FetchError::Request)?;

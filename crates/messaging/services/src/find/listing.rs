@@ -16,20 +16,19 @@ pub(crate) struct RemoteInstance {
     pub(crate) instance: ServiceInstance,
     /// Set if the instance accepts calls.
     pub(crate) callable: Option<Provider>,
-    /// `None` on a node of an earlier release.
-    pub(crate) extra: Option<Extra>,
+    pub(crate) extra: Extra,
 }
 
-/// What nodes say about an instance since release 0.1.6.
+/// What views of presence need to know about an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Extra {
     /// The node's number for it.
     pub(crate) number: u64,
-    /// It is no part of the metadata, which a client of an older node could set.
+    /// It is no part of the metadata, which the client chooses.
     pub(crate) login: Option<String>,
     /// The time since it was announced or updated, in milliseconds.
     pub(crate) age_ms: u64,
-    /// Nodes send it beside the other fields, since release 0.1.7.
+    /// Nodes send it beside the other fields.
     #[serde(skip)]
     pub(crate) version: Version,
 }

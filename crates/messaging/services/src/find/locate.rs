@@ -92,7 +92,13 @@ impl DiscoveryState {
         Ok(false)
     }
 
-    fn store_nodes(&self, name: &str, nodes: Result<Vec<PeerId>, DhtError>) {
+    fn store_nodes(&self, name: &str, mut nodes: Result<Vec<PeerId>, DhtError>) {
+        // A node that is too old to be a member still takes part in the DHT. It counts as missing.
+        if let Ok(nodes) = &mut nodes {
+            let knowledge = self.knowledge.borrow();
+            nodes.retain(|node| !knowledge.is_refused(node));
+        }
+
         let mut state = self.state.lock();
         let Some(table) = state.cache.get(name) else { return };
         let has_members = table.has_members();

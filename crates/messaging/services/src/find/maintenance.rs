@@ -8,7 +8,7 @@ use sinew_overlay::DhtError;
 use tokio::sync::watch;
 use tracing::debug;
 
-use crate::find::coverage::{COMPLETE, WANTED};
+use crate::find::coverage::WANTED;
 use crate::find::protocol::dht_key;
 use crate::find::state::DiscoveryState;
 
@@ -20,20 +20,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const REST_FACTOR: u32 = 20;
 const MAX_REST: Duration = Duration::from_secs(5);
 
-/// How long a record may take to arrive. The DHT does not confirm it.
-const ARRIVAL_TIME: Duration = Duration::from_secs(1);
-
 /// The maintenance task: expires leases and publishes local names in the DHT.
 pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Receiver<bool>, mut beats: Beats) {
     let mut publishing = FuturesUnordered::new();
     let mut paused: Option<Instant> = None;
-    let mut arriving: Option<Instant> = None;
     loop {
         let deadline = shared.expire();
         if let Some(overlay) = &shared.overlay {
             let mut state = shared.state.lock();
-            let is_wanted = state.coverage.is_wanted();
-            let is_used = is_wanted || state.coverage.is_small_realm();
+            let is_used = state.coverage.is_wanted() || state.coverage.is_small_realm();
             state.dht.set_used(is_used);
 
             for name in state.dht.stops() {
@@ -55,10 +50,6 @@ pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Recei
                 });
             }
 
-            arriving = arriving.filter(|until| *until > clock::now());
-            let is_complete = state.dht.waiting() == 0 && publishing.is_empty() && arriving.is_none();
-            shared.set_flag(&mut state, COMPLETE, is_wanted && is_complete);
-
             let is_whole = state.coverage.is_whole();
             shared.set_flag(&mut state, WANTED, !is_whole);
         }
@@ -68,13 +59,9 @@ pub(crate) async fn maintain(shared: Arc<DiscoveryState>, mut stop: watch::Recei
             () = shared.maintenance_due.notified() => {}
             () = sleep_until(deadline) => {}
             () = sleep_until(paused) => {}
-            () = sleep_until(arriving) => {}
             () = beats.due() => beats.beat().await,
             Some((published, name, rest)) = publishing.next() => match published {
-                Ok(()) => {
-                    arriving = Some(clock::now() + ARRIVAL_TIME);
-                    paused = paused.max(Some(clock::now() + rest));
-                }
+                Ok(()) => paused = paused.max(Some(clock::now() + rest)),
                 // The overlay has shut down.
                 Err(DhtError::Closed) => return,
                 Err(error) => {

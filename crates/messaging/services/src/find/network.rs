@@ -12,13 +12,8 @@ pub trait Network: Send + Sync + 'static {
     /// Sends one question, and waits up to `limit` for the answer.
     fn ask(&self, node: PeerId, question: Bytes, limit: Duration) -> BoxFuture<'_, Result<Bytes, RequestError>>;
 
-    /// Whether the node gives its entry a new version at every change of a service, as it does since release 0.1.6.
+    /// Whether the node gives its entry a new version at every change of a service, as a member does.
     fn gossips_changes(&self, _node: &PeerId) -> bool {
-        false
-    }
-
-    /// Whether the node lists the versions of its instances, as it does since release 0.1.7.
-    fn lists_versions(&self, _node: &PeerId) -> bool {
         false
     }
 

@@ -44,7 +44,7 @@ const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// A request to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Question {
-    /// Asks for one page of a service's instances.
+    /// Asks for one page of a service's instances. Only release 0.1.7 sends it, to a node that it has found in the DHT.
     Instances {
         /// The service.
         name: String,
@@ -53,24 +53,16 @@ pub(crate) enum Question {
         /// Maximum instances to return.
         max: u32,
     },
-    /// Asks a node with [`sinew_wire::Features::FIND`] for its best matches.
+    /// Asks for the node's best matches.
     Search(Search),
-    /// Asks a node with [`sinew_wire::Features::RELEASE_0_1_5`] which providers' nodes are unreachable.
+    /// Not used any more. Variants are encoded by their index.
+    Unused2,
+    /// Not used any more.
+    Unused3,
+    /// Asks which nodes are unreachable, and what they provided.
     Absent,
-    /// Like [`Question::Instances`], for a node with [`sinew_wire::Features::NODES_0_1_6`].
+    /// Like [`Question::Instances`], with what views of presence need.
     Listing {
-        /// The service.
-        name: String,
-        /// Index of the first instance.
-        start: u32,
-        /// Maximum instances to return.
-        max: u32,
-    },
-    /// Like [`Question::Absent`], for a node with [`sinew_wire::Features::NODES_0_1_6`]. Its answer also has the
-    /// unreachable nodes that had no services.
-    AllAbsent,
-    /// Like [`Question::Listing`], for a node with [`sinew_wire::Features::RELEASE_0_1_7`].
-    Versions {
         /// The service.
         name: String,
         /// Index of the first instance.
@@ -106,6 +98,8 @@ pub(crate) enum Answer {
     Shortlist(Box<Shortlist>),
     /// The answer to [`Question::Absent`].
     Absent(Vec<Absent>),
+    /// Not used any more. Variants are encoded by their index.
+    Unused3,
     /// The answer to [`Question::Listing`].
     Listing {
         /// The service.
@@ -113,18 +107,10 @@ pub(crate) enum Answer {
         /// Region label of the node.
         region: String,
         /// The instances.
-        instances: Vec<(Detail, Extra)>,
+        instances: Vec<(Detail, Extra, Version)>,
         /// Whether more follow.
         more: bool,
         /// The latest departures from the service, with their ages in milliseconds.
-        departures: Vec<(Departure, u32)>,
-    },
-    /// The answer to [`Question::Versions`]. Its fields are those of [`Answer::Listing`].
-    Versions {
-        name: String,
-        region: String,
-        instances: Vec<(Detail, Extra, Version)>,
-        more: bool,
         departures: Vec<(Departure, u32)>,
     },
 }
@@ -167,7 +153,7 @@ pub(crate) struct Callable {
 
 impl Detail {
     /// Combines the details with the fields that the whole answer shares.
-    fn into_remote(self, extra: Option<Extra>, name: &str, node: PeerId, region: &Arc<str>) -> RemoteInstance {
+    fn into_remote(self, extra: Extra, name: &str, node: PeerId, region: &Arc<str>) -> RemoteInstance {
         let Self { provider, instance, metadata, ttl_ms, callable } = self;
         let callable = callable.map(|Callable { id, procedure, health }| Provider {
             node,
@@ -216,10 +202,9 @@ impl Question {
         }
         let question: Self = codec::decode(body).ok()?;
         let is_valid = match &question {
-            Self::Instances { name, .. } | Self::Listing { name, .. } | Self::Versions { name, .. } => {
-                check_name(name).is_ok()
-            }
-            Self::Absent | Self::AllAbsent => true,
+            Self::Instances { name, .. } | Self::Listing { name, .. } => check_name(name).is_ok(),
+            Self::Absent => true,
+            Self::Unused2 | Self::Unused3 => false,
             Self::Search(Search { question, within }) => {
                 check_question(question).is_ok()
                     && within.len() <= MAX_PATTERNS
@@ -269,19 +254,8 @@ impl Answer {
         if body.len() > MAX_ANSWER {
             return Err(InvalidAnswer::TooLarge);
         }
-        let (name, region, instances, more, departures): (_, _, Vec<_>, _, _) = match codec::decode(body)? {
-            Self::Instances { name, region, instances, more } => {
-                (name, region, instances.into_iter().map(|detail| (detail, None)).collect(), more, Vec::new())
-            }
-            Self::Listing { name, region, instances, more, departures } => {
-                let instances = instances.into_iter().map(|(detail, extra)| (detail, Some(extra)));
-                (name, region, instances.collect(), more, departures)
-            }
-            Self::Versions { name, region, instances, more, departures } => {
-                let joined = |(detail, extra, version)| (detail, Some(Extra { version, ..extra }));
-                (name, region, instances.into_iter().map(joined).collect(), more, departures)
-            }
-            Self::Shortlist(_) | Self::Absent(_) => return Err(InvalidAnswer::Undecodable),
+        let Self::Listing { name, region, instances, more, departures } = codec::decode(body)? else {
+            return Err(InvalidAnswer::Undecodable);
         };
         if name != asked {
             return Err(InvalidAnswer::OtherName);
@@ -289,17 +263,18 @@ impl Answer {
         if instances.len() > max || departures.len() > MAX_DEPARTURES {
             return Err(InvalidAnswer::TooMany);
         }
-        let is_invalid = |(detail, extra): &(Detail, Option<Extra>)| {
-            let login = extra.as_ref().and_then(|extra| extra.login.as_deref());
+        let is_invalid = |(detail, extra, _): &(Detail, Extra, Version)| {
             detail.callable.as_ref().is_some_and(|it| it.procedure.validate().is_err())
-                || login.is_some_and(|login| check_login(login).is_err())
+                || extra.login.as_deref().is_some_and(|login| check_login(login).is_err())
         };
         if instances.iter().any(is_invalid) {
             return Err(InvalidAnswer::Texts);
         }
         let region: Arc<str> = region.into();
-        let instances: Vec<_> =
-            instances.into_iter().map(|(detail, extra)| detail.into_remote(extra, &name, node, &region)).collect();
+        let remote = |(detail, extra, version): (Detail, _, _)| {
+            detail.into_remote(Extra { version, ..extra }, &name, node, &region)
+        };
+        let instances: Vec<_> = instances.into_iter().map(remote).collect();
         if instances.iter().any(|remote| remote.instance.validate().is_err()) {
             return Err(InvalidAnswer::Texts);
         }
@@ -342,7 +317,15 @@ mod tests {
     }
 
     fn answer(name: &str, instances: Vec<Detail>) -> Answer {
-        Answer::Instances { name: name.to_owned(), region: "eu".to_owned(), instances, more: true }
+        let extra = Extra { number: 1, login: None, age_ms: 0, version: Version::default() };
+        let instances = instances.into_iter().map(|detail| (detail, extra.clone(), extra.version)).collect();
+        Answer::Listing {
+            name: name.to_owned(),
+            region: "eu".to_owned(),
+            instances,
+            more: true,
+            departures: Vec::new(),
+        }
     }
 
     fn read(answer: &Answer, max: usize) -> Result<Page, InvalidAnswer> {
@@ -405,6 +388,18 @@ mod tests {
         let largest =
             Question::Search(Search { question: "a".repeat(512), within: vec!["a".repeat(512); MAX_PATTERNS] });
         assert_eq!(Question::decode(&largest.encode()), Some(largest));
+    }
+
+    #[test]
+    fn the_variants_keep_their_numbers() {
+        let listing = Question::Listing { name: "a".into(), start: 0, max: 1 };
+        let encoded = [
+            Question::Absent.encode(),
+            listing.encode(),
+            Answer::Absent(Vec::new()).encode(),
+            answer("a", Vec::new()).encode(),
+        ];
+        assert_eq!(encoded.map(|bytes| bytes[0]), [4, 5, 2, 4]);
     }
 
     #[test]

@@ -45,8 +45,7 @@ pub(crate) struct Roster {
 #[derive(Clone, Copy)]
 pub(crate) struct Listed<'a> {
     pub(crate) node: PeerId,
-    /// `None` on a node of an earlier release.
-    pub(crate) number: Option<u64>,
+    pub(crate) number: u64,
     pub(crate) provider: PeerId,
     pub(crate) instance: u64,
     pub(crate) metadata: &'a [(String, String)],
@@ -136,14 +135,14 @@ impl Listed<'_> {
 }
 
 impl Roster {
-    /// After a crash, a client of an earlier release is listed on two nodes for a while. The instance that comes first
+    /// After a crash, a client that sends no versions is listed on two nodes for a while. The instance that comes first
     /// is its current one.
     fn newest_first(&self) -> Vec<Listed<'_>> {
         let local = self.local.iter().flat_map(|service| service.live(self.now).take(MAX_INSTANCES));
         let mut all: Vec<_> = local
             .map(|one| Listed {
                 node: self.node,
-                number: Some(one.number),
+                number: one.number,
                 provider: one.owner.peer,
                 instance: one.owner.instance,
                 metadata: &one.metadata,
@@ -155,20 +154,15 @@ impl Roster {
 
         for (node, listing) in &self.listings {
             let held = self.now.saturating_duration_since(listing.fetched);
-            all.extend(listing.instances.iter().map(|one| {
-                Listed {
-                    node: *node,
-                    number: one.extra.as_ref().map(|extra| extra.number),
-                    provider: one.instance.provider,
-                    instance: one.instance.instance,
-                    metadata: &one.instance.metadata,
-                    login: one.extra.as_ref().and_then(|extra| extra.login.as_deref()),
-                    age: one
-                        .extra
-                        .as_ref()
-                        .map_or(Duration::MAX, |extra| Duration::from_millis(extra.age_ms).saturating_add(held)),
-                    version: one.extra.as_ref().map(|extra| extra.version).unwrap_or_default(),
-                }
+            all.extend(listing.instances.iter().map(|one| Listed {
+                node: *node,
+                number: one.extra.number,
+                provider: one.instance.provider,
+                instance: one.instance.instance,
+                metadata: &one.instance.metadata,
+                login: one.extra.login.as_deref(),
+                age: Duration::from_millis(one.extra.age_ms).saturating_add(held),
+                version: one.extra.version,
             }));
         }
 
@@ -176,10 +170,9 @@ impl Roster {
         all
     }
 
-    /// Whether an instance that is no longer listed has lost its connection, and was not withdrawn. A node of an earlier
-    /// release does not say which it was.
-    pub(crate) fn has_departed(&self, node: PeerId, instance: u64, number: Option<u64>) -> bool {
-        self.departed.get(&(node, instance)).map(|(departed, _)| *departed) >= number
+    /// Whether an instance that is no longer listed has lost its connection, and was not withdrawn.
+    pub(crate) fn has_departed(&self, node: PeerId, instance: u64, number: u64) -> bool {
+        self.departed.get(&(node, instance)).is_some_and(|(departed, _)| *departed >= number)
     }
 
     /// Whether a client has lost a connection to this node after that time.

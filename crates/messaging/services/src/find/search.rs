@@ -8,13 +8,11 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use hashbrown::HashSet;
 use parking_lot::Mutex;
-use rand::seq::SliceRandom;
 use sinew_access::{Permit, Verb};
 use sinew_overlay::RequestError;
 use sinew_search::{Question, Ranking, Shortlist};
 use sinew_wire::find::{FoundRows, check_question};
-use sinew_wire::{DecodeError, Limit, LookupOutcome, PeerId, Refusal};
-use tokio::sync::Semaphore;
+use sinew_wire::{DecodeError, Limit, PeerId, Refusal};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
@@ -28,27 +26,19 @@ const DEFAULT_WAIT: Duration = Duration::from_millis(4_500);
 /// How long a search waits for other searches before it is refused.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(2);
 
-/// The services of nodes that cannot search are looked up: this many at most, this many at once, and for this long.
-const MAX_LOOKUPS: usize = 2_000;
-const CONCURRENT_LOOKUPS: usize = 128;
-const LOOKUP_TIME: Duration = Duration::from_secs(2);
-
 /// One search in progress.
 struct RunningSearch<'a> {
     shared: &'a Arc<DiscoveryState>,
     permit: &'a Permit,
     ranking: Mutex<Ranking<'a>>,
-    lookup_slots: Semaphore,
     until: Instant,
 }
 
 /// Where a search gets the services of other nodes.
-#[derive(Default)]
 struct Sources {
-    searchable: Vec<PeerId>,
-    /// The services of the remaining nodes.
-    lookups: Vec<(PeerId, Arc<str>)>,
-    /// Nodes whose services exceed [`MAX_LOOKUPS`], or are not in the directory.
+    /// The nodes that have services, or may have.
+    asked: HashSet<PeerId>,
+    /// The nodes that are unreachable, or whose services are not in the directory yet.
     skipped: HashSet<PeerId>,
 }
 
@@ -58,7 +48,6 @@ impl DiscoveryState {
         self: &Arc<Self>,
         permit: &Permit,
         text: &str,
-        searchable: &[PeerId],
         wait: Duration,
     ) -> Result<FoundRows, Refusal> {
         check_question(text)?;
@@ -77,9 +66,8 @@ impl DiscoveryState {
         let arrived = knowledge.wait_for(|knowledge| knowledge.arriving().iter().all(|node| !arriving.contains(node)));
         let _is_late = timeout(until.saturating_duration_since(Instant::now()) / 2, arrived).await.is_err();
 
-        let (question, sources) = (Question::new(text), self.sources(searchable, &arriving));
-        let (ranking, lookup_slots) = (Mutex::new(Ranking::new(&question)), Semaphore::new(CONCURRENT_LOOKUPS));
-        let search = RunningSearch { shared: self, permit, ranking, lookup_slots, until };
+        let (question, sources) = (Question::new(text), self.sources(&arriving));
+        let search = RunningSearch { shared: self, permit, ranking: Mutex::new(Ranking::new(&question)), until };
         let missing = search.add_all(text, &question, sources).await;
         missing.iter().for_each(|_| self.counts.search_nodes_missing.inc());
         // The directory may not list a new service yet.
@@ -90,34 +78,15 @@ impl DiscoveryState {
     }
 
     /// `awaited` are the members whose services were on their way when the search began.
-    fn sources(&self, searchable: &[PeerId], awaited: &[PeerId]) -> Sources {
-        let mut sources = Sources::default();
+    fn sources(&self, awaited: &[PeerId]) -> Sources {
         let knowledge = self.knowledge.borrow();
-        sources.skipped.extend(knowledge.unreachable(None, Instant::now().into_std()));
-        sources.skipped.extend(knowledge.arriving().into_iter().filter(|node| awaited.contains(node)));
+        let mut skipped: HashSet<_> = knowledge.unreachable(None, Instant::now().into_std()).into_iter().collect();
+        skipped.extend(knowledge.arriving().into_iter().filter(|node| awaited.contains(node)));
         drop(knowledge);
 
         let state = self.state.lock();
-        for (node, names) in state.directory.by_node() {
-            if searchable.contains(node) {
-                sources.searchable.push(*node);
-                continue;
-            }
-            let room = MAX_LOOKUPS - sources.lookups.len();
-            sources.lookups.extend(names.iter().take(room).map(|name| (*node, Arc::clone(name))));
-            if names.len() > room {
-                sources.skipped.insert(*node);
-            }
-        }
-
-        for node in state.coverage.partial() {
-            if !searchable.contains(&node) {
-                sources.skipped.insert(node);
-            } else if !sources.searchable.contains(&node) {
-                sources.searchable.push(node);
-            }
-        }
-        sources
+        let listed = state.directory.by_node().map(|(node, _)| *node);
+        Sources { asked: listed.chain(state.coverage.partial()).collect(), skipped }
     }
 }
 
@@ -132,21 +101,15 @@ impl RunningSearch<'_> {
 
     /// Adds the services of all sources concurrently. Returns the nodes whose services may be missing.
     async fn add_all(&self, text: &str, question: &Question, sources: Sources) -> HashSet<PeerId> {
-        let Sources { searchable, mut lookups, skipped: mut missing } = sources;
+        let Sources { asked, skipped: mut missing } = sources;
         let search = Search { question: text.to_owned(), within: callable_patterns(self.permit) };
         let request = protocol::Question::Search(search).encode();
         // A job that fails returns its node.
         let mut jobs = FuturesUnordered::<BoxFuture<'_, Result<(), PeerId>>>::new();
-        for node in searchable {
+        for node in asked {
             jobs.push(Box::pin(self.ask(node, &request)));
         }
         jobs.push(Box::pin(self.add_local(question)));
-        // Mixes the nodes, so that a silent one does not take all slots at the start.
-        lookups.shuffle(&mut rand::rng());
-        let until = self.until.max(Instant::now() + LOOKUP_TIME);
-        for (node, name) in lookups.iter().filter(|(_, name)| self.may_call(name)) {
-            jobs.push(Box::pin(self.look_up(*node, name, until)));
-        }
         while let Some(result) = jobs.next().await {
             missing.extend(result.err());
         }
@@ -199,24 +162,6 @@ impl RunningSearch<'_> {
     fn unless_drained(&self, node: PeerId) -> Result<(), PeerId> {
         let unreachable = self.shared.knowledge.borrow().unreachable(None, Instant::now().into_std());
         if unreachable.contains(&node) { Err(node) } else { Ok(()) }
-    }
-
-    /// Adds one service of a node that cannot search.
-    async fn look_up(&self, node: PeerId, name: &str, until: Instant) -> Result<(), PeerId> {
-        let _slot = self.lookup_slots.acquire().await;
-        let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(node);
-        }
-        let report = self.shared.lookup(name, left).await;
-        match report.outcome {
-            LookupOutcome::Found(instances) => {
-                self.ranking.lock().add_instances(name, instances.into_iter().map(|instance| instance.metadata));
-                if report.missing.contains(&node) { Err(node) } else { Ok(()) }
-            }
-            LookupOutcome::NotFound => Ok(()),
-            _ => Err(node),
-        }
     }
 }
 

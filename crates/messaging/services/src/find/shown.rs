@@ -25,8 +25,7 @@ pub(crate) struct Shown {
     pub(crate) provider: PeerId,
     pub(crate) instance: u64,
     node: PeerId,
-    /// `None` on a node of an earlier release.
-    number: Option<u64>,
+    number: u64,
     version: u64,
     /// Since when it has been listed with this node and number.
     since: Instant,

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use crate::counter::Counter;
 use crate::find::cache::Cache;
 use crate::find::config::DiscoveryConfig;
-use crate::find::coverage::{COMPLETE, Coverage};
+use crate::find::coverage::Coverage;
 use crate::find::departures::{Departure, Departures};
 use crate::find::dht::DhtNames;
 use crate::find::directory::Directory;
@@ -188,10 +188,6 @@ impl DiscoveryState {
             state.dht.set(name, instances > 0);
             self.note_return(state, name);
             state.watchers.changed(name);
-        }
-        // Together with the new name, so that nobody looks for it in the DHT alone.
-        if state.dht.waiting() > 0 {
-            self.set_flag(state, COMPLETE, false);
         }
         self.next_revision();
         self.maintenance_due.notify_one();

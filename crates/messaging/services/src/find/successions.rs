@@ -4,7 +4,7 @@
 //! [version](crate::leases::Stamp) that it has used before. That node gossips it, and every node ends the client's
 //! leases up to that version. Views also leave them out, because their node may be stopped or cut off.
 //!
-//! The entry in the gossip looks like a departure that earlier releases cannot read, so they ignore it.
+//! The entry in the gossip has the prefix of a departure, so it never counts as a service.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -140,7 +140,7 @@ mod tests {
         for (entry, is_set) in here.unpublished {
             sinew_topic::validate_topic(&entry).expect("the membership accepts it");
             assert_eq!(parse(&entry), Some((CLIENT, 7)));
-            assert!(departures.add_gossiped(NODE, &entry, is_set, now), "release 0.1.6 takes it for no service");
+            assert!(departures.add_gossiped(NODE, &entry, is_set, now), "it is no service");
         }
         assert_eq!(departures.len(), 0);
     }

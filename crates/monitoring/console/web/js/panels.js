@@ -18,15 +18,7 @@ export function makePanels() {
   return (frame, secs) => {
     const window = frame.windows?.[secs] ?? {};
     for (const { table, rows } of panels) table.update(rows(frame, window));
-    noteOlderNodes(frame);
   };
-}
-
-/** Nodes of older releases have no name, and report neither their clients nor their topics. */
-function noteOlderNodes(frame) {
-  const older = (frame.nodes ?? []).filter((one) => one.state === 'up' && !one.name).length;
-  const note = older > 0 ? `Without ${older === 1 ? 'one node' : `${older} nodes`} of an older release.` : '';
-  for (const small of document.querySelectorAll('.older')) say(small, note);
 }
 
 function panel(id, options, rows) {

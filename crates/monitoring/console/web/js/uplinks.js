@@ -99,16 +99,16 @@ export function watchUplinks() {
 
   async function read() {
     const response = await fetch('api/v1/uplinks?all');
-    // An older node has taken the place of the one that served the page.
-    if (response.status === 404) show([]);
-    else if (response.ok) show(await response.json());
-    return response.status !== 404;
+    if (response.ok) show(await response.json());
   }
 
   async function poll() {
     if (document.hidden || byId('link').dataset.state !== 'live') setTimeout(poll, POLL_MS / 4);
     // The page says by itself that the node does not answer.
-    else if (await read().catch(() => true)) setTimeout(poll, pause);
+    else {
+      await read().catch(() => {});
+      setTimeout(poll, pause);
+    }
   }
 
   poll();

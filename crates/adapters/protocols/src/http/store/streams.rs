@@ -63,7 +63,7 @@ pub(super) async fn remove(store: &StoreClient, asked: Asked) -> Result<Response
 
 pub(super) async fn consumers(store: &StoreClient, asked: Asked) -> Result<Response, HttpError> {
     let after = asked.parameters.text("after").unwrap_or_default();
-    // Programs written for 0.1.3 know no pages, and expect all.
+    // Without a limit, the answer has all consumers.
     let limit = if asked.parameters.text("limit").is_some() { asked.parameters.limit()? } else { usize::MAX };
 
     let consumers = store.consumers(&asked.name, after, limit.saturating_add(1)).await?;
@@ -87,7 +87,7 @@ async fn describe(store: &StoreClient, name: &str) -> Result<Response, HttpError
     let info = store.find(name).await?;
     let mut described = stream(&info);
 
-    // It needs a leader, and a replica of 0.1.4.
+    // It needs a leader.
     if !info.is_stale
         && let Ok(replies) = store.replies(name).await
     {

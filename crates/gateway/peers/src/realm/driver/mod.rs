@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use sinew_connection::sleep_until;
-use sinew_membership::knowledge::{Requests, USUAL_DELAY};
+use sinew_membership::knowledge::{Requests, Traits, USUAL_DELAY};
 use sinew_membership::{DownReason, Event, Interest, Key, Membership, Output, Record, ServiceSummary, Value};
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{NodeInterest, Overlooked, PubSub};
@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
 use crate::access::message::OVERLAY_PREFIX;
-use crate::node::accept;
+use crate::node::{accept, greet};
 use crate::realm::absence::{Absence, DEPARTURES};
 use crate::realm::config::RECONNECT_TIME;
 use crate::realm::context::Context;
@@ -472,6 +472,7 @@ impl Driver {
             Event::Updated(record) => self.updated(record),
             Event::Down { peer, reason } => self.down(peer, Some(reason)),
             Event::Changed { peer, key, value, version } => self.changed(peer, key, value, version),
+            Event::TooOld { record, is_new } => self.refused(&record, is_new),
             Event::Settled { token, nodes, missing } => {
                 if let Some(answer) = self.settles.remove(&token) {
                     let _timed_out = answer.send(Settled { nodes, missing });
@@ -487,6 +488,20 @@ impl Driver {
         let remote = self.pubsub.add_remote(peer);
         let inbound = self.pubsub.inbound(&remote);
         self.insert(Member::new(record, remote, inbound, self.context.calls.clone()));
+    }
+
+    /// A node is too old to be a member. It counts as missing while it runs, because it may have any service.
+    fn refused(&mut self, record: &Record, is_new: bool) {
+        let (peer, name) = (record.peer(), tags::name(&record.info));
+        let traits = Traits { name: name.unwrap_or_default().to_owned(), ..Traits::default() };
+        self.context.learn(|knowledge| knowledge.refused(peer, traits, Instant::now()));
+        self.is_review_due = true;
+
+        self.context.config.access.nodes.refuse_outdated(peer, name);
+        if is_new && self.context.overlay_path(&peer).is_some() {
+            let explaining = greet::explain_refusal(Arc::clone(&self.context), peer);
+            self.context.tasks.spawn(self.context.stop.clone().run_until_cancelled_owned(explaining));
+        }
     }
 
     /// Tells the membership whether the path to a member is thin. Call it when that may have changed.

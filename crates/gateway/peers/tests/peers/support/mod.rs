@@ -19,7 +19,7 @@ use sinew_peers::{Mesh, MeshConfig, MeshParts, NodeInfo, PeerInfo, Signer};
 use sinew_pubsub::{PubSub, PubSubConfig};
 use sinew_services::calls::{Calls, CallsConfig};
 use sinew_services::find::{Discovery, DiscoveryConfig};
-use sinew_wire::{Control, Hello, PeerId};
+use sinew_wire::{Control, Features, Hello, PeerId};
 use tokio::task::JoinHandle;
 
 pub(crate) use self::client::{Client, Seen};
@@ -43,6 +43,8 @@ pub(crate) struct Setup {
     pub(crate) proxied: bool,
     /// The same of a gate before each QUIC listener, closed at first.
     pub(crate) gated: bool,
+    /// Those in its record.
+    pub(crate) features: Features,
 }
 
 pub(crate) struct Node {
@@ -101,6 +103,7 @@ impl Setup {
             schemes: &["quic", "tls"],
             proxied: false,
             gated: false,
+            features: Features::OURS,
         }
     }
 
@@ -116,7 +119,7 @@ impl Setup {
     }
 
     pub(crate) async fn start(self) -> Node {
-        let Self { identity, mesh: config, overlay, link, clock: epoch, schemes, proxied, gated } = self;
+        let Self { identity, mesh: config, overlay, link, clock: epoch, schemes, proxied, gated, features } = self;
         let Started { overlay, events, asks } = Overlay::start(&identity, overlay).await.expect("the overlay starts");
         let mut registry = Registry::default();
         let metrics = Metrics::new(&mut registry);
@@ -151,7 +154,7 @@ impl Setup {
             data: data.clone(),
             mesh: overlay.listen_addresses(),
             region: "test".to_owned(),
-            features: config.features.0,
+            features: features.0,
         };
         let calls = Calls::start(CallsConfig::default(), peer, discovery.clone(), Arc::clone(&budget), metrics.clone());
         let dialer = Dialer::new(identity.clone(), link);

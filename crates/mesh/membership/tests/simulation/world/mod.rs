@@ -96,8 +96,6 @@ pub(crate) struct World {
     pub(crate) net: Net,
     pub(crate) nodes: Vec<Node>,
     pub(crate) connections: Connections,
-    /// The nodes that start without [`Features::NEIGHBOURS`].
-    pub(crate) older: BTreeSet<usize>,
     pub(crate) config: MembershipConfig,
     /// When a fault of any kind began or ended last.
     pub(crate) disturbed: Instant,
@@ -158,7 +156,6 @@ impl World {
             net,
             by_peer: nodes.iter().enumerate().map(|(index, node)| (node.peer, index)).collect(),
             connections: Connections::default(),
-            older: BTreeSet::new(),
             nodes,
             config,
             disturbed: start,
@@ -213,7 +210,7 @@ impl World {
             ],
             mesh: vec![format!("/ip4/10.0.{}.{}/udp/4500/quic-v1", index / 256, index % 256)],
             region: "here".to_owned(),
-            features: if self.older.contains(&index) { 0 } else { Features::OURS.0 },
+            features: Features::OURS.0,
         };
         node.run += 1;
         node.epoch = info.epoch;
@@ -226,10 +223,8 @@ impl World {
         node.lost.clear();
         node.truth.clear();
         node.waiting.clear();
-        let small_realm = if self.older.contains(&index) { usize::MAX } else { self.config.small_realm };
-        let config = MembershipConfig { small_realm, ..self.config.clone() };
         let signer = Box::new(keys::Cheap(node.peer));
-        node.membership = Some(Membership::new(config, info, signer, seed, now));
+        node.membership = Some(Membership::new(self.config.clone(), info, signer, seed, now));
         self.disturbed = now;
         for other in seeds {
             self.connect(index, *other);
@@ -342,6 +337,7 @@ impl World {
             Event::Updated(record) => format!("{node}: updated {}", name(&record.peer())),
             Event::Down { peer, reason } => format!("{node}: down {} {reason:?}", name(peer)),
             Event::Back(record) => format!("{node}: back {} {:?}", name(&record.peer()), record.info.epoch),
+            Event::TooOld { .. } => unreachable!("all nodes are of this release"),
             Event::Forgotten { peer } => format!("{node}: forgotten {}", name(peer)),
             Event::Changed { peer, key, value, .. } => {
                 format!("{node}: {} {} {}", name(peer), if value.is_some() { "+" } else { "-" }, key.name())

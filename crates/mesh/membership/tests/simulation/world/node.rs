@@ -76,6 +76,7 @@ impl Node {
                 let seen = seen.ok_or_else(|| format!("back, but was not away: {}", record.peer().short()))?;
                 self.view.insert(record.peer(), seen);
             }
+            Event::TooOld { .. } => unreachable!("all nodes are of this release"),
             Event::Forgotten { peer } => {
                 if self.away.remove(peer).is_none() {
                     return Err(format!("forgotten, but was not away: {}", peer.short()));

@@ -6,7 +6,7 @@ use sinew_services::calls::CallsConfig;
 use sinew_wire::call::{
     CallFrame, DataFlags, ENDLESS, Flags, INITIAL_WINDOW, Notice, Reply, Request, Status, Strategy, not_sent,
 };
-use sinew_wire::{Features, Procedure, ProviderHealth};
+use sinew_wire::{Procedure, ProviderHealth};
 
 use super::support::{World, both, data, request};
 
@@ -205,25 +205,6 @@ fn a_degraded_provider_takes_no_call_from_a_healthy_one() {
         world.nodes[node].calls.health(session, 1, ProviderHealth::Good).expect("is served");
         world.next(degraded).await.request();
     });
-}
-
-#[tokio::test]
-async fn an_older_node_gets_no_new_frame_and_keeps_its_calls() {
-    let mut world = World::new(2, &CallsConfig::default());
-    world.disconnect(0, 1);
-    world.connect_with(0, 1, Features::default());
-    let caller = world.client(0);
-    let busy = world.provider(1, NAME, one_slot());
-    let long = world.asked(caller, request(1, NAME), busy).await;
-    world.call(caller, 2, NAME, b"");
-    world.calm().await;
-
-    let idle = world.provider(0, NAME, one_slot());
-    settle(&mut world).await;
-    assert!(world.got(idle).await.is_empty());
-
-    world.answer(busy, long, Status::Ok, b"");
-    world.next(busy).await.request();
 }
 
 #[tokio::test]

@@ -1,8 +1,7 @@
 //! An attempt on a silent provider stays open beside its retry.
 
-use sinew_services::calls::CallsConfig;
+use sinew_wire::Procedure;
 use sinew_wire::call::{CallFrame, DataFlags, Flags, Request, Status};
-use sinew_wire::{Features, Procedure};
 
 use super::support::{World, both, data, idempotent, request};
 
@@ -122,14 +121,4 @@ fn a_call_that_is_not_idempotent_is_not_repeated() {
         world.silence(slow);
         assert!(world.got(other).await.is_empty() && world.got(caller).await.is_empty());
     });
-}
-
-#[tokio::test]
-async fn an_older_node_gets_a_failure_instead_of_the_notice() {
-    let mut world = World::new(2, &CallsConfig::default());
-    world.disconnect(0, 1);
-    world.connect_with(0, 1, Features::RELEASE_0_1_5);
-
-    let (_, [(slow, call), _]) = repeated(&mut world, 1).await;
-    assert_eq!(world.next(slow).await.frame(), CallFrame::Cancel { call });
 }

@@ -64,8 +64,8 @@ fn carry(queue: Arc<CallQueue>, mut endpoint: CallEndpoint) -> JoinHandle<()> {
 
 fn connect(a: &Node, b: &Node) -> [JoinHandle<()>; 2] {
     let queues = [CallQueue::new(16 << 20), CallQueue::new(16 << 20)];
-    let of_a = a.calls.node(peer(b.number), sinew_wire::Features::OURS, Arc::clone(&queues[0]));
-    let of_b = b.calls.node(peer(a.number), sinew_wire::Features::OURS, Arc::clone(&queues[1]));
+    let of_a = a.calls.node(peer(b.number), Arc::clone(&queues[0]));
+    let of_b = b.calls.node(peer(a.number), Arc::clone(&queues[1]));
     let [from_a, from_b] = queues;
     [carry(from_a, of_b), carry(from_b, of_a)]
 }

@@ -13,9 +13,7 @@ use sinew_observe::{Metrics, Registry};
 use sinew_services::calls::{CallEndpoint, Calls, CallsConfig, Directory, DirectoryFuture, Owner};
 use sinew_services::find::{AnnounceSpec, Grant, Provider, Providers, ProvidersError};
 use sinew_wire::call::{CallFrame, Data, DataFlags, Flags, Notice, Reply, Request, Status, Strategy};
-use sinew_wire::{
-    Features, FrameHeader, FrameLimits, HEADER_LEN, Headers, PeerId, Procedure, ProviderHealth, Refusal, Serve,
-};
+use sinew_wire::{FrameHeader, FrameLimits, HEADER_LEN, Headers, PeerId, Procedure, ProviderHealth, Refusal, Serve};
 use tokio::sync::Notify;
 
 pub(crate) use crate::soon::soon;
@@ -277,13 +275,9 @@ impl World {
     }
 
     pub(crate) fn connect(&mut self, a: usize, b: usize) {
-        self.connect_with(a, b, Features::OURS);
-    }
-
-    pub(crate) fn connect_with(&mut self, a: usize, b: usize, features: Features) {
         let queues = [CallQueue::new(4 << 20), CallQueue::new(4 << 20)];
         let endpoint = |from: usize, to: usize, queue: &Arc<CallQueue>| {
-            Some(self.nodes[from].calls.node(self.nodes[to].peer, features, Arc::clone(queue)))
+            Some(self.nodes[from].calls.node(self.nodes[to].peer, Arc::clone(queue)))
         };
         let endpoints = [endpoint(a, b, &queues[0]), endpoint(b, a, &queues[1])];
         self.pairs.push(Pair { ends: [a, b], queues, endpoints });

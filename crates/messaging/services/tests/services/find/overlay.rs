@@ -334,7 +334,9 @@ async fn a_large_realm_uses_the_dht_only_while_a_directory_is_full() {
     assert_eq!(here.found("early").await.len(), 1, "before it is in the DHT");
 
     here.tell(&there, "$dht.wanted").await;
-    there.tell(&here, "$dht.complete").await;
+    there.until("its records", |node| node.discovery.stats().dht_provided == 3).await;
+    // The DHT does not confirm their arrival.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let answered = there.discovery.stats().asks_answered;
     here.announce(9, "recorded");
     assert_eq!(here.found("recorded").await.len(), 2);
@@ -374,11 +376,6 @@ async fn many_instances_come_in_pages() {
 }
 
 /// Mirrors the protocol's layout, to build arbitrary answers.
-#[derive(serde::Serialize)]
-enum Answer {
-    Instances { name: String, region: String, instances: Vec<Detail>, more: bool },
-}
-
 #[derive(Clone, serde::Serialize)]
 struct Detail {
     provider: PeerId,
@@ -405,7 +402,11 @@ fn detail() -> Detail {
 }
 
 fn answer(name: &str, instances: Vec<Detail>) -> Bytes {
-    codec::encode(&Answer::Instances { name: name.into(), region: String::new(), instances, more: false }).into()
+    const LISTING: u32 = 4;
+    let (extra, version) = ((1_u64, None::<String>, 0_u64), (1_u32, 0_u64));
+    let instances: Vec<_> = instances.into_iter().map(|detail| (detail, extra.clone(), version)).collect();
+    let (region, more, departures) = ("", false, 0_u64);
+    codec::encode(&(LISTING, name, region, instances, more, departures)).into()
 }
 
 /// A node, and one whose answers the test gives.

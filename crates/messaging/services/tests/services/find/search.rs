@@ -25,7 +25,7 @@ fn names(found: &FoundRows) -> Vec<&str> {
 #[tokio::test]
 async fn each_search_asks_a_node_once_and_sees_its_current_services() {
     let [here, there] = &nodes(2).await[..] else { unreachable!() };
-    let search = async |text| here.discovery.search(&UNRESTRICTED, text, &[there.id()], TIMEOUT).await.expect("runs");
+    let search = async |text| here.discovery.search(&UNRESTRICTED, text, TIMEOUT).await.expect("runs");
     describe(here, here, 1, "both", "Weighs parcels");
     describe(here, there, 1, "both", "Weighs parcels");
     describe(here, there, 2, "remote", "Prints a label");
@@ -47,11 +47,8 @@ async fn denied_services_neither_appear_nor_displace_allowed_ones() {
     describe(here, there, 2, "parcels.print", "Prints a label");
     describe(here, there, 3, "parcels.secret", "Prints a label");
     let (client, refusals) = permit("call = ['parcels.>'], deny = { call = ['*.secret'] }");
-    // As a current node, and as one whose services must be looked up.
-    for searchable in [&[there.id()][..], &[]] {
-        let found = here.discovery.search(&client, "label", searchable, TIMEOUT).await.expect("runs");
-        assert_eq!((names(&found), found.missing), (vec!["parcels.print"], 0));
-    }
+    let found = here.discovery.search(&client, "label", TIMEOUT).await.expect("runs");
+    assert_eq!((names(&found), found.missing), (vec!["parcels.print"], 0));
     assert!(refusals.0.lock().is_empty());
 }
 
@@ -60,9 +57,8 @@ async fn a_node_with_an_invalid_answer_or_none_is_reported_as_missing() {
     let (node, mut bare) = beside_a_bare_one(config()).await;
     describe(&node, &node, 1, "local", "Prints a label");
     node.discovery.remote_changed(bare.id(), "label", Some(1));
-    let searchable = [bare.id()];
     let search = async |wait| {
-        let found = node.discovery.search(&UNRESTRICTED, "label", &searchable, wait).await.expect("runs");
+        let found = node.discovery.search(&UNRESTRICTED, "label", wait).await.expect("runs");
         assert_eq!((names(&found), found.missing), (vec!["local"], 1));
     };
     let question = Question::new("label");

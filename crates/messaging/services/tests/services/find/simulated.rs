@@ -279,7 +279,7 @@ async fn a_new_node_learns_which_providers_were_lost_before_it_came() {
     assert!(script.unseen(NAME).is_empty());
 }
 
-/// Nodes with a provider each, which record who is asked. Node 1 is of release 0.1.5.
+/// Nodes with a provider each, which record who is asked.
 struct Recorded {
     nodes: BTreeMap<PeerId, Discovery>,
     asked: Mutex<Vec<PeerId>>,
@@ -297,8 +297,8 @@ impl Network for Recorded {
         })
     }
 
-    fn gossips_changes(&self, node: &PeerId) -> bool {
-        *node != id(1)
+    fn gossips_changes(&self, _: &PeerId) -> bool {
+        true
     }
 
     fn is_suspect(&self, node: &PeerId) -> bool {
@@ -331,13 +331,13 @@ impl Recorded {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_older_nodes_and_those_that_have_changed_are_asked_again() {
+async fn only_the_nodes_that_have_changed_are_asked_again() {
     let (network, node) = Recorded::start(1..41, DiscoveryConfig::default());
     assert_eq!(look_up(&node, NAME).await.0, 40);
     assert_eq!(network.take_asked().len(), 40);
 
     assert_eq!(look_up(&node, NAME).await.0, 40);
-    assert_eq!(network.take_asked(), [id(1)]);
+    assert_eq!(network.take_asked(), []);
 
     // Under the paused clock, the last answer would be as new as the next reader.
     tokio::time::advance(Duration::from_millis(1)).await;
@@ -346,7 +346,7 @@ async fn only_older_nodes_and_those_that_have_changed_are_asked_again() {
     node.remote_changed(id(8), NAME, None);
     let set = node.all_providers(NAME).await.expect("has providers");
     assert_eq!((set.instances.len(), set.instances[6].health), (39, ProviderHealth::Down));
-    assert_eq!(network.take_asked(), [id(1), id(7)]);
+    assert_eq!(network.take_asked(), [id(7)]);
 }
 
 #[tokio::test(start_paused = true)]

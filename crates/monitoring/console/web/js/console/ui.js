@@ -184,4 +184,4 @@ export function when(time) {
 }
 
 /** @param {string[]} nodes */
-export const lacking = (nodes) => (nodes.length > 0 ? ` Without ${nodes.join(', ')}: no answer, or an older release.` : '');
+export const lacking = (nodes) => (nodes.length > 0 ? ` Without ${nodes.join(', ')}: no answer.` : '');
