@@ -49,7 +49,7 @@ def store_and_edge(nodes, *flags):
 
 @pytest.fixture(params=["new log", "log of 0.1.1"])
 def node(request, nodes):
-    """A log that was not upgraded is written in another way."""
+    """An old log has just switched its format."""
     if request.param != "new log":
         shutil.copytree(HERE.parent / "store-format-1.1", nodes.home / "node0/store/0")
     node = nodes.node()

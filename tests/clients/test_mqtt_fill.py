@@ -116,7 +116,7 @@ def test_a_replay_with_no_local_leaves_out_only_the_clients_own_messages(nodes, 
     assert session(mqtt, node, login=login).payloads(20) == payloads
 
 
-def test_no_local_misses_nothing_that_is_stored_right_after_an_upgrade(nodes, mqtt):
+def test_no_local_misses_nothing_that_is_stored_right_after_an_old_log_has_switched(nodes, mqtt):
     shutil.copytree(HERE.parent / "store-imports", nodes.home / "node0/store/0")
     sinew(nodes.home, "realm", "new", "default", "--at", "127.0.0.1:4538", "--dir", nodes.home / "realm")
     node = nodes.node(f"--set=join_file={nodes.home}/realm/join", SMALL_QUEUE, listen=("quic://127.0.0.1:4538", "mqtt"))
@@ -137,17 +137,11 @@ def test_no_local_misses_nothing_that_is_stored_right_after_an_upgrade(nodes, mq
             got += bridge.payloads(1)
         return bridge
 
-    # By this replay at the latest, the node learns the format of the log.
     bridge = session(mqtt, node, login=site.pair)
     bridge.subscribe("cmd/#", noLocal=True)
-    bridge = miss_messages(bridge, other)
+    bridge = miss_messages(bridge, site)
     wait_until(lambda: node.metric("sinew_mqtt_open_gaps") == 0, "the replay has ended")
-
-    # The command goes on waiting after the log has switched.
-    with node.spawn("store", "upgrade", site.identity) as upgrade:
-        wait_until(lambda: json.loads(site.cli("store --json").stdout)["format"] >= 8, "the log has switched")
-        miss_messages(bridge, site)
-        upgrade.kill()
+    miss_messages(bridge, other)
 
 
 def test_a_crash_is_filled_from_the_subscription_on_and_ahead_of_newer_messages(nodes, mqtt):

@@ -104,16 +104,12 @@ async def test_the_defaults_are_shown_and_other_changes_keep_the_value(nodes, je
     assert replies(node, "own") == "if-unanswered"
 
 
-def test_an_earlier_log_takes_the_setting_after_its_upgrade(nodes):
+def test_a_restored_old_log_takes_the_setting_at_once(nodes):
     shutil.copytree(HERE.parent / "store-imports", nodes.home / "node0/store/0")
     node = nodes.node()
     node.sinew("store", "recover", "--force")
     node.sinew("stream", "create", "own", "--no-ack")
-    change = ("stream", "set", "own", "--ack", "--replies=never")
-    assert b"sinew store upgrade" in node.sinew(*change, check=False).stderr
-
-    node.sinew("store", "upgrade")
-    node.sinew(*change)
+    node.sinew("stream", "set", "own", "--ack", "--replies=never")
     assert replies(node, "own") == "never"
 
 

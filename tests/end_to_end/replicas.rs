@@ -444,7 +444,7 @@ async fn files_of_format_1_are_read() -> Result<()> {
     holds(&node, &["compacted", "sealed", "active"]).await
 }
 
-/// A node with the messages of `tests/store-format-1.1`, whose log has not switched its format.
+/// A node with the messages of `tests/store-format-1.1`, whose log had the first format until this recovery.
 async fn with_old_log(launch: Launch) -> Result<Node> {
     copy_files(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/store-format-1.1").as_ref(), &files(launch.data.path()))?;
     let node = launch.start().await?;
@@ -453,8 +453,9 @@ async fn with_old_log(launch: Launch) -> Result<Node> {
 }
 
 #[tokio::test]
-async fn an_old_log_takes_the_writes_of_a_series_one_by_one() -> Result<()> {
+async fn a_recovered_old_log_switches_by_itself_and_takes_a_series() -> Result<()> {
     let node = with_old_log(Launch::new(ALONE)?).await?;
+    ensure!(ok(&node, "store").await?[0]["format"] == 8);
     let builder = sinew_client::Client::builder().server(node.url("tls"));
     let client = builder.stream_timeout(sinew_tests::PATIENCE).connect().await?;
 
@@ -473,8 +474,7 @@ async fn a_lone_replica_switches_its_format_and_survives_a_damaged_copy_of_its_i
     let node = with_old_log(Launch::new(ALONE)?).await?;
     publish(&node, "third").await?;
     let major_version = |data_dir: &Path| fs::read(files(data_dir).join("state-a")).map(|bytes| bytes[8]);
-    ensure!(ok(&node, "store").await?[0]["format"] == 2 && major_version(node.data_dir())? == 1);
-    ensure!(ok(&node, "store upgrade").await?[0]["format"] == 8);
+    ensure!(ok(&node, "store").await?[0]["format"] == 8);
     status_when(&node, |_| major_version(node.data_dir()).is_ok_and(|major| major == 2)).await?;
     publish(&node, "fourth").await?;
 
@@ -498,18 +498,14 @@ async fn a_lone_replica_switches_its_format_and_survives_a_damaged_copy_of_its_i
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn the_switch_waits_for_all_replicas_and_a_new_one_copies_the_index() -> Result<()> {
+async fn new_replicas_copy_the_index_of_an_old_log() -> Result<()> {
     let mut nodes = Cluster::joined(3, &[]).await?.nodes;
     let first = with_old_log(nodes.remove(0).leave().await?.1).await?;
     let (second, third) = (nodes.remove(0), nodes.remove(0));
     sinew_tests::join(&[&first, &second, &third]).await?;
     ok(&first, &format!("store add {}", second.id())).await?;
     roles(&first, &["leader", "spare"]).await?;
-    let second = second.leave().await?.1;
-    fails(&third, "store upgrade", "does not answer").await?;
-    let second = second.start().await?;
-    sinew_tests::join(&[&first, &second, &third]).await?;
-    roles(&first, &["leader", "spare"]).await?;
+    // Nothing is left for the command to do.
     ensure!(ok(&third, "store upgrade").await?[0]["format"] == 8);
 
     ok(&first, &format!("store add {}", third.id())).await?;

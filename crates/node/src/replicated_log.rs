@@ -169,10 +169,6 @@ impl Network for LogNetwork {
         all.filter(|(info, ..)| has_streams(info)).map(|(info, name, up)| peer(info.peer, name, up)).collect()
     }
 
-    fn features(&self, node: PeerId) -> Option<Features> {
-        self.others.mesh.member_features(&node)
-    }
-
     fn tagged(&self, tag: Tag) -> Vec<(Peer, String)> {
         self.others
             .mesh

@@ -29,9 +29,6 @@ pub(crate) async fn run(store: Store, common: Common, output: Output) -> Result<
     };
     let status: Status = ask(&common, &request).await?;
     print_status(&status, output)?;
-    if matches!(request, StoreRequest::Upgrade) {
-        output.hint("schedules from before the upgrade have no owner; set them again with a login, so that revoking it pauses them");
-    }
 
     let Some(problem) = status.problem else { return Ok(Code::Ok) };
     output.error(problem);
@@ -81,7 +78,7 @@ fn print_status(status: &Status, output: Output) -> Result<()> {
         ));
     }
     if status.may_upgrade() {
-        output.say("the log has an earlier format, with limits that `sinew store upgrade` lifts");
+        output.say("the log has an earlier format; `sinew store upgrade` switches it to the newest");
     }
     Ok(())
 }

@@ -2,10 +2,6 @@
 
 use serde_json::Value;
 
-/// In a log of an earlier format, a missing replica is no warning. Rolling upgrades wait for `sinew check`, and two
-/// nodes may have got their second replica by asking for three.
-const STRICT_FORMAT: u64 = 6;
-
 /// What needs attention, although messages may still be stored.
 pub(super) fn warnings(store: &Value) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -15,7 +11,7 @@ pub(super) fn warnings(store: &Value) -> Vec<String> {
         Some(count) => warnings.push(format!("{count} replicas are down or behind")),
     }
 
-    if store["replicas_missing"].as_u64() > Some(0) && store["format"].as_u64() >= Some(STRICT_FORMAT) {
+    if store["replicas_missing"].as_u64() > Some(0) {
         warnings.push(format!("{} (add a node, or see `sinew store want`)", copies(store)));
     }
 

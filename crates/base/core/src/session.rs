@@ -148,8 +148,6 @@ pub struct Messages<'a> {
     pub retained: bool,
     /// They were stored before they were published.
     pub durable: bool,
-    /// Their publisher has the same id as the client that gets them. Clients that share a login share its id.
-    pub has_own_id: bool,
     /// When this node got them.
     pub received: Option<Instant>,
     /// When their time to live ends.

@@ -64,7 +64,7 @@ impl StoreHealth {
             jump: status.unconfirmed_ms > 0,
         };
 
-        // A replica of an earlier release sends no notice of its disk.
+        // The leader may hear of a full disk before that node's notice arrives.
         let full = status.replicas.iter().filter(|replica| replica.up && replica.full);
         let own = shared.notice().and_then(|notice| notice.disk).map(|fault| (shared.config.name.clone(), fault));
         let damage = shared.damage.lock().clone();

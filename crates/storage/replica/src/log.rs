@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_connection::clock;
 use sinew_observe::{Health, Readings};
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::DropGuard;
@@ -21,7 +21,7 @@ use crate::error::{LogError, Result};
 use crate::health::StoreHealth;
 use crate::hold::Hold;
 use crate::machine::{Application, Location, extent};
-use crate::manage::{accept, announce, create, leave, locate, operator, rollout, supervisor};
+use crate::manage::{accept, announce, create, leave, locate, operator, rollout, supervisor, switch};
 use crate::network::{Network, Purpose};
 use crate::outage::Outage;
 use crate::proposals::{Lane, Proposal, Turn};
@@ -101,7 +101,7 @@ impl Log {
         while clock::since(begun) < LONGEST_START_WAIT {
             match shared.phase() {
                 Phase::Starting => {
-                    if clock::since(begun) >= START_WAIT && self.leader().await.is_ok() {
+                    if clock::since(begun) >= START_WAIT && locate::leader(shared).await.is_ok() {
                         return;
                     }
                     advanced = clock::now();
@@ -150,14 +150,14 @@ impl Log {
         self.network().is_some_and(|network| !network.inviters().is_empty())
     }
 
-    /// The members that are up and can name the stored topics. Those that have or remember the log come first.
+    /// The members that can be asked for the stored topics. Those that have or remember the log come first.
     pub(crate) fn informants(&self) -> Vec<PeerId> {
         let replicas = self.shared.other_replicas();
         let is_replica = |node| replicas.iter().any(|(peer, _)| peer.node == node);
         let tags = self.shared.tags();
 
         let mut peers = self.shared.peers();
-        peers.retain(|peer| peer.up && (is_replica(peer.node) || !self.lacks(peer.node, Features::PLAIN_WRITES)));
+        peers.retain(|peer| peer.up);
         // A replica of another log knows other streams.
         peers.retain(|peer| is_replica(peer.node) || tags.replicas.iter().all(|(other, _)| other.node != peer.node));
         peers.sort_by_cached_key(|peer| (!is_replica(peer.node), tags.notice_of(peer).is_none()));
@@ -188,11 +188,6 @@ impl Log {
         let counts = StoreHealth::of(&self.shared).unwrap_or_default().counts;
         let replicas = voters.max(counts.copies.saturating_add(counts.missing));
         usize::from(replicas).max(self.shared.peers().len() + 1)
-    }
-
-    /// Whether the release of another node is known to lack a feature.
-    pub(crate) fn lacks(&self, node: PeerId, feature: Features) -> bool {
-        self.shared.lacks(node, feature)
     }
 
     pub(crate) fn config(&self) -> &LogConfig {
@@ -357,9 +352,10 @@ impl Log {
         self.shared.running()?.read(move |store| store.read(&extents)).await
     }
 
-    /// The leader, which may be this node. Waits up to 3 s for one. Cancel safe.
+    /// The leader, which may be this node. Waits up to 3 s for one, and then until an old log has switched its format.
+    /// Cancel safe.
     pub async fn leader(&self) -> Result<PeerId> {
-        locate::leader(&self.shared).await
+        switch::leader(&self.shared).await
     }
 
     /// A node with a running replica: this one, else the leader, else any. Cancel safe.

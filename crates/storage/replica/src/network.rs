@@ -7,16 +7,14 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use sinew_store::Vote;
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 
 /// The other nodes of the realm.
 pub trait Network: Debug + Send + Sync + 'static {
     /// Opens a link, which the other node passes to its `Log::acceptor`.
     fn open(&self, node: PeerId) -> BoxFuture<'_, Result<sinew_connection::Channel, String>>;
-    /// The members whose release supports the log, including those that have failed.
+    /// The members that support the log, including those that have failed.
     fn peers(&self) -> Vec<Peer>;
-    /// The features of a member that is up.
-    fn features(&self, node: PeerId) -> Option<Features>;
     /// The members that have a tag, including those that have failed.
     fn tagged(&self, tag: Tag) -> Vec<(Peer, String)>;
     /// Signals changes of the members and their tags.
@@ -48,11 +46,11 @@ pub trait Network: Debug + Send + Sync + 'static {
 pub enum Tag {
     /// The log that the node has a replica of.
     Replica,
-    /// What the node says about the store. Releases before 0.1.3 lack it.
+    /// What the node says about the store.
     Notice,
-    /// Whether a node that knows no streams takes the realm to have none. Releases before 0.1.4 lack it.
+    /// Whether a node that knows no streams takes the realm to have none.
     Catalog,
-    /// Why the node is against creating a store. Releases before 0.1.5 lack it.
+    /// Why the node is against creating a store.
     Hold,
 }
 

@@ -11,7 +11,7 @@ use sinew_access::SharedAccess;
 use sinew_observe::{Counter, Histogram};
 use sinew_store::{Record, Space, Store, Tables, Vote};
 use sinew_stream::Calendar;
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -24,6 +24,7 @@ use crate::consensus::message::Envelope;
 use crate::consensus::overview::Overview;
 use crate::error::{LogError, Result};
 use crate::host;
+use crate::manage::switch::Switch;
 use crate::network::{LogId, Network, NodeLocation, Peer, PeerPath, Purpose, Tag};
 use crate::notice::{Claim, Notice, Standing};
 use crate::outage::Outage;
@@ -97,7 +98,7 @@ pub struct View {
     pub paused: bool,
     /// The leader, if the local replica knows one.
     pub leader: Option<PeerId>,
-    /// Whether this node is the leader, and has applied everything from earlier terms.
+    /// Whether this node is the leader, has applied everything from earlier terms, and has switched an old log.
     pub leading: bool,
     /// The Raft term.
     pub term: u64,
@@ -242,6 +243,7 @@ pub(crate) struct Shared {
     pub(crate) had_replica: bool,
     pub(crate) arrival: Mutex<Arrival>,
     pub(crate) retired: Retired,
+    pub(crate) switch: Mutex<Switch>,
     /// The count of copied bytes when the latest copy began.
     pub(crate) copied_before: AtomicU64,
     pub(crate) draining: AtomicBool,
@@ -288,6 +290,7 @@ impl Shared {
             notice: Mutex::default(),
             arrival: Mutex::new(arrival),
             retired,
+            switch: Mutex::default(),
             copied_before: AtomicU64::new(0),
             draining: AtomicBool::new(false),
             finished: AtomicBool::new(false),
@@ -335,7 +338,7 @@ impl Shared {
 
     pub(crate) fn set_vote(&self, vote: Option<Vote>) {
         self.local.lock().vote = vote;
-        // In this order: a replica without a notice would pass for one of an earlier release.
+        // In this order: no node may see the replica without its claim.
         if vote.is_some() {
             self.renew_claim();
         }
@@ -370,12 +373,6 @@ impl Shared {
 
     pub(crate) fn is_joining(&self) -> bool {
         self.network.as_ref().is_some_and(|network| network.is_joining())
-    }
-
-    /// Whether the release of another node is known to lack a feature.
-    pub(crate) fn lacks(&self, node: PeerId, feature: Features) -> bool {
-        let features = self.network.as_ref().and_then(|network| network.features(node));
-        features.is_some_and(|features| !features.contains(feature))
     }
 
     pub(crate) fn paths(&self) -> Vec<PeerPath> {

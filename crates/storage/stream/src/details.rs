@@ -69,11 +69,6 @@ impl State {
         page_of_rows(self.catalog_rows().skip(offset))
     }
 
-    /// Like [`Self::catalog`], for a node before 0.1.4.
-    pub fn catalog_without_replies(&self, offset: usize) -> CatalogPage {
-        page_of_rows(self.catalog_rows().filter(|row| !matches!(row, CatalogRow::Replies { .. })).skip(offset))
-    }
-
     /// All rows of the catalog.
     pub fn catalog_rows(&self) -> impl Iterator<Item = CatalogRow> {
         self.streams.values().flat_map(|stream| {

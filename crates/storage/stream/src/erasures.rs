@@ -1,7 +1,7 @@
 //! The entries of the tables that name deleted messages whose bytes must leave the log's files.
 //!
 //! The state adds them and never reads them. Each replica removes them from its own tables once it has erased the
-//! bytes, and 0.1.1 ignores them.
+//! bytes.
 
 use std::ops::{Range, RangeInclusive};
 

@@ -9,7 +9,7 @@
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 use sinew_wire::stream::{Append, Mark, Operation, Pull, ScheduleOwner, Sequence, Series};
-use sinew_wire::{DecodeError, Features, PeerId};
+use sinew_wire::{DecodeError, PeerId};
 
 use crate::calendar::ClockReading;
 use crate::copy_step::CopyStep;
@@ -199,9 +199,9 @@ impl Item {
         }
     }
 
-    /// The item as [`Self::Owned`], if it sets a schedule and has no owner yet. `find` gets the client's id.
+    /// The item as [`Self::Owned`], if it sets a schedule and has no owner yet.
     #[must_use]
-    pub fn with_owner(self, find: impl FnOnce(PeerId) -> Option<ScheduleOwner>) -> Self {
+    pub fn with_owner(self, find: impl FnOnce() -> Option<ScheduleOwner>) -> Self {
         let (client, numbered, operation) = match self {
             Self::Write { client, session, sequence, operation } if operation.sets_schedule() => {
                 (client, Some((session, sequence)), operation)
@@ -212,28 +212,9 @@ impl Item {
             other => return other,
         };
 
-        match find(client.peer) {
+        match find() {
             Some(owner) => Self::Owned(Box::new(Owned { client, numbered, operation, owner })),
             None => Self::of_write(client, numbered, operation),
-        }
-    }
-
-    /// The same write for a log before format 8.
-    #[must_use]
-    pub fn without_owner(self) -> Self {
-        match self {
-            Self::Owned(owned) => Self::of_write(owned.client, owned.numbered, owned.operation),
-            other => other,
-        }
-    }
-
-    /// The same messages for a log before format 8.
-    #[must_use]
-    pub fn without_marks(self) -> Self {
-        match self {
-            Self::MarkedPlain { writer, number, runs, .. } => Self::Plain { writer, number, runs },
-            Self::Marked(peer, _, operation) => Self::Unnumbered(peer, operation),
-            other => other,
         }
     }
 
@@ -249,37 +230,6 @@ impl Item {
         match self {
             Self::Owned(owned) => owned.numbered.is_none(),
             other => matches!(other, Self::Unnumbered(..) | Self::Marked(..)),
-        }
-    }
-
-    /// See [`Operation::drop_lease`].
-    pub fn drop_lease(&mut self) {
-        if let Self::Write { operation, .. } | Self::Unnumbered(_, operation) = self {
-            operation.drop_lease();
-        }
-    }
-
-    /// See [`Operation::drop_error`].
-    pub fn drop_error(&mut self) {
-        if let Self::Write { operation, .. } | Self::Unnumbered(_, operation) = self {
-            operation.drop_error();
-        }
-    }
-
-    /// What a replica must support in order to read it, beyond streams.
-    pub fn needs(&self) -> Features {
-        match self {
-            Self::Series { .. } => Features::STREAM_SERIES,
-            Self::Tick(_) => Features::SCHEDULES,
-            Self::Owned(_) | Self::MarkedPlain { .. } | Self::Marked(..) => Features::RELEASE_0_1_5,
-            Self::LeaseAhead(_) | Self::Recall(_) => Features::LEASES,
-            Self::Charged { .. } => Features::RIGHTS,
-            // Both came with format 7, and a leader that lacks either answers that the format is too old.
-            Self::Copy(_, step) if matches!(**step, CopyStep::Pass { .. }) => Features::LEASES,
-            Self::Copy(_, step) if step.needs_histories() => Features::PLAIN_WRITES,
-            Self::Copy(..) => Features::STREAM_COPIES,
-            Self::Plain { .. } | Self::Clock(_) => Features::PLAIN_WRITES,
-            _ => self.operation().map(Operation::needs).unwrap_or_default(),
         }
     }
 

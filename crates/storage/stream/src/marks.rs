@@ -8,11 +8,6 @@ use crate::run::NO_SESSION;
 use crate::state::State;
 
 impl State {
-    /// Whether the log's format has marks. If not, the leader must propose items [without them](crate::Item::without_marks).
-    pub const fn has_marks(&self) -> bool {
-        self.common.has_marks
-    }
-
     /// Gives a mark to the messages that `store` stores. With `None`, it is unknown which session they are from.
     pub(crate) fn with_mark<T>(&mut self, mark: Option<u32>, store: impl FnOnce(&mut Self) -> T) -> T {
         let outer = std::mem::replace(&mut self.common.mark, mark);

@@ -12,7 +12,7 @@ use crate::tick::DueSchedule;
 const MAX_COUNTED: usize = 1_000;
 
 impl State {
-    /// Whether the log's format has owners of schedules. If not, the leader must propose none.
+    /// Whether the log's format has owners of schedules.
     pub const fn has_owners(&self) -> bool {
         self.common.has_owners
     }

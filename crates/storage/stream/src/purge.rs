@@ -9,7 +9,7 @@ use crate::run::Run;
 use crate::state::State;
 
 impl State {
-    /// Fails if the log's format has no purge. The leader must not propose one then: an older replica would stop at it.
+    /// Fails if the log's format has no purge.
     pub fn check_purge(&self) -> Result<(), Rejection> {
         let advice =
             "removing messages needs a newer format of the log; upgrade all nodes, then run `sinew store upgrade`";

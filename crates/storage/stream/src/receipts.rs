@@ -11,7 +11,7 @@ fn is_same_epoch(a: Place, b: Place) -> bool {
 pub(crate) struct Receipts(pub(crate) Held);
 
 impl Receipts {
-    /// `position` is that of the copy. A node of 0.1.2 moves it without a receipt.
+    /// `position` is that of the copy. In old logs, `CopyStep::Store` has moved it without a receipt.
     pub(crate) fn load(stored: Option<Vec<u8>>, position: Option<Position>) -> Self {
         let Some(position) = position else { return Self::default() };
 

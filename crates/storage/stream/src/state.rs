@@ -99,32 +99,32 @@ impl State {
         }
     }
 
-    /// Whether the log's format has rules. If not, the leader must propose nothing that needs them.
+    /// Whether the log's format has rules.
     pub const fn has_rules(&self) -> bool {
         self.common.has_rules
     }
 
-    /// Whether the log's format has order per key and errors. If not, the leader must propose nothing that needs them.
+    /// Whether the log's format has order per key and errors.
     pub const fn has_jobs(&self) -> bool {
         self.common.has_jobs
     }
 
-    /// Whether the log's format has the operations on leases. If not, the leader must not propose them.
+    /// Whether the log's format has the operations on leases.
     pub const fn has_leases(&self) -> bool {
         self.common.has_leases
     }
 
-    /// Whether the log's format has copies. If not, the leader must propose nothing that needs them.
+    /// Whether the log's format has copies.
     pub const fn has_copies(&self) -> bool {
         self.common.has_copies
     }
 
-    /// Whether the log's format has [`crate::Item::Plain`]. If not, the leader must not propose it.
+    /// Whether the log's format has [`crate::Item::Plain`].
     pub const fn has_plain_writes(&self) -> bool {
         self.common.has_plain_writes
     }
 
-    /// Whether the log's format has the setting `replies`. If not, the leader must not propose it.
+    /// Whether the log's format has the setting `replies`.
     pub const fn has_replies(&self) -> bool {
         self.common.has_replies
     }
@@ -204,7 +204,7 @@ impl State {
         self.with_id(id, name)
     }
 
-    /// From format 6 on, the name must fit too. In older logs a replica of 0.1.2 may apply the same item by its id alone.
+    /// From format 6 on, the name must fit too. The items of older formats were applied by the id alone.
     pub(crate) fn with_id(&self, id: u64, name: &str) -> Result<&Stream, Rejection> {
         let stream = self.streams.get(&id).filter(|stream| !self.has_plain_writes() || stream.config.name == name);
         stream.ok_or_else(|| match self.names.get(name) {

@@ -1,6 +1,6 @@
 //! The snapshot that includes the contents of the tables: a version byte, then records, each after its length.
 //!
-//! A log keeps this form until it switches its format, so that release 0.1.1 can open and copy it.
+//! Releases 0.1.0 and 0.1.1 wrote this form, and a log keeps it until it has switched its format.
 
 use std::sync::Arc;
 

@@ -5,19 +5,13 @@ use std::path::Path;
 use anyhow::Result;
 use bytes::BytesMut;
 use sinew_client::Client;
-use sinew_client::streams::{Rejection, StreamError};
 use sinew_node::RetainedBackup;
 use sinew_replica::ValuesPart;
 
 /// Fetches the values to which the client's login may subscribe.
 pub(super) async fn fetch(client: &Client, files: &Path) -> Result<Option<String>> {
     let mut number = ValuesPart::FIRST;
-    let mut part = match client.backup_part(number).await {
-        Err(StreamError::Rejected(Rejection::Invalid(_))) => {
-            return Ok(Some("all retained values, because the node runs a release before 0.1.6".to_owned()));
-        }
-        part => part?,
-    };
+    let mut part = client.backup_part(number).await?;
 
     let mut file = RetainedBackup::create(files)?;
     let mut records = BytesMut::new();
@@ -40,14 +34,10 @@ pub(super) async fn fetch(client: &Client, files: &Path) -> Result<Option<String
     Ok((denied > 0).then(|| format!("{denied} retained value{plural} to which this login may not subscribe")))
 }
 
-/// Whether the node has any value, even one that the login may not read. A node before 0.1.6 cannot tell.
+/// Whether the node has any value, even one that the login may not read.
 pub(super) async fn has_any(client: &Client) -> Result<bool> {
     for number in ValuesPart::FIRST.. {
-        let part = match client.backup_part(number).await {
-            Err(StreamError::Rejected(Rejection::Invalid(_))) => break,
-            part => part?,
-        };
-        match ValuesPart::decode(part)? {
+        match ValuesPart::decode(client.backup_part(number).await?)? {
             ValuesPart::Cut(bytes) | ValuesPart::Whole(bytes) if bytes.is_empty() => {}
             ValuesPart::Cut(_) | ValuesPart::Whole(_) => return Ok(true),
             ValuesPart::End { denied } => return Ok(denied > 0),

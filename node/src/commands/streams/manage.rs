@@ -188,7 +188,6 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
     let consumers = if info.consumers > 0 { client.stream(name).consumers().await? } else { Vec::new() };
     let range =
         if info.messages > 0 { format!(", from {} to {}", info.first_seq, info.last_seq) } else { String::new() };
-    // A node of 0.1.1 knows no rules.
     let (details, replies, copy) =
         tokio::join!(client.stream_details(name), client.replies(name), client.copy_info(name));
     let rules = details.ok().and_then(|details| details.rules).as_ref().map(rule_words);
@@ -243,7 +242,7 @@ async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
     })?)
 }
 
-/// An order is unknown if the node is older than 0.1.3, or the client may not use the consumer.
+/// An order is unknown if the store has no leader, or the client may not use the consumer.
 async fn orders(client: &Client, stream: &str, consumers: &[ConsumerInfo]) -> Vec<Option<OrderBy>> {
     let asked = consumers.iter().take(MAX_ORDERS).map(|info| async move {
         let consumer = client.stream(stream).consumer(&info.config.name);

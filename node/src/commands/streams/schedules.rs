@@ -49,7 +49,7 @@ pub(super) async fn set(client: &Client, flags: &Schedule, output: Output) -> Re
 fn warn_of_losses(replaced: &ScheduleInfo, stored: &ScheduleInfo, output: Output) {
     let Some(former_owner) = replaced.owner.as_deref().map(clean) else { return };
 
-    if stored.owner_known && stored.owner.is_none() {
+    if stored.owner.is_none() {
         output.say_always(format_args!(
             "the schedule belonged to {former_owner}, and now has no owner, so no revocation can pause it; to give it \
              an owner, set it again with a login"
@@ -112,7 +112,7 @@ fn cells_of(queue: &str, schedule: &ScheduleInfo) -> [String; 6] {
         None => schedule.topic.clone(),
     };
     let next = if schedule.is_paused() { "paused".to_owned() } else { next_tick(schedule) };
-    let owner = schedule.owner.as_deref().unwrap_or(if schedule.owner_known { "-" } else { "unknown" });
+    let owner = schedule.owner.as_deref().unwrap_or("-");
     [queue.to_owned(), schedule.name.clone(), when, next, adds, owner.to_owned()]
 }
 

@@ -130,9 +130,6 @@ async fn define(
     // Clients send 1 by default, so it is no choice against more.
     call.log.store.prepare(name, if replicas == 1 { 0 } else { replicas }).await?;
 
-    let is_too_new = config.allow_atomic && !call.log.store.has_transactions().await?;
-    let config = &if is_too_new { config.without_atomic() } else { config.clone() };
-
     let feed = sources::feed(call, config).await?;
     let operation = match feed != Feed::default() || old.is_some_and(StreamConfig::is_declared) {
         true => Operation::Declare(Box::new(config.declaration(name, old.is_some())), Box::new(feed)),

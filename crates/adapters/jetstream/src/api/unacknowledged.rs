@@ -28,7 +28,7 @@ pub(super) async fn place(
         return Ok(Placed::OnNode);
     }
 
-    let defined = match check_room(call.log, stream).await {
+    let defined = match check_room(stream) {
         Ok(()) => call.log.store.execute(config.operation(stream, config.definition(start))).await,
         full => full,
     };

@@ -25,18 +25,11 @@ const RECONNECT_TIME: Duration = Duration::from_secs(30);
 const SPARE_CONSUMERS: usize = 100;
 
 /// Fails if the log should take no further consumer that could be a reader.
-pub(crate) async fn check_room(log: &Log, stream: &StreamDetails) -> Result<(), Rejection> {
-    let consumers = stream.consumers as usize;
-    if consumers + SPARE_CONSUMERS < StreamLimit::FORMER_CONSUMERS {
-        return Ok(());
-    }
-
-    // The higher limit came with the same log format as transactions.
+pub(crate) const fn check_room(stream: &StreamDetails) -> Result<(), Rejection> {
     let limit = StreamLimit::Consumers;
-    let is_raised = consumers > StreamLimit::FORMER_CONSUMERS || log.store.as_node().has_transactions().await?;
-    let allowed = if is_raised { limit.allowed() } else { StreamLimit::FORMER_CONSUMERS };
-    if consumers + SPARE_CONSUMERS >= allowed {
-        return Err(Rejection::Limit { limit, allowed: (allowed - SPARE_CONSUMERS) as u64 });
+    let allowed = limit.allowed() - SPARE_CONSUMERS;
+    if stream.consumers as usize >= allowed {
+        return Err(Rejection::Limit { limit, allowed: allowed as u64 });
     }
     Ok(())
 }
@@ -63,7 +56,7 @@ async fn define(log: &Log, reader: &Reader, next: u64) -> Result<(), Rejection> 
     if stream.id != reader.stream_id {
         return Err(Rejection::NoSuchStream(reader.stream.clone()));
     }
-    check_room(log, &stream).await?;
+    check_room(&stream)?;
 
     let config = reader.config().awaiting_client(RECONNECT_TIME, reader.position().delivered.delivery);
     let definition = Box::new(config.definition(Start::Seq(next)));

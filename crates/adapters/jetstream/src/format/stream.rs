@@ -302,11 +302,6 @@ impl StreamConfig {
         Ok(patterns)
     }
 
-    /// Release 0.1.3 drops `allow_atomic`, and cannot read the notes of a stream that has it.
-    pub(crate) fn without_atomic(&self) -> Self {
-        Self { allow_atomic: false, ..self.clone() }
-    }
-
     /// Whether both describe the same stream, whichever release has created it.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         *self == Self { allow_atomic: self.allow_atomic, dedups_sources: self.dedups_sources, ..other.clone() }

@@ -38,10 +38,9 @@ impl MqttCodec {
         let level = if run.confirm.is_some() || run.durable { Qos::One } else { Qos::Zero };
         self.outbound.begin_run(run.confirm, run.count);
         let tracker = self.outbound.tracker.as_mut();
-        let lacks_marks = tracker.as_ref().is_some_and(|tracker| tracker.lacks_marks());
         let arrived_ms = tracker.map_or(0, |tracker| tracker.take(run, matched.is_filled, session, now));
         // What may be the client's own message is never replayed to a subscription with No Local.
-        let may_be_own = (run.has_own_id && lacks_marks) || arrived_ms < known_from_ms;
+        let may_be_own = arrived_ms < known_from_ms;
         let arrived_ms = if may_be_own && !matched.is_filled_with_own { 0 } else { arrived_ms };
         let is_shared = matched.group != 0 && arrived_ms > 0;
         let fields = self.fields.get_or_insert_default();

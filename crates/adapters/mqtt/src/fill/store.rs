@@ -67,8 +67,6 @@ pub struct View {
     pub settled_ms: u64,
     /// When the node has last lost or found the leader.
     pub outage_ms: u64,
-    /// The log's format is too old to record which of a login's clients has published a message.
-    pub lacks_marks: bool,
 }
 
 /// The next message to read.

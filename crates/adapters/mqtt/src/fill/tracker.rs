@@ -100,11 +100,6 @@ impl Tracker {
         self.view.is_guess.then_some(self.made_ms)
     }
 
-    #[inline]
-    pub(crate) fn lacks_marks(&self) -> bool {
-        self.view.lacks_marks
-    }
-
     pub(crate) fn can_fill(&self, topic: &str, session: &impl Session) -> bool {
         let stream = self.view.sources.as_ref().and_then(|sources| sources.stream_of(topic));
         stream.is_some_and(|stream| session.may_read(stream, topic))

@@ -63,14 +63,8 @@ impl World {
         let clock =
             Clock { unix_ms: self.clock.unix_ms.saturating_add_signed(self.guess_ms.unwrap_or(0)), ..self.clock };
         let settled_ms = if is_guess { 0 } else { clock.date(self.server.now) - 30_000 };
-        let view = View {
-            sources: Some(Arc::clone(&self.sources)),
-            clock,
-            is_guess,
-            settled_ms,
-            outage_ms: self.outage_ms,
-            lacks_marks: false,
-        };
+        let view =
+            View { sources: Some(Arc::clone(&self.sources)), clock, is_guess, settled_ms, outage_ms: self.outage_ms };
         self.server.codec.follow_store(Arc::new(view), true, self.server.now);
     }
 

@@ -289,9 +289,8 @@ impl Wills {
                     last = Some(PROBE);
                     sleep(RETRY).await;
                 }
-                // The stream allows no time to live, or the log's format has no conditions.
+                // The stream allows no time to live.
                 Err(Rejection::Invalid(_)) if will.append.ttl_ms > 0 => will.append.ttl_ms = 0,
-                Err(Rejection::Invalid(_)) if last.is_some() => last = None,
                 Ok(_) | Err(Rejection::NoStreamFor(_)) => return Ok(()),
                 Err(rejection) => return Err(rejection),
             }

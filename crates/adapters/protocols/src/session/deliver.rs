@@ -126,7 +126,6 @@ impl ClientSession {
         let expires = slice.run().expires;
         let received = Some(slice.run().received);
         let durable = slice.run().origin.instance == DURABLE_INSTANCE;
-        let has_own_id = slice.run().origin.peer == self.peer();
         // An instance is random, so the sums of two publishers are far apart.
         let mut next = slice.run().origin.instance.wrapping_add(slice.first_seq());
 
@@ -144,7 +143,6 @@ impl ClientSession {
                 origin,
                 retained,
                 durable,
-                has_own_id,
                 received,
                 expires,
                 confirm,

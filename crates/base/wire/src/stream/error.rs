@@ -49,7 +49,7 @@ pub enum Rejection {
     #[error("{0} has no room for this message: it is limited by keep-count or keep-bytes")]
     Full(String),
     /// A fixed limit was reached.
-    #[error("the limit of {allowed} {limit} is reached{}", .limit.remedy(*.allowed))]
+    #[error("the limit of {allowed} {limit} is reached")]
     Limit {
         /// Which limit.
         limit: StreamLimit,
@@ -86,27 +86,6 @@ impl Rejection {
         ))
     }
 
-    /// This node lacks a feature that a request needs.
-    #[doc(hidden)]
-    pub fn lacks(node: &str, feature: crate::Features) -> Self {
-        let what = match feature {
-            crate::Features::RIGHTS => "for quotas, or to requeue without the permission manage",
-            crate::Features::STREAM_TOPICS => "to get single messages, list topics or purge",
-            crate::Features::STREAM_COPIES => "to copy streams across an uplink",
-            crate::Features::TRANSACTIONS => "for transactions",
-            crate::Features::COPY_HEALTH => "to tell how a copy is doing",
-            crate::Features::SCHEDULES => "for schedules",
-            crate::Features::RELEASE_0_1_5 => "for this request of release 0.1.5",
-            crate::Features::REPLIES => "for the setting replies",
-            crate::Features::BACKUPS => "for a backup over the network",
-            crate::Features::STREAM_JOBS => "to order or list jobs",
-            crate::Features::IMPORTS => "for this import",
-            crate::Features::PLAIN_WRITES => "to import another store",
-            _ => "for JetStream, objects, long names or over 16 patterns",
-        };
-        Self::Store(format!("{node} is too old {what}: upgrade it"))
-    }
-
     /// A consumer was to start at [`super::Start::Last`], which the log does not know.
     #[doc(hidden)]
     pub fn consumer_from_last() -> Self {
@@ -131,7 +110,7 @@ pub enum StreamLimit {
     Streams,
     /// Consumers of one stream.
     Consumers,
-    /// Topics in all streams that keep the last messages per topic.
+    /// Topics in all streams that keep the last messages per topic. Only a log before format 3 had this limit.
     Keys,
     /// Remembered message ids.
     Ids,
@@ -157,15 +136,6 @@ impl StreamLimit {
             Self::Clients => 100_000,
             Self::OpenWrites => 1_024,
             Self::Runs => 20_000_000,
-        }
-    }
-
-    /// Only logs of an earlier format have the limits on keys, ids and runs.
-    const fn remedy(self, allowed: u64) -> &'static str {
-        match self {
-            Self::Keys | Self::Ids | Self::Runs => ": `sinew store upgrade` lifts it",
-            Self::Consumers if allowed == Self::FORMER_CONSUMERS as u64 => ": `sinew store upgrade` raises it",
-            _ => "",
         }
     }
 

@@ -35,7 +35,7 @@ pub struct History {
 /// A position that names its history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Place {
-    /// What release 0.1.2 knows of it.
+    /// The position without its epoch.
     pub position: Position,
     /// The [`Epoch::id`] of its number, or 0 if that is not known.
     pub epoch: u64,

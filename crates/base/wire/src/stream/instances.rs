@@ -4,7 +4,7 @@
 /// client may use it.
 pub const DURABLE_INSTANCE: u64 = u64::from_be_bytes(*b"durable!");
 
-/// Like [`DURABLE_INSTANCE`], for messages that live subscribers get while a node before 0.1.4 stores them.
+/// No node sends it any more. It stays reserved, because a leader of 0.1.7 takes it for [`DURABLE_INSTANCE`].
 pub const STORING_INSTANCE: u64 = u64::from_be_bytes(*b"storing!");
 
 /// Whether the node of this publisher has sent its messages to the log itself.

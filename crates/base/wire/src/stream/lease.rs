@@ -1,4 +1,4 @@
-//! The operations on leases, and what stands for them before format 7 of the log.
+//! The operations on leases. Format 7 of the log has added them.
 
 use super::request::{ConsumerRef, Operation, Verdict};
 
@@ -11,29 +11,6 @@ pub fn is_job_of(queue: &str, topic: &str) -> bool {
 }
 
 impl Operation {
-    /// Becomes the nearest operation that an older node or log knows, if there is one.
-    pub fn drop_lease(&mut self) {
-        *self = match *self {
-            Self::Renew { ref consumer, worker, ref deliveries } => {
-                let ranges = deliveries.iter().map(|(seq, _)| (*seq, *seq)).collect();
-                Self::Ack { consumer: consumer.clone(), worker, verdict: Verdict::Progress, ranges }
-            }
-            Self::Report { ref consumer, worker, verdict, ref ranges, ref error, .. } => match ranges[..] {
-                [(seq, last)] if seq == last && !error.is_empty() => {
-                    Self::Fail { consumer: consumer.clone(), worker, seq, verdict, error: error.clone() }
-                }
-                _ => Self::Ack { consumer: consumer.clone(), worker, verdict, ranges: ranges.clone() },
-            },
-            Self::Undo { ref consumer, worker, seq, .. } => {
-                Self::Return { consumer: consumer.clone(), worker, seqs: vec![seq] }
-            }
-            Self::Disconnect { ref consumer, worker, .. } => {
-                Self::Release { consumer: consumer.clone(), worker, failed: true }
-            }
-            _ => return,
-        };
-    }
-
     /// A verdict on messages that were all in this attempt. A final one counts for any attempt.
     pub fn verdict(
         consumer: ConsumerRef,

@@ -12,7 +12,6 @@ use super::jobs::{JobState, OrderBy};
 use super::replies::Replies;
 use super::rules::{ConsumerDefinition, Put, StreamDefinition};
 use super::schedule::{Schedule, SchedulePut};
-use crate::Features;
 
 /// The head of a frame from a client to its node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +79,7 @@ pub enum Request {
     FetchPages(Fetch, u8),
     /// Lists the unfinished messages of a consumer, one page at a time.
     Jobs(JobQuery),
-    /// Returns a dead letter to its consumer. Before format 7 of the log it is like [`Request::Republish`].
+    /// Returns a dead letter to its consumer.
     Requeue {
         /// The id of the stream of dead letters.
         stream_id: u64,
@@ -116,7 +115,7 @@ pub enum Request {
         /// The most schedules to return.
         max: u32,
     },
-    /// Like [`Request::Schedules`], with their owners. If a replica of 0.1.4 answers, the response has none.
+    /// Like [`Request::Schedules`], with their owners.
     OwnedSchedules {
         /// The stream's name.
         stream: String,
@@ -146,32 +145,10 @@ impl Request {
         after.chars().rev().take(NAME_PADDING).eq([char::MAX; NAME_PADDING])
     }
 
-    /// Asks whether the node reaches the store's leader. It is an empty page of a listing, so nodes of every release
-    /// answer it, and for every login. From 0.1.4 on they wait only a second for the leader.
+    /// Asks whether the node reaches the store's leader. It is an empty page of a listing, so a node answers it for
+    /// every login. It waits only briefly for the leader.
     pub fn probe() -> Self {
         Self::List(List { after: char::MAX.to_string(), ..List::default() })
-    }
-
-    /// What a node must support in order to read it, beyond streams.
-    pub fn needs(&self) -> Features {
-        match self {
-            Self::Write(_, operation) => operation.needs(),
-            Self::Series(_) => Features::STREAM_SERIES,
-            Self::Requeue { .. } => Features::RIGHTS,
-            Self::Republish { .. } => Features::LEASES,
-            Self::Select(..) | Self::Topics(..) => Features::STREAM_TOPICS,
-            Self::StreamDetails { .. } | Self::ConsumerDetails { .. } | Self::Scan(_) => Features::STREAM_RULES,
-            Self::Copies(_) => Features::STREAM_COPIES,
-            Self::History(_) => Features::PLAIN_WRITES,
-            Self::FetchPages(..) => Features::STREAM_PAGES,
-            Self::CopyHealth(_) => Features::COPY_HEALTH,
-            Self::Schedules { .. } => Features::SCHEDULES,
-            Self::OwnedSchedules { .. } => Features::RELEASE_0_1_5,
-            Self::Replies(_) => Features::REPLIES,
-            Self::Backup { .. } => Features::BACKUPS,
-            Self::Jobs(_) => Features::STREAM_JOBS,
-            _ => Features::default(),
-        }
     }
 }
 
@@ -502,40 +479,11 @@ impl Operation {
         }
     }
 
-    /// Leaves out the cause of a failure, so that an older node or log still gets the verdict.
-    pub fn drop_error(&mut self) {
-        if let Self::Fail { ref consumer, worker, seq, verdict, .. } = *self {
-            *self = Self::Ack { consumer: consumer.clone(), worker, verdict, ranges: vec![(seq, seq)] };
-        }
-    }
-
     /// The messages that it stores.
     pub const fn append(&self) -> Option<&Append> {
         match self {
             Self::Append(append) | Self::Put(append, _) | Self::PutSchedule(append, _) => Some(append),
             _ => None,
-        }
-    }
-
-    /// What a node must support in order to read it, beyond streams.
-    pub fn needs(&self) -> Features {
-        match self {
-            Self::SetReplies { .. } => Features::REPLIES,
-            Self::SetCopy { .. } => Features::STREAM_COPIES,
-            Self::Commit(_) => Features::TRANSACTIONS,
-            Self::Import(import) if import.source == Import::SERVER => Features::IMPORTS,
-            Self::ImportState { .. } => Features::IMPORTS,
-            Self::Import(_) | Self::Declare(..) | Self::Pause(..) => Features::PLAIN_WRITES,
-            Self::Fail { .. } | Self::Order(..) => Features::STREAM_JOBS,
-            Self::Renew { .. }
-            | Self::Report { .. }
-            | Self::Undo { .. }
-            | Self::Disconnect { .. }
-            | Self::Requeue { .. } => Features::LEASES,
-            Self::Schedule { .. } | Self::PutSchedule(..) => Features::SCHEDULES,
-            _ if self.needs_rules() => Features::STREAM_RULES,
-            Self::Purge(_) => Features::STREAM_TOPICS,
-            _ => Features::default(),
         }
     }
 

@@ -10,7 +10,7 @@ impl Page {
     /// Notes how many numbers of a reader's page have lost a message that may have matched, besides those in `missed`.
     /// `None` if a restore has discarded the position at which it starts.
     ///
-    /// It travels in the field of workers, which readers of earlier releases ignore, and their nodes leave at 0.
+    /// It travels in the field that only the pages of workers use otherwise.
     pub fn set_removed(&mut self, removed: Option<u64>) {
         self.ack_wait_ms = removed.unwrap_or(DISCARDED);
     }

@@ -139,7 +139,7 @@ pub struct ScheduleInfo {
     /// [`Self::owner_known`] is true.
     #[serde(skip)]
     pub owner: Option<String>,
-    /// False if a node of 0.1.4 has answered, which cannot tell who owns a schedule.
+    /// False in the response to the request `Schedules`, which has no owners. The SDKs ask with `OwnedSchedules`.
     #[serde(skip)]
     pub owner_known: bool,
     /// The key or name in the line `revoked.KEY` that has revoked its owner.

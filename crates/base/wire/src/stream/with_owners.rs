@@ -1,4 +1,4 @@
-//! Encodes a page of schedules together with their owners, for which the layout of release 0.1.4 has no room.
+//! Encodes a page of schedules together with their owners, for which the layout of `Response::Schedules` has no room.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -20,7 +20,7 @@ pub struct ListVersion {
     realm: String,
     signer: u32,
     version: u64,
-    /// Tells lists with the same version apart. Releases before 0.1.6 neither write nor read it.
+    /// Tells lists with the same version apart. The backups of releases before 0.1.6 lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     id: Option<String>,
 }

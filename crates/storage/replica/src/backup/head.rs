@@ -15,7 +15,7 @@ pub struct BackupHead {
     pub last: u64,
     /// The approximate size of all parts.
     pub bytes: u64,
-    /// The access list of that node. `None` if it has none, or runs a release before 0.1.5.
+    /// The access list of that node. `None` if it has none.
     pub access: Option<ListVersion>,
     pub(super) realm: u32,
     pub(super) log: u64,

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sinew_store::{Record, Store};
-use sinew_wire::Features;
 use tokio::sync::mpsc;
 use tracing::{debug, info};
 
@@ -40,10 +39,6 @@ impl Parts {
     pub(crate) async fn open(shared: &Arc<Shared>) -> Result<Self> {
         match locate::any_replica(shared).await? {
             node if node == shared.config.node => Ok(Self::local(shared)),
-            node if shared.lacks(node, Features::BACKUPS) => Err(LogError::Refused(format!(
-                "the replica on node {} is too old for a backup over the network",
-                node.short()
-            ))),
             node => Ok(Self::Remote(shared.open(node, Purpose::Backup).await?)),
         }
     }

@@ -1,6 +1,6 @@
 //! The retained values of a backup. Every node has them, so the client's own node sends them.
 //!
-//! Their parts have numbers of their own, which a node before 0.1.6 rejects as invalid. The first byte of a part names
+//! Their parts have numbers of their own. The first byte of a part names
 //! its kind.
 
 use std::fmt;

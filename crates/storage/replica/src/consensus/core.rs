@@ -15,7 +15,7 @@ use super::files::Loaded;
 use super::history::Excerpt;
 use super::lag::Sizes;
 use super::members::{FORMAT, MAX_REPLICAS, Members};
-use super::message::{Envelope, Report, WITH_HISTORY};
+use super::message::{Envelope, Report};
 use super::reads::Reads;
 use super::tail::Tail;
 use super::writes::Writes;
@@ -373,12 +373,11 @@ impl Core {
     }
 
     pub(super) fn send(&mut self, to: u64, message: Option<Message>) {
-        // Release 0.1.1 would apply the batches by other rules.
+        // A release that does not know the format would apply the batches by other rules.
         let known_format = self.contacts.get(&to).map_or(0, |contact| contact.format);
         let message = message
             .filter(|message| message.msg_type != MessageType::MsgAppend || known_format >= self.members().format);
-        let reader = self.contacts.get(&to).filter(|contact| contact.format >= WITH_HISTORY);
-        let history = reader.map(|contact| Excerpt::of(self.applied(), contact.report.applied));
+        let history = self.contacts.get(&to).map(|contact| Excerpt::of(self.applied(), contact.report.applied));
         let is_ahead = self.contacts.get(&to).is_some_and(|contact| self.lags(to, contact.report.applied));
         let report = Report { busy: self.is_busy, ..self.report };
         let envelope = Envelope { format: FORMAT, from: self.id(), to, report, is_ahead, history, message };
@@ -405,19 +404,19 @@ impl Core {
         let lags = self.lags(from, report.applied);
         self.contacts
             .insert(from, Contact { node, at: self.now, report, behind, lags, is_ahead, format, differs_from });
-        if format >= WITH_HISTORY && history.is_none() {
+        let Some(history) = history else {
             // The sender has not heard from this replica yet. After this answer it sends its history.
             self.send(from, None);
             return Ok(());
-        }
+        };
         let Some(message) = message.filter(|message| differs_from.is_none() && self.accepts(message)) else {
             return Ok(());
         };
-        let is_compared = history.is_none_or(|history| history.through >= self.applied().index);
+        let is_compared = history.through >= self.applied().index;
         self.step(node, message, is_compared)
     }
 
-    /// `is_compared` says that the sender has compared all batches that are applied here, if its release does that.
+    /// `is_compared` says that the sender has compared all batches that are applied here.
     fn step(&mut self, node: PeerId, message: Message, is_compared: bool) -> std::result::Result<(), Stop> {
         let log = &self.node.raft.raft_log;
         if message.msg_type == MessageType::MsgHeartbeat && message.commit > log.last_index() {

@@ -11,6 +11,10 @@ use crate::error::{LogError, Result};
 /// The newest format of messages and log entries that this release knows.
 pub(crate) const FORMAT: u8 = OWNERS_FORMAT;
 
+/// The oldest format in which this release takes requests. A leader switches an older log to it before it leads. Only
+/// `sinew store upgrade` switches to a later one.
+pub(crate) const SERVED_FORMAT: u8 = OWNERS_FORMAT;
+
 /// The most nodes with a replica.
 pub(crate) const MAX_REPLICAS: usize = 16;
 
@@ -26,7 +30,7 @@ pub(crate) struct Placement {
     /// This node's placement ends once the new replica has caught up.
     pub(crate) replaces: Option<PeerId>,
     /// The node, and its name, whose place this one has got as a newcomer. Until the new replica has caught up, that
-    /// node can take its place back. Releases before 0.1.4 skip the field, and complete the replacement.
+    /// node can take its place back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) predecessor: Option<(PeerId, String)>,
 }

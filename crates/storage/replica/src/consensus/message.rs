@@ -7,9 +7,6 @@ use sinew_store::{Kind, Record};
 use super::fields::{put_bytes, put_numbers, take_bytes, take_numbers};
 use super::history::Excerpt;
 
-/// The first format whose messages can carry an [`Excerpt`].
-pub(super) const WITH_HISTORY: u8 = 2;
-
 /// A message's kind on the wire is its position here, counted from 1.
 const KINDS: [MessageType; 11] = [
     MessageType::MsgAppend,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -47,10 +47,6 @@ async fn answer_calls(shared: &Shared, mut channel: Channel) -> Result<()> {
             Call::Forget(nodes) => json(&Result::Ok(create::forget(shared, &nodes))),
             Call::Invite(id) => json(&Result::Ok(accept_invitation(shared, channel.peer, id))),
             Call::IsMember(id) => json(&is_member(shared, channel.peer, id).await),
-            // Releases before 0.1.3 also send JetStream's default, which is nobody's choice.
-            Call::Want(1) if shared.lacks(channel.peer, Features::PLAIN_WRITES) => {
-                json(&operator::want_here(shared, 0).await)
-            }
             Call::Want(replicas) => json(&operator::want_here(shared, replicas).await),
             Call::Operator(request) => json(&operator::execute_here(shared, request).await),
             Call::Creating => {

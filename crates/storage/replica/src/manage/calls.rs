@@ -29,13 +29,8 @@ pub(super) enum Call {
     /// Returns [`Info`].
     Info,
     /// Creates the log for a node that is less fit for it.
-    Create {
-        without: Vec<String>,
-        #[serde(default)]
-        single: bool,
-    },
-    /// Passes on an operator's word that these nodes are lost. Returns the log that is lost with them. Releases before
-    /// 0.1.3 close the link.
+    Create { without: Vec<String>, single: bool },
+    /// Passes on an operator's word that these nodes are lost. Returns the log that is lost with them.
     Forget(Vec<String>),
     /// Asks for a replica of the caller's log. Returns its id once it runs.
     Invite(LogId),
@@ -45,13 +40,13 @@ pub(super) enum Call {
     Want(u8),
     /// Returns the status.
     Operator(StoreRequest),
-    /// Says that the caller creates the log, so the node is no newcomer. This and the next ones came with 0.1.4.
+    /// Says that the caller creates the log, so the node is no newcomer.
     Creating,
     /// Returns whether the leader is replacing a replica.
     Replacement,
     /// Takes the next step in retiring the caller's replica, and returns it.
     Retire,
-    /// Ends the retirement of a node whose [`Info`] says that it is retired. It came with 0.1.5.
+    /// Ends the retirement of a node whose [`Info`] says that it is retired.
     Reinstate,
 }
 
@@ -60,10 +55,10 @@ pub(super) enum Call {
 pub(super) struct Info {
     pub(super) region: String,
     pub(super) host: String,
-    /// `None` without a data directory, and with [`Offer::Never`], so that leaders of earlier releases respect that.
+    /// `None` without a data directory, and with [`Offer::Never`].
     pub(super) free_bytes: Option<u64>,
     pub(super) full: bool,
-    /// Also while it waits for a restore, which keeps nodes of any release from creating a log.
+    /// Also while it waits for a restore, which keeps other nodes from creating a log.
     pub(super) creating: bool,
     pub(super) has_replica: bool,
     pub(super) has_backup: bool,
@@ -71,32 +66,23 @@ pub(super) struct Info {
     pub(super) running: bool,
     pub(super) leading: bool,
     pub(super) last: u64,
-    /// The newest format of the log that its release knows. Releases that know no switch leave it out.
-    #[serde(default)]
+    /// The newest format of the log that its release knows.
     pub(super) format: u8,
-    /// The other nodes on which it last saw a replica. Releases before 0.1.3 leave it out.
-    #[serde(default)]
+    /// The other nodes on which it last saw a replica.
     pub(super) replicas_seen: Vec<Peer>,
     /// The log that it takes for the realm's.
     pub(super) follows: Option<u64>,
-    #[serde(default)]
     pub(super) offer: Offer,
-    #[serde(default)]
     pub(super) ephemeral: bool,
     /// Its replica has failed.
-    #[serde(default)]
     pub(super) stopped: bool,
-    /// Releases before 0.1.4 leave it out.
-    pub(super) newcomer: Option<bool>,
+    pub(super) newcomer: bool,
     /// The id of its replica.
     pub(super) replica: Option<u64>,
-    #[serde(default)]
     pub(super) draining: bool,
     /// How far its latest copy of the files has got.
-    #[serde(default)]
     pub(super) copied_bytes: u64,
     /// Its offer is then [`Offer::Never`].
-    #[serde(default)]
     pub(super) retired: bool,
 }
 
@@ -113,7 +99,7 @@ impl Info {
         let draining = shared.draining.load(Ordering::Relaxed);
         let retired = shared.retired.is_set();
         let offer = if draining || retired { Offer::Never } else { shared.config.offer };
-        let newcomer = Some(shared.is_newcomer());
+        let newcomer = shared.is_newcomer();
         let replica = shared.local.lock().vote.map(|vote| vote.replica);
         let copied_before = shared.copied_before.load(Ordering::Relaxed);
         Self {
@@ -140,10 +126,6 @@ impl Info {
             copied_bytes: shared.counters.copied_bytes.get().saturating_sub(copied_before),
             retired,
         }
-    }
-
-    pub(super) const fn knows_rollouts(&self) -> bool {
-        self.newcomer.is_some()
     }
 
     /// A node with a higher value is a better place for a replica.

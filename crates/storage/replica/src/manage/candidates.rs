@@ -33,8 +33,8 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    pub(super) fn is_newcomer(&self) -> bool {
-        self.info.newcomer == Some(true)
+    pub(super) const fn is_newcomer(&self) -> bool {
+        self.info.newcomer
     }
 }
 
@@ -133,7 +133,7 @@ pub(super) fn has_stayed(shared: &Shared, since: Instant) -> bool {
 
 /// A rollout must not lose the store because its voters are far apart, or its leader is busy.
 fn longest_path(candidate: &Info, slowest_voter: Option<Duration>) -> Duration {
-    let usual = slowest_voter.filter(|_| candidate.newcomer == Some(true)).unwrap_or_default();
+    let usual = slowest_voter.filter(|_| candidate.newcomer).unwrap_or_default();
     SHORT_PATH.max(2 * usual)
 }
 
@@ -157,7 +157,7 @@ async fn probe(shared: &Shared, peer: Peer) -> Option<(Peer, Info, Duration)> {
 #[test]
 fn only_a_newcomer_may_be_as_far_away_as_the_voters() {
     let limit = |newcomer, voter_ms| {
-        let info = Info { newcomer: Some(newcomer), ..Info::default() };
+        let info = Info { newcomer, ..Info::default() };
         longest_path(&info, Some(Duration::from_millis(voter_ms))).as_millis()
     };
     assert_eq!([limit(true, 1), limit(true, 80), limit(false, 80)], [50, 160, 50]);
@@ -167,7 +167,7 @@ fn only_a_newcomer_may_be_as_far_away_as_the_voters() {
 fn a_slow_or_silent_newcomer_is_not_given_up() {
     let may_have = |is_willing, has_silent| {
         let peer = Peer { node: sinew_wire::PeerId::from_public_key([0; 32]), name: "new".into(), up: true };
-        let info = Info { newcomer: Some(true), ..Info::default() };
+        let info = Info { newcomer: true, ..Info::default() };
         let slow = Candidate {
             peer,
             info,

@@ -120,10 +120,7 @@ async fn attempt(shared: &Shared, without: &[String], single: bool) -> Result<bo
     let merit = |node, info: &Info| (info.fitness(), (info.offer == Offer::Auto).then(|| sites.rank(node)));
     let own_merit = merit(shared.config.node, &own);
 
-    // Earlier releases do not tell their fitness.
-    let is_fitter = |peer: &Peer, info: &Info| {
-        obstacle.is_some() || (info.format >= sinew_stream::PLAIN_WRITES_FORMAT && merit(peer.node, info) > own_merit)
-    };
+    let is_fitter = |peer: &Peer, info: &Info| obstacle.is_some() || merit(peer.node, info) > own_merit;
     let fitter = answers.iter().filter(|(peer, info)| info.obstacle(shared).is_none() && is_fitter(peer, info));
     if let Some((peer, _)) = fitter.max_by_key(|(peer, info)| (merit(peer.node, info), info.free_bytes)) {
         drop(creating);
@@ -133,8 +130,7 @@ async fn attempt(shared: &Shared, without: &[String], single: bool) -> Result<bo
     }
 
     // Any member may be given a replica later.
-    let known = answers.iter().map(|(_, info)| info.format).fold(FORMAT, u8::min);
-    let format = if known >= sinew_stream::UNBOUNDED_FORMAT { known } else { 0 };
+    let format = answers.iter().map(|(_, info)| info.format).fold(FORMAT, u8::min);
     let log = host::random_in(1..u64::MAX);
     // A log that is forced on a node which has met nobody stays a guest.
     if without.is_empty() || !answers.is_empty() {
@@ -149,8 +145,7 @@ async fn attempt(shared: &Shared, without: &[String], single: bool) -> Result<bo
 async fn make_residents(shared: &Shared, answers: &[(Peer, Info)]) {
     *shared.arrival.lock() = Arrival::Resident;
 
-    let nodes: Vec<_> =
-        answers.iter().filter(|(_, info)| info.newcomer == Some(true)).map(|(peer, _)| peer.node).collect();
+    let nodes: Vec<_> = answers.iter().filter(|(_, info)| info.newcomer).map(|(peer, _)| peer.node).collect();
     let tell = |node| async move { drop(call::<()>(shared, node, &Call::Creating).await) };
     futures::stream::iter(nodes).for_each_concurrent(PARALLEL, tell).await;
 }

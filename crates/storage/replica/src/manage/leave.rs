@@ -4,7 +4,7 @@ use sinew_wire::PeerId;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::calls::{Call, Info, call, roll_call};
+use super::calls::{Call, call, roll_call};
 use super::candidates::Candidates;
 use super::locate;
 use super::place::change;
@@ -119,11 +119,8 @@ async fn ask_leader(shared: &Shared) -> Result<Retirement> {
     let leader = locate::leader(shared).await?;
     if leader == shared.config.node {
         retire_here(shared, leader).await
-    } else if call::<Info>(shared, leader, &Call::Info).await?.knows_rollouts() {
-        call(shared, leader, &Call::Retire).await
     } else {
-        let advice = "the leader runs a release before 0.1.4; use `sinew store replace` or `sinew store remove`";
-        Err(LogError::Refused(advice.to_owned()))
+        call(shared, leader, &Call::Retire).await
     }
 }
 

@@ -15,3 +15,4 @@ pub(crate) mod rollout;
 mod room;
 mod sites;
 pub(crate) mod supervisor;
+pub(crate) mod switch;

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use sinew_connection::clock;
-use sinew_stream::CALENDAR_FORMAT;
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
 
 use super::calls::{Call, Info, call, survey};
 use super::place::{POLL, add_missing, change};
-use super::{leave, locate};
+use super::{leave, locate, switch};
 use crate::channel::json;
-use crate::consensus::members::{FORMAT, MAX_REPLICAS, Members, Placement};
+use crate::consensus::members::{FORMAT, MAX_REPLICAS, Members, Placement, SERVED_FORMAT};
 use crate::error::{LogError, Result};
 use crate::network::is_named;
 use crate::shared::{Command, REQUEST_TIMEOUT, Shared};
@@ -28,16 +27,18 @@ pub(crate) async fn execute(shared: &Shared, request: StoreRequest) -> Result<Ve
         StoreRequest::Recover { confirm: false } => Ok(json(&recover(shared, RecoveryMode::Preview).await?)),
         StoreRequest::Recover { confirm: true } => Ok(json(&recover(shared, RecoveryMode::Force).await?)),
         StoreRequest::RecoverAhead => Ok(json(&recover(shared, RecoveryMode::SkipAhead).await?)),
-        StoreRequest::Status => Ok(json(&status(shared).await?)),
+        StoreRequest::Status => {
+            let status = status(shared).await?;
+            let refusal = switch::refusal(shared).filter(|_| status.format < SERVED_FORMAT);
+            Ok(json(&Status { problem: status.problem.or(refusal), ..status }))
+        }
         request => {
             let status = match locate::leader(shared).await? {
                 leader if leader == shared.config.node => execute_here(shared, request).await?,
                 leader => {
-                    if matches!(request, StoreRequest::Upgrade | StoreRequest::Want { .. } | StoreRequest::ConfirmTime)
-                    {
-                        // An earlier release could not even read the request.
-                        let format = if matches!(request, StoreRequest::Upgrade) { FORMAT } else { CALENDAR_FORMAT };
-                        check_release(shared, leader, "the leader", format).await?;
+                    if matches!(request, StoreRequest::Upgrade) {
+                        // It would switch only to the newest format that it knows.
+                        check_release(shared, leader, "the leader").await?;
                     }
                     call(shared, leader, &Call::Operator(request)).await?
                 }
@@ -162,7 +163,7 @@ async fn upgrade(shared: &Shared) -> Result<Status> {
     let before = shared.members();
     if before.format < FORMAT {
         for Placement { node, name, .. } in before.placements.iter().filter(|other| other.node != shared.config.node) {
-            check_release(shared, *node, name, FORMAT).await?;
+            check_release(shared, *node, name).await?;
         }
         let raise = |members: &mut Members| {
             members.format = FORMAT;
@@ -177,23 +178,21 @@ async fn upgrade(shared: &Shared) -> Result<Status> {
 
 async fn confirm_time(shared: &Shared) -> Result<Status> {
     let is_confirmed = || shared.time.lock().calendar.reading().witness.is_some();
-    if shared.members().format >= CALENDAR_FORMAT {
-        shared.time.lock().is_confirmed = true;
-        wait_until(shared, |_| {
-            let is_taken = !shared.time.lock().is_confirmed;
-            is_taken && is_confirmed()
-        })
-        .await;
-        if !is_confirmed() {
-            return Err(LogError::unavailable("the log has not stored the confirmation; see `sinew store`"));
-        }
+    shared.time.lock().is_confirmed = true;
+    wait_until(shared, |_| {
+        let is_taken = !shared.time.lock().is_confirmed;
+        is_taken && is_confirmed()
+    })
+    .await;
+    if !is_confirmed() {
+        return Err(LogError::unavailable("the log has not stored the confirmation; see `sinew store`"));
     }
     status(shared).await
 }
 
-async fn check_release(shared: &Shared, node: PeerId, name: &str, format: u8) -> Result<()> {
+async fn check_release(shared: &Shared, node: PeerId, name: &str) -> Result<()> {
     let problem = match call::<Info>(shared, node, &Call::Info).await {
-        Ok(info) if info.format >= format => return Ok(()),
+        Ok(info) if info.format >= FORMAT => return Ok(()),
         Ok(_) => concat!("runs an earlier release than ", env!("CARGO_PKG_VERSION"), "; upgrade that node first"),
         Err(_) => "does not answer; start it, or remove its replica first",
     };

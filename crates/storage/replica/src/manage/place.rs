@@ -12,7 +12,7 @@ use tracing::{debug, info, warn};
 
 use super::calls::{Call, Info, call};
 use super::candidates::{Candidates, has_stayed};
-use crate::consensus::members::{DEFAULT_REPLICAS, MAX_REPLICAS, Members, Placement, Replica};
+use crate::consensus::members::{DEFAULT_REPLICAS, MAX_REPLICAS, Members, Placement, Replica, SERVED_FORMAT};
 use crate::error::{LogError, Result};
 use crate::host::{HashMap, HashSet};
 use crate::network::names;
@@ -199,7 +199,7 @@ async fn replace(shared: &Shared, old: &Placement, cause: Cause) -> Result<()> {
 
 async fn invite(shared: &Shared, node: PeerId) -> Result<()> {
     let format = shared.overview.lock().members.format;
-    if format > 0 && call::<Info>(shared, node, &Call::Info).await?.format < format {
+    if format > SERVED_FORMAT && call::<Info>(shared, node, &Call::Info).await?.format < format {
         return Err(LogError::Refused(format!("the release of node {} is too old for the log's format", node.short())));
     }
     let Some(id) = call(shared, node, &Call::Invite(shared.log_id().ok_or(LogError::NotLeader)?)).await? else {

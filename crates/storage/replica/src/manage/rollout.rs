@@ -20,7 +20,6 @@ use crate::arrival::Arrival;
 use crate::consensus::members::{MAX_REPLICAS, Members, Placement};
 use crate::error::{LogError, Result};
 use crate::shared::{Offer, Shared};
-use crate::status::{Status, StoreRequest};
 
 /// The name of a new node's health check. It fails for a moment at each first start, and logs what lasts longer itself.
 pub const ROLLOUT_CHECK: &str = "rollout";
@@ -51,7 +50,7 @@ pub(super) enum Replacement {
     UnderWay,
     /// No node can take the place of this one.
     Blocked(String),
-    /// This one may be replaced within `heal_after`: the newcomers are slow, or the leader is from before 0.1.4.
+    /// This one may be replaced within `heal_after`, because the newcomers are slow.
     Later(String),
 }
 
@@ -224,25 +223,9 @@ async fn ask_leader(shared: &Shared) -> Result<Replacement> {
     let leader = locate::leader(shared).await?;
     if leader == shared.config.node {
         replacement(shared).await
-    } else if call::<Info>(shared, leader, &Call::Info).await?.knows_rollouts() {
-        call(shared, leader, &Call::Replacement).await
     } else {
-        let status = call(shared, leader, &Call::Operator(StoreRequest::Status)).await?;
-        Ok(judge_status(shared, &status))
+        call(shared, leader, &Call::Replacement).await
     }
-}
-
-/// The rollout that brings this release meets leaders that cannot be asked.
-fn judge_status(shared: &Shared, status: &Status) -> Replacement {
-    let nodes = shared.paths().into_iter().map(|path| path.node).chain([shared.config.node]);
-    let members: Vec<_> = nodes.map(|node| node.to_string()).collect();
-    if status.replicas.iter().any(|it| it.role == "joining" && !it.full && members.contains(&it.node)) {
-        return Replacement::UnderWay;
-    }
-
-    let mut voters = status.replicas.iter().filter(|it| matches!(it.role.as_str(), "follower" | "leaving"));
-    let gone = voters.find(|it| !members.contains(&it.node));
-    gone.map_or(Replacement::NotNeeded, |it| Replacement::Later(it.name.clone()))
 }
 
 /// The leader's answer. It asks the replicas, because one may have stopped a moment ago.

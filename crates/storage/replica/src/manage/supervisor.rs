@@ -42,7 +42,7 @@ const SEARCH: Duration = Duration::from_secs(2);
 ///
 /// Operators inspect a backup by recovering it on a standalone node. That recovery picks a generation below this
 /// constant, so that the backup can never supersede the live log.
-const FIRST_GENERATION: u64 = 1 << 32;
+pub(crate) const FIRST_GENERATION: u64 = 1 << 32;
 
 struct Run {
     task: JoinHandle<std::result::Result<(), Stop>>,

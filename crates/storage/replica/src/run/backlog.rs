@@ -90,7 +90,7 @@ impl Backlog {
             }
             let had_switched = self.applied.summary.members.has_switched();
             self.applied.apply(&record, application)?;
-            // Release 0.1.1 refuses the files only once the state file has the new format.
+            // The old state file has all tables in its snapshot, and each start would have to convert it again.
             self.wants_seal |= self.applied.summary.members.has_switched() && !had_switched;
         }
         Ok(!self.is_empty() && self.make_room(application)?)

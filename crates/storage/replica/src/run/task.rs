@@ -20,6 +20,7 @@ use super::timekeeper::Timekeeper;
 use super::worker::Jobs;
 use crate::consensus::checkpoint::READ_BYTES;
 use crate::consensus::core::{Core, Stop, TICK_MS};
+use crate::consensus::members::{Members, SERVED_FORMAT};
 use crate::consensus::overview::Overview;
 use crate::error::LogError;
 use crate::host;
@@ -231,6 +232,18 @@ impl Task {
         }
     }
 
+    /// Whether the log has a format in which this release takes requests.
+    fn is_served(&self) -> bool {
+        self.core.members().format >= SERVED_FORMAT
+    }
+
+    /// A new leader switches an old log first. That needs only a majority, because every replica knows the format.
+    fn switch_format(&mut self) {
+        if !self.is_served() && self.core.is_leading() {
+            self.core.change_members(&Members { format: SERVED_FORMAT, ..self.core.members().clone() });
+        }
+    }
+
     fn refresh_overview(&self) {
         let mut overview = Overview::of(&self.core);
         // The core counts the backlog as applied, but reads and a new leader wait for it.
@@ -277,7 +290,8 @@ impl Task {
 
     /// Starts the next batch, if there is one and the core takes it.
     fn propose(&mut self, check_due: bool) -> bool {
-        if !self.core.wants_batch() || !self.backlog.is_empty() || !self.throttle.permits(self.core.now) {
+        let is_ready = self.is_served() && self.core.wants_batch() && self.backlog.is_empty();
+        if !is_ready || !self.throttle.permits(self.core.now) {
             return false;
         }
         let is_due = || {
@@ -300,6 +314,7 @@ impl Task {
 
     /// Carries out the core's output.
     fn act(&mut self) -> Result<(), LogError> {
+        self.switch_format();
         let output = self.core.output()?;
         if let Some(write) = output.write {
             (self.writes)(write);
@@ -348,8 +363,9 @@ impl Task {
             replica: true,
             paused,
             leader: core.leader(),
-            // Requests may rely on the state of a leader, so a new one first applies its backlog.
+            // Requests may rely on the state of a leader, so a new one first applies its backlog and the switch.
             leading: core.is_leading()
+                && self.is_served()
                 && (self.backlog.is_empty() || (self.view.leading && self.view.term == core.term())),
             term: core.term(),
             voters,
@@ -365,7 +381,7 @@ impl Task {
             let name = core.members().placement(leader).map(|placement| placement.name.as_str());
             info!(leader = %leader.short(), name, term = view.term, "the log has a leader");
         }
-        let date = || if core.has_calendar() { core.agreed_date(core.report.clock) } else { core.log_time() };
+        let date = || core.agreed_date(core.report.clock);
         if view.leading && !self.view.leading && date().abs_diff(core.report.clock) > CLOCK_WARNING_MS {
             warn!(
                 log_time_ms = date(),

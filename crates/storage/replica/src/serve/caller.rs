@@ -134,7 +134,7 @@ impl Caller {
         let answer = if lookups::is_needed(self.gate(), &operation) {
             self.propose_checked(operation).await?
         } else {
-            let item = Item::Unnumbered(self.peer, operation).with_owner(|_| self.context.local.owner(&self.permit));
+            let item = Item::Unnumbered(self.peer, operation).with_owner(|| self.context.local.owner(&self.permit));
             self.send(Errand::Propose(quotas::charged(&self.permit, item)), entries).await
         };
 

@@ -1,4 +1,5 @@
-//! Stores the plain publishes of nodes before 0.1.3: the leader's node subscribes to the topics of all streams.
+//! Stores the plain publishes that their own node has not stored: the leader's node subscribes to the topics of all
+//! streams.
 //!
 //! These subscriptions also show the streams to other nodes and realms. A captured message is proposed once, and only
 //! here, because a second leader may have got it too.
@@ -128,7 +129,7 @@ impl Subscriptions {
             match self.pubsub.subscribe(spec, &self.client, clock::now(), || {}) {
                 Ok(subscription) => drop(self.active.insert(pattern, subscription)),
                 Err(error) => {
-                    tracing::warn!(%pattern, %error, "the plain publishes of older nodes are not stored for these topics");
+                    tracing::warn!(%pattern, %error, "the leader does not capture the plain publishes on these topics");
                     self.topics.clear();
                 }
             }
@@ -176,7 +177,7 @@ impl Inflow {
                     Loss::QueueFull,
                     missed,
                     "",
-                    "they were dropped on their way from an older node",
+                    "they were dropped on their way from another node",
                 ),
                 _ => {}
             }
@@ -199,7 +200,7 @@ impl Inflow {
         let (run, messages) = (slice.run(), slice.messages() as u32);
         let append = Append { topic: run.topic.to_string(), messages, any_id: run.any_id, ..Append::default() };
         let item = Item::Unnumbered(run.origin.peer, Operation::Append(append));
-        large::admit(&item, slice.block(), || self.local.state.read().has_plain_writes())?;
+        large::admit(slice.block())?;
 
         let turn = Turn { lane: self.lane, after: None, entries: entries_of(&item) };
         loop {

@@ -25,7 +25,7 @@ pub(super) enum Errand {
         offset: u64,
     },
     /// Its entries list the numbers and dates of messages, and those of the answer their ages. For the id 0
-    /// the answer lists the date of the log, after the number 8 if the log has marks.
+    /// the answer lists the date of the log, after the number 8.
     Ages {
         stream_id: u64,
     },

@@ -7,9 +7,8 @@ use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
 use serde::Serialize;
 use sinew_pubsub::PubSub;
-use sinew_stream::{Item, Outcome, State};
-use sinew_wire::stream::{self, Breach, ConsumerRef, Operation, Rejection, Request, Response};
-use sinew_wire::{Features, MAX_PAYLOAD};
+use sinew_stream::{Item, Outcome};
+use sinew_wire::stream::{self, ConsumerRef, Operation, Rejection, Request, Response};
 
 use super::ahead::shown_by;
 use super::capture::{Capture, Settle};
@@ -90,8 +89,8 @@ impl Executor {
 
     /// Never waits. Writes enter the log in the order of these calls.
     pub(super) fn execute(self: &Arc<Self>, errand: Errand, entries: &[u8], asker: Asker, reply: Reply) {
-        // The client's node has checked the permissions only for the name. Before format 6 the state cannot refuse this,
-        // because replicas of 0.1.2 would apply it.
+        // The client's node has checked the permissions only for the name. The state would refuse the item too,
+        // but the waiting pulls are found without it.
         if let Some(consumer) = errand.consumer()
             && self.local.state.read().is_misnamed(consumer.stream_id, &consumer.stream)
         {
@@ -107,7 +106,7 @@ impl Executor {
             Errand::Read(request) => return reply.spawn(self.read(request)),
             Errand::FetchMarked(fetch) => return reply.spawn(Arc::clone(&self.local).fetch_marked(fetch)),
             Errand::Catalog { known, offset } => {
-                return reply.spawn(Arc::clone(&self.local).catalog(known, offset, State::catalog));
+                return reply.spawn(Arc::clone(&self.local).catalog(known, offset));
             }
             Errand::Subjects(list) => return reply.spawn(Arc::clone(&self.local).subjects(list)),
             Errand::LastSession(client) => return reply.spawn(Arc::clone(&self.local).last_session(client)),
@@ -130,33 +129,16 @@ impl Executor {
             Errand::Propose(item) => (item, None),
             Errand::ProposeIf(item, seen) => (item, Some(seen)),
         };
-        if item.needs() == Features::RELEASE_0_1_5 && !self.local.state.read().has_marks() {
-            item = item.without_marks();
-        }
-        if item.needs() == Features::LEASES && !self.is_in_format(&item) {
-            item.drop_lease();
-        }
-        if matches!(item.operation(), Some(Operation::Fail { .. })) && !self.is_in_format(&item) {
-            item.drop_error();
-        }
-
-        // A follower declines the item anyway, and may not know the format yet.
-        let has_format = || !self.local.is_leading() || self.local.state.read().has_plain_writes();
-        if let Err(rejection) = large::admit(&item, entries, has_format) {
+        if let Err(rejection) = large::admit(entries) {
             return reply.send(rejection);
         }
 
-        item = schedules::settle_owner(&self.local, item);
         if let Err(rejection) = schedules::admit(&self.local, &mut item) {
             tracing::debug!(%rejection, "refused a schedule");
             return reply.send(rejection);
         }
 
         match item.operation() {
-            // A replica of an older release would stop at it.
-            _ if self.local.is_leading() && !self.is_in_format(&item) => {
-                return reply.send(Response::NotExecuted(Breach::Format.into()));
-            }
             // Most often the command was meant for a leaf, and went to its hub.
             Some(Operation::SetCopy { direction: Some(_), .. })
                 if self.local.is_leading() && self.pubsub.roll_call(RELOAD_COPIES).is_none() =>
@@ -176,11 +158,6 @@ impl Executor {
             }
             Some(Operation::Release { consumer, worker, .. } | Operation::Disconnect { consumer, worker, .. }) => {
                 self.pulls.cancel(consumer, *worker)
-            }
-            Some(Operation::Purge(_)) if self.local.is_leading() => {
-                if let Err(too_old) = self.local.state.read().check_purge() {
-                    return reply.send(Response::NotExecuted(too_old));
-                }
             }
             _ => {}
         }
@@ -208,20 +185,6 @@ impl Executor {
             let _recalled = ahead.recall(|leased| *leased == consumer).await;
             local.propose_for(&item, &[], reply);
         });
-    }
-
-    fn is_in_format(&self, item: &Item) -> bool {
-        let state = &self.local.state;
-        match item.needs() {
-            Features::PLAIN_WRITES | Features::RIGHTS | Features::STREAM_SERIES => state.read().has_plain_writes(),
-            Features::TRANSACTIONS => state.read().has_transactions(),
-            Features::IMPORTS => state.read().has_whole_imports(),
-            Features::STREAM_COPIES => state.read().has_copies(),
-            Features::REPLIES => state.read().has_replies(),
-            Features::STREAM_JOBS => state.read().has_jobs(),
-            Features::LEASES => state.read().has_leases(),
-            _ => !item.operation().is_some_and(Operation::needs_rules) || state.read().has_rules(),
-        }
     }
 
     /// Answers only when the new topics are captured and in all catalogs, so that any publish after the answer is stored.
@@ -260,15 +223,6 @@ impl Executor {
                 }
 
                 match decoded {
-                    Ok((id, Errand::Read(fetch @ Request::Fetch(_)), _))
-                        if self.local.log.lacks(peer, Features::PLAIN_WRITES) =>
-                    {
-                        Reply::new(id, &answers).spawn(fetch_for_older_node(Arc::clone(&self.local), fetch));
-                    }
-                    Ok((id, Errand::Catalog { known, offset }, _)) if self.local.log.lacks(peer, Features::REPLIES) => {
-                        let page = Arc::clone(&self.local).catalog(known, offset, State::catalog_without_replies);
-                        Reply::new(id, &answers).spawn(page);
-                    }
                     Ok((id, errand, entries)) => {
                         self.execute(errand, entries, Asker::OtherNode, Reply::new(id, &answers))
                     }
@@ -291,11 +245,4 @@ impl Executor {
             () = send => {}
         }
     }
-}
-
-/// A node of 0.1.2 would pass a large message on to leaves and clients that then ask for it again and again.
-async fn fetch_for_older_node(local: Arc<Local>, fetch: Request) -> Result<Answer, Rejection> {
-    let mut answer = local.read(fetch).await?;
-    large::withhold(&mut answer, MAX_PAYLOAD);
-    Ok(answer)
 }

@@ -2,7 +2,7 @@
 //!
 //! The log executes one write for each number of a writer, and answers any other with the response of the first. A
 //! *fence* is a write that has the number of the round and stores nothing. So either the round is in the log already, and
-//! the fence gets its response, or no copy of the round is ever executed. Every log with plain writes can do that.
+//! the fence gets its response, or no copy of the round is ever executed.
 
 use sinew_stream::{ClientId, Item, PlainRun};
 use sinew_wire::stream::{Rejection, Response};

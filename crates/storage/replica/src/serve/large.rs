@@ -1,24 +1,15 @@
-//! Messages above 1 MiB: which logs take them, and what a reader gets that cannot.
+//! Messages above 1 MiB: how large they may be, and what a reader gets that cannot.
 
 use bytes::{Bytes, BytesMut};
-use sinew_stream::Item;
+use sinew_wire::MAX_STORED_PAYLOAD;
 use sinew_wire::entry::exceeds;
-use sinew_wire::stream::{Breach, Rejection, Response, StoredRun, TOO_LARGE};
-use sinew_wire::{MAX_PAYLOAD, MAX_STORED_PAYLOAD};
+use sinew_wire::stream::{Rejection, Response, StoredRun, TOO_LARGE};
 
 use super::errand::Answer;
 
-/// Checks the entries of a write. Release 0.1.2 cannot pass a large message to a leaf, so its logs take none.
-pub(super) fn admit(item: &Item, entries: &[u8], has_format_6: impl FnOnce() -> bool) -> Result<(), Rejection> {
-    if !exceeds(entries, MAX_PAYLOAD) {
-        return Ok(());
-    }
-    if exceeds(entries, MAX_STORED_PAYLOAD) {
-        return Err(Rejection::Invalid(TOO_LARGE.to_owned()));
-    }
-
-    // Another realm has acknowledged the messages of a copy, so a refusal could only stall it.
-    if matches!(item, Item::Copy(..)) || has_format_6() { Ok(()) } else { Err(Breach::Format.into()) }
+/// Checks the entries of a write.
+pub(super) fn admit(entries: &[u8]) -> Result<(), Rejection> {
+    if exceeds(entries, MAX_STORED_PAYLOAD) { Err(Rejection::Invalid(TOO_LARGE.to_owned())) } else { Ok(()) }
 }
 
 /// Removes and returns the runs with a payload above `max` bytes, which must be at least 1 MiB. Each is one message.

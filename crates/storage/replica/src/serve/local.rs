@@ -159,7 +159,7 @@ impl Local {
 
         match submitted {
             Ok(ticket) => drop(proposed.waiters.insert(ticket, Waiter::Reply(reply))),
-            // After this answer, writers of every release send the writes of a series one by one.
+            // After this answer, writers send the writes of a series one by one.
             Err(LogError::DiskFull) if hides_delete(item, entries) => {
                 reply.send(Response::NotExecuted(Breach::Format.into()));
             }

@@ -34,7 +34,6 @@ mod large;
 mod late;
 mod local;
 mod logins;
-mod long_ttl;
 mod lookups;
 mod metrics;
 mod open_changes;
@@ -60,7 +59,7 @@ mod vitals;
 mod workers;
 mod writer;
 
-pub use ages::LogDate;
+pub use ages::STEADY_DATE;
 pub use archive::Archive;
 pub use caller::Caller;
 pub use capture::Settle;

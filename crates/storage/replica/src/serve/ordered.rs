@@ -134,7 +134,7 @@ pub(super) struct OrderedWriter<T> {
     is_stalled: bool,
     /// The log's limit on unanswered writes, as far as it is known.
     max_open: usize,
-    /// Until then it sends no series, because the log's format has none.
+    /// Until then it sends no series, because a full disk has refused one that held a delete.
     singly_until: Instant,
     /// Counts the failures.
     round: u64,
@@ -165,11 +165,6 @@ impl<T> OrderedWriter<T> {
             answers,
             answered,
         }
-    }
-
-    /// For a client of a log without series, whose earlier writes had numbers below `first`.
-    pub(super) fn in_older_log(context: &Arc<Context>, client: ClientId, first: u64) -> Self {
-        Self { first, singly_until: clock::now() + Series::PAUSE, ..Self::new(context, client) }
     }
 
     pub(super) const fn client(&self) -> ClientId {
@@ -244,7 +239,7 @@ impl<T> OrderedWriter<T> {
             }
             Body::Mark => unreachable!("a mark has its response from the start"),
         };
-        (item.with_owner(|_| next.owner.as_deref().cloned()), next.entries.clone(), 1)
+        (item.with_owner(|| next.owner.as_deref().cloned()), next.entries.clone(), 1)
     }
 
     /// Waits until [`Self::pop`] may return something, or the store has stalled. Cancel safe.
@@ -311,7 +306,7 @@ impl<T> OrderedWriter<T> {
 
         match &response {
             Response::Series(_) => self.max_open = Series::OPEN_WRITES,
-            Response::NotExecuted(cause) if is_older_log(cause) => return self.repeat_singly(errand, now),
+            Response::NotExecuted(cause) if *cause == Breach::Format.into() => return self.repeat_singly(errand, now),
             _ => {}
         }
         for (number, response) in (first..).zip(response.for_each_of(count)) {
@@ -345,10 +340,12 @@ impl<T> OrderedWriter<T> {
                 true
             }
             Response::NotExecuted(Rejection::Unavailable(_)) => true,
+            // A leader of 0.1.7 shows the switch of the format in its status a moment before it takes such writes.
+            Response::NotExecuted(cause) if *cause == Breach::Format.into() => true,
             // That is only this node's guess, which may know streams and not their log.
             Response::NotExecuted(Rejection::NoLog) => is_endless && self.context.router.executor.catalog.has_store(),
             // Only the log can tell what has become of the earlier copy.
-            Response::NotExecuted(cause) if write.in_doubt_since.is_some() && !is_older_log(cause) => {
+            Response::NotExecuted(_) if write.in_doubt_since.is_some() => {
                 if !is_endless {
                     return write.give_up();
                 }
@@ -421,8 +418,4 @@ impl<T> OrderedWriter<T> {
         self.is_paused = false;
         std::iter::from_fn(|| self.pop())
     }
-}
-
-pub(super) fn is_older_log(cause: &Rejection) -> bool {
-    *cause == Breach::Format.into()
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sinew_stream::{Calendar, ClientId, MARKS_FORMAT, Piece, Selection, State};
+use sinew_stream::{Calendar, ClientId, MARKS_FORMAT, Piece, Selection};
 use sinew_wire::codec;
 use sinew_wire::stream::{
     CatalogPage, Fetch, List, PAGE_BYTES, Page, Rejection, Request, Response, Scan, ScheduleOwner, SchedulePage, Scope,
@@ -90,12 +90,7 @@ impl Local {
         self.checked(|state| state.schedules(stream, after, max, revocation)).map(Box::new)
     }
 
-    pub(super) async fn catalog(
-        self: Arc<Self>,
-        known: Option<u64>,
-        offset: u64,
-        page_at: fn(&State, usize) -> CatalogPage,
-    ) -> Result<Answer, Rejection> {
+    pub(super) async fn catalog(self: Arc<Self>, known: Option<u64>, offset: u64) -> Result<Answer, Rejection> {
         self.check_replica()?;
         let mut version = self.topics_changed.subscribe();
         match known {
@@ -106,7 +101,7 @@ impl Local {
         // A change is in the state before it is in the version. So a page is at least as new as it says.
         let version = *version.borrow();
         let has_rows = known != Some(version) && offset < u64::MAX;
-        let page = if has_rows { page_at(&self.state.read(), offset as usize) } else { CatalogPage::default() };
+        let page = if has_rows { self.state.read().catalog(offset as usize) } else { CatalogPage::default() };
         Ok(Response::Catalog(CatalogPage { version, ..page }).into())
     }
 
@@ -133,15 +128,8 @@ impl Local {
         if !self.is_leading() {
             return Err(LogError::NotLeader.into());
         } else if stream_id == 0 {
-            // Before format 7, a replica may not know steady dates.
-            let is_steady = self.state.read().has_leases();
-            let date = match is_steady {
-                true => self.log.date(Calendar::steady_date) | Calendar::STEADY,
-                false => self.log.date(Calendar::date),
-            };
-            // Earlier releases read only the last number.
-            let format = self.state.read().has_marks().then_some(u64::from(MARKS_FORMAT));
-            let numbers: Vec<_> = format.into_iter().chain([date]).collect();
+            // Without the first number, a node of 0.1.7 would take the log for one without marks.
+            let numbers = vec![u64::from(MARKS_FORMAT), self.log.date(Calendar::steady_date) | Calendar::STEADY];
             return Ok(Answer::new(Response::Done, codec::encode(&numbers).into()));
         }
 

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use sinew_stream::Item;
-use sinew_wire::stream::{self, Breach, Rejection, Request, Response};
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
+use sinew_wire::stream::{self, Rejection, Request, Response};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -127,38 +127,6 @@ fn defer(local: &Local, reply: Reply) {
     reply.send(Response::unavailable("the node has too many open requests"));
 }
 
-/// What a replica must support in order to read an errand.
-fn needed_by(errand: &Errand) -> Features {
-    match errand {
-        Errand::Read(request) => request.needs(),
-        Errand::Propose(item) | Errand::ProposeIf(item, _) => item.needs(),
-        Errand::Take(..) | Errand::Catalog { .. } => Features::STREAM_RULES,
-        Errand::Ages { .. }
-        | Errand::Sources { .. }
-        | Errand::Subjects(_)
-        | Errand::LastSession(_)
-        | Errand::KnownTopics { .. }
-        | Errand::Vitals { .. } => Features::PLAIN_WRITES,
-        Errand::KnownRows { .. } => Features::CATALOG,
-        Errand::FetchMarked(_) => Features::RELEASE_0_1_5,
-    }
-}
-
-/// The errand as a replica of 0.1.4 can read it, if the replica `is_old`. Its log has no owners of schedules, and no marks.
-fn for_older_release(errand: Errand, is_old: impl Fn() -> bool) -> Errand {
-    match errand {
-        Errand::Propose(item @ Item::Owned(_)) if is_old() => Errand::Propose(item.without_owner()),
-        Errand::Propose(item @ (Item::MarkedPlain { .. } | Item::Marked(..))) if is_old() => {
-            Errand::Propose(item.without_marks())
-        }
-        Errand::FetchMarked(fetch) if is_old() => Errand::Read(Request::Fetch(fetch)),
-        Errand::Read(Request::OwnedSchedules { stream, after, max }) if is_old() => {
-            Errand::Read(Request::Schedules { stream, after, max })
-        }
-        other => other,
-    }
-}
-
 /// Tells whether a channel may rest.
 #[derive(Default)]
 struct Usage {
@@ -246,58 +214,17 @@ impl Forwarder {
         let send = async {
             for id in 0.. {
                 let was_idle = first.is_none() && self.errands.is_empty();
-                let (mut errand, entries, reply) =
-                    if first.is_some() { first.take() } else { self.errands.recv().await }?;
+                let (errand, entries, reply) = if first.is_some() { first.take() } else { self.errands.recv().await }?;
 
                 // While the leader is busy anyway, the clients that are ready to run go first. Their errands share a packet.
                 if was_idle && !prompt.lock().is_empty() {
                     tokio::task::yield_now().await;
                 }
 
-                if let Errand::Propose(item) = &mut errand
-                    && item.needs() == Features::LEASES
-                    && self.local.log.lacks(peer, Features::LEASES)
-                {
-                    item.drop_lease();
-                }
-                if let Errand::Propose(item) = &mut errand
-                    && item.needs() == Features::STREAM_JOBS
-                    && self.local.log.lacks(peer, Features::STREAM_JOBS)
-                {
-                    item.drop_error();
-                }
-
-                errand = for_older_release(errand, || self.local.log.lacks(peer, Features::RELEASE_0_1_5));
-
-                // A leader before 0.1.4 does not check the changes of its own clients either.
-                if let Errand::ProposeIf(item, _) = &errand
-                    && self.local.log.lacks(peer, Features::CATALOG)
-                {
-                    errand = Errand::Propose(item.clone());
-                }
-
-                if let Errand::Read(Request::FetchPages(fetch, _)) = &errand
-                    && self.local.log.lacks(peer, Features::STREAM_SERIES)
-                {
-                    errand = Errand::Read(Request::Fetch(fetch.clone()));
-                }
-
-                if let Errand::Propose(item) = &errand
-                    && let Err(rejection) =
-                        large::admit(item, &entries, || !self.local.log.lacks(peer, Features::PLAIN_WRITES))
+                if matches!(errand, Errand::Propose(_))
+                    && let Err(rejection) = large::admit(&entries)
                 {
                     reply.send(rejection);
-                    continue;
-                }
-
-                // Release 0.1.1 would close the channel, and interrupt the requests of all clients.
-                let needed = needed_by(&errand);
-                if needed != Features::default() && self.local.log.lacks(peer, needed) {
-                    reply.send(match needed {
-                        // Its log cannot have the format either, and the writer has another way for that case.
-                        Features::PLAIN_WRITES | Features::STREAM_SERIES | Features::LEASES => Breach::Format.into(),
-                        _ => Rejection::lacks(&format!("the replica on node {}", peer.short()), needed),
-                    });
                     continue;
                 }
                 if open.lock().len() >= MAX_CHANNEL_ERRANDS {
@@ -348,7 +275,7 @@ impl Forwarder {
                 let mut usage = usage.lock();
                 let is_waiting = open.lock().keys().any(|id| Some(*id) != usage.watching);
                 let is_used = std::mem::replace(&mut usage.is_recent, is_waiting) || is_waiting;
-                if !is_used && !rest.is_set() && !self.local.log.lacks(peer, Features::RELEASE_0_1_7) {
+                if !is_used && !rest.is_set() {
                     place.send(Bytes::from_static(REST));
                     rest.set(true);
                 }

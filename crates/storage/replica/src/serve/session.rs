@@ -81,8 +81,6 @@ pub struct StreamSession {
     events: mpsc::Sender<Event>,
     outbox: Outbox,
     limits: EntryLimits,
-    /// The client's SDK cuts a long time to live.
-    cuts_ttl: bool,
     window: Arc<Budget>,
     budget: Arc<Budget>,
 }
@@ -124,7 +122,6 @@ impl StreamSession {
             events,
             outbox,
             limits: limits.for_streams(),
-            cuts_ttl: !features.contains(Features::RELEASE_0_1_7),
             window: Arc::new(Budget::new(WINDOW_BYTES)),
             budget: Arc::clone(&context.budget),
         }
@@ -140,11 +137,7 @@ impl StreamSession {
     /// # Errors
     /// The frame is malformed, so the connection has to be closed.
     pub fn frame(&self, body: &[u8], received: Instant) -> Result<(), Refusal> {
-        let (id, mut request, entries) = stream::decode(body)?;
-        if self.cuts_ttl {
-            super::long_ttl::remove_cut(&mut request);
-        }
-
+        let (id, request, entries) = stream::decode(body)?;
         let summaries = match entry_summaries(&request, entries, &self.limits) {
             // After a reconnect, the client repeats messages that its previous node allowed.
             Err(error @ DecodeError::TooLarge { .. }) => {
@@ -324,7 +317,7 @@ impl Task {
                     });
                 }
 
-                let item = item(operation).with_owner(|_| self.context.local.owner(&self.permit));
+                let item = item(operation).with_owner(|| self.context.local.owner(&self.permit));
                 Errand::Propose(quotas::charged(&self.permit, item))
             }
             Request::Series(series) => {

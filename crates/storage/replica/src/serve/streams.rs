@@ -107,7 +107,7 @@ impl Streams {
         }
     }
 
-    /// Takes no more plain publishes from older nodes, and waits until those that are queued are stored.
+    /// Captures no more plain publishes of other nodes, and waits until those that are queued are stored.
     /// Also recalls what is leased ahead.
     pub async fn store_queued(&self) {
         let executor = &self.context.router.executor;

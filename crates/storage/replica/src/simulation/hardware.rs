@@ -42,7 +42,7 @@ pub(super) struct State {
     pub(super) clock_ahead: Duration,
     /// While a killed process is dropped, its destructors must not tidy up.
     pub(super) is_off: bool,
-    has_store: bool,
+    pub(super) has_store: bool,
     /// The small files beside the store.
     files: BTreeMap<PathBuf, Vec<u8>>,
 }

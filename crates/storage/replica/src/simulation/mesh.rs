@@ -10,7 +10,7 @@ use sinew_connection::{Channel, Greeting, clock};
 use sinew_link::{Link, LinkConfig, Transport};
 use sinew_pubsub::{NodeInterest, PubSub, Remote};
 use sinew_topic::Pattern;
-use sinew_wire::{Features, PeerId};
+use sinew_wire::PeerId;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -299,10 +299,6 @@ impl Network for Mesh {
 
     fn peers(&self) -> Vec<Peer> {
         self.members.lock().iter().map(|(machine, member)| peer(*machine, member)).collect()
-    }
-
-    fn features(&self, node: PeerId) -> Option<Features> {
-        self.is_up(machine_of(node)).then_some(Features::OURS)
     }
 
     fn tagged(&self, tag: Tag) -> Vec<(Peer, String)> {

@@ -11,6 +11,7 @@ mod hardware;
 mod history;
 mod mesh;
 mod node;
+mod old_log;
 mod operator;
 mod process;
 mod setup;

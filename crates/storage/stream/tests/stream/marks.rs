@@ -30,7 +30,8 @@ fn store_each_kind(log: &mut TestLog) {
     log.append(on("s.b"), "", &["durable"]);
 
     let (marked, block) = round(2);
-    assert_eq!(log.respond(&marked.without_marks(), &block), Response::Done);
+    let Item::MarkedPlain { writer, number, runs, .. } = marked else { unreachable!() };
+    assert_eq!(log.respond(&Item::Plain { writer, number, runs }, &block), Response::Done);
 }
 
 const EACH_KIND: [Option<u32>; 8] =

@@ -153,7 +153,7 @@ fn owned(log: &TestLog, name: &str, number: u64, owner: ScheduleOwner) -> Item {
     let schedule = Schedule { first_ms: log.now + 1_000, ..Schedule::new(Timing::Every(1_000), "$queue.q.5".into()) };
     let operation = Operation::Schedule { stream: "q".into(), name: name.into(), schedule: Some(schedule.into()) };
     let sequence = Sequence { number, previous: number - 1, oldest: 1 };
-    Item::Write { client: CLIENT, session: 7, sequence, operation }.with_owner(|_| Some(owner))
+    Item::Write { client: CLIENT, session: 7, sequence, operation }.with_owner(|| Some(owner))
 }
 
 fn pause(log: &mut TestLog, login: &str) -> usize {
@@ -194,8 +194,7 @@ fn format_7_has_schedules_but_no_owners() {
     let item = owned(&log, "a", 1, owner("anna", OwnerKind::Tls));
     assert_eq!(log.respond(&item, &[]), Response::Rejected(Breach::Format.into()));
 
-    let item = owned(&log, "a", 2, owner("anna", OwnerKind::Tls)).without_owner();
-    assert_eq!(log.respond(&item, &[]), Response::Done);
+    assert_eq!(set(&mut log, "a", 1_000), Response::Done);
     log.state.switch_format(OWNERS_FORMAT);
     assert_eq!((pause(&mut log, "anna"), owners(&log.state)), (0, vec![(None, false)]));
 }

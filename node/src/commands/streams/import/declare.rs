@@ -1,14 +1,14 @@
 //! Gives the copy of a server's stream its settings, with its mirror, sources and transform.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use sinew_client::Client;
 use sinew_client::streams::{Rejection, StreamError};
 use sinew_jetstream::format::names;
 use sinew_jetstream::format::stream::StreamConfig;
 use sinew_replica::serve::{OPEN_PREFIXES, Routes, parse_patterns};
-use sinew_wire::stream::{Breach, Feed, Operation, Retention, StreamDefinition, StreamDetails};
+use sinew_wire::stream::{Feed, Operation, Retention, StreamDefinition, StreamDetails};
 
-use super::writer::{execute, takes_whole_imports};
+use super::writer::execute;
 
 /// The stream that NATS clients know by this name.
 pub(super) async fn find(client: &Client, alias: &str) -> Result<Option<StreamDetails>, StreamError> {
@@ -51,11 +51,6 @@ pub(super) async fn define(
     }
 
     if is_declared {
-        ensure!(
-            takes_whole_imports(client, name).await?,
-            "it has a mirror, sources or a transform, and {}",
-            Breach::Format
-        );
         declare(client, definition, feed).await?;
     } else {
         execute(client, Operation::Define(Box::new(definition))).await?;

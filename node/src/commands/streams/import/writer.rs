@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::UNIX_EPOCH;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressStyle};
 use sinew_client::Client;
@@ -11,9 +11,7 @@ use sinew_client::streams::{ReadEvent, Reader, Receipt, Rejection, StoredMessage
 use sinew_replica::StoreRequest;
 use sinew_topic::Pattern;
 use sinew_wire::entry::Entry;
-use sinew_wire::stream::{
-    Append, Breach, Import, ImportRole, Imported, ImportedState, Label, Operation, Put, StreamDetails,
-};
+use sinew_wire::stream::{Import, ImportRole, Imported, ImportedState, Label, Operation, StreamDetails};
 
 use crate::output::Output;
 
@@ -58,8 +56,6 @@ pub(super) struct Writer<'a> {
     target: &'a StreamDetails,
     /// See [`Import::source`].
     source: (u64, u64),
-    /// The stream's topics, if the log takes the messages of a server only by these.
-    by_topic: Option<Vec<Pattern>>,
     /// Up to this size, a payload is known to be allowed.
     allowed_bytes: usize,
     /// The source's number of the last step.
@@ -74,36 +70,20 @@ impl<'a> Writer<'a> {
             client,
             target,
             source,
-            by_topic: None,
             allowed_bytes: client.connection().map_or(0, |connection| connection.max_message_bytes),
             position: 0,
             receipts: VecDeque::new(),
             copied: Copied::default(),
         };
 
-        if source == Import::SERVER && !takes_whole_imports(client, &target.config.name).await? {
-            writer.by_topic = Some(sinew_replica::serve::parse_patterns(&target.config.topics)?);
-            writer.position = target.last.0;
-        } else if let Err(error) = execute(client, writer.step(0, None)?).await {
+        if let Err(error) = execute(client, writer.step(0, None)).await {
             writer.position = error.current_revision().ok_or(error)?;
         }
         Ok(writer)
     }
 
-    fn step(&self, seq: u64, message: Option<(&Message, ImportRole)>) -> Result<Operation> {
-        if let Some((topics, (message, _))) = self.by_topic.as_ref().zip(message) {
-            let Label { topic, ttl_ms, deleted: delete, .. } = message.label.clone();
-            ensure!(message.is_on(topics), "message {seq} is on a former subject, and {}", Breach::Format);
-
-            let any_id = !message.id.is_empty();
-            let append = Append { topic, messages: 1, any_id, ttl_ms, delete, ..Append::default() };
-            return Ok(Operation::Put(
-                append,
-                Box::new(Put { original: Some((seq, message.time_ms)), ..Put::default() }),
-            ));
-        }
-
-        Ok(Operation::Import(Box::new(Import {
+    fn step(&self, seq: u64, message: Option<(&Message, ImportRole)>) -> Operation {
+        Operation::Import(Box::new(Import {
             stream: self.target.config.name.clone(),
             stream_id: self.target.id,
             source: self.source,
@@ -114,7 +94,7 @@ impl<'a> Writer<'a> {
                 time_ms: message.time_ms,
                 role,
             }),
-        })))
+        }))
     }
 
     /// Without a message, only the position moves.
@@ -129,7 +109,7 @@ impl<'a> Writer<'a> {
             self.allowed_bytes = usize::MAX;
         }
 
-        let sent = self.client.send_operation(self.step(seq, message)?, entry).await;
+        let sent = self.client.send_operation(self.step(seq, message), entry).await;
         self.receipts.push_back((seq, sent.with_context(|| format!("message {seq}"))?));
         self.position = seq;
         self.wait_until_open(MAX_OPEN).await
@@ -154,18 +134,6 @@ impl<'a> Writer<'a> {
             }
         }
         Ok(())
-    }
-}
-
-/// Whether the nodes and the log's format take former topics, schedules and the positions of sources.
-pub(super) async fn takes_whole_imports(client: &Client, stream: &str) -> Result<bool, StreamError> {
-    // No stream has this id. Unlike asking for the format, this needs no permission for the whole store.
-    let stream = stream.to_owned();
-    let probe = Import { stream, stream_id: 0, source: Import::SERVER, after: 0, seq: 0, message: None };
-    match execute(client, Operation::Import(Box::new(probe))).await {
-        Ok(()) | Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => Ok(true),
-        Err(StreamError::Rejected(Rejection::Invalid(_) | Rejection::Store(_))) => Ok(false),
-        Err(error) => Err(error),
     }
 }
 

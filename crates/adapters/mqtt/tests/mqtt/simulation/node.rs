@@ -106,7 +106,7 @@ impl Node {
             claims: ShareClaims::default(),
             acknowledged: Acknowledgements::default(),
             clock,
-            view: Arc::new(View { sources, clock, is_guess: true, settled_ms: 0, outage_ms: 0, lacks_marks: false }),
+            view: Arc::new(View { sources, clock, is_guess: true, settled_ms: 0, outage_ms: 0 }),
             process,
             dates: VecDeque::new(),
             next_round_ms: 0,

@@ -41,7 +41,6 @@ impl Filler {
             is_guess: true,
             settled_ms: 0,
             outage_ms: 0,
-            lacks_marks: false,
         };
         Arc::new(Self {
             reader: Reader::new(&streams, node, budget),

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use sinew_mqtt::fill::{Sources, View};
+use sinew_mqtt::fill::Sources;
 use sinew_mqtt::saved::Clock;
 use sinew_observe::wall_clock_ms;
 use sinew_peers::Mesh;
-use sinew_replica::serve::{LogDate, parse_patterns};
+use sinew_replica::serve::parse_patterns;
 use sinew_wire::stream::{CatalogRow, DEAD_LETTERS, Rejection};
 use tokio::time::{sleep, timeout};
 
@@ -104,10 +104,6 @@ fn may_have_streams(filler: &Filler) -> bool {
     filler.state().0.sources.as_ref().is_none_or(|sources| !sources.is_empty())
 }
 
-fn has_streams(view: &View) -> bool {
-    view.sources.as_ref().is_some_and(|sources| !sources.is_empty())
-}
-
 async fn follow_date(filler: &Filler, mesh: Option<&Mesh>) {
     let mut dates = VecDeque::new();
     for round in 1_u64.. {
@@ -141,30 +137,20 @@ pub(super) async fn confirm_date(filler: &Filler) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn set_date(filler: &Filler, clock: Clock, told: Option<LogDate>, settled_ms: Option<u64>) {
-    let mut is_upgraded = false;
-    filler.update(|view, faults| {
+fn set_date(filler: &Filler, clock: Clock, told: Option<u64>, settled_ms: Option<u64>) {
+    filler.update(|view, _| {
         view.clock = clock;
         view.is_guess = told.is_none();
         view.settled_ms = settled_ms.unwrap_or(view.settled_ms);
-
-        // Since the upgrade of the log, sessions may have dropped messages that they thought no replay could bring.
-        let lacks_marks = told.map_or_else(|| has_streams(view), |told| !told.has_marks);
-        is_upgraded = std::mem::replace(&mut view.lacks_marks, lacks_marks) && told.is_some_and(|told| told.has_marks);
-        *faults += u64::from(is_upgraded);
     });
-
-    if is_upgraded {
-        filler.wake_sessions();
-    }
 }
 
 /// `None` without a leader. The node's own clock counts, as far as the leader's answer allows it. Also returns that
 /// answer. Without one, the clock is only a guess.
-async fn read_clock(filler: &Filler) -> Option<(Clock, Option<LogDate>)> {
+async fn read_clock(filler: &Filler) -> Option<(Clock, Option<u64>)> {
     let asked = Instant::now();
     let told = match may_have_streams(filler) {
-        true => timeout(ROUND, filler.reader.store.caller().date()).await.ok()?.ok()?,
+        true => Some(timeout(ROUND, filler.reader.store.caller().date()).await.ok()?.ok()?),
         false => None,
     };
 
@@ -174,6 +160,6 @@ async fn read_clock(filler: &Filler) -> Option<(Clock, Option<LogDate>)> {
     // A slow answer says little, so it changes the last reading only as far as it must.
     let last = filler.state().0.clock;
     let date = last.date(now);
-    let unix_ms = date.clamp(told.ms, told.ms.saturating_add(now.duration_since(asked).as_millis() as u64 + 1));
+    let unix_ms = date.clamp(told, told.saturating_add(now.duration_since(asked).as_millis() as u64 + 1));
     Some((Clock { now: last.now + Duration::from_millis(date - last.unix_ms), unix_ms }, Some(told)))
 }

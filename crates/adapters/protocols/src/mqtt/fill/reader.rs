@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_core::Budget;
 use sinew_mqtt::fill::{Cursor, Found, Page, Read, View};
-use sinew_replica::serve::{StoreClient, StoredMessage, Streams};
+use sinew_replica::serve::{STEADY_DATE, StoreClient, StoredMessage, Streams};
 use sinew_wire::PeerId;
 use sinew_wire::stream::{Fetch, Rejection, StreamInfo};
 use tokio::sync::Semaphore;
@@ -30,8 +30,6 @@ struct Head {
     info: StreamInfo,
     /// The stream has removed nothing that was stored after this date, but for holes.
     kept_ms: u64,
-    /// Makes a fetch go by the kind of dates that the leader tells.
-    date_bits: u64,
 }
 
 /// What a session's own messages are stored with.
@@ -108,24 +106,20 @@ impl Reader {
         let asked = Instant::now();
         let info = self.store.find_current(stream).await?;
         let is_same = |head: &&Arc<Head>| (head.info.id, head.info.first_seq) == (info.id, info.first_seq);
-        let date_bits = match last.as_ref().filter(is_same) {
-            Some(head) if head.date_bits != 0 => head.date_bits,
-            _ => self.store.caller().date().await?.map_or(0, |date| date.bits),
-        };
         let kept_ms = match last.as_ref().filter(is_same) {
             Some(head) if head.kept_ms < u64::MAX => head.kept_ms,
             _ if info.first_seq <= 1 => 0,
             _ => {
-                let fetch = Fetch { since_ms: date_bits, ..fetch_all(&info, info.first_seq) };
+                let fetch = Fetch { since_ms: STEADY_DATE, ..fetch_all(&info, info.first_seq) };
                 let (oldest, _) = self.store.fetch_runs(fetch).await?;
                 oldest.runs.first().map_or(u64::MAX, |run| run.time_ms)
             }
         };
-        Ok(Arc::clone(last.insert(Arc::new(Head { asked, info, kept_ms, date_bits }))))
+        Ok(Arc::clone(last.insert(Arc::new(Head { asked, info, kept_ms }))))
     }
 
     async fn load(&self, read: &Read, head: &Head, view: &View, own: &Own, page: &mut Page) -> Result<(), Rejection> {
-        let mut fetch = Fetch { since_ms: read.from_ms | head.date_bits, ..fetch_all(&head.info, page.next.seq) };
+        let mut fetch = Fetch { since_ms: read.from_ms | STEADY_DATE, ..fetch_all(&head.info, page.next.seq) };
         if read.patterns.len() <= MAX_PATTERNS {
             fetch.topics = read.patterns.iter().map(ToString::to_string).collect();
             fetch.filtered = true;

@@ -40,7 +40,7 @@ impl Knowledge {
 pub(super) struct Contents {
     pub(super) knowledge: Knowledge,
     pub(super) rows: Arc<Vec<CatalogRow>>,
-    /// Those of the rows, and those that a leader has announced or an older node has named.
+    /// Those of the rows, and those that a leader has announced or another node has named.
     pub(super) patterns: Patterns,
 }
 

@@ -1,8 +1,8 @@
 //! Reads the catalog of a replica or of another member.
 
 use bytes::Bytes;
-use sinew_wire::stream::{self, CatalogPage, DEAD_LETTERS, List, Rejection, Request, Response};
-use sinew_wire::{Features, PeerId, codec};
+use sinew_wire::stream::{self, CatalogPage, Rejection, Response};
+use sinew_wire::{PeerId, codec};
 
 use super::contents::{Contents, Knowledge, Patterns};
 use crate::channel::Channel;
@@ -59,14 +59,9 @@ impl Source<'_> {
         Ok((Contents::new(Knowledge::Told, all.rows), all.version))
     }
 
-    /// The leader's catalog, and its version if its release has one.
-    pub(super) async fn of_leader(&mut self, log: &Log, leader: PeerId) -> Result<(Contents, Option<u64>)> {
-        if log.lacks(leader, Features::STREAM_RULES) {
-            return Ok((self.listed_patterns(false).await?, None));
-        }
-
-        let (contents, version) = self.rows(|offset| Errand::Catalog { known: None, offset }).await?;
-        Ok((contents, Some(version)))
+    /// The leader's catalog, and its version.
+    pub(super) async fn of_leader(&mut self) -> Result<(Contents, u64)> {
+        self.rows(|offset| Errand::Catalog { known: None, offset }).await
     }
 
     async fn known_patterns(&mut self) -> Result<Contents> {
@@ -81,35 +76,12 @@ impl Source<'_> {
             contents.patterns.extend(page);
         }
     }
-
-    /// For a replica of a release before 0.1.3.
-    async fn listed_patterns(&mut self, stale: bool) -> Result<Contents> {
-        let mut contents = Contents::new(Knowledge::Told, Vec::new());
-        let mut next = Some(String::new());
-        while let Some(after) = next {
-            let list = Errand::Read(Request::List(List { after, stale, ..List::default() }));
-            let (Response::Streams(streams, more), _) = self.ask(list).await? else { return Err(lost()) };
-
-            let configs = streams.into_iter().map(|stream| stream.config).filter(|config| config.name != DEAD_LETTERS);
-            contents.patterns.extend(configs.flat_map(|config| config.topics).map(|pattern| (pattern, false)));
-            next = more;
-        }
-        Ok(contents)
-    }
 }
 
 /// What a member knows, with or without a replica.
 pub(super) async fn of_member(log: &Log, node: PeerId) -> Result<Contents> {
     let mut source = Source::Channel(log.connect(node).await?);
-    if log.lacks(node, Features::PLAIN_WRITES) {
-        return Ok(source.listed_patterns(true).await?.unless_empty());
-    }
-
     let mut contents = source.known_patterns().await?;
-    if log.lacks(node, Features::CATALOG) {
-        return Ok(contents.unless_empty());
-    }
-
     contents.add(source.rows(|offset| Errand::KnownRows { offset }).await?.0);
     Ok(contents)
 }

@@ -14,7 +14,7 @@ use crate::host;
 const NAME: &str = "stored-topics.json";
 const VERSION: u32 = 1;
 
-/// Release 0.1.3 has only the first three fields, and skips the others.
+/// A file of release 0.1.3 has only the first three fields.
 #[derive(Serialize, Deserialize)]
 struct File {
     version: u32,

@@ -77,7 +77,7 @@ impl Follower {
             let refreshed = match has_replica {
                 true => self.confirm_replica().await.map(|()| None),
                 // The router waits for the first answer, so that one takes a channel of its own.
-                false => self.ask_leader(remote, asked > 0 && self.catalog.has_streams()).await,
+                false => self.ask_leader(remote, asked > 0 && self.catalog.has_streams()).await.map(Some),
             };
 
             remote = refreshed.clone().ok().flatten();
@@ -150,6 +150,8 @@ impl Follower {
             return Err(LogError::no_leader().into());
         }
 
+        // An old log switches now, and not only with this node's first write.
+        local.log.leader().await?;
         local.log.read_index().await?;
         let contents = fetch::of_replica(local);
         // A replica that restarts empties its state.
@@ -159,7 +161,7 @@ impl Follower {
     }
 
     /// Returns the leader and the version of its catalog, which were `known` last time.
-    async fn ask_leader(&self, known: Option<(PeerId, u64)>, stays: bool) -> Result<Option<(PeerId, u64)>, Rejection> {
+    async fn ask_leader(&self, known: Option<(PeerId, u64)>, stays: bool) -> Result<(PeerId, u64), Rejection> {
         let log = &self.context.local.log;
         if !log.is_elsewhere() {
             return Err(Rejection::NoLog);
@@ -178,9 +180,9 @@ impl Follower {
             source = Source::Channel(log.connect(leader).await?);
         }
 
-        let (contents, version) = source.of_leader(log, leader).await?;
+        let (contents, version) = source.of_leader().await?;
         self.confirm(contents, leader);
-        Ok(version.map(|version| (leader, version)))
+        Ok((leader, version))
     }
 
     /// Takes the word of a current replica.

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use sinew_pubsub::{Acknowledge, Leader, PubSub, StoredTopics};
 use sinew_topic::Pattern;
 use sinew_wire::stream::{CatalogPage, CatalogRow, PAGE_BYTES, Response};
-use sinew_wire::{Features, MAX_TOPIC, PeerId, codec};
+use sinew_wire::{MAX_TOPIC, PeerId, codec};
 use tokio::sync::watch;
 
 use super::contents::{Contents, Knowledge, Patterns, acknowledge};
@@ -147,17 +147,13 @@ impl Catalog {
         self.opinions().iter().any(|(_, opinion)| opinion.is_none())
     }
 
-    /// What the members that are up say, by name. Those of older releases count as open.
+    /// What the members that are up say, by name.
     pub(super) fn opinions(&self) -> Vec<(String, Option<Opinion>)> {
-        let log = &self.local.log;
-        let Some(network) = log.network() else { return Vec::new() };
+        let Some(network) = self.local.log.network() else { return Vec::new() };
 
         let tags: BTreeMap<_, _> =
             network.tagged(Tag::Catalog).into_iter().map(|(peer, tag)| (peer.node, tag)).collect();
-        let opinion_of = |node| match tags.get(&node) {
-            Some(tag) => Opinion::from_tag(tag),
-            None => log.lacks(node, Features::CATALOG).then_some(Opinion::Open),
-        };
+        let opinion_of = |node| tags.get(&node).and_then(|tag| Opinion::from_tag(tag));
         let members = network.peers().into_iter().filter(|peer| peer.up);
         members.map(|peer| (peer.name, opinion_of(peer.node))).collect()
     }
@@ -232,7 +228,6 @@ impl Catalog {
         let patterns =
             named.filter_map(|(pattern, no_ack)| Some((Pattern::parse(pattern).ok()?, acknowledge(*no_ack))));
         let leader = match state.leader {
-            Some(node) if self.local.log.lacks(node, Features::PLAIN_WRITES) => Leader::Older(node),
             Some(_) => Leader::Current,
             None => Leader::Unknown,
         };

@@ -35,7 +35,7 @@ pub(super) struct Facts {
     pub(super) joins: bool,
     /// All addresses to join have answered.
     pub(super) has_met_all: bool,
-    /// The members that are up, by name. Those of older releases count as open.
+    /// The members that are up, by name.
     pub(super) members: Vec<(String, Option<Opinion>)>,
 }
 

@@ -4,7 +4,7 @@ use sinew_access::{Operation as Row, Target};
 use sinew_stream::parse_patterns;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    Append, Appended, Breach, DEAD_LETTERS, Operation, Purge, Rejection, Response, Scope, Which, is_job_of, requeue_id,
+    Append, Appended, DEAD_LETTERS, Operation, Purge, Rejection, Response, Scope, Which, is_job_of, requeue_id,
     without_cause,
 };
 
@@ -57,8 +57,8 @@ impl DeadLetter {
         self.scope.stream_id
     }
 
-    /// Returns it to its consumer. If it `is_for_all`, or before format 7 of the log, stores it again on its topic
-    /// instead. Returns that topic and the message's place.
+    /// Returns it to its consumer. If it `is_for_all`, stores it again on its topic instead. Returns that topic and the
+    /// message's place.
     pub async fn requeue(self, is_for_all: bool) -> Result<(String, Appended), AppendError> {
         let topics = [self.message.run.label.topic.clone(), self.source.clone()];
         let target = Target { name: &self.source, ..Target::stream(DEAD_LETTERS) };
@@ -70,12 +70,8 @@ impl DeadLetter {
         if !is_for_all && !is_job_of(origin, &self.source) {
             let requeue = Operation::Requeue { stream_id: self.scope.stream_id, seq: self.message.seq };
             let first_seq = self.message.run.label.source.as_deref().map_or(0, |(_, seq)| *seq);
-            match node.respond_to(requeue).await {
-                Ok(Response::Appended(place)) => return Ok((self.source, Appended { first_seq, ..place })),
-                Ok(_) => return Err(unexpected().into()),
-                Err(old) if old == Breach::Format.into() => {}
-                Err(rejection) => return Err(rejection.into()),
-            }
+            let Response::Appended(place) = node.respond_to(requeue).await? else { return Err(unexpected().into()) };
+            return Ok((self.source, Appended { first_seq, ..place }));
         }
 
         // A log that cannot remove the letter must not store it again.

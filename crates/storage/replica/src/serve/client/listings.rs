@@ -220,13 +220,11 @@ impl StoreClient {
         }
     }
 
-    /// Like [`Self::copy_info`], with the stream's history. That is empty before format 6 of the log.
+    /// Like [`Self::copy_info`], with the stream's history.
     pub async fn history(&self, name: &str, stale: bool) -> Result<(CopyInfo, History), Rejection> {
-        match self.ask(Request::History(List { stale, ..named(name) })).await {
-            Ok((Response::History(info, history), _)) => Ok((*info, history)),
-            Ok(_) => Err(unexpected()),
-            Err(old) if old == Breach::Format.into() => Ok((self.copy_info(name, stale).await?, History::default())),
-            Err(rejection) => Err(rejection),
+        match self.ask(Request::History(List { stale, ..named(name) })).await?.0 {
+            Response::History(info, history) => Ok((*info, history)),
+            _ => Err(unexpected()),
         }
     }
 
@@ -260,14 +258,13 @@ fn only<T>(mut streams: Vec<T>, name: &str) -> Result<T, Rejection> {
     streams.pop().ok_or_else(|| Rejection::NoSuchStream(name.to_owned()))
 }
 
-/// A replica of an earlier release lists nothing, or lacks the request. Its log has no incarnations.
+/// A replica also serves reads before an old log has a leader to switch it. Before format 5 it has no incarnations.
 fn with_lineage(answer: Answer) -> Result<Option<CopyInfo>, Rejection> {
     match answer {
         Ok((Response::Copies(mut found, _), _)) => Ok(found.pop()),
         Ok(_) => Err(unexpected()),
         Err(Rejection::NoLog | Rejection::NoSuchStream(_)) => Ok(None),
         Err(old) if old == Breach::Format.into() => Ok(None),
-        Err(Rejection::Store(problem)) if problem.contains("is too old") => Ok(None),
         Err(rejection) => Err(rejection),
     }
 }

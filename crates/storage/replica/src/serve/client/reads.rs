@@ -125,7 +125,7 @@ impl StoreClient {
         found(self.ask(Request::Pull(pull.clone())).await)
     }
 
-    /// Like [`Self::pull`], with counts and another `wait`. It needs format 4 of the log.
+    /// Like [`Self::pull`], with counts and another `wait`.
     ///
     /// It is not cancel safe and has no deadline, because the messages of an abandoned pull would have to time out. To
     /// end it, cancel `stop` and go on polling.

@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use sinew_stream::{CopyPage, CopyStep, CopyTarget};
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    Append, Appended, Breach, Committed, Copied, Held, Operation, Part, Place, Rejection, Request, Response,
-    StreamConfig, StreamInfo, Transaction,
+    Append, Appended, Committed, Copied, Held, Operation, Part, Place, Rejection, Request, Response, StreamConfig,
+    StreamInfo, Transaction,
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -118,14 +118,6 @@ impl StoreClient {
         }
     }
 
-    /// Whether the leader and the log's format have transactions. It tries an empty one.
-    pub async fn has_transactions(&self) -> Result<bool, Rejection> {
-        match self.execute(Operation::Commit(Transaction::default())).await {
-            Err(Rejection::Invalid(_) | Rejection::Store(_)) => Ok(false),
-            result => result.map(|()| true),
-        }
-    }
-
     async fn store(
         &self,
         operation: &Operation,
@@ -164,39 +156,25 @@ impl StoreClient {
         }
     }
 
-    /// What a copy has. `None` before format 6 of the log.
-    pub async fn held(&self, target: CopyTarget) -> Result<Option<Held>, Rejection> {
-        match self.write(|| self.caller.copy(CopyStep::Held(target.clone()), Bytes::new())).await {
-            Ok(Response::Held(held)) => Ok(Some(*held)),
-            Ok(_) => Err(unexpected()),
-            Err(old) if old == Breach::Format.into() => Ok(None),
-            Err(rejection) => Err(rejection),
+    /// What a copy has.
+    pub async fn held(&self, target: CopyTarget) -> Result<Held, Rejection> {
+        match self.write(|| self.caller.copy(CopyStep::Held(target.clone()), Bytes::new())).await? {
+            Response::Held(held) => Ok(*held),
+            _ => Err(unexpected()),
         }
     }
 
-    /// Stores a page, with receipts and a leaf's `dates` if the log's format has them. Returns the copy's new place.
+    /// Stores a page, with its receipts and a leaf's `dates`. Returns the copy's new place.
     pub async fn receive_copy(
         &self,
         page: CopyPage,
         dates: &[u64],
         entries: Bytes,
     ) -> Result<Option<Place>, Rejection> {
-        let (dated, dated_entries) = stamped(&page, dates, &entries).unwrap_or_else(|| (page.clone(), entries.clone()));
-        match self.store_copy(CopyStep::Receive(dated), dated_entries).await {
-            Err(old) if old == Breach::Format.into() => {}
-            copied => return Ok(copied?.position.map(|position| Place { position, ..page.next })),
-        }
-
-        let CopyPage { target, expected, next, runs, .. } = page;
-        let has_runs = !runs.is_empty();
-        let expected = expected.map(|place| place.position);
-        let copied = self.store_copy(CopyStep::Store { target, expected, next: next.position, runs }, entries).await?;
-
-        let is_in_place = !has_runs && [expected, Some(next.position)].contains(&copied.position);
-        if copied.stored.is_empty() && !is_in_place {
-            return Err(Rejection::Conflict("the copy has moved since it was last asked".to_owned()));
-        }
-        Ok(copied.position.map(Place::from))
+        let next = page.next;
+        let (page, entries) = stamped(&page, dates, &entries).unwrap_or((page, entries));
+        let copied = self.store_copy(CopyStep::Receive(page), entries).await?;
+        Ok(copied.position.map(|position| Place { position, ..next }))
     }
 
     /// Executes one of the other steps of a copy. Returns where the next one starts, if one is needed.

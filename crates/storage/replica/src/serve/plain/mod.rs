@@ -21,13 +21,12 @@ pub(super) async fn run(context: Arc<Context>) {
     let mut backlog = Backlog::new(intake);
     let mut writer = PlainWriter::new(&context);
     loop {
-        writer.close_idle_clients().await;
         let round = backlog.next_round(clock::now());
         if round.is_empty() {
             intake.set_stalled(false);
             tokio::select! {
                 () = intake.filled() => {}
-                () = sleep_until(backlog.retry_at().into_iter().chain(writer.close_at()).min()) => {}
+                () = sleep_until(backlog.retry_at()) => {}
             }
             continue;
         }

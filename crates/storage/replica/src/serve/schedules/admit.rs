@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use sinew_stream::Item;
-use sinew_wire::stream::{BadSchedule, Breach, ImportedState, Operation, Rejection, StreamRules};
+use sinew_wire::stream::{BadSchedule, ImportedState, Operation, Rejection, StreamRules};
 
 use super::timing;
 use crate::error::LogError;
@@ -42,9 +42,6 @@ pub(in crate::serve) fn admit(local: &Local, item: &mut Item) -> Result<(), Reje
 
     if !local.is_leading() {
         return Err(LogError::NotLeader.into());
-    }
-    if !local.state.read().has_schedules() {
-        return Err(Breach::Format.into());
     }
     if let Some(topic) = topic
         && !local.state.read().rules_for(&topic)?.is_some_and(allows_schedules)

@@ -7,5 +7,4 @@ mod task;
 mod timing;
 
 pub(super) use admit::admit;
-pub(super) use owners::settle_owner;
 pub(super) use task::run;

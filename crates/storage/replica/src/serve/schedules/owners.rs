@@ -1,26 +1,12 @@
-//! What the owner of a schedule means to the leader: whether the log records it, and whether its tick may fire.
+//! What the owner of a schedule means to the leader: whether its tick may fire.
 
 use std::sync::Arc;
 
 use sinew_access::{Meter, Timestamp};
 use sinew_connection::clock;
-use sinew_stream::Item;
 use sinew_wire::stream::ScheduleOwner;
 
 use crate::serve::local::Local;
-
-/// Gives a write that sets a schedule the form that the log's format has.
-pub(in crate::serve) fn settle_owner(local: &Local, item: Item) -> Item {
-    if !item.operation().is_some_and(|operation| operation.sets_schedule()) {
-        return item;
-    }
-    if !local.state.read().has_owners() {
-        return item.without_owner();
-    }
-
-    // A node of 0.1.4 sends only the id of its client, which is enough for a login with a line.
-    item.with_owner(|id| local.access()?.listed_owner(id))
-}
 
 /// What the access list says about a tick.
 pub(super) enum Standing {

@@ -6,8 +6,8 @@ use anyhow::{Context, Result, ensure};
 use sinew_client::streams::{Start, StreamKind};
 use sinew_replica::serve::parse_patterns;
 use sinew_wire::stream::{
-    Breach, ConsumerConfig, ConsumerDefinition, ConsumerDetails, ConsumerRef, ImportedState, Operation, OrderBy,
-    PAUSED_MS, ScheduleOwner,
+    ConsumerConfig, ConsumerDefinition, ConsumerDetails, ConsumerRef, ImportedState, Operation, OrderBy, PAUSED_MS,
+    ScheduleOwner,
 };
 
 use super::plan::{Fate, Plan, ids_of};
@@ -48,7 +48,6 @@ pub(super) async fn copy(plan: &Plan<'_>, progress: impl Fn(u64), warn: impl Fn(
                 // A stream that only has the same name may have other readers.
                 let topic = &message.label.topic;
                 ensure!(!message.is_on(&topics_there), "{} does not store {topic} here", plan.source.name());
-                ensure!(plan.is_whole, "{topic} is a former topic, and {}", Breach::Format);
             }
             writer.send(message.seq, Some((&message, role))).await?;
         }
@@ -129,7 +128,6 @@ pub(super) async fn add_schedules(plan: &Plan<'_>, warn: impl Fn(String)) -> Res
     if source.archive.state(|state| state.schedule_count(source.stream.id))? == 0 {
         return Ok(());
     }
-    ensure!(plan.is_whole, "it has schedules, and {}", Breach::Format);
 
     let stream = client.stream(source.name());
     let existing: HashSet<_> = stream.schedules().await?.into_iter().map(|schedule| schedule.name).collect();

@@ -8,8 +8,7 @@ use super::plan::Plan;
 use super::source::Source;
 use crate::commands::streams::import::writer::{Writer, add_state, execute};
 
-pub(super) const NAME_IT: &str =
-    "it has a mirror, sources or a transform; name it to import its messages without those";
+const NAME_IT: &str = "it has a mirror, sources or a transform; name it to import its messages without those";
 
 /// Puts each stream after its origins.
 pub(super) fn origins_first(mut sources: Vec<Source<'_>>) -> Vec<Source<'_>> {

@@ -18,7 +18,7 @@ use sinew_client::streams::{Rejection, Replicas, StreamError};
 use sinew_replica::serve::Archive;
 use sinew_replica::{LogError, Status, StoreRequest, store_directory};
 use sinew_store::Directory;
-use sinew_wire::stream::{Breach, DEAD_LETTERS};
+use sinew_wire::stream::DEAD_LETTERS;
 
 use self::compare::{Compared, compare};
 use self::copy::{add_schedules, copy};
@@ -31,12 +31,6 @@ use crate::commands::streams::session::{expect_stale_reads, with_client};
 use crate::exit::{Code, usage};
 use crate::human;
 use crate::output::Output;
-
-/// The first format of the log that takes imports.
-const IMPORT_FORMAT: u8 = 6;
-
-/// The first one that also takes former topics, schedules and the positions of sources.
-const WHOLE_FORMAT: u8 = 7;
 
 /// Whether the argument names files. A server may be given as a bare host, and a directory may have that name too.
 pub(super) fn is_meant(source: &str) -> bool {
@@ -60,18 +54,15 @@ pub(super) async fn run(flags: &StreamImport, common: &Common, output: Output) -
         client.replicate(first.name(), Replicas::default()).await?;
         let reply = client.manage_store(serde_json::to_vec(&StoreRequest::Status)?).await?;
         let status: Status = serde_json::from_slice(&reply)?;
-        ensure!(!(1..IMPORT_FORMAT).contains(&status.format), Breach::Format);
         let log = u64::from_str_radix(&status.log, 16).context("the node knows no log; see `sinew store`")?;
 
-        let is_whole = !(1..WHOLE_FORMAT).contains(&status.format);
         let is_named = !flags.names.is_empty();
 
         let mut partial = Vec::new();
         for source in &sources {
             let name = source.name();
             let imported = async {
-                ensure!(source.feed.is_none() || is_whole || is_named, feed::NAME_IT);
-                let plan = Plan::open(client, source, log == archive.log(), is_whole).await?;
+                let plan = Plan::open(client, source, log == archive.log()).await?;
                 if !plan.is_same {
                     note_copies(client, source, output).await?;
                 }

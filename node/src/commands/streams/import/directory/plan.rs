@@ -18,8 +18,6 @@ pub(super) struct Plan<'a> {
     pub(super) shared: u64,
     /// Whether they were ever the same stream, even without a message.
     pub(super) is_same: bool,
-    /// Whether the log's format takes former topics, schedules and the positions of sources.
-    pub(super) is_whole: bool,
 }
 
 pub(super) enum Fate {
@@ -31,14 +29,9 @@ pub(super) enum Fate {
 
 impl<'a> Plan<'a> {
     /// `is_same_log` holds for a backup of the realm's own store.
-    pub(super) async fn open(
-        client: &'a Client,
-        source: &'a Source<'a>,
-        is_same_log: bool,
-        is_whole: bool,
-    ) -> Result<Self> {
+    pub(super) async fn open(client: &'a Client, source: &'a Source<'a>, is_same_log: bool) -> Result<Self> {
         let target = match client.stream_details(source.name()).await {
-            Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => create(client, source, is_whole).await?,
+            Err(StreamError::Rejected(Rejection::NoSuchStream(_))) => create(client, source).await?,
             found => found?,
         };
         let kind = source.stream.config.kind;
@@ -46,7 +39,7 @@ impl<'a> Plan<'a> {
 
         let shared = if is_same_log { shared_through(client, source, &target).await? } else { None };
         let objects = Objects::read(client, source).await?;
-        Ok(Self { client, source, target, objects, shared: shared.unwrap_or(0), is_same: shared.is_some(), is_whole })
+        Ok(Self { client, source, target, objects, shared: shared.unwrap_or(0), is_same: shared.is_some() })
     }
 
     /// Whether an import has created the stream with its mirror, sources or transform, and has yet to open it.
@@ -69,7 +62,7 @@ impl<'a> Plan<'a> {
     fn is_only_bounded(&self, topic: &str, limit: u64) -> bool {
         let is_of_jetstream = self.target.config.kind == StreamKind::Stream && self.target.rules.is_some();
         let kept = || self.source.archive.state(|state| state.kept_on(self.source.name(), topic)).ok().flatten();
-        is_of_jetstream && self.is_whole && !self.is_same && kept().is_some_and(|kept| kept < limit)
+        is_of_jetstream && !self.is_same && kept().is_some_and(|kept| kept < limit)
     }
 
     pub(super) fn fate(&self, message: &Message, now_ms: u64) -> Result<Fate> {
@@ -109,10 +102,10 @@ impl<'a> Plan<'a> {
     }
 }
 
-async fn create(client: &Client, source: &Source<'_>, is_whole: bool) -> Result<StreamDetails, StreamError> {
+async fn create(client: &Client, source: &Source<'_>) -> Result<StreamDetails, StreamError> {
     let original = &source.stream;
     let mut config = original.config.clone();
-    let operation = match (original.rules.clone(), source.feed.as_ref().filter(|_| is_whole)) {
+    let operation = match (original.rules.clone(), source.feed.as_ref()) {
         (Some(mut rules), Some(fed)) => {
             config.topics.clone_from(&fed.subjects);
             rules.importing = true;
