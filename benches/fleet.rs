@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use sinew_client::{Event, Identity};
-use sinew_node::{Config, Node, Settings};
+use sinew_node::{Node, Settings};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 async fn start(hub: &str, name: &str, directory: &Path) -> Result<Node> {
-    let (mut settings, identity) = (Settings::from(Config::embedded(name)), directory.join(format!("{name}.id")));
+    let (mut settings, identity) = (Settings::embedded(name), directory.join(format!("{name}.id")));
     Identity::load_or_create(&identity)?;
     (settings.uplink_identity, settings.uplink_hub) = (Some(identity), vec![hub.parse()?]);
     (settings.uplink_send, settings.uplink_receive) = (vec!["up.>".to_owned()], vec!["down.>".to_owned()]);

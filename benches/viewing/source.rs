@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_live::{Batcher, Routed};
-use sinew_node::{Address, Config, LiveProbe, Node, PeerId};
+use sinew_node::{Address, LiveProbe, Node, PeerId, Settings};
 use sinew_observe::RoutingEvent;
 use sinew_topic::Topic;
 use sinew_wire::live::EVENTS_TOPIC;
@@ -45,12 +45,12 @@ pub(crate) struct Source {
 pub(crate) async fn start(n: usize, bootstrap: &str) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
     for number in 0..n {
-        let mut config = Config {
+        let mut config = Settings {
             listen: Some(vec!["quic://127.0.0.1:0".parse::<Address>()?]),
             admin: None,
             shards: 1,
             workers: 1,
-            ..Config::default()
+            ..Settings::default()
         };
         config.mesh.listen = Some(vec!["/ip4/127.0.0.1/udp/0/quic-v1".to_owned()]);
         config.mesh.bootstrap = vec![bootstrap.to_owned()];
@@ -58,7 +58,7 @@ pub(crate) async fn start(n: usize, bootstrap: &str) -> Result<Vec<Source>> {
         config.mesh.region = recipe::region(number).to_owned();
 
         // The nodes stand for several hosts.
-        let mut settings = sinew_node::Settings::from(config);
+        let mut settings = config;
         settings.unix_links = false;
 
         let node = Node::start_with(settings).await?;

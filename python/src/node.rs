@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyo3::prelude::*;
-use sinew_node::{Config, ConfigError, KEYS, Loaded, Loader, Origin};
+use sinew_node::{ConfigError, KEYS, Loaded, Loader, Origin, Settings};
 
 use crate::failure::Failure;
 use crate::operation::Operation;
@@ -25,13 +25,13 @@ pub(crate) struct Node {
 }
 
 /// Keys of the configuration, each with the argument that it came from and its values.
-type Settings = Vec<(String, String, Vec<String>)>;
+type Arguments = Vec<(String, String, Vec<String>)>;
 
 fn load(
-    embedded: Config,
-    defaults: Settings,
+    embedded: Settings,
+    defaults: Arguments,
     file: Option<PathBuf>,
-    settings: Settings,
+    settings: Arguments,
 ) -> Result<Loaded, ConfigError> {
     let set =
         |loader: Loader, (key, argument, values): (String, String, Vec<String>)| loader.flag(&key, &argument, &values);
@@ -45,21 +45,21 @@ fn load(
 ///
 /// A mistake in the settings is left to `start_node`, whose further settings may mend it.
 #[pyfunction]
-pub(crate) fn merged_settings(file: Option<PathBuf>, settings: Settings) -> (bool, bool, bool, Vec<String>) {
-    let Ok(loaded) = load(Config::embedded("unused"), Vec::new(), file, settings) else { return Default::default() };
+pub(crate) fn merged_settings(file: Option<PathBuf>, settings: Arguments) -> (bool, bool, bool, Vec<String>) {
+    let Ok(loaded) = load(Settings::embedded("unused"), Vec::new(), file, settings) else { return Default::default() };
     let merged = loaded.settings();
-    (merged.has_invite(), merged.open, merged.mesh.listen.is_some(), merged.config.mesh.bootstrap)
+    (merged.has_invite(), merged.open, merged.mesh.listen.is_some(), merged.mesh.bootstrap)
 }
 
 /// Starts a node that also listens at `memory://NAME`. `settings` override the file, which overrides `defaults`.
 #[pyfunction]
 pub(crate) fn start_node(
     name: &str,
-    defaults: Settings,
+    defaults: Arguments,
     file: Option<PathBuf>,
-    settings: Settings,
+    settings: Arguments,
 ) -> PyResult<Operation> {
-    let embedded = Config::embedded(name);
+    let embedded = Settings::embedded(name);
     let in_memory = embedded.listeners();
     let loaded = load(embedded, defaults, file, settings).map_err(Failure::from)?;
     let mut settings = loaded.settings();

@@ -9,7 +9,7 @@ use sinew_replica::store_directory;
 use sinew_store::atomic_file;
 use tracing::{info, warn};
 
-use crate::{ADMIN_TOKEN_NAME, Config, IDENTITY_NAME, Invalid, Secret, Settings, TrustLoopback};
+use crate::{ADMIN_TOKEN_NAME, IDENTITY_NAME, Invalid, Secret, Settings, TrustLoopback};
 
 /// A running node locks this file in its data directory.
 const LOCK_NAME: &str = "lock";
@@ -93,7 +93,7 @@ impl Storage {
 
 /// Refuses a client's file in place of the key that the replica belongs to. Clients read `SINEW_IDENTITY` too, so a
 /// node easily inherits it, and would then mark its replica as damaged. Other nodes only warn. Blocks on the disk.
-pub(crate) fn check_identity(config: &Config, identity: &Identity) -> Result<(), Invalid> {
+pub(crate) fn check_identity(config: &Settings, identity: &Identity) -> Result<(), Invalid> {
     if identity.profile().is_none() {
         return Ok(());
     }
@@ -144,7 +144,7 @@ fn load_or_create(path: &Path) -> io::Result<String> {
         // A file left empty by a crash is replaced.
         Ok(token) if !token.trim().is_empty() => {
             let token = token.trim().to_owned();
-            let config = Config { admin_token: Some(Secret::new(&*token)), ..Config::default() };
+            let config = Settings { admin_token: Some(Secret::new(&*token)), ..Settings::default() };
             return config
                 .validate()
                 .map(|()| token)

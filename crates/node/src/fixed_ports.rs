@@ -7,14 +7,14 @@ use sinew_link::Address;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use crate::Config;
+use crate::Settings;
 use crate::meeting::socket_of;
 use crate::realm::Realm;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The UDP ports that the program has chosen itself and the node has got. The program may want them again at once.
-pub(crate) fn fixed_udp_ports(config: &Config, realm: &Realm) -> Vec<SocketAddr> {
+pub(crate) fn fixed_udp_ports(config: &Settings, realm: &Realm) -> Vec<SocketAddr> {
     let of_clients = config.listeners().into_iter().filter_map(|address| match address {
         Address::Quic { host, port } => Some(SocketAddr::new(host.parse().ok()?, port)),
         _ => None,

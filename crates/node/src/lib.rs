@@ -31,8 +31,6 @@
 //! # Ok(())
 //! # }
 //! ```
-//!
-//! [`Config`] and [`Node::start`] cover only the settings of release 0.1.0. `Settings::from` converts a `Config`.
 
 #![warn(missing_docs)]
 
@@ -80,9 +78,9 @@ mod uplinks;
 #[doc(hidden)]
 pub use admin_socket::admin_sockets;
 pub use config::{
-    ADMIN_PORT, ADMIN_TOKEN_NAME, Config, ConfigError, IDENTITY_NAME, Invalid, KEYS, Key, Limits, Link, Loaded, Loader,
-    Log, LogFormat, MESH_PORT, Mesh, Origin, SOCKET_NAME, Secret, Settings, Trace, UseRelays, format_duration,
-    format_size, parse_duration, parse_size,
+    ADMIN_PORT, ADMIN_TOKEN_NAME, ConfigError, IDENTITY_NAME, Invalid, KEYS, Key, Limits, Link, Loaded, Loader, Log,
+    LogFormat, MESH_PORT, Mesh, Origin, SOCKET_NAME, Secret, Settings, Trace, UseRelays, format_duration, format_size,
+    parse_duration, parse_size,
 };
 pub use data_dir::StorageError;
 pub use error::StartError;

@@ -29,7 +29,7 @@ use crate::optimisation::warn_if_unoptimised;
 #[cfg(feature = "otlp")]
 use crate::otlp::Otlp;
 use crate::retained::RetainedValues;
-use crate::{Config, Settings, StartError, format_size, former_store, memory, snapshots};
+use crate::{Settings, StartError, format_size, former_store, memory, snapshots};
 
 /// A running node.
 ///
@@ -65,11 +65,6 @@ impl Node {
     /// discovery, calls, mesh), gateway, admin server. On return, clients can connect and peer discovery is running.
     ///
     /// Cancelling the future stops everything it has started.
-    pub async fn start(config: Config) -> Result<Self, StartError> {
-        Self::starting(config.into()).await
-    }
-
-    /// Like [`Node::start`], but also takes the settings that [`Config`] lacks.
     pub async fn start_with(settings: Settings) -> Result<Self, StartError> {
         Self::starting(settings).await
     }
@@ -197,7 +192,7 @@ impl Node {
         &self.handles.name
     }
 
-    /// The realm that the node serves: that of its invite, or else [`Config::realm`].
+    /// The realm that the node serves: that of its invite, or else [`Settings::realm`].
     pub fn realm_name(&self) -> &str {
         &self.handles.realm_name
     }
@@ -276,7 +271,7 @@ impl Node {
 }
 
 /// Logs that defaults were scaled down, since the node then drops messages sooner.
-fn log_memory(config: &Config) {
+fn log_memory(config: &Settings) {
     if let Some(available) = memory::scarce() {
         let queue_memory = format_size(config.limits.queue_memory);
         info!(memory_mib = available >> 20, queue_memory, "little memory: reduced the default queue and cache sizes");

@@ -10,7 +10,7 @@ use clap::parser::ValueSource;
 use serde_json::json;
 use sinew_access::JoinFile;
 use sinew_link::{Identity, ServerTls};
-use sinew_node::{Address, Config, ConfigError, HTTP_PORT, Invalid, Key, Loaded, Loader, Settings};
+use sinew_node::{Address, ConfigError, HTTP_PORT, Invalid, Key, Loaded, Loader, Settings};
 
 use crate::cli;
 use crate::cli::NodeFlags;
@@ -75,7 +75,7 @@ pub(crate) fn load(flags: &NodeFlags, matches: &ArgMatches) -> Result<Loaded, Co
         loader = loader.flag(key, "--set", std::slice::from_ref(value))?;
     }
     let loaded = loader.finish_quietly()?;
-    match loaded.config.listeners().iter().find(|address| matches!(address, Address::Memory(_))) {
+    match loaded.settings().listeners().iter().find(|address| matches!(address, Address::Memory(_))) {
         None => Ok(loaded),
         Some(address) => {
             let problem = format!("{address} is for programs that embed a node: nobody else could connect");
@@ -90,10 +90,12 @@ pub(crate) fn load(flags: &NodeFlags, matches: &ArgMatches) -> Result<Loaded, Co
 
 /// A loader that has read the defaults, the file and the environment.
 fn loader(file: Option<&Path>) -> Result<Loader, ConfigError> {
-    let mut defaults = Settings::from(Config { data_dir: default_data_dir(), ..Config::default() });
-    defaults.http_local_port = Some(HTTP_PORT);
-    defaults.store_replica = sinew_node::Offer::Auto;
-    let mut loader = Loader::with_settings(defaults);
+    let mut loader = Loader::new(Settings {
+        data_dir: default_data_dir(),
+        http_local_port: Some(HTTP_PORT),
+        store_replica: sinew_node::Offer::Auto,
+        ..Settings::default()
+    });
     if let Some(path) = file {
         loader = loader.file(path)?;
     }
@@ -158,7 +160,7 @@ fn data_dir(home: Option<PathBuf>, state: Option<PathBuf>, exists: impl Fn(&Path
 /// The identity file that `sinew up` would use without flags.
 pub(crate) fn node_identity() -> anyhow::Result<PathBuf> {
     let loaded = loader(None)?.finish_quietly()?;
-    loaded.config.identity_file().context("there is no data directory here: name the file with --identity FILE")
+    loaded.settings().identity_file().context("there is no data directory here: name the file with --identity FILE")
 }
 
 /// The data directory that `sinew up` would use with these flags.
@@ -174,9 +176,9 @@ pub(super) fn configured_realm(host: &cli::HostFlags) -> Option<String> {
     Some(host_config(host).ok()?.realm)
 }
 
-fn host_config(host: &cli::HostFlags) -> anyhow::Result<Config> {
+fn host_config(host: &cli::HostFlags) -> anyhow::Result<Settings> {
     // The configuration may have listeners that are allowed only after joining.
-    Ok(loader(host.config.as_deref())?.flag("open", "--open", &["true".to_owned()])?.finish_quietly()?.config)
+    Ok(loader(host.config.as_deref())?.flag("open", "--open", &["true".to_owned()])?.finish_quietly()?.settings())
 }
 
 impl cli::ConfigFlags {

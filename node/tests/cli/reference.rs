@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use sinew_node::{Config, Key};
+use sinew_node::{Key, Settings};
 use sinew_tests::{Place, binary, soon};
 
 /// What stands between these lines of a page is made here, the rest is written by hand.
@@ -88,8 +88,8 @@ fn the_configuration_reference_is_the_table_of_keys() -> Result<()> {
 }
 
 /// As the program has them, at a home that is shown as `~`, and on a host with 4 GiB or more.
-fn defaults() -> Config {
-    let mut config = Config { data_dir: Some(PathBuf::from("/HOME/.local/share/sinew")), ..Config::default() };
+fn defaults() -> Settings {
+    let mut config = Settings { data_dir: Some(PathBuf::from("/HOME/.local/share/sinew")), ..Settings::default() };
     config.limits.retained_values = config.limits.retained_values.max(2_000_000);
     config.limits.retained_bytes = config.limits.retained_bytes.max(512 << 20);
     config

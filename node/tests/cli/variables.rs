@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
-use sinew_node::{Config, ConfigError, KEYS, Loader, Origin};
+use sinew_node::{ConfigError, KEYS, Loader, Origin, Settings};
 use sinew_tests::{Node, Place, User};
 
 async fn with_realm() -> Result<User> {
@@ -23,7 +23,7 @@ async fn invite_of(user: &User, value: &str, flags: &str) -> Result<(bool, Strin
 fn the_variable_of_every_key_sets_it_and_no_other_spelling_is_ignored_in_silence() {
     for key in KEYS {
         let by_rule = format!("SINEW_{}", key.name.replace('.', "_").to_uppercase());
-        let value = match key.value(&Config::default()) {
+        let value = match key.value(&Settings::default()) {
             Value::Array(items) => items.first().and_then(Value::as_str).unwrap_or("1").to_owned(),
             Value::String(text) if !text.is_empty() => text,
             Value::Null | Value::String(_) => "1".to_owned(),
@@ -32,7 +32,8 @@ fn the_variable_of_every_key_sets_it_and_no_other_spelling_is_ignored_in_silence
 
         for name in [key.variable(), by_rule] {
             let origin = Origin::Environment(name.clone());
-            match Loader::new(Config::default()).environment([(name.clone(), value.clone())]).and_then(Loader::finish) {
+            match Loader::new(Settings::default()).environment([(name.clone(), value.clone())]).and_then(Loader::finish)
+            {
                 Ok(loaded) if name == key.variable() => assert_eq!(*loaded.origin(key), origin),
                 Ok(loaded) => assert!(loaded.warnings().iter().any(|warning| warning.contains(&name)), "{name}"),
                 // The value has reached its key, or the error names the right variable.

@@ -10,7 +10,7 @@ use sinew_client::{
     AnnounceError, AppError, CallError, Client, ConnectionEvent, Event, FlushError, Message, Policy, ProviderHealth,
     PublishError, Request, RunEvent, Service, ServiceEvent, Subscription,
 };
-use sinew_node::{Config, Mesh, Node};
+use sinew_node::{Mesh, Node, Settings};
 use tokio::runtime::Runtime;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,14 +28,14 @@ impl World {
         let runtime = Runtime::new().expect("starts");
         let server = format!("memory://{name}");
         let (node, client) = runtime.block_on(async {
-            let config = Config {
+            let config = Settings {
                 listen: Some(vec![server.parse().expect("is an address")]),
                 data_dir: None,
                 admin: None,
                 mesh: Mesh { listen: Some(Vec::new()), ..Mesh::default() },
-                ..Config::default()
+                ..Settings::default()
             };
-            let node = Node::start(config).await.expect("starts");
+            let node = Node::start_with(config).await.expect("starts");
             // One call at a time, so that another has to wait for its turn.
             let client = Client::builder().server(&server).max_calls(1).connect().await.expect("connects");
             (node, client)
@@ -121,7 +121,7 @@ async fn calls(client: Client) {
     let streams = streams.await.expect("is served");
     assert_eq!(client.call("echo", "1").await.expect("has a result").body, "1");
     assert_eq!(client.call_typed::<_, u32>("double", &21).await, Ok(42));
-    assert_eq!(client.request("nobody", "").await, Err(CallError::NoProvider));
+    assert!(matches!(client.request("nobody", "").await, Err(CallError::NoProvider { .. })));
     // The second one waits for the first.
     let (one, other) = join!(client.call("echo", "1"), client.calling("echo").deadline(DEADLINE).send("2"));
     assert_eq!((one.expect("has a result").body, other.expect("has a result").body), ("1".into(), "2".into()));

@@ -11,7 +11,7 @@ use sinew_client::{
     AppError, CallError, Client, ConnectionEvent, Executed, Limit, ProviderHealth, Reconnect, Refusal, Request,
     Response,
 };
-use sinew_node::{Config, Mesh, Node};
+use sinew_node::{Mesh, Node, Settings};
 use tempfile::TempDir;
 use tokio::sync::{Semaphore, mpsc};
 
@@ -19,15 +19,15 @@ use crate::soon::soon;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) fn config(dir: &TempDir) -> Config {
+pub(crate) fn config(dir: &TempDir) -> Settings {
     let socket = format!("unix://{}", dir.path().join("node.sock").display());
-    let mut config = Config {
+    let mut config = Settings {
         listen: Some(vec![socket.parse().expect("is an address"), "quic://127.0.0.1:0".parse().expect("is one")]),
         data_dir: Some(dir.path().to_owned()),
         admin: None,
         // No mesh listener, so that it never meets the nodes of other tests.
         mesh: Mesh { listen: Some(Vec::new()), ..Mesh::default() },
-        ..Config::default()
+        ..Settings::default()
     };
     config.drain_timeout = Duration::from_millis(200);
     config
@@ -35,7 +35,7 @@ pub(crate) fn config(dir: &TempDir) -> Config {
 
 pub(crate) async fn node() -> (TempDir, Node) {
     let dir = tempfile::tempdir().expect("makes a directory");
-    let node = Node::start(config(&dir)).await.expect("starts");
+    let node = Node::start_with(config(&dir)).await.expect("starts");
     (dir, node)
 }
 
@@ -70,7 +70,7 @@ async fn calls_reach_a_provider_of_whatever_size() {
         assert_eq!(reply.expect("has a result").body, (n as u32).to_le_bytes().to_vec());
     }
     assert_eq!(soon("the stop", serving.stop()).await, Ok(()));
-    assert_eq!(soon("an answer", caller.call("echo", "")).await, Err(CallError::NoProvider));
+    assert!(matches!(soon("an answer", caller.call("echo", "")).await, Err(CallError::NoProvider { .. })));
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -316,7 +316,7 @@ async fn a_node_that_restarts_gets_its_procedures_back() {
     let dir = tempfile::tempdir().expect("makes a directory");
     let mut config = config(&dir);
     config.listen.as_mut().expect("is set").truncate(1);
-    let node = Node::start(config.clone()).await.expect("starts");
+    let node = Node::start_with(config.clone()).await.expect("starts");
     let (provider, caller) = (connect(&node, 0).await, connect(&node, 0).await);
     let (tell, mut told) = mpsc::channel(8);
     let serving = provider
@@ -343,7 +343,7 @@ async fn a_node_that_restarts_gets_its_procedures_back() {
     let error = soon("the call", open).await.expect("does not panic").expect_err("is lost");
     assert_eq!(error.executed(), Executed::Maybe, "{error}");
     // The call waits for a connection and a provider.
-    let _node = Node::start(config).await.expect("starts again");
+    let _node = Node::start_with(config).await.expect("starts again");
     soon("the node", async {
         while !matches!(events.next().await, Some(ConnectionEvent::Connected { .. })) {}
         while !serving.is_announced() {
@@ -415,7 +415,7 @@ async fn growing_windows_work_between_nodes_with_different_limits() {
         config.limits.call_window = window;
         config.mesh =
             Mesh { listen: Some(vec!["/ip4/127.0.0.1/udp/0/quic-v1".to_owned()]), bootstrap, ..Mesh::default() };
-        let node = Node::start(config).await.expect("starts");
+        let node = Node::start_with(config).await.expect("starts");
         bootstrap = node.mesh_addresses();
         let client = connect(&node, 0).await;
         let serving = client.serve(name).handler(echo).await.expect("is served");

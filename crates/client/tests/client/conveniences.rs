@@ -11,14 +11,14 @@ use sinew_client::{
     AppError, CallError, Client, ConnectError, Error, Event, Executed, Message, Messages, PublishError, Reconnect,
     Request, SubscribeError, blocking,
 };
-use sinew_node::{Config, Node};
+use sinew_node::{Node, Settings};
 use tokio::time::timeout;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 const MOMENT: Duration = Duration::from_millis(100);
 
 async fn start(name: &str) -> (Node, Client) {
-    let node = Node::start(Config::embedded(name)).await.expect("starts");
+    let node = Node::start_with(Settings::embedded(name)).await.expect("starts");
     (node, sinew_client::connect(format!("memory://{name}")).await.expect("connects"))
 }
 
@@ -137,9 +137,9 @@ async fn patient_calls_wait_for_a_provider() -> Result<(), Error> {
 
 #[tokio::test]
 async fn patient_calls_outlast_an_overload() -> Result<(), Error> {
-    let mut config = Config::embedded("overload");
+    let mut config = Settings::embedded("overload");
     (config.limits.provider_queue, config.limits.provider_overflow) = (2, 0);
-    let _node = Node::start(config).await.expect("starts");
+    let _node = Node::start_with(config).await.expect("starts");
     let client = sinew_client::connect("memory://overload").await?;
     let _serving = client.serve("mirror").concurrency(1).handler(mirror).await?;
     let call = || client.calling("mirror").deadline(DEADLINE);
@@ -251,8 +251,8 @@ fn a_client_without_a_name_is_listed_by_its_process() {
     use std::io::{Read, Write};
 
     let runtime = tokio::runtime::Runtime::new().expect("starts");
-    let config = Config { admin: Some(([127, 0, 0, 1], 0).into()), ..Config::embedded("named") };
-    let node = runtime.block_on(Node::start(config)).expect("starts");
+    let config = Settings { admin: Some(([127, 0, 0, 1], 0).into()), ..Settings::embedded("named") };
+    let node = runtime.block_on(Node::start_with(config)).expect("starts");
     let _client = blocking::connect("memory://named").expect("connects");
     let mut http = std::net::TcpStream::connect(node.admin_address().expect("has one")).expect("connects");
     http.write_all(b"GET /api/v1/clients HTTP/1.0\r\nHost: localhost\r\n\r\n").expect("is sent");
@@ -267,12 +267,12 @@ fn a_client_without_a_name_is_listed_by_its_process() {
 fn a_blocking_client_needs_no_runtime() -> Result<(), Error> {
     let runtime = tokio::runtime::Runtime::new().expect("starts");
     let listen = ["quic://127.0.0.1:0", "tls://127.0.0.1:0"].map(|url| url.parse().expect("is an address"));
-    let config = Config {
+    let config = Settings {
         listen: Some(listen.into()),
         mesh: sinew_node::Mesh { listen: Some(Vec::new()), ..Default::default() },
-        ..Config::embedded("blocking")
+        ..Settings::embedded("blocking")
     };
-    let node = runtime.block_on(Node::start(config)).expect("starts");
+    let node = runtime.block_on(Node::start_with(config)).expect("starts");
     assert!(blocking::connect("memory://nobody").is_err());
     for server in node.client_addresses().iter().map(ToString::to_string) {
         let client = blocking::connect(&server)?;

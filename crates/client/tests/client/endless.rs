@@ -66,7 +66,7 @@ async fn endless_streams_are_bounded_and_leave_room_for_calls() {
     let mut config = config(&dir);
     config.limits.max_calls_per_client = 1;
     config.limits.max_calls = 34;
-    let node = Node::start(config).await.expect("starts");
+    let node = Node::start_with(config).await.expect("starts");
     let client = connect(&node, 0).await;
     let other = connect(&node, 0).await;
     let _tunnels = other.serve("a").endless().stream_handler(echo).await.expect("is served");
@@ -93,7 +93,7 @@ async fn streams_with_a_deadline_leave_room_for_calls_and_wait_for_their_own() {
     let dir = tempfile::tempdir().expect("makes a directory");
     let mut config = config(&dir);
     config.limits.max_calls_per_client = 1;
-    let node = Node::start(config).await.expect("starts");
+    let node = Node::start_with(config).await.expect("starts");
     let client = connect(&node, 0).await;
 
     let chat = |mut request: Request| async move {

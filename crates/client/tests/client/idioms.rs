@@ -21,7 +21,7 @@ async fn a_node_gives_clients_of_its_own_realm() -> Result<(), Box<dyn std::erro
     config.realm = "shop".to_owned();
     config.listen = Some(vec!["tls://127.0.0.1:0".parse()?]);
 
-    let on_a_port = Node::start(config).await?;
+    let on_a_port = Node::start_with(config).await?;
     Ok(on_a_port.client().await?.flush().await?)
 }
 

@@ -7,7 +7,7 @@ use sinew_client::{
     AnnounceError, Announcement, Client, Event, Limit, LookupError, Reconnect, Refusal, Service, ServiceEvent,
     ServiceWatch, WatchError,
 };
-use sinew_node::{Config, Mesh, Node};
+use sinew_node::{Mesh, Node, Settings};
 use tempfile::TempDir;
 
 use crate::soon::soon;
@@ -22,15 +22,15 @@ struct Place {
     client: Client,
 }
 
-fn config(dir: &TempDir, listen: Vec<String>, bootstrap: Vec<String>) -> Config {
+fn config(dir: &TempDir, listen: Vec<String>, bootstrap: Vec<String>) -> Settings {
     let socket = format!("unix://{}", dir.path().join("node.sock").display());
-    Config {
+    Settings {
         listen: Some(vec![socket.parse().expect("is an address")]),
         data_dir: Some(dir.path().to_owned()),
         admin: None,
         drain_timeout: Duration::from_secs(2),
         mesh: Mesh { listen: Some(listen), bootstrap, region: "eu".to_owned(), ..Mesh::default() },
-        ..Config::default()
+        ..Settings::default()
     }
 }
 
@@ -44,7 +44,7 @@ async fn connect(node: &Node) -> Client {
 impl Place {
     async fn with(listen: Vec<String>, bootstrap: Vec<String>) -> Self {
         let dir = tempfile::tempdir().expect("makes a directory");
-        let node = Node::start(config(&dir, listen, bootstrap)).await.expect("starts");
+        let node = Node::start_with(config(&dir, listen, bootstrap)).await.expect("starts");
         let client = connect(&node).await;
         Self { dir, node, client }
     }
@@ -236,7 +236,7 @@ async fn services_come_back_with_their_node() {
     known(&mut watch, &mut services, 64).await;
     let Place { dir, node, client } = place;
     node.shutdown().await;
-    let node = Node::start(config(&dir, Vec::new(), Vec::new())).await.expect("starts again");
+    let node = Node::start_with(config(&dir, Vec::new(), Vec::new())).await.expect("starts again");
     while soon("an event", watch.next()).await.expect("goes on") != ServiceEvent::Resync {}
     services.clear();
     known(&mut watch, &mut services, 64).await;

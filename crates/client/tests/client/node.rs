@@ -9,32 +9,32 @@ use futures::future::join_all;
 use sinew_client::{
     Client, ConnectionEvent, Event, FlushError, Policy, PublishError, Reconnect, RefusedRun, RunEvent, Subscription,
 };
-use sinew_node::{Config, Mesh, Node};
+use sinew_node::{Mesh, Node, Settings};
 use tempfile::TempDir;
 
 use crate::soon::soon;
 
 const DEADLINE: Duration = Duration::from_secs(10);
 
-fn config(dir: &Path) -> Config {
+fn config(dir: &Path) -> Settings {
     let socket = format!("unix://{}", dir.join("node.sock").display());
-    let mut config = Config {
+    let mut config = Settings {
         listen: Some(vec![socket.parse().expect("is an address")]),
         data_dir: Some(dir.to_owned()),
         admin: None,
         // No mesh listener, so that it never meets the nodes of other tests.
         mesh: Mesh { listen: Some(Vec::new()), ..Mesh::default() },
-        ..Config::default()
+        ..Settings::default()
     };
     config.drain_timeout = Duration::from_secs(2);
     config
 }
 
-async fn node(change: impl FnOnce(&mut Config)) -> (TempDir, Node) {
+async fn node(change: impl FnOnce(&mut Settings)) -> (TempDir, Node) {
     let dir = tempfile::tempdir().expect("makes a directory");
     let mut config = config(dir.path());
     change(&mut config);
-    let node = Node::start(config).await.expect("starts");
+    let node = Node::start_with(config).await.expect("starts");
     (dir, node)
 }
 
@@ -198,7 +198,7 @@ async fn who_does_not_read_learns_exactly_what_it_missed() {
 #[tokio::test]
 async fn acknowledged_messages_flow_through_a_window_smaller_than_they_are() {
     // The node grants less than the subscription asks for, and keeps less than is published at once.
-    let limits = |config: &mut Config| {
+    let limits = |config: &mut Settings| {
         config.limits.deliver_window = 64 << 10;
         config.limits.max_queue_messages = 10;
     };
@@ -300,7 +300,7 @@ async fn clients_and_their_subscriptions_come_back_with_the_node() {
             other => panic!("unexpected {other:?}"),
         }
     });
-    let second = Node::start(config(dir.path())).await.expect("starts again");
+    let second = Node::start_with(config(dir.path())).await.expect("starts again");
     soon("the clients", async {
         for events in &mut watching {
             while !matches!(events.next().await, Some(ConnectionEvent::Resubscribed { subscriptions: 1 })) {}
@@ -328,12 +328,12 @@ async fn clients_and_their_subscriptions_come_back_with_the_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_talks_to_the_node_that_it_embeds_through_memory() {
     const COUNT: u64 = 50_000;
-    let embedded = || Config {
+    let embedded = || Settings {
         listen: Some(vec!["memory://of-this-test".parse().expect("is an address")]),
         data_dir: None,
         ..config(Path::new("/unused"))
     };
-    let first = Node::start(embedded()).await.expect("starts");
+    let first = Node::start_with(embedded()).await.expect("starts");
     let (publisher, client) = (connect(&first).await, connect(&first).await);
     assert_eq!(publisher.connection().expect("is connected").node, first.peer_id());
     let mut subscription = client.subscription("load").policy(Policy::Block).subscribe().await.expect("is subscribed");
@@ -355,7 +355,7 @@ async fn a_program_talks_to_the_node_that_it_embeds_through_memory() {
 
     let (mut events, mut publishers_events) = (client.events(), publisher.events());
     first.shutdown().await;
-    let second = Node::start(embedded()).await.expect("the name is free again");
+    let second = Node::start_with(embedded()).await.expect("the name is free again");
     // Until the publisher has noticed, its message would go into the old link.
     let is_back = |event| matches!(event, Some(ConnectionEvent::Connected { node, .. }) if node == second.peer_id());
     soon("the publisher", async { while !is_back(publishers_events.next().await) {} }).await;

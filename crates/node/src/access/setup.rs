@@ -12,7 +12,7 @@ use sinew_peers::{AccessControl, AccessParts, AccessService, AccessStore, Gatewa
 use super::disk::{SIGNATURE, invalid};
 use super::store::FileStore;
 use crate::data_dir::StorageError;
-use crate::{Config, Invalid, Settings, StartError, component_config, former_store, replicated_log};
+use crate::{Invalid, Settings, StartError, component_config, former_store, replicated_log};
 
 #[derive(Debug)]
 pub(crate) struct AccessSetup {
@@ -33,7 +33,7 @@ impl AccessSetup {
             return Ok((Self { control, store, join_file: None }, settings));
         };
         let (joined, configured) = (file.invite.realm().name(), &settings.realm);
-        if configured != joined && *configured != Config::default().realm {
+        if configured != joined && *configured != Settings::default().realm {
             let problem =
                 format!("is {configured:?}, but the node has joined {joined:?}: unset it, or run sinew realm leave");
             return Err(Invalid { key: "realm", problem }.into());

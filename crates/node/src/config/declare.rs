@@ -1,17 +1,15 @@
 //! The macro behind the table in `table.rs`.
 
-/// Generates the configuration structs, their defaults and `KEYS`. The first struct is `Settings` and the second
-/// `Config`. Each further struct is a section, and becomes a field of `Config`. `table.rs` describes the rows.
+/// Generates the configuration structs, their defaults and `KEYS`. The first struct is `Settings`. Each further
+/// struct is a section, and becomes a field of `Settings`. `table.rs` describes the rows.
 macro_rules! declare {
     (
-        $(#[$all_meta:meta])* pub struct $All:ident $all_rows:tt and { $($without_key:tt)* }
-        $(#[$root_meta:meta])* pub struct $Root:ident $root_rows:tt
+        $(#[$root_meta:meta])* pub struct $Root:ident $root_rows:tt and { $($without_key:tt)* }
         $($(#[doc = $doc:literal])+ $(#[derive($derive:ident)])? $section:ident: pub struct $Section:ident $rows:tt)*
     ) => {
         declare!(@structs
-            { [$(#[$root_meta])*] $Root [] $root_rows $($(#[doc = $doc])+ $section: $Section)* }
             $({ [$(#[doc = $doc])+ $(#[derive($derive)])?] $Section [$section] $rows })*
-            { [$(#[$all_meta])*] $All [] $all_rows #[doc = "The basic keys."] config: $Root $($without_key)* }
+            { [$(#[$root_meta])*] $Root [] $root_rows $($(#[doc = $doc])+ $section: $Section)* $($without_key)* }
         );
     };
     (@structs $({

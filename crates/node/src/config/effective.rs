@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use sinew_link::{Address, DEFAULT_PORT};
 
 use super::validate::MAX_SOCKET_PATH;
-use super::{Config, IDENTITY_NAME, MESH_PORT, Mesh, SOCKET_NAME};
+use super::{IDENTITY_NAME, MESH_PORT, Mesh, SOCKET_NAME, Settings, name};
 
 impl Mesh {
-    /// The configured mesh listeners, or else the default ones. A node uses [`Config::mesh_listeners`].
+    /// The configured mesh listeners, or else the default ones. A node uses [`Settings::mesh_listeners`].
     pub fn listeners(&self) -> Vec<String> {
         let defaults =
             || [format!("/ip4/127.0.0.1/udp/{MESH_PORT}/quic-v1"), format!("/ip4/127.0.0.1/tcp/{MESH_PORT}")].to_vec();
@@ -28,18 +28,23 @@ impl Mesh {
     }
 }
 
-impl Config {
+impl Settings {
     /// A node that serves only its own process and opens no port, socket or file. Clients connect to `memory://NAME`.
-    /// The name must be unique within the process.
+    /// The name must be unique within the process. It names the listener; the field `name` names the node.
     ///
     /// ```
     /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = sinew_node::Node::start(sinew_node::Config::embedded("my-app")).await?;
+    /// let node = sinew_node::Node::start_with(sinew_node::Settings::embedded("my-app")).await?;
     /// # Ok(())
     /// # }
     /// ```
     pub fn embedded(name: &str) -> Self {
         Self { listen: Some(vec![Address::Memory(name.to_owned())]), admin: None, ..Self::default() }
+    }
+
+    /// The configured name, or else the host name.
+    pub fn node_name(&self) -> String {
+        self.name.clone().unwrap_or_else(name::of_host)
     }
 
     /// Where clients connect, with the defaults filled in.
@@ -55,7 +60,7 @@ impl Config {
     }
 
     /// The mesh listeners that the node opens; empty for a standalone node. A node with only `memory://` listeners is
-    /// standalone unless [`Config::mesh`] sets an address or enables the relay server.
+    /// standalone unless [`Settings::mesh`] sets an address or enables the relay server.
     pub fn mesh_listeners(&self) -> Vec<String> {
         let Mesh { listen, bootstrap, external, advertise, relay_server, .. } = &self.mesh;
         let joins_mesh = !(bootstrap.is_empty() && external.is_empty() && advertise.is_empty()) || *relay_server;

@@ -2,8 +2,8 @@
 
 use sinew_access::{InviteFile, JoinFile};
 
+use super::Settings;
 use super::invite::Given;
-use super::{Config, Settings};
 use crate::access::read_join_text;
 
 pub(super) const NAME: &str = "SINEW_INVITE";
@@ -29,7 +29,7 @@ pub(super) fn applies(value: &str, settings: &Settings) -> Result<bool, String> 
     }
 
     let (invited, configured) = (invite.realm().name(), &settings.realm);
-    if configured != invited && *configured != Config::default().realm {
+    if configured != invited && *configured != Settings::default().realm {
         return Err(format!("it invites to realm {invited:?}, but the setting realm is {configured:?}"));
     }
     Ok(true)

@@ -5,7 +5,7 @@ use std::fmt;
 use serde_json::Value;
 use strsim::levenshtein as distance;
 
-use super::{Config, KEYS, Key};
+use super::{KEYS, Key, Settings};
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -18,7 +18,7 @@ impl Key {
     pub fn by_section() -> Vec<&'static Self> {
         let section = |key: &Self| key.name.split_once('.').map(|(section, _)| section);
         let mut keys: Vec<_> = KEYS.iter().collect();
-        keys.sort_by_key(|key| KEYS.iter().position(|first| section(first) == section(key)));
+        keys.sort_by_key(|key| section(key).and_then(|own| KEYS.iter().position(|first| section(first) == Some(own))));
         keys
     }
 
@@ -58,8 +58,8 @@ impl Key {
         (self.accepts)()
     }
 
-    /// The effective value in its text form; `null` if unset. A key that only [`Settings`](super::Settings) has shows its default.
-    pub fn value(&self, config: &Config) -> Value {
-        (self.get)(&config.clone().into())
+    /// The effective value in its text form; `null` if unset.
+    pub fn value(&self, settings: &Settings) -> Value {
+        (self.get)(settings)
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 
 use super::values::quoted;
-use super::{Config, ConfigError, KEYS, Key, Origin, Settings, invite_variable, protocols, text};
+use super::{ConfigError, KEYS, Key, Origin, Settings, invite_variable, protocols, text};
 
 /// The flags whose variable is that of their key, and not `SINEW_` and their name.
 const FLAGS_OF_KEYS: [(&str, &str); 3] =
@@ -13,8 +13,6 @@ const FLAGS_OF_KEYS: [(&str, &str); 3] =
 /// A valid configuration, with the origin of every value.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// The values of the basic keys. [`Loaded::settings`] has all keys.
-    pub config: Config,
     settings: Settings,
     origins: BTreeMap<&'static str, Origin>,
     warnings: Vec<String>,
@@ -26,9 +24,9 @@ impl Loaded {
         &self.warnings
     }
 
-    /// The values of all keys, for [`Node::start_with`](crate::Node::start_with). Includes changes to `config`.
+    /// The values of all keys, for [`Node::start_with`](crate::Node::start_with).
     pub fn settings(&self) -> Settings {
-        Settings { config: self.config.clone(), ..self.settings.clone() }
+        self.settings.clone()
     }
 
     /// Where the value of a key came from.
@@ -41,15 +39,15 @@ impl Loaded {
 /// environment, then flags.
 ///
 /// ```
-/// use sinew_node::{Config, Loader};
+/// use sinew_node::{Settings, Loader};
 ///
 /// let variables = [("SINEW_REALM".to_owned(), "plant-7".to_owned())];
-/// let loaded = Loader::new(Config::default())
+/// let loaded = Loader::new(Settings::default())
 ///     .environment(variables)?
 ///     .flag("admin", "--admin", &["off".to_owned()])?
 ///     .finish()?;
-/// assert_eq!(loaded.config.realm, "plant-7");
-/// assert_eq!(loaded.config.admin, None);
+/// assert_eq!(loaded.settings().realm, "plant-7");
+/// assert_eq!(loaded.settings().admin, None);
 /// # Ok::<(), sinew_node::ConfigError>(())
 /// ```
 #[derive(Debug)]
@@ -63,12 +61,7 @@ pub struct Loader {
 
 impl Loader {
     /// Starts with the defaults.
-    pub fn new(defaults: Config) -> Self {
-        Self::with_settings(defaults.into())
-    }
-
-    /// Starts with defaults for all keys.
-    pub fn with_settings(defaults: Settings) -> Self {
+    pub fn new(defaults: Settings) -> Self {
         Self { settings: defaults, origins: BTreeMap::new(), invite: None, warnings: Vec::new() }
     }
 
@@ -160,7 +153,7 @@ impl Loader {
             }
         }
         match settings.validate() {
-            Ok(()) => Ok(Loaded { config: settings.config.clone(), settings, origins, warnings }),
+            Ok(()) => Ok(Loaded { settings, origins, warnings }),
             Err(invalid) => {
                 let origin = origins.get(invalid.key).cloned().unwrap_or(Origin::Default);
                 Err(ConfigError::Invalid { origin, invalid })

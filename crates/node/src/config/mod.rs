@@ -15,7 +15,6 @@ mod name;
 mod ports;
 mod protocols;
 mod secret;
-mod settings;
 mod several;
 mod show;
 mod table;
@@ -28,7 +27,7 @@ pub use error::{ConfigError, Invalid, Origin};
 pub use kinds::{LogFormat, UseRelays};
 pub use load::{Loaded, Loader};
 pub use secret::Secret;
-pub use table::{Config, KEYS, Key, Limits, Link, Log, Mesh, Settings, Trace};
+pub use table::{KEYS, Key, Limits, Link, Log, Mesh, Settings, Trace};
 pub use units::{format_duration, format_size, parse_duration, parse_size};
 
 /// Port of the default admin server.

@@ -2,25 +2,12 @@ use std::net::SocketAddr;
 
 use sinew_link::Address;
 
-use super::{Config, Invalid, Settings, name};
+use super::{Invalid, Settings, name};
 
 impl Settings {
-    /// Like [`Config::nth`]. The node also gets a numbered name: `host-1`, `host-2`.
-    pub fn nth(&self, index: u16) -> Result<Self, Invalid> {
-        let name = name::sanitize(&self.node_name(), &format!("-{}", u32::from(index) + 1));
-        let mut node =
-            Self { config: self.config.nth(index)?, name: Some(name), join_file: self.join_path(), ..self.clone() };
-        for address in node.protocol_listeners.iter_mut().chain(&mut node.protocol_advertise) {
-            *address = address.with_port(shift("protocols.listen", address.port(), index)?);
-        }
-        node.http_local_port = self.http_local_port.map(|port| shift("http.local_port", port, index)).transpose()?;
-        Ok(node)
-    }
-}
-
-impl Config {
     /// The configuration of node `index` among several on this host. Every port except 0 is increased by `index`. The
-    /// node gets its own subdirectory of the data directory (`node-0`, `node-1`).
+    /// node gets its own subdirectory of the data directory (`node-0`, `node-1`), and a numbered name (`host-1`,
+    /// `host-2`).
     ///
     /// Fails if a port would exceed 65535, or if a Unix socket or identity file is configured: nodes can't share those.
     pub fn nth(&self, index: u16) -> Result<Self, Invalid> {
@@ -28,6 +15,8 @@ impl Config {
         if self.identity.is_some() {
             return Err(Invalid { key: "identity", problem: "can't be shared by several nodes".to_owned() });
         }
+        config.name = Some(name::sanitize(&self.node_name(), &format!("-{}", u32::from(index) + 1)));
+        config.join_file = self.join_path();
         config.data_dir = self.data_dir.as_ref().map(|dir| dir.join(format!("node-{index}")));
         config.admin = match self.admin {
             Some(admin) => Some(SocketAddr::new(admin.ip(), shift("admin", admin.port(), index)?)),
@@ -46,6 +35,10 @@ impl Config {
         let mesh = self.mesh.listeners();
         let shifted = mesh.iter().map(|multiaddress| nth_multiaddress(multiaddress, index));
         config.mesh.listen = Some(shifted.collect::<Result<_, _>>()?);
+        for address in config.protocol_listeners.iter_mut().chain(&mut config.protocol_advertise) {
+            *address = address.with_port(shift("protocols.listen", address.port(), index)?);
+        }
+        config.http_local_port = self.http_local_port.map(|port| shift("http.local_port", port, index)).transpose()?;
         Ok(config)
     }
 }
@@ -90,7 +83,7 @@ mod tests {
 
     #[test]
     fn the_third_node_has_its_own_ports_and_directory() {
-        let first = Config { data_dir: Some("/var/lib/sinew".into()), ..Config::default() };
+        let first = Settings { data_dir: Some("/var/lib/sinew".into()), ..Settings::default() };
         let third = first.nth(2).expect("there is room");
         let listen = third.listeners().iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!(
@@ -109,12 +102,12 @@ mod tests {
     #[test]
     fn port_zero_stays_zero_and_unshareable_settings_are_refused() {
         let mut config =
-            Config { listen: Some(vec!["quic://127.0.0.1:0".parse().expect("an address")]), ..Config::default() };
+            Settings { listen: Some(vec!["quic://127.0.0.1:0".parse().expect("an address")]), ..Settings::default() };
         config.mesh.listen = Some(vec!["/ip4/127.0.0.1/tcp/0".to_owned()]);
         let second = config.nth(1).expect("there is room");
         assert_eq!(second.listen, config.listen);
         assert_eq!(second.mesh.listen, config.mesh.listen);
-        let key = |config: &Config| config.nth(1).expect_err("is refused").key;
+        let key = |config: &Settings| config.nth(1).expect_err("is refused").key;
         config.admin = Some(SocketAddr::from(([127, 0, 0, 1], 65535)));
         assert_eq!(key(&config), "admin");
         config.admin = None;

@@ -1,4 +1,4 @@
-//! The table of configuration keys. To add a key, add a row to `Settings`:
+//! The table of configuration keys. To add a key, add a row to `Settings` or one of its sections:
 //!
 //! ```text
 //! /// Description, for the field's documentation and the reference page.
@@ -9,8 +9,6 @@
 //! name for the flag and the environment variable. `effective` computes the value to show, if that depends on other
 //! keys. A key that sets two fields ends with `set FUNCTION, get FUNCTION`, and has its second field after `and`.
 //! Rules that involve several keys are in `validate.rs`.
-//!
-//! Do not add rows to `Config` or its sections. A new field would break programs that build them with a struct literal.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -83,8 +81,9 @@ pub struct Key {
 }
 
 declare! {
-    /// All settings of a node: a [`Config`] plus further settings. You can use the fields of the `Config` directly, as
-    /// in `settings.limits`. [`KEYS`] lists each field's name in files, flags and the environment.
+    /// The settings of a node. [`KEYS`] lists each field's name in files, flags and the environment.
+    ///
+    /// Releases add fields, also to the sections, so end a struct literal with `..Settings::default()`.
     ///
     /// ```
     /// use sinew_node::{Node, Settings};
@@ -97,8 +96,32 @@ declare! {
     /// # Ok(())
     /// # }
     /// ```
-    #[non_exhaustive]
     pub struct Settings {
+        /// Where clients connect: `quic://HOST:PORT`, `tls://HOST:PORT`, `unix:///PATH`. If unset, QUIC and TLS on
+        /// loopback, and a Unix socket in the data directory.
+        listen: Option<Vec<Address>> = None, LISTENERS, effective |c: &Settings| Some(c.with_joined_defaults().listeners());
+        /// Directory for the identity and the client socket, created with mode 0700. An embedded node without one
+        /// stores nothing and gets a new identity at every start.
+        data_dir: Option<PathBuf> = None, PATH;
+        /// File of the identity key, created if missing. If unset, `identity` in the data directory.
+        identity: Option<PathBuf> = None, PATH, effective Settings::identity_file;
+        /// Address of the admin server (health, metrics, console). `off`, or `None` in Rust, disables it.
+        admin: Option<SocketAddr> = Some(SocketAddr::from(([127, 0, 0, 1], ADMIN_PORT))), ADMIN;
+        /// Token that other hosts need for the admin server, except for health and metrics. If unset and other hosts
+        /// can reach the server, one is generated and stored in the data directory.
+        admin_token: Option<Secret> = None, TOKEN;
+        /// The realm that the node serves.
+        realm: String = "default".to_owned(), REALM;
+        /// Admit anyone who names the realm. Required for listeners that other hosts can reach, unless the node has
+        /// joined a realm with an access list. A list takes precedence.
+        open: bool = false, SWITCH;
+        /// Shards of the pub/sub state; 0 for one per core.
+        shards: usize = 0, COUNT in ..=MAX_TASKS;
+        /// Delivery workers for topics with many subscribers; 0 for one per core.
+        workers: usize = 0, COUNT in ..=MAX_TASKS;
+        /// Maximum duration of a drain. Calls, clients and links that remain after it are closed. If it is not changed,
+        /// an embedded node keeps going for up to 30 s while its last messages are on their way.
+        drain_timeout: Duration = secs(8), TIME in ..=HOUR;
         /// Name of the node in the console, command output, logs and metrics. If unset, the host name.
         name: Option<String> = None, NAME;
         /// File with an invite to a realm, as `sinew realm new --dir` writes it. If unset, the invite that `sinew realm
@@ -205,44 +228,6 @@ declare! {
     } and {
         /// Whether `store.expected` is `restore`. That value also sets `store_expected` to true.
         store_restore: bool
-    }
-
-    /// The basic settings of a node. Its fields are the same in every release; [`Settings`] has the others.
-    ///
-    /// ```
-    /// use sinew_node::Config;
-    ///
-    /// let mut config = Config { realm: "plant-7".to_owned(), ..Config::default() };
-    /// config.limits.max_clients = 500;
-    /// config.validate()?;
-    /// # Ok::<(), sinew_node::Invalid>(())
-    /// ```
-    pub struct Config {
-        /// Where clients connect: `quic://HOST:PORT`, `tls://HOST:PORT`, `unix:///PATH`. If unset, QUIC and TLS on
-        /// loopback, and a Unix socket in the data directory.
-        listen: Option<Vec<Address>> = None, LISTENERS, effective |c: &Settings| Some(c.with_joined_defaults().listeners());
-        /// Directory for the identity and the client socket, created with mode 0700. An embedded node without one
-        /// stores nothing and gets a new identity at every start.
-        data_dir: Option<PathBuf> = None, PATH;
-        /// File of the identity key, created if missing. If unset, `identity` in the data directory.
-        identity: Option<PathBuf> = None, PATH, effective Config::identity_file;
-        /// Address of the admin server (health, metrics, console). `off`, or `None` in Rust, disables it.
-        admin: Option<SocketAddr> = Some(SocketAddr::from(([127, 0, 0, 1], ADMIN_PORT))), ADMIN;
-        /// Token that other hosts need for the admin server, except for health and metrics. If unset and other hosts
-        /// can reach the server, one is generated and stored in the data directory.
-        admin_token: Option<Secret> = None, TOKEN;
-        /// The realm that the node serves.
-        realm: String = "default".to_owned(), REALM;
-        /// Admit anyone who names the realm. Required for listeners that other hosts can reach, unless the node has
-        /// joined a realm with an access list. A list takes precedence.
-        open: bool = false, SWITCH;
-        /// Shards of the pub/sub state; 0 for one per core.
-        shards: usize = 0, COUNT in ..=MAX_TASKS;
-        /// Delivery workers for topics with many subscribers; 0 for one per core.
-        workers: usize = 0, COUNT in ..=MAX_TASKS;
-        /// Maximum duration of a drain. Calls, clients and links that remain after it are closed. If it is not changed,
-        /// an embedded node keeps going for up to 30 s while its last messages are on their way.
-        drain_timeout: Duration = secs(8), TIME in ..=HOUR;
     }
 
     /// How the node finds and links to the other nodes of its realm.

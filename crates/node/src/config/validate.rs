@@ -3,7 +3,7 @@
 use sinew_link::Address;
 
 use super::values::quoted;
-use super::{Config, Invalid, KEYS, Mesh, Settings, format_duration, format_size};
+use super::{Invalid, KEYS, Mesh, Settings, format_duration, format_size};
 
 /// Maximum bytes in a Unix socket path: the size of `sun_path` without its terminating zero.
 pub(super) const MAX_SOCKET_PATH: usize = if cfg!(target_os = "macos") { 103 } else { 107 };
@@ -12,15 +12,8 @@ fn ensure(ok: bool, key: &'static str, problem: impl FnOnce() -> String) -> Resu
     if ok { Ok(()) } else { Err(Invalid { key, problem: problem() }) }
 }
 
-impl Config {
-    /// Checks every value, alone and against the others. [`Node::start`](crate::Node::start) does it too.
-    pub fn validate(&self) -> Result<(), Invalid> {
-        Settings::from(self.clone()).validate()
-    }
-}
-
 impl Settings {
-    /// Like [`Config::validate`], for all keys.
+    /// Checks every value, alone and against the others. [`Node::start_with`](crate::Node::start_with) does it too.
     pub fn validate(&self) -> Result<(), Invalid> {
         for key in KEYS {
             (key.check)(self).map_err(|problem| Invalid { key: key.name, problem })?;

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use super::Node;
 use crate::drain::{DrainBudget, Step};
 use crate::fixed_ports::released;
-use crate::{Config, replicated_log};
+use crate::{Settings, replicated_log};
 
 /// Time reserved at the end of a drain for goodbyes to other nodes.
 const GOODBYES: Duration = Duration::from_secs(1);
@@ -66,7 +66,7 @@ impl Limits {
     }
 
     fn of(drain_timeout: Duration) -> Self {
-        let is_default = drain_timeout == Config::default().drain_timeout;
+        let is_default = drain_timeout == Settings::default().drain_timeout;
         Self { usual: drain_timeout, longest: if is_default { PATIENCE } else { drain_timeout } }
     }
 }
@@ -75,7 +75,7 @@ impl Node {
     /// Fails the readiness check, finishes open calls while refusing new ones, stops accepting connections, delivers
     /// queued messages, says goodbye to clients and leaves the realm. Health and metrics remain available.
     ///
-    /// Connections still open after [`Config::drain_timeout`] are closed. If that has its default value, the node
+    /// Connections still open after [`Settings::drain_timeout`] are closed. If that has its default value, the node
     /// keeps going for up to 30 s while links to other nodes are being opened or data is moving.
     ///
     /// If this future is dropped, the remaining steps are skipped and the node stays unready. Call

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::json;
-use sinew_node::{Config, ConfigError, KEYS, Key, Loader, LogFormat, Mesh, Origin, Settings};
+use sinew_node::{ConfigError, KEYS, Key, Loader, LogFormat, Mesh, Origin, Settings};
 
 fn read(text: &str) -> Result<sinew_node::Loaded, ConfigError> {
-    Loader::new(Config::default()).toml(Path::new("sinew.toml"), text)?.finish()
+    Loader::new(Settings::default()).toml(Path::new("sinew.toml"), text)?.finish()
 }
 
 fn complaint(text: &str) -> String {
@@ -41,7 +41,7 @@ fn listeners_of_different_keys_cannot_share_a_port() {
 fn a_mistyped_path_is_not_taken_for_a_relative_one() {
     assert!(complaint("data_dir = ''").contains("data_dir: is empty"));
     assert!(complaint("data_dir = '\"/var/lib/sinew\"'").contains("the quotes have become part of the path"));
-    let socket = |text| read(text).expect(text).config.listeners().pop().expect("has listeners").to_string();
+    let socket = |text| read(text).expect(text).settings().listeners().pop().expect("has listeners").to_string();
     let (home, here) = (std::env::home_dir().expect("is set"), std::env::current_dir().expect("exists"));
     assert_eq!(socket("listen = 'unix://~/a.sock'"), format!("unix://{}", home.join("a.sock").display()));
     assert_eq!(socket("data_dir = 'd'"), format!("unix://{}", here.join("d/sinew.sock").display()));
@@ -49,7 +49,7 @@ fn a_mistyped_path_is_not_taken_for_a_relative_one() {
 
 #[test]
 fn a_key_with_a_short_variable_names_it() {
-    let error = Loader::new(Config::default()).environment([var("SINEW_MESH_LISTEN", "off")]).expect_err("is long");
+    let error = Loader::new(Settings::default()).environment([var("SINEW_MESH_LISTEN", "off")]).expect_err("is long");
     assert_eq!(error.to_string(), "SINEW_MESH_LISTEN: mesh.listen: its variable is SINEW_MESH");
 }
 
@@ -57,19 +57,19 @@ fn a_key_with_a_short_variable_names_it() {
 fn flag_beats_environment_beats_file_beats_default() {
     let file = "realm = \"file\"\nopen = true\n[limits]\nmax_clients = 7\nidle-timeout = \"90s\"\n";
     let variables = [var("SINEW_REALM", "env"), var("SINEW_OPEN", "false"), var("SINEW_LIMITS_MAX_CLIENTS", "")];
-    let loaded = Loader::new(Config::default())
+    let loaded = Loader::new(Settings::default())
         .toml(Path::new("sinew.toml"), file)
         .and_then(|loader| loader.environment(variables))
         .and_then(|loader| loader.flag("realm", "--realm", &["flag".to_owned()]))
         .and_then(Loader::finish)
         .expect("all layers are fine");
-    assert_eq!(loaded.config.realm, "flag");
+    assert_eq!(loaded.settings().realm, "flag");
     assert_eq!(loaded.origin(key("realm")), &Origin::Flag("--realm".to_owned()));
-    assert!(!loaded.config.open);
+    assert!(!loaded.settings().open);
     assert_eq!(loaded.origin(key("open")), &Origin::Environment("SINEW_OPEN".to_owned()));
-    assert_eq!(loaded.config.limits.max_clients, 7, "an empty variable counts as not set");
+    assert_eq!(loaded.settings().limits.max_clients, 7, "an empty variable counts as not set");
     assert_eq!(loaded.origin(key("limits.max_clients")), &Origin::File(PathBuf::from("sinew.toml"), 4));
-    assert_eq!(loaded.config.limits.idle_timeout, Duration::from_secs(90), "- and _ are the same in a name");
+    assert_eq!(loaded.settings().limits.idle_timeout, Duration::from_secs(90), "- and _ are the same in a name");
     assert_eq!(loaded.origin(key("limits.keep_alive")), &Origin::Default);
 }
 
@@ -109,7 +109,7 @@ fn errors_name_the_line_the_key_and_what_to_do() {
         ("data_dir = \"a\"\ndata-dir = \"b\"\n", "sinew.toml:2: data_dir: was given before, at sinew.toml:1"),
         (
             "[limits]\nmax_queue_bytes = \"4 parsecs\"\n",
-            "sinew.toml:2: limits.max_queue_bytes: unknown unit \"parsecs\": sizes are written like 512B, 64KiB, 4MiB, 1GiB",
+            "sinew.toml:2: limits.max_queue_bytes: \"4 parsecs\" is not a size: write it like 512B, 64KiB, 4MiB, 1GiB",
         ),
         ("[limits]\nmax_clients = 0\n", "sinew.toml:2: limits.max_clients: has to be at least 1"),
         (
@@ -131,7 +131,8 @@ fn errors_name_the_line_the_key_and_what_to_do() {
     }
     let syntax = complaint("realm = \"a\"\nopen = \n");
     assert!(syntax.starts_with("sinew.toml:2: "), "{syntax}");
-    let missing = Loader::new(Config::default()).file(Path::new("/nowhere/sinew.toml")).expect_err("there is no file");
+    let missing =
+        Loader::new(Settings::default()).file(Path::new("/nowhere/sinew.toml")).expect_err("there is no file");
     assert!(missing.to_string().starts_with("/nowhere/sinew.toml: "), "{missing}");
 }
 
@@ -141,24 +142,29 @@ fn a_file_is_read_however_it_was_saved_or_the_cause_is_named() {
     let path = dir.path().join("sinew.toml");
     let load = |bytes: &[u8]| {
         std::fs::write(&path, bytes).expect("a file");
-        Loader::new(Config::default()).file(&path).and_then(Loader::finish)
+        Loader::new(Settings::default()).file(&path).and_then(Loader::finish)
     };
-    let text = "realm = \"a\"\n[log]\nlevel = \"warning\"\nformat = \"JSON\"\n";
-    let utf16 = [0xfeff].into_iter().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let text = "realm = \"a\"\n[log]\nlevel = \"warning\"\nformat = \"JSON\" # Nië 👍\n";
+    let utf16 =
+        |unit: fn(u16) -> [u8; 2]| [0xfeff].into_iter().chain(text.encode_utf16()).flat_map(unit).collect::<Vec<_>>();
     for saved in [
         text.as_bytes().to_vec(),
         [b"\xef\xbb\xbf", text.as_bytes()].concat(),
-        utf16,
+        utf16(u16::to_le_bytes),
+        utf16(u16::to_be_bytes),
         text.replace('\n', "\r\n").into(),
         text.replace('\n', "\r").into(),
     ] {
         let loaded = load(&saved).unwrap_or_else(|error| panic!("{error}: {saved:?}"));
-        let config = &loaded.config;
+        let config = &loaded.settings();
         assert_eq!((&*config.realm, &*config.log.level, config.log.format), ("a", "warn", LogFormat::Json));
         assert_eq!(loaded.origin(key("log.level")), &Origin::File(path.clone(), 3));
     }
     for (bytes, cause) in [
-        (&b"realm = \"a\" # Ni\xeb\n"[..], ":1: has a byte that is not UTF-8 (0xeb): save the file as UTF-8"),
+        (&b"open = true\nrealm = \"a\" # Ni\xeb\n"[..], ":2: this is not UTF-8: save the file as UTF-8"),
+        (&utf16(u16::to_le_bytes)[2..], ":1: this is not UTF-8"),
+        (&[0xff, 0xfe, b'a', 0, b'b'], ":1: this is not UTF-8"),
+        (&[0xff, 0xfe, 0, 0xd8], ":1: this is not UTF-8"),
         ("open = true\nrealm = “a”\n".as_bytes(), ":2: “ is a typographic quote: write \" in its place"),
         ("realm\u{a0}= \"a\"\n".as_bytes(), ":1: has an invisible character (U+00A0)"),
         (b"```toml\nrealm = \"a\"\n```\n", ":1: ``` belongs to the page"),
@@ -167,7 +173,7 @@ fn a_file_is_read_however_it_was_saved_or_the_cause_is_named() {
         let error = load(bytes).expect_err(cause).to_string();
         assert!(error.contains(cause) && error.len() < 300, "{error}");
     }
-    let endless = Loader::new(Config::default()).file(Path::new("/dev/zero")).expect_err("has no end");
+    let endless = Loader::new(Settings::default()).file(Path::new("/dev/zero")).expect_err("has no end");
     assert!(endless.to_string().starts_with("/dev/zero: has more than 1MiB"), "{endless}");
 }
 
@@ -177,8 +183,9 @@ fn a_restore_expects_a_store_and_a_later_value_ends_it() {
         let settings = loader.finish().expect("is valid").settings();
         (settings.store_expected, settings.store_restore)
     };
-    let from_file =
-        || Loader::new(Config::default()).toml(Path::new("sinew.toml"), "store.expected = 'restore'").expect("is read");
+    let from_file = || {
+        Loader::new(Settings::default()).toml(Path::new("sinew.toml"), "store.expected = 'restore'").expect("is read")
+    };
 
     assert_eq!(fields(from_file()), (Some(true), true));
     assert_eq!(
@@ -218,16 +225,16 @@ fn a_service_of_kubernetes_stops_no_node() {
         ]
         .map(|(name, value)| var(&format!("SINEW{service}{name}"), value))
     });
-    let loaded = Loader::new(Config::default()).environment(variables).and_then(Loader::finish).expect("is fine");
-    assert_eq!(loaded.config, Config::default());
+    let loaded = Loader::new(Settings::default()).environment(variables).and_then(Loader::finish).expect("is fine");
+    assert_eq!(loaded.settings(), Settings::default());
     // Somebody's own idea of a setting.
-    let wrong = Loader::new(Config::default()).environment([var("SINEW_MESH_PORT", "4500")]);
+    let wrong = Loader::new(Settings::default()).environment([var("SINEW_MESH_PORT", "4500")]);
     assert!(wrong.expect_err("is no key").to_string().contains("unknown key \"mesh.port\""));
 }
 
 #[test]
 fn unknown_variables_are_refused_where_they_can_only_be_ours() {
-    let load = |name: &str| Loader::new(Config::default()).environment([var(name, "1")]).map(|_| ());
+    let load = |name: &str| Loader::new(Settings::default()).environment([var(name, "1")]).map(|_| ());
     assert!(load("SINEW_SERVER").is_ok());
     assert!(load("SINEW_PORT").is_ok());
     let error = load("SINEW_LIMITS_MAX_CLIENT").expect_err("a typing error").to_string();
@@ -254,14 +261,14 @@ fn other_hosts_are_let_in_only_on_request() {
 
 #[test]
 fn listeners_have_defaults_that_follow_the_data_directory() {
-    let names = |config: &Config| config.listeners().iter().map(ToString::to_string).collect::<Vec<_>>();
-    let mut config = Config::default();
+    let names = |config: &Settings| config.listeners().iter().map(ToString::to_string).collect::<Vec<_>>();
+    let mut config = Settings::default();
     assert_eq!(names(&config), ["quic://127.0.0.1:4400", "tls://127.0.0.1:4400"]);
     config.data_dir = Some(PathBuf::from("/var/lib/sinew"));
     assert_eq!(names(&config)[2], "unix:///var/lib/sinew/sinew.sock");
     assert_eq!(config.identity_file(), Some(PathBuf::from("/var/lib/sinew/identity")));
     let loaded = read("listen = [\"quic://127.0.0.1:1\", \"tls://127.0.0.1:2,tls://127.0.0.1:3\"]\n").expect("is fine");
-    assert_eq!(names(&loaded.config), ["quic://127.0.0.1:1", "tls://127.0.0.1:2", "tls://127.0.0.1:3"]);
+    assert_eq!(names(&loaded.settings()), ["quic://127.0.0.1:1", "tls://127.0.0.1:2", "tls://127.0.0.1:3"]);
     let twice = complaint("listen = [\"tls://127.0.0.1:2\", \"tls://127.0.0.1:2\"]\n");
     assert_eq!(twice, "sinew.toml:1: listen: tls://127.0.0.1:2 is there twice");
     assert_eq!(complaint("listen = []\n"), "sinew.toml:1: listen: is empty: nobody could connect");
@@ -284,11 +291,11 @@ fn every_key_has_one_name_one_variable_and_a_value() {
 fn the_mesh_is_configured_by_table_and_by_flag() {
     let table = read("[mesh]\nlisten = \"off\"\nbootstrap = [\"/dns4/a/tcp/4500\"]\nuse_relays = \"always\"\n")
         .expect("is fine");
-    assert_eq!(table.config.mesh.listeners(), [""; 0]);
+    assert_eq!(table.settings().mesh.listeners(), [""; 0]);
     let flags =
         read("mesh = [\"/ip4/127.0.0.1/tcp/1\"]\nbootstrap = \"/dns4/a/tcp/1,/dns4/b/tcp/1\"\n").expect("is fine");
-    assert_eq!(flags.config.mesh.listeners(), ["/ip4/127.0.0.1/tcp/1"]);
-    assert_eq!(flags.config.mesh.bootstrap.len(), 2);
+    assert_eq!(flags.settings().mesh.listeners(), ["/ip4/127.0.0.1/tcp/1"]);
+    assert_eq!(flags.settings().mesh.bootstrap.len(), 2);
     assert_eq!(
         (key("mesh").variable(), key("mesh.bootstrap").variable()),
         ("SINEW_MESH".into(), "SINEW_BOOTSTRAP".into())
@@ -309,18 +316,18 @@ fn what_is_shown_reads_back() {
     let file = "admin = \"off\"\nrealm = \"a\"\ndata_dir = \"/var/\\\"odd\\\"\"\n[log]\nformat = \"json\"\n\
                 [limits]\nqueue_memory = \"1GiB\"\ndedup_window = \"1m 30s\"\nmax_clients = 0x10\n";
     let loaded = read(file).expect("is fine");
-    assert_eq!(loaded.config.log.format, LogFormat::Json);
-    assert_eq!(loaded.config.limits.max_clients, 16);
+    assert_eq!(loaded.settings().log.format, LogFormat::Json);
+    assert_eq!(loaded.settings().limits.max_clients, 16);
     let shown = loaded.to_toml();
     let again = read(&shown).unwrap_or_else(|e| panic!("{e}\n{shown}"));
-    assert_eq!(again.config.listeners(), loaded.config.listeners());
-    assert_eq!(again.config.identity_file(), loaded.config.identity_file());
-    assert_eq!(again.config.mesh.listeners(), loaded.config.mesh.listeners());
-    let fixed = |config: &Config| {
+    assert_eq!(again.settings().listeners(), loaded.settings().listeners());
+    assert_eq!(again.settings().identity_file(), loaded.settings().identity_file());
+    assert_eq!(again.settings().mesh.listeners(), loaded.settings().mesh.listeners());
+    let fixed = |config: &Settings| {
         let mesh = Mesh { listen: None, ..config.mesh.clone() };
-        Config { listen: None, identity: None, mesh, ..config.clone() }
+        Settings { listen: None, identity: None, mesh, ..config.clone() }
     };
-    assert_eq!(fixed(&again.config), fixed(&loaded.config), "\n{shown}");
+    assert_eq!(fixed(&again.settings()), fixed(&loaded.settings()), "\n{shown}");
     assert!(shown.contains("queue_memory = \"1GiB\""), "{shown}");
     assert!(shown.lines().any(|line| line.starts_with("realm = \"a\"") && line.ends_with("# sinew.toml:2")), "{shown}");
     assert!(
@@ -338,13 +345,13 @@ fn what_is_shown_reads_back() {
 fn the_admin_token_is_checked_and_never_shown() {
     let token = "a-token.of_some~LENGTH-16";
     let loaded = read(&format!("admin_token = \"{token}\"\n")).expect("is fine");
-    assert_eq!(loaded.config.admin_token.as_ref().map(sinew_node::Secret::reveal), Some(token));
-    let shown = [loaded.to_toml(), loaded.to_json().to_string(), format!("{:?}", loaded.config)];
+    assert_eq!(loaded.settings().admin_token.as_ref().map(sinew_node::Secret::reveal), Some(token));
+    let shown = [loaded.to_toml(), loaded.to_json().to_string(), format!("{:?}", loaded.settings())];
     for text in &shown {
         assert!(text.contains("***") && !text.contains(token), "{text}");
     }
     let again = read(&shown[0]).expect("what is shown can be read");
-    assert_eq!(again.config.admin_token, None, "a mask is no token");
+    assert_eq!(again.settings().admin_token, None, "a mask is no token");
     for (wrong, problem) in [
         ("fifteen-letters", "admin_token: is 15 bytes long, not 16 to 128"),
         (&*"x".repeat(129), "admin_token: is 129 bytes long, not 16 to 128"),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::{SOON, page, start};
 use serde_json::Value;
-use sinew_node::{Config, Mesh, Node};
+use sinew_node::{Mesh, Node, Settings};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -17,13 +17,13 @@ const LOOK: Duration = Duration::from_millis(50);
 const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 /// Free ports everywhere, so that tests don't meet.
-fn config(dir: Option<&Path>, bootstrap: Vec<String>) -> Config {
-    Config {
+fn config(dir: Option<&Path>, bootstrap: Vec<String>) -> Settings {
+    Settings {
         listen: Some(vec!["tls://127.0.0.1:0".parse().expect("is an address")]),
         data_dir: dir.map(Path::to_owned),
         admin: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
         mesh: Mesh { listen: Some(vec!["/ip4/127.0.0.1/udp/0/quic-v1".to_owned()]), bootstrap, ..Mesh::default() },
-        ..Config::default()
+        ..Settings::default()
     }
 }
 
@@ -111,7 +111,7 @@ async fn a_stuck_task_turns_its_check_red_within_the_promised_time_and_green_aga
 #[tokio::test]
 async fn a_lost_overlay_turns_readiness_red_until_it_is_back() {
     let dir = tempfile::tempdir().expect("a directory");
-    let at = |listen: &str| Config {
+    let at = |listen: &str| Settings {
         mesh: Mesh { listen: Some(vec![listen.to_owned()]), ..Mesh::default() },
         ..config(Some(dir.path()), Vec::new())
     };

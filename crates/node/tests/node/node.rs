@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use crate::common::{SOON, page, start};
 use serde_json::Value;
-use sinew_node::{Address, Config, MESH_PORT, Mesh, Node, StartError, StorageError};
+use sinew_node::{Address, MESH_PORT, Mesh, Node, Settings, StartError, StorageError};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::{sleep, timeout};
 
 /// Free ports everywhere, so that tests don't meet.
-fn config(dir: Option<&Path>) -> Config {
+fn config(dir: Option<&Path>) -> Settings {
     let mut listen: Vec<Address> =
         ["quic://127.0.0.1:0", "tls://127.0.0.1:0"].iter().map(|text| text.parse().expect("is an address")).collect();
     listen.extend(dir.map(|dir| Address::Unix(dir.join("sinew.sock"))));
-    Config {
+    Settings {
         listen: Some(listen),
         data_dir: dir.map(Path::to_owned),
         admin: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
         mesh: Mesh { listen: Some(vec!["/ip4/127.0.0.1/udp/0/quic-v1".to_owned()]), ..Mesh::default() },
-        ..Config::default()
+        ..Settings::default()
     }
 }
 
@@ -95,7 +95,7 @@ async fn the_identity_stays_and_the_directory_is_private() {
 async fn two_nodes_do_not_share_a_data_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     let node = start(config(Some(dir.path()))).await;
-    let error = Node::start(config(Some(dir.path()))).await.expect_err("it is taken");
+    let error = Node::start_with(config(Some(dir.path()))).await.expect_err("it is taken");
     assert!(matches!(error, StartError::Storage(StorageError::InUse { .. })), "{error}");
     node.shutdown().await;
     start(config(Some(dir.path()))).await;
@@ -106,12 +106,13 @@ async fn taken_ports_are_named() {
     let other = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let address = other.local_addr().expect("it has an address");
 
-    let admin = Config { admin: Some(address), ..config(None) };
-    let text = Node::start(admin).await.expect_err("the port is taken").to_string();
+    let admin = Settings { admin: Some(address), ..config(None) };
+    let text = Node::start_with(admin).await.expect_err("the port is taken").to_string();
     assert_eq!(text, format!("can't listen on {address} for the admin server: it is in use by another process"));
 
     let tls = format!("tls://{address}").parse().expect("is an address");
-    let text = Node::start(Config { listen: Some(vec![tls]), ..config(None) }).await.expect_err("is taken").to_string();
+    let text =
+        Node::start_with(Settings { listen: Some(vec![tls]), ..config(None) }).await.expect_err("is taken").to_string();
     assert_eq!(text, format!("can't listen for clients: tls://{address} is in use by another process"));
 }
 
@@ -126,14 +127,14 @@ async fn the_cause_of_a_failed_start_is_in_its_text_and_no_source() {
     let tls = format!("tls://{address}").parse().expect("is an address");
     let mesh = Mesh { listen: Some(vec![format!("/ip4/127.0.0.1/tcp/{}", address.port())]), ..Mesh::default() };
     let configs = [
-        (Config { admin: Some(address), ..config(None) }, "in use"),
-        (Config { listen: Some(vec![tls]), ..config(None) }, "in use"),
-        (Config { mesh, ..config(None) }, "in use"),
-        (Config { data_dir: Some(file.clone()), ..config(None) }, "file"),
-        (Config { identity: Some(file), ..config(None) }, "file"),
+        (Settings { admin: Some(address), ..config(None) }, "in use"),
+        (Settings { listen: Some(vec![tls]), ..config(None) }, "in use"),
+        (Settings { mesh, ..config(None) }, "in use"),
+        (Settings { data_dir: Some(file.clone()), ..config(None) }, "file"),
+        (Settings { identity: Some(file), ..config(None) }, "file"),
     ];
     for (config, words) in configs {
-        let error = Node::start(config).await.expect_err("can't start");
+        let error = Node::start_with(config).await.expect_err("can't start");
         assert!(error.to_string().contains(words), "{error}");
         assert!(std::error::Error::source(&error).is_none(), "{error:?}");
     }
@@ -142,10 +143,10 @@ async fn the_cause_of_a_failed_start_is_in_its_text_and_no_source() {
 #[tokio::test]
 async fn other_hosts_are_refused_before_anything_is_bound() {
     let listen = Some(vec!["tls://0.0.0.0:0".parse().expect("is an address")]);
-    let closed = Config { listen: listen.clone(), ..config(None) };
-    let text = Node::start(closed).await.expect_err("is refused").to_string();
+    let closed = Settings { listen: listen.clone(), ..config(None) };
+    let text = Node::start_with(closed).await.expect_err("is refused").to_string();
     assert!(text.contains("--open"), "{text}");
-    let node = start(Config { listen, open: true, ..config(None) }).await;
+    let node = start(Settings { listen, open: true, ..config(None) }).await;
     assert_eq!(get(&node, "/readyz").await.1["open"], true);
 }
 
@@ -157,8 +158,8 @@ async fn a_dropped_node_frees_its_ports() {
     drop(node);
     let listen = Some(vec![tls.expect("it listens for TLS")]);
     timeout(SOON, async {
-        let again = || Config { listen: listen.clone(), admin: Some(admin), ..config(None) };
-        while Node::start(again()).await.is_err() {
+        let again = || Settings { listen: listen.clone(), admin: Some(admin), ..config(None) };
+        while Node::start_with(again()).await.is_err() {
             tokio::task::yield_now().await;
         }
     })
@@ -175,7 +176,7 @@ async fn take_mesh_port() -> impl Sized {
 #[tokio::test]
 async fn a_node_for_its_program_alone_opens_no_port() {
     let _taken = take_mesh_port().await;
-    let (one, other) = (start(Config::embedded("one")).await, start(Config::embedded("other")).await);
+    let (one, other) = (start(Settings::embedded("one")).await, start(Settings::embedded("other")).await);
     for (node, address) in [(&one, "memory://one"), (&other, "memory://other")] {
         assert_eq!(node.client_addresses(), [address.parse().expect("is an address")]);
         assert!(node.mesh_addresses().is_empty() && node.admin_address().is_none());
@@ -186,10 +187,10 @@ async fn a_node_for_its_program_alone_opens_no_port() {
 async fn a_node_in_a_program_that_is_told_of_another_one_meets_it() {
     let _taken = take_mesh_port().await;
     let listen = Some(vec!["/ip4/127.0.0.1/tcp/0".to_owned()]);
-    let first = Config { mesh: Mesh { listen, ..Mesh::default() }, ..Config::embedded("first") };
+    let first = Settings { mesh: Mesh { listen, ..Mesh::default() }, ..Settings::embedded("first") };
     let first = start(first).await;
     let bootstrap = first.mesh_addresses();
-    let second = start(Config { mesh: Mesh { bootstrap, ..Mesh::default() }, ..Config::embedded("second") }).await;
+    let second = start(Settings { mesh: Mesh { bootstrap, ..Mesh::default() }, ..Settings::embedded("second") }).await;
     timeout(SOON, async {
         while first.peers().is_empty() || second.peers().is_empty() {
             sleep(Duration::from_millis(10)).await;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use sinew_client::Publisher;
-use sinew_node::{Config, Loader, Node};
+use sinew_node::{Loader, Node, Settings};
 
 use crate::cli::Common;
 use crate::exit::{Code, failure};
@@ -19,7 +19,7 @@ pub(crate) async fn with_node(
     bench: impl AsyncFnOnce(&Common) -> anyhow::Result<Code>,
 ) -> anyhow::Result<Code> {
     let Some(file) = file else { return bench(&common).await };
-    let config = Loader::new(Config::embedded("bench")).file(file)?.finish()?.settings();
+    let config = Loader::new(Settings::embedded("bench")).file(file)?.finish()?.settings();
     common.realm = Some(config.realm.clone());
     let node = Node::start_with(config).await?;
     common.server = node.client_addresses().iter().take(1).cloned().collect();

@@ -18,7 +18,7 @@ use futures::future::join_all;
 use serde_json::Value;
 use sinew_client::defaults::contexts::Token;
 use sinew_link::LinkConfig;
-use sinew_node::{ADMIN_TOKEN_NAME, Address, Config, ListenAddress, Settings};
+use sinew_node::{ADMIN_TOKEN_NAME, Address, ListenAddress, Settings};
 use tokio::net::UnixStream;
 
 use self::peer::texts;
@@ -43,7 +43,7 @@ pub(crate) async fn run(
 ) -> anyhow::Result<Code> {
     let config = config::load_and_warn(&doctor.node, matches, output)?.settings();
     // The default must not override the realm of an identity file.
-    if doctor.saved.is_none() && config.realm != Config::default().realm {
+    if doctor.saved.is_none() && config.realm != Settings::default().realm {
         common.realm = Some(config.realm.clone());
     }
     let lines = examine(&doctor, &config, &common).await;
@@ -103,9 +103,8 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
     };
     lines.extend(join_all(clients.iter().map(|address| listener("listener", address, limit))).await);
     if !named {
-        // A node of 0.1.3 does not name them.
-        let protocols = match node.as_ref().map(|node| &node.status["protocols"]).filter(|list| list.is_array()) {
-            Some(list) => texts(list).filter_map(|text| text.parse().ok()).collect(),
+        let protocols = match &node {
+            Some(node) => texts(&node.status["protocols"]).filter_map(|text| text.parse().ok()).collect(),
             None => config.protocol_listeners.clone(),
         };
         lines.extend(join_all(protocols.iter().map(|address| protocol_listener(address, limit))).await);
@@ -127,7 +126,7 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
 
 /// An embedded node of this host, unless the configuration describes a particular node, which may be down.
 async fn embedded(doctor: &Doctor, config: &Settings, common: &Common) -> Option<Admin> {
-    if doctor.node.admin.is_some() || doctor.node.config.is_some() || config.admin != Config::default().admin {
+    if doctor.node.admin.is_some() || doctor.node.config.is_some() || config.admin != Settings::default().admin {
         return None;
     }
     Embedded::choose(Embedded::by_default(common).await, common)
@@ -185,7 +184,7 @@ fn unanswered(error: &anyhow::Error) -> Line {
 }
 
 /// The configured token, or the one that the node generated in its data directory.
-fn token(config: &Config) -> Option<Token> {
+fn token(config: &Settings) -> Option<Token> {
     if let Some(token) = &config.admin_token {
         return Some(Token::from(token.reveal().to_owned()));
     }

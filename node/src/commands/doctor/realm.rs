@@ -1,7 +1,7 @@
 //! Checks discovery and NAT status, as the node reports them.
 
 use serde_json::Value;
-use sinew_node::{Config, Mesh};
+use sinew_node::{Mesh, Settings};
 
 use super::peer::texts;
 use super::report::Line;
@@ -31,7 +31,7 @@ pub(super) fn nat(mesh: &Value) -> Option<Line> {
 }
 
 /// Which discovery methods are configured, and whether they found nodes.
-pub(super) fn discovery(config: &Config, mesh: Option<&Value>) -> Vec<Line> {
+pub(super) fn discovery(config: &Settings, mesh: Option<&Value>) -> Vec<Line> {
     let listeners = config.mesh.listeners();
     if listeners.is_empty() {
         return vec![Line::passed("discovery", "the node stays alone: mesh.listen is empty")];
@@ -113,8 +113,8 @@ mod tests {
     use super::super::report::Verdict::{Failed, Passed, Unknown};
     use super::*;
 
-    fn config(listen: &[&str], bootstrap: &[&str]) -> Config {
-        let mut config = Config::default();
+    fn config(listen: &[&str], bootstrap: &[&str]) -> Settings {
+        let mut config = Settings::default();
         config.mesh.listen = Some(listen.iter().map(|&text| text.to_owned()).collect());
         config.mesh.bootstrap = bootstrap.iter().map(|&text| text.to_owned()).collect();
         config
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_node_with_bootstrap_addresses_and_no_peers_fails() {
         let loopback = ["/ip4/127.0.0.1/tcp/4500"];
-        let found = |config: &Config, mesh: &Value| discovery(config, Some(mesh)).remove(0);
+        let found = |config: &Settings, mesh: &Value| discovery(config, Some(mesh)).remove(0);
         let alone = json!({ "peers": 0 });
         assert_eq!(found(&config(&loopback, &["/dns4/a/tcp/1"]), &alone).verdict, Failed);
         assert_eq!(found(&config(&loopback, &[]), &alone).verdict, Unknown);

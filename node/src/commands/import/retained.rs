@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use sinew_client::{Client, PublishError, Reconnect};
 use sinew_core::session::REPLY_TO;
-use sinew_node::{Config, Node, Settings};
+use sinew_node::{Node, Settings};
 use sinew_wire::Headers;
 
 use super::broker::{Message, Retained};
@@ -19,11 +19,11 @@ const MAX_MESSAGE_BYTES: u64 = 64 << 20;
 /// Leaves in `retained` the messages that are stored.
 pub(super) async fn store(retained: &mut Retained, settings: &Settings, output: Output) -> Result<()> {
     let (realm, data_dir, limits) = (settings.realm.clone(), settings.data_dir.clone(), settings.limits.clone());
-    let mut config = Config { realm, data_dir, limits, ..Config::embedded("import") };
+    let mut config = Settings { realm, data_dir, limits, ..Settings::embedded("import") };
     config.mesh.listen = Some(Vec::new());
     // MQTT has a higher limit than the SDK.
     config.limits.max_message_bytes = (config.limits.queue_memory / 4).min(MAX_MESSAGE_BYTES);
-    let node = Node::start(config).await?;
+    let node = Node::start_with(config).await?;
     let stored = async {
         let builder = Client::builder().servers(node.client_addresses().iter().map(ToString::to_string));
         let client = builder.realm(&settings.realm).reconnect(Reconnect::never()).connect().await?;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use sinew_import::{Impact, Plan, Setting};
-use sinew_node::{Config, ConfigError, Loader, Settings};
+use sinew_node::{ConfigError, Loader, Settings};
 
 use crate::exit::usage;
 
@@ -36,7 +36,7 @@ pub(super) fn check(plan: &mut Plan, path: &Path) -> Result<Settings> {
 fn load(settings: &[Setting], path: &Path) -> Result<Settings, ConfigError> {
     let limits = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let limits = limits.filter(|(name, _)| name.starts_with("SINEW_LIMITS_"));
-    Ok(Loader::new(Config::default()).toml(path, &lines(settings))?.environment(limits)?.finish()?.settings())
+    Ok(Loader::new(Settings::default()).toml(path, &lines(settings))?.environment(limits)?.finish()?.settings())
 }
 
 pub(super) fn lines(settings: &[Setting]) -> String {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use sinew_access::introduction::realm_proof;
 use sinew_access::{Certificate, InviteScope, JoinFile, Realm, SecretKey, Spread, Version};
 use sinew_link::Identity;
-use sinew_node::{Node, Secret, Settings};
+use sinew_node::{Node, Secret};
 use sinew_overlay::{Introduction, Overlay, OverlayConfig, PeerFilter, Purpose, Reserve};
 use sinew_wire::PeerId;
 use tempfile::TempDir;
@@ -31,7 +31,7 @@ fn join_file(operator: &Operator, invite: u8) -> JoinFile {
 
 async fn node(file: JoinFile, listen: &[&str], bootstrap: Vec<String>) -> (Node, TempDir) {
     let dir = TempDir::new().unwrap();
-    let mut settings = Settings::from(config(dir.path()));
+    let mut settings = config(dir.path());
     settings.invite = Some(Secret::new(file.reveal()));
     settings.mesh.listen = Some(listen.iter().map(ToString::to_string).collect());
     settings.mesh.bootstrap = bootstrap;

@@ -58,7 +58,7 @@ async fn a_node_with_damaged_files_admits_nobody_until_it_gets_a_list_that_is_no
         for path in files.iter().map(|file| dir.path().join(file)) {
             content.map_or_else(|| fs::remove_file(&path), |content| fs::write(&path, content)).unwrap();
         }
-        let node = start(sinew_node::Config { open: true, ..config(dir.path()) }).await;
+        let node = start(sinew_node::Settings { open: true, ..config(dir.path()) }).await;
         assert!(!operator.change(&node, Ok).await, "{files:?}: version 2 is too old");
         for listener in [NETWORK, SOCKET] {
             assert!(
@@ -77,7 +77,7 @@ async fn a_node_with_damaged_files_admits_nobody_until_it_gets_a_list_that_is_no
 #[tokio::test(flavor = "multi_thread")]
 async fn without_its_join_file_a_node_starts_only_after_leaving() {
     let dir = format_1();
-    let error = async || Node::start(config(dir.path())).await.unwrap_err().to_string();
+    let error = async || Node::start_with(config(dir.path())).await.unwrap_err().to_string();
     fs::write(dir.path().join("join"), "sinew1cut").unwrap();
     assert!(error().await.contains("the invite is incomplete or damaged"));
     fs::remove_file(dir.path().join("join")).unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use sinew_access::*;
 use sinew_connection::{End, Greeting};
 use sinew_link::{Dialer, Identity, Link, LinkConfig};
-use sinew_node::{Config, Node};
+use sinew_node::{Node, Settings};
 use sinew_peers::AccessClient;
 use sinew_wire::{Control, Features, Hello, Role, encode_control};
 use tempfile::TempDir;
@@ -22,12 +22,12 @@ pub(crate) fn after(seconds: u64) -> Timestamp {
     Timestamp::from_unix(sinew_observe::wall_clock_ms() / 1_000 + seconds)
 }
 
-pub(crate) fn config(dir: &Path) -> Config {
+pub(crate) fn config(dir: &Path) -> Settings {
     let listen =
         ["tls://127.0.0.1:0".to_owned(), format!("unix://{}/s", dir.display())].map(|url| url.parse().unwrap());
     let admin = Some("127.0.0.1:0".parse().unwrap());
     let mut config =
-        Config { listen: Some(listen.to_vec()), data_dir: Some(dir.to_owned()), admin, ..Config::default() };
+        Settings { listen: Some(listen.to_vec()), data_dir: Some(dir.to_owned()), admin, ..Settings::default() };
     config.mesh.listen = Some(vec!["/ip4/127.0.0.1/tcp/0".to_owned()]);
     config
 }

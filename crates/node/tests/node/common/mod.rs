@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sinew_node::{Config, Node};
+use sinew_node::{Node, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -10,8 +10,8 @@ use tokio::time::timeout;
 /// How long anything may take on a machine that is busy with other tests.
 pub(crate) const SOON: Duration = Duration::from_secs(60);
 
-pub(crate) async fn start(config: Config) -> Node {
-    Node::start(config).await.expect("the node starts")
+pub(crate) async fn start(config: Settings) -> Node {
+    Node::start_with(config).await.expect("the node starts")
 }
 
 /// The status and the body of a page.
