@@ -100,9 +100,11 @@ impl Template {
             return Ok(Self::Literal(source));
         }
         let usage = |problem: String| failure(Code::Usage, format!("--template: {problem}"));
-        let text = std::str::from_utf8(&source).map_err(|_| usage("the payload is not UTF-8 text".to_owned()))?;
+        let (text, _, false) = encoding_rs::UTF_8.decode(&source) else {
+            return Err(usage("the payload is not UTF-8 text".to_owned()));
+        };
         let known = "n, time, unix_ms, uuid, int:MIN:MAX (with MIN at most MAX) or random:LENGTH";
-        let parts = split(text.trim_start_matches('\u{feff}'), Generator::parse, known).map_err(usage)?;
+        let parts = split(&text, Generator::parse, known).map_err(usage)?;
         let random =
             |part: &Part<_>| if let Part::Field(Generator::Random(length)) = part { u64::from(*length) } else { 0 };
         if parts.iter().map(random).sum::<u64>() > MAX_RANDOM {

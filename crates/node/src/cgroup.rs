@@ -3,6 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use procfs_core::process::MountInfo;
+use procfs_core::{FromRead, ProcessCGroups};
+
 /// A control group controller and its limit files, for cgroup v2 and v1.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Controller {
@@ -20,29 +23,23 @@ impl Controller {
     }
 
     /// Paths of the limit files of this process's control groups and their mounted ancestors.
-    ///
-    /// Source: proc(5), `/proc/pid/mountinfo`; cgroups(7), `/proc/pid/cgroup`.
     fn files(&self, mounts: &str, groups: &str) -> Vec<PathBuf> {
         let mut files = Vec::new();
-        for mount in mounts.lines() {
-            let Some((place, kind)) = mount.split_once(" - ") else { continue };
-            let (place, kind): (Vec<_>, Vec<_>) = (place.split(' ').collect(), kind.split(' ').collect());
-            let ([_, _, _, root, point, ..], [kind, _, options, ..]) = (&place[..], &kind[..]) else { continue };
-            let (controller, names) = match *kind {
-                "cgroup2" => ("", self.v2),
-                "cgroup" if options.split(',').any(|option| option == self.name) => (self.name, self.v1),
+        let groups = ProcessCGroups::from_read(groups.as_bytes()).map(|groups| groups.0).unwrap_or_default();
+        for mount in mounts.lines().filter_map(|line| MountInfo::from_line(line).ok()) {
+            let (names, group) = match mount.fs_type.as_str() {
+                "cgroup2" => (self.v2, groups.iter().find(|group| group.controllers.is_empty())),
+                "cgroup" if mount.super_options.contains_key(self.name) => {
+                    (self.v1, groups.iter().find(|group| group.controllers.iter().any(|one| one == self.name)))
+                }
                 _ => continue,
             };
-            let group = groups.lines().find_map(|line| {
-                let (_, line) = line.split_once(':')?;
-                let (controllers, group) = line.split_once(':')?;
-                controllers.split(',').any(|one| one == controller).then_some(group)
-            });
             // In a container the root of the mount is the group itself, or one above it.
-            let below = Path::new(group.unwrap_or_default()).strip_prefix(root).unwrap_or_else(|_| Path::new(""));
+            let group = Path::new(group.map_or("", |group| &group.pathname));
+            let below = group.strip_prefix(&mount.root).unwrap_or_else(|_| Path::new(""));
             let below = if below.starts_with("..") { Path::new("") } else { below };
             for group in below.ancestors() {
-                files.extend(names.iter().map(|name| Path::new(point).join(group).join(name)));
+                files.extend(names.iter().map(|name| mount.mount_point.join(group).join(name)));
             }
         }
         files

@@ -178,8 +178,7 @@ fn from_flags(
 
 /// Makes the path absolute, since the context will be used from other directories. Shells leave the `~` of `--flag=~/x`.
 fn identity_path(path: &Path) -> anyhow::Result<PathBuf> {
-    let in_home =
-        path.strip_prefix("~").ok().zip(std::env::var_os("HOME")).map(|(rest, home)| Path::new(&home).join(rest));
+    let in_home = path.strip_prefix("~").ok().zip(std::env::home_dir()).map(|(rest, home)| home.join(rest));
     let path = std::path::absolute(in_home.as_deref().unwrap_or(path))?;
     if path.exists() {
         Ok(path)

@@ -1,10 +1,10 @@
 //! Prints a list as JSON lines or as an aligned table.
 
-use std::fmt::Write;
-use std::io;
+use std::io::{self, Write};
 
 use serde::Serialize;
 use serde_json::Value;
+use tabwriter::TabWriter;
 
 use crate::human::clean;
 use crate::output::Output;
@@ -40,28 +40,12 @@ impl<const N: usize> Listing<'_, N> {
 
 /// Formats a table with a header. The last column is not padded.
 fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
-    let mut widths = head.map(|cell| cell.chars().count());
-    for row in rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
-        }
+    let mut writer = TabWriter::new(Vec::new()).minwidth(0);
+    for line in std::iter::once(head.join("\t")).chain(rows.iter().map(|row| row.join("\t"))) {
+        writeln!(writer, "{line}").expect("a Vec takes every write");
     }
-    let mut out = String::new();
-    line(&mut out, &head.map(str::to_owned), &widths);
-    for row in rows {
-        line(&mut out, row, &widths);
-    }
-    out.truncate(out.trim_end().len());
-    out
-}
-
-fn line(out: &mut String, cells: &[String], widths: &[usize]) {
-    let start = out.len();
-    for (cell, width) in cells.iter().zip(widths) {
-        write!(out, "{cell:<width$}  ").expect("a String takes every write");
-    }
-    out.truncate(start + out[start..].trim_end().len());
-    out.push('\n');
+    let aligned = writer.into_inner().expect("a Vec takes every write");
+    String::from_utf8_lossy(&aligned).trim_end().lines().map(str::trim_end).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
@@ -70,7 +54,7 @@ mod tests {
 
     #[test]
     fn columns_line_up() {
-        let rows = [["a".to_owned(), "1".to_owned()], ["longer".to_owned(), String::new()]];
-        assert_eq!(table(["NAME", "N"], &rows), "NAME    N\na       1\nlonger");
+        let rows = [["a", "1"], ["longer", ""], ["東京", "2"]].map(|row| row.map(str::to_owned));
+        assert_eq!(table(["NAME", "N"], &rows), "NAME    N\na       1\nlonger\n東京    2");
     }
 }

@@ -13,13 +13,15 @@ use crate::exit::usage;
 /// Leaves room for the largest list with CRLF line endings.
 const MAX_BYTES: usize = 2 * sinew_access::MAX_LIST_BYTES;
 
-/// Reads a text file, or standard input for `-`. Drops a byte order mark.
+/// Reads a text file, or standard input for `-`, in UTF-8 or UTF-16.
 pub(crate) fn read(path: &Path) -> Result<String> {
-    let text = String::from_utf8(read_bytes(path)?).map_err(|_| unreadable(path, &"save it as UTF-8"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    match encoding_rs::UTF_8.decode(&read_bytes(path)?) {
+        (text, _, false) => Ok(text.into_owned()),
+        (_, _, true) => Err(unreadable(path, &"save it as UTF-8")),
+    }
 }
 
-/// Like [`read`], and also takes UTF-16.
+/// Like [`read`], but the text around the join file may be in any encoding.
 pub(crate) fn read_join_text(path: &Path) -> Result<String> {
     Ok(sinew_node::access::decode_join_text(&read_bytes(path)?))
 }

@@ -3,6 +3,8 @@
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use encoding_rs::UTF_8;
+
 use crate::place::{Error, Place, one_line};
 
 /// Maximum size of all files together. A file that is included twice counts twice.
@@ -122,17 +124,8 @@ impl<'a> Files<'a> {
         if self.bytes > MAX_BYTES || self.read.len() > MAX_FILES {
             return Err(at.error(format_args!("a configuration may have {MAX_FILES} files and {MAX_BYTES} bytes")));
         }
-        let text = decode(&bytes).replace("\r\n", "\n").replace('\r', "\n");
+        let text = UTF_8.decode(&bytes).0.replace("\r\n", "\n").replace('\r', "\n");
         // Files that were joined have a byte order mark in the middle too.
         Ok(File { path, text: text.replace('\u{feff}', ""), name: name.into() })
     }
-}
-
-fn decode(bytes: &[u8]) -> String {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8_lossy(bytes).into_owned(),
-    };
-    String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
 }

@@ -1,7 +1,9 @@
 //! Where a reader of a stream starts, as people write it.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
 use sinew_wire::stream::Start;
 
 /// Reads `first`, `new`, a sequence number, an age such as `10m`, or a time. The error says so.
@@ -19,17 +21,10 @@ pub fn parse_start(text: &str) -> Result<Start, &'static str> {
 
 /// RFC 3339. The offset, the seconds and the whole time of day are optional.
 fn parse_time(text: &str) -> Option<SystemTime> {
-    const DATE_LEN: usize = "2026-03-01".len();
-    let (local, offset) = text.split_at(text.rfind(['+', '-', 'Z']).filter(|at| *at > DATE_LEN).unwrap_or(text.len()));
-    let complete = |rest: &str| humantime::parse_rfc3339_weak(&format!("{local}{rest}")).ok();
-    let time = ["", ":00", " 00:00:00"].into_iter().find_map(complete)?;
-    if matches!(offset, "" | "Z") {
-        return Some(time);
-    }
-    let (hours, minutes) = offset[1..].split_once(':')?;
-    let shift =
-        Duration::from_secs(60 * (60 * u64::from(hours.parse::<u8>().ok()?) + u64::from(minutes.parse::<u8>().ok()?)));
-    if offset.starts_with('+') { time.checked_sub(shift) } else { time.checked_add(shift) }
+    // A zone's name alone would be taken for UTC.
+    let pieces = Pieces::parse(text).ok().filter(|pieces| pieces.time_zone_annotation().is_none())?;
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    pieces.to_numeric_offset().unwrap_or(Offset::UTC).to_timestamp(local).ok()?.try_into().ok()
 }
 
 #[cfg(test)]
@@ -47,7 +42,7 @@ mod tests {
         ] {
             assert_eq!(parse_start(text), Ok(Start::TimeMs(86_400_000)), "{text}");
         }
-        for text in ["", "-1", "yesterday", "1970-13-01", "1970-01-02 00:00+1"] {
+        for text in ["", "-1", "yesterday", "1970-13-01", "1970-01-02 00:00+1", "1970-01-02 00:00[Asia/Tokyo]"] {
             assert!(parse_start(text).is_err(), "{text}");
         }
     }

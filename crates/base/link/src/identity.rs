@@ -1,14 +1,14 @@
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use std::{fmt, process};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use libp2p_identity::Keypair;
 use sinew_wire::PeerId;
+use tempfile::NamedTempFile;
 
 use crate::profile::RealmProfile;
 
@@ -85,11 +85,12 @@ impl Identity {
 
     /// Reads a key file. Blocks on the file system.
     pub fn load(path: &Path) -> Result<Self, IdentityError> {
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         let file = File::open(path).map_err(IdentityError::io("open", path))?;
         check_mode(&file, path)?;
-        file.take(MAX_FILE).read_to_string(&mut text).map_err(IdentityError::io("read", path))?;
-        Self::parse(&text).map_err(|problem| IdentityError::Invalid { path: path.to_owned(), problem })
+        file.take(MAX_FILE).read_to_end(&mut bytes).map_err(IdentityError::io("read", path))?;
+        Self::parse(&encoding_rs::UTF_8.decode(&bytes).0)
+            .map_err(|problem| IdentityError::Invalid { path: path.to_owned(), problem })
     }
 
     /// Parses the text of a key file.
@@ -152,12 +153,7 @@ impl Identity {
         if let Some(directory) = directory {
             create_private_dir(directory).map_err(IdentityError::io("create", directory))?;
         }
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(format!(".{}.new", process::id()));
-        let temporary = PathBuf::from(temporary);
-        let created = self.write(&temporary).and_then(|()| move_unless_exists(&temporary, path));
-        let _gone_already = fs::remove_file(&temporary);
-        match created {
+        match self.write(directory.unwrap_or_else(|| Path::new(".")), path) {
             // Load it back: on a file system without permissions, fail now rather than at the next start.
             Ok(()) => Self::load(path),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Self::load(path),
@@ -165,16 +161,13 @@ impl Identity {
         }
     }
 
-    fn write(&self, path: &Path) -> io::Result<()> {
-        // A temporary file left by a crash holds a key that was never used.
-        let _none_there = fs::remove_file(path);
-        let mut options = File::options();
-        options.write(true).create_new(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut file = options.open(path)?;
+    /// Fails if `path` exists. The file has mode 0600, as every temporary file does.
+    fn write(&self, directory: &Path, path: &Path) -> io::Result<()> {
+        let mut file = NamedTempFile::new_in(directory)?;
         file.write_all(self.reveal().as_bytes())?;
-        file.sync_all()
+        file.as_file().sync_all()?;
+        file.persist_noclobber(path)?;
+        Ok(())
     }
 
     /// The peer id, which is the public key.
@@ -226,41 +219,6 @@ fn check_mode(_: &File, _: &Path) -> Result<(), IdentityError> {
     Ok(())
 }
 
-/// Atomically makes `file` available as `path`, or fails with `AlreadyExists`.
-///
-/// Uses a hard link. On file systems without hard links (exFAT, some network mounts), renames under a lock file.
-fn move_unless_exists(file: &Path, path: &Path) -> io::Result<()> {
-    match fs::hard_link(file, path) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => rename_under_lock(file, path),
-        linked => linked,
-    }
-}
-
-/// After this time, a lock file is assumed to belong to a dead process.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
-
-fn rename_under_lock(file: &Path, path: &Path) -> io::Result<()> {
-    let mut claim = path.as_os_str().to_owned();
-    claim.push(".claim");
-    let claim = PathBuf::from(claim);
-    let begun = Instant::now();
-    while let Err(error) = File::options().write(true).create_new(true).open(&claim) {
-        if error.kind() != io::ErrorKind::AlreadyExists {
-            return Err(error);
-        }
-        if path.exists() {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        if begun.elapsed() >= LOCK_TIMEOUT {
-            let _gone_already = fs::remove_file(&claim);
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    let named = if path.exists() { Err(io::ErrorKind::AlreadyExists.into()) } else { fs::rename(file, path) };
-    let _gone_already = fs::remove_file(&claim);
-    named
-}
-
 /// Creates a directory and its missing parents with mode 0700. Existing directories keep their mode.
 pub(crate) fn create_private_dir(path: &Path) -> io::Result<()> {
     let mut builder = fs::DirBuilder::new();
@@ -297,25 +255,23 @@ mod tests {
     }
 
     #[test]
-    fn one_creator_wins_without_hard_links() {
+    fn simultaneous_creators_agree_on_one_key() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("identity.key");
-        let named: usize = std::thread::scope(|scope| {
-            let makers: Vec<_> = (0..8)
-                .map(|maker| {
-                    let (own, path) = (directory.path().join(maker.to_string()), &path);
-                    fs::write(&own, maker.to_string()).unwrap();
-                    scope.spawn(move || match rename_under_lock(&own, path) {
-                        Ok(()) => 1,
-                        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => 0,
-                        Err(error) => panic!("{error}"),
-                    })
-                })
-                .collect();
-            makers.into_iter().map(|maker| maker.join().unwrap()).sum()
+        let peers: Vec<_> = std::thread::scope(|scope| {
+            let makers: Vec<_> = (0..8).map(|_| scope.spawn(|| Identity::generate().create(&path).unwrap())).collect();
+            makers.into_iter().map(|maker| maker.join().unwrap().peer_id()).collect()
         });
-        assert_eq!(named, 1);
-        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 8, "the named one, and those of the others");
+        assert_eq!(peers, [Identity::load(&path).unwrap().peer_id(); 8]);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1, "nothing else is left there");
+    }
+
+    #[test]
+    fn a_key_file_may_be_saved_as_utf_16() {
+        let (identity, file) = (Identity::generate(), NamedTempFile::new().unwrap());
+        let text = format!("\u{feff}{}", identity.reveal());
+        fs::write(&file, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+        assert_eq!(Identity::load(file.path()).unwrap().peer_id(), identity.peer_id());
     }
 
     #[test]

@@ -180,10 +180,9 @@ pub(crate) fn private_key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
         .map_err(|_| unusable(path, "it holds no unencrypted private key in PEM format"))
 }
 
-/// Skips the byte order mark that some editors add.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let bytes = std::fs::read(path).map_err(|error| unusable(path, error))?;
-    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned().into_bytes())
 }
 
 pub(crate) fn unusable(path: &Path, why: impl std::fmt::Display) -> io::Error {

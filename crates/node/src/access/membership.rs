@@ -65,7 +65,7 @@ pub fn read_join_text(path: &Path) -> io::Result<String> {
 /// Like [`read_join_text`], for the content of the file.
 pub fn decode_join_text(bytes: &[u8]) -> String {
     // The text around a join file, such as the greeting of a mail, may be in any encoding.
-    let text = crate::config::text::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
+    let text = encoding_rs::UTF_8.decode(bytes).0.into_owned();
 
     let is_quoted = text.trim_start().starts_with(['"', '\'']) && text.parse::<JoinFile>().is_err();
     if is_quoted { crate::config::text::unquote(&text) } else { text }

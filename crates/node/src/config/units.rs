@@ -5,36 +5,14 @@ use std::time::Duration;
 use super::values::quoted;
 
 const BINARY: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
-const DECIMAL: [(&str, u64); 5] =
-    [("TB", 1_000_000_000_000), ("GB", 1_000_000_000), ("MB", 1_000_000), ("kB", 1_000), ("B", 1)];
 
 /// Bytes from `4MiB`, `4 MiB`, `1.5GiB`, `64kB`, `512B` or `512`. Letter case does not matter.
 pub fn parse_size(text: &str) -> Result<u64, String> {
     let text = text.trim();
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = &text[digits.len()..];
-    let factor = match unit {
-        "" => 1,
-        unit => BINARY
-            .iter()
-            .chain(&DECIMAL)
-            .find(|(name, _)| name.eq_ignore_ascii_case(unit))
-            .map(|(_, factor)| *factor)
-            .ok_or_else(|| format!("unknown unit {}: sizes are written like 512B, 64KiB, 4MiB, 1GiB", quoted(unit)))?,
-    };
-    let digits = digits.trim_end().replace('_', "");
-    let invalid = || format!("{} is not a size: write it like 512B, 64KiB, 4MiB, 1GiB", quoted(text));
-    let (whole, fraction) = digits.split_once('.').unwrap_or((&digits, ""));
-    if !fraction.bytes().all(|b| b.is_ascii_digit()) || fraction.len() > 9 {
-        return Err(invalid());
-    }
-    let whole: u64 = whole.parse().map_err(|_| invalid())?;
-    let mut bytes = u128::from(whole) * u128::from(factor);
-    if !fraction.is_empty() {
-        let numerator: u128 = fraction.parse().map_err(|_| invalid())?;
-        bytes += numerator * u128::from(factor) / 10_u128.pow(fraction.len() as u32);
-    }
-    u64::try_from(bytes).map_err(|_| format!("{} is more than 64 bits can count", quoted(text)))
+    parse_size::parse_size(text).map_err(|error| match error {
+        parse_size::Error::PosOverflow => format!("{} is more than 64 bits can count", quoted(text)),
+        _ => format!("{} is not a size: write it like 512B, 64KiB, 4MiB, 1GiB", quoted(text)),
+    })
 }
 
 /// The shortest exact form that [`parse_size`] reads back.
@@ -84,10 +62,13 @@ mod tests {
             ("64kB", 64_000),
             ("65_536", 65_536),
             (" 1TiB ", 1 << 40),
+            ("1.1234567890KiB", 1_150),
+            ("4M", 4_000_000),
+            ("4Mi", 4 << 20),
         ] {
             assert_eq!(parse_size(text), Ok(bytes), "{text}");
         }
-        for text in ["", "MiB", "-1", "1.5.2MiB", "4 parsecs", "1.MiBB", "99999999TiB", "1.1234567890KiB", "ä"] {
+        for text in ["", "MiB", "-1", "1.5.2MiB", "4 parsecs", "1.MiBB", "99999999TiB", "ä"] {
             assert!(parse_size(text).is_err(), "{text}");
         }
     }

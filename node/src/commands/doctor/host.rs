@@ -1,7 +1,7 @@
 //! Checks the host's limits on socket buffers and open files.
 
-use std::path::Path;
-
+use procfs_core::FromRead;
+use procfs_core::process::{LimitValue, Limits};
 use sinew_link::granted_udp_buffer;
 
 use super::report::Line;
@@ -43,7 +43,7 @@ pub(super) fn files_needed(max_clients: usize, pool_max: usize) -> u64 {
 
 /// Checks the hard limit on open files of the node's process, or of this process if that can't be read.
 pub(super) fn open_files(node: Option<u32>, needed: u64) -> Line {
-    let of_node = node.and_then(|pid| Some((hard_limit(Path::new("/proc"), pid)?, "the node")));
+    let of_node = node.and_then(|pid| Some((hard_limit(pid)?, "the node")));
     let own = || (rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum, "this shell");
     let (limit, whose) = of_node.unwrap_or_else(own);
     judge_files(limit, whose, needed)
@@ -65,12 +65,10 @@ fn judge_files(limit: Option<u64>, whose: &str, needed: u64) -> Line {
 }
 
 /// A process's hard limit: `None` if unreadable, `Some(None)` if unlimited.
-fn hard_limit(proc: &Path, pid: u32) -> Option<Option<u64>> {
-    let limits = std::fs::read_to_string(proc.join(pid.to_string()).join("limits")).ok()?;
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    match line.split_whitespace().nth(1)? {
-        "unlimited" => Some(None),
-        number => number.parse().ok().map(Some),
+fn hard_limit(pid: u32) -> Option<Option<u64>> {
+    match Limits::from_file(format!("/proc/{pid}/limits")).ok()?.max_open_files.hard_limit {
+        LimitValue::Unlimited => Some(None),
+        LimitValue::Value(limit) => Some(Some(limit)),
     }
 }
 
@@ -98,16 +96,10 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_of_another_process_is_read() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let write = |pid: &str, line: &str| {
-            std::fs::create_dir(dir.path().join(pid)).expect("a directory");
-            std::fs::write(dir.path().join(pid).join("limits"), line).expect("a file");
-        };
-        write("7", "Limit  Soft Limit  Hard Limit  Units\nMax open files  1024  524288  files\n");
-        write("8", "Max open files            1024                 unlimited            files\n");
-        assert_eq!(hard_limit(dir.path(), 7), Some(Some(524_288)));
-        assert_eq!(hard_limit(dir.path(), 8), Some(None));
-        assert_eq!(hard_limit(dir.path(), 9), None);
+    #[cfg(target_os = "linux")]
+    fn the_limit_of_a_process_is_read() {
+        let own = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
+        assert_eq!(hard_limit(std::process::id()), Some(own));
+        assert_eq!(hard_limit(u32::MAX), None);
     }
 }

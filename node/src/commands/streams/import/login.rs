@@ -58,8 +58,9 @@ impl<'a> Url<'a> {
 }
 
 fn sign(connect: &mut Value, nonce: &str, path: &Path) -> Result<()> {
-    let text = std::fs::read_to_string(path)?;
-    let words = || text.trim_start_matches('\u{feff}').split_whitespace();
+    let bytes = std::fs::read(path)?;
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+    let words = || text.split_whitespace();
     let seed =
         words().find_map(decode_nkey_seed).context("it holds no seed of a user (58 characters, starting with SU)")?;
 
