@@ -31,7 +31,7 @@ struct Content {
     version: u32,
     realm: String,
     members: Vec<Member>,
-    /// When the node has shut down, in milliseconds since 1970. Releases before 0.1.5 skip this field.
+    /// When the node has shut down, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stopped_ms: Option<u64>,
 }
@@ -40,7 +40,7 @@ struct Content {
 struct Member {
     node: String,
     mesh: Vec<String>,
-    /// See [`FormerMember`]. Releases before 0.1.3 skip this field and the next.
+    /// See [`FormerMember`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lost_epoch: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

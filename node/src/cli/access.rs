@@ -242,7 +242,7 @@ pub(crate) struct Grant {
     /// How long the certificate is valid [default: as long as the invite]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) duration: Option<Duration>,
-    /// For a password or nkey: accept it without TLS. For a new key: write only the key, as older SDKs require
+    /// For a password or nkey: accept it without TLS
     #[arg(long, conflicts_with = "peer")]
     pub(crate) plain: bool,
     /// Where to write the identity, or - for standard output [default: NAME.id]

@@ -202,13 +202,6 @@ impl Cli {
             }
             header.append(short_header);
         }
-
-        // 0.1.6 has read the variable of `call` here too. It still counts wherever it cannot make the command fail.
-        if let Command::Pub(Publish { priority: priority @ None, level, .. }) = &mut cli.command
-            && *level != Level::Durable
-        {
-            *priority = std::env::var("SINEW_PRIORITY").ok().and_then(|value| value.parse().ok());
-        }
         cli
     }
 }

@@ -40,9 +40,7 @@ fn line(row: &Value) -> [String; 8] {
     let text = |name: &str| row[name].as_str().unwrap_or("-").to_owned();
     let rtt = row["rtt_us"].as_u64().map_or_else(|| "-".to_owned(), |us| format!("{:.1} ms", us as f64 / 1000.0));
     let client = row["client"].as_array().map(Vec::as_slice).unwrap_or_default();
-    // Older nodes also list the tags of a record here.
-    let client =
-        client.iter().filter_map(Value::as_str).filter(|text| text.contains("://")).collect::<Vec<_>>().join(" ");
+    let client = client.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ");
     let interest = row["patterns"].as_u64().unwrap_or(0).to_string();
     let state = if row["blocked"].is_string() { "no-link".to_owned() } else { text("state") };
     let path = if io::stdout().is_terminal() { path_with_relay(row) } else { text("path") };

@@ -80,10 +80,7 @@ async fn load(name: Option<String>, admin: AdminFlags, common: &Common, output: 
         output.say(format_args!("no node reports a provider of {name}, or a call to it"));
     }
     if !missing.is_empty() {
-        output.say_always(format_args!(
-            "not counted, because they are silent or older than 0.1.6: {}",
-            missing.join(", ")
-        ));
+        output.say_always(format_args!("not counted, because they are silent: {}", missing.join(", ")));
     }
     Ok(Code::Ok)
 }

@@ -2,7 +2,6 @@
 
 mod limit;
 mod queue;
-mod renamed;
 
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
@@ -111,8 +110,7 @@ pub(crate) fn node(common: &Common, log: &Log, nodes: u16) -> anyhow::Result<Nod
 }
 
 fn start(log: &Log, writer: BoxMakeWriter) -> anyhow::Result<Suppressed> {
-    let mut filter =
-        EnvFilter::try_new(renamed::translate(&log.level)).with_context(|| format!("log level {:?}", log.level))?;
+    let mut filter = EnvFilter::try_new(&log.level).with_context(|| format!("log level {:?}", log.level))?;
 
     // The reports count only lines that have passed the filter, so they pass it too, unless the user names their target.
     if !log.level.contains(limit::REPORT) {

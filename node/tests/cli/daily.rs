@@ -178,9 +178,9 @@ async fn nodes_are_shown_by_name() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_normal_run_logs_no_warning_and_a_former_log_target_works() -> Result<()> {
+async fn a_normal_run_logs_no_warning_and_a_module_may_have_its_own_level() -> Result<()> {
     let file = tempfile::NamedTempFile::new()?;
-    let flags = ["--mesh", "/ip4/127.0.0.1/tcp/0", "--set", "log.level=warn,sinew_gateway::session=info"];
+    let flags = ["--mesh", "/ip4/127.0.0.1/tcp/0", "--set", "log.level=warn,sinew_peers::client=info"];
     let node = Launch::new(&flags)?.start_with_log(file.reopen()?.into()).await?;
     User::of(&node).await?.ok("pub t x").await?;
     assert_eq!(node.terminate().await?, Some(0));

@@ -109,9 +109,8 @@ async fn existing_keys_and_passwords_get_lines() -> Result<()> {
     user.expect(&format!("{publish} own.key"), 6, &format!("sinew grant NAME --peer {key}")).await?;
     user.ok(&format!("sinew grant own --peer {key} --publish a")).await?;
     user.ok(&format!("{publish} own.key")).await?;
-    user.ok("sinew grant old --plain --publish a").await?;
-    ensure!(fs::read_to_string(user.path("old.id"))?.lines().count() == 1);
-    user.ok(&format!("{publish} old.id")).await?;
+    user.ok("sinew grant keyed --plain --publish a").await?;
+    user.ok("sinew pub a 1 --identity keyed.id").await?;
 
     let secret = text(&user.json("sinew grant plug --secret --plain --publish a").await?["secret"])?;
     user.ok("sinew grant clock --nkey UAAACAQDAQCQMBYIBEFAWDANBYHRAEISCMKBKFQXDAMRUGY4DUPB63NN --serve time").await?;

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::handles::Handles;
 
-/// How long to wait for the other nodes. Those of 0.1.0 never answer.
+/// How long to wait for the other nodes.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The response of `/api/v1/history`.

@@ -1,7 +1,6 @@
 //! The files through which the nodes of one user find each other on a host.
 //!
-//! A node that could not take the meeting port leaves a file that is named after its own port and its id. Release
-//! 0.1.4 of the Python package writes the same files, but leaves them empty and unlocked.
+//! A node that could not take the meeting port leaves a file that is named after its own port and its id.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -95,7 +95,7 @@ async fn add_line(name: &Name, grant: &Grant, mut operator: Operator) -> Result<
     } else if known.is_none() {
         let hosts = hosts_or(&grant.at, operator.file.client_hosts())?;
         let profile = profile(operator.file.key.realm(), operator.session.signed().head().version(), &hosts)?;
-        let identity = if grant.plain { identity } else { identity.with_profile(profile) };
+        let identity = identity.with_profile(profile);
         // Saved before the list changes, so that no line exists whose key is lost.
         Some(save(name, &identity, grant, |old| operator.session.access().is_revoked(old))?)
     } else {

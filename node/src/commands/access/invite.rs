@@ -68,13 +68,7 @@ pub(super) async fn run(new: NewInvite, invocation: &Invocation) -> Result<Code>
     let mut operator = match invocation.operator().await {
         Ok(operator) => operator,
         Err(error) if for_clients => return Err(error),
-        Err(error) => {
-            // 0.1.6 has read this variable for --backup. It still counts where the command would fail without it.
-            let backup = std::env::var_os("SINEW_BACKUP").map(PathBuf::from);
-            let backup = backup.filter(|path| path.is_dir() && !new.device && code_of(&error) == Code::CannotConnect);
-            let Some((dir, backup)) = new.dir.as_ref().zip(backup) else { return Err(suggest_backup(error)) };
-            return for_restore(&new, &dir.join(JOIN_FILE), &backup, invocation);
-        }
+        Err(error) => return Err(suggest_backup(error)),
     };
     let valid = new.duration.or_else(|| (!for_clients && !new.device && new.dir.is_none()).then_some(ONE_DAY));
     operator.check_clock(valid)?;

@@ -41,9 +41,7 @@ pub(super) async fn report(operator: &Operator, before: &List) -> Value {
     let is_repeat = before.diff(operator.session.signed().list()).iter().all(|it| !it.id.starts_with("revoked."));
     let is_new = |subject: &String| is_repeat || before.get(&format!("revoked.{subject}")).is_none();
 
-    // A node of 0.1.4 does not say which revocation has paused a schedule.
-    let is_named =
-        |it: &ScheduleInfo| it.is_paused() && (!it.owner_known || it.revocation.as_ref().is_some_and(is_new));
+    let is_named = |it: &ScheduleInfo| it.is_paused() && it.revocation.as_ref().is_some_and(is_new);
     let paused: Vec<_> = rows.iter().filter(|(_, schedule)| is_named(schedule)).collect();
     for (stream, ScheduleInfo { name, owner, .. }) in &paused {
         let owner = owner.as_ref().map(|owner| format!(", set by {owner}")).unwrap_or_default();
@@ -53,9 +51,7 @@ pub(super) async fn report(operator: &Operator, before: &List) -> Value {
         say("to resume a schedule, set it again under another login; to remove it: sinew queue unschedule".to_owned());
     }
 
-    let ownerless = rows.iter().filter(|(_, schedule)| !schedule.is_paused() && schedule.owner.is_none());
-    let unknown = ownerless.clone().filter(|(_, schedule)| !schedule.owner_known).count();
-    let without_owner = ownerless.count() - unknown;
+    let without_owner = rows.iter().filter(|(_, schedule)| !schedule.is_paused() && schedule.owner.is_none()).count();
     match without_owner {
         0 => {}
         1 => say("1 schedule has no owner and keeps firing; review it with `sinew queue schedules`".to_owned()),
@@ -63,15 +59,11 @@ pub(super) async fn report(operator: &Operator, before: &List) -> Value {
             say(format!("{count} schedules have no owner and keep firing; review them with `sinew queue schedules`"))
         }
     }
-    if unknown > 0 {
-        let problem = "a node of 0.1.4 cannot tell the owners of schedules, and those without an owner keep firing";
-        say(format!("{problem}; review them with `sinew queue schedules`"));
-    }
 
     let describe =
         |(stream, schedule): &&Row| json!({ "queue": stream, "name": schedule.name, "owner": schedule.owner });
     let paused: Value = paused.iter().map(describe).collect();
-    json!({ "paused": paused, "without_owner": without_owner, "owner_unknown": unknown })
+    json!({ "paused": paused, "without_owner": without_owner })
 }
 
 async fn fetch(operator: &Operator) -> Result<Vec<Row>> {
@@ -92,7 +84,7 @@ async fn fetch(operator: &Operator) -> Result<Vec<Row>> {
     let _the_node_notices_anyway = timeout(CLOSE_TIMEOUT, client.close()).await;
     match rows {
         // Neither a realm without a store nor a node without streams has schedules.
-        Err(StreamError::Rejected(Rejection::NoLog) | StreamError::Unsupported) => Ok(Vec::new()),
+        Err(StreamError::Rejected(Rejection::NoLog)) => Ok(Vec::new()),
         rows => Ok(rows?),
     }
 }

@@ -50,7 +50,7 @@ pub(super) fn allowed(flags: &RuleFlags) -> impl Iterator<Item = (Verb, &str)> {
 fn everything(flags: &RuleFlags, verb: Verb) -> &'static [&'static str] {
     match verb {
         _ if !flags.everything => &[],
-        // These follow from `subscribe`, which older nodes know too.
+        // These follow from `subscribe`.
         Verb::Read | Verb::Consume => &[],
         // `--deny publish='>'` is meant to cover those names too.
         _ if flags.deny.iter().any(|(denied, pattern)| *denied == verb && pattern == ">") => &[">"],

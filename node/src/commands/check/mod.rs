@@ -229,8 +229,7 @@ fn tables(samples: &Samples<'_>) -> Option<Finding> {
     let shares = samples.rows("sinew_stream_table_limit", "table").filter_map(share);
     let (table, percent) = shares.max_by(|a, b| a.1.total_cmp(&b.1)).filter(|(_, percent)| *percent >= 80.0)?;
     let state = if percent >= 100.0 { State::Critical } else { State::Warning };
-    let advice = if matches!(table, "keys" | "ids" | "runs") { "; `sinew store upgrade` lifts it" } else { "" };
-    let text = format!("the streams use {:.0} % of the realm's limit on {table}{advice}", percent.floor());
+    let text = format!("the streams use {:.0} % of the realm's limit on {table}", percent.floor());
     Some(Finding::new("tables", state, text))
 }
 
@@ -383,10 +382,7 @@ mod tests {
         assert_eq!(finding(799), None);
         assert_eq!(
             finding(999),
-            Some((
-                State::Warning,
-                "the streams use 99 % of the realm's limit on keys; `sinew store upgrade` lifts it".to_owned()
-            ))
+            Some((State::Warning, "the streams use 99 % of the realm's limit on keys".to_owned()))
         );
         assert_eq!(finding(1000).map(|found| found.0), Some(State::Critical));
     }
@@ -484,7 +480,7 @@ mod tests {
         };
         assert_eq!(states(&page(5), &page(500)), [Some(State::Warning); 3]);
         assert_eq!(states(&page(5), &page(5)), [Some(State::Ok); 3]);
-        assert_eq!(states("", ""), [None; 3], "older nodes lack these metrics");
+        assert_eq!(states("", ""), [None; 3], "a missing metric is no finding");
         let mut finding = Finding::new("away", State::Warning, "drops");
         let members = json!([{ "state": "down", "name": "hall" }, { "state": "down", "node": "12Dabcdefgh" }, {}]);
         name_members(&mut finding, &members);

@@ -116,7 +116,7 @@ fn slow_node() -> Node {
     };
     let mut node = node("12D3KooWnode-two", NodeState::Up, 3);
     node.ready = false;
-    // An older node reports no usage.
+    // Some systems report no usage.
     node.usage = Usage::default();
     node.failing = vec!["overlay".to_owned()];
     node.rates.dropped = 12.0;

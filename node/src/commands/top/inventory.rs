@@ -1,4 +1,4 @@
-//! The tables of connections, thinned topics and streams. Nodes of 0.1.0 report none of them.
+//! The tables of connections, thinned topics and streams.
 
 use std::time::Duration;
 

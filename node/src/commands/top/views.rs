@@ -154,7 +154,7 @@ fn nodes(names: &Names<'_>, frame: &Frame) -> Table {
     table("Nodes", &NODES, frame.nodes.iter().map(row).collect(), "no node has reported yet")
 }
 
-/// CPU and memory use. Older nodes don't report it.
+/// CPU and memory use.
 fn usage(names: &Names<'_>, frame: &Frame) -> Table {
     let processors = |n: Option<f64>| n.map_or_else(unknown, |n| Cell::number(n, format!("{n:.2}")));
     let row = |node: &Node| {

@@ -159,7 +159,7 @@ fn explain(response: &Response<Incoming>) -> String {
     match (response.status().as_u16(), header_text(response, "location")) {
         (300..=399, Some(location)) => format!("it redirects to {location}: name that host and path"),
         (502..=504, _) => format!("it answers {status}: the node behind it may be down"),
-        _ => format!("it answers {status}, but not as a node of 0.1.3 or later: check the path"),
+        _ => format!("it answers {status}, but not as a node: check the path"),
     }
 }
 
