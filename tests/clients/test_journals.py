@@ -62,9 +62,6 @@ def test_a_flipped_bit_costs_nothing(nodes: Nodes, mqtt: Any) -> None:
         client.subscribe("v/#")
         assert {message.topic: message.payload for message in client.received()} == values, seed
         client.disconnect()
-        if seed == 5:
-            # A drain has left format 1, and the running node has written format 2.
-            files["retained"] = (node.directory / "retained").read_bytes()
 
 
 def test_a_hole_costs_only_its_pieces_and_the_sessions_hear_of_a_gap(nodes: Nodes, mqtt: Any) -> None:

@@ -141,10 +141,10 @@ def crc32c(data: bytes) -> int:
 
 
 def age_only_record(file: Path) -> None:
-    """Dates the record in a file of retained values, of format 1, back to 1970."""
+    """Dates the record in a file of retained values, of format 2, back to 1970."""
     data = file.read_bytes()
-    record = struct.pack("<Q", 1) + data[20:-4]
-    file.write_bytes(data[:12] + record + struct.pack("<I", crc32c(record)))
+    record = struct.pack("<Q", 1) + data[40:]
+    file.write_bytes(data[:28] + struct.pack("<I", crc32c(record)) + record)
 
 
 def test_a_leaf_keeps_the_retained_value_that_the_hub_has_lost_and_not_one_deleted_long_ago(hub: Node, leaf: Node) -> None:

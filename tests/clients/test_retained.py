@@ -158,7 +158,7 @@ def test_a_file_of_format_2_is_read(nodes, retained):
     assert retained(node) == {"v/kept": "old", "v/changed": "new"}
 
 
-def test_changes_are_appended_and_a_drain_leaves_the_format_of_earlier_releases(nodes, mqtt, retained):
+def test_changes_are_appended_and_outlast_a_kill_and_a_drain(nodes, mqtt, retained):
     node = nodes.node()
     file, client = node.directory / "retained", mqtt(node)
     for topic in "v/kept", "v/changed", "v/deleted":
@@ -173,9 +173,9 @@ def test_changes_are_appended_and_a_drain_leaves_the_format_of_earlier_releases(
     client.publish("v/changed", "new", retain=True)
     after = wait_until(lambda: saved(b"new"), "the changes are saved")
     assert after[24:].startswith(before[24:]) and after.count(b"v.kept") == 1
-    for end, version in (node.kill, 2), (node.stop, 1):
+    for end in node.kill, node.stop:
         end()
-        assert file.read_bytes()[8] == version
+        assert file.read_bytes()[8] == 2
         node.start()
         assert retained(node) == {"v/kept": "old", "v/changed": "new"}
 

@@ -95,8 +95,6 @@ struct Tally {
     report: Option<Box<PendingEvent>>,
     /// Set if a stream stores the run.
     store: Option<Box<StoreWait>>,
-    /// See [`Ack::expect_all`].
-    expects_all: bool,
     /// See [`Ack::qualify_by`].
     interest: RealmInterest,
 }
@@ -130,7 +128,6 @@ impl Ack {
                 slot,
                 report: None,
                 store: None,
-                expects_all: false,
                 interest: RealmInterest::Known,
             }),
         })
@@ -156,11 +153,6 @@ impl Ack {
             store.settle(first_seq, messages, fate);
             self.send_if_settled(&mut tally);
         }
-    }
-
-    /// Counts a subscriber that another node no longer has as unknown, because it may be the stream.
-    pub(crate) fn expect_all(&self) {
-        self.tally.lock().expects_all = true;
     }
 
     /// Makes the result account for the subscribers that this node may not have learned of.
@@ -205,14 +197,11 @@ impl Ack {
 
     /// Replaces `expected` deliveries with the outcome that another node reports. Its numbers are untrusted: deliveries
     /// that they don't account for count as unknown.
-    pub(crate) fn settled_elsewhere(&self, expected: u64, mut outcome: Outcome) {
+    pub(crate) fn settled_elsewhere(&self, expected: u64, outcome: Outcome) {
         let mut tally = self.tally.lock();
         let Some(open) = tally.open else { return };
         let expected = expected.min(open);
         tally.open = Some(open - expected);
-        if tally.expects_all {
-            outcome.matched = outcome.matched.max(expected);
-        }
         let delivered = outcome.delivered.min(outcome.matched);
         let dropped = outcome.dropped.min(outcome.matched - delivered);
         let unknown = outcome.matched - delivered - dropped;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hashbrown::HashSet;
 use lru::LruCache;
 use sinew_core::Interval;
-use sinew_topic::{Pattern, Topic};
+use sinew_topic::Pattern;
 use sinew_wire::MAX_LARGE_PAYLOAD;
 use sinew_wire::entry::EntryLimits;
 use sinew_wire::forward::{Flags, ForwardHeader, GroupList};
@@ -22,7 +22,7 @@ use crate::confirm::{Outcome, Wants};
 use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
 use crate::node::congestion::Congestion;
-use crate::persistent::merge::Source;
+use crate::persistent::merge::COPY_BEFORE_MESSAGE;
 use crate::persistent::spread::NOTES;
 use crate::publisher::{Publisher, Sender, Submission};
 use crate::reassembly::Reassembly;
@@ -161,9 +161,9 @@ impl Inbound {
                 self.searched = true;
                 return self.hub.receive_notes(&entries, &self.remote, self.is_blocked(), now);
             }
-            if let Some(source) = Source::of_topic(header.topic) {
+            if header.topic == COPY_BEFORE_MESSAGE {
                 self.searched = true;
-                return self.hub.merge_copies(&entries, source, now);
+                return self.hub.merge_copies(&entries, now);
             }
         }
         let origin = Origin { peer: header.publisher, instance: header.instance };
@@ -265,9 +265,11 @@ impl Inbound {
                 self.count(0, now);
                 self.remote.hold(Origin { peer: publisher, instance }, false, now)
             }
-            MeshControl::Missed { topic, messages, direct, groups } => {
+            MeshControl::Missed { messages, .. } => {
                 self.count(0, now);
-                self.missed(&topic, messages, direct, &groups)
+                warn!(node = %self.remote.node().short(), messages, "another node dropped messages for this one, on too many topics to list");
+                self.remote.count_unattributed(messages);
+                Ok(())
             }
             MeshControl::MissedBy { pattern, group, messages, known } => {
                 self.count(0, now);
@@ -305,36 +307,15 @@ impl Inbound {
         Ok(())
     }
 
-    /// Notifies the local subscriptions of a topic that the other node has dropped messages for them.
-    fn missed(&self, topic: &str, messages: u64, direct: bool, groups: &[String]) -> Result<(), Refusal> {
-        if topic.is_empty() {
-            warn!(node = %self.remote.node().short(), messages, "another node dropped messages for this one, on too many topics to list");
-            self.remote.count_unattributed(messages);
-            return Ok(());
-        }
-        let topic = Topic::parse(topic).map_err(|error| Refusal::InvalidName(error.to_string()))?;
-        let route = self.hub.route(&topic);
-        if direct {
-            for subscription in &route.direct {
-                subscription.missed_elsewhere(messages);
-            }
-        }
-        for name in groups {
-            if let Some(member) = route.group(name).and_then(|group| group.here()) {
-                member.missed_elsewhere(messages);
-            }
-        }
-        Ok(())
-    }
-
-    /// As [`Self::missed`], for one member of `group` or else all direct subscriptions to `pattern`. Skips
-    /// subscriptions newer than `known`, the version of our interest that the other node had.
+    /// Tells one member of `group`, or else all direct subscriptions to `pattern`, that the other node has dropped
+    /// messages for them. Skips subscriptions newer than `known`, the version of our interest that the other node had.
+    /// A capture misses nothing, because the other node writes its clients' messages to their streams itself.
     fn missed_by(&self, pattern: &Pattern, group: Option<&str>, messages: u64, known: u64) {
         let Some(shard) = self.hub.shards_of(pattern).first() else { return };
         let is_up_to_date = known == self.hub.interest.version();
         let meant = |subscription: &&Arc<Subscription>| {
             subscription.group().map(|group| &**group) == group
-                && (subscription.client.capture.get().is_none() || !self.remote.writes_itself())
+                && subscription.client.capture.get().is_none()
                 && (is_up_to_date || known >= subscription.since_version)
         };
         let listeners = shard.listeners(pattern);

@@ -1,7 +1,6 @@
 //! Tells other nodes what all subscriptions to a pattern have in common.
 //!
-//! The announcement of a pattern has no room for that, so a mark such as `$watched.PATTERN` is announced beside it. Nodes
-//! before 0.1.4 take it for a pattern on which nobody publishes.
+//! The announcement of a pattern has no room for that, so a mark such as `$watched.PATTERN` is announced beside it.
 
 use std::collections::BTreeSet;
 

@@ -27,7 +27,7 @@ use sinew_core::{Batch, Limits, Overgranted};
 use sinew_observe::DropReason;
 use sinew_topic::Pattern;
 use sinew_wire::piece::PieceHeader;
-use sinew_wire::{Features, MeshControl, PeerId, encode_mesh};
+use sinew_wire::{MeshControl, PeerId, encode_mesh};
 use tokio::sync::Notify;
 
 use crate::confirm::{PendingAck, PendingAcks};
@@ -39,9 +39,9 @@ use crate::node::queue::NodeQueue;
 use crate::node::slots::Slots;
 use crate::node_queue::{Forwarded, InFlight, Sent, encode_forward};
 use crate::reach::{Listener, Recipients};
+use crate::reply;
 use crate::run::{Origin, Priority};
 use crate::subscriber::{Backlog, Load, Shared, Waiters, wake_all};
-use crate::{oversized, reply};
 
 /// Missed counts and intervals are sent only while fewer control frames than this are in flight.
 const MAX_REPORTS: usize = 4_096;
@@ -107,7 +107,6 @@ struct State {
 #[derive(Debug)]
 struct CurrentLink {
     outgoing: Arc<Outgoing>,
-    features: Features,
     window: u64,
 }
 
@@ -271,7 +270,7 @@ impl Remote {
             *dropped += gone.messages() as u64;
             losses.add(&gone.slice.run().topic, gone.messages() as u64, reason);
             self.shared.drop_slice(&gone.slice, gone.to.expected(), reason);
-            missed.add(&gone.slice.run().topic, gone.messages() as u64, &gone.to);
+            missed.add(gone.messages() as u64, &gone.to);
         }
     }
 
@@ -296,7 +295,7 @@ impl Remote {
         state.losses.add(&item.slice.run().topic, item.messages() as u64, reason);
         self.shared.drop_slice(&item.slice, item.to.expected(), reason);
         if !state.backlog.closed {
-            state.missed.add(&item.slice.run().topic, item.messages() as u64, &item.to);
+            state.missed.add(item.messages() as u64, &item.to);
         }
     }
 
@@ -310,8 +309,7 @@ impl Remote {
         room: usize,
         capacity: Option<Capacity>,
     ) -> bool {
-        let piece =
-            capacity.filter(|_| link.features.contains(Features::NODES_0_1_6)).map_or(usize::MAX, |link| link.piece);
+        let piece = capacity.map_or(usize::MAX, |link| link.piece);
 
         // Less than a turn would split runs, which then travel uncompressed.
         let room = if capacity.is_some() { TURN_BYTES } else { room };
@@ -343,15 +341,10 @@ impl Remote {
             if state.queue.is_too_late(&item, capacity, now) {
                 state.slots.abandon(&item);
                 self.drop_locked(state, &item, DropReason::Expired);
-            } else if item.slice.is_mixed() && !item.may_list_topics(link.features) {
-                for part in item.slice.unmixed(&self.shared.budget) {
-                    let part = Forwarded::new(part, Arc::clone(&item.to));
-                    self.send_adapted(state, part, link.features, usize::MAX, now);
-                }
-            } else if item.slice.is_requests() || oversized::is_any(&item.slice, link.features, &self.shared) {
-                self.send_adapted(state, item, link.features, piece, now);
+            } else if item.slice.is_requests() {
+                self.send_requests(state, item, piece, now);
             } else {
-                self.send(state, item, link.features, piece, now);
+                self.send(state, item, piece, now);
             }
         }
         popped
@@ -359,9 +352,9 @@ impl Remote {
 
     /// Sends a run that has just left the queue, or the next `piece` bytes of it.
     #[inline]
-    fn send(&self, state: &mut State, item: Forwarded, features: Features, piece: usize, now: Instant) {
+    fn send(&self, state: &mut State, item: Forwarded, piece: usize, now: Instant) {
         if item.bytes() > piece || item.has_started() {
-            self.send_piece(state, item, features, piece, now);
+            self.send_piece(state, item, piece, now);
         } else {
             self.send_run(state, item, now);
         }
@@ -369,8 +362,8 @@ impl Remote {
 
     /// Until its last piece, a run goes back into the queue. So it is counted once, like any queued run, if it is dropped.
     #[inline(never)]
-    fn send_piece(&self, state: &mut State, mut item: Forwarded, features: Features, piece: usize, now: Instant) {
-        let packed = item.slice.packed(features).cloned();
+    fn send_piece(&self, state: &mut State, mut item: Forwarded, piece: usize, now: Instant) {
+        let packed = item.slice.packed().cloned();
         let body = packed.unwrap_or_else(|| item.slice.run().entries.slice_ref(item.slice.block()));
         if !item.has_started() {
             let slot = if body.len() > piece { state.slots.take() } else { None };
@@ -408,23 +401,14 @@ impl Remote {
         state.in_flight.push(Sent::Run(item, token));
     }
 
-    /// Adds this node to the reply addresses, and drops the messages that the other node can't accept.
+    /// Adds this node to the reply addresses, and sends the run.
     #[inline(never)]
-    fn send_adapted(&self, state: &mut State, mut item: Forwarded, features: Features, piece: usize, now: Instant) {
-        if let Some(node) = self.shared.node.get().filter(|_| item.slice.is_requests() && !item.has_started()) {
+    fn send_requests(&self, state: &mut State, mut item: Forwarded, piece: usize, now: Instant) {
+        if let Some(node) = self.shared.node.get().filter(|_| !item.has_started()) {
             let max_headers = self.shared.forwarding.limits.entry.headers;
             item.slice = reply::with_prefix(&item.slice, *node, max_headers, &self.shared.budget);
         }
-        if !oversized::is_any(&item.slice, features, &self.shared) {
-            return self.send(state, item, features, piece, now);
-        }
-        for (part, reason) in oversized::split(&item.slice, features, &self.shared) {
-            let part = Forwarded::new(part, Arc::clone(&item.to));
-            match reason {
-                Some(reason) => self.drop_locked(state, &part, reason),
-                None => self.send_run(state, part, now),
-            }
-        }
+        self.send(state, item, piece, now);
     }
 
     /// The acked shares of a run, kept for other members in case the node is lost before it confirms them.
@@ -490,8 +474,7 @@ impl State {
             return None;
         }
 
-        let features = self.link.as_ref().map_or(Features::OURS, |link| link.features);
-        self.held.get_mut(&item.slice.numbered_for(features).0)
+        self.held.get_mut(&*item.slice.run().origin)
     }
 
     /// Whether anything is unsent or unacknowledged.
@@ -541,7 +524,7 @@ impl Source for Remote {
                 popped |= self.refill(state, &up, now, room, batch.capacity);
             }
             match state.in_flight.write_next() {
-                Some(Sent::Run(item, token)) => encode_forward(item, *token, up.features, now, batch),
+                Some(Sent::Run(item, token)) => encode_forward(item, *token, now, batch),
                 Some(Sent::Piece(header, data)) => {
                     header.encode(data.len(), batch.head());
                     batch.body(data.len(), |out| out.extend_from_slice(data), || data.clone());

@@ -10,7 +10,7 @@ use sinew_core::{Batch, Limits, Overgranted, Policy, Queue};
 use sinew_topic::Topic;
 use sinew_wire::forward::{Flags, ForwardHeader};
 use sinew_wire::piece::PieceHeader;
-use sinew_wire::{Features, MeshControl};
+use sinew_wire::{Features, MeshControl, ttl};
 
 use crate::confirm::Wants;
 use crate::reach::Recipients;
@@ -29,15 +29,6 @@ pub(crate) struct Forwarded {
 }
 
 impl Forwarded {
-    /// Whether a node with `features` accepts it as a mixed run. 0.1.3 does only if it is for direct subscriptions
-    /// alone, has no other flag, and is no larger than a client may send it.
-    pub(crate) fn may_list_topics(&self, features: Features) -> bool {
-        let slice = &self.slice;
-        let is_direct = self.to.direct > 0 && self.to.groups.as_groups().is_empty();
-        let is_plain = is_direct && !(slice.is_foreign() || slice.is_stored() || slice.is_requests());
-        features.contains(Features::MIXED_RUNS) && (is_plain || features.contains(Features::MIXED_FORWARDS))
-    }
-
     pub(crate) const fn new(slice: Slice, to: Arc<Recipients>) -> Self {
         Self { slice, to, serial: 0, sent: 0, slot: 0 }
     }
@@ -375,10 +366,10 @@ impl InFlight {
 }
 
 /// Writes a forward frame. The node returns `token` with the result; 0 asks for no result.
-pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, now: Instant, batch: &mut WriteBatch) {
+pub(crate) fn encode_forward(item: &Forwarded, token: u64, now: Instant, batch: &mut WriteBatch) {
     let slice = &item.slice;
     let run = slice.run();
-    let packed = slice.packed(features);
+    let packed = slice.packed();
     let mut flags = Flags::default();
     if item.to.direct > 0 {
         flags = flags.with(Flags::DIRECT);
@@ -394,34 +385,30 @@ pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, n
     if packed.is_some() {
         flags = flags.with(Flags::PACKED);
     }
-    if slice.is_foreign() && features.contains(Features::PASSED_ON) {
+    if slice.is_foreign() {
         flags = flags.with(Flags::PASSED_ON);
     }
-    if slice.is_stored() && features.contains(Features::PLAIN_WRITES) {
+    if slice.is_stored() {
         flags = flags.with(Flags::STORED);
     }
     if item.has_started() {
         flags = flags.with(Flags::IN_PIECES);
     }
-    let (origin, first_seq) = slice.numbered_for(features);
-    let counts_hops = slice.is_foreign() && features.contains(Features::HOPS);
-    let may_stamp = item.to.direct > 0 && !slice.is_foreign() && features.contains(Features::NODES_0_1_6);
-    if features.contains(Features::NODES_0_1_6) {
-        slice.write_expiry(features, now, batch);
-    }
+    let may_stamp = item.to.direct > 0 && !slice.is_foreign();
+    slice.write_expiry(Features::OURS, now, batch);
 
     let header = ForwardHeader {
         flags,
-        hops: if counts_hops { run.hops.saturating_add(1) } else { 0 },
+        hops: if slice.is_foreign() { run.hops.saturating_add(1) } else { 0 },
         topic: slice.topic_field(),
         messages: slice.messages() as u32,
-        first_seq,
+        first_seq: slice.first_seq(),
         entries_len: slice.bytes() as u32,
-        ttl_ms: run.millis_left(now).map_or(0, |left| ttl_field(left, features)),
+        ttl_ms: run.millis_left(now).map_or(0, |left| ttl::narrow(left.max(1))),
         ack: token,
         deadline_ms,
-        instance: origin.instance,
-        publisher: origin.peer,
+        instance: run.origin.instance,
+        publisher: run.origin.peer,
         groups: item.to.groups.as_groups(),
         stamp: if may_stamp { slice.stamp() } else { 0 },
     };
@@ -431,22 +418,6 @@ pub(crate) fn encode_forward(item: &Forwarded, token: u64, features: Features, n
     }
     header.encode(packed.map_or_else(|| slice.bytes(), Bytes::len), batch.head());
     slice.write_body(packed, batch);
-}
-
-/// The time to live in a forward frame, for a run that has this many milliseconds left.
-fn ttl_field(left: u64, features: Features) -> u32 {
-    static WARNED: std::sync::Once = std::sync::Once::new();
-
-    if sinew_wire::ttl::reaches(left, features) {
-        return sinew_wire::ttl::narrow(left.max(1));
-    }
-    WARNED.call_once(|| {
-        tracing::warn!(
-            "a node before 0.1.7 cannot be told a time to live above 49 days, so such messages do not expire in its \
-             queues; stored messages and retained values still expire on time"
-        );
-    });
-    0
 }
 
 /// Whole milliseconds, at least 1: 0 stands for none.

@@ -130,8 +130,6 @@ pub(crate) struct Stored {
     pub(crate) acknowledge: Acknowledge,
     /// On the leader, the subscription that takes what other nodes do not store themselves.
     pub(crate) capture: Option<Arc<Subscription>>,
-    /// The leader is of a release before 0.1.3, so its capture is among the route's subscribers.
-    pub(crate) has_older_capture: bool,
     /// The node does not know yet whether there is a stream, so it counts as no subscriber.
     pub(crate) is_guess: bool,
 }
@@ -161,9 +159,8 @@ pub(crate) enum Responders {
 
 impl Responders {
     fn among(matched: &Matched) -> Self {
-        let remote = matched.remote.iter().filter(|other| !other.is_watched && !other.remote.is_away());
-        let remote: usize = remote.map(|other| other.interest.direct as usize + other.interest.groups.len()).sum();
-        if remote > usize::from(matched.stored.as_ref().is_some_and(|stored| stored.has_older_capture)) {
+        let mut remote = matched.remote.iter().filter(|other| !other.is_watched && !other.remote.is_away());
+        if remote.any(|other| other.interest.direct > 0 || !other.interest.groups.is_empty()) {
             return Self::Others;
         }
 
@@ -237,8 +234,7 @@ impl Plan {
 
     /// Expected deliveries per message in the whole realm.
     pub(crate) fn matched(&self) -> u64 {
-        self.subscribers()
-            + u64::from(self.stored.as_ref().is_some_and(|stored| !stored.has_older_capture && !stored.is_guess))
+        self.subscribers() + u64::from(self.stored.as_ref().is_some_and(|stored| !stored.is_guess))
     }
 
     /// The capture, if it gets a run for this audience.
@@ -355,7 +351,7 @@ fn add_remotes(matched: Vec<Interested>, by_group: &mut ByGroup) -> Vec<RouteNod
 }
 
 /// Makes shared subscriptions members of the queue group that has their share name, if there is one for the topic.
-/// That is how MQTT clients share work with those of other protocols, and with those on nodes of older versions.
+/// That is how MQTT clients share work with those of other protocols.
 fn join_shares(by_group: &mut ByGroup) {
     let has_group = |group: &&Arc<str>| share::name(group).is_some_and(|name| by_group.contains_key(name));
     for shared in by_group.keys().filter(has_group).cloned().collect::<Vec<_>>() {

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use sinew_connection::{WriteBatch, clock};
 use sinew_core::{Batch, Budget, Reservation};
 use sinew_topic::{Topic, TopicList};
-use sinew_wire::stream::DURABLE_INSTANCE;
 use sinew_wire::{Control, Features, PeerId, Refusal, Timing, encode_control, entry, pack, publish, ttl};
 
 use crate::config::RunLimits;
@@ -241,11 +240,7 @@ impl Slice {
     /// Flag: this node writes the messages to their stream.
     const STORED: u32 = 1 << 27;
 
-    /// Flag, with [`Self::STORED`]: this node has numbered the messages, and their publisher does not know the numbers.
-    const NUMBERED_HERE: u32 = 1 << 26;
-
-    const MARKS: u32 =
-        Self::FOREIGN | Self::QUEUED | Self::PASSED_ON | Self::REQUESTS | Self::STORED | Self::NUMBERED_HERE;
+    const MARKS: u32 = Self::FOREIGN | Self::QUEUED | Self::PASSED_ON | Self::REQUESTS | Self::STORED;
 
     /// [`Slice::unpinned`] copies a slice if its run is at least this many times larger.
     const SMALL_PART: usize = 8;
@@ -284,23 +279,8 @@ impl Slice {
         self.first & Self::STORED != 0
     }
 
-    pub(crate) const fn mark_stored(&mut self, is_numbered_here: bool) {
-        self.first |= Self::STORED | if is_numbered_here { Self::NUMBERED_HERE } else { 0 };
-    }
-
-    /// The publisher and the first sequence number under which a node with `features` gets it.
-    ///
-    /// A node before 0.1.3 may become the leader at any time, and would store all but durable messages a second time.
-    #[inline]
-    pub(crate) fn numbered_for(&self, features: Features) -> (Origin, u64) {
-        let origin = Origin::clone(&self.run.origin);
-        if !self.is_stored() || features.contains(Features::PLAIN_WRITES) || !features.contains(Features::STREAMS) {
-            return (origin, self.first_seq());
-        }
-
-        // The connections of one login then look like one publisher, so each gets a range of numbers to itself.
-        let range = if self.first & Self::NUMBERED_HERE == 0 { 0 } else { origin.instance >> 44 << 32 };
-        (Origin { instance: DURABLE_INSTANCE, ..origin }, self.first_seq() + range)
+    pub(crate) const fn mark_stored(&mut self) {
+        self.first |= Self::STORED;
     }
 
     /// Marks a slice that has left a queue, so that a report does not count it twice.
@@ -362,9 +342,9 @@ impl Slice {
         true
     }
 
-    /// The publisher's compressed block, if this is the whole run and a peer with `features` can read it.
-    pub(crate) fn packed(&self, features: Features) -> Option<&Bytes> {
-        self.run.packed.as_ref().filter(|_| self.messages == self.run.messages && features.contains(Features::LZ4))
+    /// The publisher's compressed block, if this is the whole run.
+    pub(crate) fn packed(&self) -> Option<&Bytes> {
+        self.run.packed.as_ref().filter(|_| self.messages == self.run.messages)
     }
 
     /// Appends the body of a frame: `packed` if given, otherwise the entries.

@@ -367,7 +367,7 @@ impl Subscription {
     fn encode(&self, slice: &Slice, now: Instant, batch: &mut WriteBatch) -> u64 {
         let run = slice.run();
         let ack = self.client.token_for(slice, now).unwrap_or(0);
-        let packed = slice.packed(self.client.features);
+        let packed = slice.packed().filter(|_| self.client.features.contains(Features::LZ4));
         let mut flags = Flags::default();
         if run.retained {
             flags = flags.with(Flags::RETAINED);
@@ -387,8 +387,8 @@ impl Subscription {
             publisher: run.origin.peer,
         };
         let len = packed.map_or_else(|| slice.bytes(), Bytes::len);
-        let has_expiry = self.client.features.contains(Features::CLIENTS_0_1_6)
-            && slice.write_expiry(self.client.features, now, batch);
+        let has_expiry =
+            self.client.features.contains(Features::VIEWS) && slice.write_expiry(self.client.features, now, batch);
 
         // Shares keep separate frames, because they fail over one by one. An expiry holds for its whole frame.
         if has_expiry || self.spec.group.is_some() {

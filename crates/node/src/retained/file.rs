@@ -18,10 +18,6 @@ pub(super) const NAME: &str = "retained";
 /// The file is written anew when it exceeds twice its current records by this much.
 const SLACK: u64 = 1 << 20;
 
-/// A drain leaves up to this many bytes of records in the format of release 0.1.1, so that the node can be rolled
-/// back. It is more than 0.1.1 held by default.
-const MAX_PLAIN: usize = 64 << 20;
-
 /// The file is written anew when the clock has been set ahead by this much, because its expiry times are then too early.
 const CLOCK_STEP: Duration = Duration::from_secs(5);
 
@@ -105,23 +101,6 @@ impl RetainedFile {
         }
         self.saved = mark;
         Ok(appended)
-    }
-
-    /// The last save of a drain.
-    pub(super) fn close(&mut self) -> io::Result<u64> {
-        let mark = self.pubsub.retained_mark();
-        if self.pubsub.retained_stats().record_bytes > MAX_PLAIN || (self.end.is_none() && mark == self.saved) {
-            return self.save();
-        }
-        let all = self.pubsub.retained_since(&RetainedMark::default());
-        let end = self.end.take();
-        if let Err(error) = atomic_file::replace(&self.path, |file| format::write_plain(file, all)) {
-            // A disk without room for a second file may still take the changes.
-            self.end = end.filter(|_| error.kind() == ErrorKind::StorageFull);
-            return self.save();
-        }
-        self.saved = mark;
-        Ok(0)
     }
 
     fn append(&self, at: u64) -> io::Result<u64> {

@@ -3,11 +3,11 @@
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 
 use bytes::Bytes;
-use crc32c::{crc32c, crc32c_append};
+use crc32c::crc32c;
 use sinew_store::journal::{self, Damage, Layout};
 
 const MAGIC: &[u8] = b"SINEWRET";
-/// All records under one checksum. Release 0.1.1 reads only this format.
+/// All records under one checksum. It is only read: releases up to 0.1.7 have written it.
 const PLAIN: u32 = 1;
 /// Blocks of records, to which more can be appended.
 const BLOCKS: u32 = 2;
@@ -75,17 +75,6 @@ fn read_blocks(
     Ok(())
 }
 
-/// Writes a whole file that 0.1.1 can read.
-pub(super) fn write_plain(file: &mut impl Write, chunks: impl Iterator<Item = Bytes>) -> io::Result<()> {
-    file.write_all(&[MAGIC, &PLAIN.to_le_bytes()].concat())?;
-    let mut checksum = 0;
-    for chunk in chunks {
-        checksum = crc32c_append(checksum, &chunk);
-        file.write_all(&chunk)?;
-    }
-    file.write_all(&checksum.to_le_bytes())
-}
-
 /// Writes a whole file of blocks. Returns its length.
 pub(super) fn write_blocks(file: &mut (impl Write + Seek), chunks: impl Iterator<Item = Bytes>) -> io::Result<u64> {
     file.write_all(&[MAGIC, &BLOCKS.to_le_bytes()].concat())?;
@@ -142,8 +131,8 @@ mod tests {
 
     #[test]
     fn every_cut_is_noticed_and_every_flipped_bit_is_mended() {
-        let mut plain = Vec::new();
-        write_plain(&mut plain, [Bytes::from("one and two")].into_iter()).unwrap();
+        let records = b"one and two";
+        let plain = [MAGIC, &PLAIN.to_le_bytes(), records, &crc32c(records).to_le_bytes()].concat();
 
         for good in [plain, file_of(["one ", "and two"]).0.into_inner()] {
             for at in 0..good.len() {

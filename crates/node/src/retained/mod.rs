@@ -4,10 +4,7 @@ mod backup;
 mod file;
 mod format;
 mod neighbours;
-mod portions;
-mod repair;
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +20,6 @@ use tracing::warn;
 pub use self::backup::RetainedBackup;
 use self::file::RetainedFile;
 use self::neighbours::Neighbours;
-use self::repair::OlderRepairs;
 use crate::Settings;
 use crate::data_dir::StorageError;
 
@@ -70,8 +66,7 @@ impl RetainedValues {
             self.tasks.spawn(Arc::clone(saver).run(self.pubsub.clone()));
         }
         if let Some(mesh) = mesh {
-            let repairs = OlderRepairs::start(mesh, self.pubsub.clone());
-            self.tasks.spawn(Neighbours::new(mesh.clone(), self.pubsub.clone(), repairs).run());
+            self.tasks.spawn(Neighbours::new(mesh.clone(), self.pubsub.clone()).run());
             self.tasks.spawn(self.pubsub.clone().spread_retained());
         }
     }
@@ -96,7 +91,7 @@ impl RetainedValues {
     /// Saves the last changes, at the end of a drain.
     pub(crate) async fn save(&self) {
         if let Some(saver) = &self.saver {
-            Arc::clone(saver).save(RetainedFile::close).await;
+            Arc::clone(saver).save().await;
         }
     }
 
@@ -158,16 +153,16 @@ impl Saver {
             tokio::time::sleep(pause).await;
             // A node without persistent values needs no blocking thread.
             if pubsub.retained_stats().changes > 0 {
-                pause = Arc::clone(&self).save(RetainedFile::save).await;
+                pause = Arc::clone(&self).save().await;
             }
         }
     }
 
     /// Returns the pause before the next save.
-    async fn save(self: Arc<Self>, how: fn(&mut RetainedFile) -> io::Result<u64>) -> Duration {
+    async fn save(self: Arc<Self>) -> Duration {
         let saving = spawn_blocking(move || {
             let mut file = self.file.lock();
-            how(&mut file).inspect_err(|error| {
+            file.save().inspect_err(|error| {
                 self.failures.inc();
                 warn!(file = %file.path.display(), %error, "could not save the retained values");
             })

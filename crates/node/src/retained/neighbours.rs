@@ -1,21 +1,15 @@
 //! Tells pub/sub which nodes get copies, and decides when to repair each neighbour.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use sinew_peers::Mesh;
 use sinew_pubsub::{PubSub, Replicas};
-use sinew_wire::{Features, PeerId};
-use tokio::task::JoinSet;
+use sinew_wire::PeerId;
 use tokio::time::{MissedTickBehavior, interval};
-
-use super::repair::OlderRepairs;
 
 /// How often a node compares its values with those of one neighbour.
 const ROUND: Duration = Duration::from_secs(10);
-
-/// Repairs that a node sends to older nodes at the same time.
-const MAX_SENDING: usize = 4;
 
 /// The periodic repairs of one node send this many bytes a second at most, on average over [`SEND_AHEAD`]. A node with
 /// lower limits always differs, and would otherwise be sent all values in every round.
@@ -32,13 +26,9 @@ pub(super) const CLOSING: &str = "retained-closing";
 pub(super) struct Neighbours {
     mesh: Mesh,
     pubsub: PubSub,
-    older_repairs: OlderRepairs,
     /// Sorted, so that each gets its turn.
     all: Vec<PeerId>,
-    older: HashSet<PeerId>,
     turn: usize,
-    /// The repairs of older nodes that have not begun, and whether they include recent updates.
-    due: VecDeque<(PeerId, bool)>,
     /// For each member, when the bytes that it was sent are paid off.
     paid_at: HashMap<PeerId, Instant>,
     refused: u64,
@@ -46,15 +36,12 @@ pub(super) struct Neighbours {
 }
 
 impl Neighbours {
-    pub(super) fn new(mesh: Mesh, pubsub: PubSub, older_repairs: OlderRepairs) -> Self {
+    pub(super) fn new(mesh: Mesh, pubsub: PubSub) -> Self {
         Self {
             mesh,
             pubsub,
-            older_repairs,
             all: Vec::new(),
-            older: HashSet::new(),
             turn: rand::random::<u16>().into(),
-            due: VecDeque::new(),
             paid_at: HashMap::new(),
             refused: 0,
             full_until: None,
@@ -64,23 +51,14 @@ impl Neighbours {
     /// Repairs each neighbour that is new or has returned, and one more neighbour in every round.
     pub(super) async fn run(mut self) {
         let mut members_changed = self.mesh.members_changed();
-        let mut sending = JoinSet::new();
         let mut rounds = interval(ROUND);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         loop {
             self.update();
-            while sending.len() < MAX_SENDING
-                && let Some((peer, with_recent)) = self.due.pop_front()
-            {
-                sending.spawn(self.older_repairs.clone().repair(self.mesh.clone(), peer, with_recent));
-            }
 
             tokio::select! {
                 Ok(()) = members_changed.changed() => {}
-                Some(sent) = sending.join_next() => if let Ok((peer, bytes)) = sent {
-                    self.charge(peer, bytes);
-                },
                 _ = rounds.tick() => {
                     self.announce_fullness();
                     self.repair_next();
@@ -90,28 +68,19 @@ impl Neighbours {
     }
 
     fn update(&mut self) {
-        let members = self.mesh.members_features();
-        let having = |is_current| {
-            let fits = |features: Features| {
-                features.contains(Features::RETAINED) && features.contains(Features::NODES_0_1_6) == is_current
-            };
-            members.iter().filter_map(|(peer, features)| fits(*features).then_some(*peer)).collect()
-        };
-        let neighbours = self.mesh.neighbours_up_to(Features::NODES_0_1_6, FULL);
-        let current: Vec<_> = having(true);
+        let members = self.mesh.members_by_age();
+        let neighbours = self.mesh.neighbours_up_to(FULL);
 
         // The member that has been running longest is the likeliest to stay.
         let closing: HashSet<_> = self.mesh.tagged(CLOSING).into_iter().map(|member| member.peer).collect();
-        let heirs = current.iter().copied().filter(|peer| !closing.contains(peer)).collect();
+        let heirs = members.iter().copied().filter(|peer| !closing.contains(peer)).collect();
 
-        let replicas = Replicas { current, older: having(false), neighbours, heirs };
+        let replicas = Replicas { members, neighbours, heirs };
         let joined = self.pubsub.set_replicas(&replicas, Instant::now());
 
-        self.older = replicas.older.iter().copied().collect();
-        self.all = replicas.neighbours.unwrap_or_else(|| [replicas.current, replicas.older].concat());
+        self.all = replicas.neighbours.unwrap_or(replicas.members);
         self.all.sort_unstable();
 
-        self.due.retain(|(peer, _)| self.older.contains(peer) && !joined.contains(peer));
         for peer in joined {
             self.repair(peer, true);
         }
@@ -123,29 +92,18 @@ impl Neighbours {
         self.turn += 1;
 
         let Some(&peer) = self.all.get(self.turn % self.all.len().max(1)) else { return };
-        let is_waiting = self.due.iter().any(|(due, _)| *due == peer);
-        if !is_waiting && self.paid_at.get(&peer).is_none_or(|at| *at < now + SEND_AHEAD) {
+        if self.paid_at.get(&peer).is_none_or(|at| *at < now + SEND_AHEAD) {
             self.repair(peer, false);
         }
     }
 
     fn repair(&mut self, peer: PeerId, with_recent: bool) {
-        // A realm without persistent values opens no links for them. But an older node without values offers no repair,
-        // so only the digest with which it answers this one shows that there is nothing to wait for.
-        let needs_digest = self.older.contains(&peer) && !self.pubsub.has_retained_of(&peer);
-        if self.pubsub.retained_stats().record_bytes == 0 && !needs_digest {
+        // A realm without persistent values opens no links for them.
+        if self.pubsub.retained_stats().record_bytes == 0 {
             return;
         }
 
-        if self.older.contains(&peer) {
-            self.due.push_back((peer, with_recent));
-        } else {
-            let bytes = self.pubsub.offer_retained_repair(peer, with_recent, Instant::now());
-            self.charge(peer, bytes);
-        }
-    }
-
-    fn charge(&mut self, peer: PeerId, bytes: u64) {
+        let bytes = self.pubsub.offer_retained_repair(peer, with_recent, Instant::now());
         *self.paid_at.entry(peer).or_insert_with(Instant::now) += Duration::from_millis(bytes * 1_000 / SEND_RATE);
     }
 

@@ -5,3 +5,4 @@ mod common;
 mod config;
 mod health;
 mod node;
+mod uplink;

@@ -11,8 +11,8 @@ use sinew_connection::{Channel, End, Greeting};
 use sinew_link::{Address, DialError, Dialer, Identity, Link, LinkConfig};
 use sinew_peers::UPLINK_CHANNEL;
 use sinew_uplink::Filters;
-use sinew_uplink::message::{FEATURES, HANDOVERS, Hello, Succession, Welcome, decode, encode};
-use sinew_wire::{Control, Features, PROTOCOL_VERSION, PeerId, Refusal, Role, encode_control};
+use sinew_uplink::message::{FEATURES, Hello, Succession, Violation, Welcome, check_features, decode, encode};
+use sinew_wire::{Control, Features, PROTOCOL_VERSION, PeerId, Refusal, Role, TooOld, encode_control};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -63,11 +63,23 @@ impl From<DialError> for Failure {
     }
 }
 
+impl From<TooOld> for Failure {
+    fn from(too_old: TooOld) -> Self {
+        Self::Refused(format!("the hub is {too_old}"))
+    }
+}
+
+impl From<Violation> for Failure {
+    fn from(violation: Violation) -> Self {
+        Self::Refused(violation.to_string())
+    }
+}
+
 impl From<End> for Failure {
     fn from(end: End) -> Self {
         match end {
             End::Goodbye(Refusal::Denied(text)) if text.contains("not a member") || text.contains("has no mesh") => {
-                Self::Refused("the hub's node is too old for leaves: upgrade it".to_owned())
+                TooOld.into()
             }
             End::Goodbye(Refusal::Realm(realm)) => {
                 Self::Refused(format!("the hub's realm is not {realm}: name it with --set uplink.realm=NAME"))
@@ -84,12 +96,11 @@ impl From<End> for Failure {
 pub(crate) struct Welcomed {
     pub(crate) channel: Channel,
     pub(crate) server: usize,
-    pub(crate) features: u64,
     pub(crate) session: u64,
     pub(crate) received: u64,
     pub(crate) above: Vec<u64>,
-    /// The hub's wall clock, unless it runs 0.1.2.
-    pub(crate) clock: Option<u64>,
+    /// The hub's wall clock.
+    pub(crate) clock: u64,
     /// See [`Succession::is_seamless`].
     pub(crate) is_seamless: bool,
 }
@@ -212,10 +223,7 @@ impl HubDialer {
             let reached = self.reach_other(server, &tried).await?;
             tried.push(reached.1.peer());
             match self.greet(reached, None, &body, closed.clone()).await {
-                Ok(welcomed) => {
-                    let is_seamless = succession.is_seamless() && welcomed.features & HANDOVERS != 0;
-                    return Some(Welcomed { is_seamless, ..welcomed });
-                }
+                Ok(welcomed) => return Some(Welcomed { is_seamless: succession.is_seamless(), ..welcomed }),
                 Err(failure) => tracing::debug!(?failure, "a node of the hub does not take the uplink over"),
             }
         }
@@ -260,11 +268,13 @@ impl HubDialer {
             .send(encode(&Hello { features: FEATURES, process: self.process, resume, send, receive }, body))
             .await?;
         let welcome = timeout(limit, channel.receiver.recv(64 << 10)).await.map_err(|_| End::Silent(limit))??;
-        let (welcome, body) = decode(&welcome).map_err(|violation| Failure::Refused(violation.to_string()))?;
-        let clock = body.first_chunk().copied().map(u64::from_le_bytes);
+        let (welcome, body) = decode(&welcome)?;
         match welcome {
             Welcome::Open { features, session, received, above } => {
-                Ok(Welcomed { channel, server, features, session, received, above, clock, is_seamless: false })
+                check_features(features)?;
+                let clock = body.first_chunk().ok_or_else(|| Violation::new("its welcome has no time"))?;
+                let clock = u64::from_le_bytes(*clock);
+                Ok(Welcomed { channel, server, session, received, above, clock, is_seamless: false })
             }
             Welcome::Refused(problem) => Err(Failure::Refused(format!("the hub says: {problem}"))),
         }

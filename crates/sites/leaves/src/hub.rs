@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
@@ -13,7 +13,7 @@ use sinew_observe::{CloseReason, wall_clock_ms};
 use sinew_peers::{ClientEntry, ClientEvent};
 use sinew_replica::Outage;
 use sinew_topic::overlaps;
-use sinew_uplink::message::{Cause, FEATURES, Hello, Succession, Welcome, decode, encode};
+use sinew_uplink::message::{Cause, FEATURES, Hello, Succession, Welcome, check_features, decode, encode};
 use sinew_uplink::{Claimant, Filters, State};
 use sinew_wire::PeerId;
 use tokio::sync::{mpsc, watch};
@@ -23,6 +23,7 @@ use crate::board::{Board, Terms};
 use crate::claim::Claim;
 use crate::copies::answer::LeafNames;
 use crate::copies::link::Copies;
+use crate::refusals::Refusals;
 use crate::session::{Event, Session};
 use crate::status::LinkStatus;
 
@@ -63,11 +64,19 @@ pub(crate) struct Hub {
     ended: mpsc::Sender<LinkStatus>,
     /// Asks the leaves to move. In a drain, only the sessions whose leaf can do so keep their receiver.
     leave: watch::Sender<Option<Cause>>,
+    refusals: Mutex<Refusals>,
 }
 
 impl Hub {
     pub(crate) fn new(board: Arc<Board>, limit: usize, ended: mpsc::Sender<LinkStatus>) -> Self {
-        Self { board, limit, sessions: Mutex::default(), ended, leave: watch::Sender::default() }
+        Self {
+            board,
+            limit,
+            sessions: Mutex::default(),
+            ended,
+            leave: watch::Sender::default(),
+            refusals: Mutex::default(),
+        }
     }
 
     /// Asks the leaves to go to other nodes, and waits until they have. Cancel safe.
@@ -136,10 +145,8 @@ impl Hub {
         let admission = visit.entry.admission();
         let (permit, (visits, visitors)) = (admission.permit(), mpsc::channel(1));
         let name = permit.permissions().name().map(ToString::to_string);
-        let names = LeafNames {
-            own: permit.permissions().login().map_or_else(|| key.to_string(), str::to_owned),
-            stored: name.into_iter().chain([key.to_string()]).collect(),
-        };
+        let names =
+            LeafNames { own: name_of(permit, key), stored: name.into_iter().chain([key.to_string()]).collect() };
         let status = Arc::new(Mutex::new(LinkStatus::new(false, names.own.clone(), key)));
         if !self.register((key, own.session), Known { status: Arc::clone(&status), visits }) {
             let problem = format!("limit max_clients reached: at most {} leaves, including absent ones", self.limit);
@@ -147,7 +154,7 @@ impl Hub {
         }
         let copies = Copies::of_hub(names);
         let terms = (visit.terms.clone(), permit.clone());
-        let mut session = Box::new(Session::new(own.session, visit.hello.features, &self.board, terms, copies, status));
+        let mut session = Box::new(Session::new(own.session, &self.board, terms, copies, status));
         unpermitted(&visit.terms, permit).into_iter().for_each(|problem| session.complain(problem));
         session.set_process(own.process);
         if !succession.as_ref().is_some_and(Succession::is_seamless) {
@@ -180,6 +187,20 @@ impl Hub {
         let mut channel = Channel::accept(greeting, self.board.context.stopped.clone()).await.ok()?;
         let hello = timeout(limit * 2, channel.receiver.recv(MAX_HELLO)).await.ok()?.ok()?;
         let (hello, body): (Hello, _) = decode(&hello).ok()?;
+        if let Err(too_old) = check_features(hello.features) {
+            let problem = format!("the leaf is {too_old}");
+            // Without a session, only the roster can show the operators why this leaf is offline.
+            let mut status = LinkStatus::new(false, name_of(entry.admission().permit(), key), key);
+            status.enter(State::Offline);
+            status.heard = Some(Instant::now());
+            status.remote = remote;
+            status.problem = Some(problem.clone());
+            let _full = self.ended.try_send(status);
+
+            self.refuse(channel, &entry, problem).await;
+            return None;
+        }
+
         let succession = decode(&body).ok().map(|(succession, _)| succession);
         match Filters::parse(&hello.send)
             .and_then(|inbound| Ok(Terms { key, inbound, outbound: Filters::parse(&hello.receive)? }))
@@ -193,8 +214,10 @@ impl Hub {
     }
 
     async fn refuse(&self, Channel { peer, mut sender, .. }: Channel, entry: &ClientEntry, problem: String) {
-        let login = entry.admission().permit().permissions().name().map(ToString::to_string);
-        tracing::warn!(leaf = %peer.short(), login, problem, "a leaf is refused");
+        if self.refusals.lock().is_news(peer, &problem, Instant::now()) {
+            let login = entry.admission().permit().permissions().name().map(ToString::to_string);
+            tracing::warn!(leaf = %peer.short(), login, problem, "a leaf is refused");
+        }
         self.board.context.counters.refused.inc();
         sender.queue(encode(&Welcome::Refused(problem), &[]));
         let _unread = timeout(Duration::from_secs(5), sender.finish()).await;
@@ -290,6 +313,11 @@ impl Hub {
         entry.iter_mut().for_each(|entry| entry.set_close_reason(reason, text.clone()));
         entry
     }
+}
+
+/// See [`LeafNames::own`].
+fn name_of(permit: &Permit, key: PeerId) -> String {
+    permit.permissions().login().map_or_else(|| key.to_string(), str::to_owned)
 }
 
 /// Cancel safe.

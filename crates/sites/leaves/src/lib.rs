@@ -30,6 +30,7 @@ mod jetstream;
 mod leaves;
 mod new_wants;
 mod outflow;
+mod refusals;
 mod retained;
 mod roster;
 mod session;

@@ -62,8 +62,6 @@ pub(crate) struct Outflow {
     pub(crate) new_wants: NewWants,
     last_number: u32,
     has_intervals: bool,
-    /// The other end reads a time to live of more than 32 bits.
-    pub(crate) carries_long_ttl: bool,
     /// The patterns of the streams that are copied.
     copied: PatternTrie<()>,
     backlog: Backlog<Waiting>,
@@ -75,8 +73,8 @@ pub(crate) struct Outflow {
     pub(crate) is_absent: bool,
     /// It is unknown which topics are copied, so new messages stay in the queue.
     pub(crate) is_paused: bool,
-    /// The other end is a hub that knows [`To::OnlyHub`].
-    pub(crate) marks_requests: bool,
+    /// Only a leaf sends [`To::OnlyHub`].
+    is_leaf: bool,
     pub(crate) sent: u64,
     pub(crate) dropped: u64,
     /// See [`Source::of`].
@@ -88,7 +86,7 @@ pub(crate) struct Outflow {
 }
 
 impl Outflow {
-    pub(crate) fn new(context: Arc<Context>, far: FarSide, marks_requests: bool, carries_long_ttl: bool) -> Self {
+    pub(crate) fn new(context: Arc<Context>, far: FarSide, is_leaf: bool) -> Self {
         let (wishes, numbers, last_number, has_intervals, backlog, waiting, missed, is_absent, sent, dropped) =
             Default::default();
         let (direct, copied) = (PatternTrie::new(), PatternTrie::new());
@@ -98,7 +96,6 @@ impl Outflow {
             wishes,
             numbers,
             refused: HashMap::new(),
-            carries_long_ttl,
             direct,
             new_wants: NewWants::default(),
             last_number,
@@ -109,7 +106,7 @@ impl Outflow {
             missed,
             is_absent,
             is_paused: false,
-            marks_requests,
+            is_leaf,
             sent,
             dropped,
             seed: rand::random(),
@@ -291,7 +288,7 @@ impl Outflow {
             (Some(_), _) => Some(To::Reply),
             (_, Some(group)) => Some(To::Group(group.to_owned())),
             _ if !self.is_chosen(topic.as_str(), &wishes) => None,
-            _ if self.marks_requests && is_only_for_hub(&self.context.services, &self.far, topic, slice.block()) => {
+            _ if self.is_leaf && is_only_for_hub(&self.context.services, &self.far, topic, slice.block()) => {
                 Some(To::OnlyHub)
             }
             _ => Some(To::Direct),
@@ -336,7 +333,7 @@ impl Outflow {
                 if head.to == To::Direct {
                     self.send_value_ahead(&waiting.slice, pipe, now);
                 }
-                if head.ttl_ms > 0 && pipe.clocks.is_supported() {
+                if head.ttl_ms > 0 {
                     pipe.send(Lane::Topics, encode(&Message::TtlFrom(Stamp::at(now).millis()), &[]));
                 }
                 pipe.send(Lane::Topics, encode(&Message::Run(head), waiting.slice.block()));
@@ -372,25 +369,9 @@ impl Outflow {
             to: to.clone(),
             source,
             first_seq: slice.first_seq(),
-            ttl_ms: expires.map_or(0, |at| self.ttl_field(at - now)),
+            ttl_ms: expires.map_or(0, |at| sinew_wire::ttl::of(at - now)),
             confirm: confirm.zip(ack.as_ref().map(|ack| left(ack.deadline))),
         })
-    }
-
-    fn ttl_field(&self, left: std::time::Duration) -> u64 {
-        static WARNED: std::sync::Once = std::sync::Once::new();
-
-        let millis = sinew_wire::ttl::of(left);
-        if self.carries_long_ttl || !sinew_wire::ttl::is_long(millis) {
-            return millis;
-        }
-        WARNED.call_once(|| {
-            tracing::warn!(
-                "the other end of an uplink is older than 0.1.7 and cannot be told a time to live above 49 days, so such \
-                 messages cross without one; retained values still expire on time"
-            );
-        });
-        0
     }
 
     fn discard(&mut self, Waiting { slice, wishes, confirm, .. }: Waiting, reason: DropReason) {

@@ -220,10 +220,8 @@ impl RetainedSync {
         Ok(())
     }
 
-    /// Finds the values that came only from the other realm, and that it no longer has.
-    ///
-    /// Release 0.1.2 forgets its deletions and cannot be asked. There, absence has to mean deletion.
-    pub(crate) fn compared(&mut self, buckets: u64, may_ask: bool, outflow: &Outflow, terms: &Terms, now: Instant) {
+    /// Finds the values that came only from the other realm, and that it no longer has, in order to ask about them.
+    pub(crate) fn compared(&mut self, buckets: u64, terms: &Terms) {
         let Some(seen) = self.seen.take().filter(|_| buckets != 0) else { return };
 
         let absent = passing(&self.pubsub, &terms.inbound, &self.permit, Verb::Publish).filter_map(|record| {
@@ -231,11 +229,7 @@ impl RetainedSync {
             let is_gone = buckets >> bucket(topic) & 1 == 1 && !seen.contains(&stable_hash(&[topic.as_bytes()]));
             (is_gone && is_theirs(&record, terms)).then(|| topic.to_owned())
         });
-        if may_ask {
-            self.absent = absent.collect();
-        } else {
-            self.delete(absent, outflow, terms, now);
-        }
+        self.absent = absent.collect();
     }
 
     /// Answers [`Message::Absent`]. If this realm has lost some of the values, it describes all such so far.
@@ -269,13 +263,7 @@ impl RetainedSync {
     }
 
     /// Removes values that came only from the other realm.
-    pub(crate) fn delete(
-        &self,
-        topics: impl IntoIterator<Item = String>,
-        outflow: &Outflow,
-        terms: &Terms,
-        now: Instant,
-    ) {
+    pub(crate) fn delete(&self, topics: Vec<String>, outflow: &Outflow, terms: &Terms, now: Instant) {
         for record in topics.into_iter().filter_map(|topic| self.last_on(&topic)) {
             let record = decoded(&record);
             if is_theirs(&record, terms) {

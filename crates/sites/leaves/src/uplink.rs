@@ -228,19 +228,17 @@ impl Uplink {
 
     fn attach(
         &mut self,
-        Welcomed { channel, server, features, session: id, received, above, clock, is_seamless }: Welcomed,
+        Welcomed { channel, server, session: id, received, above, clock, is_seamless }: Welcomed,
     ) -> Result<(), Failure> {
         self.check_above(above)?;
-        if let Some(date) = clock {
-            self.board.context.streams.note_hub_clock(date);
-        }
+        self.board.context.streams.note_hub_clock(clock);
 
         let is_resumed = self.session.as_ref().is_some_and(|session| session.id == id);
         let copies = Copies::of_leaf(Arc::clone(&self.copies));
         let mut session = match self.session.take() {
             Some(session) if is_resumed => session,
             Some(mut session) if session.has_parted() => {
-                session.restart(id, features, copies, is_seamless);
+                session.restart(id, copies, is_seamless);
                 session
             }
             former => {
@@ -248,13 +246,13 @@ impl Uplink {
                 drop(former);
                 let (outbound, inbound) = self.hub.filters.clone();
                 let terms = (Terms { key: self.hub.dialer.peer_id(), inbound, outbound }, Permit::unrestricted());
-                let session = Session::new(id, features, &self.board, terms, copies, Arc::clone(&self.status));
+                let session = Session::new(id, &self.board, terms, copies, Arc::clone(&self.status));
                 session.report_gap();
                 Box::new(session)
             }
         };
         self.node = Some(channel.peer);
-        session.attach(channel, received).map_err(|violation| Failure::Refused(violation.to_string()))?;
+        session.attach(channel, received)?;
         self.board.context.counters.resumed.inc_by(is_resumed.into());
         info!(hub = %self.hub.servers[server], is_resumed, "the uplink is up");
         (self.session, self.server, self.redial) = (Some(session), server, Redial::default());

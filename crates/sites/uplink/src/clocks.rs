@@ -1,7 +1,6 @@
 //! Compares the clocks of the two ends, so that a time to live covers the wait in the uplink.
 //!
-//! The readings are the bodies of acknowledgements, pings and pongs. So they cost a metered link hardly any packets,
-//! and an end before 0.1.6 ignores them.
+//! The readings are the bodies of acknowledgements, pings and pongs. So they cost a metered link hardly any packets.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -25,18 +24,12 @@ pub struct Clocks {
     /// The present. The owner of the pipe sets it before it reads or writes frames.
     pub now: Option<i64>,
     peer: PeerClock,
-    is_supported: bool,
     /// When the question arrived that is still unanswered.
     asked_at: Option<i64>,
     pub(crate) received_bytes: u64,
 }
 
 impl Clocks {
-    /// Whether the other end has sent a reading, and so knows [`crate::message::Message::TtlFrom`].
-    pub const fn is_supported(&self) -> bool {
-        self.is_supported
-    }
-
     /// When a time to live ends by our clock, if it has begun at `from_ms` by that of the other end.
     pub fn expiry(&mut self, from_ms: u64, ttl_ms: u64) -> Option<i64> {
         Some(self.peer.expiry(from_ms, ttl_ms, self.now?))
@@ -45,7 +38,7 @@ impl Clocks {
     /// A new connection leads to the same process, but may take another route.
     pub(crate) fn resume(&mut self) {
         let peer = self.peer.known().map_or_else(PeerClock::default, |known| PeerClock::resume(known, None));
-        *self = Self { peer, is_supported: self.is_supported, ..Self::default() };
+        *self = Self { peer, ..Self::default() };
     }
 
     /// Whether an answer should get a frame of its own. `is_sending` says that a packet leaves anyway.
@@ -66,7 +59,6 @@ impl Clocks {
         let Some(now) = self.now.filter(|_| !body.is_empty()) else { return };
         let Ok((Reading { at_ms, asks, answers }, _)) = decode(body) else { return };
 
-        self.is_supported = true;
         self.asked_at = self.asked_at.or_else(|| asks.then_some(now));
         self.peer.observe(at_ms, now);
         if answers {

@@ -6,25 +6,23 @@
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use sinew_wire::TooOld;
 use sinew_wire::stream::{CopiedRun, Held, Place, Position};
 
-/// The feature of an end that knows [`Message::Absent`], [`Ask::Held`] and the variants after these.
-pub const HISTORIES: u64 = 1;
-
-/// The feature of an end that knows [`Message::Watches`].
-pub const WATCHERS: u64 = 1 << 4;
-
-/// The feature of an end that knows [`Message::Leave`], [`Message::Left`] and [`Succession`].
-pub const HANDOVERS: u64 = 1 << 1;
-
-/// The feature of a hub that knows [`Ask::FollowWith`].
-pub const WHOLE_COPIES: u64 = 1 << 2;
-
-/// The feature of an end that knows all additions of release 0.1.7, such as a [`Run::ttl_ms`] of more than 32 bits.
+/// The feature of an end of release 0.1.7 or later. Such an end has all other features too.
 pub const RELEASE_0_1_7: u64 = 1 << 5;
 
-/// The features of this release.
-pub const FEATURES: u64 = HISTORIES | WATCHERS | HANDOVERS | WHOLE_COPIES | RELEASE_0_1_7;
+/// The features of this release. An end of 0.1.7 still tests bits 0, 1, 2 and 4, so they must stay set.
+pub const FEATURES: u64 = 0b1_0111 | RELEASE_0_1_7;
+
+/// Checks the features of the other end. A hub and a leaf apply the same rule.
+pub const fn check_features(features: u64) -> Result<(), TooOld> {
+    if features & RELEASE_0_1_7 == 0 { Err(TooOld) } else { Ok(()) }
+}
+
+/// The content of a variant that only keeps the indices of the later ones. It can be neither sent nor decoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Unused {}
 
 /// The other end has broken the protocol.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -94,7 +92,7 @@ impl Succession {
 /// The hub's answer to [`Hello`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Welcome {
-    /// The link is open. From 0.1.3 on, the body starts with the hub's clock in milliseconds, in 8 little-endian bytes.
+    /// The link is open. The body starts with the hub's clock in milliseconds, in 8 little-endian bytes.
     Open {
         /// As in [`Hello`].
         features: u64,
@@ -118,7 +116,7 @@ pub enum To {
     Group(String),
     /// The inbox that a request has named.
     Reply,
-    /// Like [`To::Direct`], for requests that nobody in the leaf could answer. It needs [`HISTORIES`].
+    /// Like [`To::Direct`], for requests that nobody in the leaf could answer.
     OnlyHub,
 }
 
@@ -133,7 +131,7 @@ pub struct Run {
     pub source: crate::origin::Source,
     /// The first one's sequence number.
     pub first_seq: u64,
-    /// What is left of their time to live; 0 for none. More than 32 bits need [`RELEASE_0_1_7`].
+    /// What is left of their time to live; 0 for none.
     pub ttl_ms: u64,
     /// At level acked: the token for [`Message::Outcome`], and the milliseconds that are left for it.
     pub confirm: Option<(u64, u32)>,
@@ -163,7 +161,7 @@ pub enum Message {
     Call,
     /// For each of 64 buckets of topics, the sum of the hashes of the retained values that the sender has received.
     Digest(Vec<u64>),
-    /// The body is the record of a retained value. From 0.1.3 on, the time that it has left may follow.
+    /// The body is the record of a retained value. The time that it has left may follow.
     Retained {
         /// No message with this value has crossed.
         is_news: bool,
@@ -188,9 +186,9 @@ pub enum Message {
     Deleted(Vec<String>),
     /// Describes the retained values that the sender has lost. `None` once all are set or cleared again.
     Lost(Option<String>),
-    /// Like [`Message::Wants`], for subscribers that answer no request. It needs [`WATCHERS`].
+    /// Like [`Message::Wants`], for subscribers that answer no request.
     Watches(Vec<(WantName, Option<u32>)>),
-    /// From the hub: the leaf should look for another node. It needs [`HANDOVERS`].
+    /// From the hub: the leaf should look for another node.
     Leave(Cause),
     /// Answers [`Message::Leave`]: the leaf keeps new messages and calls for its next session, so this one may finish.
     Left,
@@ -201,22 +199,15 @@ pub enum Message {
 /// What a leaf asks of its hub, in order to copy a stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
-    /// Store a page, whose entries are the body, if the copy has this position. Answered with the position after that.
-    Store(Option<Position>, Page),
-    /// Read the page after a position, as soon as there is one or the stream no longer has this many messages.
-    Read {
-        /// The topics of the leaf's stream.
-        topics: Vec<String>,
-        /// Where the copy is.
-        position: Option<Position>,
-        /// See [`Page::messages`].
-        messages: Option<u64>,
-    },
+    /// A placeholder.
+    Unused0(Unused),
+    /// A placeholder.
+    Unused1(Unused),
     /// List the revisions of a bucket or an object store on these topics, from this one on.
     Revisions(Vec<String>, u64),
     /// Tell what the hub has of the copy: everything, or what matters [since](Held::since) a position.
     Held(Option<Position>),
-    /// Like [`Ask::Store`], for a page of one epoch. Answered with [`Answer::Place`].
+    /// Store a page of one epoch, whose entries are the body. Answered with [`Answer::Place`].
     Put {
         /// The place that the copy must have.
         expected: Option<Place>,
@@ -229,13 +220,14 @@ pub enum Ask {
         /// See [`Page::dates`].
         dates: Vec<u64>,
     },
-    /// Like [`Ask::Read`], but after the last message that both share. Answered with [`Answer::Followed`].
-    Follow(Follow),
-    /// Like [`Ask::Follow`], and may be answered with [`Answer::Repeated`]. It needs [`WHOLE_COPIES`].
-    FollowWith(Follow, FollowOptions),
+    /// A placeholder.
+    Unused5(Unused),
+    /// Read the page after the last message that both share, as soon as there is one or the stream no longer has
+    /// [this many](Follow::messages) messages. Answered with [`Answer::Followed`] or [`Answer::Repeated`].
+    Follow(Follow, FollowOptions),
 }
 
-/// What release 0.1.4 has added to [`Follow`].
+/// The options of an [`Ask::Follow`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FollowOptions {
     /// The leaf does not know yet where history ends: what it had before a reset, or the hub has imported.
@@ -266,10 +258,10 @@ pub struct Follow {
 /// What a hub answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// The position of a copy.
-    Position(Option<Position>),
-    /// A page, whose entries are the body.
-    Page(Page),
+    /// A placeholder.
+    Unused0(Unused),
+    /// A placeholder.
+    Unused1(Unused),
     /// Inclusive ranges of revisions, and the last revision that the answer is about.
     Revisions(Vec<(u64, u64)>, u64),
     /// What the hub has of a copy.

@@ -48,7 +48,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// The largest message. An end of 0.1.2 takes only [`MAX_MESSAGE`] in every lane.
+    /// The largest message.
     pub const fn max_message(self) -> usize {
         match self {
             Self::Copies => MAX_MESSAGE + sinew_wire::MAX_STORED_PAYLOAD,

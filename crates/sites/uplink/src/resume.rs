@@ -18,7 +18,7 @@ pub struct Resume {
 pub struct Source {
     /// Its size and lineage.
     pub info: CopyInfo,
-    /// It is empty before format 6 of the log.
+    /// It has no epochs for the messages that were stored before format 6 of the log.
     pub history: History,
 }
 

@@ -279,7 +279,7 @@ impl Requests {
         }
         let permit = self.permit.clone();
         let (discovery, outgoing) = (self.context.discovery.clone(), Arc::clone(&self.outgoing));
-        let reads_reports = self.features.contains(Features::RELEASE_0_1_5);
+        let reads_reports = self.features.contains(Features::REPORTS);
         self.open.spawn(async move {
             let report = discovery.lookup_report(&permit, &name, Duration::from_millis(deadline_ms)).await;
             outgoing.control(&match reads_reports {

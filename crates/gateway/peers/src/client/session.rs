@@ -131,7 +131,7 @@ impl Session {
             calls: Arc::clone(&calls),
             publisher: context.pubsub.publisher(Arc::clone(&origin), Arc::clone(&state)),
             credit: ReceiveWindow::new(config.publish_window, context.run_limits.frame.run as u64),
-            clock: LinkClock::new(reader.signs(), features.contains(Features::CLIENTS_0_1_6))
+            clock: LinkClock::new(reader.signs(), features.contains(Features::VIEWS))
                 .resume(context.clocks.of((client.peer, client.instance)), round_trip),
             subscriptions: Subscriptions {
                 context: Arc::clone(context),

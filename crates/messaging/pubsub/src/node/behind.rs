@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sinew_wire::{Features, MeshControl};
+use sinew_wire::MeshControl;
 
 use super::Remote;
 use crate::run::Origin;
@@ -23,8 +23,7 @@ impl Remote {
     pub(crate) fn report_behind(self: &Arc<Self>, origin: &Origin, percent: u8) {
         let state = self.state.lock();
         // A later report replaces this one, so none need wait behind other frames.
-        let is_wanted = state.controls.is_empty()
-            && state.link.as_ref().is_some_and(|link| link.features.contains(Features::BEHIND));
+        let is_wanted = state.controls.is_empty() && state.link.is_some();
         drop(state);
         if is_wanted {
             self.control(MeshControl::Behind { publisher: origin.peer, instance: origin.instance, percent });

@@ -16,8 +16,6 @@ const PATTERNS_PER_FRAME: usize = sinew_wire::MAX_CONTROL / (sinew_topic::MAX_NA
 /// The intervals that this node wants. Changes that are not sent yet replace each other.
 #[derive(Debug, Default)]
 pub(super) struct Requested {
-    /// Whether the other node understands them.
-    pub(super) is_supported: bool,
     /// A missing pattern has the interval 0.
     intervals: HashMap<Pattern, Interval>,
     unsent: HashSet<Pattern>,
@@ -36,7 +34,7 @@ impl Requested {
 
     /// Sends all intervals again, to a node that has forgotten them.
     pub(super) fn resend(&mut self) {
-        self.unsent = self.intervals.keys().filter(|_| self.is_supported).cloned().collect();
+        self.unsent = self.intervals.keys().cloned().collect();
     }
 
     pub(super) fn has_unsent(&self) -> bool {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use sinew_connection::{Outgoing, clock};
 use sinew_observe::DropReason;
-use sinew_wire::{Features, Refusal};
+use sinew_wire::Refusal;
 
 use super::{CurrentLink, Remote, State};
 use crate::confirm::PendingAck;
@@ -16,11 +16,6 @@ use crate::node_queue::{Forwarded, RunSummary, Sent};
 use crate::subscriber::wake_all;
 
 impl Remote {
-    /// Whether the node writes its clients' messages to their streams, so that no capture misses them.
-    pub(crate) fn writes_itself(&self) -> bool {
-        self.state.lock().link.as_ref().is_some_and(|link| link.features.contains(Features::PLAIN_WRITES))
-    }
-
     /// Switches to a new link after its handshake, in which the node has stated `received` and `window`.
     ///
     /// Returns the link's outgoing queue, to which the caller adds pings and the goodbye. The queues of earlier links
@@ -29,15 +24,13 @@ impl Remote {
     /// An impossible `received` (fewer frames than acknowledged, or more than written) means that the node has
     /// restarted or has forgotten us. The runs in flight are then counted as [`DropReason::NodeGone`], and as unknown
     /// in results.
-    pub fn link_up(self: &Arc<Self>, received: u64, window: u64, features: Features) -> Arc<Outgoing> {
+    pub fn link_up(self: &Arc<Self>, received: u64, window: u64) -> Arc<Outgoing> {
         let outgoing = Arc::<Outgoing>::default();
         let mut state = self.state.lock();
         if state.backlog.closed {
             outgoing.close(Refusal::Closed, false);
             return outgoing;
         }
-        state.missed.set_features(features);
-        state.requested.is_supported = features.contains(Features::EVERY);
         let restarted = !state.in_flight.can_have_received(received) || state.in_flight.acknowledge(received).is_err();
         if restarted {
             self.reset_after_restart(&mut state, received);
@@ -46,7 +39,7 @@ impl Remote {
         }
         state.in_flight.rewind();
         let window = window.min(self.shared.forwarding.window).max(1);
-        state.link = Some(CurrentLink { outgoing: Arc::clone(&outgoing), features, window });
+        state.link = Some(CurrentLink { outgoing: Arc::clone(&outgoing), window });
         state.backlog.scheduled = false;
         self.after_push(state);
         if restarted {
@@ -106,7 +99,7 @@ impl Remote {
         state.losses.add(topic, *messages, DropReason::NodeGone);
         self.shared.count_dropped(topic, DropReason::NodeGone, messages * to.expected());
         if !state.backlog.closed {
-            state.missed.add(topic, *messages, to);
+            state.missed.add(*messages, to);
         }
     }
 

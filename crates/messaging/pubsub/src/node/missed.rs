@@ -3,57 +3,29 @@
 use std::time::Instant;
 
 use hashbrown::HashMap;
-use sinew_topic::Topic;
-use sinew_wire::forward::GroupList;
-use sinew_wire::{Features, MeshControl};
+use sinew_wire::MeshControl;
 
 use crate::reach::{Listener, Recipients};
-
-/// Maximum number of per-topic counts. Further messages are counted without a topic.
-const MAX_TOPICS: usize = 1024;
 
 /// Maximum number of counts by listener and interest version. It exceeds the number of patterns a node may have.
 const MAX_LISTENERS: usize = 131_072;
 
 /// Messages dropped for another node and not reported to it yet.
 ///
-/// They are counted by [`Listener`], because a node's patterns are bounded and topics are not. Older nodes, without
-/// [`MeshControl::MissedBy`], get counts by topic.
+/// They are counted by [`Listener`], because a node's patterns are bounded and topics are not.
 #[derive(Debug, Default)]
 pub(crate) struct MissedCounts {
     listeners: HashMap<(Listener, u64), u64>,
-    topics: HashMap<TopicKey, u64>,
     /// The listeners that have a gap of unknown size. Each counts 0.
     uncounted: HashMap<(Listener, u64), u64>,
     /// The listeners that this node has learned of late, with the time of the last message before that.
     overlooked: HashMap<(Listener, u64), Instant>,
-    /// Messages counted without a listener or topic.
+    /// Messages counted without a listener.
     unattributed: u64,
-    /// The node needs counts by topic.
-    by_topic: bool,
-    takes_uncounted: bool,
-    takes_overlooked: bool,
-}
-
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct TopicKey {
-    topic: Topic,
-    direct: bool,
-    groups: GroupList,
 }
 
 impl MissedCounts {
-    pub(crate) fn set_features(&mut self, features: Features) {
-        self.by_topic = !features.contains(Features::MISSED_BY);
-        self.takes_uncounted = features.contains(Features::UNCOUNTED_GAPS);
-        self.takes_overlooked = features.contains(Features::OVERLOOKED);
-    }
-
-    pub(crate) fn add(&mut self, topic: &Topic, messages: u64, to: &Recipients) {
-        if self.by_topic {
-            let key = TopicKey { topic: topic.clone(), direct: to.direct > 0, groups: to.groups.clone() };
-            return self.unattributed += count(&mut self.topics, MAX_TOPICS, key, messages);
-        }
+    pub(crate) fn add(&mut self, messages: u64, to: &Recipients) {
         for listener in &to.listeners {
             self.unattributed += count(&mut self.listeners, MAX_LISTENERS, (listener.clone(), to.known), messages);
         }
@@ -80,38 +52,20 @@ impl MissedCounts {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.listeners.is_empty()
-            && self.uncounted.is_empty()
-            && self.overlooked.is_empty()
-            && self.topics.is_empty()
-            && self.unattributed == 0
+        self.listeners.is_empty() && self.uncounted.is_empty() && self.overlooked.is_empty() && self.unattributed == 0
     }
 
     /// Removes up to `max` counts from each table and returns them as frames.
     pub(crate) fn take(&mut self, max: usize, now: Instant) -> Vec<MeshControl> {
         let mut frames = Vec::new();
-        let by_topic = self.by_topic;
-        let uncounted = take_some(&mut self.uncounted, max).into_iter().filter(|_| self.takes_uncounted);
+        let uncounted = take_some(&mut self.uncounted, max);
         for ((Listener { pattern, group }, known), messages) in
             take_some(&mut self.listeners, max).into_iter().chain(uncounted)
         {
-            if !by_topic {
-                let (pattern, group) = (pattern.as_str().to_owned(), group.map(|group| (*group).to_owned()));
-                frames.push(MeshControl::MissedBy { pattern, group, messages, known });
-            } else if pattern.is_literal() {
-                // Counted before the node's features were known. A literal pattern can be reported as a topic.
-                let (topic, direct) = (pattern.as_str().to_owned(), group.is_none());
-                let groups = group.iter().map(|group| (**group).to_owned()).collect();
-                frames.push(MeshControl::Missed { topic, messages, direct, groups });
-            } else {
-                self.unattributed = self.unattributed.saturating_add(messages);
-            }
+            let (pattern, group) = (pattern.as_str().to_owned(), group.map(|group| (*group).to_owned()));
+            frames.push(MeshControl::MissedBy { pattern, group, messages, known });
         }
-        for (TopicKey { topic, direct, groups }, messages) in take_some(&mut self.topics, max) {
-            let groups = groups.as_groups().iter().map(str::to_owned).collect();
-            frames.push(MeshControl::Missed { topic: topic.as_str().to_owned(), messages, direct, groups });
-        }
-        let overlooked = take_some(&mut self.overlooked, max).into_iter().filter(|_| self.takes_overlooked);
+        let overlooked = take_some(&mut self.overlooked, max).into_iter();
         frames.extend(overlooked.map(|((listener, known), at)| MeshControl::Overlooked {
             pattern: listener.pattern.as_str().to_owned(),
             group: listener.group.as_deref().map(str::to_owned),

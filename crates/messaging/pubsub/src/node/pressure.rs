@@ -82,7 +82,7 @@ impl Remote {
         let mut state = self.state.lock();
         state.dropped += messages;
         self.shared.count_dropped(topic, DropReason::NodeAway, messages * to.expected());
-        state.missed.add(topic, messages, to);
+        state.missed.add(messages, to);
     }
 
     /// Passes on that a listener on the node has missed messages that this one never had, such as those of another realm.

@@ -81,10 +81,10 @@ impl Remote {
         }
     }
 
-    /// Asks the node to thin a pattern. A node of an older version keeps sending every message.
+    /// Asks the node to thin a pattern.
     pub(crate) fn request_interval(self: &Arc<Self>, pattern: &Pattern, every: Interval) {
         let mut state = self.state.lock();
-        if state.requested.is_supported && !state.backlog.closed {
+        if !state.backlog.closed {
             state.requested.set(pattern, every);
             self.after_push(state);
         }

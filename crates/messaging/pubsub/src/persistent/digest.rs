@@ -50,22 +50,15 @@ pub(super) struct Differences {
     differs: Box<[bool; 256]>,
     begun: u64,
     min_age: Duration,
-    max_payload: usize,
 }
 
 impl Differences {
-    /// Leaves out the updates younger than `min_age`, and payloads above `max_payload`.
-    pub(super) fn new(
-        tables: &[Values],
-        ours: &Digest,
-        theirs: &Digest,
-        min_age: Duration,
-        max_payload: usize,
-    ) -> Self {
+    /// Leaves out the updates younger than `min_age`.
+    pub(super) fn new(tables: &[Values], ours: &Digest, theirs: &Digest, min_age: Duration) -> Self {
         let differs = Box::new(std::array::from_fn(|bucket| ours[bucket] != theirs[bucket]));
         let tables = tables.iter().filter(|values| ours != theirs && !values.is_empty());
         let pass = |deletions| tables.clone().map(move |values| (values.walk(), deletions));
-        Self { walks: pass(false).chain(pass(true)).collect(), differs, begun: wall_clock(), min_age, max_payload }
+        Self { walks: pass(false).chain(pass(true)).collect(), differs, begun: wall_clock(), min_age }
     }
 }
 
@@ -78,7 +71,6 @@ impl Iterator for Differences {
             value.is_deletion() == *deletions
                 && self.differs[bucket(value.key())]
                 && Duration::from_micros(self.begun.abs_diff(value.stamp().time)) >= self.min_age
-                && value.payload_len() <= self.max_payload
         });
 
         self.walks.pop_if(|(walk, _)| walk.is_done());

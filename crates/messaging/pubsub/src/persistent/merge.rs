@@ -15,9 +15,7 @@ use crate::run::Slice;
 use crate::shard::{LockedRoute, ShardState};
 
 /// The topic of a copy that the forwarded message follows.
-pub(super) const COPY_BEFORE_MESSAGE: &str = "$retained.store";
-/// The topic of a copy between this node and an older one, if the receiver had no known subscriber.
-pub(super) const COPY_ALONE: &str = "$retained.deliver";
+pub(crate) const COPY_BEFORE_MESSAGE: &str = "$retained.store";
 
 /// Where records come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,17 +25,6 @@ pub(crate) enum Source {
     Repair,
     CopyAlone,
     CopyBeforeMessage,
-}
-
-impl Source {
-    /// `None` unless forwarded messages on this topic are copies.
-    pub(crate) fn of_topic(topic: &str) -> Option<Self> {
-        match topic {
-            COPY_ALONE => Some(Self::CopyAlone),
-            COPY_BEFORE_MESSAGE => Some(Self::CopyBeforeMessage),
-            _ => None,
-        }
-    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,8 +57,8 @@ impl PubSub {
 
 impl Hub {
     /// Applies the copies in a forwarded run.
-    pub(crate) fn merge_copies(&self, entries: &[u8], source: Source, now: Instant) -> Result<(), Refusal> {
-        Entries::new(entries).try_for_each(|(_, entry)| self.merge_all(entry.payload, source, now))
+    pub(crate) fn merge_copies(&self, entries: &[u8], now: Instant) -> Result<(), Refusal> {
+        Entries::new(entries).try_for_each(|(_, entry)| self.merge_all(entry.payload, Source::CopyBeforeMessage, now))
     }
 
     fn merge_all(&self, mut records: &[u8], source: Source, now: Instant) -> Result<(), Refusal> {
@@ -91,7 +78,7 @@ impl Hub {
             } else {
                 drop(state);
                 if self.merge(&topic, &value, source, now) {
-                    self.pass_on_direct(&topic, record.stamp);
+                    self.spread.lock().pass_on(&topic, record.stamp, record.stamp.node);
                 }
             }
         }
@@ -118,17 +105,9 @@ impl Hub {
         }
 
         if self.store(&Value::new(slice, stamp, now), Source::CopyBeforeMessage, state, now) != Stored::No {
-            self.pass_on_direct(&run.topic, stamp);
+            self.spread.lock().pass_on(&run.topic, stamp, stamp.node);
         }
         None
-    }
-
-    /// Passes on an update that came straight from its node. An older node has sent it to all members itself.
-    fn pass_on_direct(&self, topic: &Topic, stamp: Stamp) {
-        let mut spread = self.spread.lock();
-        if !spread.older.contains_key(&stamp.node) {
-            spread.pass_on(topic, stamp, stamp.node);
-        }
     }
 
     /// Returns whether the value was stored.

@@ -1,13 +1,12 @@
 //! Stores the value that a client of this node publishes, and copies it to the other nodes.
 
-use std::cell::LazyCell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use sinew_wire::RefusedRun;
 use sinew_wire::retained::Stamp;
 
-use super::merge::{COPY_ALONE, COPY_BEFORE_MESSAGE};
+use super::merge::COPY_BEFORE_MESSAGE;
 use super::spread::wrap;
 use super::table::Allowance;
 use crate::client::ClientState;
@@ -61,10 +60,8 @@ impl Hub {
         }
         if state.persistent.put(&value, last.as_ref(), Allowance::Limit) {
             state.retained.remove(value.key());
-            // If the run ends with a duplicate, no forwarded message can carry the stamp. A node before 0.1.7 learns of
-            // a long time to live only from a copy.
-            let is_long_lived = slice.run().millis_left(now).is_some_and(sinew_wire::ttl::is_long);
-            let message = if slice.ends_run() && !is_long_lived { Message::Stamped } else { Message::Unstamped };
+            // If the run ends with a duplicate, no forwarded message can carry the stamp.
+            let message = if slice.ends_run() { Message::Stamped } else { Message::Unstamped };
             if message == Message::Stamped {
                 slice.run().stamp.store(value.stamp().time, Relaxed);
             }
@@ -85,20 +82,14 @@ impl Hub {
         let subscribed = route.remotes.iter().filter(|to| to.direct.is_some() && message != Message::None);
         let gets_message = |remote: &Remote| subscribed.clone().any(|to| to.remote.number == remote.number);
 
-        // With its publisher's instance and priority, a copy stays ahead of the message.
-        let copy = |topic| wrap(topic, value.encoded(), value.record().instance, priority, &self.shared, now);
-        let alone = LazyCell::new(|| copy(COPY_ALONE));
-        let before_message = LazyCell::new(|| copy(COPY_BEFORE_MESSAGE));
-
-        let mut spread = self.spread.lock();
-        let unstamped = subscribed.clone().map(|to| &to.remote);
-        let unstamped = unstamped.filter(|remote| message == Message::Unstamped && spread.is_current(remote.node()));
-        for remote in spread.older.values().chain(unstamped) {
-            if let Some(copy) = if gets_message(remote) { &*before_message } else { &*alone } {
-                remote.push(copy.clone());
+        if message == Message::Unstamped {
+            // With its publisher's instance and priority, a copy stays ahead of the message.
+            let instance = value.record().instance;
+            if let Some(copy) = wrap(COPY_BEFORE_MESSAGE, value.encoded(), instance, priority, &self.shared, now) {
+                subscribed.clone().for_each(|to| to.remote.push(copy.clone()));
             }
         }
 
-        spread.start(&route.topic, value, gets_message, now);
+        self.spread.lock().start(&route.topic, value, gets_message, now);
     }
 }

@@ -1,11 +1,11 @@
-//! What the node needs to save its persistent values and to send them to another node.
+//! What the node needs to count, save and back up its persistent values.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 
-use super::digest::{Differences, Digest};
+use super::digest::Digest;
 use crate::hub::PubSub;
 use crate::retained::value::Value;
 use crate::retained::values::Values;
@@ -98,17 +98,6 @@ impl PubSub {
     /// The digest of the persistent values.
     pub fn retained_digest(&self) -> Box<Digest> {
         self.0.persistence.sums.digest()
-    }
-
-    /// As [`PubSub::retained_since`], for the buckets that differ from another node's. Leaves out the updates younger
-    /// than `min_age`, and payloads above `max_payload`. Deletions come first, because they may free room.
-    pub fn retained_differences(
-        &self,
-        theirs: &Digest,
-        min_age: Duration,
-        max_payload: usize,
-    ) -> impl Iterator<Item = Bytes> + use<> {
-        chunks(Differences::new(&self.tables(), &self.retained_digest(), theirs, min_age, max_payload).flatten())
     }
 
     fn tables(&self) -> Vec<Values> {

@@ -73,19 +73,13 @@ impl Publisher {
         let refusals = refusals_of(client);
         let ack = whole.run().ack.clone();
         let messages = whole.messages() as u64;
-        let new: u64 = fresh.iter().map(|slice| slice.messages() as u64).sum();
+        let deliveries: u64 = fresh.iter().map(|slice| slice.messages() as u64).sum();
 
-        // An older leader confirms only what it has stored itself. Any other copy would keep the result open.
-        if stored.has_older_capture && whole.is_acked() && new == messages && !self.hub.intake.is_stalled() {
-            return ack.iter().for_each(|ack| ack.expect_all());
-        }
-
-        fresh.iter_mut().for_each(|slice| slice.mark_stored(refusals == Refusals::All));
+        fresh.iter_mut().for_each(Slice::mark_stored);
         if whole.run().is_stored {
             return;
         }
 
-        let deliveries = if stored.has_older_capture { 0 } else { new };
         let account = self.account();
         let intake = &self.hub.intake;
 

@@ -1,8 +1,8 @@
 //! The leader's subscriptions to the topics of streams.
 //!
-//! To nodes before 0.1.3, and to other realms, a *capture* is an ordinary subscription with policy `block`. Later nodes
-//! write to the stream themselves and leave the capture out. They know it by a *mark*, which is announced beside the
-//! pattern as `$stored.PATTERN`.
+//! To other realms, a *capture* is an ordinary subscription with policy `block`. The nodes of this realm write to the
+//! stream themselves and leave the capture out. They know it by a *mark*, which is announced beside the pattern as
+//! `$stored.PATTERN`.
 
 use sinew_topic::Pattern;
 

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The route says whether a stream stores the topic ([`topics`]). The run then enters the node's [`intake`], and its
-//! result waits for the store ([`wait`]). Nodes before 0.1.3 have no intake, so the leader [`capture`]s their messages.
+//! result waits for the store ([`wait`]). The leader's [`capture`] shows new streams to the other nodes, and takes the
+//! forwarded runs that their node has not stored.
 
 pub(crate) mod capture;
 pub(crate) mod intake;

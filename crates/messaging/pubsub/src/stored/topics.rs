@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use sinew_topic::{Pattern, PatternTrie, Topic};
-use sinew_wire::PeerId;
 
 use super::capture::{Acknowledge, Mark};
 use crate::route::{Interested, Matched, Stored};
@@ -27,10 +26,8 @@ pub enum Leader {
     /// This node has not reached one, and so may not know the newest streams.
     #[default]
     Unknown,
-    /// It marks its captures.
+    /// This node has reached it.
     Current,
-    /// It is of a release before 0.1.3.
-    Older(PeerId),
 }
 
 impl StoredTopics {
@@ -84,17 +81,9 @@ impl StoredTopics {
             acknowledge = acknowledge.max(Some(if waits { Acknowledge::WhenStored } else { Acknowledge::AtOnce }));
         });
 
-        let is_older_capture = |other: &Interested| {
-            self.leader == Leader::Older(other.remote.node()) && other.interest.blocking > 0 && !other.remote.is_away()
-        };
         let is_guess = acknowledge.is_none() && self.may_store(topic.as_str());
         let guess = is_guess.then_some(Acknowledge::WhenStored);
-        matched.stored = acknowledge.or(guess).map(|acknowledge| Stored {
-            is_guess,
-            acknowledge,
-            capture,
-            has_older_capture: matched.remote.iter().any(is_older_capture),
-        });
+        matched.stored = acknowledge.or(guess).map(|acknowledge| Stored { is_guess, acknowledge, capture });
     }
 }
 

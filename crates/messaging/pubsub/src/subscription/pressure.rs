@@ -69,7 +69,7 @@ impl Subscription {
         self.after_push(state);
     }
 
-    /// As [`Self::write_slice`], for an older client: one topic at a time, and messages that are too large as missed.
+    /// As [`Self::write_slice`], for a client that lacks features: one topic at a time, and messages that are too large as missed.
     #[cold]
     pub(super) fn write_adapted(&self, state: &mut State, slice: &Slice, now: Instant, batch: &mut WriteBatch) -> u64 {
         let mut sent = 0;

@@ -435,12 +435,17 @@ async fn numbers_of_another_node_do_no_harm() {
     let here = mesh.nodes[0].service.client(3);
     here.subscribe(1, "b");
     let inbound = mesh.inbound(0, 1);
-    for topic in ["b", "b", ""] {
-        let missed = MeshControl::Missed { topic: topic.into(), messages: u64::MAX, direct: true, groups: vec![] };
-        assert!(inbound.control(missed, now).is_ok());
+    let missed_by = |pattern: &str| MeshControl::MissedBy {
+        pattern: pattern.into(),
+        group: None,
+        messages: u64::MAX,
+        known: u64::MAX,
+    };
+    let missed = MeshControl::Missed { topic: String::new(), messages: u64::MAX, direct: true, groups: vec![] };
+    for frame in [missed_by("b"), missed_by("b"), missed] {
+        assert!(inbound.control(frame, now).is_ok());
     }
-    let missed = MeshControl::Missed { topic: "b..".into(), messages: 1, direct: true, groups: vec![] };
-    assert!(inbound.control(missed, now).is_err());
+    assert!(inbound.control(missed_by("b.."), now).is_err());
     assert_eq!(here.read(), [Seen::Control(Control::Lagged { subscription: 1, missed: u64::MAX })]);
     assert_eq!(mesh.remote(0, 1).stats().unattributed, u64::MAX);
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use sinew_replica::serve::{CopyStep, StoreClient, parse_patterns};
 use sinew_topic::overlaps;
 use sinew_uplink::message::{Follow, FollowOptions};
-use sinew_wire::stream::{Breach, Rejection};
+use sinew_wire::stream::Rejection;
 
 use super::source::{Read, look_up, read};
 
@@ -70,12 +70,10 @@ pub(super) async fn follow(
     Ok(Some(((page, epoch, entries), passed.filter(|passed| *passed > resume.after))))
 }
 
-/// Returns the highest number that the leaf has ever had or an import has brought back, or 0 before format 7 of the log.
+/// Returns the highest number that the leaf has ever had or an import has brought back.
 async fn pass(store: &StoreClient, step: &CopyStep) -> Result<u64, Rejection> {
-    match store.store_copy(step.clone(), Bytes::new()).await {
-        Err(old) if old == Breach::Format.into() => Ok(0),
-        copied => Ok(copied?.position.map_or(0, |position| position.seq)),
-    }
+    let copied = store.store_copy(step.clone(), Bytes::new()).await?;
+    Ok(copied.position.map_or(0, |position| position.seq))
 }
 
 async fn remember(store: &StoreClient, step: &CopyStep) -> Infallible {

@@ -80,12 +80,7 @@ impl Copies {
     }
 
     /// Starts and ends the tasks of a leaf. Returns the patterns of all its copies, if they may have changed.
-    pub(crate) fn follow_plans(
-        &mut self,
-        store: &StoreClient,
-        status: &Arc<Mutex<LinkStatus>>,
-        features: u64,
-    ) -> Option<Vec<String>> {
+    pub(crate) fn follow_plans(&mut self, store: &StoreClient, status: &Arc<Mutex<LinkStatus>>) -> Option<Vec<String>> {
         let Self::Leaf { plans, has_new_plans, tasks, asked, .. } = self else { return None };
         if !(std::mem::take(has_new_plans) | plans.has_changed().unwrap_or(false)) {
             return None;
@@ -97,7 +92,7 @@ impl Copies {
         for plan in &plans {
             tasks.entry(plan.name.clone()).or_insert_with(|| {
                 let (store, hub, status) = (store.clone(), asked.0.clone(), Arc::clone(status));
-                let task = CopyTask { plan: plan.clone(), store, hub, status, features, failures: 0 };
+                let task = CopyTask { plan: plan.clone(), store, hub, status, failures: 0 };
                 (plan.clone(), AbortOnDropHandle::new(tokio::spawn(task.run())))
             });
         }
@@ -126,12 +121,10 @@ impl Copies {
                     if !matches!(answered, Ok((Answer::Held(_), _))) {
                         copy.problem = answered.as_ref().err().map(|problem| printable(problem));
                     }
-                    if matches!(answered, Ok((Answer::Place(_) | Answer::Position(_), _))) {
+                    if matches!(answered, Ok((Answer::Place(_), _))) {
                         copy.backlog = copy.backlog.saturating_sub(std::mem::take(&mut copy.offered));
                     }
-                    if let Ok((Answer::Page(page) | Answer::Followed(page, ..) | Answer::Repeated(page, ..), entries)) =
-                        &answered
-                    {
+                    if let Ok((Answer::Followed(page, ..) | Answer::Repeated(page, ..), entries)) = &answered {
                         copy.page_size.sent(entries.len(), Instant::now());
                         copy.backlog = page.behind;
                     }
@@ -160,15 +153,12 @@ impl Copies {
             copies.clear();
         }
         let copy: &mut CopyStatus = copies.entry(stream.clone()).or_default();
-        copy.is_to_hub = matches!(ask, Ask::Store(..) | Ask::Held(_) | Ask::Put { .. });
-        if let Ask::Store(_, page) | Ask::Put { page, .. } = &ask {
+        copy.is_to_hub = matches!(ask, Ask::Held(_) | Ask::Put { .. });
+        if let Ask::Put { page, .. } = &ask {
             copy.offered = page.runs.iter().map(|run| u64::from(run.messages)).sum();
             copy.backlog = page.behind.saturating_add(copy.offered);
         }
-        if let Ask::Put { missed, .. }
-        | Ask::Follow(Follow { missed, .. })
-        | Ask::FollowWith(Follow { missed, .. }, _) = &ask
-        {
+        if let Ask::Put { missed, .. } | Ask::Follow(Follow { missed, .. }, _) = &ask {
             copy.missed = *missed;
         }
 

@@ -9,10 +9,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_core::backoff;
 use sinew_replica::serve::{CopyPage, CopyStep, CopyTarget, StoreClient, starts_empty};
-use sinew_uplink::message::{Answer, Ask, Follow, FollowOptions, HISTORIES, Page, WHOLE_COPIES};
+use sinew_uplink::message::{Answer, Ask, Follow, FollowOptions, Page};
 use sinew_uplink::{PageSize, Source, keep_history};
-use sinew_wire::stream::{Breach, CopyDirection, CopyState, Held, Place, Position, Rejection};
-use sinew_wire::{MAX_PAYLOAD, entry};
+use sinew_wire::stream::{CopyDirection, CopyState, Held, Place, Position, Rejection};
 use tokio::sync::mpsc;
 
 use super::ask::{Asked, ask, here, unexpected};
@@ -34,8 +33,6 @@ pub(crate) struct CopyTask {
     pub(crate) store: StoreClient,
     pub(crate) hub: mpsc::Sender<Asked>,
     pub(crate) status: Arc<Mutex<LinkStatus>>,
-    /// Those of the hub.
-    pub(crate) features: u64,
     pub(crate) failures: u32,
 }
 
@@ -86,33 +83,18 @@ impl CopyTask {
         ask(&self.hub, &self.plan.name, request, body).await
     }
 
-    const fn is_hub_old(&self) -> bool {
-        self.features & HISTORIES == 0
-    }
-
     async fn held_in_hub(&self, since: Option<Position>) -> Result<Held, String> {
-        let ask = if self.is_hub_old() { Ask::Store(None, Page::default()) } else { Ask::Held(since) };
-        match self.ask(ask, Bytes::new()).await?.0 {
+        match self.ask(Ask::Held(since), Bytes::new()).await?.0 {
             Answer::Held(held) => Ok(held),
-            Answer::Position(position) => Ok(position.into()),
             _ => Err(unexpected()),
         }
     }
 
     async fn store_in_hub(&self, expected: Option<Place>, read: Read, missed: u64) -> Result<Option<Place>, String> {
         let (page, epoch, entries) = read;
-        let ask = match self.is_hub_old() {
-            true if page.runs.is_empty() => return Ok(expected),
-            // A gap would delete a job that only this leaf has.
-            true if entry::exceeds(&entries, MAX_PAYLOAD) => {
-                return Err("a hub of 0.1.2 takes no message above 1 MiB; upgrade it, or purge the message".to_owned());
-            }
-            true => Ask::Store(expected.map(|place| place.position), page),
-            false => Ask::Put { expected, dates: page.dates.clone(), page, epoch, missed },
-        };
+        let ask = Ask::Put { expected, dates: page.dates.clone(), page, epoch, missed };
         match self.ask(ask, entries).await?.0 {
             Answer::Place(place) => Ok(place),
-            Answer::Position(position) => Ok(position.map(Place::from)),
             _ => Err(unexpected()),
         }
     }
@@ -178,27 +160,15 @@ impl CopyTask {
 
     /// Notes in the log, and in `own`, what the hub has and how many messages it has `missed` in all.
     async fn confirm(&self, own: &mut CopyState, position: Position, missed: u64) -> Result<(), String> {
-        let stream = &self.plan.name;
-        let mut step = CopyStep::Settle { stream: stream.clone(), expected: own.position, position, missed };
-        loop {
-            match self.store.trim_copy(step.clone()).await {
-                Ok(None) => break,
-                Ok(Some(_)) => {}
-                Err(old) if old == Breach::Format.into() && matches!(step, CopyStep::Settle { .. }) => {
-                    let missed = missed.saturating_sub(own.missed);
-                    step = CopyStep::Confirm { stream: stream.clone(), position, missed };
-                }
-                Err(rejection) => return Err(here(rejection)),
-            }
-        }
+        let step = CopyStep::Settle { stream: self.plan.name.clone(), expected: own.position, position, missed };
+        while self.store.trim_copy(step.clone()).await.map_err(here)?.is_some() {}
 
         own.position = Some(position);
         own.missed = missed;
         Ok(())
     }
 
-    /// `None` before format 6 of the log.
-    async fn held_here(&self) -> Result<Option<Held>, String> {
+    async fn held_here(&self) -> Result<Held, String> {
         let stream = self.plan.name.clone();
         let target = CopyTarget::Mirror { stream, keep_last: None, is_restart: false, missed: 0 };
         self.store.held(target).await.map_err(here)
@@ -211,34 +181,20 @@ impl CopyTask {
         options: FollowOptions,
         passed: &mut Option<Position>,
     ) -> Result<Read, String> {
-        if self.is_hub_old() {
-            return self.read_in_old_hub(asked).await;
-        }
-
         loop {
-            let request = match self.features & WHOLE_COPIES {
-                0 => Ask::Follow(asked.clone()),
-                _ => Ask::FollowWith(asked.clone(), options),
-            };
-            match self.ask(request, Bytes::new()).await? {
+            match self.ask(Ask::Follow(asked.clone(), options), Bytes::new()).await? {
                 (Answer::Repeated(page, epoch, seen, seq), entries) => {
                     *passed = Some(Position { seq, ..page.next });
                     return Ok((Page { seen, ..page }, epoch, entries));
                 }
                 (Answer::Followed(page, epoch, seen), entries) => return Ok((Page { seen, ..page }, epoch, entries)),
                 (Answer::Unknown, _) if asked.is_partial => {
-                    asked.held.receipts = self.held_here().await?.unwrap_or_default().receipts;
+                    asked.held.receipts = self.held_here().await?.receipts;
                     asked.is_partial = false;
                 }
                 _ => return Err(unexpected()),
             }
         }
-    }
-
-    async fn read_in_old_hub(&self, Follow { topics, held, messages, .. }: Follow) -> Result<Read, String> {
-        let ask = Ask::Read { topics, position: held.place.map(|place| place.position), messages };
-        let (Answer::Page(page), entries) = self.ask(ask, Bytes::new()).await? else { return Err(unexpected()) };
-        Ok((page, 0, entries))
     }
 
     async fn receive(&mut self) -> Result<Infallible, String> {
@@ -249,17 +205,15 @@ impl CopyTask {
         let starts_empty = starts_empty(&own.stream.config);
         let mut asked = Follow {
             topics: self.plan.topics.clone(),
-            is_partial: held.is_some() && !starts_empty,
-            starts_empty: held.is_some() && starts_empty && !self.is_hub_old(),
-            held: held.map_or_else(|| copy.position.into(), |held| held.since(copy.position.unwrap_or_default())),
+            is_partial: !starts_empty,
+            starts_empty,
+            held: held.since(copy.position.unwrap_or_default()),
             at_once: true,
             messages: None,
             missed: copy.missed,
         };
 
-        // Former topics need format 7 of the log, as transactions do.
-        let takes_former_topics = !starts_empty && self.store.has_transactions().await.map_err(here)?;
-        let mut options = FollowOptions { asks_for_passed: true, takes_former_topics };
+        let mut options = FollowOptions { asks_for_passed: true, takes_former_topics: !starts_empty };
         let mut passed = None;
         let history = self.store.for_history();
 

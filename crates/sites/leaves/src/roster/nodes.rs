@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 
 use super::book::{Book, LinkRow, Record};
 use super::file;
-use super::presence::{OLD_TAG, Presence, View, tag_of, view_of};
+use super::presence::{Presence, View, tag_of, view_of};
 use crate::context::Context;
 use crate::status::LinkStatus;
 
@@ -48,7 +48,6 @@ const REFRESH: Duration = Duration::from_secs(60);
 struct Report {
     sessions: Vec<LinkRow>,
     leaves: BTreeMap<String, Record>,
-    #[serde(default)]
     view: View,
     /// That of the view.
     tag: Option<String>,
@@ -154,13 +153,11 @@ impl Roster {
     }
 
     async fn learn_view(&self, node: &Tagged) {
-        let is_old = node.value == OLD_TAG;
-        let Some(report) = self.ask(node.peer, if is_old { LEAVES } else { VIEW }, LEAVES_EFFORT).await else { return };
+        let Some(report) = self.ask(node.peer, VIEW, LEAVES_EFFORT).await else { return };
 
-        let view = if is_old { view_of(report.leaves.keys(), &report.sessions) } else { report.view };
-        let has_strangers = view.keys().any(|name| !self.book.lock().leaves.contains_key(name));
+        let has_strangers = report.view.keys().any(|name| !self.book.lock().leaves.contains_key(name));
         // The answer may be later than the tag, which may then stay as it is.
-        self.presence.lock().note(node.peer, report.tag.unwrap_or_else(|| OLD_TAG.to_owned()), view);
+        self.presence.lock().note(node.peer, report.tag.unwrap_or_default(), report.view);
 
         // A leaf must still be known as down when its node has been replaced.
         if has_strangers && let Some(report) = self.ask(node.peer, LEAVES, LEAVES_EFFORT).await {
@@ -315,7 +312,7 @@ impl Roster {
             *holder = Some((Instant::now(), report.and_then(|mut report| report.sessions.pop())));
         }
 
-        // A node of 0.1.2 does not answer, but its record has the state.
+        // The holder may not have answered, but its record has the state.
         let mut row = holder.as_ref().and_then(|(_, row)| row.clone()).or(own).unwrap_or_default();
         standing.state.as_str().clone_into(&mut row.state);
         Some(row)

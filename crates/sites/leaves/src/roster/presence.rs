@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use sinew_access::name_token;
 use sinew_peers::Tagged;
@@ -15,10 +15,6 @@ use super::book::LinkRow;
 
 /// A leaf is down once this many rounds in a row have not found it. The news of its move to another node takes two.
 const ROUNDS: u8 = 4;
-
-/// The tag of a node of 0.1.3, which never changes. Such a node is asked at this interval.
-pub(super) const OLD_TAG: &str = "1";
-const OLD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The leaves that one node knows, and whether each is up there.
 pub(super) type View = BTreeMap<String, bool>;
@@ -39,7 +35,6 @@ pub(super) fn tag_of(view: &View) -> String {
 
 struct Heard {
     tag: String,
-    at: Instant,
     view: View,
 }
 
@@ -61,13 +56,11 @@ pub(super) struct Presence {
 impl Presence {
     /// Whether a node has to be asked for its view.
     pub(super) fn lacks(&self, node: &Tagged) -> bool {
-        let is_outdated =
-            |heard: &Heard| heard.tag != node.value || (heard.tag == OLD_TAG && heard.at.elapsed() >= OLD_INTERVAL);
-        node.up && self.others.get(&node.peer).is_none_or(is_outdated)
+        node.up && self.others.get(&node.peer).is_none_or(|heard| heard.tag != node.value)
     }
 
     pub(super) fn note(&mut self, node: PeerId, tag: String, view: View) {
-        self.others.insert(node, Heard { tag, at: Instant::now(), view });
+        self.others.insert(node, Heard { tag, view });
     }
 
     /// Ends a round, and publishes what has changed. `all` is this node's own view.

@@ -5,14 +5,14 @@
 //! 3. The leaf says `Left`, and keeps its new messages and calls. Both ends finish the old session.
 //! 4. The leaf starts the new session with what it has kept, and skips the messages that it gets for the second time.
 //!
-//! Without a new node, or with a hub before 0.1.4, the leaf still keeps its messages and calls.
+//! Without a new node, the leaf still keeps its messages and calls.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_access::Permit;
-use sinew_uplink::message::{Cause, HANDOVERS, HISTORIES, Message, RELEASE_0_1_7, Succession, encode};
+use sinew_uplink::message::{Cause, Message, Succession, encode};
 use sinew_uplink::{Lane, Pipe, WAIT_TIME};
 
 use super::handover_state::{Handover, Phase};
@@ -31,7 +31,7 @@ const FINISH_TIME: Duration = Duration::from_secs(3);
 impl Session {
     /// Returns whether the leaf can be asked.
     pub(crate) fn ask_to_leave(&mut self, cause: Cause) -> bool {
-        let can_move = self.features & HANDOVERS != 0 && self.is_up();
+        let can_move = self.is_up();
         if can_move {
             self.pipe.send(Lane::Control, encode(&Message::Leave(cause), &[]));
         }
@@ -117,7 +117,7 @@ impl Session {
     }
 
     /// Begins the next session, after [`Event::Parted`]. For `is_seamless` see [`Succession::is_seamless`].
-    pub(crate) fn restart(&mut self, id: u64, features: u64, copies: Copies, is_seamless: bool) {
+    pub(crate) fn restart(&mut self, id: u64, copies: Copies, is_seamless: bool) {
         let now = Instant::now();
         let before = std::mem::take(&mut self.handover);
         self.handover.skipped = before.seen.map(|seen| (seen, now + WAIT_TIME));
@@ -130,7 +130,6 @@ impl Session {
         }
 
         self.id = id;
-        self.features = features;
         self.copies = copies;
         self.pipe = Pipe::default();
         self.ttl_from = None;
@@ -139,8 +138,6 @@ impl Session {
         self.suspended.clear();
         self.outflow.allowance = None;
         self.outflow.token_mask = rand::random::<u64>() >> 2;
-        self.outflow.marks_requests = features & HISTORIES != 0;
-        self.outflow.carries_long_ttl = features & RELEASE_0_1_7 != 0;
         self.inherit();
 
         let context = &self.board.context;
@@ -176,7 +173,7 @@ impl Session {
 
     fn interest(&self) -> Vec<Message> {
         let wanted = &self.mailbox.news.lock().wanted;
-        let mut messages = self.want_messages(wanted, &wanted.told());
+        let mut messages = Self::want_messages(wanted, &wanted.told());
         messages.extend(self.calls.offered.iter().map(|name| Message::Offer(name.to_string(), true)));
         messages
     }

@@ -14,7 +14,7 @@ use sinew_access::Permit;
 use sinew_connection::{Channel, End, sleep_until};
 use sinew_core::Interval;
 use sinew_replica::serve::StoreClient;
-use sinew_uplink::message::{Cause, HISTORIES, Message, Violation, encode};
+use sinew_uplink::message::{Cause, Message, Violation, encode};
 use sinew_uplink::{Lane, Pipe, SESSION_TIME, State, WAIT_TIME, Want};
 
 use self::handover_state::Handover;
@@ -66,8 +66,6 @@ struct Finish {
 
 pub(crate) struct Session {
     pub(crate) id: u64,
-    /// Those of the other end.
-    features: u64,
     board: Arc<Board>,
     mailbox: Arc<Mailbox>,
     pub(crate) status: Arc<Mutex<LinkStatus>>,
@@ -104,7 +102,6 @@ pub(crate) struct Session {
 impl Session {
     pub(crate) fn new(
         id: u64,
-        features: u64,
         board: &Arc<Board>,
         (terms, permit): (Terms, Permit),
         copies: Copies,
@@ -124,7 +121,6 @@ impl Session {
         let is_leaf = matches!(copies, Copies::Leaf { .. });
         Self {
             id,
-            features,
             board: Arc::clone(board),
             mailbox,
             status,
@@ -134,12 +130,7 @@ impl Session {
             connection: None,
             disconnected: now,
             heard: now,
-            outflow: Outflow::new(
-                Arc::clone(context),
-                far,
-                is_leaf && features & HISTORIES != 0,
-                features & sinew_uplink::message::RELEASE_0_1_7 != 0,
-            ),
+            outflow: Outflow::new(Arc::clone(context), far, is_leaf),
             publishes: (!is_leaf).then(|| Publishes::new(context.jetstream.remote_clients(key, permit.clone()))),
             calls: CallBridge::new(services.clone(), key, permit.clone()),
             retained,
@@ -301,7 +292,7 @@ impl Session {
         let pause_due = self.outflow.is_paused.then(|| now + list::RETRY);
 
         // A message may follow at once on the answer to a new copy, so the plans come first.
-        if let Some(patterns) = self.copies.follow_plans(&self.store, &self.status, self.features) {
+        if let Some(patterns) = self.copies.follow_plans(&self.store, &self.status) {
             self.outflow.set_copied(&patterns);
             let told = patterns.into_iter().take(2_048).collect();
             self.pipe.send(Lane::Control, encode(&Message::Copied(told), &[]));

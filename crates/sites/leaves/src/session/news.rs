@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use sinew_core::Interval;
-use sinew_uplink::message::{Message, WATCHERS, encode};
+use sinew_uplink::message::{Message, encode};
 use sinew_uplink::{Lane, Want, Wanted};
 
 use super::Session;
@@ -28,7 +28,7 @@ impl Session {
         }
         let mut news = self.mailbox.news.lock();
         let wants = news.wanted.take(now);
-        let mut messages = self.want_messages(&news.wanted, &wants);
+        let mut messages = Self::want_messages(&news.wanted, &wants);
         messages.extend(
             std::mem::take(&mut news.services).into_iter().filter_map(|(name, count)| self.calls.changed(name, count)),
         );
@@ -51,11 +51,11 @@ impl Session {
         due
     }
 
-    pub(super) fn want_messages(&self, wanted: &Wanted, wants: &[(Want, Option<Interval>)]) -> Vec<Message> {
+    pub(super) fn want_messages(wanted: &Wanted, wants: &[(Want, Option<Interval>)]) -> Vec<Message> {
         let named = |((pattern, group), every): &(Want, Option<Interval>)| {
             ((pattern.to_string(), group.as_deref().map(str::to_owned)), every.map(Interval::millis))
         };
-        let is_watched = |(want, _): &&(Want, _)| self.features & WATCHERS != 0 && wanted.is_watched(want);
+        let is_watched = |(want, _): &&(Want, _)| wanted.is_watched(want);
         let watches: Vec<_> = wants.iter().filter(is_watched).map(named).collect();
         let others: Vec<_> = wants.iter().filter(|want| !is_watched(want)).map(named).collect();
 

@@ -10,7 +10,7 @@ use sinew_connection::clock::Stamp;
 use sinew_core::Interval;
 use sinew_pubsub::{Arrival, FarSide};
 use sinew_topic::{Pattern, Topic};
-use sinew_uplink::message::{HISTORIES, Message, Run, To, Violation, WantName, decode, encode};
+use sinew_uplink::message::{Message, Run, To, Violation, WantName, decode, encode};
 use sinew_uplink::{Lane, Received, Want};
 use sinew_wire::entry::{Entries, prefix_len};
 
@@ -78,9 +78,7 @@ impl Session {
             Message::Digest(_) if !self.is_leaf && std::mem::replace(&mut self.has_digest, true) => {}
             Message::Digest(theirs) => self.retained.compare(&theirs, terms),
             Message::Retained { is_news } => self.retained.receive(&body, is_news, &self.outflow, terms, now)?,
-            Message::RetainedEnd(buckets) => {
-                self.retained.compared(buckets, self.features & HISTORIES != 0, &self.outflow, terms, now)
-            }
+            Message::RetainedEnd(buckets) => self.retained.compared(buckets, terms),
             Message::Absent(topics) => {
                 if let Some(lost) = self.retained.explain(topics, terms, &mut self.pipe) {
                     self.report_lost(Some(lost));

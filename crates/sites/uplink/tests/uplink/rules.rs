@@ -2,7 +2,7 @@ use std::time::{Duration, Instant};
 
 use sinew_core::Interval;
 use sinew_topic::{Pattern, Topic};
-use sinew_uplink::message::{Hello, Message, encode};
+use sinew_uplink::message::{Answer, Ask, FEATURES, Follow, FollowOptions, Hello, Message, decode, encode};
 use sinew_uplink::origin::{Source, came_by};
 use sinew_uplink::{
     Backlog, Duty, Filters, Liveness, Pipe, Received, Redial, Resume, Setback, Side, Standing, State, Verdict, Wanted,
@@ -30,6 +30,14 @@ fn the_bytes_of_messages_stay_as_they_are() {
         Hello { features: 0, process: 1, resume: Some((2, 300)), send: vec!["a".to_owned()], receive: Vec::new() };
     assert_eq!(encode(&hello, &[])[..], [0, 1, 1, 2, 172, 2, 1, 1, b'a', 0]);
     assert_eq!(encode(&Message::Finish, b"!")[..], [16, b'!']);
+    assert_eq!(FEATURES, 0b11_0111);
+
+    assert_eq!(encode(&Ask::Held(None), &[])[..], [3, 0]);
+    assert_eq!(encode(&Ask::Follow(Follow::default(), FollowOptions::default()), &[])[0], 6);
+    assert_eq!(encode(&Answer::Unknown, &[])[..], [6]);
+    for unused in [0, 1, 5] {
+        assert!(decode::<Ask>(&vec![unused; 64].into()).is_err());
+    }
 }
 
 #[test]

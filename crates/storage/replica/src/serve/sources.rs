@@ -35,7 +35,7 @@ const CONSUMER_WAIT: Duration = Duration::from_secs(1);
 const MAX_CONSUMER_WAITS: usize = 10;
 
 /// The `duplicate_window` in the notes of a stream whose window also applies to its sources. This is a stored format.
-/// Release 0.1.3 cannot read notes with a new field, and ignores this one: the window itself is the stream's `dedup`.
+/// It is stored in place of a new field in the notes: the window itself is the stream's `dedup`.
 pub const WINDOW_FOR_SOURCES: i64 = -1;
 
 fn drops_duplicates(rules: &StreamRules) -> bool {

@@ -218,7 +218,7 @@ fn from_format_6_on_a_consumer_cannot_be_reached_under_the_name_of_another_strea
     let proper = log.consumer.clone();
     let misnamed = || ConsumerRef { stream: "notes".to_owned(), ..proper.clone() };
 
-    // Before, only the leader refuses it, and all replicas must apply it as those of 0.1.2 do.
+    // Before, only the leader refused it, so an old log is replayed without the check.
     log.consumer = misnamed();
     assert!(log.state.is_misnamed(1, "notes") && !log.state.is_misnamed(1, "s"));
     assert_eq!(log.consume(3), Response::Done);

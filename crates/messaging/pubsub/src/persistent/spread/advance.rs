@@ -29,8 +29,8 @@ impl PubSub {
         self.0.spread.lock().set_replicas(replicas, &remotes, now)
     }
 
-    /// Offers a repair to one of the [current](Replicas::current) neighbours. `with_recent` includes the updates that may
-    /// still be spreading. Returns the bytes that repairs have sent to that node since the last call.
+    /// Offers a repair to a neighbour. `with_recent` includes the updates that may still be spreading. Returns the
+    /// bytes that repairs have sent to that node since the last call.
     pub fn offer_retained_repair(&self, peer: PeerId, with_recent: bool, now: Instant) -> u64 {
         let mut spread = self.0.spread.lock();
         let Some(contact) = spread.contacts.get_mut(&peer) else { return 0 };
@@ -117,7 +117,7 @@ impl Hub {
 
         let sums = &self.persistence.sums;
         let is_useful =
-            |offered: &Offered| spread.current.contains_key(&offered.by) && offered.sum != Some(sums.total());
+            |offered: &Offered| spread.members.contains_key(&offered.by) && offered.sum != Some(sums.total());
 
         // Another repair would only offer the values that are on their way.
         if spread.wanted.has_repairs() {
@@ -156,7 +156,7 @@ fn confirm_flush(contact: &mut Contact, now: Instant) -> Option<Instant> {
 
 fn advance_wanted(spread: &mut Spread, now: Instant) -> Option<Instant> {
     if spread.check_wanted_at.take_if(|at| *at <= now).is_some() {
-        for request in spread.wanted.give_up(|peer| spread.current.contains_key(peer), now) {
+        for request in spread.wanted.give_up(|peer| spread.members.contains_key(peer), now) {
             if request.cause == Cause::Repair {
                 spread.catch_up.lacks_value_of(request.to);
             } else {

@@ -35,14 +35,6 @@ impl CatchUp {
         self.since.get_or_insert(now);
     }
 
-    /// A node of an earlier release has begun a repair. It cannot be asked for one, and also sends one periodically.
-    pub(super) fn begun(&mut self, sender: PeerId, now: Instant) {
-        if !self.has_finished(&sender) {
-            self.transfers.insert(sender, Transfer::Running);
-            self.since.get_or_insert(now);
-        }
-    }
-
     pub(super) fn repaired(&mut self, sender: PeerId) {
         match self.transfers.get(&sender) {
             Some(Transfer::Running) => _ = self.transfers.insert(sender, Transfer::Finished),
@@ -126,20 +118,16 @@ mod tests {
     }
 
     #[test]
-    fn the_repair_of_an_older_node_must_finish_however_long_it_takes() {
+    fn a_repair_must_finish_however_long_it_takes() {
         let now = sinew_connection::clock::now();
         let mut catch_up = CatchUp::default();
-        catch_up.begun(id(1), now);
+        catch_up.asked(id(1), now);
         catch_up.review(|_| true, || false);
         assert!(!catch_up.has_finished(&id(1)) && catch_up.is_long(now + HOUR));
 
         catch_up.repaired(id(1));
         catch_up.review(|_| true, || false);
         assert!(catch_up.has_finished(&id(1)) && !catch_up.is_long(now + HOUR));
-
-        // Its periodic repairs do not make views incomplete.
-        catch_up.begun(id(1), now);
-        assert!(catch_up.has_finished(&id(1)));
     }
 
     #[test]

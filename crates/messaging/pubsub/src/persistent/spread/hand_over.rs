@@ -117,7 +117,7 @@ impl Spread {
 
     fn next_heir(&self) -> Option<Arc<Remote>> {
         let is_asked = |remote: &Arc<Remote>| self.hand_over.asked.iter().any(|asked| Arc::ptr_eq(asked, remote));
-        let mut heirs = self.hand_over.heirs.iter().filter_map(|peer| self.current.get(peer));
+        let mut heirs = self.hand_over.heirs.iter().filter_map(|peer| self.members.get(peer));
         heirs.find(|remote| !is_gone(remote) && !is_asked(remote)).cloned()
     }
 

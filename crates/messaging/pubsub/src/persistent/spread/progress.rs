@@ -11,7 +11,6 @@ use sinew_wire::PeerId;
 use super::repairs::Offered;
 use super::state::{Spread, is_gone};
 use crate::hub::{Hub, PubSub};
-use crate::persistent::digest::Digest;
 use crate::realm_interest::RealmInterest;
 
 /// How often a node that is catching up checks whether its repairs and the values that it has asked for have arrived.
@@ -38,32 +37,6 @@ impl PubSub {
         spread.catch_up.doubt(|peer| *peer == member);
         spread.wake();
     }
-
-    /// Whether this node is known to have got the persistent values of a neighbour.
-    pub fn has_retained_of(&self, neighbour: &PeerId) -> bool {
-        self.0.spread.lock().catch_up.has_finished(neighbour)
-    }
-
-    /// Takes the digest of an [older](super::state::Replicas::older) node. If it is this node's, there is nothing to get.
-    pub fn compare_with_older(&self, node: PeerId, digest: &Digest) {
-        if *self.retained_digest() == *digest {
-            let mut spread = self.0.spread.lock();
-            spread.catch_up.found_equal(node);
-            spread.wake();
-        }
-    }
-
-    /// Records that an older node has begun a repair, whose records go to [`PubSub::repair_retained`].
-    pub fn begin_older_repair(&self, node: PeerId, now: Instant) {
-        self.0.spread.lock().catch_up.begun(node, now);
-    }
-
-    /// Records that all records of an older node's repair have arrived.
-    pub fn finish_older_repair(&self, node: PeerId) {
-        let mut spread = self.0.spread.lock();
-        spread.catch_up.repaired(node);
-        spread.wake();
-    }
 }
 
 impl Hub {
@@ -75,7 +48,6 @@ impl Hub {
         }
 
         let is_unfinished = |peer: &&PeerId| !spread.catch_up.has_finished(peer);
-        let awaits_older = spread.neighbours.keys().filter(is_unfinished).any(|peer| spread.older.contains_key(peer));
         let neighbours = spread.contacts.iter().filter(|(_, contact)| contact.is_neighbour);
         let uncompared = neighbours.map(|(peer, _)| peer).find(is_unfinished).copied();
         if let Some(by) = uncompared.filter(|_| spread.repairs.deadline().is_none() && !spread.wanted.has_repairs()) {
@@ -94,7 +66,6 @@ impl Hub {
             Progress::Incomplete
         } else if self.realm.interest() != RealmInterest::Known
             || uncompared.is_some()
-            || awaits_older
             || lacks_neighbours
             || is_settling
         {

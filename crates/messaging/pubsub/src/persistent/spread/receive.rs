@@ -7,13 +7,13 @@ use sinew_topic::Topic;
 use sinew_wire::entry::Entries;
 use sinew_wire::retained::{Record, Stamp};
 use sinew_wire::spread::{Cause, Note};
-use sinew_wire::{MAX_LARGE_PAYLOAD, PeerId, Refusal};
+use sinew_wire::{PeerId, Refusal};
 
 use super::held::Version;
 use super::outbox::Reason;
 use super::repairs::Offered;
 use super::state::is_gone;
-use crate::hub::{Hub, PubSub};
+use crate::hub::Hub;
 use crate::node::Remote;
 use crate::persistent::digest::Differences;
 use crate::persistent::merge::{Source, checked_topic};
@@ -24,17 +24,6 @@ const REPAIR_ONWARD_AFTER: Duration = Duration::from_millis(250);
 
 /// The memory charged for a version that is held back, on top of its value.
 const HELD_BYTES: usize = 512;
-
-impl PubSub {
-    /// Applies those records of an older node's repair that are newer than this node's. Fails at the first malformed one.
-    pub fn repair_retained(&self, mut records: &[u8], now: Instant) -> Result<(), Refusal> {
-        while !records.is_empty() {
-            let record = Record::decode(&mut records)?;
-            self.0.receive_value(Cause::Repair, &record, record.stamp.node, now)?;
-        }
-        Ok(())
-    }
-}
 
 impl Hub {
     /// Handles the notes in a forwarded run. `is_blocked` says that earlier messages of that node are not delivered yet.
@@ -47,7 +36,7 @@ impl Hub {
     ) -> Result<(), Refusal> {
         // The link may be up before this node has updated its replicas.
         if !is_gone(remote) {
-            self.spread.lock().current.insert(remote.node(), Arc::clone(remote));
+            self.spread.lock().members.insert(remote.node(), Arc::clone(remote));
         }
 
         for (_, entry) in Entries::new(entries) {
@@ -83,7 +72,7 @@ impl Hub {
             Note::Digest { with_recent, sums } => {
                 let min_age = if with_recent { Duration::ZERO } else { spread.transit_time() };
                 let ours = self.persistence.sums.digest();
-                let differences = Differences::new(&spread.tables, &ours, sums, min_age, MAX_LARGE_PAYLOAD);
+                let differences = Differences::new(&spread.tables, &ours, sums, min_age);
                 spread.contact(remote, now).outbox.repair.get_or_insert(differences);
             }
             Note::Repaired => {
@@ -146,7 +135,7 @@ impl Hub {
         }
 
         let mut spread = self.spread.lock();
-        let Some(origin) = spread.current.get(&version.stamp.node) else { return false };
+        let Some(origin) = spread.members.get(&version.stamp.node) else { return false };
         // Otherwise a node that joins with a subscriber would dial every node that has ever set a value.
         let had_met = || now.checked_sub(age(version.stamp)).is_some_and(|at| origin.is_reachable_since(at));
         if version.cause == Cause::Repair && !had_met() {

@@ -28,13 +28,11 @@ pub(super) const PASS_ON_TIME: Duration = Duration::from_secs(10);
 /// The members that keep persistent values.
 #[derive(Debug, Clone, Default)]
 pub struct Replicas {
-    /// Those that spread values through their neighbours.
-    pub current: Vec<PeerId>,
-    /// Those of earlier releases, which get a copy of each update from the node that accepts it.
-    pub older: Vec<PeerId>,
-    /// This node's neighbours among both. `None` if all are, so that no node has to pass anything on.
+    /// All other live members.
+    pub members: Vec<PeerId>,
+    /// This node's neighbours among them. `None` if all are, so that no node has to pass anything on.
     pub neighbours: Option<Vec<PeerId>>,
-    /// The current members that are not closing, in the order in which a closing node offers them its last updates.
+    /// The members that are not closing, in the order in which a closing node offers them its last updates.
     pub heirs: Vec<PeerId>,
 }
 
@@ -45,15 +43,14 @@ pub(crate) struct Spread {
     /// The persistent values of each shard.
     pub(super) tables: Arc<[Values]>,
     pub(super) work: Arc<Notify>,
-    pub(super) current: HashMap<PeerId, Arc<Remote>>,
-    pub(crate) older: HashMap<PeerId, Arc<Remote>>,
+    pub(super) members: HashMap<PeerId, Arc<Remote>>,
     /// With the numbers of their queues, which change with a restart.
     pub(super) neighbours: HashMap<PeerId, u64>,
     pub(super) passes_on: bool,
     /// The updates of other nodes must not keep a drain waiting. The nodes that become neighbours repair each other.
     pub(super) is_closing: bool,
     pub(super) hand_over: HandOver,
-    /// The current neighbours, and the other members with which something is under way.
+    /// The neighbours, and the other members with which something is under way.
     pub(super) contacts: HashMap<PeerId, Contact>,
     pub(super) wanted: Wanted,
     pub(super) check_wanted_at: Option<Instant>,
@@ -114,8 +111,7 @@ impl Spread {
             shared,
             tables,
             work: Arc::default(),
-            current: HashMap::new(),
-            older: HashMap::new(),
+            members: HashMap::new(),
             neighbours: HashMap::new(),
             passes_on: false,
             is_closing: false,
@@ -146,14 +142,13 @@ impl Spread {
         now: Instant,
     ) -> Vec<PeerId> {
         let find = |peer: &PeerId| Some((*peer, Arc::clone(remotes.get(peer)?)));
-        self.current = replicas.current.iter().filter_map(find).collect();
-        self.older = replicas.older.iter().filter_map(find).collect();
+        self.members = replicas.members.iter().filter_map(find).collect();
         self.passes_on = replicas.neighbours.is_some();
         self.hand_over.heirs.clone_from(&replicas.heirs);
 
-        let all = || [&replicas.current[..], &replicas.older].concat();
-        let numbered = |peer| Some((peer, self.current.get(&peer).or_else(|| self.older.get(&peer))?.number));
-        let neighbours = replicas.neighbours.clone().unwrap_or_else(all).into_iter().filter_map(numbered).collect();
+        let numbered = |peer: &PeerId| Some((*peer, self.members.get(peer)?.number));
+        let neighbours =
+            replicas.neighbours.as_ref().unwrap_or(&replicas.members).iter().filter_map(numbered).collect();
         let before = std::mem::replace(&mut self.neighbours, neighbours);
 
         for (peer, contact) in &mut self.contacts {
@@ -169,16 +164,16 @@ impl Spread {
             }
         }
 
-        self.catch_up.retain(|peer| self.current.contains_key(peer) || self.older.contains_key(peer));
+        self.catch_up.retain(|peer| self.members.contains_key(peer));
         self.catch_up.doubt(|peer| joined.contains(peer));
 
         self.work.notify_one();
         joined
     }
 
-    /// `None` unless the node is a member that spreads values.
+    /// `None` unless the node is a member, and has not gone.
     pub(super) fn contact_of(&mut self, peer: PeerId, now: Instant) -> Option<&mut Contact> {
-        let remote = self.current.get(&peer).filter(|remote| !is_gone(remote)).cloned()?;
+        let remote = self.members.get(&peer).filter(|remote| !is_gone(remote)).cloned()?;
         Some(self.contact(&remote, now))
     }
 
@@ -193,11 +188,6 @@ impl Spread {
             let outbox = Outbox::new(flight, self.max_topics, now);
             Contact { outbox, is_neighbour: false, held: Held::default(), owed_flush: None }
         })
-    }
-
-    /// Whether the node is a member that spreads values.
-    pub(crate) fn is_current(&self, peer: PeerId) -> bool {
-        self.current.contains_key(&peer)
     }
 
     /// Sends the neighbours an update that this node has accepted.

@@ -1,4 +1,4 @@
-use sinew_wire::{Features, Policy};
+use sinew_wire::Policy;
 
 use super::*;
 
@@ -186,17 +186,6 @@ async fn intervals_end_when_the_requesting_node_has_forgotten_them() {
     mesh.join();
     forwarded_of_ten(&mut mesh, &mut source);
     assert_eq!(received(&recorder), ["x"; 10]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_node_is_not_asked_to_thin() {
-    let mut mesh = Mesh::new(2);
-    mesh.features = Features::LZ4;
-    let (client, _) = viewer(&mesh.nodes[1].service, "a.*", "1s");
-    let mut source = mesh.nodes[0].service.client(1);
-    mesh.join();
-    (0..3).for_each(|_| assert_eq!(forwarded_of_ten(&mut mesh, &mut source), 10));
-    assert_eq!(received(&client), ["x"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,9 +7,8 @@ use sinew_wire::{Features, Policy};
 use super::*;
 
 /// What every kind of subscriber gets, on the publisher's node and another, and what the nodes count.
-fn outcome(link: Features, publish: impl Fn(&mut Client, &[&str])) -> Vec<String> {
+fn outcome(publish: impl Fn(&mut Client, &[&str])) -> Vec<String> {
     let mut mesh = Mesh::new(2);
-    mesh.features = link;
     let mut clients = Vec::new();
     let mut sessions = Vec::new();
     for (node, group) in mesh.nodes.iter().zip(["near.*", "far.*"]) {
@@ -55,36 +54,28 @@ fn outcome(link: Features, publish: impl Fn(&mut Client, &[&str])) -> Vec<String
 
 #[tokio::test]
 async fn a_mixed_run_has_the_effect_of_its_single_messages() {
-    let singles =
-        outcome(Features::OURS, |client, topics| topics.iter().for_each(|topic| client.publish(topic, &[topic])));
+    let singles = outcome(|client, topics| topics.iter().for_each(|topic| client.publish(topic, &[topic])));
     assert!(singles.len() > 150, "{singles:?}");
 
-    for link in
-        [Features::default(), Features::MIXED_FORWARDS, Features::MIXED_RUNS].map(|lacks| Features::OURS.without(lacks))
-    {
-        assert_eq!(outcome(link, Client::publish_mixed), singles);
-    }
+    assert_eq!(outcome(Client::publish_mixed), singles);
 }
 
 #[tokio::test]
-async fn topics_with_the_same_subscribers_share_a_frame_unless_the_node_is_older() {
-    for (features, frames) in [(Features::OURS, 1), (Features::OURS.without(Features::MIXED_RUNS), 3)] {
-        let mut mesh = Mesh::new(2);
-        mesh.features = features;
-        let far = mesh.nodes[1].service.client_with(2, Features::OURS);
-        far.subscribe(1, "a.*");
-        mesh.join();
+async fn topics_with_the_same_subscribers_share_a_frame() {
+    let mut mesh = Mesh::new(2);
+    let far = mesh.nodes[1].service.client_with(2, Features::OURS);
+    far.subscribe(1, "a.*");
+    mesh.join();
 
-        let mut publisher = mesh.nodes[0].service.client(1);
-        publisher.publish_mixed(&["a.1", "a.2", "a.3"]);
-        mesh.write(0, 1, 1 << 20);
-        assert_eq!(mesh.on_the_way(0, 1), frames);
+    let mut publisher = mesh.nodes[0].service.client(1);
+    publisher.publish_mixed(&["a.1", "a.2", "a.3"]);
+    mesh.write(0, 1, 1 << 20);
+    assert_eq!(mesh.on_the_way(0, 1), 1);
 
-        // Two runs with the same list must not be merged under one header.
-        publisher.publish_mixed(&["a.1", "a.2", "a.3"]);
-        mesh.settle();
-        assert_eq!(received(&far), ["a.1", "a.2", "a.3"].repeat(2));
-    }
+    // Two runs with the same list must not be merged under one header.
+    publisher.publish_mixed(&["a.1", "a.2", "a.3"]);
+    mesh.settle();
+    assert_eq!(received(&far), ["a.1", "a.2", "a.3"].repeat(2));
 }
 
 #[tokio::test]

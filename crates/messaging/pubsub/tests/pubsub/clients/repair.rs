@@ -10,7 +10,7 @@ pub(crate) fn repair_with(publisher: PeerId, topic: &str, payload: &str) -> impl
     let mut client = other.client_of(Arc::clone(queue.client()), publisher, 1);
     client.publish_with(topic, &[payload], Options { retain: true, ..Options::default() });
     let records = other.hub.retained_since(&sinew_pubsub::RetainedMark::default()).next().expect("a value");
-    move |service| service.hub.repair_retained(&records, Instant::now()).expect("valid")
+    move |service| service.repair(&records, Instant::now())
 }
 
 const PUBLISHER: PeerId = PeerId::from_public_key([8; 32]);
@@ -57,13 +57,13 @@ async fn a_will_loses_to_an_update_on_another_node_after_a_clock_was_ahead() {
 
     for ids in [[2, 3], [3, 2]] {
         let [left, joined] = ids.map(node);
-        left.hub.repair_retained(&ahead, Instant::now()).expect("valid");
-        joined.hub.repair_retained(&ahead, Instant::now()).expect("valid");
+        left.repair(&ahead, Instant::now());
+        joined.repair(&ahead, Instant::now());
 
         let will = publish(&left, "offline 1", true);
         let update = publish(&joined, "online 2", false);
-        left.hub.repair_retained(&update, Instant::now()).expect("valid");
-        joined.hub.repair_retained(&will, Instant::now()).expect("valid");
+        left.repair(&update, Instant::now());
+        joined.repair(&will, Instant::now());
 
         for service in [left, joined] {
             assert!(values(&service).expect("a value").ends_with(b"online 2"), "{ids:?}");
@@ -91,8 +91,8 @@ async fn the_latest_update_of_a_partition_wins_after_a_clock_was_ahead() {
     publish(&first, "online 1", 0);
     let mut ahead = value(&first).to_vec();
     ahead[..8].copy_from_slice(&(u64::MAX / 2).to_le_bytes());
-    busy.hub.repair_retained(&ahead, start).expect("valid");
-    quiet.hub.repair_retained(&ahead, start).expect("valid");
+    busy.repair(&ahead, start);
+    quiet.repair(&ahead, start);
 
     publish(&busy, "online 2", 100);
     publish(&busy, "online 3", 101);
@@ -100,8 +100,8 @@ async fn the_latest_update_of_a_partition_wins_after_a_clock_was_ahead() {
     publish(&quiet, "online 4", 103);
 
     let healed = start + Duration::from_secs(104);
-    quiet.hub.repair_retained(&value(&busy), healed).expect("valid");
-    busy.hub.repair_retained(&value(&quiet), healed).expect("valid");
+    quiet.repair(&value(&busy), healed);
+    busy.repair(&value(&quiet), healed);
     assert!(value(&busy).ends_with(b"online 4"));
     assert!(value(&quiet).ends_with(b"online 4"));
 }

@@ -98,16 +98,12 @@ async fn the_values_of_an_ended_subscription_can_be_skipped() {
 }
 
 #[tokio::test]
-async fn only_what_has_changed_is_saved_or_sent() {
+async fn only_what_has_changed_is_saved() {
     let (service, mut publisher) = filled(true);
-    let (all, digest, mark) =
-        (service.hub.retained_stats().record_bytes, service.hub.retained_digest(), service.hub.retained_mark());
+    let (all, mark) = (service.hub.retained_stats().record_bytes, service.hub.retained_mark());
     retain(&mut publisher, "home.0007", "new");
     let changed: usize = service.hub.retained_since(&mark).map(|chunk| chunk.len()).sum();
     assert!(changed > 0 && changed < 2 * all / MANY, "{changed} bytes are one record");
-    let sent: usize = service.hub.retained_differences(&digest, Duration::ZERO, 3).map(|chunk| chunk.len()).sum();
-    assert!(sent > 0 && sent < all / 100, "{sent} of {all} bytes are one bucket");
-    assert_eq!(service.hub.retained_differences(&digest, Duration::ZERO, 0).count(), 0, "all payloads are too large");
 }
 
 #[tokio::test]
@@ -127,12 +123,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn saved_changes_and_repairs_rebuild_the_values(
+    fn saved_changes_rebuild_the_values(
         steps in prop::collection::vec((0..12_u8, any::<bool>(), any::<bool>()), 1..60),
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let _entered = runtime.enter();
-        let [source, restarted, repaired] = [1, 1, 2].map(|key| node(key, true));
+        let [source, restarted] = [1, 1].map(|key| node(key, true));
         let (mut publisher, mut saved) = (source.client(1), RetainedMark::default());
         for (step, &(topic, deletes, saves)) in steps.iter().enumerate() {
             retain(&mut publisher, &format!("{topic}.x"), &if deletes { String::new() } else { step.to_string() });
@@ -141,15 +137,10 @@ proptest! {
                     restarted.hub.restore_retained(&chunk, Instant::now()).unwrap();
                 }
                 saved = source.hub.retained_mark();
-                for chunk in source.hub.retained_differences(&repaired.hub.retained_digest(), Duration::ZERO, 100) {
-                    repaired.hub.repair_retained(&chunk, Instant::now()).unwrap();
-                }
             }
         }
-        for copy in [&restarted, &repaired] {
-            prop_assert_eq!(values(copy), values(&source));
-            prop_assert_eq!(copy.hub.retained_digest(), source.hub.retained_digest());
-            prop_assert_eq!(copy.hub.retained_stats().bytes, source.hub.retained_stats().bytes);
-        }
+        prop_assert_eq!(values(&restarted), values(&source));
+        prop_assert_eq!(restarted.hub.retained_digest(), source.hub.retained_digest());
+        prop_assert_eq!(restarted.hub.retained_stats().bytes, source.hub.retained_stats().bytes);
     }
 }

@@ -101,20 +101,19 @@ async fn the_jobs_of_a_dropped_queue_fail_over() {
 }
 
 #[tokio::test]
-async fn older_peers_miss_only_the_messages_with_large_headers() {
+async fn a_client_without_the_feature_misses_only_the_messages_with_large_headers() {
     let mut mesh = Mesh::new(2);
-    mesh.features = Features::MISSED_BY;
-    let [new, old, behind_old_link] = [(0, Features::OURS), (0, Features::default()), (1, Features::OURS)]
+    let [new, old, far] = [(0, Features::OURS), (0, Features::default()), (1, Features::OURS)]
         .map(|(node, features)| mesh.nodes[node].service.client_with(2, features));
-    [&new, &old, &behind_old_link].iter().for_each(|client| _ = client.subscribe(1, "a"));
+    [&new, &old, &far].iter().for_each(|client| _ = client.subscribe(1, "a"));
     mesh.join();
     let headers = [4_092, 4_093, 1].map(|len| ("k", "x".repeat(len))).to_vec();
     mesh.nodes[0].service.client(1).publish_with("a", &["1", "2", "3"], Options { headers, ..Options::default() });
     mesh.settle();
     assert_eq!(received(&new), ["1", "2", "3"]);
     assert_eq!(received(&old), ["1", "missed 1", "3"]);
-    assert_eq!(received(&behind_old_link), ["missed 1", "1", "3"]);
-    assert_eq!(mesh.nodes[0].service.dropped(DropReason::HeadersTooLarge), 2);
+    assert_eq!(received(&far), ["1", "2", "3"]);
+    assert_eq!(mesh.nodes[0].service.dropped(DropReason::HeadersTooLarge), 1);
 }
 
 #[tokio::test]

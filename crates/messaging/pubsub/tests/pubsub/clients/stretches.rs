@@ -9,9 +9,6 @@ use super::*;
 
 const TOPICS: [&str; 6] = ["a.1", "a.2", "a.2", "a.3", "a.1", "a.4"];
 
-/// The features of a link to this release, and to 0.1.3.
-const LINKS: [Features; 2] = [Features::OURS, Features::OURS.without(Features::MIXED_FORWARDS)];
-
 /// Publishes [`TOPICS`], each with the same header and id. Returns the outcome, which must be the same both ways.
 fn both_ways<T: PartialEq + Debug>(
     header: Option<(&'static str, &str)>,
@@ -76,65 +73,56 @@ async fn spans_sightings_and_taps_name_each_topic() {
 
 #[tokio::test]
 async fn each_message_is_stored_once_under_its_topic() {
-    for link in LINKS {
-        let stored = both_ways(None, None, |publish| {
-            let mut mesh = Mesh::new(2);
-            mesh.features = link;
-            mesh.nodes.iter().for_each(|node| store(&node.service));
-            let far = member(&mesh.nodes[1].service, "a.*");
-            mesh.join();
-            publish(&mut mesh.nodes[0].service.client(1));
-            mesh.settle();
-            assert_eq!(received(&far), TOPICS);
+    let stored = both_ways(None, None, |publish| {
+        let mut mesh = Mesh::new(2);
+        mesh.nodes.iter().for_each(|node| store(&node.service));
+        let far = member(&mesh.nodes[1].service, "a.*");
+        mesh.join();
+        publish(&mut mesh.nodes[0].service.client(1));
+        mesh.settle();
+        assert_eq!(received(&far), TOPICS);
 
-            let mut topics = Vec::new();
-            for part in mesh.nodes.iter().flat_map(|node| node.service.hub.intake().take()) {
-                topics.extend(Entries::new(part.slice().block()).map(|_| part.slice().run().topic.to_string()));
-            }
-            topics
-        });
-        assert_eq!(stored, TOPICS);
-    }
+        let mut topics = Vec::new();
+        for part in mesh.nodes.iter().flat_map(|node| node.service.hub.intake().take()) {
+            topics.extend(Entries::new(part.slice().block()).map(|_| part.slice().run().topic.to_string()));
+        }
+        topics
+    });
+    assert_eq!(stored, TOPICS);
 }
 
 #[tokio::test]
 async fn each_request_leads_back_to_its_node() {
-    for link in LINKS {
-        let requests = both_ways(Some(("reply-to", "_INBOX.me.1")), None, |publish| {
-            let mut mesh = Mesh::new(2);
-            mesh.features = link;
-            let [(_answers, mut asker), (far, responder)] = [0, 1].map(|node| session(&mesh.nodes[node].service, 100));
-            responder.subscribe(1, "a.*");
-            mesh.join();
-            publish(&mut asker);
-            mesh.settle();
-            drain(&far)
-        });
-        assert_eq!(requests, TOPICS.map(|topic| format!("{topic}[1]_R.6464646464646464._INBOX.me.1")));
-    }
+    let requests = both_ways(Some(("reply-to", "_INBOX.me.1")), None, |publish| {
+        let mut mesh = Mesh::new(2);
+        let [(_answers, mut asker), (far, responder)] = [0, 1].map(|node| session(&mesh.nodes[node].service, 100));
+        responder.subscribe(1, "a.*");
+        mesh.join();
+        publish(&mut asker);
+        mesh.settle();
+        drain(&far)
+    });
+    assert_eq!(requests, TOPICS.map(|topic| format!("{topic}[1]_R.6464646464646464._INBOX.me.1")));
 }
 
 #[tokio::test]
-async fn shares_requests_and_stored_messages_stay_in_one_frame_unless_the_node_is_older() {
-    for (link, frames) in LINKS.into_iter().zip([1, 5]) {
-        for kind in ["share", "reply-to", "stored"] {
-            let mut mesh = Mesh::new(2);
-            mesh.features = link;
-            let far = mesh.nodes[1].service.client(2);
-            far.subscribe_with(1, "a.*", |spec| spec.group = (kind == "share").then(|| "workers".into()));
-            if kind == "stored" {
-                store(&mesh.nodes[0].service);
-            }
-            mesh.join();
-
-            let (_queue, mut publisher) = session(&mesh.nodes[0].service, 100);
-            let headers = vec![(kind, "_INBOX.me.1".to_owned()); TOPICS.len()];
-            publisher.publish_mixed_with(&TOPICS, &Options { headers, ..Options::default() });
-            mesh.write(0, 1, 1 << 20);
-            assert_eq!(mesh.on_the_way(0, 1), frames, "{kind}");
-            mesh.settle();
-            assert_eq!(received(&far), TOPICS);
+async fn shares_requests_and_stored_messages_stay_in_one_frame() {
+    for kind in ["share", "reply-to", "stored"] {
+        let mut mesh = Mesh::new(2);
+        let far = mesh.nodes[1].service.client(2);
+        far.subscribe_with(1, "a.*", |spec| spec.group = (kind == "share").then(|| "workers".into()));
+        if kind == "stored" {
+            store(&mesh.nodes[0].service);
         }
+        mesh.join();
+
+        let (_queue, mut publisher) = session(&mesh.nodes[0].service, 100);
+        let headers = vec![(kind, "_INBOX.me.1".to_owned()); TOPICS.len()];
+        publisher.publish_mixed_with(&TOPICS, &Options { headers, ..Options::default() });
+        mesh.write(0, 1, 1 << 20);
+        assert_eq!(mesh.on_the_way(0, 1), 1, "{kind}");
+        mesh.settle();
+        assert_eq!(received(&far), TOPICS);
     }
 }
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use sinew_observe::DropReason;
 use sinew_pubsub::{ForwardConfig, PubSubConfig, SubscriptionSpec};
-use sinew_wire::{Control, Features};
+use sinew_wire::Control;
 
 use super::{acked, confirm_all, pattern, results, rt, wide_open};
 use crate::size::size;
-use crate::support::mesh::{Mesh, node_id};
+use crate::support::mesh::Mesh;
 use crate::support::{Client, Seen};
 
 /// Messages received, and how many were missed.
@@ -129,44 +129,6 @@ async fn a_queue_group_whose_only_members_are_away_learns_what_it_missed() {
     assert_eq!(sum(&there, 1), (0, 3));
     let dropped = |reason| mesh.nodes[0].service.dropped(reason);
     assert_eq!(dropped(DropReason::NodeGone) + dropped(DropReason::NodeAway), 3);
-}
-
-/// An older node gets counts by topic, up to the limit.
-#[tokio::test]
-async fn an_older_node_is_told_too() {
-    let mut mesh = Mesh::new(2);
-    let there = mesh.nodes[1].service.client(2);
-    there.subscribe(1, "a.>");
-    mesh.share_interest();
-    let link = |mesh: &mut Mesh| {
-        let (received, window) = (mesh.inbound(1, 0).received(), mesh.inbound(1, 0).window());
-        mesh.remote(0, 1).link_up(received, window, Features::LZ4)
-    };
-    let outgoing = link(&mut mesh);
-    mesh.remote(0, 1).link_down(&outgoing);
-    mesh.away(0, 1);
-    let mut publisher = mesh.nodes[0].service.client(1);
-    publisher.publish("a.1", &["1"]);
-    publisher.publish("a.2", &["2", "3"]);
-    mesh.back(0, 1);
-    let outgoing = link(&mut mesh);
-    let mut batch = sinew_connection::WriteBatch::default();
-    assert_eq!(outgoing.collect(mesh.now, &mut batch, 1 << 20), sinew_connection::Next::Write);
-    let bytes: Vec<u8> = batch.chunks.concat();
-    let mut missed = BTreeMap::new();
-    let mut rest = &bytes[..];
-    while let Some((header, after)) = rest.split_first_chunk() {
-        let header = sinew_wire::FrameHeader::decode(*header, &sinew_wire::FrameLimits::default()).expect("a frame");
-        let (body, after) = after.split_at(header.len);
-        match sinew_wire::MeshControl::decode(body) {
-            Ok(sinew_wire::MeshControl::Missed { topic, messages, direct: true, .. }) => {
-                missed.insert(topic, messages);
-            }
-            other => panic!("{other:?} to {}", node_id(1).short()),
-        }
-        rest = after;
-    }
-    assert_eq!(missed, BTreeMap::from([("a.1".to_owned(), 1), ("a.2".to_owned(), 2)]));
 }
 
 #[derive(Debug, Clone)]

@@ -124,7 +124,7 @@ async fn an_older_link_takes_nothing_any_more() {
     publisher.publish("a", &["1"]);
     // The node is still scheduled on the old link, whose writer has not noticed the new one.
     let (received, window) = (mesh.inbound(1, 0).received(), mesh.inbound(1, 0).window());
-    let new = remote.link_up(received, window, sinew_wire::Features::LZ4);
+    let new = remote.link_up(received, window);
     let mut batch = sinew_connection::WriteBatch::default();
     assert_eq!(old.collect(mesh.now, &mut batch, 1 << 20), sinew_connection::Next::Wait);
     assert_eq!(batch.bytes(), 0);

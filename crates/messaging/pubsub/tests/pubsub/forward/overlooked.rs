@@ -80,19 +80,6 @@ async fn a_message_counts_when_its_route_has_left_the_cache() {
 }
 
 #[tokio::test]
-async fn an_older_node_gets_no_frame_that_it_does_not_know() {
-    let mut mesh = Mesh::new(2);
-    mesh.features = Features(Features::OURS.0 & !Features::OVERLOOKED.0);
-    mesh.away(0, 1);
-    let client = mesh.nodes[1].service.client_with(2, Features::UNCOUNTED_GAPS);
-    client.subscribe(1, "a");
-    mesh.nodes[0].service.client(1).publish("a", &["lost"]);
-
-    assert_eq!(gaps_after_healing(&mut mesh, &client), []);
-    assert!(mesh.remote(0, 1).is_idle());
-}
-
-#[tokio::test]
 async fn a_gap_on_a_topic_reaches_its_subscribers_on_all_nodes_and_one_member_of_each_group() {
     let mut mesh = Mesh::new(2);
     let near = mesh.nodes[0].service.client_with(1, Features::UNCOUNTED_GAPS);

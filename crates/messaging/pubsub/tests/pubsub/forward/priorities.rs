@@ -9,7 +9,7 @@ use sinew_observe::DropReason;
 use sinew_pubsub::Priority::{self, High, Low, Normal};
 use sinew_pubsub::{ForwardConfig, PubSubConfig};
 use sinew_wire::piece::PieceHeader;
-use sinew_wire::{Control, Features, HEADER_LEN, Policy};
+use sinew_wire::{Control, HEADER_LEN, Policy};
 
 use super::{rt, tally, wide_open};
 use crate::size::size;
@@ -160,18 +160,6 @@ async fn more_publishers_than_slots_do_not_block_the_link() {
         mesh.read(0, 1, usize::MAX);
     }
     assert_eq!(numbers(&viewer).len(), 80);
-}
-
-#[tokio::test]
-async fn an_older_node_gets_whole_frames() {
-    let (mut mesh, mut robot, viewer) = radio(Policy::DropOldest);
-    mesh.features = Features::OURS.without(Features::NODES_0_1_6);
-    mesh.connect(0, 1);
-
-    send(&mut robot, "camera", 0, LARGE, Low);
-    send(&mut robot, "pose", 1, 0, Normal);
-    carry(&mut mesh, 1);
-    assert_eq!(numbers(&viewer), [1, 0]);
 }
 
 #[tokio::test]

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use proptest::prelude::*;
 use sinew_pubsub::{ForwardConfig, PubSubConfig, Replicas, RetainedMark};
-use sinew_wire::{Control, Features};
+use sinew_wire::Control;
 
+use super::rt;
 use crate::support::mesh::{Mesh, node_id};
-use crate::support::{Client, Options, Seen};
+use crate::support::{Client, Options, Seen, Service};
 
 /// A large realm whose nodes are neighbours in a ring. Only neighbours have links.
 fn ring(size: usize) -> Mesh {
@@ -23,8 +25,7 @@ fn ring(size: usize) -> Mesh {
 fn set_heirs(mesh: &Mesh, node: usize, heirs: &[usize]) {
     let size = mesh.nodes.len();
     let replicas = Replicas {
-        current: (0..size).filter(|other| *other != node).map(node_id).collect(),
-        older: Vec::new(),
+        members: (0..size).filter(|other| *other != node).map(node_id).collect(),
         neighbours: Some(vec![node_id((node + 1) % size), node_id((node + size - 1) % size)]),
         heirs: heirs.iter().copied().map(node_id).collect(),
     };
@@ -148,7 +149,7 @@ async fn refused_copies_are_counted_apart_from_the_refused_values_of_clients() {
     retain(&mut client, "v.c", "1");
     retain(&mut client, "v.d", "1");
     for records in source.nodes[1].service.hub.retained_since(&RetainedMark::default()) {
-        full.hub.repair_retained(&records, mesh.now).expect("valid");
+        full.repair(&records, mesh.now);
     }
     assert_eq!((full.hub.retained_stats().refused, full.hub.retained_stats().refused_copies), (2, 1));
 }
@@ -377,7 +378,7 @@ async fn a_closing_node_asks_no_further_heir_until_a_neighbour_keeps_up() {
 #[tokio::test]
 async fn values_are_at_risk_until_one_neighbour_has_acknowledged_them() {
     let mut mesh = Mesh::new(3);
-    let replicas = Replicas { current: vec![node_id(1), node_id(2)], ..Replicas::default() };
+    let replicas = Replicas { members: vec![node_id(1), node_id(2)], ..Replicas::default() };
     mesh.nodes.iter().for_each(|node| node.service.hub.persist_sdk_values());
     mesh.nodes[0].service.hub.set_replicas(&replicas, mesh.now);
 
@@ -412,20 +413,57 @@ async fn an_heir_that_closes_soon_hands_over_what_it_has_taken() {
     assert_eq!(follow(&mesh, 6).payloads(1), ["1"]);
 }
 
+/// Gives node 0 the changes of `source` since `mark` without spreading them, and lets it repair node 1. Returns the bytes
+/// that node 1 has received.
+fn repair_from(mesh: &mut Mesh, source: &Service, mark: &mut RetainedMark) -> usize {
+    let hub = &mesh.nodes[0].service.hub;
+    for records in source.hub.retained_since(mark) {
+        hub.restore_retained(&records, mesh.now).expect("valid");
+    }
+    *mark = source.hub.retained_mark();
+
+    hub.offer_retained_repair(node_id(1), true, mesh.now);
+    run(mesh, 3)
+}
+
+fn lone_node() -> Service {
+    let service = Service::start(PubSubConfig::default());
+    service.hub.set_node(node_id(9));
+    service.hub.persist_sdk_values();
+    service
+}
+
 #[tokio::test]
-async fn older_nodes_get_each_update_directly() {
-    let mut mesh = Mesh::new(3);
-    mesh.features = Features::OURS.without(Features::NODES_0_1_6);
-    let replicas =
-        Replicas { older: vec![node_id(1), node_id(2)], neighbours: Some(Vec::new()), ..Replicas::default() };
-    mesh.nodes[0].service.hub.persist_sdk_values();
-    mesh.nodes[0].service.hub.set_replicas(&replicas, mesh.now);
-    let subscriber = follow(&mesh, 1);
-    mesh.join();
+async fn a_repair_sends_only_the_bucket_that_differs() {
+    let (mut mesh, source, mut mark) = (ring(2), lone_node(), RetainedMark::default());
+    let mut publisher = source.client(1);
+    (0..5_000).for_each(|number| retain(&mut publisher, &format!("v.{number}"), "old"));
+    let all = repair_from(&mut mesh, &source, &mut mark);
 
-    retain(&mut mesh.nodes[0].service.client(1), "v.a", "1");
-    mesh.settle();
+    retain(&mut publisher, "v.7", "new");
+    let sent = repair_from(&mut mesh, &source, &mut mark);
+    assert!(sent < all / 100, "{sent} of {all} bytes are one bucket");
+    assert_all_have(&mesh, 5_000);
+}
 
-    assert_all_have(&mesh, 1);
-    assert_eq!(subscriber.payloads(1), ["1"]);
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn repairs_rebuild_the_values(steps in prop::collection::vec((0..12_u8, any::<bool>(), any::<bool>()), 1..60)) {
+        let runtime = rt();
+        let _entered = runtime.enter();
+        let (mut mesh, source, mut mark) = (ring(2), lone_node(), RetainedMark::default());
+        let mut publisher = source.client(1);
+        for (step, &(topic, deletes, repairs)) in steps.iter().enumerate() {
+            retain(&mut publisher, &format!("v.{topic}"), &if deletes { String::new() } else { step.to_string() });
+            if repairs || step + 1 == steps.len() {
+                repair_from(&mut mesh, &source, &mut mark);
+            }
+        }
+
+        assert_all_have(&mesh, source.hub.retained_stats().values);
+        prop_assert_eq!(follow(&mesh, 1).payloads(1), follow(&mesh, 0).payloads(1));
+        prop_assert_eq!(mesh.nodes[1].service.hub.retained_stats().bytes, source.hub.retained_stats().bytes);
+    }
 }

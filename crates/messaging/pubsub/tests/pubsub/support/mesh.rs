@@ -9,15 +9,13 @@ use sinew_connection::{Capacity, Next, Outgoing, WriteBatch};
 use sinew_pubsub::{ForwardConfig, Inbound, NodeInterest, Overlooked, PubSub, PubSubConfig, Remote};
 use sinew_topic::Pattern;
 use sinew_wire::forward::ForwardHeader;
-use sinew_wire::{Features, FrameHeader, FrameKind, FrameLimits, HEADER_LEN, MeshControl, PeerId, Refusal};
+use sinew_wire::{FrameHeader, FrameKind, FrameLimits, HEADER_LEN, MeshControl, PeerId, Refusal};
 
 use super::Service;
 
 pub(crate) struct Mesh {
     pub(crate) nodes: Vec<Node>,
     pub(crate) now: Instant,
-    /// The features of new links.
-    pub(crate) features: Features,
     /// What the links are measured to carry. `None` for fast ones.
     pub(crate) capacity: Option<Capacity>,
 }
@@ -72,12 +70,7 @@ impl Mesh {
             peers: Vec::new(),
             version: 0,
         };
-        let mut mesh = Self {
-            nodes: (0..nodes).map(node).collect(),
-            now: Instant::now(),
-            features: Features::OURS,
-            capacity: None,
-        };
+        let mut mesh = Self { nodes: (0..nodes).map(node).collect(), now: Instant::now(), capacity: None };
         for a in 0..nodes {
             mesh.nodes[a].service.hub.set_node(node_id(a));
             mesh.nodes[a].peers.resize_with(nodes, || None);
@@ -176,9 +169,8 @@ impl Mesh {
         self.disconnect(a, b);
         for (near, far) in [(a, b), (b, a)] {
             let (received, window) = (self.inbound(far, near).received(), self.inbound(far, near).window());
-            let features = self.features;
             let peer = self.peer_mut(near, far);
-            peer.outgoing = Some(peer.remote.link_up(received, window, features));
+            peer.outgoing = Some(peer.remote.link_up(received, window));
         }
     }
 

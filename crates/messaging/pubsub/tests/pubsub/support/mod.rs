@@ -20,6 +20,9 @@ use sinew_pubsub::{
 use sinew_topic::{Pattern, Topic, TopicList};
 use sinew_wire::deliver::DeliverHeader;
 use sinew_wire::entry::{Entries, Entry};
+use sinew_wire::forward::{Flags, ForwardHeader};
+use sinew_wire::retained::Record;
+use sinew_wire::spread::{Cause, Note};
 use sinew_wire::{Control, Features, FrameHeader, FrameKind, FrameLimits, HEADER_LEN, PeerId, Policy, encode_header};
 
 pub(crate) struct Service {
@@ -56,6 +59,35 @@ impl Service {
         let origin = Arc::new(Origin { peer, instance });
         let publisher = self.hub.publisher(origin, Arc::clone(&state));
         Client { hub: self.hub.clone(), budget: Arc::clone(&self.budget), state, publisher, next_seq: 1 }
+    }
+
+    /// Applies the records of persistent values, as the repair of a node that leaves afterwards.
+    pub(crate) fn repair(&self, mut records: &[u8], now: Instant) {
+        let mut notes = BytesMut::new();
+        while !records.is_empty() {
+            Note::Value(Cause::Repair, Record::decode(&mut records).expect("a record")).encode(&mut notes);
+        }
+        let mut entries = BytesMut::new();
+        Entry { id: &[], headers: &[], payload: &notes }.encode(&mut entries);
+
+        let remote = self.hub.add_remote(PeerId::from_public_key([250; 32]));
+        let header = ForwardHeader {
+            flags: Flags::DIRECT,
+            hops: 0,
+            topic: "$retained.spread",
+            messages: 1,
+            first_seq: 1,
+            entries_len: entries.len() as u32,
+            ttl_ms: 0,
+            ack: 0,
+            deadline_ms: 0,
+            instance: 0,
+            publisher: remote.node(),
+            groups: Default::default(),
+            stamp: 0,
+        };
+        self.hub.inbound(&remote).forward(header, entries.freeze(), now).expect("valid");
+        self.hub.remove_remote(&remote);
     }
 
     pub(crate) fn dropped(&self, reason: DropReason) -> u64 {
