@@ -170,7 +170,7 @@ async fn copy(client: &Client, table: &Table) -> Result<usize> {
     })
     .await
     {
-        Ok(()) | Err(CallError::NoProvider | CallError::NoPeers) => Ok(copied),
+        Ok(()) | Err(CallError::NoProvider { .. } | CallError::NoPeers) => Ok(copied),
         Err(error) => Err(error.into()),
     }
 }
@@ -210,7 +210,7 @@ async fn get(client: &Client, key: &str) -> Result<()> {
             Ok(())
         }
         Err(CallError::Application { code: 404, .. }) => Err(Error::from(ErrorKind::NotFound)).context("nothing there"),
-        Err(CallError::NoProvider | CallError::NoPeers) => bail!("no store is running"),
+        Err(CallError::NoProvider { .. } | CallError::NoPeers) => bail!("no store is running"),
         Err(error) => Err(error.into()),
     }
 }

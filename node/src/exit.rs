@@ -211,7 +211,7 @@ const fn flush_code(error: &FlushError) -> Code {
 pub(crate) const fn call_code(error: &CallError) -> Code {
     match error {
         CallError::Name(_) | CallError::Header(_) | CallError::KeyTooLong { .. } => Code::Usage,
-        CallError::NoProvider | CallError::NoPeers | CallError::NotSent(_) => Code::NobodyThere,
+        CallError::NoProvider { .. } | CallError::NoPeers | CallError::NotSent(_) => Code::NobodyThere,
         CallError::TimedOut { .. } => Code::TimedOut,
         CallError::Reserved | CallError::Refused(Refusal::Denied(_) | Refusal::Reserved) => Code::Denied,
         CallError::Disconnected { .. } | CallError::Closed => Code::CannotConnect,
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(code(&LookupError::NoPeers), Code::NobodyThere);
         assert_eq!(code(&LookupError::TimedOut(Duration::ZERO)), Code::TimedOut);
         assert_eq!(code(&AnnounceError::Reserved), Code::Denied);
-        assert_eq!(code(&CallError::NoProvider), Code::NobodyThere);
+        assert_eq!(code(&CallError::NoPeers), Code::NobodyThere);
         assert_eq!(code(&CallError::TimedOut { maybe_executed: true }), Code::TimedOut);
         assert_eq!(code(&CallError::Unknown("lost".to_owned())), Code::Failure);
         assert_eq!(code(&CallError::Refused(Refusal::Denied("no".to_owned()))), Code::Denied);

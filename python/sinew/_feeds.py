@@ -13,7 +13,7 @@ from ._log import log
 from ._native import Message
 from ._session import Session
 from ._waiting import Closing, block
-from .errors import ConnectError, Ended
+from .errors import ConnectError, Denied, Ended
 
 if TYPE_CHECKING:
     from . import options as _options
@@ -92,7 +92,7 @@ class Feed(Closing, Generic[T]):
         try:
             row = self._take()
             return await self._session.within(timeout, self._source.next()) if row is None else row
-        except ConnectError:
+        except (ConnectError, Denied):
             if self._session.is_closed:
                 return None
             raise
@@ -160,7 +160,7 @@ class Subscription(Feed[Message]):
                 row = take()
                 if row is None and (row := block(self._source.next())) is None:
                     return
-            except ConnectError:
+            except (ConnectError, Denied):
                 if self._session.is_closed:
                     return
                 raise
@@ -218,7 +218,7 @@ class Demand(Closing):
         await self._session.style.sleep(0)
         try:
             return await self._session.run(self._native.wait(until_due))
-        except ConnectError:
+        except (ConnectError, Denied):
             if self._session.is_closed:
                 return False
             raise

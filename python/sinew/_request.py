@@ -24,7 +24,7 @@ class Request(Readable):
     """By `time.monotonic`. With `accept_late`, an endless stream has this deadline only until it is accepted."""
     _call: _native.Call | None = field(default=None, repr=False, compare=False)
     login: str | None = None
-    """The name of the caller's login, which its node sets. `None` without one, and after a node before 0.1.4."""
+    """The name of the caller's login, which its node sets. `None` without one."""
 
     @property
     def time_left(self) -> float:

@@ -14,7 +14,7 @@ from ._log import log
 from ._services import Threads, until_ended
 from ._session import Session
 from ._waiting import ASYNCIO, Closing, in_turns, start_task
-from .errors import ConnectError, Error, GiveUp, Retry
+from .errors import ConnectError, Denied, Error, GiveUp, Retry
 from .options import RunOptions, WorkOptions
 from .records import StoredMessage
 
@@ -177,7 +177,7 @@ class Runner(Closing):
         """Waits until it has stopped and finished its jobs. Raises if it has lost its queue or its permission."""
         try:
             await self._session.run(self._runner.ended())
-        except ConnectError:
+        except (ConnectError, Denied):
             if not self._session.is_closed:
                 raise
 

@@ -16,7 +16,7 @@ from ._log import log
 from ._session import Session
 from ._termination import Termination
 from ._waiting import ASYNCIO, Closing, finish, side_by_side, start_now, start_task, when_ready
-from .errors import ConnectError, Error, InvalidArgument
+from .errors import ConnectError, Denied, Error, InvalidArgument
 
 if TYPE_CHECKING:
     import asyncio
@@ -71,7 +71,7 @@ class Announcement(Closing):
             async with Termination(self._session.style):
                 if self._lease is not None:
                     await self._session.run(self._lease.ended())
-        except ConnectError:
+        except (ConnectError, Denied):
             if not self._session.is_closed:
                 raise
 

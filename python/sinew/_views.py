@@ -52,7 +52,7 @@ class View(Closing, Generic[E]):
 
     @property
     def complete(self) -> bool:
-        """False while entries may be missing or out of date, as during a reconnect, or on a node before 0.1.6."""
+        """False while entries may be missing or out of date, as during a reconnect."""
         return self._native.is_complete()
 
     async def wait_complete(self, timeout: _options.Time | None = None) -> None:

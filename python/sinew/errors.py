@@ -33,14 +33,6 @@ class Denied(Error, PermissionError):
     """Access control refused. The text names the line of the access list."""
 
 
-class _ShutOut(Denied, ConnectError):
-    """Access control has closed the client. Older programs catch that as a `ConnectError`."""
-
-
-# Programs that log the name of an error's type should get a name that the manual has.
-_ShutOut.__name__ = "Denied"
-
-
 class TimedOut(Error, TimeoutError):
     """The time ran out."""
 

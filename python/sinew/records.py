@@ -150,7 +150,7 @@ class LookupReport:
     missing: list[str]
     """The ids of up to 32 nodes that have not answered. The client's own node is one if it has not met its realm."""
     complete: bool
-    """False if a node is missing, if the providers do not fit into one answer, or if the node is older than 0.1.5."""
+    """False if a node is missing, or if the providers do not fit into one answer."""
 
 
 @dataclass(frozen=True)
@@ -355,9 +355,9 @@ class ScheduleInfo:
     payload: bytes | None
     """None in a stream, and for a client that may not read the queue."""
     owner: str | None = None
-    """The login that has set it. None if it has no owner, and also unless `owner_known` is true."""
+    """The login that has set it. None if it has no owner."""
     owner_known: bool = False
-    """False if a node of 0.1.4 has answered, which cannot tell who owns a schedule."""
+    """True in every listing."""
     paused: bool = False
     """Whether it adds nothing, because its owner was revoked. `next` is then in the year 9999."""
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use pyo3::prelude::*;
 use sinew_client::{
-    Answers, CallBuilder, CallError, CallSender, PeerId, Request, SendError, ServiceInstance, Strategy,
+    Answers, CallBuilder, CallError, CallSender, MissingNodes, PeerId, Request, SendError, ServiceInstance, Strategy,
 };
 use tokio::sync::Mutex;
 
@@ -107,9 +107,7 @@ pub(crate) fn call(
 
 async fn failure(client: &sinew_client::Client, name: &str, error: CallError) -> Failure {
     match error {
-        CallError::NoProvider | CallError::NoPeers => {
-            Failure::from(error).followed_by(&missing_nodes(client, name).await)
-        }
+        CallError::NoPeers => Failure::from(error).followed_by(&missing_nodes(client, name).await),
         _ => error.into(),
     }
 }
@@ -118,13 +116,7 @@ async fn failure(client: &sinew_client::Client, name: &str, error: CallError) ->
 pub(crate) async fn missing_nodes(client: &sinew_client::Client, name: &str) -> String {
     let missing = client.lookup_report(name, LOOKUP_TIMEOUT).await.map(|report| report.missing).unwrap_or_default();
     let own = client.connection().map(|connection| connection.node);
-    let nodes: Vec<_> =
-        missing.iter().filter(|node| Some(**node) != own).map(|node| node.short().to_string()).collect();
-
-    if nodes.is_empty() {
-        return String::new();
-    }
-    format!("; a missing node may have it: {} (if it is gone for good: `sinew forget NODE`)", nodes.join(", "))
+    MissingNodes(&MissingNodes::names(&missing, own)).to_string()
 }
 
 /// Gives a source of answers, and a sender of items unless `body` is the one argument.

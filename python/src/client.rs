@@ -105,8 +105,7 @@ pub(crate) fn explained(client: &sinew_client::Client, failure: Failure, is_deni
         return failure;
     }
 
-    let class = if client.shut_out().is_some() { "_ShutOut" } else { "Denied" };
-    client.last_denial().map_or(failure, |reason| Failure::new(class, reason.to_string()))
+    client.last_denial().map_or(failure, |reason| Failure::new("Denied", reason.to_string()))
 }
 
 fn flushed(client: &sinew_client::Client, result: Result<(), FlushError>) -> Outcome {

@@ -14,11 +14,12 @@ pub(crate) struct Failure {
     class: &'static str,
     text: String,
     attributes: Vec<(&'static str, Value)>,
+    names_procedure: bool,
 }
 
 impl Failure {
     pub(crate) fn new(class: &'static str, text: impl Into<String>) -> Self {
-        Self { class, text: text.into(), attributes: Vec::new() }
+        Self { class, text: text.into(), attributes: Vec::new(), names_procedure: false }
     }
 
     pub(crate) fn with(mut self, attribute: &'static str, value: Value) -> Self {
@@ -34,14 +35,14 @@ impl Failure {
     pub(crate) fn of_worker(error: StreamError, shut_out: Option<Refusal>) -> Self {
         let reason = shut_out.filter(|_| matches!(error, StreamError::Closed));
         match reason {
-            Some(reason) => Self::new("_ShutOut", format!("the client is closed, because it was shut out: {reason}")),
+            Some(reason) => Self::new("Denied", format!("the client is closed, because it was shut out: {reason}")),
             None => Self::from(error),
         }
     }
 
-    /// The SDK's texts for a failed call leave out the name.
+    /// Most of the SDK's texts for a failed call leave out the name.
     pub(crate) fn calling(self, name: &str) -> Self {
-        Self { text: format!("{name}: {}", self.text), ..self }
+        if self.names_procedure { self } else { Self { text: format!("{name}: {}", self.text), ..self } }
     }
 
     pub(crate) fn followed_by(self, words: &str) -> Self {
@@ -56,9 +57,8 @@ impl Failure {
         };
         let failure = self.with("executed", value(executed));
         match error {
-            CallError::NoProvider | CallError::NoPeers | CallError::NotSent(_) | CallError::Declined(_) => {
-                failure.class("NoProvider")
-            }
+            CallError::NoProvider { .. } => Self { names_procedure: true, ..failure.class("NoProvider") },
+            CallError::NoPeers | CallError::NotSent(_) | CallError::Declined(_) => failure.class("NoProvider"),
             CallError::TooLarge { .. } => failure.class("InvalidArgument"),
             CallError::Overloaded { retry_after } => {
                 failure.class("Overloaded").with("retry_after", value(retry_after.as_secs_f64()))
@@ -138,9 +138,7 @@ fn class_of(error: &(dyn Error + 'static)) -> &'static str {
 impl<E: Error + 'static> From<E> for Failure {
     fn from(error: E) -> Self {
         let error: &(dyn Error + 'static) = &error;
-        let (class, text) = (class_of(error), error.to_string());
-        let is_shut_out = class == "Denied" && text.contains("the client is closed");
-        let failure = Self::new(if is_shut_out { "_ShutOut" } else { class }, text);
+        let failure = Self::new(class_of(error), error.to_string());
         if let Some(error) = error.downcast_ref() {
             failure.of_call(error)
         } else if let Some(error) = error.downcast_ref() {

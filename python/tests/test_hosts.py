@@ -177,7 +177,7 @@ def test_a_program_whose_device_is_revoked_gets_denied(meeting_point, join_file)
         for operation in (laptop.retained, laptop.call, laptop.publish, laptop.publish_acked, laptop.publish_durable):
             with pytest.raises(sinew.Denied, match="expelled") as raised:
                 operation("a")
-            assert isinstance(raised.value, sinew.ConnectError) and type(raised.value).__name__ == "Denied"
+            assert type(raised.value) is sinew.Denied
 
         with pytest.raises(sinew.ConnectError):
             laptop.close()

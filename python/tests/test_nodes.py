@@ -173,7 +173,7 @@ def test_a_revoked_worker_is_told_why_it_ends(start, meeting_point):
 
     command("revoke", "hall", "--yes")
     for wait in (runner.wait_closed, lambda: next(jobs)):
-        with pytest.raises(sinew.ConnectError, match="revoked"):
+        with pytest.raises(sinew.Denied, match="revoked"):
             wait()
 
     with pytest.raises(sinew.ConnectError):

@@ -33,7 +33,7 @@ async fn answers(client: &Client, name: &str, wanted: &str) -> Result<()> {
         loop {
             match client.call(name, "").await {
                 Ok(reply) if reply.body == wanted.as_bytes() => return Ok(()),
-                Ok(_) | Err(CallError::NoProvider | CallError::NotSent(_)) => {}
+                Ok(_) | Err(CallError::NoProvider { .. } | CallError::NotSent(_)) => {}
                 Err(other) => return Err(other),
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -242,7 +242,7 @@ async fn errors_panics_and_headers_reach_the_caller_across_nodes() -> Result<()>
     let late = caller.calling("moody").deadline(Duration::from_secs(4)).send("slow").await;
     ensure!(late == Err(CallError::TimedOut { maybe_executed: true }), "{late:?}");
     let nobody = caller.call("nobody.provides", "").await;
-    ensure!(nobody == Err(CallError::NoProvider), "{nobody:?}");
+    ensure!(matches!(nobody, Err(CallError::NoProvider { .. })), "{nobody:?}");
     ensure!(caller.call("moody", "").await.is_ok(), "the provider goes on");
     let outcomes = ["ok", "application", "panicked", "timed_out", "no_provider"];
     for outcome in outcomes {
@@ -270,7 +270,7 @@ async fn a_node_that_leaves_finishes_its_calls() -> Result<()> {
     let first = soon("an answer", async {
         loop {
             match caller.call("slow", "x").await {
-                Err(CallError::NoProvider) => tokio::time::sleep(Duration::from_millis(10)).await,
+                Err(CallError::NoProvider { .. }) => tokio::time::sleep(Duration::from_millis(10)).await,
                 other => return other,
             }
         }

@@ -38,7 +38,7 @@ impl Scene {
         });
         let serving = echo.await?;
         let found = soon("the echo", async {
-            while self.caller.call("echo", "x").await == Err(CallError::NoProvider) {
+            while matches!(self.caller.call("echo", "x").await, Err(CallError::NoProvider { .. })) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });
@@ -107,7 +107,7 @@ async fn a_reader_that_stops_holds_nobody_else_up() -> Result<()> {
             let mut answers = scene.caller.calling("endless").stream("").await?;
             match answers.next().await.context("an item")? {
                 Ok(_) => return anyhow::Ok(answers),
-                Err(CallError::NoProvider) => {}
+                Err(CallError::NoProvider { .. }) => {}
                 Err(other) => return Err(other.into()),
             }
         }
@@ -147,7 +147,7 @@ async fn a_caller_that_goes_away_is_told_to_the_provider() -> Result<()> {
     let calling = tokio::spawn(async move {
         loop {
             let error = caller.call("wait", "").await.err();
-            if error != Some(CallError::NoProvider) {
+            if !matches!(error, Some(CallError::NoProvider { .. })) {
                 return error;
             }
         }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use sinew_core::Interval;
-use sinew_wire::{Control, Features};
+use sinew_wire::Control;
 
 use crate::error::messages::SubscribeError;
 use crate::messages::Messages;
@@ -47,15 +46,12 @@ impl Subscription {
     /// After a change to zero, [`Subscription::ready`] waits until all nodes forward every message again.
     ///
     /// # Errors
-    /// The interval is out of range or does not suit the subscription, the node is too old, or the subscription has
-    /// ended. The previous interval then stays in place.
+    /// The interval is out of range or does not suit the subscription, or the subscription has ended. The previous
+    /// interval then stays in place.
     pub fn set_every(&self, every: Duration) -> Result<(), SubscribeError> {
         let every = self.inbox.options.interval(every)?;
         self.shared().with(|state| {
             self.end_reason().map_or(Ok(()), Err)?;
-            if every != Interval::ZERO && !state.features.contains(Features::EVERY) {
-                return Err(SubscribeError::Unsupported);
-            }
             if self.inbox.set_every(every) != every {
                 state.send_if_up(&Control::Every { subscription: self.inbox.number, every_ms: every.millis() });
             }

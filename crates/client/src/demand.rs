@@ -38,7 +38,7 @@ impl Publisher {
     /// Cancel safe.
     ///
     /// # Errors
-    /// The node refused or is too old, or the topic leaves no room for the prefix `$demand.`.
+    /// The node refused, or the topic leaves no room for the prefix `$demand.`.
     pub async fn demand(&self) -> Result<Demand, SubscribeError> {
         let builder = self.client.subscription(format!("{DEMAND_PREFIX}{}", self.topic));
         let subscription = Mutex::new(builder.every(Interval::DEMAND.duration()).subscribe().await?);

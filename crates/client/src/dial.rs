@@ -7,7 +7,8 @@ use bytes::BytesMut;
 use sinew_connection::{CLOSE_TIMEOUT, End, Greeting, Handler, clock};
 use sinew_link::{Address, Dialer, LinkError, LinkReader, LinkWriter};
 use sinew_wire::{
-    Control, Frame, FrameKind, Goodbye, Hello, PROTOCOL_VERSION, PeerId, Refusal, SecretLogin, Welcome, encode_control,
+    Control, Frame, FrameKind, Goodbye, Hello, PROTOCOL_VERSION, PeerId, Refusal, SecretLogin, TooOld, Welcome,
+    encode_control,
 };
 use tokio::time::timeout;
 
@@ -100,8 +101,7 @@ async fn greet(
         let takes_logins = matches!(answer, Control::LoginWanted { .. });
         check_proof(connector, answer, greeting.peer, &server)?;
         if !takes_logins {
-            let refusal = Refusal::Unavailable("a password or token needs a node of 0.1.3 or later".to_owned());
-            return Err(ConnectError::Refused { server, refusal });
+            return Err(ConnectError::OldNode { server });
         }
 
         let secret = match secret {
@@ -125,7 +125,15 @@ async fn greet(
     };
     check(&welcome, greeting.peer, hello).map_err(|problem| violation(&server, problem))?;
     let (reader, writer) = greeting.finish();
-    Ok(Established { server, reader, writer, welcome, round_trip, unhandled: Vec::new() })
+    let established = Established { server, reader, writer, welcome, round_trip, unhandled: Vec::new() };
+
+    // A node that passes has every feature that the hello offers, so nothing else looks at them.
+    if TooOld::check(established.welcome.features).is_err() {
+        let server = established.server.clone();
+        decline(established);
+        return Err(ConnectError::OldNode { server });
+    }
+    Ok(established)
 }
 
 /// Sends one frame of the greeting and reads the answer.

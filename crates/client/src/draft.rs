@@ -132,8 +132,8 @@ impl<P> Draft<P> {
     /// Sets the priority on links between nodes. There are three classes: below, at and above the default of 128. A
     /// higher class goes first and is dropped last, and a lower class still gets a small share of the link.
     ///
-    /// A message never overtakes this client's earlier messages on the same topic or of the same class. A node before
-    /// 0.1.6 gets the message without its priority. A durable message cannot have one.
+    /// A message never overtakes this client's earlier messages on the same topic or of the same class. A durable
+    /// message cannot have one.
     pub const fn priority(mut self, priority: u8) -> Self {
         self.options.flags = self.options.flags.with_priority(priority);
         self

@@ -49,8 +49,8 @@ pub(crate) struct LinkWindow {
     pub(crate) link: u64,
     /// How far the node may overdraw a delivery window, in bytes.
     pub(crate) max_overdraw: u64,
-    /// The node's identity, or `None` if the node does not support [`Control::Resume`].
-    pub(crate) resumes: Option<PeerId>,
+    /// The node's identity, or `None` before the first link.
+    pub(crate) node: Option<PeerId>,
 }
 
 /// When the inbox runs empty, credit of at least this size is returned without waiting for half a window. The node may
@@ -97,9 +97,9 @@ struct InboxState {
     every: Interval,
     link: u64,
     window: ReceiveWindow,
-    /// [`LinkWindow::resumes`].
-    resumes: Option<PeerId>,
-    /// The node that last confirmed the subscription, if it supports resuming.
+    /// [`LinkWindow::node`].
+    node: Option<PeerId>,
+    /// The node that last confirmed the subscription.
     known_at: Option<PeerId>,
     /// The number of messages that the node in `known_at` has delivered or reported as missed.
     position: u64,
@@ -126,7 +126,7 @@ impl Inbox {
             every: Interval::ZERO,
             link: 0,
             window: ReceiveWindow::new(0, 0),
-            resumes: None,
+            node: None,
             known_at: None,
             position: 0,
             unreturned: 0,
@@ -169,8 +169,8 @@ impl Inbox {
         let mut state = self.state.lock();
         state.standing.suspend();
         state.link = window.link;
-        state.resumes = window.resumes;
-        if state.known_at != window.resumes {
+        state.node = window.node;
+        if state.known_at != window.node {
             // The count of received messages is meaningful only to the node that sent them.
             (state.known_at, state.position) = (None, 0);
         }
@@ -183,7 +183,7 @@ impl Inbox {
     /// Records the node's confirmation. Returns the previous phase.
     pub(crate) fn confirm(&self) -> Phase {
         let mut state = self.state.lock();
-        state.known_at = state.resumes;
+        state.known_at = state.node;
         let was = state.standing.resolve(Ok(()));
         if was == Phase::Resuming {
             state.push(InboxItem::Resumed);
@@ -382,7 +382,7 @@ mod tests {
             SubscribeOptions { pattern, group: None, policy: Policy::default(), buffer: 0, last: false, window };
         let (answer, answered) = oneshot::channel();
         let inbox = Inbox::new(1, options, answer);
-        inbox.begin_link(LinkWindow { link: 1, max_overdraw: 100, resumes: None });
+        inbox.begin_link(LinkWindow { link: 1, max_overdraw: 100, node: None });
         (inbox, answered)
     }
 
@@ -463,15 +463,15 @@ mod tests {
     #[test]
     fn phases_follow_the_answers_of_the_node() {
         let (inbox, mut answered) = inbox(1_000);
-        assert_eq!(inbox.begin_link(LinkWindow { link: 2, max_overdraw: 0, resumes: None }), Phase::Asked);
+        assert_eq!(inbox.begin_link(LinkWindow { link: 2, max_overdraw: 0, node: None }), Phase::Asked);
         assert_eq!(inbox.confirm(), Phase::Asked);
         assert_eq!(answered.try_recv(), Ok(Ok(())));
-        assert_eq!(inbox.begin_link(LinkWindow { link: 3, max_overdraw: 0, resumes: None }), Phase::Resuming);
+        assert_eq!(inbox.begin_link(LinkWindow { link: 3, max_overdraw: 0, node: None }), Phase::Resuming);
         assert_eq!(inbox.confirm(), Phase::Resuming);
         assert_eq!(inbox.confirm(), Phase::Active);
         assert_eq!(inbox.end(SubscribeError::Closed), Phase::Active);
         assert_eq!(take(&inbox), ["resumed"]);
-        assert_eq!(inbox.begin_link(LinkWindow { link: 4, max_overdraw: 0, resumes: None }), Phase::Ended);
+        assert_eq!(inbox.begin_link(LinkWindow { link: 4, max_overdraw: 0, node: None }), Phase::Ended);
         assert_eq!(inbox.ended(), Some(SubscribeError::Closed));
         let end = inbox.take(&mut VecDeque::new(), &mut Context::from_waker(Waker::noop()));
         assert_eq!(end, InboxPoll::Ended);
@@ -484,8 +484,8 @@ mod tests {
         let mut link = 1;
         let mut ask = |node: Option<u8>| {
             link += 1;
-            let resumes = node.map(|node| PeerId::from_public_key([node; 32]));
-            inbox.begin_link(LinkWindow { link, max_overdraw: 0, resumes });
+            let node = node.map(|node| PeerId::from_public_key([node; 32]));
+            inbox.begin_link(LinkWindow { link, max_overdraw: 0, node });
             match inbox.request() {
                 Control::Resume { position, .. } => Some(position),
                 _ => None,
@@ -511,7 +511,7 @@ mod tests {
         let (inbox, _answered) = inbox(200);
         inbox.confirm();
         for link in 1..=3 {
-            inbox.begin_link(LinkWindow { link, max_overdraw: 100, resumes: None });
+            inbox.begin_link(LinkWindow { link, max_overdraw: 100, node: None });
             inbox.confirm();
             inbox.deliver(run(link * 10, link)).expect("fits");
             inbox.deliver(run(link * 10 + 1, link)).expect("fits");

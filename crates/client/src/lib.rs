@@ -242,6 +242,8 @@ pub use views::{View, ViewChange};
 // Types of other crates that appear in this API.
 pub use sinew_link::{Address, AddressError, DialError, Identity, IdentityError, LinkError, WebAddress};
 pub use sinew_topic::{NameError, Pattern};
+#[doc(hidden)]
+pub use sinew_wire::call::MissingNodes;
 pub use sinew_wire::call::Strategy;
 pub use sinew_wire::view::Presence;
 pub use sinew_wire::{

@@ -6,11 +6,11 @@ use bytes::BytesMut;
 use sinew_connection::clock;
 use sinew_core::SendWindow;
 use sinew_wire::entry::EntryLimits;
-use sinew_wire::{Control, Features, Goodbye, Refusal, Welcome};
+use sinew_wire::{Control, Goodbye, Refusal, Welcome};
 
 use crate::error::messages::SubscribeError;
 use crate::error::services::{AnnounceError, WatchError};
-use crate::events::{Connection, ConnectionEvent};
+use crate::events::Connection;
 use crate::standing::Phase;
 use crate::state::{LinkPhase, Shared, State};
 
@@ -36,7 +36,6 @@ impl Shared {
     pub(crate) fn attach(&self, connection: Connection, welcome: &Welcome) -> u64 {
         self.overrides.max_in_flight(self.config.max_in_flight, connection.max_in_flight);
 
-        let mut unsupported = Vec::new();
         let number = self.with(|state| {
             state.link += 1;
             state.limits = EntryLimits { payload: connection.max_message_bytes, headers: connection.max_header_bytes };
@@ -48,15 +47,8 @@ impl Shared {
             // The new writer checks for frames as soon as it starts, so it needs no wake-up.
             state.writer_waits = false;
             state.max_frame = self.config.frame_limits.run.min(sinew_wire::FrameLimits::default().run);
-            state.features = welcome.features;
-            state.batch.may_mix = welcome.features.contains(Features::MIXED_RUNS);
-            state.batch.has_timing = welcome.features.contains(Features::CLIENTS_0_1_6);
-            state.batch.has_long_ttl = welcome.features.contains(Features::RELEASE_0_1_7);
-            state.resumes = welcome.features.contains(Features::RESUMES).then_some(welcome.node);
-            if !welcome.features.contains(Features::EVERY) {
-                unsupported.extend(state.inboxes.extract_if(|_, inbox| !inbox.every().is_zero()));
-            }
-            state.streams.attach(welcome.features);
+            state.node = Some(welcome.node);
+            state.streams.attach();
             let window = state.link_window();
             let mut resuming = 0;
             for inbox in state.inboxes.values() {
@@ -71,8 +63,8 @@ impl Shared {
             for (request, queue) in &state.watches {
                 state.batch.control(&queue.begin(*request, true));
             }
-            for open in state.views.iter().filter_map(|(number, view)| view.begin(*number, welcome.features)) {
-                state.batch.control(&open);
+            for (number, view) in &state.views {
+                state.batch.control(&view.begin(*number));
             }
             state.resubscribing = resuming;
             state.resubscribed = resuming;
@@ -81,12 +73,6 @@ impl Shared {
             }
             state.link
         });
-        for (_, inbox) in unsupported {
-            if inbox.end(SubscribeError::Unsupported) != Phase::Asked {
-                let reason = Refusal::Unavailable(SubscribeError::Unsupported.to_string());
-                self.emit(ConnectionEvent::SubscriptionLost { pattern: inbox.options.pattern.clone(), reason });
-            }
-        }
         // Another node may allow more than the last one did.
         self.call_slots.allow(usize::MAX);
         self.stream_slots.allow(usize::MAX);

@@ -40,11 +40,6 @@ impl RunOptions {
         if self.ttl_ms == 0 { self } else { Self { published: Stamp::now(), ..self } }
     }
 
-    /// A node before 0.1.6 knows no priorities, and starts a time to live when the message arrives.
-    pub(crate) const fn for_older_node(self) -> Self {
-        Self { flags: self.flags.with_priority(DEFAULT_PRIORITY), published: Stamp(0), ..self }
-    }
-
     /// Whether the node answers with a result. There is one result per run, so such a publish gets its own run.
     pub(crate) const fn wants_result(&self) -> bool {
         self.flags.contains(Flags::ACKED)
@@ -67,13 +62,6 @@ pub(crate) struct Batch {
     open: Option<OpenRun>,
     /// Scratch space for encoding a header.
     header: BytesMut,
-    /// The node takes runs with a topic for each message.
-    pub(crate) may_mix: bool,
-    /// The node knows priorities and [`Timing`].
-    pub(crate) has_timing: bool,
-    /// The node can be told a time to live above 49 days.
-    pub(crate) has_long_ttl: bool,
-    has_warned_of_ttl: bool,
 }
 
 #[derive(Debug)]
@@ -147,7 +135,7 @@ impl Batch {
 
     /// Adds a message's topic to those of the open run, if they can be mixed.
     fn mix(&mut self, topic: &str, options: RunOptions, entry: &Entry<'_>) -> bool {
-        let Some(run) = self.open.as_mut().filter(|run| self.may_mix && run.options == options) else { return false };
+        let Some(run) = self.open.as_mut().filter(|run| run.options == options) else { return false };
         let is_plain = options.flags.with_priority(DEFAULT_PRIORITY) == Flags::default();
         if !is_plain || !entry.mixes_with(self.bytes.len() - run.entries_at()) {
             return false;
@@ -166,8 +154,7 @@ impl Batch {
 
     fn open_run(&mut self, topic: &str, options: RunOptions, first_seq: u64) {
         self.close_run();
-        let options = self.with_possible_ttl(topic, options);
-        if options.ttl_ms > 0 && self.has_timing {
+        if options.ttl_ms > 0 {
             let expires = Timing::expires(options.published.millis(), options.ttl_ms);
             encode_control(&Control::Timing(expires), &mut self.bytes);
         }
@@ -176,21 +163,6 @@ impl Batch {
             OpenRun { options, first_seq, messages: 1, start: self.bytes.len(), topic_len: topic.len(), mixed: None };
         run.encode_header(topic, 0, &mut self.bytes);
         self.open = Some(run);
-    }
-
-    /// A message must not expire early, so it goes without a time to live that the node cannot be told.
-    fn with_possible_ttl(&mut self, topic: &str, options: RunOptions) -> RunOptions {
-        if self.has_long_ttl || !ttl::is_long(options.ttl_ms) {
-            return options;
-        }
-
-        if !std::mem::replace(&mut self.has_warned_of_ttl, true) {
-            tracing::warn!(
-                topic,
-                "a node before 0.1.7 takes no time to live above 49 days, so the message does not expire"
-            );
-        }
-        RunOptions { ttl_ms: 0, ..options }
     }
 
     /// Ends the open run: the next message begins another.
@@ -232,7 +204,7 @@ impl Batch {
     /// Frees the buffer if it is empty.
     pub(crate) fn shrink(&mut self) {
         if self.bytes.is_empty() {
-            *self = Self { bytes: BytesMut::new(), open: None, header: BytesMut::new(), ..*self };
+            *self = Self::default();
         }
     }
 

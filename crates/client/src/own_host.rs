@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use futures::FutureExt;
 use futures::future::FusedFuture;
 use sinew_link::{Address, DEFAULT_PORT, Fill};
-use sinew_wire::{Control, Features, NodeAddresses, encode_control};
+use sinew_wire::{Control, NodeAddresses, encode_control};
 use tokio::time::timeout;
 
 use crate::dial::{Connector, Established, decline, establish_if_present};
@@ -102,12 +102,8 @@ async fn connect(connector: &Connector) -> Option<Established> {
     None
 }
 
-/// Asks for the other nodes. `None` if the link fails, or the node is from before 0.1.5.
+/// Asks for the other nodes. `None` if the link fails.
 async fn list_of(link: &mut Established) -> Option<Vec<NodeAddresses>> {
-    if !link.welcome.features.contains(Features::RELEASE_0_1_5) {
-        return None;
-    }
-
     let mut out = BytesMut::new();
     encode_control(&Control::WatchNodes, &mut out);
     link.writer.send(&mut vec![out.freeze()]).await.ok()?;

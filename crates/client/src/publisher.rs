@@ -259,11 +259,10 @@ impl State {
         if has_result {
             self.batch.close_run();
         }
-        let options = if self.batch.has_timing { publication.options } else { publication.options.for_older_node() };
         let first_seq = self.next_seq;
         for entry in publication.entries {
             let len = entry.encoded_len();
-            self.batch.append(publication.topic, options, self.next_seq, entry);
+            self.batch.append(publication.topic, publication.options, self.next_seq, entry);
             self.next_seq += 1;
             self.window.spend(len);
             self.confirmations.publish(len, has_result);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use sinew_link::{Address, Fill};
 use sinew_wire::stream::{self, Request, Response};
-use sinew_wire::{Control, Features, FrameKind, PeerId, encode_control};
+use sinew_wire::{Control, FrameKind, PeerId, encode_control};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -115,8 +115,7 @@ async fn search(connector: &Arc<Connector>, servers: &[Address], own: PeerId) ->
         attempts.spawn(async move {
             sleep(HEAD_START * turn).await;
             let mut link = establish(&connector, &server).await.ok()?;
-            let may_serve = link.welcome.node != own && link.welcome.features.contains(Features::STREAMS);
-            if may_serve && timeout(connector.limit, has_store(&mut link)).await == Ok(Some(true)) {
+            if link.welcome.node != own && timeout(connector.limit, has_store(&mut link)).await == Ok(Some(true)) {
                 return Some(link);
             }
             decline(link);

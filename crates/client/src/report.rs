@@ -41,7 +41,7 @@ pub struct Report {
     /// Messages that were suppressed, because their id was seen before.
     pub duplicates: u32,
     /// The nodes that cannot be reached, and had a matching subscriber. The other counts leave their subscribers out,
-    /// and so does [`Report::is_complete`]. Always 0 on a node before 0.1.7.
+    /// and so does [`Report::is_complete`].
     pub unreachable: u32,
 }
 

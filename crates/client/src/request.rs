@@ -54,13 +54,17 @@ impl CallBuilder {
         let until = self.until();
         let body = body.into();
         let not_called = match self.clone().send(body.clone()).await {
-            Err(error @ (CallError::NoProvider | CallError::NoPeers | CallError::Refused(Refusal::Denied(_)))) => error,
+            Err(
+                error @ (CallError::NoProvider { .. } | CallError::NoPeers | CallError::Refused(Refusal::Denied(_))),
+            ) => error,
             // NATS micro services answer on `$SRV.` topics.
-            Err(CallError::Reserved) if !sinew_topic::is_read_only(&self.name) => CallError::NoProvider,
+            Err(CallError::Reserved) if !sinew_topic::is_read_only(&self.name) => {
+                CallError::no_provider(&self.name, "")
+            }
             called => return called,
         };
         match self.client.shared().clock.timeout_at(until, self.ask_subscribers(body)).await {
-            Ok(Err(CallError::NoProvider)) => Err(not_called),
+            Ok(Err(CallError::NoProvider { .. })) => Err(not_called),
             Ok(answer) => to_reply(&answer?),
             Err(_) => Err(CallError::TimedOut { maybe_executed: true }),
         }
@@ -75,7 +79,7 @@ impl CallBuilder {
         let draft = headers.iter().fold(draft, |draft, (key, value)| draft.header(key, value));
         // The report waits for every node with a subscriber, and the reply need not.
         tokio::select! {
-            Err(error) = draft.payload(body).require_subscribers().report() => Err(not_published(error)),
+            Err(error) = draft.payload(body).require_subscribers().report() => Err(not_published(&self.name, error)),
             reply = replies.next() => reply.ok_or(CallError::Disconnected { maybe_executed: true }),
         }
     }
@@ -102,9 +106,9 @@ fn not_subscribed(error: SubscribeError) -> CallError {
     }
 }
 
-fn not_published(error: PublishError) -> CallError {
+fn not_published(topic: &str, error: PublishError) -> CallError {
     match error {
-        PublishError::Refused(RefusedRun::NoSubscribers) => CallError::NoProvider,
+        PublishError::Refused(RefusedRun::NoSubscribers) => CallError::no_provider(topic, ""),
         PublishError::Refused(RefusedRun::Denied) => CallError::Refused(Refusal::Denied(error.to_string())),
         PublishError::TooLarge { actual, allowed, .. } => CallError::TooLarge { actual, limit: allowed },
         PublishError::Disconnected => CallError::Disconnected { maybe_executed: true },

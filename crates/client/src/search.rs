@@ -320,7 +320,7 @@ const fn error_rank(error: &ConnectError) -> u8 {
     match error {
         ConnectError::Refused { .. } if !error.is_final() => 3,
         ConnectError::Refused { .. } => 0,
-        ConnectError::Protocol { .. } | ConnectError::UntrustedNode { .. } => 2,
+        ConnectError::Protocol { .. } | ConnectError::UntrustedNode { .. } | ConnectError::OldNode { .. } => 2,
         _ => 1,
     }
 }

@@ -87,8 +87,7 @@ pub(crate) fn start_session(
     discovered: Option<Arc<Mutex<Discovered>>>,
 ) -> Session {
     let Established { server, mut reader, writer, welcome, round_trip, unhandled } = established;
-    let lists_nodes = welcome.features.contains(sinew_wire::Features::RELEASE_0_1_5);
-    let discovered = discovered.filter(|_| lists_nodes).map(|discovered| (discovered, server.clone()));
+    let discovered = discovered.map(|discovered| (discovered, server.clone()));
     let config = &shared.config;
     // The dialer may be that of another client.
     reader.set_frame_limits(config.frame_limits);
@@ -110,8 +109,7 @@ pub(crate) fn start_session(
 
     // If the node has restarted, its first answer corrects the clock.
     let known = shared.state.lock().node_clock.filter(|(node, _)| *node == welcome.node).map(|(_, known)| known);
-    let has_clock = welcome.features.contains(sinew_wire::Features::CLIENTS_0_1_6);
-    let mut clock = LinkClock::new(reader.signs(), has_clock).resume(known, Some(round_trip));
+    let mut clock = LinkClock::new(reader.signs(), true).resume(known, Some(round_trip));
     if let Some(question) = clock.question(clock::now()) {
         shared.urgent(link, &question);
     }
@@ -120,10 +118,10 @@ pub(crate) fn start_session(
     if discovered.is_some() {
         shared.urgent(link, &Control::WatchNodes);
     }
-    let compress = config.compression && welcome.features.contains(sinew_wire::Features::LZ4);
     let activity = Arc::new(WriteActivity::default());
     let response_timer = ResponseTimer::new(reader.signs(), Arc::clone(&activity));
-    let writing = write_loop(writer, Arc::clone(shared), compress.then_some(config.frame_limits), response_timer);
+    let writing =
+        write_loop(writer, Arc::clone(shared), config.compression.then_some(config.frame_limits), response_timer);
     let (in_place, writing) = split_task(writing);
     shared.state.lock().writer = Some(in_place);
     let now = clock::now();

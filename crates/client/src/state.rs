@@ -9,7 +9,7 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_core::{KnownClock, SendWindow};
 use sinew_wire::entry::EntryLimits;
-use sinew_wire::{Control, Features, PeerId, Refusal, encode_control};
+use sinew_wire::{Control, PeerId, Refusal, encode_control};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, Semaphore, broadcast, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -117,10 +117,8 @@ pub(crate) struct State {
     pub(crate) limits: EntryLimits,
     /// Largest frame that the node may send, in bytes, unless it holds one large message.
     pub(crate) max_frame: usize,
-    /// The features of the current link.
-    pub(crate) features: Features,
-    /// The node's identity, if it supports resuming subscriptions.
-    pub(crate) resumes: Option<PeerId>,
+    /// The node of the current or last link.
+    pub(crate) node: Option<PeerId>,
     /// The number of blocked senders.
     pub(crate) waiting: usize,
     /// Entry bytes that have overtaken the first blocked sender.
@@ -388,6 +386,6 @@ impl State {
     }
 
     pub(crate) const fn link_window(&self) -> LinkWindow {
-        LinkWindow { link: self.link, max_overdraw: self.max_frame as u64, resumes: self.resumes }
+        LinkWindow { link: self.link, max_overdraw: self.max_frame as u64, node: self.node }
     }
 }

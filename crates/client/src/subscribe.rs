@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_topic::Pattern;
-use sinew_wire::{Features, Policy, Refusal, check_group};
+use sinew_wire::{Policy, Refusal, check_group};
 use tokio::sync::oneshot;
 
 use crate::client::Client;
@@ -133,20 +133,17 @@ impl SubscriptionBuilder {
         let every = options.interval(self.every)?;
         let (answer, answered) = oneshot::channel();
         let register = |state: &mut State| {
-            if !every.is_zero() && !state.features.contains(Features::EVERY) {
-                return Err(SubscribeError::Unsupported);
-            }
             let number = next_number(&mut state.last_subscription, |number| state.inboxes.contains_key(number));
             let inbox = Arc::new(Inbox::new(number, options, answer));
             inbox.set_every(every);
             inbox.begin_link(state.link_window());
             state.inboxes.insert(number, Arc::clone(&inbox));
             state.batch.control(&inbox.request());
-            Ok(inbox)
+            inbox
         };
         let shared = self.client.shared();
         let ended = || shared.end_error(SubscribeError::Closed, SubscribeError::Refused);
-        let inbox = shared.when_room(register).await.ok_or_else(ended)??;
+        let inbox = shared.when_room(register).await.ok_or_else(ended)?;
         // Created before the wait, so that cancellation unsubscribes.
         let subscription = Subscription::new(self.client, inbox);
         answered.await.unwrap_or(Err(SubscribeError::Closed))?;

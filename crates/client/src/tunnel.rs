@@ -95,10 +95,7 @@ impl Request {
             tunnel.opening.clone_from(&self.opening);
             return Ok(tunnel);
         }
-        Err(AppError::new(
-            400,
-            "this procedure takes only tunnels: use `sinew forward`, through nodes of 0.1.4 or later",
-        ))
+        Err(AppError::new(400, "this procedure takes only tunnels: use `sinew forward`"))
     }
 }
 

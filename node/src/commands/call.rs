@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use serde::Serialize;
 use sinew_client::{CallBuilder, CallError, CallSender, Client, Executed, GatheredAnswer, Reply, ServiceInstance};
+use sinew_wire::call::MissingNodes;
 use tokio::time::timeout;
 
 use super::connect::{CLOSE_TIMEOUT, close_on_error, connect, few_retries};
@@ -32,9 +33,16 @@ pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::R
         builder = builder.instance(&close_on_error(std::slice::from_ref(&client), finding).await?);
     }
 
-    let job = Job {
+    let mut job = Job {
         requests: Requests { builder, headers, body },
-        printer: Printer { name: &call.name, output, out: Stdout::new(), raw: call.raw, code: Code::Ok },
+        printer: Printer {
+            name: &call.name,
+            output,
+            out: Stdout::new(),
+            raw: call.raw,
+            code: Code::Ok,
+            is_cut_off: false,
+        },
     };
     // A unary call may have side effects, so it continues when stdout is closed.
     let streams = call.stream || call.lines;
@@ -50,7 +58,7 @@ pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::R
             return Ok(Code::Failure);
         }
     };
-    if code == Code::NobodyThere {
+    if job.printer.is_cut_off {
         name_missing_nodes(&client, &call.name, output).await;
     }
 
@@ -62,12 +70,10 @@ pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::R
 pub(super) async fn name_missing_nodes(client: &Client, name: &str, output: Output) {
     let Ok(report) = client.lookup_report(name, LOOKUP_TIMEOUT).await else { return };
     let own = client.connection().map(|connection| connection.node);
-    let nodes: Vec<_> =
-        report.missing.iter().filter(|node| Some(**node) != own).map(|node| node.short().to_string()).collect();
+    let nodes = MissingNodes::names(&report.missing, own);
 
     if !nodes.is_empty() {
-        let advice = "if it is gone for good: `sinew forget NODE`";
-        output.say_always(format_args!("{name}: a missing node may have it: {} ({advice})", nodes.join(", ")));
+        output.say_always(format_args!("{name}: no provider is in reach{}", MissingNodes(&nodes)));
     }
 }
 
@@ -137,7 +143,7 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run(mut self, call: &Call) -> anyhow::Result<Code> {
+    async fn run(&mut self, call: &Call) -> anyhow::Result<Code> {
         if call.lines {
             self.lines().await?;
         } else if call.strategy == Strategy::All {
@@ -231,6 +237,8 @@ struct Printer<'a> {
     raw: bool,
     /// The exit code of the first failure.
     code: Code,
+    /// The first call that failed reached no provider, and its error does not say which nodes are missing.
+    is_cut_off: bool,
 }
 
 /// A result as JSON.
@@ -314,10 +322,16 @@ impl Printer<'_> {
     /// Reports a failed call. The first failure sets the exit code.
     async fn failure(&mut self, error: &CallError, from: Source) -> io::Result<()> {
         let who = from.provider.as_ref().map(|provider| format!(" by {provider}")).unwrap_or_default();
-        self.output.error(format_args!("{}{who}: {error}", self.name));
+        let has_no_provider = matches!(error, CallError::NoProvider { .. });
+        if has_no_provider && who.is_empty() {
+            self.output.error(format_args!("{error}"));
+        } else {
+            self.output.error(format_args!("{}{who}: {error}", self.name));
+        }
         if self.code == Code::Ok {
             self.code = call_code(error);
-            if matches!(error, CallError::NoProvider) {
+            self.is_cut_off = self.code == Code::NobodyThere && !has_no_provider;
+            if has_no_provider {
                 self.output.hint(format_args!("to provide it: sinew serve {} --exec COMMAND", self.name));
             }
         }
@@ -347,7 +361,7 @@ impl Printer<'_> {
 /// The machine-readable name of an error.
 pub(super) const fn kind(error: &CallError) -> &'static str {
     match error {
-        CallError::NoProvider => "no_provider",
+        CallError::NoProvider { .. } => "no_provider",
         CallError::NoPeers => "no_peers",
         CallError::NotSent(_) | CallError::Declined(_) => "not_sent",
         CallError::Unknown(_) => "unknown",

@@ -22,9 +22,10 @@
 //! An [endless](Request::is_endless) stream has a deadline only until its provider answers [`DataFlags::ACCEPTED`]. The
 //! caller sends no data before that.
 //!
-//! Nodes, and clients with [`crate::Features::RELEASE_0_1_5`], also exchange a sixth frame, the [`Notice`], and can
+//! Nodes, and clients with [`crate::Features::REPORTS`], also exchange a sixth frame, the [`Notice`], and can
 //! [send a large argument again](DataFlags::AGAIN).
 
+mod missing;
 mod notice;
 
 use bytes::{BufMut, BytesMut};
@@ -35,6 +36,7 @@ use crate::{
     DecodeError, FrameHeader, FrameKind, HEADER_LEN, Headers, MAX_SERVICE, PeerId, ProviderHealth, Refusal, codec,
 };
 
+pub use missing::MissingNodes;
 pub use notice::Notice;
 
 /// The field name for errors about flags.

@@ -277,18 +277,18 @@ pub enum Control {
     },
     /// Client to node, once for each [`Control::TokenExpires`]: a newer token of the same login.
     RenewToken(SecretLogin),
-    /// Node to a client with [`crate::Features::RELEASE_0_1_5`], in place of [`Control::LookupResult`].
+    /// Node to a client with [`crate::Features::REPORTS`], in place of [`Control::LookupResult`].
     LookupReported {
         /// The client's number for the request.
         request: u32,
         /// What was found, and what may be missing.
         report: LookupReport,
     },
-    /// Client to a node with [`crate::Features::RELEASE_0_1_5`]: asks for [`Control::Nodes`] until the link ends.
+    /// Client to a node with [`crate::Features::REPORTS`]: asks for [`Control::Nodes`] until the link ends.
     WatchNodes,
     /// Node to a client that has sent [`Control::WatchNodes`]: some other nodes that are up. Sent after each change.
     Nodes(Vec<NodeAddresses>),
-    /// Between nodes, or with a client that has [`crate::Features::CLIENTS_0_1_6`]: their clocks, and the time to live of the next run.
+    /// Between nodes, or with a client that has [`crate::Features::VIEWS`]: their clocks, and the time to live of the next run.
     Timing(Timing),
     /// Client to a node that has sent [`Timing::Expires`]: messages have expired before the application took them.
     Expired {
@@ -297,10 +297,10 @@ pub enum Control {
         /// How many.
         messages: u32,
     },
-    /// Client to a node with [`crate::Features::CLIENTS_0_1_6`]: like [`Control::Announce`], and views of presence show
+    /// Client to a node with [`crate::Features::VIEWS`]: like [`Control::Announce`], and views of presence show
     /// the client's login.
     AnnounceWithLogin(Announce),
-    /// Client to a node with [`crate::Features::CLIENTS_0_1_6`]: starts a [live view](crate::view).
+    /// Client to a node with [`crate::Features::VIEWS`]: starts a [live view](crate::view).
     OpenView {
         /// The view's number. A client does not reuse it soon, because events of a closed view may still arrive.
         view: u32,

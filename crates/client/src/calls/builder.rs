@@ -332,7 +332,8 @@ impl CallBuilder {
         }
 
         self.options.strategy = Strategy::All;
-        self.stream(body).await.map(|answers| Gathered { answers })
+        let procedure = self.name.clone();
+        self.stream(body).await.map(|answers| Gathered::new(answers, procedure))
     }
 
     pub(crate) fn spec(&self, flags: Flags, body: Bytes) -> Result<CallSpec<'_>, CallError> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use sinew_wire::call::{CallFrame, Data, DataFlags, Reply, Status, encode_cancel};
-use sinew_wire::{Features, Limit, Refusal, encode_control};
+use sinew_wire::{Limit, Refusal, encode_control};
 use tokio::time::Instant;
 
 use crate::calls::slots::{CallSlots, STREAMS_PER_CALL};
@@ -56,10 +56,9 @@ impl Shared {
         }
     }
 
-    /// The slots that limit a call. A node before 0.1.5 counts streams with a deadline among the other calls.
-    pub(crate) fn slots(&self, is_stream_with_deadline: bool) -> &Arc<CallSlots> {
-        let is_apart = is_stream_with_deadline && self.state.lock().features.contains(Features::RELEASE_0_1_5);
-        if is_apart { &self.stream_slots } else { &self.call_slots }
+    /// The slots that limit a call.
+    pub(crate) const fn slots(&self, is_stream_with_deadline: bool) -> &Arc<CallSlots> {
+        if is_stream_with_deadline { &self.stream_slots } else { &self.call_slots }
     }
 
     /// Warns if the node reduces the fixed window of a call.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use sinew_wire::call::{Flags, MAX_CHUNK, Request, Strategy, encode_cancel};
-use sinew_wire::{Features, Headers, Limit, PeerId, Refusal};
+use sinew_wire::{Headers, Limit, PeerId, Refusal};
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -156,7 +156,9 @@ impl CallSpec<'_> {
     async fn wait_to_retry(&self, client: &Client, error: CallError, delay: &mut Duration) -> Result<(), CallError> {
         let wait = match error {
             CallError::Overloaded { retry_after } => retry_after.max(*delay),
-            CallError::NoProvider | CallError::NoPeers | CallError::NotSent(_) | CallError::Declined(_) => *delay,
+            CallError::NoProvider { .. } | CallError::NoPeers | CallError::NotSent(_) | CallError::Declined(_) => {
+                *delay
+            }
             _ => return Err(error),
         };
         *delay = (*delay * 2).min(MAX_RETRY_DELAY);
@@ -182,9 +184,12 @@ impl CallSpec<'_> {
             loop {
                 let left = self.until - Instant::now();
                 let error = match client.lookup_any(self.name, left.min(PATIENT_LOOKUP)).await {
-                    Err(LookupError::NotFound) => CallError::NoProvider,
-                    Err(LookupError::NoPeers) => CallError::NoPeers,
-                    Err(LookupError::TimedOut(_)) if left > 2 * PATIENT_LOOKUP => continue,
+                    Err((LookupError::NotFound, missing)) => CallError::NoProvider {
+                        procedure: self.name.to_owned(),
+                        missing_nodes: missing.iter().map(PeerId::short).collect(),
+                    },
+                    Err((LookupError::NoPeers, _)) => CallError::NoPeers,
+                    Err((LookupError::TimedOut(_), _)) if left > 2 * PATIENT_LOOKUP => continue,
                     _ => break,
                 };
                 self.wait_to_retry(client, error, &mut delay).await?;
@@ -252,7 +257,13 @@ impl CallSpec<'_> {
     }
 
     fn opened(&self, client: &Client, pipe: Arc<CallerPipe>, slot: CallSlot) -> Arc<OpenCall> {
-        Arc::new(OpenCall { client: client.clone(), pipe, slot: Mutex::new(Some(slot)), span: self.span.clone() })
+        Arc::new(OpenCall {
+            client: client.clone(),
+            procedure: self.name.to_owned(),
+            pipe,
+            slot: Mutex::new(Some(slot)),
+            span: self.span.clone(),
+        })
     }
 
     /// Sends the request now. Returns `None` if there is no room or no connection.
@@ -283,6 +294,7 @@ fn of_all_attempts(error: CallError, maybe_executed: bool) -> CallError {
 /// An open call. Dropping it cancels the call, unless it has ended.
 pub(crate) struct OpenCall {
     client: Client,
+    procedure: String,
     pub(crate) pipe: Arc<CallerPipe>,
     /// `None` for an endless stream that was accepted.
     slot: Mutex<Option<CallSlot>>,
@@ -322,7 +334,7 @@ impl OpenCall {
         if self.pipe.has_ended() {
             self.result().await?;
         }
-        let text = "an endless stream needs 0.1.4 or later at the provider, and on the nodes on its way";
+        let text = "the provider does not support endless streams";
         Err(CallError::Unknown(text.to_owned()))
     }
 
@@ -350,7 +362,7 @@ impl OpenCall {
     /// The result of a call that has ended. `front` holds the bytes received after the last item.
     pub(crate) fn end_of_stream(&self, front: Bytes) -> Result<Reply, CallError> {
         let result = match self.pipe.take_end() {
-            Some(CallEnd::RawReply(answer)) => answer.result(front, self.limit()),
+            Some(CallEnd::RawReply(answer)) => answer.result(&self.procedure, front, self.limit()),
             Some(CallEnd::Lost { written }) => Err(CallError::Disconnected { maybe_executed: written }),
             Some(CallEnd::TimedOut) => Err(CallError::TimedOut { maybe_executed: true }),
             Some(CallEnd::Cancelled) | None => Err(CallError::Cancelled),
@@ -379,21 +391,13 @@ impl State {
         }
 
         let options = &spec.options;
-        if (options.endless || options.flags.contains(Flags::INSTANCE))
-            && !self.features.contains(Features::LASTING_CALLS)
-        {
-            let text = "endless streams and calls to an instance need a node of 0.1.4 or later";
-            return Err(CallError::Refused(Refusal::Unavailable(text.to_owned())));
-        }
-
         self.calls.last += 1;
         let call = self.calls.last;
         let start = first_window(options.is_stream(), options.endless, self.calls.open.len());
         let first = &spec.body[..spec.body.len().min(MAX_CHUNK)];
         let more = first.len() < spec.body.len() || options.flags.contains(Flags::ITEMS_IN);
         // An endless stream sends its argument only to the provider that has accepted it.
-        let is_repeatable =
-            first.len() < spec.body.len() && !options.endless && self.features.contains(Features::RELEASE_0_1_5);
+        let is_repeatable = first.len() < spec.body.len() && !options.endless;
         let rest = is_repeatable.then(|| spec.body.slice(MAX_CHUNK..));
         let flags = if is_repeatable { options.flags.with(Flags::MOVABLE) } else { options.flags };
         let request = Request {

@@ -76,7 +76,7 @@ impl From<ReplyFrame<'_>> for RawReply {
 
 impl RawReply {
     /// Converts the reply for the application. `front` is the part of the body that arrived in earlier frames.
-    pub(crate) fn result(mut self, front: Bytes, limit: usize) -> Result<Reply, CallError> {
+    pub(crate) fn result(mut self, procedure: &str, front: Bytes, limit: usize) -> Result<Reply, CallError> {
         if front.len() + self.body.len() > limit {
             return Err(CallError::ResultTooLarge { limit });
         }
@@ -87,16 +87,16 @@ impl RawReply {
         }
         match self.status {
             Status::Ok => Ok(Reply { body: self.body, headers: self.headers }),
-            status => Err(failure(status, self.code, self.retry_after_ms, self.body)),
+            status => Err(failure(procedure, status, self.code, self.retry_after_ms, self.body)),
         }
     }
 }
 
 /// Converts the status of a failed call to an error.
-pub(crate) fn failure(status: Status, code: u16, retry_after_ms: u32, body: Bytes) -> CallError {
+pub(crate) fn failure(procedure: &str, status: Status, code: u16, retry_after_ms: u32, body: Bytes) -> CallError {
     match status {
         Status::Ok | Status::Application => CallError::Application { code, body },
-        Status::NoProvider => CallError::NoProvider,
+        Status::NoProvider => CallError::no_provider(procedure, &text(&body)),
         Status::NoPeers => CallError::NoPeers,
         Status::NotSent if code == not_sent::DECLINED => CallError::Declined(text(&body)),
         Status::NotSent => CallError::NotSent(text(&body)),

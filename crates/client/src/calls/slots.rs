@@ -11,7 +11,7 @@ pub(crate) const STREAMS_PER_CALL: usize = 16;
 
 /// Limits open calls to the lower of the application's limit and the node's.
 ///
-/// A node announces its limit on connect. An older node only names it when it refuses a call.
+/// A node announces its limit on connect. It also names the limit when it refuses a call.
 #[derive(Debug)]
 pub(crate) struct CallSlots {
     free: Arc<Semaphore>,

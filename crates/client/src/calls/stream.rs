@@ -148,10 +148,15 @@ pub struct GatheredAnswer {
 #[must_use = "dropping it cancels the call"]
 #[derive(Debug)]
 pub struct Gathered {
-    pub(crate) answers: Answers,
+    answers: Answers,
+    procedure: String,
 }
 
 impl Gathered {
+    pub(crate) const fn new(answers: Answers, procedure: String) -> Self {
+        Self { answers, procedure }
+    }
+
     /// Returns the next answer, or `None` after the last. Cancel safe.
     ///
     /// # Errors
@@ -161,11 +166,11 @@ impl Gathered {
     }
 }
 
-fn gathered(item: &Bytes) -> Result<GatheredAnswer, CallError> {
+fn gathered(procedure: &str, item: &Bytes) -> Result<GatheredAnswer, CallError> {
     let GatheredItem { node, provider, status, code, body } =
         GatheredItem::decode(item).map_err(|error| CallError::Decode(error.to_string()))?;
     let body = item.slice_ref(body);
-    let result = if status == Status::Ok { Ok(body) } else { Err(failure(status, code, 0, body)) };
+    let result = if status == Status::Ok { Ok(body) } else { Err(failure(procedure, status, code, 0, body)) };
     Ok(GatheredAnswer { node, provider, result })
 }
 
@@ -174,6 +179,6 @@ impl Stream for Gathered {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let item = ready!(self.answers.poll_next_unpin(cx));
-        Poll::Ready(item.map(|item| item.and_then(|item| gathered(&item))))
+        Poll::Ready(item.map(|item| item.and_then(|item| gathered(&self.procedure, &item))))
     }
 }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_topic::NameError;
+use sinew_wire::call::MissingNodes;
 use sinew_wire::{DecodeError, Refusal};
 
 /// Whether a failed call's procedure was executed.
@@ -59,9 +60,16 @@ pub enum CallError {
         /// [`Builder::max_call_bytes`](crate::Builder::max_call_bytes).
         limit: usize,
     },
-    /// The realm has no provider of this name.
-    #[error("nobody provides it")]
-    NoProvider,
+    /// No node in reach has a provider of this name. Match it as `CallError::NoProvider { .. }`.
+    #[error("{procedure}: nobody provides it{}", MissingNodes(missing_nodes))]
+    #[non_exhaustive]
+    NoProvider {
+        /// The name that was called.
+        procedure: String,
+        /// Some of the unreachable nodes that may have a provider, by the short form of their ids. If it is empty, no
+        /// missing node is known to have had one.
+        missing_nodes: Vec<String>,
+    },
     /// The node knows no provider, and is cut off from the other nodes that might.
     #[error("the node knows no provider, and has no peers that might")]
     NoPeers,
@@ -129,6 +137,11 @@ pub enum CallError {
 }
 
 impl CallError {
+    /// `reason` is the text of the node's reply.
+    pub(crate) fn no_provider(procedure: &str, reason: &str) -> Self {
+        Self::NoProvider { procedure: procedure.to_owned(), missing_nodes: MissingNodes::parse(reason) }
+    }
+
     /// Whether the procedure was executed, as far as is known.
     pub const fn executed(&self) -> Executed {
         match self {
@@ -158,7 +171,7 @@ impl CallError {
     /// # let AppError { code, body } = AppError::json(1000, &ResizeError::TooWide(20_000));
     /// # let error = CallError::Application { code, body };
     /// assert_eq!(error.application(), Some(ResizeError::TooWide(20_000)));
-    /// assert_eq!(CallError::NoProvider.application::<ResizeError>(), None);
+    /// assert_eq!(CallError::Cancelled.application::<ResizeError>(), None);
     /// ```
     pub fn application<T: DeserializeOwned>(&self) -> Option<T> {
         match self {

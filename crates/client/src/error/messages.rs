@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use sinew_link::{Address, AddressError, DialError, LinkError};
 use sinew_topic::NameError;
-use sinew_wire::{DecodeError, Limit, Refusal, RefusedRun};
+use sinew_wire::{DecodeError, Limit, Refusal, RefusedRun, TooOld};
 
 /// Why connecting failed.
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +77,13 @@ pub enum ConnectError {
     /// The function or file that supplies the token has failed.
     #[error("cannot get a token: {0}")]
     NoToken(String),
+    /// The node is of a release that this SDK does not work with. The error is not [final](Self::is_final), because the
+    /// node may be upgraded.
+    #[error("the node at {server} is {TooOld}")]
+    OldNode {
+        /// The server that was dialled.
+        server: Address,
+    },
 }
 
 impl ConnectError {
@@ -217,9 +224,6 @@ pub enum SubscribeError {
     /// An interval was combined with options that need every message.
     #[error("an interval cannot be combined with a queue group or the policies block and drop-newest")]
     NeedsEveryMessage,
-    /// The node is of a version without intervals and demand.
-    #[error("the node supports neither intervals nor demand: upgrade it")]
-    Unsupported,
 }
 
 /// Why a flush could not confirm that all published messages reached the node.

@@ -62,6 +62,7 @@ fn errors_of_connections_and_messages_say_their_cause_once() {
         Refused => ConnectError::Refused { server: server(), refusal: refusal() },
         Link => ConnectError::Link { server: server(), source: LinkError::Frame(malformed()) },
         Protocol => ConnectError::Protocol { server: server(), problem: "none".to_owned() },
+        OldNode => ConnectError::OldNode { server: server() },
         GivenUp => ConnectError::GivenUp,
         Identity => ConnectError::Identity("damaged".to_owned()),
         Login => ConnectError::Login("no pin".to_owned()),
@@ -92,7 +93,6 @@ fn errors_of_connections_and_messages_say_their_cause_once() {
         Stopped => SubscribeError::Stopped,
         Interval => SubscribeError::Interval(TIME),
         NeedsEveryMessage => SubscribeError::NeedsEveryMessage,
-        Unsupported => SubscribeError::Unsupported,
     });
     every!(FlushError {
         Disconnected => FlushError::Disconnected { unconfirmed: 1 },
@@ -163,7 +163,7 @@ fn errors_of_services_and_calls_say_their_cause_once() {
         TooLarge => CallError::TooLarge { actual: 2, limit: 1 },
         ItemTooLarge => CallError::ItemTooLarge { actual: 2, limit: 1 },
         ResultTooLarge => CallError::ResultTooLarge { limit: 1 },
-        NoProvider => CallError::NoProvider,
+        NoProvider => CallError::no_provider("a", ""),
         NoPeers => CallError::NoPeers,
         NotSent => CallError::NotSent("gone".to_owned()),
         Declined => CallError::Declined("down".to_owned()),

@@ -47,26 +47,33 @@ fn read(frames: &[u8]) -> Vec<Read> {
 fn runs(batch: &mut Batch) -> Vec<(String, u64, usize)> {
     read(&batch.take(BytesMut::new()))
         .into_iter()
-        .map(|read| match read {
-            Read::Run { topic, first_seq, payloads, .. } => (topic, first_seq, payloads.len()),
+        .filter_map(|read| match read {
+            Read::Run { topic, first_seq, payloads, .. } => Some((topic, first_seq, payloads.len())),
+            Read::Control(Control::Timing(_)) => None,
             Read::Control(control) => panic!("unexpected {control:?}"),
         })
         .collect()
 }
 
 #[test]
-fn another_topic_or_other_options_begin_another_run() {
+fn only_plain_messages_share_a_run_across_topics() {
     let mut batch = Batch::default();
     let plain = RunOptions::default();
     let kept = RunOptions { flags: Flags::RETAIN, ..plain };
     let brief = RunOptions { ttl_ms: 5, ..plain };
-    for (seq, topic, options) in
-        [(1, "a", plain), (2, "a", plain), (3, "ab", plain), (4, "ab", kept), (5, "ab", brief), (6, "ab", brief)]
-    {
+    for (seq, topic, options) in [
+        (1, "a", plain),
+        (2, "a", plain),
+        (3, "ab", plain),
+        (4, "ab", kept),
+        (5, "a", kept),
+        (6, "a", brief),
+        (7, "a", brief),
+    ] {
         batch.append(topic, options, seq, &message(b"x"));
     }
     let found = runs(&mut batch);
-    let expected = [("a", 1, 2), ("ab", 3, 1), ("ab", 4, 1), ("ab", 5, 2)];
+    let expected = [("a a ab", 1, 3), ("ab", 4, 1), ("a", 5, 1), ("a", 6, 2)];
     assert_eq!(found, expected.map(|(topic, seq, count)| (topic.to_owned(), seq, count)));
 }
 
@@ -135,11 +142,11 @@ proptest! {
         frames.extend_from_slice(&batch.take(BytesMut::new()));
         let mut seq = 0;
         for read in read(&frames) {
-            let Read::Run { topic, options, first_seq, payloads } = read else { panic!("no control") };
+            let Read::Run { topic, options, first_seq, payloads } = read else { continue };
             prop_assert_eq!(first_seq, seq as u64);
-            for payload in payloads {
+            for (payload, topic) in payloads.into_iter().zip(topic.split(' ').cycle()) {
                 let (in_topic, in_ttl, in_payload, _) = &steps[seq];
-                prop_assert_eq!((topic.as_str(), options.ttl_ms, &payload), (topics[*in_topic], *in_ttl, in_payload));
+                prop_assert_eq!((topic, options.ttl_ms, &payload), (topics[*in_topic], *in_ttl, in_payload));
                 seq += 1;
             }
         }

@@ -6,7 +6,6 @@
 //! The node marks the calls that may be returned, but only after the first report on a connection. So the client reports
 //! as soon as it serves the procedure, when no slot is held yet.
 
-use sinew_wire::Features;
 use sinew_wire::call::{Notice, Reply, Status, not_sent};
 
 use crate::serve::procedure::{IncomingCall, Procedure};
@@ -41,8 +40,7 @@ impl Shared {
 impl State {
     /// Tells the node how many slots of a procedure are held, if the procedure can hold any.
     pub(crate) fn report_held(&mut self, lease: u32) {
-        if self.features.contains(Features::RELEASE_0_1_5)
-            && self.can_write(self.link)
+        if self.can_write(self.link)
             && self.leases.contains_key(&lease)
             && let Some(procedure) = self.serving.procedures.get(&lease)
             && procedure.handling.holds_slots

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use sinew_wire::call::{Data, DataFlags, Reply, Status, not_sent, refused_body};
-use sinew_wire::{Features, MAX_TEXT, Refusal};
+use sinew_wire::MAX_TEXT;
+use sinew_wire::call::{Data, DataFlags, Reply, Status, not_sent};
 use tokio::time::Instant;
 
 use crate::serve::procedure::{ProviderPipe, ServeEnd, ServedEntry};
@@ -47,12 +47,7 @@ impl Opening {
             }
             state.serving.open.remove(&call);
 
-            // An older node would drop the reason, and report only that the call was not sent.
-            let refusal = refused_body(&Refusal::Unavailable(reason.to_owned()));
-            let reply = match state.features.contains(Features::RELEASE_0_1_5) {
-                true => Reply { code: not_sent::DECLINED, ..Reply::failure(call, Status::NotSent, reason) },
-                false => Reply { body: &refusal, ..Reply::failure(call, Status::Refused, "") },
-            };
+            let reply = Reply { code: not_sent::DECLINED, ..Reply::failure(call, Status::NotSent, reason) };
             if state.can_write(self.pipe.link) {
                 state.batch.frames(|out| reply.encode(out));
             }

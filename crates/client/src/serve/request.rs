@@ -37,7 +37,7 @@ pub struct Request {
     /// The name of the caller's login, such as `hall` or `acme:4711`. Its node sets it, and no client can. A call from a
     /// leaf has the leaf's name.
     ///
-    /// `None` if the caller has no login in an access list, or the call has passed a node before 0.1.4.
+    /// `None` if the caller has no login in an access list.
     pub login: Option<String>,
     /// The caller's stream; it ends at once if there is none.
     pub items: Items,

@@ -61,7 +61,7 @@ impl Service {
     }
 
     /// Makes the node add this client's login to the instance in views of [presence](Client::presence). No client can
-    /// forge that login. It has no effect on a procedure, or on a node before release 0.1.6.
+    /// forge that login. It has no effect on a procedure.
     pub const fn show_login(mut self) -> Self {
         self.shows_login = true;
         self

@@ -1,25 +1,18 @@
 //! Finds services by the words of their names and descriptions.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::stream::{self, StreamExt};
-use sinew_search::{Question, Ranking, about};
+use sinew_search::about;
+use sinew_wire::Control;
 use sinew_wire::find::{FoundRow, FoundRows, check_question};
-use sinew_wire::{Control, Features, Refusal, ServiceSummaryRow};
-use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::clock::deadline_in;
-use crate::error::services::{FindError, LookupError};
+use crate::error::services::FindError;
 
 /// How long a search may take, besides the wait for other nodes.
 const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// With a node that cannot search, the client runs this many lookups at once, and gives each at least this time.
-const CONCURRENT_LOOKUPS: usize = 64;
-const LOOKUP_TIME: Duration = Duration::from_secs(2);
 
 /// The result of [`Client::find`]. Iterating over it yields its services.
 #[derive(Debug, Clone, PartialEq)]
@@ -27,8 +20,7 @@ const LOOKUP_TIME: Duration = Duration::from_secs(2);
 pub struct Found {
     /// Up to 20 services, the best match first.
     pub services: Vec<FoundService>,
-    /// Zero if the whole realm was searched. Otherwise the number of nodes that did not answer or, if the client's node
-    /// is too old to search, the number of failed lookups.
+    /// Zero if the whole realm was searched. Otherwise the number of nodes that did not answer.
     pub missing: u32,
 }
 
@@ -87,54 +79,17 @@ impl Client {
         let shared = self.shared();
         check_question(question).map_err(FindError::Question)?;
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
-        let ask = |request, features: Features| match features.contains(Features::FIND) {
-            true => Control::FindServices { request, question: question.to_owned(), wait_ms },
-            // An older node would close the link.
-            false => Control::ListServices { request, after: None },
+        let ask = |request| Control::FindServices { request, question: question.to_owned(), wait_ms };
+        let read = |answer| match answer {
+            Control::ServicesFound { outcome, .. } => Some(outcome),
+            _ => None,
         };
-        let timeout = TIMEOUT.saturating_add(wait);
-        let (until, timed_out) = (deadline_in(timeout), |_| FindError::TimedOut(timeout));
-        let answer = shared.clock.timeout_at(until, shared.query_by_features(&shared.lookup_permits, ask, Some)).await;
-        let ended = || shared.end_error(FindError::Closed, FindError::Refused);
-        let listing = match answer.map_err(timed_out)?.ok_or_else(ended)? {
-            Control::ServicesFound { outcome, .. } => return outcome.map(Found::new).map_err(FindError::Refused),
-            Control::ServicePage { services, more: false, .. } => Ok(services),
-            _ => shared.clock.timeout_at(until, self.services().all()).await.map_err(timed_out)?,
-        };
-        let services = listing.map_err(|_| ended())?;
-        Ok(Found::new(self.rank_by_lookups(&Question::new(question), &services, wait.max(LOOKUP_TIME), until).await))
-    }
 
-    /// Looks up every service and ranks them here. A service whose lookup fails is ranked by its name alone.
-    async fn rank_by_lookups(
-        &self,
-        question: &Question,
-        services: &[ServiceSummaryRow],
-        wait: Duration,
-        until: Instant,
-    ) -> FoundRows {
-        let look_up = |index: usize| async move {
-            let name = services[index].name.as_str();
-            let outcome = match wait.min(until.saturating_duration_since(Instant::now())) {
-                Duration::ZERO => Err(LookupError::TimedOut(wait)),
-                left => self.lookup_any(name, left).await,
-            };
-            (name, outcome)
-        };
-        let mut lookups = pin!(stream::iter(0..services.len()).map(look_up).buffer_unordered(CONCURRENT_LOOKUPS));
-        let (mut ranking, mut missing) = (Ranking::new(question), 0);
-        while let Some((name, outcome)) = lookups.next().await {
-            match outcome {
-                Ok(found) => ranking.add_instances(name, found.into_iter().map(|instance| instance.metadata)),
-                Err(LookupError::NotFound | LookupError::Refused(Refusal::Denied(_))) => {}
-                Err(_) => {
-                    missing += 1;
-                    ranking.add(name, Vec::new());
-                }
-            }
-        }
-        let instances = |name: &str| services.iter().find(|row| row.name == name).map_or(0, |row| row.instances);
-        FoundRows { rows: ranking.results(instances), missing }
+        let timeout = TIMEOUT.saturating_add(wait);
+        let answer = shared.clock.timeout_at(deadline_in(timeout), shared.query(&shared.lookup_permits, ask, read));
+        let ended = || shared.end_error(FindError::Closed, FindError::Refused);
+        let outcome = answer.await.map_err(|_| FindError::TimedOut(timeout))?.ok_or_else(ended)?;
+        outcome.map(Found::new).map_err(FindError::Refused)
     }
 }
 

@@ -24,12 +24,12 @@ pub struct LookupReport {
     /// Up to 32 nodes that may have further instances: members that have not answered in time, and nodes that had the
     /// service when they became unreachable. The client's own node is among them if it has not met its realm.
     pub missing: Vec<PeerId>,
-    /// Whether these are all instances in the realm. It is false if a node is missing, if the instances do not fit into
-    /// one answer, and if the client's node is older than 0.1.5 and so cannot tell.
+    /// Whether these are all instances in the realm. It is false if a node is missing, or if the instances do not fit
+    /// into one answer.
     pub complete: bool,
 }
 
-/// What the node has answered. An older node does not say what is missing.
+/// What the node has answered. A refused lookup does not say what is missing.
 struct Answer {
     outcome: LookupOutcome,
     missing: Vec<PeerId>,
@@ -134,9 +134,14 @@ impl Client {
         }
     }
 
-    /// A lookup for the SDK's own use, which any instance satisfies.
-    pub(crate) async fn lookup_any(&self, name: &str, deadline: Duration) -> Result<Vec<ServiceInstance>, LookupError> {
-        instances_of(self.ask_for_instances(name, deadline).await?.outcome, deadline)
+    /// Succeeds if the service has an instance. The error comes with the other nodes that are missing.
+    pub(crate) async fn lookup_any(&self, name: &str, deadline: Duration) -> Result<(), (LookupError, Vec<PeerId>)> {
+        let answer = self.ask_for_instances(name, deadline).await;
+        let Answer { outcome, mut missing, .. } = answer.map_err(|error| (error, Vec::new()))?;
+        let own = self.connection().map(|connection| connection.node);
+        missing.retain(|node| Some(*node) != own);
+
+        instances_of(outcome, deadline).map(drop).map_err(|error| (error, missing))
     }
 
     async fn ask_for_instances(&self, name: &str, deadline: Duration) -> Result<Answer, LookupError> {

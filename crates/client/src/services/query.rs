@@ -1,6 +1,6 @@
 //! Requests that have one answer and can safely be repeated: lookups, listings, searches and `settle`.
 
-use sinew_wire::{Control, Features};
+use sinew_wire::Control;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::standing::next_number;
@@ -26,23 +26,13 @@ impl Shared {
         request: impl Fn(u32) -> Control,
         read: impl Fn(Control) -> Option<T>,
     ) -> Option<T> {
-        self.query_by_features(limit, |number, _| request(number), read).await
-    }
-
-    /// Like [`Shared::query`], for a request that depends on the features of the link that it is sent on.
-    pub(crate) async fn query_by_features<T>(
-        &self,
-        limit: &Semaphore,
-        request: impl Fn(u32, Features) -> Control,
-        read: impl Fn(Control) -> Option<T>,
-    ) -> Option<T> {
         let _permit = limit.acquire().await.expect("is never closed");
         loop {
             let (answer, answered) = oneshot::channel();
             let send = |state: &mut State| {
                 let number = next_number(&mut state.last_query, |number| state.queries.contains_key(number));
                 state.queries.insert(number, answer);
-                state.batch.control(&request(number, state.features));
+                state.batch.control(&request(number));
                 number
             };
             let _guard = QueryGuard(self, self.when_room(send).await?);

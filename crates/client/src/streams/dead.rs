@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 
 use futures::future::try_join_all;
-use sinew_wire::Features;
 use sinew_wire::stream::{
     DEAD_LETTERS, DEAD_PREFIX, Rejection, Request, Response, Scope, Start, StreamInfo, check_name, is_cause_header,
     is_job_of, requeue_id,
@@ -67,8 +66,7 @@ impl DeadLetters {
     }
 
     /// Returns each letter to its queue, or to the consumer that has given it up, and returns their number. This needs
-    /// the permissions to read the letters and to publish them. Before format 7 of the log it is like
-    /// [`DeadLetters::republish`].
+    /// the permissions to read the letters and to publish them.
     ///
     /// # Errors
     /// The consumer or stream of a letter is gone. That letter stays, and the others are requeued.
@@ -92,9 +90,9 @@ impl DeadLetters {
         let Some((info, scope, numbers)) = self.find().await? else { return Ok(0) };
 
         // A client that may not drop letters has its node requeue them, one at a time.
-        let denial = match self.client.check_purge(&scope).await {
-            Ok(()) => None,
-            Err(StreamError::Rejected(denial @ Rejection::Denied(_))) => Some(denial),
+        let may_drop = match self.client.check_purge(&scope).await {
+            Ok(()) => true,
+            Err(StreamError::Rejected(Rejection::Denied(_))) => false,
             Err(error) => return Err(error),
         };
 
@@ -110,12 +108,11 @@ impl DeadLetters {
                 _ => continue,
             };
 
-            // An older node can only republish. So can the client, and for a job that is all it takes.
-            let has_both = self.client.shared().state.lock().streams.features.contains(Features::LEASES);
+            // The client can only republish, and for a job that is all it takes.
             let is_job = letter.source().is_some_and(|(topic, _)| is_job_of(&self.source, topic));
             let stream_id = scope.stream_id;
             let seq = letter.seq();
-            if denial.is_none() && (is_for_all || is_job || !has_both) {
+            if may_drop && (is_for_all || is_job) {
                 batch.push((seq, self.store_again(&letter, stream_id).await?));
                 if batch.len() == BATCH {
                     requeued += self.remove(&scope, std::mem::take(&mut batch)).await?;
@@ -123,12 +120,9 @@ impl DeadLetters {
                 continue;
             }
 
-            let request = if is_for_all && has_both {
-                Request::Republish { stream_id, seq }
-            } else {
-                Request::Requeue { stream_id, seq }
-            };
-            match self.ask_node(request, denial.as_ref()).await {
+            let request =
+                if is_for_all { Request::Republish { stream_id, seq } } else { Request::Requeue { stream_id, seq } };
+            match self.ask_node(request).await {
                 Err(StreamError::Rejected(stays @ (Rejection::NoSuchConsumer(_) | Rejection::Conflict(_)))) => {
                     refusal.get_or_insert(stays);
                 }
@@ -140,15 +134,10 @@ impl DeadLetters {
         refusal.map_or(Ok(requeued), |refusal| Err(refusal.into()))
     }
 
-    /// At an older node the `denial` stands.
-    async fn ask_node(&self, request: Request, denial: Option<&Rejection>) -> Result<u64, StreamError> {
-        match self.client.shared().ask(&request).await {
-            Ok((Response::Purged { messages, .. }, _)) => Ok(messages),
-            Ok(_) => Err(StreamError::Protocol),
-            Err(StreamError::Rejected(rejection)) if rejection == Rejection::lacks("the node", request.needs()) => {
-                Err(denial.cloned().unwrap_or(rejection).into())
-            }
-            Err(error) => Err(error),
+    async fn ask_node(&self, request: Request) -> Result<u64, StreamError> {
+        match self.client.shared().ask(&request).await? {
+            (Response::Purged { messages, .. }, _) => Ok(messages),
+            _ => Err(StreamError::Protocol),
         }
     }
 

@@ -33,9 +33,6 @@ pub enum StreamError {
     /// The message's topic, headers, id or size is invalid.
     #[error(transparent)]
     Message(#[from] PublishError),
-    /// The node's version has no streams.
-    #[error("the node does not support streams: upgrade it")]
-    Unsupported,
     /// The node's response is malformed.
     #[error("the node sent an invalid response to a stream request")]
     Protocol,

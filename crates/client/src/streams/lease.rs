@@ -70,17 +70,14 @@ impl Lease {
         })
     }
 
-    /// Fetches messages once the write `after` has ended. `lateness` is how long the last ones went unnoticed.
-    pub(super) fn pull(self: &Arc<Self>, number: u64, max: u32, lateness: Duration, after: Option<Receipt>) -> Pulling {
+    /// Fetches messages. `lateness` is how long the last ones went unnoticed.
+    pub(super) fn pull(self: &Arc<Self>, number: u64, max: u32, lateness: Duration) -> Pulling {
         let request = Request::Pull(Pull { consumer: self.consumer.clone(), worker: self.worker, number, max });
         let shared = Arc::clone(self.client.shared());
         let lease = Arc::downgrade(self);
         let (arrived, pulling) = oneshot::channel();
 
         let task = async move {
-            if let Some(write) = after {
-                let _only_the_order_matters = write.await;
-            }
             let (unread, page) = match fetch(&shared, &request).await {
                 Ok(fetched) => fetched,
                 Err(error) => return drop(arrived.send(Err(error))),

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use sinew_connection::clock;
 use sinew_topic::validate_topic;
-use sinew_wire::Features;
 use sinew_wire::entry::{Entry, EntryLimits};
 use sinew_wire::stream::{
     ConsumerInfo, CopyDirection, CopyHealth, CopyInfo, Freshness, LEADER_WAIT, List, Operation, Rejection, Replies,
@@ -219,7 +218,7 @@ impl Client {
     /// Which requests of NATS clients a stream answers.
     ///
     /// # Errors
-    /// The stream does not exist, no leader answers, or a node is older than 0.1.4.
+    /// The stream does not exist, or no leader answers.
     pub async fn replies(&self, name: &str) -> Result<Replies, StreamError> {
         match self.shared().ask(&Request::Replies(name.to_owned())).await? {
             (Response::Replies(_, replies), _) => Ok(replies),
@@ -227,7 +226,7 @@ impl Client {
         }
     }
 
-    /// Sets which requests of NATS clients a stream answers. It needs format 7 of the log.
+    /// Sets which requests of NATS clients a stream answers.
     ///
     /// # Errors
     /// A bucket answers all, and a stream with [`no_ack`](Client::set_no_ack) none. They refuse other values.
@@ -265,8 +264,7 @@ impl Client {
         check_size(&operation)?;
         if let Some(entry) = &entry {
             let state = self.shared().state.lock();
-            let is_import =
-                matches!(operation, Operation::Import(_)) && state.streams.features.contains(Features::IMPORTS);
+            let is_import = matches!(operation, Operation::Import(_));
             check_entry(entry, &if is_import { EntryLimits::STORED } else { state.limits.for_streams() })?;
         }
         if let Some(append) = operation.append() {

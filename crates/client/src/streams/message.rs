@@ -75,12 +75,12 @@ impl StoredMessage {
         self.header(TICKS_HEADER).and_then(|text| str::from_utf8(text).ok()?.parse().ok()).unwrap_or(1)
     }
 
-    /// How often a dead letter was delivered. `None` for other messages, and for letters from before 0.1.3.
+    /// How often a dead letter was delivered. `None` for other messages, and for letters that were stored without it.
     pub fn attempts(&self) -> Option<u32> {
         self.cause(ATTEMPTS_HEADER)?.parse().ok()
     }
 
-    /// Why the last delivery of a dead letter failed. `None` for other messages, and for letters from before 0.1.3.
+    /// Why the last delivery of a dead letter failed. `None` for other messages, and for letters that were stored without it.
     pub fn error(&self) -> Option<&str> {
         self.cause(ERROR_HEADER)
     }

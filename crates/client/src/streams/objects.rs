@@ -137,7 +137,7 @@ impl Client {
     /// Returns the object store of this name, and creates it if necessary. That needs `manage` for `OBJ_NAME`.
     ///
     /// # Errors
-    /// The name is invalid, a permission is missing, or the log awaits `sinew store upgrade`.
+    /// The name is invalid, or a permission is missing.
     #[doc(alias = "object_store")]
     pub async fn objects(&self, name: &str) -> Result<Objects, StreamError> {
         let objects = Objects::existing(self, name);

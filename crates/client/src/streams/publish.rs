@@ -109,7 +109,7 @@ impl Publisher {
     /// Queues a message for storing, and returns a future for the result of [`Draft::durable`]. Messages are stored in
     /// the order of these calls. Keep many receipts open for a high rate.
     ///
-    /// Waits while 4 MiB or 4,096 runs are unanswered, or 1,024 runs with an older store. Cancel safe.
+    /// Waits while 4 MiB or 4,096 runs are unanswered. Cancel safe.
     ///
     /// # Errors
     /// The message is invalid, the client is closed, or there was no room within the timeout.

@@ -57,7 +57,7 @@ impl Queue {
 
     /// Removes a job that waits or runs, and returns whether there was one. This needs the permission `manage`.
     ///
-    /// From format 7 of the log on, its id is free again, and its worker learns that it is lost.
+    /// Its id is free again, and its worker learns that it is lost.
     ///
     /// # Errors
     /// The queue was removed, or the permission is missing. After [`StreamError::Unknown`] the job may be cancelled.

@@ -12,7 +12,6 @@ use super::lease::Lease;
 use crate::clock::wait_for;
 use crate::state::Shared;
 
-/// A node or log before 0.1.4 tells neither.
 #[derive(Debug, Default)]
 pub(super) struct Renewed {
     /// The least time that a renewed delivery has left.

@@ -101,7 +101,7 @@ impl Shared {
         }
     }
 
-    /// Requests several pages at once. `None` while disconnected, or if the node is too old.
+    /// Requests several pages at once. `None` while disconnected.
     pub(super) fn fetch_pages(&self, fetch: &Fetch, count: u8) -> Option<Pages> {
         let (sender, mut pages) = pages::channel(count);
         pages.id = self.send_read(&Request::FetchPages(fetch.clone(), count), &[], OpenRead::Pages(sender)).ok()?;
@@ -115,9 +115,6 @@ impl Shared {
             state.check_streams()?;
             if state.phase != LinkPhase::Up {
                 return Err(StreamError::from(Rejection::Unavailable(NOT_CONNECTED.to_owned())));
-            }
-            if !state.streams.features.contains(request.needs()) {
-                return Err(Rejection::lacks("the node", request.needs()).into());
             }
             let id = state.streams.add_read(request, read);
             state.batch.frames(|out| stream::encode_frame(id, request, entries, out));
@@ -189,13 +186,10 @@ impl Shared {
 
 impl State {
     fn check_streams(&self) -> Result<(), StreamError> {
-        match self.streams.supported {
-            _ if self.is_closed() => {
-                Err(self.end_error(StreamError::Closed, |reason| Rejection::Denied(reason.to_string()).into()))
-            }
-            Some(false) => Err(StreamError::Unsupported),
-            _ => Ok(()),
+        if self.is_closed() {
+            return Err(self.end_error(StreamError::Closed, |reason| Rejection::Denied(reason.to_string()).into()));
         }
+        Ok(())
     }
 }
 

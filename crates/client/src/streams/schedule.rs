@@ -19,7 +19,7 @@ use crate::draft::Draft;
 
 impl Queue {
     /// Makes the store add this job again and again, once the result is awaited. Choose [`Scheduling::every`] or
-    /// [`Scheduling::cron`]. It needs format 7 of the log, and the permissions `manage` and `publish`.
+    /// [`Scheduling::cron`]. It needs the permissions `manage` and `publish`.
     ///
     /// It replaces the schedule of this name. With the same timing its next tick stays, so a program may do this at
     /// each start. Payload and headers may have 48 KiB.
@@ -28,8 +28,8 @@ impl Queue {
     /// another login sets it again.
     ///
     /// # Errors
-    /// The timing is missing or invalid, the job is too large, a permission is missing, or the log awaits `sinew store
-    /// upgrade`. After [`StreamError::Unknown`] the schedule may be stored.
+    /// The timing is missing or invalid, the job is too large, or a permission is missing. After
+    /// [`StreamError::Unknown`] the schedule may be stored.
     pub fn schedule(&self, name: impl Into<String>, payload: impl AsRef<[u8]>) -> Scheduling {
         let draft = self.client.message(job_topic(&self.name, None)).payload(payload.as_ref().to_vec());
         Scheduling { queue: self.name.clone(), name: name.into(), draft, every: None, cron: None, time_zone: None }
@@ -56,8 +56,7 @@ impl Stream {
     /// All its schedules, sorted by name. They include those of NATS clients. Its filter does not apply.
     ///
     /// # Errors
-    /// The stream does not exist, the client may not use it, the node is older than 0.1.4, or the store does not answer
-    /// in time.
+    /// The stream does not exist, the client may not use it, or the store does not answer in time.
     pub async fn schedules(&self) -> Result<Vec<ScheduleInfo>, StreamError> {
         // A schedule that is replaced meanwhile comes again on a later page.
         let mut found = BTreeMap::new();
@@ -71,17 +70,10 @@ impl Stream {
     }
 
     async fn page_of_schedules(&self, after: u64) -> Result<Box<SchedulePage>, StreamError> {
-        let shared = self.client.shared();
         let request = Request::OwnedSchedules { stream: self.name.clone(), after, max: u32::MAX };
 
-        let answer = match shared.ask(&request).await {
-            Err(StreamError::Rejected(rejection)) if rejection == Rejection::lacks("the node", request.needs()) => {
-                shared.ask(&Request::Schedules { stream: self.name.clone(), after, max: u32::MAX }).await
-            }
-            answer => answer,
-        };
-        match answer?.0 {
-            Response::OwnedSchedules(page) | Response::Schedules(page) => Ok(page),
+        match self.client.shared().ask(&request).await?.0 {
+            Response::OwnedSchedules(page) => Ok(page),
             _ => Err(StreamError::Protocol),
         }
     }

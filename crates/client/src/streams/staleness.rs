@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_wire::Features;
-use sinew_wire::stream::{CopyHealth, LEADER_WAIT, List, Rejection, Request, Response};
+use sinew_wire::stream::{CopyHealth, LEADER_WAIT, Rejection, Request, Response};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::StreamError;
@@ -20,13 +19,13 @@ const COPY_INTERVAL: Duration = Duration::from_secs(1);
 /// cut off, so the task sends a read that the leader has to confirm.
 pub(super) fn next_change(shared: &Arc<Shared>, stream: &str, is_stale: bool) -> AbortOnDropHandle<()> {
     let client = Arc::clone(shared);
-    let stream = stream.to_owned();
+    let question = Request::CopyHealth(stream.to_owned());
     shared.clock.spawn(async move {
         loop {
             if !is_stale {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
-            match client.ask_within(&question(&client, &stream), LEADER_WAIT).await {
+            match client.ask_within(&question, LEADER_WAIT).await {
                 Ok((Response::CopyHealth(Some(CopyHealth { is_to_hub: false, problem: Some(_), .. })), _)) => {
                     if !is_stale {
                         return;
@@ -47,7 +46,7 @@ pub(super) fn next_change(shared: &Arc<Shared>, stream: &str, is_stale: bool) ->
 
 /// Asks once whether a stream is a copy that is out of date, and warns if so. The read itself reports any failure.
 pub(super) async fn check_copy(client: &Shared, stream: &str) {
-    let request @ Request::CopyHealth(_) = question(client, stream) else { return };
+    let request = Request::CopyHealth(stream.to_owned());
     let Ok((Response::CopyHealth(Some(health)), _)) = client.ask_within(&request, LEADER_WAIT).await else {
         return;
     };
@@ -55,11 +54,4 @@ pub(super) async fn check_copy(client: &Shared, stream: &str) {
 
     client.state.lock().streams.stale_reads += 1;
     tracing::warn!(target: "sinew_client::stale", stream, problem, "a copy lags, so a result may be out of date");
-}
-
-fn question(client: &Shared, stream: &str) -> Request {
-    match client.state.lock().streams.features.contains(Features::COPY_HEALTH) {
-        true => Request::CopyHealth(stream.to_owned()),
-        false => Request::List(List { name: Some(stream.to_owned()), ..List::default() }),
-    }
 }

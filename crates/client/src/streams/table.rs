@@ -6,7 +6,6 @@ use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
 use sinew_connection::clock;
 use sinew_link::Signs;
-use sinew_wire::Features;
 use sinew_wire::stream::{ConsumerRef, Rejection, Request, Response};
 use tokio::sync::{Notify, SetOnce, oneshot};
 
@@ -34,10 +33,8 @@ pub(super) enum OpenRead {
 pub(crate) struct StreamTable {
     /// The writer has to call [`StreamTable::send`].
     pub(crate) due: bool,
-    /// Whether the node supports streams; `None` while disconnected.
-    pub(super) supported: Option<bool>,
-    /// Those of the node, which would close the connection on a request that it does not know.
-    pub(super) features: Features,
+    /// There is a link that takes writes.
+    is_attached: bool,
     /// Those of the current link.
     pub(crate) signs: Option<Signs>,
     pub(super) writes: Writes,
@@ -68,14 +65,13 @@ pub(crate) struct StreamTable {
 }
 
 impl StreamTable {
-    pub(crate) fn attach(&mut self, features: Features) {
-        self.supported = Some(features.contains(Features::STREAMS));
-        self.features = features;
+    pub(crate) fn attach(&mut self) {
+        self.is_attached = true;
         self.update_due();
     }
 
     pub(crate) fn detach(&mut self) {
-        (self.supported, self.due) = (None, false);
+        (self.is_attached, self.due) = (false, false);
         self.signs = None;
         self.lost_links += 1;
         self.reads.clear();
@@ -96,12 +92,12 @@ impl StreamTable {
     /// Encodes the writes that are due. The writer calls it as late as possible, so that runs grow meanwhile.
     pub(crate) fn send(&mut self, out: &mut BytesMut) {
         self.due = false;
-        self.writes.send(out, self.features);
+        self.writes.send(out);
     }
 
     /// Encodes the last writes before the link's goodbye.
     pub(crate) fn finish(&mut self, out: &mut BytesMut) {
-        if self.supported.take() == Some(true) {
+        if std::mem::take(&mut self.is_attached) {
             self.writes.seal();
             self.send(out);
         }
@@ -129,7 +125,7 @@ impl StreamTable {
     }
 
     pub(super) fn update_due(&mut self) {
-        self.due = self.supported == Some(true) && self.writes.sendable().is_some();
+        self.due = self.is_attached && self.writes.sendable().is_some();
     }
 
     pub(super) fn on_response(&mut self, id: u64, mut response: Response, entries: Bytes) {

@@ -109,7 +109,7 @@ impl Consumer {
     ///
     /// # Errors
     /// The stream does not exist, the consumer has another filter, or the client may not subscribe to all its topics.
-    /// Or its order cannot change now, or needs `sinew store upgrade`.
+    /// Or its order cannot change now.
     pub async fn messages(self) -> Result<Worker, StreamError> {
         if self.start == Start::Last {
             return Err(Rejection::consumer_from_last().into());
@@ -143,7 +143,7 @@ impl Consumer {
     /// Lists up to `limit` unfinished messages, oldest first: all, or those in one state. Cancel safe.
     ///
     /// # Errors
-    /// The consumer does not exist, the client may not use it, or the node is older than 0.1.3.
+    /// The consumer does not exist, or the client may not use it.
     pub async fn jobs(&self, state: Option<JobState>, limit: usize) -> Result<Vec<JobInfo>, StreamError> {
         Ok(self.list(state, limit).await?.jobs)
     }
@@ -316,7 +316,7 @@ impl Worker {
         self.is_suspect = arrival.is_suspect;
 
         // A crash fails all that a worker holds, so a message must not wait here on its last delivery. The log sees to
-        // that, unless it has an older format or JetStream has created the consumer.
+        // that, unless JetStream has created the consumer.
         if arrival.most_deliveries_waiting >= self.max_deliveries {
             self.single_pulls = arrival.messages;
             self.lease.give_back();
@@ -326,20 +326,8 @@ impl Worker {
 
     async fn start_pull(&mut self) -> Pulling {
         self.returned = self.returned.take().or_else(|| self.lease.take_returned());
-        let mut after = None;
-        if let Some(returned) = &mut self.returned
-            && returned.await.is_err()
-        {
-            // A log of 0.1.1 takes messages back only from a worker that ends. An empty write tells when it has.
-            let consumer = self.lease.consumer.clone();
-            self.lease = Lease::new(&self.consumer.client, consumer.clone());
-            let worker = self.lease.worker;
-            after = Some(self.lease.write(Operation::Ack {
-                consumer,
-                worker,
-                verdict: Verdict::Progress,
-                ranges: Vec::new(),
-            }));
+        if let Some(returned) = &mut self.returned {
+            let _only_the_order_matters = returned.await;
         }
         self.returned = None;
 
@@ -350,7 +338,7 @@ impl Worker {
 
         self.single_pulls = self.single_pulls.saturating_sub(1);
         self.pulls += 1;
-        self.lease.pull(self.pulls, max, self.lateness, after)
+        self.lease.pull(self.pulls, max, self.lateness)
     }
 }
 
@@ -424,7 +412,7 @@ impl Delivery {
 
     /// Reports a failure with its reason, and has the message delivered again after `delay` or the consumer's backoff.
     ///
-    /// [`Consumer::jobs`] and the dead letter show the first 1,024 bytes of the reason. A log of 0.1.2 drops it.
+    /// [`Consumer::jobs`] and the dead letter show the first 1,024 bytes of the reason.
     pub fn fail(self, reason: &str, delay: Option<Duration>) -> Confirmation {
         self.explain(Verdict::Retry(delay.map(long_millis)), reason)
     }
@@ -458,7 +446,7 @@ impl Delivery {
     /// Like [`Delivery::progress`], and returns the time that is left. Cancel safe.
     ///
     /// # Errors
-    /// [`Rejection::Lost`], which needs format 7 of the log. Or the store is unavailable.
+    /// [`Rejection::Lost`], or the store is unavailable.
     pub fn renew(&self) -> impl Future<Output = Result<Duration, StreamError>> + use<> {
         let ack_wait = self.ack_wait;
         let renewal = self.lease.renew(vec![(self.seq(), self.deliveries())]);

@@ -9,11 +9,9 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use futures::FutureExt;
 use sinew_connection::clock;
-use sinew_wire::Features;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{
-    Appended, ConsumerRef, Operation, Rejection, Request, Response, Sequence, Series, StreamLimit, Verdict,
-    encode_frame,
+    Appended, ConsumerRef, Operation, Rejection, Request, Response, Sequence, Series, Verdict, encode_frame,
 };
 use tokio::sync::oneshot;
 
@@ -96,8 +94,6 @@ pub(super) struct Writes {
     paused_until: Option<Instant>,
     /// Why the last round failed.
     problem: Option<String>,
-    /// The log has executed a series since the last failure, and so has the higher limit on open writes.
-    has_series: bool,
     /// The writes from before this time are in no series.
     singly_until: Option<Instant>,
 }
@@ -121,11 +117,7 @@ impl Writes {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.open.len() < self.max_open() && self.bytes < MAX_BYTES
-    }
-
-    const fn max_open(&self) -> usize {
-        if self.has_series { Series::OPEN_WRITES } else { StreamLimit::OpenWrites.allowed() }
+        self.open.len() < Series::OPEN_WRITES && self.bytes < MAX_BYTES
     }
 
     pub(super) fn push(
@@ -233,32 +225,16 @@ impl Writes {
         let (&number, _) = self.open.range(self.next..).next()?;
         let held = self.paused_until.is_some()
             || (self.failures > 0 && self.in_flight > 0)
-            || number - oldest >= self.max_open() as u64
+            || number - oldest >= Series::OPEN_WRITES as u64
             || (number == self.last_number && self.growing.is_some() && self.pace.holds(self.in_flight));
         let previous = || self.open.range(..number).next_back().map_or(0, |(previous, _)| *previous);
         (!held).then(|| Sequence { number, previous: previous(), oldest })
     }
 
-    /// Fails the writes instead that need more than the node's `features`.
-    pub(super) fn send(&mut self, out: &mut BytesMut, features: Features) {
-        while let Some(sequence) = self.sendable()
-            && let Some(write) = self.open.get_mut(&sequence.number)
-        {
-            if !features.contains(Features::LEASES) {
-                write.operation.drop_lease();
-            }
-            if !features.contains(Features::STREAM_JOBS) {
-                write.operation.drop_error();
-            }
-            if !features.contains(write.operation.needs()) {
-                let refusal = Rejection::lacks("the node", write.operation.needs());
-                self.abandon(sequence.number, refusal.into());
-                continue;
-            }
-
-            let may_join = features.contains(Features::STREAM_SERIES)
-                && self.failures == 0
-                && self.singly_until.is_none_or(|until| write.created >= until);
+    pub(super) fn send(&mut self, out: &mut BytesMut) {
+        while let Some(sequence) = self.sendable() {
+            let created = self.open[&sequence.number].created;
+            let may_join = self.failures == 0 && self.singly_until.is_none_or(|until| created >= until);
             let count = self.encode(sequence, may_join, out);
             self.in_flight += count;
             self.next = sequence.number + count as u64;
@@ -275,7 +251,7 @@ impl Writes {
 
     /// Encodes a sendable write, and those that can follow it in a series. Returns their number.
     fn encode(&self, first: Sequence, may_join: bool, out: &mut BytesMut) -> usize {
-        let end = if may_join { first.oldest + self.max_open() as u64 } else { first.number };
+        let end = if may_join { first.oldest + Series::OPEN_WRITES as u64 } else { first.number };
         let numbered = self.open.range(first.number..).zip(first.number..end);
         let joinable = numbered
             .map_while(|((number, write), next)| (*number == next).then_some((&write.operation, &write.entries[..])));
@@ -298,9 +274,8 @@ impl Writes {
         }
 
         match &response {
-            Response::Series(_) => self.has_series = true,
             Response::NotExecuted(Rejection::Unavailable(_)) => {}
-            // The log is too old, or one of the writes is not allowed. Alone, each gets its own answer.
+            // One of the writes is not allowed. Alone, each gets its own answer.
             Response::NotExecuted(_) => {
                 self.singly_until = Some(now + Series::PAUSE);
                 response = Response::unavailable(NO_ANSWER);
@@ -370,7 +345,6 @@ impl Writes {
     }
 
     fn pause(&mut self, problem: String, now: Instant) {
-        self.has_series = false;
         if self.paused_until.is_none() {
             self.paused_until = Some(now + backoff(self.failures));
             self.failures = self.failures.saturating_add(1);

@@ -85,7 +85,7 @@ impl LocalCopy {
     }
 
     /// Ends the first list, whose entries are no changes.
-    pub(crate) fn open(&mut self) {
+    fn open(&mut self) {
         if !std::mem::replace(&mut self.is_open, true) {
             self.entries.forget_changes();
             self.was_complete = self.is_complete;

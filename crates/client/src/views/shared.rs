@@ -1,6 +1,6 @@
 use parking_lot::Mutex;
+use sinew_wire::Control;
 use sinew_wire::view::ViewSource;
-use sinew_wire::{Control, Features};
 use tokio::sync::Notify;
 
 use crate::views::copy::LocalCopy;
@@ -24,14 +24,8 @@ impl SharedView {
         outcome
     }
 
-    /// The frame that starts the view at a node with these features.
-    pub(crate) fn begin(&self, view: u32, features: Features) -> Option<Control> {
-        if features.contains(Features::CLIENTS_0_1_6) {
-            return Some(Control::OpenView { view, source: self.copy.lock().source.clone() });
-        }
-
-        tracing::warn!("a view stays incomplete and gets no changes, because its node is older than release 0.1.6");
-        self.update(LocalCopy::open);
-        None
+    /// The frame that starts the view.
+    pub(crate) fn begin(&self, view: u32) -> Control {
+        Control::OpenView { view, source: self.copy.lock().source.clone() }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sinew_connection::clock;
 use sinew_wire::view::ViewEvent;
-use sinew_wire::{Control, Features, Refusal};
+use sinew_wire::{Control, Refusal};
 
 use crate::error::services::WatchError;
 use crate::standing::next_number;
@@ -60,7 +60,7 @@ impl Shared {
 
             shared.upgrade()?.with(|state| {
                 let view = state.views.get(&number).filter(|_| state.link == link)?;
-                let open = view.begin(number, state.features)?;
+                let open = view.begin(number);
                 state.send_if_up(&open);
                 Some(())
             })
@@ -73,15 +73,12 @@ impl State {
     pub(crate) fn add_view(&mut self, view: &Arc<SharedView>) {
         let number = next_number(&mut self.last_view, |number| self.views.contains_key(number));
         self.views.insert(number, Arc::clone(view));
-
-        if let Some(open) = view.begin(number, self.features) {
-            self.send_if_up(&open);
-        }
+        self.send_if_up(&view.begin(number));
     }
 
     pub(crate) fn remove_view(&mut self, view: &Arc<SharedView>) {
         let number = self.views.extract_if(|_, other| Arc::ptr_eq(view, other)).next().map(|(number, _)| number);
-        if let Some(view) = number.filter(|_| self.features.contains(Features::CLIENTS_0_1_6)) {
+        if let Some(view) = number {
             self.send_if_up(&Control::CloseView { view });
         }
     }

@@ -62,7 +62,7 @@ async fn procedures_that_stop_together_can_still_call_each_other() -> Result<(),
         let begun = Instant::now();
         order_during(&caller, try_join_all(all.into_iter().map(Serving::stop))).await??;
         assert!(begun.elapsed() < time + SECOND);
-        assert_eq!(PRICE.call(&caller, &0).await, Err(ProcedureError::Call(CallError::NoProvider)));
+        assert!(matches!(PRICE.call(&caller, &0).await, Err(ProcedureError::Call(CallError::NoProvider { .. }))));
     }
     Ok(())
 }

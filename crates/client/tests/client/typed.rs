@@ -45,7 +45,8 @@ fn application(code: u16, body: &'static str) -> CallError {
 async fn a_declared_procedure_returns_its_result_or_its_error() -> Result<(), Error> {
     let (_node, client) = embedded(|_| {}).await;
     let absent = ORDER.call(&client, &Order { count: 2 }).await.expect_err("has no provider");
-    assert_eq!((absent.executed(), absent), (Executed::No, ProcedureError::Call(CallError::NoProvider)));
+    assert_eq!(absent.executed(), Executed::No);
+    assert!(matches!(absent, ProcedureError::Call(CallError::NoProvider { .. })));
 
     let _serving = ORDER.serve(&client).concurrency(2).idempotent().handler(order).await?;
     assert_eq!(ORDER.call(&client, &Order { count: 2 }).await?, Receipt { total: 5.0 });

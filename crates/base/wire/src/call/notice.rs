@@ -4,7 +4,7 @@
 //! Notice   6 u8 | kind u8 | reserved u16 = 0 | subject u64 | count u32 | millis u32 | name
 //! ```
 //!
-//! A notice is only sent to a peer with [`crate::Features::RELEASE_0_1_5`]. Fields that a kind does not use are zero.
+//! A notice is only sent to a peer with [`crate::Features::REPORTS`]. Fields that a kind does not use are zero.
 
 use bytes::{BufMut, BytesMut};
 

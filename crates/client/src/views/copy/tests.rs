@@ -68,7 +68,7 @@ fn a_node_that_is_behind_brings_back_no_older_state() {
     apply(&mut copy, [version(1, 3), instance("a", "old"), version(2, 4), instance("b", "old"), COMPLETE], now);
     assert_eq!(changes(&mut copy, now + GRACE), [""; 0]);
 
-    // Another lease of the same client and name takes over, and a node of an earlier release sends no version.
+    // Another lease of the same client and name takes over, and another client sends no version.
     apply(&mut copy, [version(3, 1), instance("a", "other"), instance("b", "unknown")], now + GRACE);
     assert_eq!(changes(&mut copy, now + GRACE), ["~a=other", "+b=unknown"]);
 }

@@ -134,9 +134,8 @@ async fn each_failure_has_its_error() {
     let refused = refused_body(&limit);
     let text = || "text".to_owned();
     let (no, maybe, yes) = (Executed::No, Executed::Maybe, Executed::Yes);
-    let cases: [(Status, u16, &[u8], CallError, Executed); 11] = [
+    let cases: [(Status, u16, &[u8], CallError, Executed); 10] = [
         (Status::Application, 7, b"text", CallError::Application { code: 7, body: Bytes::from("text") }, yes),
-        (Status::NoProvider, 0, b"", CallError::NoProvider, no),
         (Status::NoPeers, 0, b"", CallError::NoPeers, no),
         (Status::NotSent, 0, b"text", CallError::NotSent(text()), no),
         (Status::Unknown, 0, b"text", CallError::Unknown(text()), maybe),
@@ -161,6 +160,32 @@ async fn each_failure_has_its_error() {
         peer.fail(asked.call, Status::Refused, 0, &[255; 9]).await;
     });
     assert!(matches!(result, Err(CallError::Refused(Refusal::Unavailable(_)))));
+}
+
+#[tokio::test]
+async fn a_call_without_a_provider_names_the_procedure_and_the_missing_nodes() {
+    let mut node = Node::on_unix().await;
+    let (client, mut peer) = node.connected().await;
+    let missing =
+        |nodes| format!("; a missing node may have it: {nodes} (if it is gone for good: `sinew forget NODE`)");
+
+    let cases = [
+        (String::new(), vec![], String::new()),
+        (missing("ab, cd"), vec!["ab", "cd"], missing("ab, cd")),
+        (missing("ab") + &missing("cd"), vec!["ab", "cd"], missing("ab, cd")),
+    ];
+    for (sent, nodes, shown) in cases {
+        let (result, ()) = tokio::join!(client.call("door", ""), async {
+            let asked = peer.next_request().await;
+            peer.fail(asked.call, Status::NoProvider, 0, format!("nobody provides it{sent}").as_bytes()).await;
+        });
+
+        let error = result.expect_err("fails");
+        assert_eq!((error.to_string(), error.executed()), (format!("door: nobody provides it{shown}"), Executed::No));
+        let CallError::NoProvider { procedure, missing_nodes, .. } = error else { panic!("{error:?}") };
+        assert_eq!(procedure, "door");
+        assert_eq!(missing_nodes, nodes);
+    }
 }
 
 #[tokio::test]

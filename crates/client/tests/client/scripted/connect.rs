@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use sinew_client::{Client, ConnectError, Event, Identity, Limit, PeerId, Refusal};
-use sinew_wire::{Control, Role, Welcome};
+use sinew_wire::{Control, Features, Role, Welcome};
 
 use super::peer::{Delivery, Node, soon};
 
@@ -87,6 +87,32 @@ async fn takes_the_first_server_that_answers() {
 }
 
 #[tokio::test]
+async fn a_node_that_is_too_old_is_refused_and_passed_over() {
+    let (mut old, mut new) = (Node::on_unix().await, Node::on_unix().await);
+    let outdated = Welcome { features: old.welcome().features.without(Features::RELEASE_0_1_7), ..old.welcome() };
+
+    let (connected, mut peer) = tokio::join!(old.builder().connect(), old.accept_with(outdated.clone()));
+    let error = connected.expect_err("is refused");
+    assert!(matches!(error, ConnectError::OldNode { .. }) && !error.is_final(), "{error:?}");
+    assert!(error.to_string().contains(&format!("{} is older than 0.1.7: upgrade it", old.url)), "{error}");
+    assert_eq!(peer.expect_goodbye().await, Refusal::Closed);
+
+    let both = old.builder().server(&new.url);
+    let (connected, _passed_over, peer) = tokio::join!(both.connect(), old.accept_with(outdated.clone()), new.accept());
+    let client = connected.expect("connects to the second");
+    assert_eq!(client.connection().map(|connection| connection.node), Some(new.welcome().node));
+
+    // With only the old node left, the client keeps trying until that node is upgraded.
+    drop((peer, new));
+    for _ in 0..3 {
+        assert_eq!(old.accept_with(outdated.clone()).await.expect_goodbye().await, Refusal::Closed);
+    }
+    let mut upgraded = old.accept().await;
+    client.publish("a", "x").await.expect("is published");
+    assert_eq!(upgraded.next_publish().await.topic, "a");
+}
+
+#[tokio::test]
 async fn says_what_is_wrong_with_the_servers() {
     assert!(matches!(Client::builder().servers([""; 0]).connect().await, Err(ConnectError::NoServer)));
     assert!(matches!(sinew_client::connect("").await, Err(ConnectError::NoServer)));
@@ -114,7 +140,7 @@ async fn an_answer_against_the_protocol_is_an_error() {
         Control::Pong { nonce: 1 },
         Control::Welcome(Welcome { version: 2, ..good.clone() }),
         Control::Welcome(Welcome { node: PeerId::from_public_key([9; 32]), ..good.clone() }),
-        Control::Welcome(Welcome { features: sinew_wire::Features(u64::MAX), ..good.clone() }),
+        Control::Welcome(Welcome { features: Features(u64::MAX), ..good.clone() }),
         Control::Welcome(Welcome { publish_window: 0, ..good.clone() }),
         Control::Welcome(Welcome { max_open_acks: 0, ..good.clone() }),
         Control::Welcome(Welcome { keep_alive_ms: 0, ..good }),

@@ -15,9 +15,7 @@ async fn a_client_that_is_dropped_still_sends_what_it_has_accepted() {
             client.publish(format!("a.{number}"), [number]).await.expect("is published");
         }
         drop(client);
-        for number in 0..100_u8 {
-            assert_eq!(peer.next_publish().await.messages[0].payload, [number]);
-        }
+        assert_eq!(peer.next_numbers(100).await, Vec::from_iter(0..100));
         assert_eq!(peer.expect_goodbye().await, Refusal::Closed);
         peer.expect_end().await;
     }
@@ -91,9 +89,7 @@ async fn what_was_published_leaves_before_the_runtime_ends() {
                 });
             });
             let mut peer = node.accept().await;
-            for number in 0..20_u8 {
-                assert_eq!(peer.next_publish().await.messages[0].payload, [number], "{address}, round {round}");
-            }
+            assert_eq!(peer.next_numbers(20).await, Vec::from_iter(0..20), "{address}, round {round}");
             assert_eq!(peer.expect_goodbye().await, Refusal::Closed);
             tokio::task::spawn_blocking(|| program.join()).await.expect("no panic").expect("no panic");
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sinew_client::{ConnectionEvent, DisconnectReason, PublishError};
-use sinew_wire::{Control, Features, Welcome};
+use sinew_wire::{Control, Welcome};
 
 use super::peer::{Got, Node, Peer, is_pending, soon};
 use super::reconnect::{disconnected, event};
@@ -123,15 +123,14 @@ async fn a_link_that_stays_silent_is_left_for_a_new_one_to_the_same_node() {
 /// Lets a node fall silent during a durable publish. Returns the silence after which the client left it.
 async fn silence_until_failover(with_subscription: bool) -> Duration {
     let (mut silent, mut other) = (Node::on_unix().await, Node::on_unix().await);
-    let welcome = |node: &Node| Welcome { features: Features::STREAMS, ..node.welcome() };
-    let (client, mut peer) = silent.connected_by(silent.builder().server(&other.url), welcome(&silent)).await;
+    let (client, mut peer) = silent.connected_by(silent.builder().server(&other.url), silent.welcome()).await;
     let mut events = client.events();
     let mut subscriptions = Vec::new();
     if with_subscription {
         subscriptions.push(tokio::join!(client.subscribe("b"), peer.confirm_next()).0.expect("subscribes"));
     }
     tokio::spawn(async move { client.message("a").payload("x").durable().await });
-    let mut new = other.accept_with(welcome(&other)).await;
+    let mut new = other.accept().await;
     let (DisconnectReason::Silent(silence), 0) = disconnected(&mut events).await else {
         panic!("not a clean failover")
     };

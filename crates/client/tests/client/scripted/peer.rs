@@ -9,7 +9,8 @@ use sinew_wire::deliver::{self, DeliverHeader};
 use sinew_wire::entry::{Entries, Entry};
 use sinew_wire::publish::{self, PublishHeader};
 use sinew_wire::{
-    Control, Features, FrameKind, FrameLimits, Goodbye, Hello, PublishResult, Subscribe, Welcome, encode_control, pack,
+    Control, Features, FrameKind, FrameLimits, Goodbye, Hello, PublishResult, Subscribe, Timing, Welcome,
+    encode_control, pack,
 };
 use tempfile::TempDir;
 
@@ -52,7 +53,7 @@ impl Node {
             version: 1,
             session: 7,
             node: self.identity.peer_id(),
-            features: Features::LZ4,
+            features: Features::OURS.without(Features::LARGE_PAYLOADS),
             publish_window: 1 << 20,
             max_open_acks: 8_192,
             max_message_bytes: 1 << 20,
@@ -159,13 +160,25 @@ impl Peer {
                 Got::Control(Control::PROBE) => self.send(Control::WatchEnded { request: 0, refusal: None }).await,
                 // A heartbeat, which a slow machine can put between any two frames.
                 Got::Control(Control::Pong { nonce: 0 }) => {}
+                // This node lets no message expire, and does not compare the versions of leases.
+                Got::Control(Control::LeaseVersion { .. } | Control::Reconnected { .. }) => {}
+                Got::Control(Control::Timing(Timing::Expires { .. })) => {}
                 got => return got,
             }
         }
     }
 
-    /// The client's next frame, including probes.
+    /// The client's next frame, including probes. Its questions about the node's clock stay unanswered.
     pub(crate) async fn next_of_all(&mut self) -> Got {
+        loop {
+            match self.next_frame().await {
+                Got::Control(Control::Timing(Timing::Ask { .. })) => {}
+                got => return got,
+            }
+        }
+    }
+
+    async fn next_frame(&mut self) -> Got {
         soon("a frame", async {
             match self.reader.fill().await {
                 Ok(Fill::Frames) => {}
@@ -197,9 +210,18 @@ impl Peer {
         }
     }
 
+    /// The first bytes of the next `count` messages, however they are put into runs.
+    pub(crate) async fn next_numbers(&mut self, count: usize) -> Vec<u8> {
+        let mut numbers = Vec::new();
+        while numbers.len() < count {
+            numbers.extend(self.next_publish().await.messages.iter().map(|message| message.payload[0]));
+        }
+        numbers
+    }
+
     pub(crate) async fn next_subscribe(&mut self) -> Subscribe {
         match self.next_control().await {
-            Control::Subscribe(subscribe) => subscribe,
+            Control::Subscribe(subscribe) | Control::Resume { subscribe, .. } => subscribe,
             other => panic!("expected a subscribe, got {other:?}"),
         }
     }

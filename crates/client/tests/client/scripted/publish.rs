@@ -3,34 +3,24 @@ use std::time::Duration;
 
 use sinew_client::{FlushError, Limit, PublishError, Refusal, RefusedRun};
 use sinew_wire::publish::Flags;
-use sinew_wire::{Control, Features, Headers, PublishResult, Timing, Welcome};
+use sinew_wire::{Control, Headers, PublishResult, Timing, Welcome};
 
 use super::peer::{Got, Node, is_pending, soon};
 
 #[tokio::test]
-async fn a_long_time_to_live_is_sent_in_full_or_not_at_all() {
+async fn a_long_time_to_live_is_sent_in_full() {
     const YEAR_MS: u64 = 365 * 86_400_000;
     let year = Duration::from_millis(YEAR_MS);
 
-    for (added, field) in [(Features::RELEASE_0_1_7, u32::MAX), (Features::default(), 0)] {
-        let mut node = Node::on_unix().await;
-        let welcome = Welcome { features: Features::CLIENTS_0_1_6.with(added), ..node.welcome() };
-        let (client, mut peer) = node.connected_by(node.builder(), welcome).await;
-        client.message("a").ttl(year).publish().await.expect("is published");
-        client.publisher("b").expect("is a topic").ttl(year).publish("").await.expect("is published");
+    let mut node = Node::on_unix().await;
+    let (client, mut peer) = node.connected().await;
+    client.message("a").ttl(year).retain().publish().await.expect("is published");
+    client.publisher("b").expect("is a topic").ttl(year).publish("").await.expect("is published");
 
-        for _ in 0..2 {
-            let mut told = None;
-            let run = loop {
-                match peer.next().await {
-                    Got::Publish(run) => break run,
-                    Got::Control(Control::Timing(Timing::ExpiresLate { ttl_ms, .. })) => told = Some(ttl_ms),
-                    Got::Control(Control::Timing(Timing::Ask { .. })) => {}
-                    other => panic!("{other:?}"),
-                }
-            };
-            assert_eq!((run.ttl_ms, told), (field, (field > 0).then_some(YEAR_MS)));
-        }
+    for _ in 0..2 {
+        let told = peer.next_control().await;
+        assert!(matches!(told, Control::Timing(Timing::ExpiresLate { ttl_ms: YEAR_MS, .. })), "{told:?}");
+        assert_eq!(peer.next_publish().await.ttl_ms, u32::MAX);
     }
 }
 
@@ -66,12 +56,8 @@ async fn what_is_published_at_once_travels_in_runs_and_is_numbered_over_all_topi
     for (topic, payload) in [("a", "1"), ("a", "2"), ("b", "3"), ("a", "4"), ("a", "5")] {
         client.publish(topic, payload).await.expect("is published");
     }
-    let mut seen = Vec::new();
-    for _ in 0..3 {
-        let run = peer.next_publish().await;
-        seen.push((run.topic, run.first_seq, run.messages.len()));
-    }
-    assert_eq!(seen, [("a".to_owned(), 1, 2), ("b".to_owned(), 3, 1), ("a".to_owned(), 4, 2)]);
+    let run = peer.next_publish().await;
+    assert_eq!((run.topic.as_str(), run.first_seq, run.messages.len()), ("a a b a a", 1, 5));
 }
 
 #[tokio::test]
@@ -374,15 +360,10 @@ async fn compression_packs_what_gains_by_it() {
     let mut node = Node::on_unix().await;
     let (client, mut peer) = node.connected_by(node.builder().compression(true), node.welcome()).await;
     client.publish("a", vec![b'x'; 10_000]).await.expect("is published");
-    client.publish("b", "short").await.expect("is published");
+    client.message("b").retain().payload("short").publish().await.expect("is published");
     let packed = peer.next_publish().await;
     assert!(packed.flags.contains(Flags::PACKED));
     assert_eq!(packed.messages[0].payload, vec![b'x'; 10_000]);
     let plain = peer.next_publish().await;
     assert!(!plain.flags.contains(Flags::PACKED));
-
-    let welcome = Welcome { features: Features(0), ..node.welcome() };
-    let (client, mut peer) = node.connected_by(node.builder().compression(true), welcome).await;
-    client.publish("a", vec![b'x'; 10_000]).await.expect("is published");
-    assert!(!peer.next_publish().await.flags.contains(Flags::PACKED), "the node cannot read it");
 }

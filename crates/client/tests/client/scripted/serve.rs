@@ -9,7 +9,7 @@ use sinew_wire::call::{
     CallFrame, DataFlags, ENDLESS, Flags, INITIAL_WINDOW, MAX_CHUNK, Request as RequestFrame, Status, Strategy,
     encode_cancel, encode_credit, not_sent, refused_body,
 };
-use sinew_wire::{Control, Features, Headers, Serve, Welcome};
+use sinew_wire::{Control, Headers, Serve};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::frames::{Frame, Replied, data};
@@ -536,10 +536,6 @@ impl Peer {
     }
 }
 
-fn current_welcome(node: &Node) -> Welcome {
-    Welcome { features: Features::RELEASE_0_1_5, ..node.welcome() }
-}
-
 #[tokio::test]
 async fn a_late_stream_has_its_deadline_until_it_is_accepted() {
     let mut node = Node::on_unix().await;
@@ -568,25 +564,18 @@ async fn a_late_stream_has_its_deadline_until_it_is_accepted() {
 }
 
 #[tokio::test]
-async fn an_older_node_gets_a_declined_stream_as_a_refusal() {
+async fn a_declined_stream_has_its_reason() {
     let mut node = Node::on_unix().await;
     let decline = async |request: Request| Err::<(), _>(request.decline("down"));
-    let refusal = refused_body(&Refusal::Unavailable("down".to_owned()));
+    let (client, mut peer) = node.connected().await;
+    let (_serving, _) = serving(&client, &mut peer, |builder| builder.accept_late().stream_handler(decline)).await;
 
-    for (welcome, expected) in [
-        (current_welcome(&node), (Status::NotSent, not_sent::DECLINED, &b"down"[..])),
-        (node.welcome(), (Status::Refused, 0, &refusal[..])),
-    ] {
-        let (client, mut peer) = node.connected_by(node.builder(), welcome).await;
-        let (_serving, _) = serving(&client, &mut peer, |builder| builder.accept_late().stream_handler(decline)).await;
+    peer.open_endless(1, 60_000).await;
+    let replied = peer.next_reply().await;
+    assert_eq!((replied.status, replied.code, &*replied.body), (Status::NotSent, not_sent::DECLINED, &b"down"[..]));
 
-        peer.open_endless(1, 60_000).await;
-        let replied = peer.next_reply().await;
-        assert_eq!((replied.status, replied.code, &*replied.body), expected);
-
-        let (flushed, ()) = tokio::join!(client.flush(), peer.pong_next());
-        assert_eq!(flushed, Ok(()), "there is no second reply");
-    }
+    let (flushed, ()) = tokio::join!(client.flush(), peer.pong_next());
+    assert_eq!(flushed, Ok(()), "there is no second reply");
 }
 
 /// A procedure with one slot. Its handler gives the slot of each call to the test, and never answers.
@@ -604,7 +593,7 @@ async fn hand_out_slots(client: &Client, peer: &mut Peer) -> (Serving, mpsc::Rec
 #[tokio::test]
 async fn a_held_slot_is_reported_and_its_calls_are_returned() {
     let mut node = Node::on_unix().await;
-    let (client, mut peer) = node.connected_by(node.builder(), current_welcome(&node)).await;
+    let (client, mut peer) = node.connected().await;
     let (serving, mut slots) = hand_out_slots(&client, &mut peer).await;
     assert_eq!(peer.next_call().await, Frame::Held(1, 0));
 
@@ -625,7 +614,7 @@ async fn a_held_slot_is_reported_and_its_calls_are_returned() {
     assert_eq!(serving.open_calls(), 0);
 
     drop(peer);
-    let mut peer = node.accept_with(current_welcome(&node)).await;
+    let mut peer = node.accept().await;
     peer.grant_serve().await;
     assert_eq!(peer.next_call().await, Frame::Held(1, 1));
 
@@ -645,19 +634,22 @@ async fn a_held_slot_is_reported_and_its_calls_are_returned() {
 }
 
 #[tokio::test]
-async fn with_an_older_node_a_call_waits_for_a_held_slot() {
+async fn a_call_that_cannot_be_returned_waits_for_a_held_slot() {
     let mut node = Node::on_unix().await;
     let (client, mut peer) = node.connected().await;
     let (_serving, mut slots) = hand_out_slots(&client, &mut peer).await;
+    assert_eq!(peer.next_call().await, Frame::Held(1, 0));
 
     peer.ask(1, "").await;
     let slot = soon("the handler", slots.recv()).await;
     peer.send_call(|out| encode_cancel(1, out)).await;
+    assert_eq!(peer.next_call().await, Frame::Held(1, 1));
     peer.ask(2, "").await;
     assert!(is_pending(slots.recv()).await);
 
     drop(slot);
-    assert!(soon("the handler", slots.recv()).await.is_some());
+    assert_eq!(peer.next_call().await, Frame::Held(1, 0));
+    let _slot = soon("the handler", slots.recv()).await.expect("has the second call");
     let (flushed, ()) = tokio::join!(client.flush(), peer.pong_next());
-    assert_eq!(flushed, Ok(()), "there is no notice and no reply");
+    assert_eq!(flushed, Ok(()), "there is no reply");
 }

@@ -6,7 +6,7 @@ use sinew_client::{
     ServiceEvent, ServiceInstance, ServiceSummaryRow, ServiceWatch, SettleError, WatchError,
 };
 use sinew_wire::view::ViewEvent;
-use sinew_wire::{Announce, Control, Features, LookupOutcome, Welcome};
+use sinew_wire::{Announce, Control, LookupOutcome};
 
 use super::peer::{Got, Node, Peer, is_pending, soon};
 
@@ -538,33 +538,10 @@ async fn a_lease_survives_several_refused_renewals() {
     assert_eq!((flushed, announcement.is_announced()), (Ok(()), true));
 }
 
-/// Nodes that cannot search have no permissions. But the client may fail over to a newer one during its lookups.
-#[tokio::test]
-async fn a_search_by_lookups_leaves_out_denied_services() {
-    let mut node = Node::on_unix().await;
-    let (client, mut peer) = node.connected().await;
-    let (found, ()) = tokio::join!(client.find("echo"), async {
-        page(&mut peer, None, &["echo", "echo.secret", "echo.slow"], false).await;
-        for _ in 0..3 {
-            let (request, name, _) = peer.next_lookup().await;
-            let outcome = match name.as_str() {
-                "echo" => LookupOutcome::Found(vec![instance(1)]),
-                "echo.slow" => LookupOutcome::TimedOut,
-                _ => LookupOutcome::Refused(Refusal::Denied("may not call it".to_owned())),
-            };
-            peer.send(Control::LookupResult { request, outcome }).await;
-        }
-    });
-    let found = found.expect("a result");
-    assert_eq!(found.missing, 1);
-    assert_eq!(found.into_iter().map(|service| service.name).collect::<Vec<_>>(), ["echo", "echo.slow"]);
-}
-
 #[tokio::test]
 async fn a_view_that_a_full_node_refuses_after_a_reconnect_keeps_trying() {
     let mut node = Node::on_unix().await;
-    let welcome = Welcome { features: Features::CLIENTS_0_1_6, ..node.welcome() };
-    let (client, mut peer) = node.connected_by(node.builder(), welcome.clone()).await;
+    let (client, mut peer) = node.connected().await;
 
     let refusal = Refusal::Limit { limit: Limit::Watches, allowed: 10_000 };
     let answer = async |peer: &mut Peer, has_room: bool| {
@@ -583,7 +560,7 @@ async fn a_view_that_a_full_node_refuses_after_a_reconnect_keeps_trying() {
     let view = view.expect("opens");
 
     drop(peer);
-    let mut peer = node.accept_with(welcome).await;
+    let mut peer = node.accept().await;
     answer(&mut peer, false).await;
     assert!(!view.is_complete());
     answer(&mut peer, true).await;

@@ -285,21 +285,10 @@ async fn messages_larger_than_the_window_pass_one_by_one() {
 }
 
 #[tokio::test]
-async fn an_interval_fails_on_a_node_that_would_ignore_it() {
-    let (mut node, every) = (Node::on_unix().await, sinew_client::Attention::Low.every());
-    let newer = Welcome { features: sinew_wire::Features::EVERY, ..node.welcome() };
-    let (client, mut peer) = node.connected_by(node.builder(), newer).await;
-    let mut tile = tokio::join!(client.subscribe("a"), peer.confirm_next()).0.expect("is subscribed");
-    tile.set_every(every).expect("is supported");
+async fn a_new_interval_is_sent_to_the_node() {
+    let mut node = Node::on_unix().await;
+    let (client, mut peer) = node.connected().await;
+    let tile = tokio::join!(client.subscribe("a"), peer.confirm_next()).0.expect("is subscribed");
+    tile.set_every(sinew_client::Attention::Low.every()).expect("is in range");
     assert!(matches!(peer.next_control().await, Control::Every { every_ms: 2_000, .. }));
-
-    drop(peer);
-    let mut older = node.accept().await;
-    assert!(soon("the end", tile.next()).await.is_none());
-    let unsupported = Some(SubscribeError::Unsupported);
-    assert_eq!(tile.end_reason(), unsupported);
-    assert_eq!(client.subscription("a").every(every).subscribe().await.err(), unsupported);
-    assert_eq!(client.publisher("a").expect("a topic").demand().await.err(), unsupported);
-    let plain = tokio::join!(client.subscribe("a"), older.confirm_next()).0.expect("is subscribed");
-    assert_eq!(plain.set_every(every).err(), unsupported);
 }

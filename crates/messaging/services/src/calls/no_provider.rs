@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use sinew_connection::clock;
-use sinew_wire::call::{Reply, Status, Strategy, not_sent, refused_body};
+use sinew_wire::call::{MissingNodes, Reply, Status, Strategy, not_sent, refused_body};
 use sinew_wire::{PeerId, Refusal};
 
 use crate::calls::entry::{CallEntry, ReplyTo, Stage};
@@ -25,9 +25,6 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// First and longest backoff before the same unreachable providers are tried again.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
-
-/// The most missing nodes that a failure names.
-const MAX_NAMED: usize = 8;
 
 /// Calls resumed before the task yields.
 const BATCH: usize = 256;
@@ -80,10 +77,8 @@ impl CallEntry {
 
 /// The end of an error text for a procedure without a provider, if one of the `unseen` nodes is another one than `own`.
 pub fn missing_nodes_text(unseen: &[PeerId], own: PeerId) -> Option<String> {
-    let nodes: Vec<_> = unseen.iter().filter(|node| **node != own).take(MAX_NAMED).map(PeerId::short).collect();
-    let advice = "if it is gone for good: `sinew forget NODE`";
-
-    (!nodes.is_empty()).then(|| format!("; a missing node may have it: {} ({advice})", nodes.join(", ")))
+    let nodes = MissingNodes::names(unseen, Some(own));
+    (!nodes.is_empty()).then(|| MissingNodes(&nodes).to_string())
 }
 
 impl Router {
