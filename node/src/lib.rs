@@ -11,6 +11,7 @@ mod logging;
 mod memory;
 mod operator;
 mod output;
+mod output_file;
 mod runtime;
 mod stdout;
 mod supervisor;
@@ -23,6 +24,7 @@ use crate::output::Output;
 
 pub use crate::commands::defaults::{Destination, client_builder};
 pub use crate::exit::{Code, sdk_code};
+pub use crate::output_file::OutputFile;
 
 /// Runs a command line, whose first word is the program's name. Call it once: it sets up the process's log and signals,
 /// and exits the process after `--help`, a usage error or `sinew lock`.

@@ -115,15 +115,26 @@ class Handler:
             else:
                 call.reply(self._encode(result), None if self._quotes_text else _codec.text_mark(result))
         except AppError as error:
-            call.fail(error.code, error.body)
+            # The provider of a nested call may have shown this one more than this one's caller may see.
+            if error._is_received and error.code == _RAISED and call.failure_reference():
+                self._fail(call, error)
+            else:
+                call.fail(error.code, error.body)
         except Exception as error:
-            # After the end of a call, its streams fail as a matter of course.
-            if not (self.streams and call.has_ended()):
-                log.exception("the handler of %s raised an exception", self._name)
-            call.fail(_RAISED, f"{type(error).__name__}: {error}".encode(errors="replace"))
+            self._fail(call, error)
         except BaseException as error:
             call.fail(_RAISED, type(error).__name__.encode())
             raise
+
+    def _fail(self, call: _native.Call, error: Exception) -> None:
+        """Logs an exception that the handler has not chosen to send, and tells the caller what it may know."""
+        reference, text = call.failure_reference() or (None, f"{type(error).__name__}: {error}")
+
+        # After the end of a call, its streams fail as a matter of course.
+        if not (self.streams and call.has_ended()):
+            under = f" (reference {reference})" if reference else ""
+            log.error("the handler of %s raised an exception%s", self._name, under, exc_info=error)
+        call.fail(_RAISED, text.encode(errors="replace"))
 
     async def _send_all(self, call: _native.Call, items: Any) -> bytes:
         if not call.wants_items():

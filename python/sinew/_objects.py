@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pathlib
-import secrets
 
 from . import _codec, _native, _rows
 from ._session import Session
@@ -45,20 +44,10 @@ class Objects:
         return await self._session.run((await self._open()).get(name))
 
     async def get_file(self, name: str, path: Path) -> ObjectInfo:
-        """Writes an object to a file, which is replaced only when that is whole. Raises `NotFound`."""
-        target = pathlib.Path(path).resolve()
-        if target.exists() and not target.is_file():
-            raise InvalidArgument(f"{path} is not a regular file")
-
-        partial = target.with_name(f".sinew-{secrets.token_hex(8)}")
-        partial.touch(target.stat().st_mode & 0o777 if target.exists() else 0o666, exist_ok=False)
-        try:
-            row = await self._session.run((await self._open()).get_file(name, str(partial)))
-            if row is None:
-                raise NotFound(f"{self.name} has no object {name}")
-            partial.replace(target)
-        finally:
-            partial.unlink(missing_ok=True)
+        """Writes an object to a file as `cp` does, but changes it only when the object is whole. Raises `NotFound`."""
+        row = await self._session.run((await self._open()).get_file(name, str(pathlib.Path(path).absolute())))
+        if row is None:
+            raise NotFound(f"{self.name} has no object {name}")
         return _rows.object_info(row)
 
     async def info(self, name: str) -> ObjectInfo | None:

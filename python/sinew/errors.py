@@ -117,6 +117,7 @@ class AppError(Error):
     executed = "yes"
     code: int
     body: bytes
+    _is_received = False
 
     def __init__(self, code: int, body: object = b"") -> None:
         if not 0 <= code <= 0xFFFF:

@@ -34,12 +34,14 @@ class Attention(float, enum.Enum):
 
 @dataclass(frozen=True)
 class Cache:
-    """Lets the callers' nodes cache results. Calls are equal if their arguments and the headers in `vary` are."""
+    """Lets the callers' nodes cache results. Calls are equal if their logins, arguments and headers in `vary` are."""
 
     ttl: Time
     error_ttl: Time = 0
     max_bytes: int = 1 << 20
     vary: Sequence[str] = ()
+    shared: bool = False
+    """A result is the same for all callers, so any login may get it."""
 
 
 class ClientOptions(TypedDict, total=False):

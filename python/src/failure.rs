@@ -63,9 +63,11 @@ impl Failure {
             CallError::Overloaded { retry_after } => {
                 failure.class("Overloaded").with("retry_after", value(retry_after.as_secs_f64()))
             }
-            CallError::Application { code, body } => {
-                failure.class("AppError").with("code", value(*code)).with("body", value(body.clone()))
-            }
+            CallError::Application { code, body } => failure
+                .class("AppError")
+                .with("code", value(*code))
+                .with("body", value(body.clone()))
+                .with("_is_received", value(true)),
             _ => failure,
         }
     }

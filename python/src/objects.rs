@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use pyo3::prelude::*;
+use sinew::OutputFile;
 use sinew_client::streams::{self, ObjectError, ObjectInfo};
 use tokio::fs::File;
 
@@ -61,13 +62,14 @@ impl Objects {
         })
     }
 
-    /// The file must exist.
     fn get_file(&self, name: String, path: PathBuf) -> PyResult<Operation> {
         let objects = self.0.get()?.clone();
         Operation::spawned(async move {
-            let mut file = File::options().write(true).open(path).await?;
-            let info = objects.get(&name, &mut file).await.map_err(failure)?;
-            file.sync_all().await?;
+            let file = OutputFile::open(&path, &name).await?;
+            let info = objects.get(&name, file.writer()?).await.map_err(failure)?;
+            if info.is_some() {
+                file.finish().await?;
+            }
             Ok(value(info.map(info_row)))
         })
     }

@@ -70,12 +70,13 @@ fn set(builder: ServeBuilder, name: &str, given: &Bound<'_, PyAny>) -> PyResult<
         "accept_late" => flag(builder, given, ServeBuilder::accept_late),
         "cache" => {
             let millis = |field| PyResult::Ok(time(&given.getattr(field)?)?.as_millis().try_into().unwrap_or(u32::MAX));
-            Ok(builder.cache(CachePolicy {
+            let policy = CachePolicy {
                 ttl_ms: millis("ttl")?,
                 negative_ttl_ms: millis("error_ttl")?,
                 max_bytes: given.getattr("max_bytes")?.extract()?,
                 vary: given.getattr("vary")?.extract()?,
-            }))
+            };
+            Ok(builder.cache(if given.getattr("shared")?.extract()? { policy.shared() } else { policy }))
         }
         _ => unknown(),
     }
@@ -210,6 +211,11 @@ impl Call {
             response = self::headers(response, given, |response, key, value| response?.header(key, value))?;
         }
         self.answer(Ok(response.map_err(Failure::from)?))
+    }
+
+    /// A new reference and the caller's text with it, or `None` if the caller may see an unexpected failure's text.
+    fn failure_reference(&self) -> PyResult<Option<(String, String)>> {
+        Ok(self.request()?.failure_reference().map(|reference| (reference.to_string(), reference.notice())))
     }
 
     fn fail(&self, code: u16, body: &[u8]) -> PyResult<()> {

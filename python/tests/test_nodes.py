@@ -180,6 +180,37 @@ def test_a_revoked_worker_is_told_why_it_ends(start, meeting_point):
         client.close()
 
 
+def test_a_caller_gets_neither_an_exception_nor_another_logins_result(start, meeting_point, caplog):
+    command("realm", "new", "demo", "--at", meeting_point, "--dir", "secrets")
+    url = f"quic://{meeting_point}"
+    node = start(
+        "-m", "sinew", "up", "--json", "--invite", "secrets/join", "--listen", url, "--mesh", "off", "--admin", "off"
+    )
+    assert json.loads(node.stdout.readline())["event"] == "ready"
+    for name in ("shop", "ann"):
+        command("grant", name, "--everything", "--yes")
+
+    def order(item: str):
+        raise sinew.AppError(1, "sold out") if item == "hat" else OSError("password hunter2")
+
+    def who(request: sinew.Request):
+        return request.login
+
+    with sinew.blocking.connect(identity="shop.id") as shop, sinew.blocking.connect(identity="ann.id") as ann:
+        shop.serve("order", order)
+        with pytest.raises(sinew.AppError, match="sold out"):
+            ann.call("order", "hat")
+        with pytest.raises(sinew.AppError, match="under the reference") as caught:
+            ann.call("order", "shoe")
+        assert "hunter2" not in str(caught.value)
+        assert caught.value.body.split()[-1].decode() in caplog.text and "hunter2" in caplog.text
+
+        shop.serve("own", who, cache=sinew.Cache(ttl=300))
+        shop.serve("shared", who, cache=sinew.Cache(ttl=300, shared=True))
+        assert [client.call("own", result=str) for client in (ann, shop)] == ["ann", "shop"]
+        assert [client.call("shared", result=str) for client in (ann, shop)] == ["ann", "ann"]
+
+
 def test_an_identity_enters_a_secured_realm_and_is_held_to_its_permissions(start, meeting_point):
     command("realm", "new", "demo", "--at", meeting_point, "--dir", "secrets")
     command("realm", "join", "secrets/join", "--data-dir", "node")

@@ -169,7 +169,7 @@ def test_two_workers_that_restart_beside_a_revoked_device_keep_it_out(hosts, can
         assert [path.stat().st_mode & 0o777 for path in web.home.glob("sinew-lists/*.json")] == [0o600]
     else:
         for answer in (operator.log_in(server, token) for server in servers for token in (guest, owner)):
-            assert answer.startswith("503") and "no saved access list" in answer
+            assert answer.startswith("503") and "no confirmed access list" in answer
         operator.run("realm")
 
     assert [operator.log_in(server, guest)[:2] for server in servers] == ["40"] * 2

@@ -204,3 +204,11 @@ def test_objects_go_through_memory_and_files(sinew_client: sinew.blocking.Client
     with pytest.raises(sinew.NotFound):
         models.get_file("a", file)
     assert file.read_bytes() == content and not list(tmp_path.glob(".sinew-*"))
+
+    file.write_text("old")
+    file.chmod(0o600)
+    (tmp_path / "link").symlink_to(file)
+    models.get_file("b", tmp_path / "link")
+    assert file.read_bytes() == content and file.stat().st_mode & 0o777 == 0o600
+    with pytest.raises(FileNotFoundError):
+        models.get_file("b", tmp_path / "missing/copy")

@@ -46,6 +46,7 @@ fn request(call: u64, name: &str) -> Request<'_> {
         call,
         flags: Flags::default(),
         strategy: Strategy::Balanced,
+        hides_failures: false,
         priority: 0,
         target: 0,
         caller: PeerId::from_public_key([0; 32]),

@@ -128,6 +128,22 @@ export class AppError extends SinewError {
   }
 }
 
+const receivedErrors = new WeakSet<AppError>();
+
+/** @internal */
+export function received(error: AppError): AppError {
+  receivedErrors.add(error);
+  return error;
+}
+
+/**
+ * Whether a call has failed with this error, as opposed to one that the program has made.
+ * @internal
+ */
+export function isReceived(error: AppError): boolean {
+  return receivedErrors.has(error);
+}
+
 /** @internal */
 export function invalid(message: string, cause?: unknown): SinewError {
   return new SinewError('invalid-argument', message, { cause });

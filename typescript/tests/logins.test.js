@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { announce, createClient, disconnect, presence, renewToken, retained, serve, start } from 'sinew';
+import { announce, AppError, createClient, disconnect, presence, renewToken, retained, serve, start } from 'sinew';
 import { bucket, publishDurable, queue, readLast, stream, transaction } from 'sinew/store';
 import { WebSocket } from 'ws';
 import { all, open, relay, sinew, take, texts, until } from './nodes.js';
@@ -11,6 +11,30 @@ import { node, password, token } from './secured.js';
 test('a provider learns the login of its caller', async (t) => {
   await serve(open(t, node, { user: 'backend', password }), 'who', (request) => request.login);
   assert.equal(await open(t, node, { token: token('ann', 600) }).call('who'), 'acme:ann');
+});
+
+test('a caller gets only a reference to an exception', async (t) => {
+  const [provider, caller] = [open(t, node, { user: 'backend', password }), open(t, node, { token: token('ann', 600) })];
+  await serve(provider, 'open.order', (request) => {
+    throw request.text() === 'hat' ? new AppError(1, 'sold out') : new Error('password hunter2');
+  });
+  await assert.rejects(caller.call('open.order', 'hat'), /sold out/);
+
+  const { message } = await caller.call('open.order', 'shoe').catch((error) => error);
+  const [reference] = /reference \w+/.exec(message);
+  assert.doesNotMatch(message, /hunter2/);
+  assert.ok(provider.warnings.some(({ message }) => message.includes(reference) && message.includes('hunter2')));
+});
+
+test('a cached result belongs to its login, unless it is shared', async (t) => {
+  const provider = open(t, node, { user: 'backend', password });
+  const [ann, bob] = ['ann', 'bob'].map((user) => open(t, node, { token: token(user, 600) }));
+
+  for (const shared of [false, true]) {
+    const name = `open.cached.${shared}`;
+    await serve(provider, name, (request) => request.login, { cache: { ttl: 60_000, shared } });
+    assert.deepEqual([await ann.call(name), await bob.call(name)], ['acme:ann', shared ? 'acme:ann' : 'acme:bob']);
+  }
 });
 
 test('a wrong login and a missing permission are named', async (t) => {

@@ -127,7 +127,7 @@ async fn greet(
     let (reader, writer) = greeting.finish();
     let established = Established { server, reader, writer, welcome, round_trip, unhandled: Vec::new() };
 
-    // A node that passes has every feature that the hello offers, so nothing else looks at them.
+    // A node that passes has every feature that the hello offers, except that of this release.
     if TooOld::check(established.welcome.features).is_err() {
         let server = established.server.clone();
         decline(established);

@@ -229,6 +229,8 @@ pub use messages::Messages;
 pub use publisher::Publisher;
 pub use received::{Message, MessageRef, Run, RunIntoIter, RunIter};
 pub use report::Report;
+#[doc(hidden)]
+pub use serve::FailureReference;
 pub use serve::{IntoResponse, ItemSender, Items, Request, Response, ServeBuilder, Serving};
 pub use services::{
     Announcement, Found, FoundService, LookupReport, Service, ServiceEvent, ServiceWatch, Services, Settled,

@@ -110,8 +110,9 @@ pub(crate) enum Strategy {
 
 const SERVE_HELP: &str = "\
 With --exec a shell runs the command once per call, with the argument on standard input. Its output is the result. A non-zero \
-exit code reaches the caller as an application error, with the command's standard error. Its process group is killed when the \
-call is cancelled or its deadline passes. Its environment has SINEW_CALL_NAME, SINEW_CALL_CALLER, SINEW_CALL_LOGIN, and \
+exit code reaches the caller as an application error, with the command's standard error. In a realm with an access list, and \
+over an uplink, the caller gets the standard output instead, and a reference to the standard error in this provider's log. The \
+process group is killed when the call is cancelled or its deadline passes. Its environment has SINEW_CALL_NAME, SINEW_CALL_CALLER, SINEW_CALL_LOGIN, and \
 TRACEPARENT if the caller gave one.
 
 With --workers the command keeps running. For each call it reads one line, and prints and flushes one line; anything else goes \
@@ -173,9 +174,12 @@ pub(crate) struct Serve {
     /// Calls are safe to repeat: nodes may retry one that may have been executed
     #[arg(long)]
     pub(crate) idempotent: bool,
-    /// Let the callers' nodes cache a result for this long
+    /// Let the callers' nodes cache a result for this long, for the login that has called
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) cache: Option<Duration>,
+    /// A cached result is the same for all callers, so any login may get it
+    #[arg(long, env = "SINEW_SERVE_CACHE_SHARED", requires = "cache")]
+    pub(crate) cache_shared: bool,
     /// If no node is reachable at the start, keep trying instead of exiting with code 5
     #[arg(long)]
     pub(crate) wait_for_node: bool,

@@ -28,7 +28,7 @@ pub(crate) enum ObjectCommand {
         /// STORE/NAME
         #[arg(value_parser = parse_path)]
         object: ObjectPath,
-        /// Write this file. It is replaced only when the object is whole
+        /// Write this file, as cp would. It changes only when the object is whole, and keeps its mode and owner
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },

@@ -1,10 +1,11 @@
 // Runs the handler of one call, and sends what it returns or throws.
 
 import type { Connection } from '../core/connection.js';
-import { AppError, messageOf, SinewError } from '../errors.js';
+import { AppError, isReceived, messageOf, SinewError } from '../errors.js';
 import { encode, encodeHeaders, markText } from '../payload.js';
-import { concat, EMPTY, utf8 } from '../wire/bytes.js';
-import { END_ITEM, ITEMS_IN, ITEMS_OUT, MAX_CALL_HEADER_BYTES, MAX_CHUNK, Status } from '../wire/calls.js';
+import { concat, EMPTY } from '../wire/bytes.js';
+import { END_ITEM, HIDES_FAILURES, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
+import { MAX_CALL_HEADER_BYTES, MAX_CHUNK, Status } from '../wire/calls.js';
 import { type Incoming, TOO_LARGE } from './incoming.js';
 import { dismiss, iterate } from './pipe.js';
 import { BAD_ARGUMENT, Reply, Request } from './request.js';
@@ -43,21 +44,33 @@ export async function execute(connection: Connection, name: string, handler: Han
     }
   } catch (cause) {
     status = Status.application;
-    code = cause instanceof AppError ? cause.appCode : RAISED;
-    body = cause instanceof AppError ? cause.body : utf8(describe(cause));
-
-    // After the end of a call, its handler fails as a matter of course.
-    if (!(cause instanceof AppError) && !call.error) {
-      connection.warn(
-        new SinewError('application', `the handler of ${name} has failed: ${messageOf(cause)}`, { cause }),
-      );
-    }
+    ({ appCode: code, body } = errorFor(connection, name, call, cause));
   }
   call.isRunning = false;
 
   const last = Math.max(body.length - MAX_CHUNK, 0);
   if (last > 0) await call.send(body.subarray(0, last), 0);
   call.reply(status, code, last > 0 ? body.subarray(last) : body, headers);
+}
+
+/** What the caller gets of an exception. One that the handler has not chosen to send is logged. */
+function errorFor(connection: Connection, name: string, call: Incoming, cause: unknown): AppError {
+  // A node of 0.1.7 does not say so, but only a realm with an access list has logins.
+  const hides = call.request.strategy & HIDES_FAILURES || call.request.key.length > 0;
+
+  // The provider of a nested call may have shown this one more than this one's caller may see.
+  if (cause instanceof AppError && !(hides && cause.appCode === RAISED && isReceived(cause))) return cause;
+
+  const reference = `reference ${Math.random().toString(16).slice(2, 10)}`;
+
+  // After the end of a call, its handler fails as a matter of course.
+  if (!call.error) {
+    const text = `the handler of ${name} has failed${hides ? ` (${reference})` : ''}: ${messageOf(cause)}`;
+    connection.warn(new SinewError('application', text, { cause }));
+  }
+
+  const text = hides ? `the provider has failed; its log has the details under the ${reference}` : describe(cause);
+  return new AppError(RAISED, text);
 }
 
 function receiveArgument(call: Incoming): Promise<void> {

@@ -6,7 +6,7 @@ import { invalid, type SinewError } from '../errors.js';
 import { Announcement, Leases, SERVICE_OPTIONS } from '../services/lease.js';
 import { EMPTY, type Id } from '../wire/bytes.js';
 import { ACCEPTED, readCallFrame, type RequestFrame, Status, writeHeld } from '../wire/calls.js';
-import { type ControlOf, HEALTHS } from '../wire/control.js';
+import { type ControlOf, HEALTHS, RELEASE_020 } from '../wire/control.js';
 import { Caller } from './caller.js';
 import { execute } from './execute.js';
 import { type Host, Incoming } from './incoming.js';
@@ -15,6 +15,9 @@ import { Stopping } from './stopping.js';
 import type { Cache, Handler, Health, ServeOptions } from './types.js';
 
 const MAX_VARY = 8;
+
+/** The entry of `vary` that marks results as the same for all logins. */
+const SHARED = '$shared';
 
 /**
  * Serves a procedure, and waits until the node has confirmed that. An exception in the handler fails only its call.
@@ -118,7 +121,10 @@ export class Serving extends Announcement {
 
   /** @internal */
   protected override message(): ControlOf<'Serve'> {
-    return this.#serve;
+    // A node of 0.1.7 would give a cached result to every login.
+    const features = this.connection.welcome?.features ?? 0n;
+    const mayCache = features & RELEASE_020 || this.#serve.cache?.vary.includes(SHARED);
+    return mayCache ? this.#serve : { ...this.#serve, cache: undefined };
   }
 
   /** @internal */
@@ -211,7 +217,8 @@ export class Provider implements Part {
 
 const NO_HOST: Host = { load: 0, health: 0, ended: () => undefined };
 
-function checkCache({ ttl, errorTtl = 0, maxBytes = 1 << 20, vary = [] }: Cache): ControlOf<'Serve'>['cache'] {
+function checkCache({ ttl, errorTtl = 0, maxBytes = 1 << 20, vary = [], shared }: Cache): ControlOf<'Serve'>['cache'] {
+  if (shared) vary = [...vary, SHARED];
   if (vary.length > MAX_VARY) throw invalid(`vary names ${vary.length} headers, and the limit is ${MAX_VARY}`);
   return {
     ttlMs: checkNumber('ttl', ttl, 0),

@@ -3,7 +3,7 @@
 import { checkChoice, checkNumber, checkTopic } from '../check.js';
 import { now } from '../core/alarms.js';
 import type { Connection } from '../core/connection.js';
-import { AppError, type ErrorCode, type Executed, invalid, refused, SinewError } from '../errors.js';
+import { AppError, type ErrorCode, type Executed, invalid, received, refused, SinewError } from '../errors.js';
 import { checkSize, encode, encodeHeaders, markText, toRecord } from '../payload.js';
 import { type Id, Reader, textAt } from '../wire/bytes.js';
 import { DECLINED, ENDLESS, FRESH, HEDGE, IDEMPOTENT, INSTANCE, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
@@ -110,7 +110,7 @@ export function failure(procedure: string, outcome: Outcome, retryAfter = 0): Si
 
   switch (status) {
     case Status.application:
-      return new AppError(code, body);
+      return received(new AppError(code, body));
     case Status.noProvider:
       return error('no-provider', `nobody provides it${missing}`);
     case Status.noPeers:

@@ -68,7 +68,7 @@ export type Answer = {
  */
 export type Handler = (request: Request) => unknown;
 
-/** Lets the callers' nodes cache results. Calls are equal if their arguments and the headers in `vary` are. */
+/** Lets the callers' nodes cache results. Calls are equal if their logins, arguments and headers in `vary` are. */
 export interface Cache {
   /** How long a result is cached, in milliseconds. */
   readonly ttl: number;
@@ -79,6 +79,9 @@ export interface Cache {
   /** The largest result to cache. Default: 1 MiB. */
   readonly maxBytes?: number | undefined;
   readonly vary?: readonly string[] | undefined;
+
+  /** A result is the same for all callers, so any login may get it. This takes one entry of `vary`. */
+  readonly shared?: boolean | undefined;
 }
 
 /** The options of `serve`. */

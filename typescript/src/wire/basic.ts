@@ -33,6 +33,7 @@ const FEATURE_BITS = [
   48, // lasting calls
   50, // leases
   52, // transactions
+  57, // release 0.2.0
   60, // lookup reports, lists of nodes, notices
   62, // priorities, timing, live views
   63, // release 0.1.7
@@ -42,6 +43,9 @@ export const FEATURES = FEATURE_BITS.reduce((bits, bit) => bits | (1n << BigInt(
 
 /** A node with this feature has all the others too. The client uses no other node. */
 export const RELEASE_017 = 1n << 63n;
+
+/** A node with this feature keeps the cached results of different logins apart. */
+export const RELEASE_020 = 1n << 57n;
 
 /** The further features of a client that has a password or a token. */
 export const LOGIN_FEATURES = (1n << 5n) | (1n << 28n);

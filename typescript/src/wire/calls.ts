@@ -24,6 +24,9 @@ export const FRESH = 32;
 export const INSTANCE = 64;
 export const MOVABLE = 128;
 
+/** In the `strategy` of a request to a provider: the caller may not see the text of an unexpected failure. */
+export const HIDES_FAILURES = 128;
+
 // The flags of a data or credit frame.
 export const CALLER = 1;
 export const END_ITEM = 2;

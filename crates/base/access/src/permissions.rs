@@ -185,12 +185,6 @@ impl Permissions {
         self.check_subscription(pattern, true).reason.is_refusal()
     }
 
-    /// Whether a pattern with a placeholder allows calls to `service`. Such calls must bypass the result cache, which does
-    /// not distinguish callers.
-    pub fn is_personal_call(&self, service: &str) -> bool {
-        self.rules(Effect::Allow, Verb::Call).any(|(_, rule)| rule.personal && rule.pattern.matches(service))
-    }
-
     /// The allowed patterns with their line numbers, for error messages.
     pub fn allowed(&self, verb: Verb) -> impl Iterator<Item = (usize, &Pattern)> {
         self.rules(Effect::Allow, verb).filter(|(_, rule)| !rule.is_prefix).map(|(line, rule)| (*line, &rule.pattern))

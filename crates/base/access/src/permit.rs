@@ -247,11 +247,6 @@ impl Permit {
         !self.is_unrestricted() && self.0.permissions.load().needs_filter(pattern)
     }
 
-    /// [`Permissions::is_personal_call`].
-    pub fn is_personal_call(&self, service: &str) -> bool {
-        !self.is_unrestricted() && self.0.permissions.load().is_personal_call(service)
-    }
-
     #[inline(never)]
     fn decide(&self, verb: Verb, subject: &str, check: impl Fn(&Permissions) -> Decision<'_>) -> Result<(), Denied> {
         let permissions = self.0.permissions.load();

@@ -79,9 +79,9 @@ pub enum Refusal {
     /// The node cannot tell yet whether its list is as new as the backup.
     #[error("this node waits for a backup to be restored, and admits no login until it has met the restored node")]
     AwaitsBackup,
-    /// The node has started without a saved list, so it may have forgotten a revocation.
+    /// The node has its list from a join file or from a disk image, so the list may lack a revocation.
     #[error(
-        "this node has no saved access list, and admits no login until a member or the operator has confirmed that its \
+        "this node has no confirmed access list, and admits no login until a member or the operator has confirmed that its \
          list is current; start another member, or run where the realm key is: sinew realm"
     )]
     ListUnconfirmed,

@@ -229,6 +229,9 @@ pub struct Request<'a> {
     pub flags: Flags,
     /// How to choose a provider. Only the caller's node uses it.
     pub strategy: Strategy,
+    /// The caller may not see the text of an unexpected failure, because the realm has an access list or the call has
+    /// crossed an uplink. A node sends this only to peers with [`crate::Features::RELEASE_0_2_0`].
+    pub hides_failures: bool,
     /// Under overload, calls with a lower priority are dropped first.
     pub priority: u8,
     /// From a client: 0, but see [`Flags::INSTANCE`]. Between nodes: the receiving node's id of the instance. To a
@@ -319,6 +322,9 @@ const DATA: u8 = 3;
 const CREDIT: u8 = 4;
 const CANCEL: u8 = 5;
 
+/// [`Request::hides_failures`] is in the byte of the strategy, because the byte of the flags is full.
+const HIDES_FAILURES: u8 = 1 << 7;
+
 /// Maximum bytes before the body of a call frame, excluding headers.
 pub(crate) const MAX_HEAD: usize = REQUEST_LEN + MAX_SERVICE + MAX_KEY;
 
@@ -373,7 +379,8 @@ impl<'a> CallFrame<'a> {
 impl<'a> Request<'a> {
     fn decode(mut cursor: Cursor<'a>) -> Result<Self, DecodeError> {
         let flags = Flags::decode(cursor.u8()?, FLAGS)?;
-        let strategy = Strategy::try_from(cursor.u8()?)?;
+        let routing = cursor.u8()?;
+        let strategy = Strategy::try_from(routing & !HIDES_FAILURES)?;
         let priority = cursor.u8()?;
         let call = cursor.u64()?;
         let target = cursor.u64()?;
@@ -395,6 +402,7 @@ impl<'a> Request<'a> {
             call,
             flags,
             strategy,
+            hides_failures: routing & HIDES_FAILURES != 0,
             priority,
             target,
             caller,
@@ -440,7 +448,7 @@ impl<'a> Request<'a> {
         FrameHeader { kind: FrameKind::Call, len: head + body }.encode(out);
         out.put_u8(REQUEST);
         out.put_u8(self.flags.0);
-        out.put_u8(self.strategy as u8);
+        out.put_u8(self.strategy as u8 | if self.hides_failures { HIDES_FAILURES } else { 0 });
         out.put_u8(self.priority);
         out.put_u64_le(self.call);
         out.put_u64_le(self.target);

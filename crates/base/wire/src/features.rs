@@ -85,6 +85,10 @@ impl Features {
     /// All that release 0.1.7 adds, for clients and between nodes, such as a [long time to live](crate::ttl).
     pub const RELEASE_0_1_7: Self = Self(1 << 63);
 
+    /// All that release 0.2.0 adds, for clients and between nodes: [`crate::call::Request::hides_failures`], and a cache
+    /// of results that keeps logins apart.
+    pub const RELEASE_0_2_0: Self = Self(1 << 57);
+
     /// The client answers no request that its subscriptions get. Not among [`Features::OURS`].
     pub const WATCHER: Self = Self(1 << 36);
 
@@ -107,6 +111,7 @@ impl Features {
         .with(Self::REPORTS)
         .with(Self::VIEWS)
         .with(Self::RELEASE_0_1_7)
+        .with(Self::RELEASE_0_2_0)
         .with(Self::REPLIES)
         .with(Self::IMPORTS)
         .with(Self::UNCOUNTED_GAPS)

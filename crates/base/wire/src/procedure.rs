@@ -2,7 +2,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::label::check_service;
 use crate::service::check_metadata;
-use crate::{DecodeError, MAX_VARY};
+use crate::{DecodeError, Features, MAX_VARY};
 
 /// Announces a procedure that the client serves: a service that can be called. Answered, renewed and withdrawn as
 /// [`crate::Announce`] is.
@@ -45,9 +45,17 @@ impl Procedure {
     pub fn validate(&self) -> Result<(), DecodeError> {
         self.cache.as_ref().map_or(Ok(()), CachePolicy::validate)
     }
+
+    /// The procedure as a node with these features may know it. A node of 0.1.7 gives a cached result to every login.
+    #[must_use]
+    pub fn for_node(&self, features: Features) -> Self {
+        let keeps_logins_apart = features.contains(Features::RELEASE_0_2_0);
+        Self { cache: self.cache.clone().filter(|cache| keeps_logins_apart || cache.is_shared()), ..*self }
+    }
 }
 
-/// How the results of a procedure may be cached.
+/// How the results of a procedure may be cached. A result belongs to the login that has called, unless it is
+/// [shared](Self::shared).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CachePolicy {
     /// Time to live of a result, in milliseconds.
@@ -61,6 +69,23 @@ pub struct CachePolicy {
 }
 
 impl CachePolicy {
+    /// The entry of [`Self::vary`] that marks shared results. No call has such a header, so for a node of 0.1.7 it
+    /// changes nothing.
+    const SHARED: &str = "$shared";
+
+    /// Declares that a result is the same for all callers, so that one login may get a result that was computed for
+    /// another. This takes one entry of [`Self::vary`].
+    #[must_use]
+    pub fn shared(mut self) -> Self {
+        self.vary.push(Self::SHARED.to_owned());
+        self
+    }
+
+    /// Whether results are [shared](Self::shared) between logins.
+    pub fn is_shared(&self) -> bool {
+        self.vary.iter().any(|header| header == Self::SHARED)
+    }
+
     fn validate(&self) -> Result<(), DecodeError> {
         DecodeError::check_count("cache headers", self.vary.len(), MAX_VARY)?;
         match self.vary.iter().find(|header| header.is_empty() || header.len() > usize::from(u8::MAX)) {

@@ -404,6 +404,7 @@ impl State {
             call,
             flags: if more { flags.with(Flags::MORE) } else { flags },
             strategy: options.strategy,
+            hides_failures: false,
             priority: options.priority,
             target: options.target,
             caller: PeerId::from_public_key([0; 32]),

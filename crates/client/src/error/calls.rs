@@ -8,6 +8,9 @@ use sinew_topic::NameError;
 use sinew_wire::call::MissingNodes;
 use sinew_wire::{DecodeError, Refusal};
 
+/// The code of an application error that the handler has not chosen.
+const UNEXPECTED: u16 = 1;
+
 /// Whether a failed call's procedure was executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Executed {
@@ -168,7 +171,7 @@ impl CallError {
     /// }
     ///
     /// // At the provider: `return Err(AppError::json(1000, &ResizeError::TooWide(20_000)))`. At the caller:
-    /// # let AppError { code, body } = AppError::json(1000, &ResizeError::TooWide(20_000));
+    /// # let AppError { code, body, .. } = AppError::json(1000, &ResizeError::TooWide(20_000));
     /// # let error = CallError::Application { code, body };
     /// assert_eq!(error.application(), Some(ResizeError::TooWide(20_000)));
     /// assert_eq!(CallError::Cancelled.application::<ResizeError>(), None);
@@ -183,7 +186,8 @@ impl CallError {
 
 /// The error that a handler returns: a code and a body, both chosen by the application.
 ///
-/// `?` converts any error to an `AppError` with code 1 and the error's text.
+/// `?` converts any error to an `AppError` with code 1 and the error's text. The handler has not chosen that text. So in
+/// a realm with an access list, and over an uplink, the text is logged, and the caller gets only a reference to it.
 ///
 /// ```
 /// use sinew_client::AppError;
@@ -203,6 +207,8 @@ pub struct AppError {
     pub code: u16,
     /// The details, often a text.
     pub body: Bytes,
+    /// The body is the text of another error, and not the handler's choice.
+    pub(crate) is_unexpected: bool,
 }
 
 impl AppError {
@@ -212,7 +218,7 @@ impl AppError {
     /// parse the argument. 413 means that a result, an error body or an item from the caller exceeds the provider's
     /// [`Builder::max_call_bytes`](crate::Builder::max_call_bytes).
     pub fn new(code: u16, body: impl Into<Bytes>) -> Self {
-        Self { code, body: body.into() }
+        Self { code, body: body.into(), is_unexpected: false }
     }
 
     /// Creates an error with a JSON body, which the caller reads with [`CallError::application`]. If serialization
@@ -220,20 +226,31 @@ impl AppError {
     pub fn json<T: Serialize + ?Sized>(code: u16, error: &T) -> Self {
         match serde_json::to_vec(error) {
             Ok(body) => Self::new(code, body),
-            Err(invalid) => Self::new(code, invalid.to_string()),
+            Err(invalid) => Self { code, ..Self::text(invalid) },
         }
     }
 
     /// Creates an error with code 1 from a value that `?` cannot convert, such as an `anyhow::Error`:
-    /// `.map_err(AppError::text)`. It is formatted with `{:#}`, which includes anyhow's causes.
+    /// `.map_err(AppError::text)`. It is formatted with `{:#}`, which includes anyhow's causes. As with `?`, not every
+    /// caller sees the text.
     pub fn text(error: impl fmt::Display) -> Self {
-        Self::new(1, format!("{error:#}"))
+        Self::unexpected(format!("{error:#}"))
+    }
+
+    pub(crate) fn unexpected(text: impl Into<Bytes>) -> Self {
+        Self { code: UNEXPECTED, body: text.into(), is_unexpected: true }
+    }
+
+    /// The error of a nested call, which the handler passes on. Its provider may have shown this one more than this
+    /// one's caller may see.
+    pub(crate) fn passed_on(code: u16, body: impl Into<Bytes>) -> Self {
+        Self { code, body: body.into(), is_unexpected: code == UNEXPECTED }
     }
 }
 
 impl<E: std::error::Error> From<E> for AppError {
     fn from(error: E) -> Self {
-        Self::new(1, error.to_string())
+        Self::unexpected(error.to_string())
     }
 }
 
@@ -246,7 +263,7 @@ impl fmt::Display for AppError {
 /// Boxes the error as the [`CallError::Application`] that a caller would get. `AppError` itself cannot implement
 /// `Error`, because every error converts to it.
 impl From<AppError> for Box<dyn std::error::Error + Send + Sync> {
-    fn from(AppError { code, body }: AppError) -> Self {
+    fn from(AppError { code, body, .. }: AppError) -> Self {
         Box::new(CallError::Application { code, body })
     }
 }

@@ -138,7 +138,8 @@ impl ServeBuilder {
     }
 
     /// Lets the callers' nodes cache results, and merge equal calls that run at the same time. Calls are equal if they
-    /// have the same argument and the same values of the headers in `vary`.
+    /// have the same login, the same argument and the same values of the headers in `vary`. If a result is the same
+    /// for every login, say so with [`CachePolicy::shared`].
     ///
     /// ```
     /// use sinew_client::CachePolicy;

@@ -19,6 +19,7 @@ use crate::clock::wait_for;
 use crate::error::calls::AppError;
 use crate::serve::opening::{Opening, shortened};
 use crate::serve::procedure::{IncomingCall, Procedure, ProviderPipe, ServeEnd, Spawn};
+use crate::serve::reference::FailureReference;
 use crate::serve::request::Request;
 use crate::serve::response::{IntoResponse, Response};
 use crate::serve::stopping::HANDLED_CALL;
@@ -131,6 +132,18 @@ impl Execution {
             _ => false,
         }
     }
+
+    /// Moves a text that the handler has not chosen into the log, and leaves a reference to it.
+    fn without_unexpected_text(self, name: &str) -> Self {
+        let log = |text: &str| FailureReference::new().log(name, text);
+        match self {
+            Self::Error(error) if error.is_unexpected => {
+                Self::Error(AppError::new(error.code, log(&String::from_utf8_lossy(&error.body))))
+            }
+            Self::Panicked(text) => Self::Panicked(log(&text)),
+            chosen => chosen,
+        }
+    }
 }
 
 async fn execute<F, Fut, R>(
@@ -146,7 +159,7 @@ where
     Fut: Future<Output = Result<R, AppError>>,
     R: IntoResponse + 'static,
 {
-    let pipe = Arc::clone(&call.pipe);
+    let (pipe, hides_failures) = (Arc::clone(&call.pipe), call.hides_failures);
     if pipe.has_ended() {
         return Execution::NotBegun;
     }
@@ -158,7 +171,7 @@ where
     let span = tracing::debug_span!("serve", procedure = name, caller = %request.caller);
     let handling = async { handler(request).await.map(IntoResponse::into_response) };
     let mut handling = pin!(AssertUnwindSafe(handling).catch_unwind());
-    poll_fn(|cx| {
+    let done = poll_fn(|cx| {
         let polled = HANDLED_CALL.sync_scope(pipe.call, || span.in_scope(|| handling.as_mut().poll(cx)));
         if let Poll::Ready(result) = polled {
             return Poll::Ready(match result {
@@ -169,7 +182,9 @@ where
         }
         pipe.poll_ended(cx).map(|()| Execution::Stopped)
     })
-    .await
+    .await;
+
+    if hides_failures { done.without_unexpected_text(name) } else { done }
 }
 
 /// Receives the rest of the argument and builds the request.

@@ -6,12 +6,14 @@ pub(crate) mod execute;
 pub(crate) mod held;
 pub(crate) mod opening;
 pub(crate) mod procedure;
+mod reference;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod serving;
 pub(crate) mod stopping;
 
 pub use builder::ServeBuilder;
+pub use reference::FailureReference;
 pub use request::{ItemSender, Items, Request};
 pub use response::{IntoResponse, Response};
 pub use serving::Serving;

@@ -43,6 +43,7 @@ pub(crate) struct IncomingCall {
     pub(crate) until: Option<Instant>,
     pub(crate) caller: PeerId,
     pub(crate) login: Option<String>,
+    pub(crate) hides_failures: bool,
     /// Credit beyond the initial window, granted when the handler starts reading.
     pub(crate) extra_credit: u32,
     pub(crate) headers: Bytes,
@@ -298,6 +299,7 @@ mod tests {
             until: Some(Instant::now()),
             caller: PeerId::from_public_key([1; 32]),
             login: None,
+            hides_failures: false,
             extra_credit: 0,
             headers: Bytes::new(),
             body: Bytes::new(),

@@ -18,6 +18,7 @@ use crate::clock::deadline_in;
 use crate::error::calls::{AppError, CallError, SendError};
 use crate::serve::opening::{Opening, accept_once};
 use crate::serve::procedure::{IncomingCall, ProviderPipe, ServeEnd};
+use crate::serve::reference::FailureReference;
 use crate::state::Shared;
 
 /// The initial window for a caller's stream, unless the caller's own window is smaller.
@@ -44,6 +45,7 @@ pub struct Request {
     /// Sends a stream to the caller, if it asked for one.
     pub sender: ItemSender,
     headers: Bytes,
+    hides_failures: bool,
     /// `None` for an endless stream.
     until: Option<tokio::time::Instant>,
     pipe: Arc<ProviderPipe>,
@@ -55,7 +57,7 @@ pub struct Request {
 
 impl Request {
     pub(crate) fn from_call(shared: &Arc<Shared>, call: IncomingCall, opening: Option<Opening>) -> Self {
-        let IncomingCall { pipe, flags, until, caller, login, extra_credit, headers, body, .. } = call;
+        let IncomingCall { pipe, flags, until, caller, login, hides_failures, extra_credit, headers, body, .. } = call;
         let items = flags
             .contains(Flags::ITEMS_IN)
             .then(|| ItemReader::new(Arc::clone(shared), Arc::clone(&pipe), extra_credit));
@@ -67,6 +69,7 @@ impl Request {
             items: Items { reader: items, given: VecDeque::new(), opening: opening.clone() },
             sender: ItemSender { writer: sender, capture: None, opening: opening.clone() },
             headers,
+            hides_failures,
             until,
             pipe,
             opening,
@@ -102,6 +105,12 @@ impl Request {
     #[doc(hidden)]
     pub fn number(&self) -> u64 {
         self.pipe.call
+    }
+
+    /// A new reference for an unexpected failure, or `None` if the caller may see the failure's text.
+    #[doc(hidden)]
+    pub fn failure_reference(&self) -> Option<FailureReference> {
+        self.hides_failures.then(FailureReference::new)
     }
 
     /// Headers of the call.
@@ -197,6 +206,7 @@ impl Request {
             items: Items::default(),
             sender: ItemSender::default(),
             headers: Bytes::new(),
+            hides_failures: false,
             until: Some(deadline_in(Duration::from_secs(10))),
             pipe: Arc::new(ProviderPipe::new(0, 0, false, Default::default(), 0)),
             opening: None,

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_connection::clock;
-use sinew_wire::{Announce, Control, Limit, Refusal, Serve};
+use sinew_wire::{Announce, Control, Features, Limit, Refusal, Serve};
 use tokio::sync::{Notify, oneshot};
 
 use crate::clock::wait_for;
@@ -104,16 +104,19 @@ impl Lease {
         }
     }
 
-    /// The frames that request the lease. Call it under the client's lock, so that the versions are sent in their order.
-    pub(crate) fn request(&self) -> [Control; 2] {
+    /// The frames that request the lease from a node with these features. Call it under the client's lock, so that the
+    /// versions are sent in their order.
+    pub(crate) fn request(&self, features: Features) -> [Control; 2] {
         let age_ms = u64::try_from(clock::since(*self.changed.lock()).as_millis()).unwrap_or(u64::MAX);
-        [Control::LeaseVersion { version: next_version(), age_ms }, self.announcement()]
+        [Control::LeaseVersion { version: next_version(), age_ms }, self.announcement(features)]
     }
 
-    fn announcement(&self) -> Control {
+    fn announcement(&self, features: Features) -> Control {
         let (announce, shows_login) = match &self.offer {
             Offer::Service(announce, shows_login) => (announce, *shows_login),
-            Offer::Procedure(serve, _) => return Control::Serve(serve.clone()),
+            Offer::Procedure(serve, _) => {
+                return Control::Serve(Serve { procedure: serve.procedure.for_node(features), ..serve.clone() });
+            }
         };
 
         let mut announce = announce.clone();
@@ -237,7 +240,7 @@ impl Lease {
     }
 
     /// Returns the frames that renew or request the lease, if that is due.
-    pub(crate) fn frames_if_due(&self, now: Instant) -> Vec<Control> {
+    pub(crate) fn frames_if_due(&self, features: Features, now: Instant) -> Vec<Control> {
         let mut state = self.state.lock();
         if state.due.is_none_or(|due| due > now) {
             return Vec::new();
@@ -247,7 +250,7 @@ impl Lease {
         state.due = Some(now + (state.ttl / 3).max(TTL.0 / 3));
         match state.standing.phase {
             Phase::Active => vec![Control::Renew { lease }],
-            Phase::Resuming => self.request().into(),
+            Phase::Resuming => self.request(features).into(),
             Phase::Asked | Phase::Ended => {
                 state.due = None;
                 Vec::new()

@@ -102,7 +102,7 @@ impl<E> From<ProcedureError<E>> for Error {
 /// | an `E`, also as the declared error of a nested call | the declared error |
 /// | an [`AppError`] | its code and body |
 /// | the application error of a nested call | its code and text |
-/// | anything else | code 1, and the error's text with its sources |
+/// | anything else | code 1, and the error's text with its sources, or [a reference to it](AppError) |
 ///
 /// `?` takes an `E` only if `E` implements `std::error::Error`. Otherwise return [`HandlerError::Declared`]. anyhow's
 /// `bail!` does not convert its error, so use it in a helper that returns `anyhow::Result`, and call that with `?`.
@@ -144,10 +144,13 @@ impl<E: 'static, T: Into<Box<dyn StdError + Send + Sync>> + 'static> From<T> for
         if let Some(declared) = take_declared(&mut error) {
             return Self::Declared(declared);
         }
+        if let Some(own) = (&mut error as &mut dyn Any).downcast_mut().and_then(Option::<AppError>::take) {
+            return Self::Other(own);
+        }
 
-        let error = error.expect("only a declared error is taken").into();
+        let error = error.expect("no other error is taken").into();
         let mut chain = std::iter::successors(Some(&*error as &dyn StdError), |&error| error.source());
-        Self::Other(chain.find_map(application_error).unwrap_or_else(|| AppError::new(1, with_sources(&*error))))
+        Self::Other(chain.find_map(application_error).unwrap_or_else(|| AppError::unexpected(with_sources(&*error))))
     }
 }
 
@@ -166,7 +169,7 @@ fn take_declared<E: 'static>(error: &mut dyn Any) -> Option<E> {
 
 fn application_error(error: &(dyn StdError + 'static)) -> Option<AppError> {
     if let Some(Code(code)) = error.source().and_then(|source| source.downcast_ref()) {
-        return Some(AppError::new(*code, error.to_string()));
+        return Some(AppError::passed_on(*code, error.to_string()));
     }
 
     let call = match error.downcast_ref() {
@@ -174,5 +177,5 @@ fn application_error(error: &(dyn StdError + 'static)) -> Option<AppError> {
         _ => error.downcast_ref()?,
     };
     let CallError::Application { code, body } = call else { return None };
-    Some(AppError::new(*code, body.clone()))
+    Some(AppError::passed_on(*code, body.clone()))
 }

@@ -11,7 +11,7 @@ use tokio::process::ChildStdin;
 use super::process::{Group, MAX_RESULT, code, for_call};
 use super::watchdog::Watchdog;
 
-/// How many trailing bytes of the command's stderr the caller receives.
+/// How many trailing bytes of a failed command's stderr the caller or the log receives.
 const MAX_STDERR: usize = 4 << 10;
 
 pub(super) struct Exec {
@@ -53,7 +53,15 @@ impl Exec {
         }
         let stderr_tail = stderr_tail.trim_ascii_end();
         let text = if stderr_tail.is_empty() { status.to_string().into_bytes() } else { stderr_tail.to_vec() };
-        Err(AppError::new(code(status), text))
+        let Some(reference) = request.failure_reference() else { return Err(AppError::new(code(status), text)) };
+
+        // The command has chosen its stdout for the caller, and its stderr for whoever runs it.
+        let mut body = result;
+        if !body.is_empty() && !body.ends_with(b"\n") {
+            body.push(b'\n');
+        }
+        body.extend(reference.log(&self.name, &String::from_utf8_lossy(&text)).into_bytes());
+        Err(AppError::new(code(status), body))
     }
 }
 

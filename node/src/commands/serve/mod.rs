@@ -119,7 +119,8 @@ async fn begin(
     }
     if let Some(ttl) = serve.cache {
         let ttl_ms = u32::try_from(ttl.as_millis()).unwrap_or(u32::MAX);
-        builder = builder.cache(CachePolicy { ttl_ms, max_bytes: CACHED_BYTES, ..CachePolicy::default() });
+        let policy = CachePolicy { ttl_ms, max_bytes: CACHED_BYTES, ..CachePolicy::default() };
+        builder = builder.cache(if serve.cache_shared { policy.shared() } else { policy });
     }
     if let Some(target) = serve.tcp.clone() {
         raise_file_limit();

@@ -25,8 +25,17 @@ pub(super) fn accept(request: &Request, log: &ConnectionLog) {
 
 /// Declines a tunnel, so that the node tries another provider, and logs why.
 pub(super) fn decline(request: &Request, reason: &str, log: &ConnectionLog) -> AppError {
-    log.write(format_args!("declined a connection from {}: {reason}", caller(request)));
-    request.decline(reason)
+    let (shown, logged) = split(request, reason);
+    log.write(format_args!("declined a connection from {}: {logged}", caller(request)));
+    request.decline(shown)
+}
+
+/// What the caller and the log get of a failure. Its text names the target, which the provider has not chosen to show.
+fn split(request: &Request, failure: &str) -> (String, String) {
+    match request.failure_reference() {
+        Some(reference) => (reference.notice(), format!("{failure} (reference {reference})")),
+        None => (failure.to_owned(), failure.to_owned()),
+    }
 }
 
 fn caller(request: &Request) -> String {
@@ -48,5 +57,9 @@ pub(super) async fn connect(target: String, mut request: Request, log: Connectio
     let socket = socket.map_err(|cause| decline(&request, &format!("can't connect to {target}: {cause}"), &log))?;
     accept(&request, &log);
 
-    socket.join(tunnel).await.map_err(|error| AppError::new(BAD_TARGET, format!("{target}: {error}")))
+    socket.join(tunnel).await.map_err(|error| {
+        let (shown, logged) = split(&request, &format!("{target}: {error}"));
+        log.write(format_args!("lost a connection from {}: {logged}", caller(&request)));
+        AppError::new(BAD_TARGET, shown)
+    })
 }

@@ -10,10 +10,12 @@ use tokio::fs::File;
 
 use super::session::with_client;
 use crate::cli::{Common, ObjectCommand, ObjectPath};
+use crate::commands::signals::Signals;
 use crate::commands::table::Listing;
 use crate::exit::{Code, failure};
 use crate::human;
 use crate::output::Output;
+use crate::output_file::OutputFile;
 
 pub(crate) async fn run(command: ObjectCommand, common: Common, output: Output) -> Result<Code> {
     with_client(&common, "sinew object", async |client| match command {
@@ -60,22 +62,28 @@ async fn put(
     )?)
 }
 
+/// Also for a path such as `/dev/stdout`, where the command's result would become a part of the content.
+fn is_stdout(path: &Path) -> bool {
+    let files = rustix::fs::stat(path).ok().zip(rustix::fs::fstat(std::io::stdout()).ok());
+    let is_same = files.is_some_and(|(named, own)| (named.st_dev, named.st_ino) == (own.st_dev, own.st_ino));
+    is_same || path == Path::new("-")
+}
+
 async fn get(client: &Client, object: &ObjectPath, file: Option<&Path>, output: Output) -> Result<()> {
     let objects = Objects::existing(client, &object.store);
-    let Some(path) = file.filter(|path| *path != Path::new("-")) else {
+    let Some(path) = file.filter(|path| !is_stdout(path)) else {
         return objects.get(&object.name, tokio::io::stdout()).await?.map(drop).ok_or_else(|| missing(object));
     };
     let cannot_write = || format!("cannot write {}", path.display());
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
-    let partial = tempfile::Builder::new()
-        .make_in(directory, |path| std::fs::File::create_new(path))
-        .with_context(cannot_write)?;
-    let info = objects
-        .get(&object.name, File::from_std(partial.as_file().try_clone()?))
-        .await?
-        .ok_or_else(|| missing(object))?;
-    partial.as_file().sync_all().with_context(cannot_write)?;
-    partial.persist(path).with_context(cannot_write)?;
+    let download = async {
+        let file = OutputFile::open(path, &object.name).await.with_context(cannot_write)?;
+        let info = objects.get(&object.name, file.writer()?).await?.ok_or_else(|| missing(object))?;
+        Ok((file, info))
+    };
+
+    // A signal must not leave the unfinished file behind.
+    let (file, info) = Signals::listen()?.unless(download).await?;
+    file.finish().await.with_context(cannot_write)?;
     Ok(output.result(
         &object_json(&object.store, &info),
         format_args!("{}: {}", path.display(), human::bytes(info.size as f64)),

@@ -60,7 +60,6 @@ fn decisions_name_their_line() {
     ] {
         assert_eq!((hall.may(verb, topic), hall.check(verb, topic).reason.to_string()), (allowed, reason.into()));
     }
-    assert!(hall.is_personal_call("inbox.hall") && !hall.is_personal_call("time"));
     let explain = |client| list(PLANT).explain(client, Publish, &pattern("s.hall.temp"));
     assert!(explain("hall").0 && !explain("nobody").0);
     assert_eq!(explain("dev-1"), (false, "line 6 does not allow it; line 3 allows s.dev-1.>".into()));

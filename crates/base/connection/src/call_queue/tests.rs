@@ -77,6 +77,7 @@ fn request(call: u64) -> Request<'static> {
         call,
         flags: Flags::default(),
         strategy: Choice::default(),
+        hides_failures: false,
         priority: 0,
         target: 0,
         caller: PeerId::from_public_key([0; 32]),

@@ -40,12 +40,12 @@ fn headers() -> impl Strategy<Value = BytesMut> {
 prop_compose! {
     fn request_fields()(
         flags in flags(), strategy in select(Choice::ALL.to_vec()), priority: u8, call: u64, target: u64,
-        caller: [u8; 32], deadline_ms: u32, window: u32, answers: u16,
+        caller: [u8; 32], deadline_ms: u32, window: u32, answers: u16, hides_failures: bool,
     ) -> Request<'static> {
         let (caller, headers) = (PeerId::from_public_key(caller), Headers::default());
         Request {
             call, flags, strategy, priority, target, caller, deadline_ms, window, answers, name: "", key: &[], headers,
-            body: &[],
+            hides_failures, body: &[],
         }
     }
 }
@@ -177,6 +177,7 @@ fn plain() -> Request<'static> {
         call: 1,
         flags: Flags::default(),
         strategy: Choice::Balanced,
+        hides_failures: false,
         priority: 0,
         target: 0,
         caller: PeerId::from_public_key([0; 32]),

@@ -32,6 +32,7 @@ impl Peer {
             call: 1,
             flags: Flags::default(),
             strategy: Strategy::Balanced,
+            hides_failures: false,
             priority: 0,
             target: 1,
             caller: PeerId::from_public_key([7; 32]),

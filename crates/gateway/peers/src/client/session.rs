@@ -143,7 +143,7 @@ impl Session {
                 in_groups: 0,
             },
             requests: Requests::new(context, &outgoing, owner, client.permit(), features),
-            endpoint: context.calls.client(owner, client.permit().clone(), Arc::clone(&calls)),
+            endpoint: context.calls.client(owner, client.permit().clone(), features, Arc::clone(&calls)),
             streams: None,
             renewal: Renewal::start(context, client, &outgoing, features),
             provider: ProviderCheck::new(Arc::clone(&trigger), Arc::clone(&calls), config.provider_silence),

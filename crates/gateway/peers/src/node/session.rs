@@ -70,7 +70,7 @@ pub(crate) async fn run(context: &Arc<Context>, opened: Opened) {
             None => greet::accept(&mut greeting, context, ours).await?,
         };
 
-        let create = || CallSession::new(&context.calls, member.peer, context.config.call_queue);
+        let create = || CallSession::new(&context.calls, member.peer, member.features(), context.config.call_queue);
         let (calls, has_calls) = member.call_slot.resume(ours.calls, theirs.calls, create)?;
         if has_calls {
             context.counters.calls_resumed.inc();
@@ -452,7 +452,7 @@ impl Handler for Session<'_> {
                 }
                 MeshControl::Question { id, body } => {
                     self.member.activity.touch(now);
-                    listings::answer(self.context, self.outgoing, id, &body);
+                    listings::answer(self.context, &self.member.peer, self.outgoing, id, &body);
                 }
                 MeshControl::Answer { id, body } => {
                     self.member.activity.touch(now);

@@ -9,7 +9,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use sinew_connection::{CallQueue, Outgoing, not_sent};
 use sinew_services::calls::{CallEndpoint, Calls};
-use sinew_wire::{HEADER_LEN, MeshControl, PeerId, Refusal};
+use sinew_wire::{Features, HEADER_LEN, MeshControl, PeerId, Refusal};
 
 /// Received frames are acknowledged after this many bytes, and otherwise at the link's next liveness check.
 const ACK_BYTES: u64 = 1 << 20;
@@ -34,9 +34,9 @@ pub(crate) struct CallSession {
 }
 
 impl CallSession {
-    pub(crate) fn new(calls: &Calls, peer: PeerId, max_bytes: usize) -> Self {
+    pub(crate) fn new(calls: &Calls, peer: PeerId, features: Features, max_bytes: usize) -> Self {
         let queue = CallQueue::new(max_bytes);
-        let endpoint = calls.node(peer, Arc::clone(&queue));
+        let endpoint = calls.node(peer, features, Arc::clone(&queue));
         Self { queue, endpoint, peer_session: None, received: 0, acknowledged: 0 }
     }
 

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use sinew_connection::Outgoing;
 use sinew_overlay::RequestError;
 use sinew_services::find::Network;
-use sinew_wire::{MeshControl, PeerId};
+use sinew_wire::{Features, MeshControl, PeerId};
 use tokio::time::{sleep, timeout};
 
 use crate::realm::context::Context;
@@ -31,8 +31,8 @@ pub(crate) fn connect(context: &Arc<Context>) {
 }
 
 /// Answers a member's question, or refuses it if the member is not reading its earlier answers.
-pub(crate) fn answer(context: &Context, link: &Outgoing, id: u64, question: &[u8]) {
-    let answer = link.has_room().then(|| context.discovery.answer_lookup(question)).flatten();
+pub(crate) fn answer(context: &Context, asker: &PeerId, link: &Outgoing, id: u64, question: &[u8]) {
+    let answer = link.has_room().then(|| context.discovery.answer_lookup(asker, question)).flatten();
     let body = answer.filter(|body| body.len() <= MeshControl::MAX_BODY).unwrap_or_default();
     link.mesh_control(&MeshControl::Answer { id, body: body.into() });
 }
@@ -81,6 +81,11 @@ impl Network for Links {
 
     fn gossips_changes(&self, node: &PeerId) -> bool {
         self.0.upgrade().is_some_and(|context| context.members.get(node).is_some())
+    }
+
+    fn features(&self, node: &PeerId) -> Features {
+        let member = self.0.upgrade().and_then(|context| context.members.get(node));
+        member.map(|member| member.features()).unwrap_or_default()
     }
 
     fn is_suspect(&self, node: &PeerId) -> bool {

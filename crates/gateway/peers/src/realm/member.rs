@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use sinew_membership::Record;
 use sinew_pubsub::{Inbound, Remote};
 use sinew_services::calls::Calls;
-use sinew_wire::PeerId;
+use sinew_wire::{Features, PeerId};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -164,6 +164,10 @@ const WANTED: Duration = Duration::from_secs(35);
 impl Member {
     pub(crate) fn new(record: Arc<Record>, remote: Arc<Remote>, inbound: Inbound, calls: Calls) -> Arc<Self> {
         Self::with(record, remote, InboundLock::new(inbound), calls, CallSlot::new())
+    }
+
+    pub(crate) fn features(&self) -> Features {
+        Features(self.record.load().info.features)
     }
 
     /// The entry for the same incarnation after it was unreachable. Queues and frame counts carry over.

@@ -118,6 +118,7 @@ impl Router {
         let _memory = Some(memory);
         let entry = Box::new(CallEntry {
             login,
+            hides_failures: request.hides_failures || link.is_bridge || self.has_access_list(),
             key,
             route,
             span,
@@ -179,9 +180,8 @@ impl Router {
         let procedure = known.unwrap_or_else(|| self.procedures.get_or_insert(request.name, now));
         let names_instance = request.flags.contains(Flags::INSTANCE);
         let strategy = if names_instance { Strategy::Sticky } else { request.strategy };
-        // The cache distinguishes neither callers nor providers.
-        let bypasses_cache =
-            names_instance || request.flags.contains(Flags::FRESH) || link.permit.is_personal_call(request.name);
+        // The cache does not distinguish providers.
+        let bypasses_cache = names_instance || request.flags.contains(Flags::FRESH);
         Ok(Box::new(CallRoute {
             idempotent: request.flags.contains(Flags::IDEMPOTENT),
             caching: if bypasses_cache { Caching::Never } else { Caching::Allowed },

@@ -24,6 +24,10 @@ impl Router {
         Err(Refusal::Denied("the caller's key is revoked".to_owned()))
     }
 
+    pub(crate) fn has_access_list(&self) -> bool {
+        self.access.get().is_some_and(|access| !access.load().is_unrestricted())
+    }
+
     fn is_revoked(&self, caller: PeerId) -> bool {
         self.access.get().is_some_and(|access| access.is_revoked(caller))
     }

@@ -24,6 +24,8 @@ pub(crate) struct CacheKey {
     /// Changes whenever a provider leaves, so that no result outlives the provider that computed it.
     results: u64,
     name: Arc<str>,
+    /// The caller's login. Empty if it has none, or if the results are shared.
+    login: Bytes,
     /// The values of the policy's `vary` headers, followed by the request body.
     argument: Bytes,
 }
@@ -59,7 +61,7 @@ pub(crate) enum CacheLookup {
 }
 
 impl CacheKey {
-    pub(crate) fn new(name: &Arc<str>, results: u64, request: &Request<'_>, policy: &CachePolicy) -> Self {
+    pub(crate) fn new(name: Arc<str>, login: Bytes, results: u64, request: &Request<'_>, policy: &CachePolicy) -> Self {
         let mut argument = BytesMut::with_capacity(request.body.len());
         for header in &policy.vary {
             match request.headers.get(header) {
@@ -72,7 +74,8 @@ impl CacheKey {
             }
         }
         argument.put_slice(request.body);
-        Self { results, name: Arc::clone(name), argument: argument.freeze() }
+        let login = if policy.is_shared() { Bytes::new() } else { login };
+        Self { results, name, login, argument: argument.freeze() }
     }
 }
 
@@ -94,7 +97,8 @@ impl CachedResult {
 impl ResultCache {
     pub(crate) fn new(config: &CacheConfig, counters: CacheCounters) -> Self {
         let weight = |key: &Arc<CacheKey>, cached: &Arc<CachedResult>| {
-            let bytes = OVERHEAD + key.argument.len() + key.name.len() + cached.headers.len() + cached.body.len();
+            let key_bytes = key.name.len() + key.login.len() + key.argument.len();
+            let bytes = OVERHEAD + key_bytes + cached.headers.len() + cached.body.len();
             u32::try_from(bytes).unwrap_or(u32::MAX)
         };
         let cached = Cache::builder().max_capacity(config.max_bytes).weigher(weight).expire_after(Lifetime).build();

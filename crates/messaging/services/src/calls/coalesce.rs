@@ -18,11 +18,11 @@ impl Router {
         let Some(policy) = &properties.cache else { return };
         let call = self.table.with(attempt, |entry| {
             let route = entry.route.as_ref()?;
-            Some((entry.request.clone(), Arc::clone(&route.procedure.name)))
+            Some((entry.request.clone(), Arc::clone(&route.procedure.name), entry.login.clone()))
         });
-        let Some(Some((frame, name))) = call else { return };
+        let Some(Some((frame, name, login))) = call else { return };
         let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame) else { return };
-        let key = Arc::new(CacheKey::new(&name, properties.results, &request, policy));
+        let key = Arc::new(CacheKey::new(name, login, properties.results, &request, policy));
         // Update the call first: once it is on the waiting list, another task may resume it.
         let waits = self.table.with(attempt, |entry| {
             entry.stage = Stage::Parent;

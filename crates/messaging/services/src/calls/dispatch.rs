@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sinew_connection::{Body, CallQueueError};
+use sinew_wire::Features;
 use sinew_wire::call::{CallFrame, Data, ENDLESS, Flags, Reply, Request, Status, Strategy, encode_cancel};
 
 use crate::calls::entry::{CallEntry, Stage};
@@ -59,13 +60,15 @@ impl Router {
                 onward_options(entry, link),
                 entry.key.filter(|_| !link.is_client()),
                 entry.caller,
-                entry.login.clone(),
+                (entry.login.clone(), entry.hides_failures),
                 target,
                 entry.out_credit,
                 entry.deadline,
             ))
         });
-        let Some(Some((frame, (flags, strategy), key, caller, login, target, window, deadline))) = fields else {
+        let Some(Some((frame, (flags, strategy), key, caller, (login, hides_failures), target, window, deadline))) =
+            fields
+        else {
             return false;
         };
         let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame) else {
@@ -76,6 +79,7 @@ impl Router {
             call: attempt.number(),
             flags,
             strategy,
+            hides_failures: hides_failures && link.features.contains(Features::RELEASE_0_2_0),
             target,
             caller,
             deadline_ms,

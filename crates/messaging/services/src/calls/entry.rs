@@ -30,6 +30,8 @@ pub(crate) struct CallEntry {
     pub(crate) caller: PeerId,
     /// The name of the caller's login, or empty.
     pub(crate) login: Bytes,
+    /// The provider must keep the text of an unexpected failure from the caller.
+    pub(crate) hides_failures: bool,
     pub(crate) flags: Flags,
     pub(crate) priority: u8,
     pub(crate) key: Option<KeyHash>,
@@ -284,6 +286,7 @@ impl CallEntry {
             reply_to,
             caller,
             login: Bytes::new(),
+            hides_failures: false,
             flags,
             priority,
             key: None,
@@ -328,7 +331,13 @@ impl CallEntry {
         now: Instant,
     ) -> Box<Self> {
         let child = Self::new(reply_to, self.caller, flags, self.priority, self.request.clone(), self.deadline, now);
-        Box::new(Self { login: self.login.clone(), route: Some(Box::new(route)), out_credit: window, ..child })
+        Box::new(Self {
+            login: self.login.clone(),
+            hides_failures: self.hides_failures,
+            route: Some(Box::new(route)),
+            out_credit: window,
+            ..child
+        })
     }
 
     /// Schedules the next check for when the call is twice as old. A check scans a whole queue or all providers, so

@@ -7,7 +7,7 @@ use sinew_connection::{CallQueue, clock};
 use sinew_core::Budget;
 use sinew_observe::{Metrics, Pulse, Readings};
 use sinew_wire::call::{Reply, Status};
-use sinew_wire::{PeerId, ProviderHealth, Refusal, Serve};
+use sinew_wire::{Features, PeerId, ProviderHealth, Refusal, Serve};
 use tokio::task::JoinHandle;
 
 use crate::calls::config::CallsConfig;
@@ -68,20 +68,28 @@ impl Calls {
     }
 
     /// Registers a client's connection. Call frames for the client go to `queue`.
-    pub fn client(&self, owner: Owner, permit: Permit, queue: Arc<CallQueue>) -> CallEndpoint {
-        self.session(owner, permit, queue, false)
+    pub fn client(&self, owner: Owner, permit: Permit, features: Features, queue: Arc<CallQueue>) -> CallEndpoint {
+        self.session(owner, permit, features, queue, false)
     }
 
     /// Like [`Calls::client`], for a connection that stands for the providers of another realm. Those providers limit
     /// their endless streams themselves.
     pub fn bridge(&self, owner: Owner, permit: Permit, queue: Arc<CallQueue>) -> CallEndpoint {
-        self.session(owner, permit, queue, true)
+        self.session(owner, permit, Features::default(), queue, true)
     }
 
-    fn session(&self, owner: Owner, permit: Permit, queue: Arc<CallQueue>, is_bridge: bool) -> CallEndpoint {
+    fn session(
+        &self,
+        owner: Owner,
+        permit: Permit,
+        features: Features,
+        queue: Arc<CallQueue>,
+        is_bridge: bool,
+    ) -> CallEndpoint {
         let router = self.router();
         let mut link = router.plain_link(owner.peer, PeerKind::Client { session: owner.session }, permit, queue);
         link.is_bridge = is_bridge;
+        link.features = features;
 
         let link = Arc::new(link);
         router.sessions.write().insert(owner.session, Arc::clone(&link));
@@ -107,9 +115,12 @@ impl Calls {
 
     /// Registers a connection to another node. Call frames for that node go to `queue`. Calls on an older connection to
     /// the same node stay there until its endpoint is dropped.
-    pub fn node(&self, peer: PeerId, queue: Arc<CallQueue>) -> CallEndpoint {
+    pub fn node(&self, peer: PeerId, features: Features, queue: Arc<CallQueue>) -> CallEndpoint {
         let router = self.router();
-        let link = Arc::new(router.plain_link(peer, PeerKind::Node, Permit::unrestricted(), queue));
+        let mut link = router.plain_link(peer, PeerKind::Node, Permit::unrestricted(), queue);
+        link.features = features;
+
+        let link = Arc::new(link);
         router.attach(&link, clock::now());
         CallEndpoint::new(Arc::clone(router), link)
     }

@@ -7,8 +7,8 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_connection::CallQueue;
-use sinew_wire::PeerId;
 use sinew_wire::call::Notice;
+use sinew_wire::{Features, PeerId};
 
 use crate::calls::id::CallId;
 use crate::calls::tally::Tally;
@@ -25,6 +25,8 @@ pub(crate) struct CallLink {
     pub(crate) queue: Arc<CallQueue>,
     /// Whether the peer stands for all providers of another realm, whose slots are not known here.
     pub(crate) is_bridge: bool,
+    /// Those of a provider or a node.
+    pub(crate) features: Features,
     /// Calls that the peer has opened.
     pub(crate) incoming: Mutex<Incoming>,
     /// Endless streams that the peer has accepted.
@@ -66,6 +68,7 @@ impl CallLink {
             permit,
             queue,
             is_bridge: false,
+            features: Features::default(),
             incoming: Mutex::default(),
             endless_served: Tally::default(),
             in_flight: 0.into(),

@@ -166,6 +166,7 @@ impl UnaryCaller {
                 .filter(|(is_set, _)| *is_set)
                 .fold(Flags::default(), |all, (_, flag)| all.with(flag)),
             strategy: options.strategy,
+            hides_failures: false,
             priority: options.priority,
             target: 0,
             caller: self.peer,

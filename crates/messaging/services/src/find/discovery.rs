@@ -112,10 +112,10 @@ impl Discovery {
 
     /// The answer to another node's question. Instances come in pages that fit into a [`MeshControl::Answer`]. `None`
     /// for a search or an invalid question.
-    pub fn answer_lookup(&self, question: &[u8]) -> Option<Bytes> {
+    pub fn answer_lookup(&self, asker: &PeerId, question: &[u8]) -> Option<Bytes> {
         let shared = self.shared();
         let answer = Question::decode(question)
-            .and_then(|question| shared.answer(question, MeshControl::MAX_BODY, clock::now()));
+            .and_then(|question| shared.answer(asker, question, MeshControl::MAX_BODY, clock::now()));
         if answer.is_none() {
             shared.counts.asks_refused.inc();
         }

@@ -37,6 +37,7 @@ fn requests() -> Vec<Sample> {
         call: WIDE,
         flags: Flags::default(),
         strategy: Strategy::Balanced,
+        hides_failures: false,
         priority: 128,
         target: 0,
         caller: PeerId::from_public_key([0; 32]),

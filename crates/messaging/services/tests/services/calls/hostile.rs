@@ -86,6 +86,7 @@ impl Hostile {
             0..=5 => CallFrame::Request(Request {
                 flags,
                 strategy: sent.strategy,
+                hides_failures: false,
                 window: sent.amount,
                 deadline_ms: sent.amount % 3 * 1_000,
                 answers: sent.small as u16,

@@ -11,7 +11,7 @@ use sinew_core::Budget;
 use sinew_observe::{Metrics, Registry};
 use sinew_services::calls::{CallEndpoint, Calls, CallsConfig, Owner};
 use sinew_wire::call::{CallFrame, Flags, Reply, Request, Status};
-use sinew_wire::{CachePolicy, HEADER_LEN, Procedure, Serve};
+use sinew_wire::{CachePolicy, Features, HEADER_LEN, Procedure, Serve};
 
 use super::support::{Frame, NodeDirectory, Realm, frames, peer, request, soon};
 use tokio::task::JoinHandle;
@@ -64,8 +64,8 @@ fn carry(queue: Arc<CallQueue>, mut endpoint: CallEndpoint) -> JoinHandle<()> {
 
 fn connect(a: &Node, b: &Node) -> [JoinHandle<()>; 2] {
     let queues = [CallQueue::new(16 << 20), CallQueue::new(16 << 20)];
-    let of_a = a.calls.node(peer(b.number), Arc::clone(&queues[0]));
-    let of_b = b.calls.node(peer(a.number), Arc::clone(&queues[1]));
+    let of_a = a.calls.node(peer(b.number), Features::OURS, Arc::clone(&queues[0]));
+    let of_b = b.calls.node(peer(a.number), Features::OURS, Arc::clone(&queues[1]));
     let [from_a, from_b] = queues;
     [carry(from_a, of_b), carry(from_b, of_a)]
 }
@@ -81,7 +81,7 @@ async fn provide(
         let session = sessions.fetch_add(1, Ordering::Relaxed);
         let owner = Owner { session, peer: peer(7), instance: session };
         let queue = CallQueue::new(16 << 20);
-        let mut endpoint = calls.client(owner, Permit::unrestricted(), Arc::clone(&queue));
+        let mut endpoint = calls.client(owner, Permit::unrestricted(), Features::OURS, Arc::clone(&queue));
         let procedure = procedure.clone();
         let serve = Serve { lease: 1, name: name.to_owned(), ttl_ms: 0, metadata: Vec::new(), procedure };
         calls.serve(owner, serve).expect("is granted");
@@ -111,7 +111,7 @@ async fn provide(
 async fn call(calls: Calls, session: u64) -> Vec<u8> {
     let owner = Owner { session, peer: peer(8), instance: session };
     let queue = CallQueue::new(16 << 20);
-    let mut endpoint = calls.client(owner, Permit::unrestricted(), Arc::clone(&queue));
+    let mut endpoint = calls.client(owner, Permit::unrestricted(), Features::OURS, Arc::clone(&queue));
     let mut answered = vec![0_u8; CALLS as usize];
     let (mut sent, mut open) = (0, 0_usize);
     while sent < CALLS || open > 0 {

@@ -13,7 +13,9 @@ use sinew_observe::{Metrics, Registry};
 use sinew_services::calls::{CallEndpoint, Calls, CallsConfig, Directory, DirectoryFuture, Owner};
 use sinew_services::find::{AnnounceSpec, Grant, Provider, Providers, ProvidersError};
 use sinew_wire::call::{CallFrame, Data, DataFlags, Flags, Notice, Reply, Request, Status, Strategy};
-use sinew_wire::{FrameHeader, FrameLimits, HEADER_LEN, Headers, PeerId, Procedure, ProviderHealth, Refusal, Serve};
+use sinew_wire::{
+    Features, FrameHeader, FrameLimits, HEADER_LEN, Headers, PeerId, Procedure, ProviderHealth, Refusal, Serve,
+};
 use tokio::sync::Notify;
 
 pub(crate) use crate::soon::soon;
@@ -277,7 +279,7 @@ impl World {
     pub(crate) fn connect(&mut self, a: usize, b: usize) {
         let queues = [CallQueue::new(4 << 20), CallQueue::new(4 << 20)];
         let endpoint = |from: usize, to: usize, queue: &Arc<CallQueue>| {
-            Some(self.nodes[from].calls.node(self.nodes[to].peer, Arc::clone(queue)))
+            Some(self.nodes[from].calls.node(self.nodes[to].peer, Features::OURS, Arc::clone(queue)))
         };
         let endpoints = [endpoint(a, b, &queues[0]), endpoint(b, a, &queues[1])];
         self.pairs.push(Pair { ends: [a, b], queues, endpoints });
@@ -304,7 +306,7 @@ impl World {
         let queue = CallQueue::new(queue);
         let owner = Owner { session, peer: peer(session as u8), instance: session };
         let permit = Permit::unrestricted();
-        let endpoint = Some(self.nodes[node].calls.client(owner, permit.clone(), Arc::clone(&queue)));
+        let endpoint = Some(self.nodes[node].calls.client(owner, permit.clone(), Features::OURS, Arc::clone(&queue)));
         self.clients.push(Client { session, owner, permit, node, queue, endpoint });
         self.clients.len() - 1
     }
@@ -517,6 +519,7 @@ pub(crate) fn request(call: u64, name: &str) -> Request<'_> {
         call,
         flags: Flags::default(),
         strategy: Strategy::Balanced,
+        hides_failures: false,
         priority: 0,
         target: 0,
         caller: PeerId::from_public_key([0; 32]),

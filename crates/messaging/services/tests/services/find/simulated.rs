@@ -42,7 +42,7 @@ impl Network for Simulated {
             }
 
             let other = self.reachable.get(&node).ok_or(RequestError::Unreachable)?;
-            other.answer_lookup(&question).ok_or(RequestError::Refused)
+            other.answer_lookup(&id(0), &question).ok_or(RequestError::Refused)
         })
     }
 }
@@ -290,7 +290,7 @@ struct Recorded {
 impl Network for Recorded {
     fn ask(&self, node: PeerId, question: Bytes, _: Duration) -> BoxFuture<'_, Result<Bytes, RequestError>> {
         self.asked.lock().push(node);
-        let answer = self.nodes[&node].answer_lookup(&question).filter(|_| !self.is_suspect(&node));
+        let answer = self.nodes[&node].answer_lookup(&id(0), &question).filter(|_| !self.is_suspect(&node));
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(10 * u64::from(node.public_key()[0]))).await;
             answer.ok_or(RequestError::Unreachable)
