@@ -72,7 +72,11 @@ class Node:
         if not self.is_running():
             raise Failed(f"{self.name} ended with {self.process.child.returncode}: {self.process.complaint()}")
 
-        with DIRECT.open(self.ready["admin"].rstrip("/") + path, timeout=PATIENCE_SECS) as answer:
+        request = urllib.request.Request(self.ready["admin"].rstrip("/") + path)
+        if (token := self.directory / "admin-token").exists():
+            request.add_header("Authorization", f"Bearer {token.read_text().strip()}")
+
+        with DIRECT.open(request, timeout=PATIENCE_SECS) as answer:
             return str(answer.read().decode())
 
     def metric(self, name: str, *labels: str) -> float:

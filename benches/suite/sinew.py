@@ -2,7 +2,6 @@
 
 import json
 import re
-import urllib.request
 
 from .launcher import READY, Node
 from .process import Failed, Servers, wait_until
@@ -30,6 +29,7 @@ class Mesh(Servers):
 
     def __init__(self, run, binary, transport, count=1, meshed=False, settings=("log.level=warn",), realm=None):
         self.processes, self.servers, self.listeners, self.admins, self.seeds = [], [], [], [], []
+        self.members = []
         settings = [*settings, f"join_file={realm.join_file}"] if realm else settings
         meshed |= count > 1
         for number in range(count):
@@ -47,14 +47,14 @@ class Mesh(Servers):
             self.seeds += ready["mesh"]
             self.processes.append(node.process)
             self.listeners.append(ready["client"])
+            self.members.append(node)
             self.admins.append(ready["admin"].rstrip("/"))
             self.servers.append(next(url for url in ready["client"] if url.startswith(transport)))
         if count > 1:
             wait_until("the nodes to find each other", self.joined)
 
     def page(self, path, node=0):
-        with urllib.request.urlopen(self.admins[node] + path, timeout=5) as answer:
-            return answer.read().decode()
+        return self.members[node].page(path)
 
     def peers(self, node=0):
         return json.loads(self.page("/api/v1/peers", node))

@@ -93,6 +93,8 @@ class Node:
 
     def admin(self, path):
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        if (token := self.directory / "admin-token").exists():
+            direct.addheaders.append(("Authorization", f"Bearer {token.read_text().strip()}"))
         with direct.open(self.ready["admin"] + path, timeout=PATIENCE) as response:
             return response.read().decode()
 

@@ -196,3 +196,18 @@ def test_a_large_home_has_every_value_after_a_restart_and_on_a_new_node(nodes, m
     assert sorted(message.topic for message in subscriber.received()) == sorted(topics)
     printed = second.sinew("sub", "home.>", "--last", "--json", "--count", len(topics)).stdout
     assert len(set(printed.splitlines())) == len(topics)
+
+
+def test_values_stay_with_the_realm_that_wrote_them(nodes, mqtt, retained):
+    node = nodes.node()
+    mqtt(node).publish("v/limit", "default", retain=True)
+    node.stop()
+
+    node.start("--realm", "other")
+    assert retained(node) == {} and "set aside" in node.log.read_text()
+    mqtt(node).publish("v/limit", "other", retain=True)
+
+    for realm in "default", "other":
+        node.stop()
+        node.start("--realm", realm)
+        assert retained(node) == {"v/limit": realm}

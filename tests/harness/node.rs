@@ -180,9 +180,17 @@ impl Node {
         Ok(admin.trim_start_matches("http://").trim_end_matches('/').parse()?)
     }
 
+    /// The token that the node has generated for its admin server.
+    pub fn admin_token(&self) -> Option<String> {
+        std::fs::read_to_string(self.data_dir().join("admin-token")).ok().map(|token| token.trim().to_owned())
+    }
+
     /// Status and body of an admin page.
     pub async fn admin(&self, path: &str) -> Result<(u16, String)> {
-        fetch(&self.launch.place, self.admin_address()?, path).await
+        match self.admin_token() {
+            Some(token) => fetch_with(&self.launch.place, self.admin_address()?, path, &token).await,
+            None => fetch(&self.launch.place, self.admin_address()?, path).await,
+        }
     }
 
     /// An admin page of the API.

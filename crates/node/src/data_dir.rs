@@ -133,13 +133,14 @@ fn admin_token(config: &Settings) -> Result<Option<String>, StorageError> {
         return Ok(None);
     };
     let path = dir.join(ADMIN_TOKEN_NAME);
-    let token = load_or_create(&path).map_err(|source| StorageError::AdminToken { path: path.clone(), source })?;
+    let token =
+        load_or_create_token(&path).map_err(|source| StorageError::AdminToken { path: path.clone(), source })?;
     info!(%address, file = %path.display(), "other hosts need the admin token in this file");
     Ok(Some(token))
 }
 
 /// Reads the token, or makes one that only its owner can read.
-fn load_or_create(path: &Path) -> io::Result<String> {
+pub(crate) fn load_or_create_token(path: &Path) -> io::Result<String> {
     match fs::read_to_string(path) {
         // A file left empty by a crash is replaced.
         Ok(token) if !token.trim().is_empty() => {

@@ -36,6 +36,7 @@
 
 #[doc(hidden)]
 pub mod access;
+mod admin_guard;
 mod admin_socket;
 mod advertise;
 mod cgroup;
@@ -49,6 +50,8 @@ mod find;
 mod fixed_ports;
 mod forget;
 #[doc(hidden)]
+pub mod former_realms;
+#[doc(hidden)]
 pub mod former_store;
 mod handles;
 mod health;
@@ -61,6 +64,7 @@ mod locations;
 mod meeting;
 mod memory;
 mod metrics;
+mod mounts;
 mod node;
 mod optimisation;
 #[cfg(feature = "otlp")]

@@ -17,10 +17,12 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::info;
 
 use crate::access::AccessSetup;
+use crate::admin_guard::{AdminGuard, PassRemover};
 use crate::admin_socket::AdminSocket;
 use crate::components::{Components, Monitoring};
-use crate::data_dir::{Storage, check_identity};
+use crate::data_dir::{Storage, StorageError, check_identity};
 use crate::fixed_ports::fixed_udp_ports;
+use crate::former_realms::Owner;
 use crate::handles::Handles;
 use crate::health::{HealthMonitor, Tasks};
 use crate::lifetime::Lifetime;
@@ -29,7 +31,7 @@ use crate::optimisation::warn_if_unoptimised;
 #[cfg(feature = "otlp")]
 use crate::otlp::Otlp;
 use crate::retained::RetainedValues;
-use crate::{Settings, StartError, format_size, former_store, memory, snapshots};
+use crate::{Settings, StartError, format_size, former_realms, former_store, memory, snapshots};
 
 /// A running node.
 ///
@@ -57,6 +59,7 @@ pub struct Node {
     _access: AccessService,
     _log: DropGuard,
     _monitor: HealthMonitor,
+    _pass: Option<PassRemover>,
     _storage: Storage,
 }
 
@@ -86,6 +89,10 @@ impl Node {
         let serving = monitoring.health.check("serving", Scope::Ready);
         let admin_listener = bind_admin(config.admin).await?;
         let admin_address = admin_listener.as_ref().map(|(address, _)| *address);
+        let pass = match admin_address {
+            Some(address) => Some(guard_admin(address, &config, &storage, &access).await),
+            None => None,
+        };
         let Components { handles, protocol_server, protocol_routes, retained, access, log_guard } =
             Components::start(&config, &storage.identity, access, admin_address, &mut monitoring, &mut lifetime)
                 .await?;
@@ -99,7 +106,9 @@ impl Node {
         let (admin, socket_sources) = match admin_listener {
             Some((address, listener)) => {
                 let token = storage.admin_token.clone();
-                let admin = AdminConfig { token, trust_loopback: config.trust_loopback, ..AdminConfig::default() };
+                let guard = pass.as_ref().map(|pass| Arc::clone(&pass.0) as _);
+                let admin =
+                    AdminConfig { token, trust_loopback: config.trust_loopback, guard, ..AdminConfig::default() };
                 let serve = Admin::serve(
                     listener,
                     registry,
@@ -147,6 +156,7 @@ impl Node {
             _access: access,
             _log: log_guard,
             _monitor: monitor,
+            _pass: pass,
             _storage: storage,
         })
     }
@@ -285,12 +295,28 @@ async fn open_storage(config: Settings) -> Result<(Storage, (AccessSetup, Settin
         let (access, config) = AccessSetup::read(&config, &storage.identity)?;
 
         if let Some(data_dir) = &config.data_dir {
-            former_store::arrange(data_dir, &config.realm, access.is_invited());
+            let secured = access.invite().map(|invite| Owner::secured(invite.realm()));
+            let realm = secured.unwrap_or_else(|| Owner::open(&config.realm));
+
+            // The store comes first, while the directory still names its former realm.
+            let arranged = former_store::arrange(data_dir, &realm, access.is_invited())
+                .and_then(|()| former_realms::arrange(data_dir, &realm));
+            arranged.map_err(|source| StorageError::Directory { path: data_dir.clone(), source })?;
         }
         Ok((storage, (access, config)))
     };
-    match tokio::task::spawn_blocking(open).await {
-        Ok(opened) => opened,
+    blocking(open).await
+}
+
+async fn guard_admin(admin: SocketAddr, config: &Settings, storage: &Storage, access: &AccessSetup) -> PassRemover {
+    let (data_dir, has_token) = (config.data_dir.clone(), storage.admin_token.is_some());
+    let access = access.control.shared().clone();
+    blocking(move || PassRemover(Arc::new(AdminGuard::new(admin, data_dir.as_deref(), has_token, access)))).await
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),
     }
 }

@@ -1,6 +1,5 @@
 //! Connects the replicated log to the node's configuration and mesh.
 
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +17,7 @@ use sinew_wire::{Features, PeerId};
 use tokio_util::sync::DropGuard;
 
 use crate::Settings;
+use crate::mounts::is_ephemeral;
 use crate::realm::{Others, Realm};
 
 /// The name of the log's channels and of its tag in the membership record. It ends with the log's number.
@@ -64,20 +64,6 @@ pub(crate) fn log(
     let network =
         realm.others.clone().map(|others| LogNetwork { node, others, settings: settings.clone(), earlier_hosts });
     Log::new(config, network.map(|network| Arc::new(network) as Arc<dyn Network>))
-}
-
-/// Whether the directory is in memory, or in a container's own layer.
-#[cfg(target_os = "linux")]
-fn is_ephemeral(directory: &Path) -> bool {
-    const TMPFS: u32 = 0x0102_1994;
-    const RAMFS: u32 = 0x8584_58f6;
-    const OVERLAYFS: u32 = 0x794c_7630;
-    rustix::fs::statfs(directory).is_ok_and(|found| matches!(found.f_type as u32, TMPFS | RAMFS | OVERLAYFS))
-}
-
-#[cfg(not(target_os = "linux"))]
-const fn is_ephemeral(_: &Path) -> bool {
-    false
 }
 
 pub(crate) fn streams(log: &Log, pubsub: &PubSub, budget: &Arc<Budget>, realm: &Realm) -> Streams {

@@ -86,7 +86,7 @@ pub(crate) struct AdminFlags {
     /// Admin server of the node [default: that of the --server, or 127.0.0.1:4600]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) admin: Option<String>,
-    /// Admin token of the node; not needed on the node's own host
+    /// Admin token of the node; on the node's host, its own user and root need none
     #[arg(long, value_name = "TOKEN")]
     pub(crate) admin_token: Option<Token>,
 }

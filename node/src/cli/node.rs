@@ -65,7 +65,7 @@ pub(crate) struct NodeFlags {
     /// Where the admin server listens, or "off" [default: 127.0.0.1:4600]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) admin: Option<String>,
-    /// Token that the admin server requires from other hosts, at least 16 characters; generated if needed and not given
+    /// Token that the admin server requires from other hosts, and with an access list from other users; at least 16 characters, generated if not given
     #[arg(long, value_name = "TOKEN")]
     pub(crate) admin_token: Option<Token>,
     /// Without an access list: admit anyone who names the realm, and allow listeners that other hosts can reach

@@ -67,8 +67,8 @@ struct Contact {
 }
 
 /// Explains a [doubtful](Session::is_doubtful) list.
-pub(crate) const DOUBT: &str = "the node has restarted without a saved access list, so its list may lack revocations, and this \
-    machine has no lists to compare it with. Start a member that has a data directory, or put the directory REALM.lists \
+pub(crate) const DOUBT: &str = "nobody has confirmed the node's access list, so it may lack revocations, and this \
+    machine has no lists to compare it with. Start a member whose list is confirmed, or put the directory REALM.lists \
     next to the realm key. If you are sure that the node's list is current, run: sinew realm confirm";
 
 impl Connector {

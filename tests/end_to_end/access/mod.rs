@@ -7,6 +7,7 @@ mod leaves;
 mod matrix;
 mod nodes;
 mod plant;
+mod private;
 mod saved_lists;
 mod services;
 mod shared_issuers;

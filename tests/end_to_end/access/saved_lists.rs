@@ -62,7 +62,7 @@ async fn an_operator_without_lists_does_not_confirm_the_list_of_a_node_that_has_
         colleague.expect("sinew acl", 0, "may lack revocations").await?;
         colleague.expect("sinew grant bob --everything --yes", 1, "nothing was changed").await?;
         colleague.expect("sinew realm confirm", 2, "Is that the newest version?").await?;
-        user.expect("sinew pub a b --identity ann.id", 6, "no saved access list").await?;
+        user.expect("sinew pub a b --identity ann.id", 6, "no confirmed access list").await?;
     }
 
     colleague.ok("sinew realm confirm --yes").await?;

@@ -75,7 +75,9 @@ async fn a_node_whose_retirement_has_not_stopped_it_is_still_expected() -> Resul
 
     // Only the first step of `sinew drain --retire`, as when the command is interrupted or the node is embedded.
     let mut admin = TcpStream::connect(plant.nodes[1].admin_address()?).await?;
-    admin.write_all(b"POST /api/v1/drain/retire HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await?;
+    let token = plant.nodes[1].admin_token().context("a token")?;
+    let headers = format!("Host: localhost\r\nAuthorization: Bearer {token}\r\nConnection: close");
+    admin.write_all(format!("POST /api/v1/drain/retire HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).await?;
     let mut answer = String::new();
     admin.read_to_string(&mut answer).await?;
     ensure!(answer.starts_with("HTTP/1.1 200") && answer.to_lowercase().contains("done"), "{answer}");

@@ -20,7 +20,7 @@ mod ticks;
 mod usage;
 mod viewers;
 
-pub use admin::{Admin, AdminConfig, Query, Route, RouteError, View, Views, console_file};
+pub use admin::{Admin, AdminConfig, Guard, LocalPass, Query, Route, RouteError, View, Views, console_file};
 pub use events::{Events, Recorded, RoutingEvent, wall_clock_ms};
 pub use health::{Check, CheckState, Failing, FirstReadiness, Health, Heartbeat, Report, Scope, StatusChange};
 pub use loopback::{CLIENT_ADDRESS_HEADER, FORWARDING_HEADERS, TrustLoopback};

@@ -10,6 +10,7 @@ use sinew_store::atomic_file::staged;
 use super::disk::{self, HISTORY, LIST, SIGNATURE, STATE, at, if_found, invalid};
 use crate::config::joined::JOIN_NAME;
 use crate::data_dir::{StorageError, claim, make_private};
+use crate::former_realms;
 
 /// Stores an invite in a data directory. A node that is running there picks it up.
 pub fn join(data_dir: &Path, file: &JoinFile) -> io::Result<()> {
@@ -44,6 +45,10 @@ pub fn leave(data_dir: &Path) -> io::Result<bool> {
         StorageError::Directory { source, .. } => at(data_dir)(source),
         _ => invalid(data_dir, "a node is running there; stop it first: sinew drain"),
     })?;
+    if let Ok(Some(realm)) = joined(data_dir) {
+        former_realms::record(data_dir, &realm).map_err(at(data_dir))?;
+    }
+
     let mut removed = if_found(fs::remove_dir_all(data_dir.join(HISTORY))).map_err(at(data_dir))?.is_some();
     for path in [SIGNATURE, LIST, STATE, JOIN_NAME].map(|name| data_dir.join(name)) {
         if_found(fs::remove_file(staged(&path))).map_err(at(&path))?;

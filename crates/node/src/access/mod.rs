@@ -11,4 +11,4 @@ mod user_copy;
 
 pub use membership::{decode_join_text, join, joined, leave, read_join_text};
 pub(crate) use setup::AccessSetup;
-pub use store::list_version;
+pub use store::{confirm_first_list, list_version};

@@ -17,6 +17,8 @@ use super::user_copy::UserCopy;
 use super::{history, membership, state_file};
 use crate::Settings;
 use crate::config::joined::JOIN_NAME;
+use crate::data_dir::make_private;
+use crate::mounts::is_overlay_in_memory;
 
 /// Without a data directory it keeps only the newest list, in the user's copy.
 #[derive(Debug)]
@@ -70,6 +72,7 @@ impl AccessStore for FileStore {
         let Some(dir) = &self.dir else { return self.user_copy.load(realm) };
         let damaged = |error: io::Error| StoredAccess { damage: Some(error.to_string()), ..StoredAccess::default() };
         let mut stored = state_file::read(&dir.join(STATE)).unwrap_or_else(damaged);
+        stored.unconfirmed |= is_overlay_in_memory(dir);
         match read_list(dir) {
             Ok(list) => stored.list = list,
             Err(error) => stored.damage = Some(error.to_string()),
@@ -93,10 +96,16 @@ impl AccessStore for FileStore {
         if !carried.is_empty() {
             let old = state_file::read(&state).unwrap_or_default();
             let both = carried.iter().chain(old.carried.iter().filter(|proof| !carried.contains(proof)));
-            state_file::write(&state, old.version, both.take(MAX_CARRIED).cloned().collect(), nodes)?;
+            state_file::write(
+                &state,
+                old.version,
+                old.unconfirmed || !is_confirmed,
+                both.take(MAX_CARRIED).cloned().collect(),
+                nodes,
+            )?;
         }
         write_list(dir, signed)?;
-        state_file::write(&state, signed.head().version(), carried, nodes)?;
+        state_file::write(&state, signed.head().version(), !is_confirmed, carried, nodes)?;
         history::add(dir, signed)
     }
 
@@ -126,6 +135,16 @@ pub fn list_version(data_dir: &Path) -> io::Result<Option<ListVersion>> {
 
     let newest = signed.as_ref().map(Head::version).unwrap_or_default().max(saved).max(of_backup);
     Ok(Some(ListVersion::new(&realm, newest, signed.as_ref())))
+}
+
+/// Lets the node in a data directory trust the first list of a realm that has just been created for it. Blocks.
+pub fn confirm_first_list(data_dir: &Path, signed: &SignedList) -> io::Result<()> {
+    if membership::joined(data_dir)?.is_some() {
+        return Err(invalid(data_dir, "the node belongs to another realm; first run: sinew realm leave"));
+    }
+
+    make_private(data_dir).map_err(at(data_dir))?;
+    state_file::write(&data_dir.join(STATE), signed.head().version(), false, Vec::new(), &[])
 }
 
 fn write_list(dir: &Path, signed: &SignedList) -> io::Result<()> {

@@ -20,6 +20,7 @@ use tracing::warn;
 
 use super::disk::{self, at, invalid};
 use crate::data_dir::make_private;
+use crate::mounts::is_overlay_in_memory;
 
 const FORMAT: u32 = 1;
 
@@ -114,8 +115,9 @@ impl UserCopy {
         let read = Saved::read(&path, realm).inspect_err(|error| warn!(%error, "the saved access list is unusable"));
         let Ok(Some((saved, _))) = read else { return nothing };
 
-        // A copy that cannot be replaced, as in a read-only image, may be older than what the last run knew.
-        let unconfirmed = !(saved.confirmed && path.parent().is_some_and(is_writable));
+        // A copy that cannot be replaced for good, as in a read-only image, may be older than what the last run knew.
+        let lasts = |dir| is_writable(dir) && !is_overlay_in_memory(dir);
+        let unconfirmed = !(saved.confirmed && path.parent().is_some_and(lasts));
         StoredAccess { list: Some((saved.signature, saved.list)), carried: saved.carried, unconfirmed, ..nothing }
     }
 

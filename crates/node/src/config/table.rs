@@ -107,8 +107,8 @@ declare! {
         identity: Option<PathBuf> = None, PATH, effective Settings::identity_file;
         /// Address of the admin server (health, metrics, console). `off`, or `None` in Rust, disables it.
         admin: Option<SocketAddr> = Some(SocketAddr::from(([127, 0, 0, 1], ADMIN_PORT))), ADMIN;
-        /// Token that other hosts need for the admin server, except for health and metrics. If unset and other hosts
-        /// can reach the server, one is generated and stored in the data directory.
+        /// Token that other hosts need for the admin server, except for health and metrics. With an access list, the
+        /// host's other users need it too. If unset, one is generated and stored in the data directory.
         admin_token: Option<Secret> = None, TOKEN;
         /// The realm that the node serves.
         realm: String = "default".to_owned(), REALM;
@@ -130,8 +130,8 @@ declare! {
         /// The secret with which the node joins a realm: the path of a join file, or its text. It takes the place of
         /// `join_file`.
         invite: Option<Secret> = None, INVITE, alias "node_invite";
-        /// Let a node that has neither a data directory nor a saved access list admit logins at once, by the list in its
-        /// join file. That list lacks all later revocations.
+        /// Let a node whose access list nobody has confirmed admit logins at once, by the list in its join file. That
+        /// list lacks all later revocations.
         trust_join_file: bool = false, SWITCH;
         /// Save and replicate the retained values of SDK clients. A node with an MQTT listener always does so.
         persist_retained: bool = true, SWITCH;

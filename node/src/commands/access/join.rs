@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use rustix::fs::{FlockOperation, flock};
 use serde_json::json;
 use sinew_access::{InviteFile, JoinFile};
-use sinew_node::former_store;
+use sinew_node::{former_realms, former_store};
 
 use super::invocation::Invocation;
 use crate::cli::HostFlags;
@@ -24,7 +24,8 @@ pub(super) fn join(words: &[String], host: &HostFlags, output: Output) -> Result
     let file = read_invite(words)?;
     let dir = data_dir(host, "join INVITE")?;
     let (name, is_running) = (file.invite.realm().name(), is_running(&dir));
-    let has_other_store = former_store::is_of_other_realm(&dir, name);
+    let has_other_store = former_store::is_of_other_realm(&dir, file.invite.realm());
+    let has_other_values = former_realms::is_of_other_realm(&dir, file.invite.realm());
     as_owner(&dir, "join INVITE", |dir| sinew_node::access::join(dir, &file))?;
     let start = match (&host.config, &host.data_dir) {
         _ if dir == Path::new(SERVICE_DATA_DIR) => "sudo systemctl restart sinew".to_owned(),
@@ -37,6 +38,10 @@ pub(super) fn join(words: &[String], host: &HostFlags, output: Output) -> Result
             "Its stored data is of its former realm, and is set aside at its next start. Stop the node if it runs, and \
              start it: {start}\n\
              To take that data along, run the `sinew stream import` command that `sinew check` then shows"
+        ),
+        _ if has_other_values => format!(
+            "Its retained values and MQTT sessions are of its former realm, and are set aside at its next start. Stop the \
+             node if it runs, and start it: {start}"
         ),
         true => {
             format!(
@@ -58,7 +63,7 @@ pub(super) fn leave(host: &HostFlags, invocation: &Invocation) -> Result<Code> {
     let left = as_owner(&dir, "leave", leave_with_local_mesh)?;
     let text = match left {
         true => format!(
-            "{shown} has left its realm, but keeps its stored messages. The operator can remove its line \
+            "{shown} has left its realm. Its next start sets that realm's data aside, and deletes nothing. The operator can remove its line \
              (sinew acl edit) and any replica (sinew store remove)"
         ),
         false => format!("{shown} has not joined a realm; nothing was changed"),

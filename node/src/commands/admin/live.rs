@@ -7,15 +7,12 @@ use http_body_util::BodyExt;
 use hyper::Method;
 use tokio::time::timeout;
 
-use super::http::{self, Answer};
+use super::http::{self, Answer, MAX_REFUSAL};
 use super::server::{Admin, refused};
 use super::sse::Parser;
 use crate::exit::{Code, failure};
 
 const PATH: &str = "/api/v1/live";
-
-/// Largest body of an error response.
-const MAX_REFUSAL: usize = 64 << 10;
 
 /// An open stream of frames.
 #[derive(Debug)]

@@ -26,19 +26,28 @@ impl Admin {
 
 /// Turns status 401 or 403 into an error that says what to do.
 pub(super) fn refused(admin: &Admin, status: u16, body: &str) -> Option<anyhow::Error> {
-    let words = match (status, &admin.token) {
-        (401, None) => "asks for its admin token: give it with --admin-token or SINEW_ADMIN_TOKEN; it is the setting \
-                        admin_token of the node, or in the file admin-token of its data directory"
-            .to_owned(),
-        (401, Some(_)) => "does not take this admin token: --admin-token or SINEW_ADMIN_TOKEN has to be the setting \
-                           admin_token of the node, or what is in the file admin-token of its data directory"
-            .to_owned(),
-        (403, _) => {
+    match status {
+        401 => Some(unauthorized(admin)),
+        403 => {
             let answer: Value = serde_json::from_str(body).unwrap_or_default();
             let reason = answer["error"].as_str().unwrap_or("status 403");
-            format!("refuses: {reason}; use the node's own address in --admin, or give its token with --admin-token")
+            let advice = "use the node's own address in --admin, or give its token with --admin-token";
+            Some(failure(Code::Denied, format!("refuses: {reason}; {advice}")))
         }
-        _ => return None,
+        _ => None,
+    }
+}
+
+pub(super) fn unauthorized(admin: &Admin) -> anyhow::Error {
+    let words = match admin.token {
+        None => {
+            "asks for its admin token: give it with --admin-token or SINEW_ADMIN_TOKEN; it is the setting admin_token of \
+             the node, or in the file admin-token of its data directory. On the node's host, its own user and root need none"
+        }
+        Some(_) => {
+            "does not take this admin token: --admin-token or SINEW_ADMIN_TOKEN has to be the setting admin_token of the \
+             node, or what is in the file admin-token of its data directory"
+        }
     };
-    Some(failure(Code::Denied, words))
+    failure(Code::Denied, words)
 }

@@ -18,7 +18,7 @@ use futures::future::join_all;
 use serde_json::Value;
 use sinew_client::defaults::contexts::Token;
 use sinew_link::LinkConfig;
-use sinew_node::{ADMIN_TOKEN_NAME, Address, ListenAddress, Settings};
+use sinew_node::{Address, ListenAddress, Settings};
 use tokio::net::UnixStream;
 
 use self::peer::texts;
@@ -64,12 +64,12 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
     let named = doctor.saved.is_some() || (doctor.node.admin.is_none() && !common.named_servers().is_empty());
     let mut lines = Vec::new();
     let admin = if named {
-        let flags = doctor.saved.clone().unwrap_or_else(|| AdminFlags { admin: None, admin_token: token(config) });
+        let flags = doctor.saved.clone().unwrap_or_else(|| AdminFlags { admin: None, admin_token: token(doctor) });
         Admin::find(flags, common).await.map(Some)
     } else if let Some(embedded) = embedded(doctor, config, common).await {
         Ok(Some(embedded))
     } else {
-        Ok(config.admin.map(|address| Admin { address: from_here(address).to_string(), token: token(config) }))
+        Ok(config.admin.map(|address| Admin { address: from_here(address).to_string(), token: token(doctor) }))
     };
     let admin_socket = admin.iter().flatten().find_map(Admin::socket).map(|path| Address::Unix(path.to_owned()));
     let node = match admin {
@@ -183,13 +183,10 @@ fn unanswered(error: &anyhow::Error) -> Line {
     Line::failed("node", format!("{what}: {error:#}"), mend)
 }
 
-/// The configured token, or the one that the node generated in its data directory.
-fn token(config: &Settings) -> Option<Token> {
-    if let Some(token) = &config.admin_token {
-        return Some(Token::from(token.reveal().to_owned()));
-    }
-    let kept = std::fs::read_to_string(config.data_dir.as_ref()?.join(ADMIN_TOKEN_NAME)).ok()?;
-    Some(Token::from(kept.trim().to_owned()))
+/// The token that the user has given. One from the node's files could go to another program that has taken its port.
+fn token(doctor: &Doctor) -> Option<Token> {
+    let from_variable = || std::env::var("SINEW_ADMIN_TOKEN").ok().filter(|token| !token.is_empty());
+    doctor.node.admin_token.clone().or_else(|| from_variable().map(Token::from))
 }
 
 async fn listener(check: &'static str, address: &Address, limit: Duration) -> Line {

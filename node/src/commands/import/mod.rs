@@ -65,7 +65,13 @@ pub(super) async fn run(import: &Import, common: &Common, output: Output) -> Res
     if let Some(copied) = &mut copied {
         retained::store(copied, &settings, output).await?;
     }
-    realm.iter().try_for_each(|realm| realm.write(&join_file))?;
+    if let Some(realm) = &realm {
+        realm.write(&join_file)?;
+        if let Err(error) = sinew_node::access::confirm_first_list(&data_dir, &realm.signed) {
+            output
+                .say_always(format_args!("warning: {error}. Once the node is up, admit its logins with: sinew realm"));
+        }
+    }
     let (lines, remarks) = (settings::lines(&plan.settings), settings::remarks(&plan, "# "));
     files::create(&config_file, &format!("# Written by sinew import.\n{lines}{remarks}"))?;
     report(&plan, &config_file, realm.as_ref(), copied, output)?;

@@ -1,4 +1,4 @@
-//! Gets the list of a node confirmed that has started without a saved one.
+//! Gets the list of a node confirmed that has started without a confirmed one.
 //!
 //! Usually the introduction to its first member does that. This task covers the members that are confirmed later.
 
@@ -45,7 +45,7 @@ pub(super) async fn run(state: Arc<State>) {
     }
 }
 
-/// Fetches the member's list. Returns whether that list is saved or confirmed.
+/// Fetches the member's list. Returns whether that list is confirmed.
 async fn ask(state: &Arc<State>, member: PeerId) -> Result<bool, AccessError> {
     let mut client = state.connect(member).await?;
     let [report]: [NodeReport; 1] = client.ask(&Request::Report { detail: Detail::None, all: false }).await?;

@@ -37,7 +37,7 @@ pub struct AccessParts {
     pub started_open: bool,
     /// Whether the node's key ends with its process.
     pub unsaved_key: bool,
-    /// Whether the node admits logins by a list that is neither saved nor confirmed.
+    /// Whether the node admits logins by a list that is not confirmed.
     pub trusts_join_file: bool,
     /// Whether the overlay looks for other nodes by itself.
     pub searches: bool,
@@ -252,7 +252,7 @@ impl State {
         }
     }
 
-    /// Whether the list is saved or confirmed, so that no restart can have taken a revocation out of it.
+    /// Whether a member or the operator has confirmed the list, and no restart can have taken a revocation out of it.
     pub(super) fn is_confirmed(&self) -> bool {
         self.confirmed.load(Acquire)
     }
@@ -334,7 +334,9 @@ impl State {
         }
         *self.control.proof.lock() = proof;
         let enforced = self.with_backups(access);
-        let is_trusted = self.is_confirmed() || self.parts.trusts_join_file;
+        // An open list admits nobody whom `--open` would not, so securing a realm in place interrupts no client.
+        let stays_open = self.parts.started_open && access.is_open(now());
+        let is_trusted = self.is_confirmed() || self.parts.trusts_join_file || stays_open;
         let enforced = if is_trusted { enforced } else { enforced.unconfirmed() };
         self.control.shared.replace(if is_expelled { enforced.expelled() } else { enforced });
         self.set_tag(REALM_TAG, joined.realm.root().to_string());

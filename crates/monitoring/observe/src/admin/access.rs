@@ -3,8 +3,11 @@
 //! Local requests (from loopback or from the server's own address) need no token. Remote requests need it, except for
 //! the paths in [`OPEN`]. A local request must also name this host in its `Host` header. That stops pages from other
 //! sites in a local browser (DNS rebinding). A request that [`TrustLoopback`] distrusts is remote.
+//!
+//! On a node with an access list, local requests need the token too, or else the [`LocalPass`].
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
@@ -13,7 +16,9 @@ use axum::response::{IntoResponse, Redirect, Response};
 use serde_json::json;
 use subtle::ConstantTimeEq;
 
+use super::config::Guard;
 use super::error::error;
+use super::pass::LocalPass;
 use crate::loopback::TrustLoopback;
 
 /// The health endpoints.
@@ -35,6 +40,7 @@ pub(crate) struct Access {
     /// The paths that the operator has opened too.
     pub(crate) open: Vec<&'static str>,
     pub(crate) trust_loopback: TrustLoopback,
+    pub(crate) guard: Option<Arc<dyn Guard>>,
 }
 
 /// The remote and local address of a request's connection, stored as a request extension.
@@ -83,10 +89,14 @@ impl Access {
         if in_header.is_some_and(|token| self.is_token(token)) {
             return Verdict::Allowed;
         }
-        let needs_token = uri.path().starts_with(DRAIN) && self.token.is_some();
+        let ends = ends.filter(|ends| ends.are_on_one_host());
+        if ends.is_some() && bearer(headers).is_some_and(|secret| self.is_pass(secret)) {
+            return Verdict::Allowed;
+        }
+        let needs_token = self.if_secured().is_some() || (uri.path().starts_with(DRAIN) && self.token.is_some());
         let tried = in_url.or(in_header).is_some();
 
-        match ends.filter(|ends| ends.are_on_one_host() && !needs_token) {
+        match ends.filter(|_| !needs_token) {
             Some(_) if self.trust_loopback.distrusts(headers) && tried => Verdict::Unauthorized { tried },
             Some(_) if self.trust_loopback.distrusts(headers) => Verdict::Distrusted,
             Some(ends) if is_own_name(headers, ends.to) => Verdict::Allowed,
@@ -95,10 +105,34 @@ impl Access {
         }
     }
 
-    fn is_token(&self, given: &str) -> bool {
-        // Constant time, so that timing does not reveal how much of a guess is right.
-        self.token.as_ref().is_some_and(|token| token.as_bytes().ct_eq(given.as_bytes()).into())
+    fn if_secured(&self) -> Option<&dyn Guard> {
+        self.guard.as_deref().filter(|guard| guard.is_secured())
     }
+
+    fn token(&self) -> Option<&str> {
+        self.token.as_deref().or_else(|| self.if_secured()?.generated_token())
+    }
+
+    fn is_token(&self, given: &str) -> bool {
+        self.token().is_some_and(|token| is_same(token, given))
+    }
+
+    fn is_pass(&self, given: &str) -> bool {
+        self.guard.as_ref().is_some_and(|guard| is_same(guard.pass().secret(), given))
+    }
+
+    /// The file of the pass, for a request from this host that no proxy has forwarded.
+    async fn pass_file(&self, ends: Option<Endpoints>, headers: &HeaderMap) -> Option<String> {
+        let is_local = ends?.are_on_one_host() && !TrustLoopback::UnlessForwarded.distrusts(headers);
+        let guard = self.guard.clone().filter(|_| is_local)?;
+        let path = tokio::task::spawn_blocking(move || guard.pass_file()).await.ok()??;
+        path.into_os_string().into_string().ok()
+    }
+}
+
+/// Takes constant time, so that timing does not reveal how much of a guess is right.
+fn is_same(secret: &str, given: &str) -> bool {
+    secret.as_bytes().ct_eq(given.as_bytes()).into()
 }
 
 /// Whether the request has exactly one `Host` header, and it names this host.
@@ -118,28 +152,27 @@ pub(crate) async fn check(State(access): State<Access>, request: Request, next: 
     // A request without addresses is treated as remote.
     let ends = request.extensions().get::<Endpoints>().copied();
     let is_page = request.uri().path() == "/";
-    match access.evaluate(ends, request.uri(), request.headers()) {
-        Verdict::Allowed => next.run(request).await,
-        Verdict::TokenInUrl => set_cookie(access.token.as_deref().unwrap_or_default()),
+    let problem = match access.evaluate(ends, request.uri(), request.headers()) {
+        Verdict::Allowed => return next.run(request).await,
+        Verdict::TokenInUrl => return set_cookie(access.token().unwrap_or_default()),
         Verdict::WrongHost => {
             let own = ends.map(|ends| ends.to);
             let detail = json!({ "allowed": ["localhost", "127.0.0.1", "[::1]", own] });
-            error(StatusCode::FORBIDDEN, "the request names another host than this one", detail)
+            return error(StatusCode::FORBIDDEN, "the request names another host than this one", detail);
         }
         // Without a token, the page that asks for it would lead nowhere.
-        Verdict::Distrusted if is_page && access.token.is_some() => super::dashboard::token_page(false),
-        Verdict::Distrusted => {
-            unauthorized(&format!("the admin token is missing, and {}", access.trust_loopback.explanation()))
-        }
-        Verdict::Unauthorized { tried } if is_page => super::dashboard::token_page(tried),
-        Verdict::Unauthorized { tried: true } => unauthorized("not the admin token of this node"),
-        Verdict::Unauthorized { tried: false } => unauthorized("the admin token is missing"),
-    }
-}
+        Verdict::Distrusted if is_page && access.token.is_some() => return super::dashboard::token_page(false),
+        Verdict::Distrusted => format!("the admin token is missing, and {}", access.trust_loopback.explanation()),
+        Verdict::Unauthorized { tried } if is_page => return super::dashboard::token_page(tried),
+        Verdict::Unauthorized { tried: true } => "not the admin token of this node".to_owned(),
+        Verdict::Unauthorized { tried: false } => "the admin token is missing".to_owned(),
+    };
 
-fn unauthorized(problem: &str) -> Response {
-    let detail = json!({ "header": "Authorization: Bearer TOKEN", "cookie": COOKIE });
-    let refused = error(StatusCode::UNAUTHORIZED, problem, detail);
+    let mut detail = json!({ "header": "Authorization: Bearer TOKEN", "cookie": COOKIE });
+    if let Some(path) = access.pass_file(ends, &request.into_parts().0.headers).await {
+        detail[LocalPass::FIELD] = path.into();
+    }
+    let refused = error(StatusCode::UNAUTHORIZED, &problem, detail);
     ([(header::WWW_AUTHENTICATE, "Bearer")], refused).into_response()
 }
 
@@ -173,7 +206,12 @@ mod tests {
     const TOKEN: &str = "a-token-of-thirty-one-characters";
 
     fn rule(token: Option<&str>) -> Access {
-        Access { token: token.map(str::to_owned), open: Vec::new(), trust_loopback: TrustLoopback::default() }
+        Access {
+            token: token.map(str::to_owned),
+            open: Vec::new(),
+            trust_loopback: TrustLoopback::default(),
+            guard: None,
+        }
     }
 
     fn ends(from: &str) -> Option<Endpoints> {

@@ -1,6 +1,25 @@
+use std::fmt::Debug;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::pass::LocalPass;
 use crate::loopback::TrustLoopback;
+
+/// What the admin server needs of its node to keep the host's other users out.
+pub trait Guard: Debug + Send + Sync + 'static {
+    /// Whether the node has an access list at present. Requests from its own host then need the token too.
+    fn is_secured(&self) -> bool;
+
+    /// The token of a secured node that has no [`AdminConfig::token`].
+    fn generated_token(&self) -> Option<&str>;
+
+    /// It stands for the token in requests from this host.
+    fn pass(&self) -> &LocalPass;
+
+    /// The file that has the pass. May block.
+    fn pass_file(&self) -> Option<PathBuf>;
+}
 
 /// Limits of the admin server.
 #[derive(Debug, Clone)]
@@ -20,6 +39,8 @@ pub struct AdminConfig {
     pub token: Option<String>,
     /// Which requests from this host need no token.
     pub trust_loopback: TrustLoopback,
+    /// Without one, the node counts as open.
+    pub guard: Option<Arc<dyn Guard>>,
 }
 
 impl Default for AdminConfig {
@@ -32,6 +53,7 @@ impl Default for AdminConfig {
             viewer_silence: Duration::from_secs(60),
             token: None,
             trust_loopback: TrustLoopback::default(),
+            guard: None,
         }
     }
 }

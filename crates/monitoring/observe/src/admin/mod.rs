@@ -8,6 +8,7 @@ mod dashboard;
 mod error;
 mod head;
 mod listener;
+mod pass;
 mod route;
 
 use std::fmt;
@@ -29,11 +30,12 @@ use tracing::warn;
 
 use self::accept::accept;
 use self::access::Access;
-pub use self::config::AdminConfig;
+pub use self::config::{AdminConfig, Guard};
 use self::connection::{Caller, Slots, limit_concurrency};
 pub use self::dashboard::console_file;
 use self::error::error;
 use self::listener::Listener;
+pub use self::pass::LocalPass;
 pub use self::route::{Query, Route, RouteError};
 use crate::metrics::text;
 use crate::{Health, Registry, Scope, Viewers};
@@ -123,7 +125,12 @@ impl Admin {
     ) -> std::io::Result<Self> {
         let address = listener.local_addr()?;
         let open = views.routes.iter().filter(|route| route.is_open).map(|route| route.path).collect();
-        let access = Access { token: config.token.clone(), open, trust_loopback: config.trust_loopback };
+        let access = Access {
+            token: config.token.clone(),
+            open,
+            trust_loopback: config.trust_loopback,
+            guard: config.guard.clone(),
+        };
         Ok(Self::start(Listener::Tcp(listener), address, Some(access), (registry, health, views), config))
     }
 
