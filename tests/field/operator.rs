@@ -1,5 +1,6 @@
 //! The operator of a secured realm, who has given each host an invite of its own.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,6 +60,11 @@ impl Operator {
         let list = Some((self.first.head().to_string(), self.first.list().to_string()));
 
         Ok(JoinFile { invite, list }.reveal())
+    }
+
+    /// Prepares a new data directory, so that its node trusts the first list.
+    pub(crate) fn confirm(&self, data_dir: &Path) -> Result<()> {
+        Ok(sinew_node::access::confirm_first_list(data_dir, &self.first)?)
     }
 
     /// Revokes a device through a node, and records which nodes confirm that.

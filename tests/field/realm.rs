@@ -252,7 +252,10 @@ impl Realm {
         }
 
         match &self.operator {
-            Some(operator) => settings.invite = Some(Secret::new(operator.join_file(id)?)),
+            Some(operator) => {
+                settings.invite = Some(Secret::new(operator.join_file(id)?));
+                settings.data_dir.iter().filter(|dir| !dir.exists()).try_for_each(|dir| operator.confirm(dir))?;
+            }
             None => settings.open = true,
         }
         settings.realm = REALM.to_owned();

@@ -294,6 +294,7 @@ mod tests {
                     ("find", "wait") => "find-wait",
                     ("lock", "wait") => "lock-wait",
                     ("lock", "ttl") => "lock-ttl",
+                    ("serve", "cache-shared") => "serve-cache-shared",
                     _ => long,
                 };
                 let expected = format!("SINEW_{}", name.replace('-', "_").to_uppercase());

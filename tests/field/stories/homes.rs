@@ -78,6 +78,8 @@ impl Files {
         let mut settings = Settings::embedded(&host_name(host));
         settings.realm = "plant".to_owned();
         settings.invite = Some(Secret::new(self.join.clone()));
+        // No operator runs in these stories.
+        settings.trust_join_file = true;
         settings.data_dir = Some(home_of(host).join("data"));
         settings.admin = Some(ADMIN.parse().unwrap());
         settings.listen = Some(vec!["quic://0.0.0.0:4400".parse().unwrap(), "tls://0.0.0.0:4400".parse().unwrap()]);

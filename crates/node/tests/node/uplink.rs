@@ -35,7 +35,8 @@ fn settings() -> Settings {
 async fn link_of(node: &Node, fits: impl Fn(&Value) -> bool) -> Value {
     let listed = async {
         loop {
-            let links: Vec<Value> = serde_json::from_str(&page(node, "/api/v1/uplinks").await.1).expect("is a list");
+            let links: Vec<Value> =
+                serde_json::from_str(&page(node, "/api/v1/uplinks?all=true").await.1).expect("is a list");
             match links.into_iter().find(&fits) {
                 Some(link) => return link,
                 None => sleep(Duration::from_millis(50)).await,

@@ -24,7 +24,6 @@ use crate::consensus::message::Envelope;
 use crate::consensus::overview::Overview;
 use crate::error::{LogError, Result};
 use crate::host;
-use crate::manage::switch::Switch;
 use crate::network::{LogId, Network, NodeLocation, Peer, PeerPath, Purpose, Tag};
 use crate::notice::{Claim, Notice, Standing};
 use crate::outage::Outage;
@@ -40,6 +39,16 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Where the log's files are in a node's data directory.
 pub fn store_directory(data_dir: &Path) -> PathBuf {
     data_dir.join("store").join("0")
+}
+
+/// What a leader of 0.1.7 has last said about the switch of an old log's format.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Switch {
+    #[default]
+    Unknown,
+    /// This log has the format. Only a recovery, which changes the id, can bring back an older one.
+    Done(LogId),
+    Refused(String),
 }
 
 /// The node that a log runs on.
@@ -309,6 +318,17 @@ impl Shared {
 
     pub(crate) fn phase(&self) -> Phase {
         self.local.lock().phase.clone()
+    }
+
+    /// Why the log still has an old format, if its leader has refused the switch.
+    pub(crate) fn switch_refusal(&self) -> Option<String> {
+        let Switch::Refused(reason) = self.switch.lock().clone() else { return None };
+        (!self.has_switched_here()).then_some(reason)
+    }
+
+    pub(crate) fn has_switched_here(&self) -> bool {
+        let has_replica = self.view.borrow().replica;
+        has_replica && self.overview.lock().members.format >= crate::consensus::members::SERVED_FORMAT
     }
 
     pub(crate) fn has_replica(&self) -> bool {

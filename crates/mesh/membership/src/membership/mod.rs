@@ -35,7 +35,6 @@ use sinew_wire::PeerId;
 
 use self::lost::Lost;
 pub use self::member::Member;
-use self::outdated::OutdatedNode;
 use self::own::LocalNode;
 use self::pace::Pace;
 use self::pending::{Join, PendingRequest, Purpose, Rumours, Schedule, Settle};
@@ -89,6 +88,14 @@ pub struct Membership {
     held_bytes: usize,
     held_entries: usize,
     counters: Counters,
+}
+
+/// A node whose record was refused as too old.
+#[derive(Debug)]
+struct OutdatedNode {
+    record: Arc<Record>,
+    /// The time of the last event.
+    reported: Instant,
 }
 
 impl Membership {

@@ -9,18 +9,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sinew_wire::PeerId;
 
-use super::Membership;
+use super::{Membership, OutdatedNode};
 use crate::{DownReason, Event, Record};
 
 /// The least time between two events about a node that is still running.
 const REMINDER: Duration = Duration::from_secs(10);
-
-#[derive(Debug)]
-pub(super) struct OutdatedNode {
-    pub(super) record: Arc<Record>,
-    /// The time of the last event.
-    pub(super) reported: Instant,
-}
 
 impl Membership {
     /// Takes note of a verified record that is too old.

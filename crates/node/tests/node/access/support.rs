@@ -119,6 +119,9 @@ impl Operator {
     pub(crate) async fn node(&self, seed: Option<&Node>) -> (Node, TempDir) {
         let list = seed.is_none().then(|| (self.signed().head().to_string(), self.signed().list().to_string()));
         let dir = TempDir::new().unwrap();
+        if seed.is_none() {
+            sinew_node::access::confirm_first_list(dir.path(), self.signed()).unwrap();
+        }
         sinew_node::access::join(dir.path(), &JoinFile { invite: self.invite(3, seed), list }).unwrap();
         (start(config(dir.path())).await, dir)
     }

@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::calls::{Call, Info, call, survey};
 use super::place::{POLL, add_missing, change};
-use super::{leave, locate, switch};
+use super::{leave, locate};
 use crate::channel::json;
 use crate::consensus::members::{FORMAT, MAX_REPLICAS, Members, Placement, SERVED_FORMAT};
 use crate::error::{LogError, Result};
@@ -29,7 +29,7 @@ pub(crate) async fn execute(shared: &Shared, request: StoreRequest) -> Result<Ve
         StoreRequest::RecoverAhead => Ok(json(&recover(shared, RecoveryMode::SkipAhead).await?)),
         StoreRequest::Status => {
             let status = status(shared).await?;
-            let refusal = switch::refusal(shared).filter(|_| status.format < SERVED_FORMAT);
+            let refusal = shared.switch_refusal().filter(|_| status.format < SERVED_FORMAT);
             Ok(json(&Status { problem: status.problem.or(refusal), ..status }))
         }
         request => {

@@ -16,27 +16,17 @@ use crate::channel::Channel;
 use crate::consensus::members::SERVED_FORMAT;
 use crate::error::{LogError, Result};
 use crate::network::{LogId, Purpose};
-use crate::shared::{REQUEST_TIMEOUT, Shared};
+use crate::shared::{REQUEST_TIMEOUT, Shared, Switch};
 use crate::status::{Status, StoreRequest};
 
 /// The leader needs up to [`REQUEST_TIMEOUT`] to find that a replica does not answer.
 const ANSWER_TIME: Duration = REQUEST_TIMEOUT.saturating_mul(3);
 const POLL: Duration = Duration::from_millis(50);
 
-/// What the leader has last said about the switch.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) enum Switch {
-    #[default]
-    Unknown,
-    /// This log has the format. Only a recovery, which changes the id, can bring back an older one.
-    Done(LogId),
-    Refused(String),
-}
-
 /// The leader, once its log has the format that this release serves.
 pub(crate) async fn leader(shared: &Shared) -> Result<PeerId> {
     let leader = locate::leader(shared).await.inspect_err(|_| forget_refusal(shared))?;
-    if has_switched_here(shared) || is_done(shared, leader) {
+    if shared.has_switched_here() || is_done(shared, leader) {
         return Ok(leader);
     }
 
@@ -60,22 +50,11 @@ pub(crate) async fn leader(shared: &Shared) -> Result<PeerId> {
     }
 }
 
-/// Why the log still has an old format, if its leader has refused the switch.
-pub(super) fn refusal(shared: &Shared) -> Option<String> {
-    let Switch::Refused(reason) = shared.switch.lock().clone() else { return None };
-    (!has_switched_here(shared)).then_some(reason)
-}
-
 fn forget_refusal(shared: &Shared) {
     let mut switch = shared.switch.lock();
     if matches!(*switch, Switch::Refused(_)) {
         *switch = Switch::Unknown;
     }
-}
-
-fn has_switched_here(shared: &Shared) -> bool {
-    let has_replica = shared.view.borrow().replica;
-    has_replica && shared.overview.lock().members.format >= SERVED_FORMAT
 }
 
 fn is_done(shared: &Shared, leader: PeerId) -> bool {

@@ -76,6 +76,7 @@ fn an_old_log_switches_while_a_replica_is_absent() {
         world.start(absent);
         let format = |world: &World| world.on(absent, |node| node.log.status()).map(|status| status.format);
         world.wait_for(|| if format(world) == Some(SERVED_FORMAT) { Ok(()) } else { Err("it is behind".to_owned()) });
+        world.all().into_iter().for_each(|machine| world.start(machine));
         serve_clients(world);
     });
 }

@@ -43,13 +43,15 @@ fn a_denied_call_reaches_neither_a_provider_nor_the_cache() {
 }
 
 #[test]
-fn a_call_allowed_by_the_clients_name_is_not_cached() {
+fn a_result_is_cached_for_its_login_only() {
     both(async |mut world, there| {
-        let (provider, caller) = (world.provider(there, "a.hall", cached(60_000)), world.client(0));
-        restrict(&world, caller, "call = ['a.{name}']");
-        for number in 1..=2 {
+        let provider = world.provider(there, "a.hall", cached(60_000));
+        let (hall, other) = (world.client(0), world.client(0));
+        restrict(&world, hall, "call = ['a.{name}']");
+
+        for (number, (caller, executions)) in (1..).zip([(other, 1), (hall, 1), (hall, 0), (other, 0)]) {
             world.call(caller, number, "a.hall", b"");
-            assert_eq!(echo(&mut world, provider).await, 1);
+            assert_eq!(echo(&mut world, provider).await, executions, "call {number}");
             world.next(caller).await;
         }
     });

@@ -579,7 +579,7 @@ async fn lookups_over_the_rate_limit_are_retried() {
 async fn procedures_are_called_by_what_their_node_says_of_them() {
     let nodes = nodes(2).await;
     let (here, there) = (&nodes[0], &nodes[1]);
-    let cache = CachePolicy { ttl_ms: 5, vary: vec!["lang".into()], ..CachePolicy::default() };
+    let cache = CachePolicy { ttl_ms: 5, vary: vec!["lang".into()], ..CachePolicy::default() }.shared();
     let procedure = Procedure { concurrency: 3, idempotent: true, cache: Some(cache) };
     let ids = [there.serve(1, "sum", &procedure), there.serve(2, "sum", &procedure)];
     there.announce(3, "sum");
