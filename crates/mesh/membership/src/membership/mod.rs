@@ -43,8 +43,8 @@ use crate::detector::Detector;
 use crate::knowledge::Probes;
 use crate::wire::{self, Blob, Holds, Message, Note};
 use crate::{
-    Counters, DownReason, Event, Key, MAX_MESSAGE, MembershipConfig, NodeInfo, Output, RecordFilter, Refused, Signer,
-    TooMany, Value,
+    Counters, DownReason, Event, Key, MAX_MESSAGE, MembershipConfig, NodeInfo, Output, Record, RecordFilter, Refused,
+    Signer, TooMany, Value,
 };
 
 /// One node's view of its realm. See the [crate] documentation.
@@ -444,7 +444,7 @@ impl Membership {
     }
 
     /// This node's own newest record.
-    pub fn record(&self) -> &Arc<crate::Record> {
+    pub fn record(&self) -> &Arc<Record> {
         self.own.record()
     }
 
