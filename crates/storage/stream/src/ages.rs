@@ -5,7 +5,10 @@ use std::sync::Arc;
 use sinew_wire::stream::CopyDirection;
 
 use crate::calendar::{Calendar, ClockReading};
-use crate::consumer::millis;
+use crate::common::Common;
+use crate::consumer::{Consumer, millis};
+use crate::index::Index;
+use crate::open::{Open, Phase};
 use crate::state::State;
 
 impl State {
@@ -46,7 +49,29 @@ impl State {
         if Arc::make_mut(&mut self.common.calendar).note(reading, now, oldest) {
             for stream in self.streams.values_mut() {
                 stream.review = (stream.expiries.len > 0).then_some((0, 0));
+                if self.common.has_codes {
+                    stream.consumers.edit_all(|it| it.review = (it.open.delays.len > 0).then_some((0, 0)));
+                }
                 self.changed.insert(stream.id);
+            }
+        }
+    }
+}
+
+impl Consumer {
+    /// Goes on applying a pause of the log to the delays that messages were stored with.
+    pub(crate) fn review_delays(&mut self, index: &Index, steps: usize, common: &mut Common) {
+        let Some(next) = self.review else { return };
+        let delays = self.open.delays.starting_at(next, steps, &*common.tables);
+        self.review = delays.last().map(|(until, seq)| (*until, seq + 1));
+
+        for (listed, seq) in delays {
+            if let Some(open) = self.open.get(seq, &*common.tables).filter(|open| open.deliveries == 0)
+                && let Some(run) = self.message(seq, index, &*common.tables).filter(|run| run.label.delay_ms > 0)
+                && common.due_time_of(&run) < listed
+            {
+                let phase = Phase::Delayed { until: common.due_time_of(&run) };
+                self.open.change(seq, open, Open { phase, ..open }, &mut *common.tables);
             }
         }
     }

@@ -226,7 +226,7 @@ impl Consumer {
     }
 
     fn take_run(&mut self, run: &Run, taken: &mut Taken<'_>, common: &mut Common) -> Option<()> {
-        let until = run.time.saturating_add(run.label.delay_ms);
+        let until = common.due_time_of(run);
         for seq in run.first().max(self.progress.next)..=run.last {
             self.take_open(seq, taken, common)?;
             // A delayed message joins its line when it is due.

@@ -50,6 +50,10 @@ pub const OUTAGES_FORMAT: u8 = 8;
 /// The format of the log from which a run records the MQTT session that has published it.
 pub const MARKS_FORMAT: u8 = 8;
 
+/// The format of the log from which a new stream answers every request, dead letters stay, a purge deletes keys, and
+/// a full disk has a code. Deadlines follow a confirmed pause, and a stream that is created after a recovery skips ahead.
+pub const CODES_FORMAT: u8 = 9;
+
 /// The runs that a job such as expiry or a purge removes at once. It takes some milliseconds.
 pub(crate) const STEP: usize = 2_048;
 
@@ -89,6 +93,8 @@ pub(crate) struct Common {
     pub(crate) excuses_outages: bool,
     /// Whether the log has switched to [`MARKS_FORMAT`].
     pub(crate) has_marks: bool,
+    /// Whether the log has switched to [`CODES_FORMAT`].
+    pub(crate) has_codes: bool,
     /// The [mark](crate::marks) of the messages that are being stored.
     pub(crate) mark: Option<u32>,
     /// The time of the last batch, in milliseconds. Clients see only its date in `calendar`.
@@ -132,6 +138,7 @@ impl Common {
             has_owners: false,
             excuses_outages: false,
             has_marks: false,
+            has_codes: false,
             mark: Some(NO_SESSION),
             now: 0,
             calendar: Arc::default(),
@@ -146,6 +153,22 @@ impl Common {
 
     pub(crate) fn date(&self) -> u64 {
         self.calendar.date(self.now)
+    }
+
+    /// When a run's time to live ends, if it has one.
+    pub(crate) fn expiry_of(&self, run: &Run) -> Option<u64> {
+        (run.label.ttl_ms > 0).then(|| self.deadline(run.time, run.label.ttl_ms))
+    }
+
+    /// The time from which a run may be delivered.
+    pub(crate) fn due_time_of(&self, run: &Run) -> u64 {
+        if run.label.delay_ms > 0 { self.deadline(run.time, run.label.delay_ms) } else { run.time }
+    }
+
+    /// When `ms` have passed for a message that was stored at `time`. Never 0.
+    fn deadline(&self, time: u64, ms: u64) -> u64 {
+        let paused = if self.has_codes { self.calendar.paused_since(time) } else { 0 };
+        time.saturating_add(ms).saturating_sub(paused).max(1)
     }
 
     /// How much of a job may be done now. Before the switch, that is all of it.

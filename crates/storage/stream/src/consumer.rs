@@ -82,6 +82,8 @@ pub(crate) struct Consumer {
     pub(crate) notes: BTreeMap<u64, LeaseNote>,
     /// The open messages that have come back from the dead letters, while there are any.
     pub(crate) requeued: Option<Box<Index>>,
+    /// After a pause of the log was confirmed: the next of its delays that may have to be shortened.
+    pub(crate) review: Option<(u64, u64)>,
     /// Not a part of the snapshot, so no rule may depend on it.
     pub(crate) activity: Activity,
 }
@@ -101,6 +103,7 @@ impl Consumer {
             lines: None,
             notes: BTreeMap::new(),
             requeued: None,
+            review: None,
             activity: Activity::default(),
         }
     }
@@ -151,8 +154,10 @@ impl Consumer {
     }
 
     /// Call it with the runs that it wants.
-    pub(crate) fn on_stored(&mut self, run: &Run, tables: &mut dyn Tables) {
+    pub(crate) fn on_stored(&mut self, run: &Run, common: &mut Common) {
         let is_aside = self.is_aside(run);
+        let until = common.due_time_of(run);
+        let tables = &mut *common.tables;
         if let Some(aside) = &mut self.aside {
             if !is_aside && aside.in_a_row >= MIN_GAP && self.progress.backlog > 0 {
                 aside.gaps.insert((run.last, run.last - aside.in_a_row), tables);
@@ -160,7 +165,7 @@ impl Consumer {
             aside.in_a_row = if is_aside { aside.in_a_row + 1 } else { 0 };
         }
         if is_aside {
-            let phase = Phase::Delayed { until: run.time.saturating_add(run.label.delay_ms) };
+            let phase = Phase::Delayed { until };
             self.open.insert(run.last, Open { deliveries: 0, phase }, tables);
         }
         if self.has_no_backlog() && self.aside.is_some() {
@@ -313,7 +318,7 @@ impl Consumer {
         let timers = self.open.deadlines.first().copied().into_iter().chain(self.open.delays.first(tables));
         timers
             .map(|(due, _)| due)
-            .chain(self.uncounted.or_else(|| self.picking()).map(|_| 0))
+            .chain(self.uncounted.or(self.review).or_else(|| self.picking()).map(|_| 0))
             .chain(self.idle_at())
             .min()
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use sinew_topic::{Pattern, PatternTrie, overlaps};
 use smallvec::SmallVec;
 
+use crate::common::Common;
 use crate::consumer::{Consumer, Progress};
 use crate::overlap::SortedFilters;
 use crate::run::Run;
@@ -148,14 +149,14 @@ impl Consumers {
         progress
     }
 
-    pub(crate) fn on_stored(&mut self, run: &Run, tables: &mut dyn Tables) {
+    pub(crate) fn on_stored(&mut self, run: &Run, common: &mut Common) {
         // The numbers of a copy can start again.
         if run.last < self.end {
             self.edit_all(|_| {});
         }
 
         self.edit_matching(&run.label.topic, |consumer| {
-            consumer.on_stored(run, tables);
+            consumer.on_stored(run, common);
             consumer.seen_runs += 1;
         });
         self.stored_runs += 1;

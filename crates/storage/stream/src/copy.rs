@@ -87,11 +87,16 @@ impl State {
                 Some(Position { born, stream_id: stream.id, seq: stream.info().first_seq - 1 })
             }
             Some(_) if stream.config.kind == StreamKind::Queue => return refuse("every leaf would get every job"),
-            Some(_) if stream.last_seq > 0 => return refuse("only a new stream can be filled from the hub"),
+            Some(_) if !stream.is_unused(&self.common) => {
+                return refuse("only a new stream can be filled from the hub");
+            }
             Some(_) => None,
         };
 
         let (stream, common) = self.edit(stream.id);
+        if direction == Some(CopyDirection::FromHub) {
+            stream.undo_skip(common);
+        }
         if let Some(position) = position.filter(|_| common.term.is_known()) {
             // Asking again must not hide what was lost since the first time.
             let start = stream.epochs.history.offered.map_or(position.seq, |(start, _)| start);
@@ -208,7 +213,8 @@ impl State {
         self.remove(name)?;
         self.create(config)?;
 
-        let (new, _) = self.edit(self.named(name)?.id);
+        let (new, common) = self.edit(self.named(name)?.id);
+        new.undo_skip(common);
         new.login = login;
         new.copy = copy;
         new.ruled = ruled.map(Box::new);
@@ -330,7 +336,9 @@ impl State {
                 let copy = stream.copy;
                 self.remove(name)?;
                 self.create(config)?;
-                self.edit(self.named(name)?.id).0.copy = copy;
+                let (new, common) = self.edit(self.named(name)?.id);
+                new.undo_skip(common);
+                new.copy = copy;
             } else if config != stream.config {
                 self.update(config)?;
             }

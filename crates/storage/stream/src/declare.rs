@@ -50,7 +50,10 @@ impl State {
         definition.config.topics = self.held_topics(&fed, definition.config.kind, old)?;
         self.define(definition, Some(&fed.subjects))?;
 
-        let (stream, _) = self.edit(self.named(&name)?.id);
+        let (stream, common) = self.edit(self.named(&name)?.id);
+        if fed.feed.is_mirror {
+            stream.undo_skip(common);
+        }
         fed.resume(stream.fed.take().map(|earlier| earlier.bookmarks).unwrap_or_default());
         stream.fed = Some(Box::new(fed));
         Ok(())

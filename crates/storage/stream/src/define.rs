@@ -50,6 +50,9 @@ impl State {
             (_, false) => self.create_on(config, subjects)?,
         }
         let (stream, common) = self.edit(self.named(&name)?.id);
+        if rules.importing || next_seq > 0 {
+            stream.undo_skip(common);
+        }
         let was = stream.retention();
         stream.ruled.get_or_insert_with(|| Box::new(Ruled { created: common.date(), ..Ruled::default() })).rules =
             rules;

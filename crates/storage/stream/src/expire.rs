@@ -29,6 +29,7 @@ impl State {
                 let consumer = stream.consumers.get_mut(&name).expect("was listed above");
                 consumer.pick_last_messages(&stream.index, share, common);
                 consumer.count_backlog(&stream.index, share, common);
+                consumer.review_delays(&stream.index, share, common);
                 let seqs = consumer.expire(share, common, &mut done);
                 dead.extend((!seqs.is_empty()).then(|| (name.to_string(), seqs)));
                 idle.extend(consumer.is_idle(now).then_some(name));

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use sinew_wire::stream::{Operation, Retention, Schedule, StreamKind, Transaction};
+use sinew_wire::stream::{Operation, Retention, Schedule, StreamKind, Transaction, Verdict};
 
 use crate::common::Common;
 use crate::consumer::Consumer;
+use crate::item::Item;
 use crate::open::{Open, Phase};
 use crate::state::State;
 
 /// The start of the text of `Rejection::DiskFull`. Workers of every kind and release pass that text on as the reason
-/// of their failure, even through a shell command. It decides how the log is applied, so it is a stored format.
+/// of their failure, even through a shell command. The leader turns it into [`Verdict::Postpone`]. In format 8 the text
+/// itself decides how the log is applied.
 const REFUSAL: &str = "the disks of the replicas are full";
 
 /// The least delay of a job whose attempt is not counted. Its backoff does not grow, and the first pause is 0.
@@ -20,8 +22,36 @@ const RETRY_MS: u64 = 5_000;
 const MESSAGE_OVERHEAD: u64 = 64;
 
 /// Whether an attempt has failed because the store refused one of its writes.
-pub(crate) fn is_excused(error: &str, common: &Common) -> bool {
+pub(crate) fn is_excused(verdict: Verdict, error: &str, common: &Common) -> bool {
+    if common.has_codes {
+        return matches!(verdict, Verdict::Postpone(_));
+    }
     common.excuses_outages && error.contains(REFUSAL)
+}
+
+/// The verdict of a worker that has failed because the store refused one of its writes, with its delay.
+fn excusable(operation: &mut Operation) -> Option<(&mut Verdict, Option<u64>)> {
+    let (Operation::Fail { verdict, error, .. } | Operation::Report { verdict, error, .. }) = operation else {
+        return None;
+    };
+    let Verdict::Retry(delay) = *verdict else { return None };
+    error.contains(REFUSAL).then_some((verdict, delay))
+}
+
+impl Item {
+    /// Gives the code to the failures that are due to full disks, if `has_codes` says that the log's format has it.
+    pub fn excuse_full_disks(&mut self, has_codes: impl Fn() -> bool) {
+        let excuse = |operation| {
+            if let Some((verdict, delay)) = excusable(operation).filter(|_| has_codes()) {
+                *verdict = Verdict::Postpone(delay);
+            }
+        };
+        match self {
+            Self::Write { operation, .. } | Self::Unnumbered(_, operation) => excuse(operation),
+            Self::Series { series, .. } => series.writes.iter_mut().for_each(|(operation, _)| excuse(operation)),
+            _ => {}
+        }
+    }
 }
 
 impl Consumer {

@@ -34,6 +34,11 @@ impl State {
             return Err(Rejection::NoSuchStream(name));
         }
         stream.check_writable()?;
+        if self.common.has_codes {
+            let (stream, common) = self.edit(stream_id);
+            stream.undo_skip(common);
+        }
+        let stream = &self.streams[&stream_id];
 
         // Up to the number `own`, the stream has only messages of this source.
         let key = Fields::section(Section::Positions).text("$import").numbers([stream.index.owner, log, source_id]);

@@ -66,7 +66,7 @@ impl State {
 
         let from = query.from.max(consumer.progress.next);
         candidates.add(index.from(from, self.tables()).flat_map(|run| {
-            let until = run.time.saturating_add(run.label.delay_ms);
+            let until = self.common.due_time_of(&run);
             let phase = if until > self.common.now { Phase::Delayed { until } } else { Phase::Ready };
             let open = (consumer.wants(&run) && !consumer.is_aside(&run)).then_some(Open { deliveries: 0, phase });
             let first = if open.is_some() { run.first().max(from) } else { run.last };

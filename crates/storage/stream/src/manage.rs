@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use sinew_topic::{ADVISORY_PREFIX, OBJECT_PREFIX, Pattern, covers, is_reserved, overlaps};
 use sinew_wire::stream::{
-    Breach, ConsumerConfig, DEAD_LETTERS, Lineage, QUEUE_CONSUMER, Rejection, StreamConfig, StreamKind, StreamLimit,
-    check_name,
+    Breach, ConsumerConfig, DEAD_LETTERS, Lineage, QUEUE_CONSUMER, Rejection, Replies, StreamConfig, StreamKind,
+    StreamLimit, check_name,
 };
 
 use crate::common::STEP;
@@ -19,7 +19,11 @@ use crate::timetable::Timetable;
 
 impl State {
     pub(crate) fn create(&mut self, config: StreamConfig) -> Result<(), Rejection> {
-        self.create_on(config, None)
+        let is_new = !self.names.contains_key(&config.name);
+        let name = config.name.clone();
+        self.create_on(config, None)?;
+
+        if is_new && self.common.has_codes { self.set_replies(&name, Replies::Always) } else { Ok(()) }
     }
 
     /// With `subjects`, these are published to the stream, and not the topics that it holds.
@@ -147,9 +151,20 @@ impl State {
     /// The id of the stream of dead letters. It is created if necessary, even at the limit of streams.
     pub(crate) fn dead_letters(&mut self) -> u64 {
         self.names.get(DEAD_LETTERS).copied().unwrap_or_else(|| {
-            let config = dead_letter_config();
+            let config = if self.common.has_codes { dead_letter_config() } else { expiring_dead_letters() };
             let patterns = parse_patterns(&config.topics).expect("the pattern is a valid constant");
             self.add(config, patterns)
+        })
+    }
+
+    /// The settings that keep the dead letters, if they still have the limits that were the default up to format 8.
+    pub fn lasting_dead_letters(&self) -> Option<StreamConfig> {
+        let config = &self.named(DEAD_LETTERS).ok().filter(|_| !self.common.has_codes)?.config;
+        let default = expiring_dead_letters();
+        ((config.keep, config.keep_count) == (default.keep, default.keep_count)).then(|| {
+            let mut lasting = config.clone();
+            (lasting.keep, lasting.keep_count) = (None, None);
+            lasting
         })
     }
 
@@ -157,7 +172,13 @@ impl State {
         self.last_id += 1;
         let restores = self.removed.has_predecessor_of(&config).then_some((MARK, self.last_id)).into_iter().collect();
         let lineage = self.has_copies().then_some(Lineage { born: self.common.now, restores });
-        self.attach(Stream { lineage, ..Stream::new(self.last_id, config, patterns) });
+        let mut stream = Stream { lineage, ..Stream::new(self.last_id, config, patterns) };
+
+        // The lost part of the log may have had a stream of this name.
+        if let Some(date) = self.recovered_at().filter(|_| self.common.has_codes) {
+            stream.skip_ahead(date, &self.common);
+        }
+        self.attach(stream);
         self.last_id
     }
 
@@ -185,7 +206,11 @@ impl State {
 }
 
 fn dead_letter_config() -> StreamConfig {
-    let mut config = StreamConfig::new(DEAD_LETTERS, ["$dead.>"]);
+    StreamConfig::new(DEAD_LETTERS, ["$dead.>"])
+}
+
+fn expiring_dead_letters() -> StreamConfig {
+    let mut config = dead_letter_config();
     config.keep = Some(Duration::from_secs(30 * 24 * 3600));
     config.keep_count = Some(1_000_000);
     config

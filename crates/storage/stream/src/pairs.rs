@@ -27,6 +27,10 @@ impl Pairs {
         Fields::default().bytes(&self.prefix).numbers(pair.into())
     }
 
+    pub(crate) fn contains(&self, pair: Pair, tables: &dyn Tables) -> bool {
+        tables.get(&self.key(pair)).is_some()
+    }
+
     /// The pair must be absent.
     pub(crate) fn insert(&mut self, pair: Pair, tables: &mut dyn Tables) {
         tables.insert(&self.key(pair), &[]);

@@ -1,12 +1,23 @@
 //! Removes messages on request, one step per operation.
 
+use std::sync::Arc;
+
 use sinew_wire::stream::{Breach, Purge, Rejection, Response, StreamKind};
 
-use crate::common::{MAX_SCAN, STEP};
+use crate::common::{Common, MAX_SCAN, STEP};
 use crate::erasures::Erasure;
 use crate::filter::Filter;
+use crate::retention::MARKER_TTL_MS;
 use crate::run::Run;
 use crate::state::State;
+use crate::stream::Stream;
+
+impl Stream {
+    /// Whether a purge leaves a deletion for each key. In a leaf, that would also delete the key in the hub.
+    fn tells_of_purges(&self, common: &Common) -> bool {
+        common.has_codes && self.config.kind == StreamKind::Bucket && self.copy.is_none() && !self.is_mirror()
+    }
+}
 
 impl State {
     /// Fails if the log's format has no purge.
@@ -45,10 +56,15 @@ impl State {
         }
         let (owner, mut single) = (stream.index.owner, None);
         let mut purged = Vec::new();
+        let mut values = Vec::new();
         for mut run in runs {
             if messages >= limit {
                 break;
-            } else if stream.config.kind == StreamKind::Bucket && stream.ruled.is_none() {
+            }
+            if stream.tells_of_purges(common) && stream.is_current(&run, &*common.tables) {
+                values.push(Arc::clone(&run.label));
+            }
+            if stream.config.kind == StreamKind::Bucket && stream.ruled.is_none() {
                 messages += stream.remove_older(&run, common);
             }
             if run.first() < from {
@@ -62,6 +78,12 @@ impl State {
             stream.trimmed = if is_oldest { removed.last } else { stream.trimmed };
             purged.push(removed.clone());
             single = (from == through && removed.span.block.len > 0).then_some(removed);
+        }
+
+        for label in values {
+            if stream.index.next_on(&label.topic, 0, &*common.tables).is_none() {
+                stream.store_marker(&label, MARKER_TTL_MS, common);
+            }
         }
 
         let reached = match next {

@@ -7,11 +7,12 @@ use sinew_wire::stream::{CopyDirection, Label, Retention, StreamKind, WhenFull};
 use crate::cause::Cause;
 use crate::common::Common;
 use crate::consumer::millis;
+use crate::pairs::Pair;
 use crate::run::{Location, Run, Span};
 use crate::stream::Stream;
 
 /// A deleted key keeps its marker and its history for this long.
-const MARKER_TTL_MS: u64 = 3_600_000;
+pub(crate) const MARKER_TTL_MS: u64 = 3_600_000;
 
 /// Messages expire in steps of this length, so that they cause few batches in an otherwise idle log.
 const STEP_MS: u64 = 100;
@@ -53,7 +54,7 @@ impl Stream {
         common.stored = (common.stored.0 + u64::from(span.messages), common.stored.1 + 1);
         let mark = common.mark.filter(|_| common.has_marks);
         let run = Run { last: self.last_seq, time, span, label: Arc::clone(label), cause, mark };
-        self.consumers.on_stored(&run, &mut *common.tables);
+        self.consumers.on_stored(&run, common);
         if self.retention() == Retention::Interest && !self.is_needed(&run, first, &*common.tables) {
             common.remember(self.id, run, self.last_seq);
             return first;
@@ -134,18 +135,34 @@ impl Stream {
         Some(time.saturating_add(millis(self.config.keep?)).saturating_sub(common.calendar.paused_since(time)))
     }
 
-    /// Goes on removing the runs whose time to live has ended in a pause of the log.
+    /// Goes on applying a pause of the log to the times to live.
     fn review_expiries(&mut self, steps: usize, common: &mut Common) {
         let Some(next) = self.review else { return };
         let expiries = self.expiries.starting_at(next, steps, &*common.tables);
         self.review = expiries.last().map(|(due, last)| (*due, last + 1));
 
         for (due, last) in expiries {
-            if let Some(run) = self.index.get(last, &*common.tables)
+            if common.has_codes {
+                self.move_expiry((due, last), common);
+            } else if let Some(run) = self.index.get(last, &*common.tables)
                 && due.saturating_sub(common.calendar.paused_since(run.time)) <= common.now
             {
                 self.expire_run(&run, common);
             }
+        }
+    }
+
+    /// Lists a run under the time at which it really expires, or not at all if it is gone.
+    fn move_expiry(&mut self, listed @ (due, last): Pair, common: &mut Common) {
+        let run = self.index.get(last, &*common.tables).filter(|run| run.last == last);
+        let real = run.and_then(|run| common.expiry_of(&run));
+        if real == Some(due) || !self.expiries.contains(listed, &*common.tables) {
+            return;
+        }
+
+        self.expiries.remove(listed, &mut *common.tables);
+        if let Some(real) = real.filter(|real| !self.expiries.contains((*real, last), &*common.tables)) {
+            self.expiries.insert((real, last), &mut *common.tables);
         }
     }
 
@@ -158,9 +175,14 @@ impl Stream {
             (self.trimmed, steps) = (oldest.last, steps - 1);
             self.expire_run(&oldest, common);
         }
-        for (_, last) in self.expiries.take(common.now, steps, &*common.tables) {
+        for listed @ (_, last) in self.expiries.take(common.now, steps, &*common.tables) {
+            if common.has_codes {
+                self.move_expiry(listed, common);
+            }
             // It may have gone with a later value of its key.
-            if let Some(run) = self.index.get(last, &*common.tables) {
+            if let Some(run) = self.index.get(last, &*common.tables)
+                && (!common.has_codes || common.expiry_of(&run).is_some_and(|due| due <= common.now))
+            {
                 self.expire_run(&run, common);
             }
         }
@@ -183,8 +205,13 @@ impl Stream {
         };
         // A mirror gets the hub's marker, under the hub's number.
         if ttl_ms > 0 && self.direction() != Some(CopyDirection::FromHub) {
-            let marker = Arc::new(Label { deleted: true, ttl_ms, ..Label::clone(&run.label) });
-            self.store(Span::whole(Location::default(), 1), &marker, common);
+            self.store_marker(&run.label, ttl_ms, common);
         }
+    }
+
+    /// Tells the readers of a topic that its message is gone.
+    pub(crate) fn store_marker(&mut self, removed: &Label, ttl_ms: u64, common: &mut Common) {
+        let marker = Arc::new(Label { deleted: true, ttl_ms, ..removed.clone() });
+        self.store(Span::whole(Location::default(), 1), &marker, common);
     }
 }

@@ -81,10 +81,6 @@ impl Run {
         Self { last, span: Span { skip, messages, ..self.span }, ..self.clone() }
     }
 
-    pub(crate) fn expires(&self) -> Option<u64> {
-        (self.label.ttl_ms > 0).then(|| self.time.saturating_add(self.label.ttl_ms))
-    }
-
     /// An upper bound of what the run adds to a response, in bytes.
     pub(crate) fn response_bytes(&self) -> usize {
         let source = self.label.source.as_ref().map_or(0, |source| source.0.len());

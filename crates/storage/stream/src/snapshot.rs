@@ -57,6 +57,8 @@ const REPLIES: u8 = 50;
 const TIMETABLE: u8 = 70;
 /// This occurs from format 8 on.
 const OUTAGES: u8 = 80;
+/// This occurs from format 9 on.
+const CONSUMER_REVIEW: u8 = 90;
 
 #[derive(Serialize, Deserialize)]
 struct StreamNumbers {
@@ -127,6 +129,7 @@ impl State {
                     put(out, LINES, &(lines, open.blocked));
                 }
                 login.iter().for_each(|login| put(out, CONSUMER_LOGIN, login));
+                consumer.review.iter().for_each(|next| put(out, CONSUMER_REVIEW, next));
                 if let Some(tally) = tally {
                     put(out, TALLY, tally);
                     tally.paused_until.iter().for_each(|until| put(out, PAUSE, until));
@@ -265,6 +268,7 @@ impl State {
             CALENDAR => self.common.calendar = decode::<Calendar>(record)?.into(),
             OUTAGES => self.ids.outages = decode(record)?,
             REVIEW => stream?.review = Some(decode(record)?),
+            CONSUMER_REVIEW => last_added(stream?)?.review = Some(decode(record)?),
             TRASH => self.trash.0.push_back(decode(record)?),
             REMOVED => self.removed.0.extend(decode::<Vec<u64>>(record)?),
             END => {

@@ -7,7 +7,7 @@ use sinew_wire::stream::{DEAD_LETTERS, Lineage, Rejection, Response, Sequence, S
 
 use crate::clients::Clients;
 use crate::common::{
-    COPIES_FORMAT, Common, FILTERS_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT, MARKS_FORMAT,
+    CODES_FORMAT, COPIES_FORMAT, Common, FILTERS_FORMAT, INCARNATIONS_FORMAT, JOBS_FORMAT, LEASES_FORMAT, MARKS_FORMAT,
     OUTAGES_FORMAT, OWNERS_FORMAT, PLAIN_WRITES_FORMAT, REPLIES_FORMAT, RULES_FORMAT,
 };
 use crate::ids::Ids;
@@ -89,6 +89,7 @@ impl State {
         self.common.has_owners = format >= OWNERS_FORMAT;
         self.common.excuses_outages = format >= OUTAGES_FORMAT;
         self.common.has_marks = format >= MARKS_FORMAT;
+        self.common.has_codes = format >= CODES_FORMAT;
         for stream in self.streams.values_mut().filter(|_| self.common.has_copies) {
             stream.lineage.get_or_insert_with(|| Lineage { born: self.common.now, ..Lineage::default() });
         }
@@ -127,6 +128,11 @@ impl State {
     /// Whether the log's format has the setting `replies`.
     pub const fn has_replies(&self) -> bool {
         self.common.has_replies
+    }
+
+    /// Whether the log's format has `Verdict::Postpone`.
+    pub const fn has_codes(&self) -> bool {
+        self.common.has_codes
     }
 
     /// Its tables.
@@ -239,6 +245,11 @@ impl State {
     pub fn skip_ahead(&mut self, clock_ms: u64) {
         let clock_ms = clock_ms.max(self.common.now);
         self.streams.values_mut().for_each(|stream| stream.skip_ahead(clock_ms, &self.common));
+    }
+
+    /// The date of the last forced recovery, if there was one.
+    pub(crate) fn recovered_at(&self) -> Option<u64> {
+        Some(self.last_id >> COUNTER_BITS).filter(|date| *date > 0)
     }
 
     /// Whether both have the same streams and consumers, with the same numbers and counts. It reads no tables.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use sinew_topic::Pattern;
 use sinew_wire::stream::{
-    CopyDirection, CopyState, Lineage, MAX_PATTERNS, Rejection, Replies, Source, Start, StreamConfig, StreamInfo,
-    StreamKind, StreamRules,
+    CopyDirection, CopyState, Epoch, Lineage, MAX_PATTERNS, Rejection, Replies, Source, Start, StreamConfig,
+    StreamInfo, StreamKind, StreamRules,
 };
 
 use crate::common::Common;
@@ -23,6 +23,9 @@ use crate::timetable::Timetable;
 
 /// The least that a skip adds, in case the clock is wrong or the numbers are ahead of it.
 const MIN_SKIP: u64 = 1_000_000_000;
+
+/// The latest clock that a skip believes, in microseconds: the year 2219. That leaves 2^50 numbers below 2^53.
+const MAX_SKIP_TO: u64 = (1 << 53) - (1 << 50);
 
 /// Parses the topics of a stream, or a filter.
 pub fn parse_patterns(texts: &[String]) -> Result<Vec<Pattern>, Rejection> {
@@ -171,8 +174,25 @@ impl Stream {
             && !self.rules().is_some_and(|rules| rules.importing)
         {
             let first = self.last_seq + 1;
-            self.last_seq = clock_ms.saturating_mul(1_000).max(self.last_seq + MIN_SKIP);
+            self.last_seq = clock_ms.saturating_mul(1_000).min(MAX_SKIP_TO).max(self.last_seq + MIN_SKIP);
             self.note_numbers(first, true, common);
+        }
+    }
+
+    /// Whether it has given no number yet. It may have skipped some.
+    pub(crate) fn is_unused(&self, common: &Common) -> bool {
+        let has_only_skipped = |epoch: &Epoch| epoch.is_skipped && (epoch.first, epoch.last) == (1, self.last_seq);
+        self.last_seq == 0 || (common.has_codes && self.epochs.history.epochs.last().is_some_and(has_only_skipped))
+    }
+
+    /// Lets an unused stream take its numbers from elsewhere, even if it has skipped ahead.
+    pub(crate) fn undo_skip(&mut self, common: &Common) {
+        if self.last_seq > 0 && self.is_unused(common) {
+            self.last_seq = 0;
+            self.last_gap = 0;
+            self.trimmed = 0;
+            self.epochs = Epochs::default();
+            self.consumers.edit_all(|consumer| consumer.progress.next = 1);
         }
     }
 
@@ -259,7 +279,7 @@ impl Stream {
             key.add(run.last, run.messages());
             key
         });
-        if let Some(expires) = run.expires() {
+        if let Some(expires) = common.expiry_of(&run) {
             self.expiries.insert((expires, run.last), &mut *common.tables);
         }
         if self.config.kind != StreamKind::Bucket && run.first() > self.index.last_seq + 1 {
@@ -283,6 +303,7 @@ impl Stream {
     /// Like [`Stream::cut`], but the caller must save the key.
     fn cut_unsaved(&mut self, run: &Run, messages: u64, key: Option<&mut Key>, common: &mut Common) -> Run {
         let topic = &run.label.topic;
+        let expires = common.expiry_of(run);
         let tables = &mut *common.tables;
         let removed = self.index.remove(run, messages, tables);
         // Everything identifies a run by its last sequence number, so its entries stay until the whole run is removed.
@@ -296,7 +317,11 @@ impl Stream {
             timetable.remove(topic, tables);
         }
         common.runs -= u64::from(is_gone);
-        if let Some(expires) = run.expires().filter(|_| is_gone) {
+        // After a pause it may still be listed under a later time. That entry goes when it is due.
+        if let Some(expires) = expires.filter(|_| is_gone)
+            && (expires == run.time.saturating_add(run.label.ttl_ms)
+                || self.expiries.contains((expires, run.last), tables))
+        {
             self.expiries.remove((expires, run.last), tables);
         }
         if let Some(key) = key {

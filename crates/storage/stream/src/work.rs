@@ -230,11 +230,15 @@ impl State {
                         done.push(seq);
                     }
                     Verdict::Dead => dead.push(consumer.give_up(seq, open, true, error, &mut *common.tables)),
-                    Verdict::Retry(delay) => match consumer.accept_retry(seq, open, from, common) {
-                        true if is_excused(error, common) => consumer.postpone(seq, open, delay, error, common),
-                        true => consumer.fail(seq, open, delay, error, common, &mut dead),
-                        false => {}
-                    },
+                    Verdict::Retry(delay) | Verdict::Postpone(delay) => {
+                        match consumer.accept_retry(seq, open, from, common) {
+                            true if is_excused(verdict, error, common) => {
+                                consumer.postpone(seq, open, delay, error, common)
+                            }
+                            true => consumer.fail(seq, open, delay, error, common, &mut dead),
+                            false => {}
+                        }
+                    }
                     Verdict::Progress => _ = consumer.renew(seq, open, from, common),
                 }
             }

@@ -20,9 +20,9 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Replies {
-    /// All. Subscribers get them without a reply address. The default of a stream that a NATS client has defined.
+    /// All. Subscribers get them without a reply address. The default.
     Always,
-    /// Those with a header of JetStream, and those that no subscriber or service could answer. The default otherwise.
+    /// Those with a header of JetStream, and those that no subscriber or service could answer.
     IfUnanswered,
     /// None.
     Never,

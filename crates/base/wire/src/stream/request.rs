@@ -581,6 +581,8 @@ pub enum Verdict {
     Progress,
     /// It can never be processed: make it a dead letter.
     Dead,
+    /// Like `Retry`, but the store's disks were full, so the attempt does not count. Only the leader sets it.
+    Postpone(Option<u64>),
 }
 
 /// Asks for the next messages of a consumer.

@@ -15,7 +15,9 @@ pub(crate) fn restarted(state: &State, has_switched: bool) -> State {
         true
     });
     let mut copy = State::restore(&state.snapshot(), Box::new(tables), &mut || {}).expect("a snapshot can be restored");
-    if state.has_owners() {
+    if state.has_codes() {
+        copy.switch_format(sinew_stream::CODES_FORMAT);
+    } else if state.has_owners() {
         copy.switch_format(sinew_stream::OWNERS_FORMAT);
     } else if state.has_leases() {
         copy.switch_format(sinew_stream::LEASES_FORMAT);

@@ -2,6 +2,7 @@
 
 mod ahead;
 mod calendar;
+mod codes;
 mod copies;
 mod decoders;
 mod filters;
