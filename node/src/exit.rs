@@ -132,7 +132,7 @@ const fn publish_code(error: &PublishError) -> Code {
         PublishError::Reserved
         | PublishError::Refused(RefusedRun::Denied | RefusedRun::RetainedQuota | RefusedRun::RateQuota) => Code::Denied,
         PublishError::Refused(RefusedRun::NoSubscribers) => Code::NobodyThere,
-        PublishError::NotSent(_) | PublishError::Unanswered(_) => Code::TimedOut,
+        PublishError::NotSent(_) | PublishError::Unanswered(_) | PublishError::StreamsUnknown(_) => Code::TimedOut,
         PublishError::Disconnected | PublishError::Closed => Code::CannotConnect,
         _ => Code::Failure,
     }
@@ -202,7 +202,10 @@ const fn settle_code(error: &SettleError) -> Code {
 const fn flush_code(error: &FlushError) -> Code {
     match error {
         FlushError::Denied => Code::Denied,
-        FlushError::Timeout(_) => Code::TimedOut,
+        FlushError::Timeout(_) | FlushError::Unconfirmed(_) | FlushError::NotStored(RefusedRun::StoreUnavailable) => {
+            Code::TimedOut
+        }
+        FlushError::NotStored(_) => Code::Failure,
         _ => Code::CannotConnect,
     }
 }

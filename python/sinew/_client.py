@@ -442,15 +442,23 @@ class Client(Closing):
         return [_rows.stream_info(row) for row in await self._run(_native.list_streams(self._native, pattern))]
 
     async def wait_closed(self) -> None:
-        """Keeps a program that only serves alive until the client is closed. Raises if it gives up reconnecting.
+        """Keeps a program that only serves alive until the client is closed.
 
+        Raises if it gives up reconnecting, or if the node refuses a procedure that the decorator `serve` has offered.
         On SIGTERM it finishes the open calls and raises `SystemExit`, unless the program handles that signal.
         """
         async with self.events() as events, Termination(self._session.style, events._source.close):
-            if not self._session.is_closed:
-                async for event in events:
-                    if event.kind == "lost":
-                        raise ConnectError(event.text)
+            session, wake = self._session, events._source.close
+            session.on_refusal.add(wake)
+            try:
+                if not session.is_closed and session.refusal is None:
+                    async for event in events:
+                        if event.kind == "lost":
+                            raise ConnectError(event.text)
+            finally:
+                session.on_refusal.discard(wake)
+            if session.refusal is not None:
+                raise session.refusal
 
     async def close(self) -> None:
         """Answers the open calls, sends what is queued, disconnects, and stops an embedded node.

@@ -168,6 +168,9 @@ class Serving(Announcement):
             self._abandon()
         elif error:
             log.error("cannot serve %s: %s", self.name, error)
+            self._session.refusal = self._session.refusal or error
+            for wake in self._session.on_refusal:
+                wake()
             self._abandon()
         else:
             self._lease = announced.result()

@@ -28,8 +28,8 @@ T = TypeVar("T")
 _EXIT_SECONDS = 10.0
 # For all nodes together. A node keeps going for up to 30 s while its last messages are on their way.
 _NODE_EXIT_SECONDS = 40.0
-# Lines that are normal, or that repeat an exception.
-_QUIET = "libp2p_kad=error,quinn_udp=error,quinn_proto=error,yamux=error,sinew_client::flush=error"
+# Lines that are normal.
+_QUIET = "libp2p_kad=error,quinn_udp=error,quinn_proto=error,yamux=error"
 
 
 class Offer(Protocol):
@@ -57,6 +57,8 @@ class Session:
         self.native, self.style, self.run = native, style, style.run
         self.offers: set[Offer] = set()
         self.locks: set[_native.Lock] = set()
+        self.refusal: BaseException | None = None
+        self.on_refusal: set[Callable[[], None]] = set()
         self.is_closed = False
         sessions.add(self)
 

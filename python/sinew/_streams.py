@@ -183,13 +183,14 @@ class Stream(Managed):
 
     @opens
     async def read(
-        self, start: Start = "first", *, filter: str | Sequence[str] = (), follow: bool = True
+        self, start: Start = "first", *, filter: str | Sequence[str] = (), follow: bool = True, stale: bool = False
     ) -> Feed[StoredMessage]:
         """The stored messages and then, with `follow`, the new ones: each once and in order, across reconnects.
 
         A number resumes: what was removed from there on is reported as `Lagged`. One beyond the next raises `Conflict`.
+        Without `follow` it needs the store's leader, unless `stale` accepts data that may be out of date.
         """
-        source = await self._session.run(self._stream.read(_position(start), as_list(filter)))
+        source = await self._session.run(self._stream.read(_position(start), as_list(filter), follow or stale))
         return Feed(self._session, self.name, source, _rows.message, follow)
 
     @opens
@@ -292,13 +293,13 @@ class Bucket(Managed):
         """Like `delete`, and also removes the key's history."""
         return await self._session.run((await self._open()).purge(key, if_revision))
 
-    async def entries(self, pattern: str = ">") -> list[Entry]:
-        """The current values of the keys that match, sorted by key."""
-        return [_rows.entry(row) for row in await self._session.run((await self._open()).entries(pattern))]
+    async def entries(self, pattern: str = ">", *, stale: bool = False) -> list[Entry]:
+        """The current values of the keys that match, sorted by key. With `stale`, it works without a leader."""
+        return [_rows.entry(row) for row in await self._session.run((await self._open()).entries(pattern, stale))]
 
-    async def history(self, key: str) -> list[Entry]:
-        """The stored revisions of a key, oldest first."""
-        return [_rows.entry(row) for row in await self._session.run((await self._open()).history(key))]
+    async def history(self, key: str, *, stale: bool = False) -> list[Entry]:
+        """The stored revisions of a key, oldest first. With `stale`, it works without a leader."""
+        return [_rows.entry(row) for row in await self._session.run((await self._open()).history(key, stale))]
 
     @opens
     async def watch(self, pattern: str = ">") -> Feed[Entry]:

@@ -74,7 +74,9 @@ impl Failure {
 
     fn of_publish(self, error: &PublishError) -> Self {
         match error {
-            PublishError::Disconnected | PublishError::Unanswered(_) => self.uncertain(),
+            PublishError::Disconnected | PublishError::Unanswered(_) | PublishError::StreamsUnknown(_) => {
+                self.uncertain()
+            }
             PublishError::TooLarge { .. } | PublishError::NeedsStream => self.class("InvalidArgument"),
             _ => self,
         }

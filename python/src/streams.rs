@@ -257,7 +257,7 @@ impl Stream {
     }
 
     /// Gives a source of stored messages, numbers of missed ones, and the names of other events.
-    fn read(&self, start: &Bound<'_, PyAny>, filter: Vec<String>) -> PyResult<Operation> {
+    fn read(&self, start: &Bound<'_, PyAny>, filter: Vec<String>, stale: bool) -> PyResult<Operation> {
         let (stream, start) = (self.filtered(filter)?, self::start(start)?);
         let item = |event| match event {
             ReadEvent::Message(stored) => made(move |py| Ok(stored_row(py, &stored))),
@@ -267,7 +267,7 @@ impl Stream {
             _ => value("resumed"),
         };
         Operation::new(async move {
-            let reader = stream.read(start).await?;
+            let reader = if stale { stream.read(start).await? } else { stream.read_current(start).await? };
             Ok(made(move |_| {
                 Source::unfold(reader, move |mut reader| async move {
                     (Some(reader.next().await.map(item).map_err(Into::into)), reader)
@@ -329,14 +329,18 @@ impl Bucket {
         Operation::new(async { Ok(value(purge.await?)) })
     }
 
-    fn entries(&self, pattern: String) -> PyResult<Operation> {
+    fn entries(&self, pattern: String, stale: bool) -> PyResult<Operation> {
         let bucket = self.0.get()?.clone();
-        Operation::new(async move { Ok(entry_rows(bucket.entries(&pattern).await?)) })
+        Operation::new(async move {
+            Ok(entry_rows(if stale { bucket.entries_stale(&pattern).await? } else { bucket.entries(&pattern).await? }))
+        })
     }
 
-    fn history(&self, key: String) -> PyResult<Operation> {
+    fn history(&self, key: String, stale: bool) -> PyResult<Operation> {
         let bucket = self.0.get()?.clone();
-        Operation::new(async move { Ok(entry_rows(bucket.history(&key).await?)) })
+        Operation::new(async move {
+            Ok(entry_rows(if stale { bucket.history_stale(&key).await? } else { bucket.history(&key).await? }))
+        })
     }
 
     /// Like `Stream.read`, with entries.

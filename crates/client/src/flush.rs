@@ -1,10 +1,13 @@
 //! Flushing and closing: a ping follows the published messages, and its pong confirms them.
 
-use sinew_wire::{Control, Refusal};
+use std::time::Duration;
+
+use sinew_wire::{Control, Refusal, RefusedRun};
+use tokio::time::Instant;
 
 use crate::client::Client;
-use crate::clock::wait_for;
-use crate::error::messages::FlushError;
+use crate::clock::{deadline_in, wait_for};
+use crate::error::messages::{FlushError, refused};
 use crate::events::ConnectionEvent;
 use crate::state::{LinkPhase, Shared, State};
 
@@ -18,16 +21,18 @@ pub(crate) struct Ping {
 }
 
 impl Client {
-    /// Waits until the node has processed everything that was published before.
+    /// Waits until the node has processed everything that was published before, and has stored what it knows to belong
+    /// in a stream. It waits for the store for [`Builder::stream_timeout`](crate::Builder::stream_timeout).
     ///
     /// Waits while the client is disconnected. Cancel safe.
     ///
     /// # Errors
     /// [`FlushError::Disconnected`] if a connection was lost with unconfirmed messages since the last flush, and
-    /// [`FlushError::Denied`] if the access list did not allow one of the messages.
+    /// [`FlushError::Denied`] if the access list did not allow one of the messages. [`FlushError::NotStored`] if a message
+    /// was not stored or retained, and [`FlushError::Unconfirmed`] if the store has not answered in time.
     pub async fn flush(&self) -> Result<(), FlushError> {
         let ping = self.shared().in_turn(State::flush_ping).await?;
-        self.shared().wait_for_pong(ping).await
+        self.shared().wait_for_pong(ping, self.shared().config.stream_timeout).await
     }
 
     /// Why access control has shut this client out, or else why it last denied a publish. The text names the line of
@@ -61,16 +66,17 @@ impl Client {
     pub async fn close(&self) -> Result<(), FlushError> {
         let shared = self.shared();
         let limit = shared.config.close_timeout;
-        let deadline = tokio::time::Instant::now() + limit;
+        let deadline = Instant::now() + limit;
         Box::pin(self.finish_calls(deadline - limit / 2)).await;
 
         let flushed = shared.clock.timeout_at(deadline, shared.close()).await;
+        let awaits_store = shared.with(|state| state.store_waits.is_open(state.last_ping));
         shared.leave();
         if shared.clock.timeout_at(deadline, shared.done.cancelled()).await.is_err() {
             shared.stopped.cancel();
             shared.done.cancelled().await;
         }
-        flushed.unwrap_or(Err(FlushError::Timeout(limit)))
+        flushed.unwrap_or(Err(if awaits_store { FlushError::Unconfirmed(limit) } else { FlushError::Timeout(limit) }))
     }
 }
 
@@ -87,9 +93,9 @@ impl Shared {
         self.wake_senders();
 
         let Some(ping) = ping? else { return Ok(()) };
-        match self.wait_for_pong(ping).await {
+        match self.wait_for_pong(ping, self.config.close_timeout).await {
             // The node has closed first, as in a drain, and nothing was left to confirm.
-            Err(FlushError::Disconnected { unconfirmed: 0 }) => self.with(State::take_denial),
+            Err(FlushError::Disconnected { unconfirmed: 0 }) => self.with(State::take_refusal),
             flushed => flushed,
         }
     }
@@ -106,12 +112,29 @@ impl Shared {
     pub(crate) fn on_publish_denied(&self, topic: String, reason: Refusal) {
         let mut state = self.state.lock();
         state.publish_denial = Some(reason.clone());
-        let repeated = std::mem::replace(&mut state.denied_since_flush, true);
+        state.denied_since_flush = true;
+        let should_log = state.store_waits.should_log(&topic);
         drop(state);
-        if !repeated {
+        if should_log {
             tracing::warn!(topic, %reason, "the node drops published messages");
         }
         self.emit(ConnectionEvent::PublishDenied { topic, reason });
+    }
+
+    /// Records that a message on `topic` was not stored or retained.
+    pub(crate) fn on_not_stored(&self, topic: String, refusal: RefusedRun) {
+        let mut state = self.state.lock();
+        state.store_waits.refuse(refusal);
+        let should_log = state.store_waits.should_log(&topic);
+        drop(state);
+        if should_log {
+            tracing::warn!(topic, reason = refused(refusal), "published messages were not stored");
+        }
+    }
+
+    pub(crate) fn on_stored(&self, nonce: u64) {
+        self.state.lock().store_waits.end(nonce);
+        self.pong.notify_waiters();
     }
 
     /// Records a pong, which confirms the messages before its ping.
@@ -138,8 +161,18 @@ impl Shared {
         });
     }
 
-    async fn wait_for_pong(&self, ping: Ping) -> Result<(), FlushError> {
-        wait_for(&self.pong, || self.with(|state| state.outcome(ping))).await
+    async fn wait_for_pong(&self, ping: Ping, store_limit: Duration) -> Result<(), FlushError> {
+        if wait_for(&self.pong, || self.with(|state| state.outcome(ping))).await? {
+            let begun = Instant::now();
+            let is_stored = || self.with(|state| state.store_outcome(ping));
+            if !self.clock.timeout_at(deadline_in(store_limit), wait_for(&self.pong, is_stored)).await.unwrap_or(false)
+            {
+                // A refusal is certain, and so matters more.
+                self.with(State::take_refusal)?;
+                return Err(FlushError::Unconfirmed(begun.elapsed().min(store_limit)));
+            }
+        }
+        self.with(State::take_refusal)
     }
 }
 
@@ -178,7 +211,12 @@ impl State {
         Ping { nonce, link: self.link, messages: self.pinged }
     }
 
-    fn outcome(&mut self, ping: Ping) -> Option<Result<(), FlushError>> {
+    /// After the pong, whether the store has yet to answer.
+    fn outcome(&mut self, ping: Ping) -> Option<Result<bool, FlushError>> {
+        if self.store_waits.is_open(ping.nonce) && self.last_pong >= ping.nonce && self.lost.is_none() {
+            self.confirmations.confirm(ping.messages);
+            return Some(Ok(true));
+        }
         if self.link != ping.link {
             let unconfirmed = self.lost.take().unwrap_or(0);
             return Some(Err(FlushError::Disconnected { unconfirmed }));
@@ -187,10 +225,20 @@ impl State {
             return None;
         }
         self.confirmations.confirm(ping.messages);
-        Some(self.take_denial())
+        Some(Ok(false))
     }
 
-    fn take_denial(&mut self) -> Result<(), FlushError> {
-        if std::mem::take(&mut self.denied_since_flush) { Err(FlushError::Denied) } else { Ok(()) }
+    /// Whether the store has answered. Another link will not tell.
+    fn store_outcome(&self, ping: Ping) -> Option<bool> {
+        let is_stored = !self.store_waits.is_open(ping.nonce);
+        (is_stored || self.link != ping.link).then_some(is_stored)
+    }
+
+    fn take_refusal(&mut self) -> Result<(), FlushError> {
+        let refusal = self.store_waits.take_refusal();
+        if std::mem::take(&mut self.denied_since_flush) {
+            return Err(FlushError::Denied);
+        }
+        refusal.map_or(Ok(()), |refusal| Err(FlushError::NotStored(refusal)))
     }
 }

@@ -205,6 +205,7 @@ mod signal;
 mod standby;
 mod standing;
 mod state;
+mod store_waits;
 pub mod streams;
 mod subscribe;
 mod subscription;

@@ -33,21 +33,21 @@ pub struct Report {
     /// Deliveries that the subscriber confirmed. For [`Draft::report`](crate::Draft::report), deliveries that were
     /// queued.
     pub delivered: u64,
-    /// Deliveries that failed.
+    /// Deliveries that failed, also because the subscriber's node cannot be reached.
     pub dropped: u64,
     /// Deliveries with an unknown outcome: the deadline passed, or the subscriber's link broke. The message may still
-    /// arrive.
+    /// arrive. A lost node that may have a subscriber counts as one, and so does a duplicate whose first attempt is not
+    /// known to have succeeded.
     pub unknown: u64,
     /// Messages that were suppressed, because their id was seen before.
     pub duplicates: u32,
-    /// The nodes that cannot be reached, and had a matching subscriber. The other counts leave their subscribers out,
-    /// and so does [`Report::is_complete`].
+    /// The nodes that cannot be reached, and have a matching subscriber or may have one.
     pub unreachable: u32,
 }
 
 impl Report {
-    /// Whether all expected deliveries succeeded. Also `true` if no subscriber matched, or if the message was
-    /// suppressed as a duplicate.
+    /// Whether all expected deliveries succeeded. Also `true` if no subscriber matched, or if the message is a
+    /// duplicate of one whose report was complete.
     pub const fn is_complete(&self) -> bool {
         self.delivered == self.matched
     }
@@ -90,6 +90,9 @@ pub(crate) async fn publish_acked(
     match shared.clock.timeout_at(deadline_in(timeout), result).await {
         Ok(Ok((PublishResult { refusal: Some(RefusedRun::StoreUnavailable), .. }, _))) => {
             Err(PublishError::Unanswered(deadline))
+        }
+        Ok(Ok((PublishResult { refusal: Some(RefusedRun::StreamsUnknown), .. }, _))) => {
+            Err(PublishError::StreamsUnknown(deadline))
         }
         Ok(result) => outcome(result.ok()),
         Err(_) => Err(PublishError::Unanswered(timeout)),

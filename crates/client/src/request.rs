@@ -112,7 +112,7 @@ fn not_published(topic: &str, error: PublishError) -> CallError {
         PublishError::Refused(RefusedRun::Denied) => CallError::Refused(Refusal::Denied(error.to_string())),
         PublishError::TooLarge { actual, allowed, .. } => CallError::TooLarge { actual, limit: allowed },
         PublishError::Disconnected => CallError::Disconnected { maybe_executed: true },
-        PublishError::Unanswered(_) => CallError::TimedOut { maybe_executed: true },
+        PublishError::Unanswered(_) | PublishError::StreamsUnknown(_) => CallError::TimedOut { maybe_executed: true },
         PublishError::Closed => CallError::Closed,
         error => CallError::NotSent(error.to_string()),
     }

@@ -454,6 +454,9 @@ impl FrameHandler {
             Control::PublishResult(result) => self.shared.on_publish_result(self.link, result),
             Control::Unreachable { first_seq, nodes } => self.shared.on_unreachable(first_seq, nodes),
             Control::PublishDenied { topic, reason } => self.shared.on_publish_denied(topic, reason),
+            Control::NotStored { topic, refusal } => self.shared.on_not_stored(topic, refusal),
+            Control::Storing { nonce } => self.shared.state.lock().store_waits.begin(nonce),
+            Control::Stored { nonce } => self.shared.on_stored(nonce),
             Control::Lagged { subscription, missed } => {
                 let to_wake = self.inbox(subscription).filter(|inbox| inbox.lag(missed));
                 self.touched.extend(to_wake);

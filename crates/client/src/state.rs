@@ -29,6 +29,7 @@ use crate::results::PendingResults;
 use crate::serve::procedure::ServedTable;
 use crate::services::lease::Lease;
 use crate::services::watch_queue::WatchQueue;
+use crate::store_waits::StoreWaits;
 use crate::streams::table::StreamTable;
 use crate::views::shared::SharedView;
 
@@ -138,6 +139,7 @@ pub(crate) struct State {
     pub(crate) publish_denial: Option<Refusal>,
     /// A publish was denied, for the next flush to report.
     pub(crate) denied_since_flush: bool,
+    pub(crate) store_waits: StoreWaits,
     /// The refusal by access control that made the client give up.
     pub(crate) shut_out: Option<Refusal>,
     pub(crate) last_ping: u64,

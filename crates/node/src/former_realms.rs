@@ -21,8 +21,17 @@ const FORMAT: u32 = 1;
 const ASIDE: &str = "former-realms";
 
 /// The files of a data directory that belong to a realm. The store has [its own place](crate::former_store).
-const FILES: [&str; 7] =
-    ["retained", "mqtt-sessions", "roster", "members", "stored-topics.json", "replicas.json", "retired.json"];
+const FILES: [&str; 9] = [
+    "retained",
+    "retained.recent-0",
+    "retained.recent-1",
+    "mqtt-sessions",
+    "roster",
+    "members",
+    "stored-topics.json",
+    "replicas.json",
+    "retired.json",
+];
 
 /// The realm to which files belong.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +119,7 @@ pub fn is_of_other_realm(data_dir: &Path, realm: &Realm) -> bool {
 }
 
 fn has_users_data(dir: &Path) -> bool {
-    FILES[..2].iter().any(|name| dir.join(name).exists())
+    FILES[..4].iter().any(|name| dir.join(name).exists())
 }
 
 fn set_aside(data_dir: &Path, former: &Owner) -> io::Result<()> {

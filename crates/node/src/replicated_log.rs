@@ -1,5 +1,7 @@
 //! Connects the replicated log to the node's configuration and mesh.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +14,7 @@ use sinew_overlay::BootstrapStatus;
 use sinew_peers::{NodeInfo, PeerInfo, Standing};
 use sinew_pubsub::PubSub;
 use sinew_replica::serve::{Settle, Streams};
-use sinew_replica::{Log, LogConfig, Network, NodeLocation, Outage, Peer, PeerPath, Tag};
+use sinew_replica::{Addresses, Log, LogConfig, Network, NodeLocation, Outage, Peer, PeerPath, Tag};
 use sinew_wire::{Features, PeerId};
 use tokio_util::sync::DropGuard;
 
@@ -28,9 +30,6 @@ const HOLD: &str = "log0.hold";
 
 /// The longest that a drain waits for a new leader, for queued messages to be stored, and for the files to close.
 pub(crate) const DRAIN_STEP: Duration = Duration::from_secs(2);
-
-/// The list of `sinew realm new`, whose invite is the only one that is written before any node has run.
-const FIRST_LIST: Version = Version { signer: 1, list: 1 };
 
 /// Two full batches.
 const MIN_CACHE_BYTES: u64 = 4 << 20;
@@ -49,6 +48,7 @@ pub(crate) fn log(
         region: settings.mesh.region.clone(),
         host: hostname::get().unwrap_or_default().to_string_lossy().into_owned(),
         data_dir: settings.data_dir.clone(),
+        user_catalog: user_catalog(settings, invite),
         cache_bytes: crate::memory::scaled(sinew_replica::CACHE_BYTES as u64, MIN_CACHE_BYTES) as usize,
         is_ephemeral: settings.data_dir.as_deref().is_some_and(is_ephemeral),
         offer: settings.store_replica,
@@ -60,10 +60,24 @@ pub(crate) fn log(
     };
 
     let earlier_hosts =
-        invite.filter(|invite| invite.version() > FIRST_LIST).map_or(0, |invite| invite.addresses().len());
-    let network =
-        realm.others.clone().map(|others| LogNetwork { node, others, settings: settings.clone(), earlier_hosts });
+        invite.filter(|invite| invite.version() > Version::FIRST).map_or(0, |invite| invite.addresses().len());
+    let invited_hosts = invite.map_or(0, |invite| invite.addresses().len());
+    let network = |others| LogNetwork { node, others, settings: settings.clone(), earlier_hosts, invited_hosts };
+    let network = realm.others.clone().map(network);
     Log::new(config, network.map(|network| Arc::new(network) as Arc<dyn Network>))
+}
+
+/// Where a node without a data directory saves the realm's streams. The name tells unrelated realms apart, by the public
+/// key of the recovery code or else by the bootstrap addresses. A realm with neither has no file.
+fn user_catalog(settings: &Settings, invite: Option<&Invite>) -> Option<PathBuf> {
+    let places: BTreeSet<_> = settings.mesh.bootstrap.iter().map(|address| place(address)).collect();
+    let realm = match invite {
+        _ if settings.data_dir.is_some() => return None,
+        Some(invite) => format!("{}-{}", invite.realm().name(), invite.realm().root()),
+        None if places.is_empty() => return None,
+        None => format!("open-{:08x}", crc32c::crc32c(format!("{} {places:?}", settings.realm).as_bytes())),
+    };
+    Some(crate::access::state_directory()?.join(format!("{realm}.streams.json")))
 }
 
 pub(crate) fn streams(log: &Log, pubsub: &PubSub, budget: &Arc<Budget>, realm: &Realm) -> Streams {
@@ -102,15 +116,16 @@ fn peer(node: PeerId, name: Option<String>, up: bool) -> Peer {
     Peer { node, name: name.unwrap_or_else(|| node.short()), up }
 }
 
+/// A node is often listed for both QUIC and TCP, and one answer is enough.
+fn place(address: &str) -> String {
+    let without_id = address.split_once("/p2p/").map_or(address, |(address, _)| address);
+    without_id.replace("/udp/", "/tcp/").replace("/quic-v1", "")
+}
+
 /// The bootstrap addresses that have not answered, and are not among those of the `members`.
 pub(crate) fn silent_addresses(bootstrap: &[BootstrapStatus], members: &[String]) -> Vec<String> {
-    // A node is often listed for both QUIC and TCP, and one answer is enough.
-    let place = |address: &String| {
-        let without_id = address.split_once("/p2p/").map_or(address.as_str(), |(address, _)| address);
-        without_id.replace("/udp/", "/tcp/").replace("/quic-v1", "")
-    };
     let reached = bootstrap.iter().filter(|entry| entry.peer.is_some() || entry.ourselves);
-    let answered: Vec<_> = reached.map(|entry| &entry.address).chain(members).map(place).collect();
+    let answered: Vec<_> = reached.map(|entry| &entry.address).chain(members).map(|address| place(address)).collect();
     bootstrap
         .iter()
         .map(|entry| &entry.address)
@@ -139,8 +154,10 @@ struct LogNetwork {
     node: PeerId,
     others: Others,
     settings: Settings,
-    /// How many hosts the invite names, if it is newer than [`FIRST_LIST`].
+    /// How many hosts the invite names, if it is newer than [`Version::FIRST`].
     earlier_hosts: usize,
+    /// How many hosts the invite that the node has started with names.
+    invited_hosts: usize,
 }
 
 impl Network for LogNetwork {
@@ -215,6 +232,26 @@ impl Network for LogNetwork {
         is_first_on_host
             || self.others.access.invite_hosts().includes_own
             || self.others.overlay.status().bootstrap.iter().any(|entry| entry.ourselves)
+    }
+
+    fn addresses(&self) -> Addresses {
+        let (hosts, bootstrap) = (self.others.access.invite_hosts(), self.others.overlay.status().bootstrap);
+        let places: BTreeSet<_> = self.settings.mesh.bootstrap.iter().map(|address| place(address)).collect();
+
+        // A member may have dialled this node first.
+        let is_named = |peer: &PeerInfo| peer.info.mesh.iter().any(|address| places.contains(&place(address)));
+        let members = self.others.mesh.peers().into_iter().filter(is_named).map(|peer| peer.info.peer);
+        let nodes = bootstrap.iter().filter_map(|seed| seed.peer).chain(hosts.answered).chain(members).collect();
+
+        // One node may have several addresses, but only its own are known to be the same.
+        let own: BTreeSet<_> =
+            bootstrap.iter().filter(|seed| seed.ourselves).map(|seed| place(&seed.address)).collect();
+        let count = places.len().saturating_sub(own.len().saturating_sub(1));
+        Addresses { count: count.max(hosts.count).max(self.invited_hosts), nodes }
+    }
+
+    fn is_founder(&self) -> bool {
+        self.others.access.is_founder()
     }
 
     fn misses_earlier_hosts(&self) -> bool {

@@ -68,8 +68,8 @@ pub(crate) enum StoreCommand {
         /// Do it, and give up what only the other replicas have. Without it, only show what would be kept
         #[arg(long)]
         force: bool,
-        /// Continue far above the lost sequence numbers and revisions, so that none is given twice
-        #[arg(long)]
+        /// Every recovery skips ahead
+        #[arg(long, hide = true)]
         skip_ahead: bool,
     },
 }

@@ -35,11 +35,18 @@ pub(crate) enum StreamCommand {
     },
     /// List streams, buckets and queues
     #[command(alias = "list")]
-    Ls,
+    Ls {
+        /// Accept data that may be out of date; works without a majority of the replicas
+        #[arg(long, env = "SINEW_STREAM_LS_STALE", hide_env = true)]
+        stale: bool,
+    },
     /// Show the settings, size and consumers of a stream, bucket or queue
     Info {
         /// Its name
         name: String,
+        /// Accept data that may be out of date; works without a majority of the replicas
+        #[arg(long, env = "SINEW_STREAM_INFO_STALE", hide_env = true)]
+        stale: bool,
     },
     /// Change the settings of a stream, bucket or queue; lower limits remove messages at once
     Set {
@@ -68,6 +75,9 @@ pub(crate) enum StreamCommand {
         /// Where to start, as for `sub --from`
         #[arg(long, value_name = "START", default_value = "first", value_parser = parse_from)]
         from: Start,
+        /// Accept data that may be out of date; works without a majority of the replicas
+        #[arg(long, env = "SINEW_STREAM_EXPORT_STALE", hide_env = true)]
+        stale: bool,
     },
     /// Print one message, by its number or else the last; exit code 4 if there is none
     Get(StreamGet),
@@ -260,6 +270,9 @@ pub(crate) enum KvCommand {
         /// Bucket, and a pattern for its keys
         #[arg(value_name = "BUCKET[/PATTERN]", value_parser = parse_keys)]
         keys: Option<KeyPath>,
+        /// Accept data that may be out of date; works without a majority of the replicas
+        #[arg(long, env = "SINEW_KV_LS_STALE", hide_env = true)]
+        stale: bool,
     },
     /// Print the current values, then every change; creates the bucket if necessary
     Watch {
@@ -275,6 +288,9 @@ pub(crate) enum KvCommand {
         /// Bucket and key
         #[arg(value_name = "BUCKET/KEY", value_parser = parse_key)]
         key: KeyPath,
+        /// Accept data that may be out of date; works without a majority of the replicas
+        #[arg(long, env = "SINEW_KV_HISTORY_STALE", hide_env = true)]
+        stale: bool,
     },
     /// Create a bucket with other settings than the defaults
     Create(Create),
@@ -475,6 +491,9 @@ pub(crate) struct Replay {
     /// Stop before this time or age, or after this sequence number; implies --no-follow
     #[arg(long, value_name = "END", value_parser = parse_until, requires = "from", conflicts_with = "consumer")]
     pub(crate) until: Option<Until>,
+    /// With --no-follow or --until, accept data that may be out of date; works without a majority of the replicas
+    #[arg(long, env = "SINEW_SUB_STALE", hide_env = true, requires = "from", conflicts_with = "consumer")]
+    pub(crate) stale: bool,
     /// Continue where this consumer stopped, and share the messages with its other workers. A new one starts at --from,
     /// or else at the first message
     #[arg(long, value_name = "NAME", conflicts_with_all = LIVE_ONLY)]

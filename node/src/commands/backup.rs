@@ -303,7 +303,7 @@ fn report(dir: &Path, made: &Made, output: Output) -> Result<Code> {
         output.say("the backup shares files with the replica through hard links; copy it to another disk");
     }
     if damage.is_empty() {
-        return Ok(Code::Ok);
+        return Ok(if doubt.is_some() { Code::TimedOut } else { Code::Ok });
     }
 
     damage.iter().for_each(|damage| output.error(damage));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use rustix::fs::{FileType, fstat};
 use sinew_client::Headers;
 use sinew_protocols::json;
 pub(super) use sinew_protocols::json::{Payload, Values};
@@ -20,6 +21,12 @@ pub(super) async fn read(text: Option<&str>, file: Option<&Path>) -> anyhow::Res
         (Some(text), None) => Ok(text.as_bytes().to_vec()),
         (None, None) => Ok(Vec::new()),
     }
+}
+
+/// Whether standard input is a pipe or a file. That of cron and of services is neither.
+pub(super) fn is_input_redirected() -> bool {
+    let kind = fstat(std::io::stdin()).map(|stat| FileType::from_raw_mode(stat.st_mode));
+    matches!(kind, Ok(FileType::Fifo | FileType::RegularFile))
 }
 
 async fn from_file(path: &Path) -> anyhow::Result<Vec<u8>> {

@@ -25,7 +25,7 @@ pub(crate) async fn run(store: Store, common: Common, output: Output) -> Result<
         StoreCommand::Upgrade => StoreRequest::Upgrade,
         StoreCommand::ConfirmTime => StoreRequest::ConfirmTime,
         StoreCommand::Backup { dir, host } => return backup::run(&dir, &host, &common, output).await,
-        StoreCommand::Recover { force, skip_ahead } => return recover(force, skip_ahead, &common, output).await,
+        StoreCommand::Recover { force, .. } => return recover(force, &common, output).await,
     };
     let status: Status = ask(&common, &request).await?;
     print_status(&status, output)?;
@@ -112,9 +112,8 @@ fn describe_index(index: &IndexRecovery) -> Vec<String> {
     consequences.map(str::to_owned).into_iter().chain(counts).collect()
 }
 
-async fn recover(force: bool, skip_ahead: bool, common: &Common, output: Output) -> Result<Code> {
-    let request =
-        if force && skip_ahead { StoreRequest::RecoverAhead } else { StoreRequest::Recover { confirm: force } };
+async fn recover(force: bool, common: &Common, output: Output) -> Result<Code> {
+    let request = if force { StoreRequest::RecoverAhead } else { StoreRequest::Recover { confirm: false } };
     let recovery: Recovery = ask(common, &request).await?;
     let Recovery { node, last_batch, last_time, .. } = &recovery;
     let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*last_time));
@@ -135,6 +134,6 @@ async fn recover(force: bool, skip_ahead: bool, common: &Common, output: Output)
         output.say(format_args!("{node} has taken over; `sinew store` shows the replicas"));
         return Ok(Code::Ok);
     }
-    output.error(format_args!("nothing was changed; add --force --skip-ahead to continue with only what {node} has"));
+    output.error(format_args!("nothing was changed; add --force to continue with only what {node} has"));
     Ok(Code::Failure)
 }

@@ -78,7 +78,7 @@ export class Announcement extends Resource {
    * show an update, and no leave. Rapid updates are merged. While the service is not announced, as during a reconnect,
    * this only records the metadata for the next announcement.
    *
-   * @throws SinewError if the metadata is invalid, or the service has ended or is a procedure.
+   * @throws SinewError if the metadata is invalid, the user has logged out, or the service has ended or is a procedure.
    */
   async update(metadata: Readonly<Record<string, string>>): Promise<void> {
     const { connection } = this;
@@ -86,6 +86,8 @@ export class Announcement extends Resource {
       throw this.#failure ?? new SinewError('closed', `the announcement of ${this.name} is closed`);
     }
 
+    const { user } = connection;
+    connection.checkUser(user);
     if (typeof metadata !== 'object') throw invalid(`the metadata is an object, not a ${typeof metadata}`);
 
     const about = Object.fromEntries(this.offer.metadata.filter(([key]) => key === 'about'));
@@ -97,7 +99,9 @@ export class Announcement extends Resource {
 
     const isDone = (): boolean => {
       if (this.#failure) throw this.#failure;
-      return this.#updates.accepted >= update || !this.#isAsking;
+      if (this.#updates.accepted >= update) return true;
+      connection.checkUser(user, 'maybe');
+      return !this.#isAsking;
     };
     await connection.changed.wait(isDone, { until: now() + connection.config.sendTimeout, executed: 'maybe' });
   }

@@ -11,6 +11,8 @@ import { Session } from './session.js';
 import type { PutOptions, ReadOptions } from './types.js';
 import { View } from './view.js';
 
+type LookOptions = Abortable & { readonly stale?: boolean | undefined };
+
 /** Returns a key-value bucket by its name. Its first use creates it. */
 export function bucket(client: Client, name: string): Bucket {
   return new Bucket(connectionOf(client).use(Session), 'bucket', name);
@@ -21,7 +23,7 @@ export class Bucket extends Managed {
   /** Returns the key's value after all acknowledged writes. With `stale`, any one replica may answer. */
   async get(
     key: string,
-    { stale = false, signal }: Abortable & { readonly stale?: boolean | undefined } = {},
+    { stale = false, signal }: LookOptions = {},
   ): Promise<Entry | undefined> {
     const topic = keyTopic(this.name, key);
     checkTopic(topic);
@@ -41,18 +43,18 @@ export class Bucket extends Managed {
     return this.#store(keyDraft(this.session, this.name, key, undefined, { ifRevision }, true), signal);
   }
 
-  /** Returns the current values of the keys that match, sorted by key. */
-  async entries(pattern = '>', { signal }: Abortable = {}): Promise<Entry[]> {
-    const latest = new Map((await this.#collect(pattern, true, signal)).map((entry) => [entry.key, entry]));
+  /** Returns the current values of the keys that match, sorted by key. With `stale`, it needs no leader. */
+  async entries(pattern = '>', options: LookOptions = {}): Promise<Entry[]> {
+    const latest = new Map((await this.#collect(pattern, true, options)).map((entry) => [entry.key, entry]));
     return [...latest.values()].filter((entry) => !entry.deleted).sort((a, b) => (a.key < b.key ? -1 : 1));
   }
 
   /** Returns the stored revisions of a key, oldest first. The bucket's `keepLast` limits their number. */
-  history(key: string, { signal }: Abortable = {}): Promise<Entry[]> {
-    return this.#collect(key, false, signal);
+  history(key: string, options: LookOptions = {}): Promise<Entry[]> {
+    return this.#collect(key, false, options);
   }
 
-  /** Yields the current values of the keys that match, and then each change. Unlike a view, it misses a purge. */
+  /** Yields the current values of the keys that match, and then each change. */
   watch(pattern = '>', options: Lifetime = {}): Reader<Entry> {
     checkOptions(options, ['signal']);
     return this.#read(pattern, true, options);
@@ -97,9 +99,9 @@ export class Bucket extends Managed {
     return new Reader(this.session, source, options, (slot) => new Entry(slot));
   }
 
-  async #collect(pattern: string, currentOnly: boolean, signal: AbortSignal | undefined): Promise<Entry[]> {
+  async #collect(pattern: string, currentOnly: boolean, { stale, signal }: LookOptions): Promise<Entry[]> {
     const entries: Entry[] = [];
-    for await (const entry of this.#read(pattern, currentOnly, { follow: false, signal })) entries.push(entry);
+    for await (const entry of this.#read(pattern, currentOnly, { follow: false, stale, signal })) entries.push(entry);
     if (signal?.aborted) throw cancelled(signal);
     return entries;
   }

@@ -36,6 +36,7 @@ export async function describe(
   session: Session,
   query: Query,
   patience: Patience,
+  needsLeader = false,
 ): Promise<Info & { isStale: boolean }> {
   const ask = async (isStale: boolean, until = patience.until): Promise<Info & { isStale: boolean }> => {
     const head = { type: 'List', ...listing(query, isStale) } as const;
@@ -53,6 +54,7 @@ export async function describe(
     );
   };
 
+  if (needsLeader) return ask(false);
   try {
     return await ask(false, Math.min(now() + LEADER_WAIT, patience.until ?? Infinity));
   } catch (error) {

@@ -49,6 +49,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
   readonly #source: Source;
   readonly #make: (slot: Slot, incarnation: string) => T;
   readonly #follows: boolean;
+  readonly #needsLeader: boolean;
   readonly #extension = { until: 0 };
   readonly #stop = new AbortController();
   readonly #queue = new Queue<Slot | Lagged | CaughtUp>();
@@ -68,6 +69,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
     this.#source = source;
     this.#make = make;
     this.#follows = options.follow ?? true;
+    this.#needsLeader = !this.#follows && !options.stale;
     this.closeOn(options.signal);
 
     const { connection } = session;
@@ -208,7 +210,7 @@ export class Reader<T extends { readonly type: 'message' }> extends Feed<T> {
         await session.connection.changed.wait(() => session.connection.link, this.#patience());
         await prepare?.(this.#stop.signal);
 
-        const info = await describe(session, query, this.#patience());
+        const info = await describe(session, query, this.#patience(), this.#needsLeader);
         if (kind) checkKind(info, kind);
         this.#name = info.config.name;
         this.#isStale = info.isStale;

@@ -56,7 +56,7 @@ export function outcome<T = Stored>(error: unknown): Promise<T> {
 /** Reads the messages that match a pattern, from the one stream that stores them. */
 export function read(client: Client, pattern: string, options: ReadOptions = {}): Reader<StoredMessage> {
   const session = connectionOf(client).use(Session);
-  checkOptions(options, ['from', 'follow', 'signal']);
+  checkOptions(options, ['from', 'follow', 'stale', 'signal']);
   const source = { query: { pattern }, filter: [checkPattern(pattern)] };
   return new Reader(session, source, options, toMessage);
 }
@@ -70,7 +70,7 @@ export function stream(client: Client, name: string): Stream {
 export class Stream extends Managed {
   /** Reads its messages. */
   read(options: ReadOptions & Filtered = {}): Reader<StoredMessage> {
-    checkOptions(options, ['filter', 'from', 'follow', 'signal']);
+    checkOptions(options, ['filter', 'from', 'follow', 'stale', 'signal']);
     return new Reader(this.session, { query: { name: this.name }, filter: filterOf(options) }, options, toMessage);
   }
 

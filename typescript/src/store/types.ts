@@ -93,6 +93,9 @@ export interface ReadOptions extends Lifetime {
 
   /** With `false`, the loop ends after the stored messages instead of waiting for new ones. */
   readonly follow?: boolean | undefined;
+
+  /** A read that ends needs the store's leader, unless this accepts data that may be out of date. */
+  readonly stale?: boolean | undefined;
 }
 
 /** The reader has yielded what was stored when it began. */

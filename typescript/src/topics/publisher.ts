@@ -35,6 +35,10 @@ const REFUSALS: Partial<Record<NonNullable<Result['refusal']>, [ErrorCode, strin
   draining: ['connection', 'the node is shutting down'],
   denied: ['denied', 'the access list does not allow publishing on this topic'],
   'store-unavailable': ['unknown-outcome', 'the message was delivered, but its stream has not confirmed it'],
+  'store-full': ['refused', 'the stream or its disks are full'],
+  'store-refused': ['refused', 'the message is too large for its stream, or the stream is read-only'],
+  'streams-unknown': ['unknown-outcome', 'the node does not know yet which topics are stored: see `sinew check`'],
+  'retained-full': ['refused', 'the node has no room to retain the value'],
   'retained-quota': ['denied', 'the login has as many retained values as its quota allows'],
   'rate-quota': ['overloaded', 'the login has sent more bytes a second than its quota allows'],
 };
@@ -83,8 +87,14 @@ export class Publisher implements Part {
   readonly #pings = new Map<bigint, number>();
   #lastPing = 0n;
 
+  /** The pings before which some messages are still on their way to a disk. */
+  readonly #storing = new Set<bigint>();
+
   /** What the next flush has to report. */
   #problem: SinewError | undefined;
+
+  /** The problems since the last flush, each of which is worth one warning. */
+  readonly #warned = new Set<string>();
 
   constructor(connection: Connection) {
     this.#connection = connection;
@@ -110,9 +120,15 @@ export class Publisher implements Part {
     });
 
     connection.onControl('PublishDenied', ({ topic, reason }) => {
-      const denial = new SinewError('denied', `the node drops the messages on ${topic}: ${refused(reason).message}`);
-      if (!this.#problem) connection.warn(denial);
-      this.#problem ??= denial;
+      this.#report(new SinewError('denied', `the node drops the messages on ${topic}: ${refused(reason).message}`));
+    });
+
+    connection.onControl('Storing', ({ nonce }) => this.#storing.add(nonce));
+    connection.onControl('Stored', ({ nonce }) => {
+      for (const open of this.#storing) if (open <= nonce) this.#storing.delete(open);
+    });
+    connection.onControl('NotStored', ({ topic, refusal }) => {
+      this.#report(refusalError(refusal, `a message on ${topic} was not stored: `));
     });
 
     // The connection answers every ping but the last one of a node that shuts down.
@@ -137,6 +153,8 @@ export class Publisher implements Part {
     this.#confirmed = this.#published;
     this.#results.clear();
     this.#unreachable.clear();
+    if (this.#storing.size > 0) this.#report(refusalError('store-unavailable'));
+    this.#storing.clear();
     this.#pings.clear();
     this.#run = undefined;
     this.#stopConfirming?.();
@@ -151,7 +169,7 @@ export class Publisher implements Part {
 
   /** Whether every publish has been sent, and confirmed or reported as lost. */
   get isSettled(): boolean {
-    return this.#turn.isEmpty && this.#confirmed === this.#published && this.#results.size === 0;
+    return this.#turn.isEmpty && this.#confirmed === this.#published && this.#results.size + this.#storing.size === 0;
   }
 
   publish(topic: string, payload: unknown, options: PublishOptions | undefined): Promise<void> {
@@ -212,10 +230,11 @@ export class Publisher implements Part {
     const nonce = await this.#turn.wait(ping, patience);
     const closed = this.#connection.closedError();
     if (closed && nonce !== 0n) throw closed;
-    await this.#connection.changed.wait(() => !this.#pings.has(nonce), patience);
+    await this.#connection.changed.wait(() => !this.#pings.has(nonce) && !this.#storing.has(nonce), patience);
 
     const problem = this.#problem;
     this.#problem = undefined;
+    this.#warned.clear();
     if (problem) throw problem;
   }
 
@@ -227,6 +246,15 @@ export class Publisher implements Part {
       return true;
     };
     this.#turn.wait(ping).catch(nothing);
+  }
+
+  /** The next flush fails with the first problem. */
+  #report(problem: SinewError): void {
+    if (this.#warned.size < 64 && !this.#warned.has(problem.message)) {
+      this.#warned.add(problem.message);
+      this.#connection.warn(problem);
+    }
+    this.#problem ??= problem;
   }
 
   #trySend({ topic, entry, flags, ttlMs, fromMs, deadlineMs }: Publication): boolean {
@@ -273,7 +301,7 @@ export class Publisher implements Part {
 
     return this.#connection.alarms.after(CONFIRM_AFTER, () => {
       // A node that is behind gets no further pings.
-      const isBehind = this.#pings.size > 0;
+      const isBehind = this.#pings.size + this.#storing.size > 0;
       const isHeldUp = this.#credit <= 0;
       this.#stopConfirming = isBehind || isHeldUp ? this.#confirmSoon(link) : undefined;
       if (!isBehind && this.#confirmed < this.#published) this.#ping(link);
@@ -324,11 +352,13 @@ function prepare(
   };
 }
 
+function refusalError(refusal: NonNullable<Result['refusal']>, prefix = ''): SinewError {
+  const [code, text] = REFUSALS[refusal] ?? ['refused', `the node has refused the message: ${refusal}`];
+  return new SinewError(code, prefix + text, { executed: code === 'unknown-outcome' ? 'maybe' : 'no' });
+}
+
 function toReport({ refusal, matched, delivered, dropped, unknown, duplicates, unreachable }: Result): Report {
-  if (refusal) {
-    const [code, text] = REFUSALS[refusal] ?? ['refused', `the node has refused the message: ${refusal}`];
-    throw new SinewError(code, text, { executed: code === 'unknown-outcome' ? 'maybe' : 'no' });
-  }
+  if (refusal) throw refusalError(refusal);
   return {
     matched,
     delivered,

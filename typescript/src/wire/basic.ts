@@ -62,7 +62,7 @@ export const limit = named([
 // prettier-ignore
 export const refusedRun = named([
   'no-subscribers', 'queue-memory', 'open-acks', 'draining', 'denied', 'retained-full', 'store-unavailable',
-  'store-full', 'store-refused', 'retained-quota', 'rate-quota',
+  'store-full', 'store-refused', 'retained-quota', 'rate-quota', 'streams-unknown',
 ]);
 
 export const POLICIES = ['drop-oldest', 'drop-newest', 'latest', 'block'] as const;
@@ -158,6 +158,9 @@ export const BASIC_MESSAGES = {
   Timing: [48, { timing }],
   Expired: [49, { token: id64, messages: u32 }],
   Unreachable: [56, { firstSeq: id64, nodes: u32 }],
+  Storing: [59, { nonce: id64 }],
+  Stored: [60, { nonce: id64 }],
+  NotStored: [61, { topic: text, refusal: refusedRun }],
 } as const;
 
 export type Refusal = Value<typeof refusal>;

@@ -60,7 +60,8 @@ export const start = choice({
   TimeMs: [3, { timeMs: u64 }],
   Last: [4],
 });
-export const verdict = choice({ Done: [0], Retry: [1, { afterMs: optional(u64) }], Progress: [2], Dead: [3] });
+const delay = { afterMs: optional(u64) };
+export const verdict = choice({ Done: [0], Retry: [1, delay], Progress: [2], Dead: [3], Postpone: [4, delay] });
 const order = choice({ None: [0], Topic: [1], Tokens: [2, { positions: list(u8) }] });
 const jobState = named(['waiting', 'blocked', 'delayed', 'running', 'retrying']);
 const holder = { consumer, worker: id64 };

@@ -190,6 +190,7 @@ impl NatsCodec {
 
 impl Codec for NatsCodec {
     const COPY_PER_SUBSCRIPTION: bool = true;
+    const CLOSES_ON_OVERFLOW: bool = true;
 
     fn read(
         &mut self,

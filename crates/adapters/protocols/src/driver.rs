@@ -76,6 +76,9 @@ impl<C: Codec> Driver<'_, C> {
             self.read(now)?;
         }
         loop {
+            if C::CLOSES_ON_OVERFLOW && self.session.queue().has_overflowed() {
+                return Err(self.close_slow_consumer());
+            }
             let has_more = self.write(now).await?;
             if self.session.is_drained() {
                 return Err(self.finish_drain().await);
@@ -250,6 +253,14 @@ impl<C: Codec> Driver<'_, C> {
         warn!(session = self.session.number(), %reason, "closed a connection, so that its client tries another node");
         self.codec.close(&reason, &mut self.connection.output);
         Err(End::Closed(reason))
+    }
+
+    #[cold]
+    fn close_slow_consumer(&mut self) -> End {
+        let reason = Refusal::Unavailable("slow consumer: the client's queue has overflowed".to_owned());
+        warn!(session = self.session.number(), %reason, "closed a connection, so that its client learns of the loss");
+        self.codec.close(&reason, &mut self.connection.output);
+        End::Closed(reason)
     }
 
     async fn finish_drain(&mut self) -> End {

@@ -23,6 +23,9 @@ pub struct Version {
 }
 
 impl Version {
+    /// The list of `sinew realm new`, which is written before any node has run.
+    pub const FIRST: Self = Self { signer: 1, list: 1 };
+
     /// Stands for the version of a backup that has not arrived yet. No list is as new.
     pub const UNKNOWN: Self = Self { signer: u32::MAX, list: u64::MAX };
 }

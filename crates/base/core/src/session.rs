@@ -148,6 +148,8 @@ pub struct Messages<'a> {
     pub retained: bool,
     /// They were stored before they were published.
     pub durable: bool,
+    /// Their publisher is told that they were queued for this client.
+    pub reported: bool,
     /// When this node got them.
     pub received: Option<Instant>,
     /// When their time to live ends.
@@ -207,6 +209,9 @@ pub trait Codec {
     /// Whether the client gets one copy of a message for each matching subscription. If so, every [`Messages`] names a
     /// single subscription, which keeps the output bounded.
     const COPY_PER_SUBSCRIPTION: bool = false;
+
+    /// Whether the connection is closed when its queue overflows, because the client's library reports no other loss.
+    const CLOSES_ON_OVERFLOW: bool = false;
 
     /// Handles the complete operations at the start of `input`, and returns their length. The rest is passed again
     /// with more input, so the codec must refuse an oversized operation as soon as its size is known.

@@ -329,8 +329,8 @@ pub enum Control {
     /// Node to a client with [`crate::Features::RELEASE_0_1_7`]: its login has the quota `rate`, so the answer to an
     /// announcement may come late. The client should await that answer before it updates the same lease.
     LeasesPaced,
-    /// Node to a client with [`crate::Features::RELEASE_0_1_7`], before the [`Control::PublishResult`] of a run: that
-    /// result leaves out the subscribers on nodes that cannot be reached.
+    /// Node to a client with [`crate::Features::RELEASE_0_1_7`], before the [`Control::PublishResult`] of a run: some
+    /// nodes with subscribers cannot be reached.
     Unreachable {
         /// First sequence number of the run.
         first_seq: u64,
@@ -350,6 +350,26 @@ pub enum Control {
     Reconnected {
         /// At least the last [`Control::LeaseVersion`] of the earlier links, and less than the first of this link.
         version: u64,
+    },
+    /// Node to a client with [`crate::Features::RELEASE_0_2_0`], just before a [`Control::Pong`]: some messages before
+    /// that ping are still on their way into a stream, or into the file of retained values.
+    Storing {
+        /// The nonce of the ping.
+        nonce: u64,
+    },
+    /// Node to client, after [`Control::Storing`]: all messages before this ping are stored, or were named in a
+    /// [`Control::NotStored`]. That also answers the pings with a lower nonce.
+    Stored {
+        /// The nonce of the ping.
+        nonce: u64,
+    },
+    /// Node to a client with [`crate::Features::RELEASE_0_2_0`]: a message was delivered, but was not stored or retained,
+    /// and no result says so. Further such messages before the next ping may go unnamed.
+    NotStored {
+        /// Its topic.
+        topic: String,
+        /// Why.
+        refusal: crate::RefusedRun,
     },
 }
 
@@ -418,7 +438,7 @@ impl Control {
             Self::FindServices { question, .. } => check_question(question),
             Self::ServicesFound { outcome: Ok(found), .. } => FoundRow::validate_all(&found.rows, MAX_FOUND),
             Self::WatchServices { prefix, .. } => check_prefix(prefix),
-            Self::PublishDenied { topic, .. } => crate::label::check_topic(topic),
+            Self::PublishDenied { topic, .. } | Self::NotStored { topic, .. } => crate::label::check_topic(topic),
             Self::Nodes(nodes) => NodeAddresses::validate_all(nodes),
             _ => Ok(()),
         }

@@ -38,16 +38,26 @@ pub enum RefusedRun {
     Draining,
     /// The access list does not allow the client to publish on this topic.
     Denied,
-    /// The messages were delivered, but there is no room to retain the last one. Only for MQTT and HTTP clients.
+    /// The messages were delivered, but there is no room to retain the last one, in memory or on the disk.
     RetainedFull,
     /// The messages were delivered, but their stream has not confirmed them. It may still store them.
     StoreUnavailable,
-    /// The messages were delivered, but their stream or its disks are full. Only for MQTT and HTTP clients.
+    /// The messages were delivered, but their stream or its disks are full. An SDK's result has a count instead.
     StoreFull,
-    /// The messages were delivered, but their stream can never take them. Only for MQTT and HTTP clients.
+    /// The messages were delivered, but their stream can never take them. An SDK's result has a count instead.
     StoreRefused,
     /// The login has as many retained values as its quota allows. An MQTT or HTTP client's messages were still delivered.
     RetainedQuota,
     /// The login has sent more bytes a second than its quota allows.
     RateQuota,
+    /// The messages were delivered, but the node does not know yet whether a stream stores their topic. It may still
+    /// store them. A client without [`crate::Features::RELEASE_0_2_0`] gets [`Self::StoreUnavailable`] instead.
+    StreamsUnknown,
+}
+
+impl RefusedRun {
+    /// The cause of [`Self::StreamsUnknown`] and its cure, for the errors of all protocols.
+    pub const STREAMS_UNKNOWN: &str = "the node holds its acknowledgements, because it does not know yet which topics are \
+        stored: start the realm's other nodes, or set `store.expected = false` if the realm has no streams. `sinew check` \
+        has the details";
 }

@@ -124,8 +124,9 @@ impl ConnectError {
 
 /// Why a message was not published, or why its outcome is unknown.
 ///
-/// After [`PublishError::Disconnected`] and [`PublishError::Unanswered`] the message may have been delivered. After all
-/// others it has not.
+/// After [`PublishError::Disconnected`], [`PublishError::Unanswered`] and [`PublishError::StreamsUnknown`] the message may
+/// have been delivered. After [`RefusedRun::RetainedFull`] it was delivered, but not retained. After all others it was not
+/// delivered.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PublishError {
@@ -174,6 +175,10 @@ pub enum PublishError {
     /// may have been delivered and stored.
     #[error("no result within {0:?}")]
     Unanswered(Duration),
+    /// The node has delivered the message, but has not acknowledged it by the deadline, because it does not know yet
+    /// whether a stream stores the topic.
+    #[error("no result within {0:?}: {cause}", cause = RefusedRun::STREAMS_UNKNOWN)]
+    StreamsUnknown(Duration),
     /// The client was closed, or has given up on connecting.
     #[error("the client is closed")]
     Closed,
@@ -186,7 +191,7 @@ pub enum PublishError {
     NeedsStream,
 }
 
-const fn refused(run: RefusedRun) -> &'static str {
+pub(crate) const fn refused(run: RefusedRun) -> &'static str {
     match run {
         RefusedRun::NoSubscribers => "nobody subscribes to the topic",
         RefusedRun::QueueMemory => "limit queue_memory of the node reached",
@@ -195,6 +200,12 @@ const fn refused(run: RefusedRun) -> &'static str {
         RefusedRun::RetainedQuota => "quota retained of this login reached",
         RefusedRun::RateQuota => "quota rate of this login reached",
         RefusedRun::Draining => "the node is shutting down",
+        RefusedRun::RetainedFull => {
+            "the node has no room to retain the value: raise limits.retained_values or limits.retained_bytes, or free its disk"
+        }
+        RefusedRun::StoreFull => "the stream or its disks are full",
+        RefusedRun::StoreRefused => "the message is too large for its stream, or the stream is read-only",
+        RefusedRun::StoreUnavailable => "the store has not answered the node, and may lack the message",
         _ => "for a reason this client does not know",
     }
 }
@@ -238,6 +249,14 @@ pub enum FlushError {
         /// An upper bound on the lost messages. It excludes publishes that await their own result.
         unconfirmed: u64,
     },
+    /// A message since the last flush was delivered, but its stream has not stored it, or the node has not retained it.
+    /// The log names the topic.
+    #[error("a message was not stored: {}", refused(*.0))]
+    NotStored(RefusedRun),
+    /// The node has the messages, but the store has not confirmed all of them in this time, or before the connection was
+    /// lost. They may still be stored.
+    #[error("the store has not confirmed the messages within {0:?}; they may still be stored")]
+    Unconfirmed(Duration),
     /// The node did not confirm everything within [`Builder::close_timeout`](crate::Builder::close_timeout).
     #[error("not confirmed within {0:?}")]
     Timeout(Duration),

@@ -81,6 +81,7 @@ fn errors_of_connections_and_messages_say_their_cause_once() {
         NotSent => PublishError::NotSent(TIME),
         Disconnected => PublishError::Disconnected,
         Unanswered => PublishError::Unanswered(TIME),
+        StreamsUnknown => PublishError::StreamsUnknown(TIME),
         Closed => PublishError::Closed,
         NeedsAnswer => PublishError::NeedsAnswer,
         NeedsStream => PublishError::NeedsStream,
@@ -97,6 +98,8 @@ fn errors_of_connections_and_messages_say_their_cause_once() {
     every!(FlushError {
         Disconnected => FlushError::Disconnected { unconfirmed: 1 },
         Timeout => FlushError::Timeout(TIME),
+        NotStored => FlushError::NotStored(RefusedRun::StoreFull),
+        Unconfirmed => FlushError::Unconfirmed(TIME),
         Denied => FlushError::Denied,
         Closed => FlushError::Closed,
     });

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
 use sinew_topic::validate_topic;
-use sinew_wire::stream::{Fetch, Rejection, Request, Start, StreamConfig, StreamKind, check_name};
+use sinew_wire::stream::{Fetch, Rejection, Request, Start, StreamConfig, StreamInfo, StreamKind, check_name};
 
 use super::error::StreamError;
 use super::manage::check_kind;
@@ -152,33 +152,58 @@ impl Bucket {
     /// The pattern is invalid, the bucket does not exist, the client may not read the keys, or no replica answers in
     /// time.
     pub async fn watch(&self, pattern: &str) -> Result<Watch, StreamError> {
-        self.open(pattern, true, false).await
+        self.open(self.client.stream_info(&self.name).await?, pattern, true, false).await
     }
 
     /// The current values of the keys that match `pattern`, sorted by key. `>` matches all keys.
     ///
-    /// Without a leader they may be out of date, which counts in [`Client::stale_reads`].
+    /// Like [`Bucket::get`], it reflects every write that was acknowledged before this call.
+    ///
+    /// # Errors
+    /// Those of [`Bucket::watch`], or no leader answers in time.
+    #[doc(alias = "keys", alias = "list")]
+    pub async fn entries(&self, pattern: &str) -> Result<Vec<Entry>, StreamError> {
+        self.values(self.client.current_info(&self.name).await?, pattern).await
+    }
+
+    /// Like [`Bucket::entries`], but possibly outdated if no leader answers. That counts in [`Client::stale_reads`].
     ///
     /// # Errors
     /// Those of [`Bucket::watch`].
-    #[doc(alias = "keys", alias = "list")]
-    pub async fn entries(&self, pattern: &str) -> Result<Vec<Entry>, StreamError> {
-        let changes = self.open(pattern, true, true).await?.until_caught_up().await?;
-        let mut latest = BTreeMap::new();
-        latest.extend(changes.into_iter().map(|entry| (entry.key.clone(), entry)));
-        Ok(latest.into_values().filter(|entry| !entry.deleted).collect())
+    pub async fn entries_stale(&self, pattern: &str) -> Result<Vec<Entry>, StreamError> {
+        self.values(self.client.stream_info(&self.name).await?, pattern).await
     }
 
     /// The stored revisions of a key, oldest first. The bucket's `keep_last` limits their number.
     ///
     /// # Errors
-    /// Those of [`Bucket::watch`].
+    /// Those of [`Bucket::entries`].
     pub async fn history(&self, key: &str) -> Result<Vec<Entry>, StreamError> {
-        self.open(key, false, true).await?.until_caught_up().await
+        self.open(self.client.current_info(&self.name).await?, key, false, true).await?.until_caught_up().await
     }
 
-    async fn open(&self, pattern: &str, current_only: bool, finite: bool) -> Result<Watch, StreamError> {
-        let info = self.client.stream_info(&self.name).await?;
+    /// Like [`Bucket::history`], but possibly outdated if no leader answers.
+    ///
+    /// # Errors
+    /// Those of [`Bucket::watch`].
+    pub async fn history_stale(&self, key: &str) -> Result<Vec<Entry>, StreamError> {
+        self.open(self.client.stream_info(&self.name).await?, key, false, true).await?.until_caught_up().await
+    }
+
+    async fn values(&self, info: StreamInfo, pattern: &str) -> Result<Vec<Entry>, StreamError> {
+        let changes = self.open(info, pattern, true, true).await?.until_caught_up().await?;
+        let mut latest = BTreeMap::new();
+        latest.extend(changes.into_iter().map(|entry| (entry.key.clone(), entry)));
+        Ok(latest.into_values().filter(|entry| !entry.deleted).collect())
+    }
+
+    async fn open(
+        &self,
+        info: StreamInfo,
+        pattern: &str,
+        current_only: bool,
+        finite: bool,
+    ) -> Result<Watch, StreamError> {
         let is_stale = info.is_stale;
         check_kind(&info, StreamKind::Bucket)?;
         let fetch = first_fetch(info, vec![format!("$kv.{}.{pattern}", self.name)], Start::First);

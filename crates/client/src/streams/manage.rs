@@ -285,6 +285,12 @@ impl Client {
         only(self.look_up(named(name), Freshness::Leader).await?, name)
     }
 
+    /// The streams as the leader has them, or only those that store a topic that matches `pattern`.
+    #[doc(hidden)]
+    pub async fn current_streams(&self, pattern: Option<&str>) -> Result<Vec<StreamInfo>, StreamError> {
+        self.look_up(List { pattern: pattern.map(str::to_owned), ..List::default() }, Freshness::Leader).await
+    }
+
     pub(super) async fn stream_info(&self, name: &str) -> Result<StreamInfo, StreamError> {
         only(self.list_streams(named(name)).await?, name)
     }

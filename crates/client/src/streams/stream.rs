@@ -57,7 +57,19 @@ impl Stream {
     /// The stream does not exist, the client may not read its topics, or the store does not answer in time.
     #[doc(alias = "replay")]
     pub async fn read(&self, start: Start) -> Result<Reader, StreamError> {
-        let info = self.client.stream_info(&self.name).await?;
+        self.read_from(self.client.stream_info(&self.name).await?, start).await
+    }
+
+    /// Like [`Stream::read`], but every message that was acknowledged before this call comes before
+    /// [`CaughtUp`](super::ReadEvent::CaughtUp). Use it for a read that ends there.
+    ///
+    /// # Errors
+    /// Those of [`Stream::read`], or no leader answers in time.
+    pub async fn read_current(&self, start: Start) -> Result<Reader, StreamError> {
+        self.read_from(self.client.current_info(&self.name).await?, start).await
+    }
+
+    async fn read_from(&self, info: StreamInfo, start: Start) -> Result<Reader, StreamError> {
         if let Start::Seq(from) = start {
             check_position(&info, from)?;
         }

@@ -83,7 +83,8 @@ async fn a_node_that_has_not_reached_its_realm_does_not_take_unknown_for_none() 
     assert_eq!((printers.providers.len(), printers.complete), (1, false));
     assert_eq!(printers.missing, [offline.node.peer_id()]);
 
-    assert_eq!(offline.close().await, 1);
+    // A stream may store the topic.
+    assert_eq!(offline.close().await, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,12 +12,13 @@ use sinew_topic::{Pattern, covers, overlaps};
 use sinew_wire::entry::Entries;
 use sinew_wire::{Control, Features, encode_control};
 
-use crate::confirm::{Ack, Outcome, PendingAck, PendingAcks, Reply, Wants};
+use crate::confirm::{Ack, Outcome, PendingAck, PendingAcks, Reply};
 use crate::open_requests::OpenRequests;
 use crate::reply;
 use crate::run::Slice;
 use crate::shared_queue::SharedQueue;
 use crate::stored::capture::Acknowledge;
+use crate::wants::Wants;
 
 /// After this much silence, a member of a queue group has to answer a ping before it gets more messages.
 const DOUBT_AFTER: Duration = Duration::from_secs(1);

@@ -10,18 +10,10 @@ use parking_lot::Mutex;
 use sinew_connection::Outgoing;
 use sinew_wire::{Control, PublishResult, RefusedRun};
 
-use crate::realm_interest::RealmInterest;
 use crate::report::PendingEvent;
+use crate::shortfall::{Achievement, Shortfall};
 use crate::stored::wait::{Fate, StoreWait};
-
-/// What a publisher waits for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wants {
-    /// Each delivery is queued for its subscriber, or dropped (level fire with a report).
-    Queued,
-    /// Each subscriber has confirmed (level acked).
-    Confirmed,
-}
+use crate::wants::Wants;
 
 /// Where an [`Ack`] sends its result.
 #[derive(Debug)]
@@ -95,8 +87,11 @@ struct Tally {
     report: Option<Box<PendingEvent>>,
     /// Set if a stream stores the run.
     store: Option<Box<StoreWait>>,
-    /// See [`Ack::qualify_by`].
-    interest: RealmInterest,
+    /// The run's retained value has yet to be written.
+    awaits_file: bool,
+    shortfall: Shortfall,
+    /// Set if the run has new ids.
+    achievement: Option<Achievement>,
 }
 
 impl Ack {
@@ -128,14 +123,17 @@ impl Ack {
                 slot,
                 report: None,
                 store: None,
-                interest: RealmInterest::Known,
+                awaits_file: false,
+                shortfall: Shortfall::default(),
+                achievement: None,
             }),
         })
     }
 
     /// Sets the number of expected deliveries. Call it before the first one, so that the count can't reach zero early.
-    pub(crate) fn begin(&self, matched: u64, duplicates: u32) {
+    pub(crate) fn begin(&self, matched: u64, duplicates: u32, shortfall: Shortfall) {
         let mut tally = self.tally.lock();
+        tally.shortfall = shortfall;
         tally.result.matched = matched;
         tally.result.duplicates = duplicates;
         tally.open = Some(matched);
@@ -155,13 +153,25 @@ impl Ack {
         }
     }
 
-    /// Makes the result account for the subscribers that this node may not have learned of.
-    pub(crate) fn qualify_by(&self, interest: RealmInterest) {
-        self.tally.lock().interest = interest;
+    /// Makes the result wait until the run's retained value is written. Call it before [`Ack::begin`].
+    pub(crate) fn await_file(&self) {
+        self.tally.lock().awaits_file = true;
     }
 
-    /// Tells an SDK client that the result will leave out the subscribers of so many nodes. Call it before
-    /// [`Ack::begin`].
+    pub(crate) fn settle_file(&self, is_written: bool) {
+        let mut tally = self.tally.lock();
+        if std::mem::take(&mut tally.awaits_file) {
+            tally.result.refusal = tally.result.refusal.or_else(|| (!is_written).then_some(RefusedRun::RetainedFull));
+            self.send_if_settled(&mut tally);
+        }
+    }
+
+    /// What the run will have achieved, once its result is known. Call it before [`Ack::begin`].
+    pub(crate) fn achievement(&self) -> Achievement {
+        self.tally.lock().achievement.get_or_insert_default().clone()
+    }
+
+    /// Tells an SDK client that so many nodes with subscribers cannot be reached. Call it before [`Ack::begin`].
     pub(crate) fn report_unreachable(&self, nodes: usize) {
         let tally = self.tally.lock();
         if let Some(Reply::Client(outgoing)) = &tally.reply {
@@ -216,6 +226,7 @@ impl Ack {
     /// The deadline has passed: all open deliveries count as unknown.
     pub(crate) fn expire(&self) {
         self.tally.lock().store.iter_mut().for_each(|store| store.expire());
+        self.settle_file(false);
         self.unknown(u64::MAX);
     }
 
@@ -243,13 +254,23 @@ impl Ack {
     }
 
     fn send_if_settled(&self, tally: &mut Tally) {
-        if tally.open != Some(0) || tally.store.as_ref().is_some_and(|store| store.is_open()) {
+        if tally.open != Some(0) {
             return;
         }
+        // A later attempt asks the store itself.
+        if let Some(achievement) = tally.achievement.take() {
+            achievement.record(&tally.result, tally.shortfall, self.wants);
+        }
+        if tally.awaits_file || tally.store.as_ref().is_some_and(|store| store.is_open()) {
+            return;
+        }
+
         if let Some(store) = tally.store.take() {
             store.add_to(&mut tally.result);
         }
-        tally.interest.qualify(&mut tally.result);
+        if tally.result.refusal.is_none() {
+            tally.shortfall.add_to(&mut tally.result);
+        }
         tally.open = None;
         tally.slot = None;
         if let Some(report) = tally.report.take() {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use hashbrown::{DefaultHashBuilder, HashTable};
 
 use crate::run::Slice;
+use crate::shortfall::Achievement;
 
 /// The recent message ids of each topic. At capacity the oldest id is evicted.
 ///
@@ -36,6 +37,16 @@ struct Seen {
     /// The number of the node that it came from.
     via: u64,
     at: Instant,
+    /// `None` if the message had no report.
+    achievement: Option<Achievement>,
+}
+
+/// The first attempt of a message that is a duplicate.
+#[derive(Debug)]
+pub(crate) struct FirstAttempt {
+    /// Another node has published it, so the achievement is only about this node's subscribers.
+    pub(crate) was_forwarded: bool,
+    pub(crate) achievement: Option<Achievement>,
 }
 
 impl Dedup {
@@ -53,14 +64,22 @@ impl Dedup {
         }
     }
 
-    /// Returns the parts of a run that are not duplicates, and the number of duplicates. `via` is the number of the
-    /// forwarding node, or [`Dedup::HERE`].
-    pub(crate) fn without_duplicates(&mut self, whole: &Slice, via: u64, now: Instant) -> (Vec<Slice>, u32) {
+    /// Returns the parts of a run that are not duplicates, and the first attempts of the others. `via` is the number of
+    /// the forwarding node, or [`Dedup::HERE`].
+    pub(crate) fn without_duplicates(
+        &mut self,
+        whole: &Slice,
+        via: u64,
+        now: Instant,
+    ) -> (Vec<Slice>, Vec<FirstAttempt>) {
+        let achievement = whole.run().ack.as_ref().map(|ack| ack.achievement());
         let mut fresh: Vec<Slice> = Vec::new();
-        let mut duplicates = 0;
+        let mut duplicates = Vec::new();
         for (single, entry) in whole.singles() {
-            if !entry.id.is_empty() && !self.is_new(single.first_topic(), entry.id, via, now) {
-                duplicates += 1;
+            if !entry.id.is_empty()
+                && let Some(first) = self.insert(single.first_topic(), entry.id, (via, achievement.as_ref()), now)
+            {
+                duplicates.push(first);
                 continue;
             }
             match fresh.last_mut().map_or(Err(single.clone()), |last| last.join(single)) {
@@ -71,24 +90,32 @@ impl Dedup {
         (fresh, duplicates)
     }
 
-    /// Whether this id is new for the topic; remembers it if so.
-    fn is_new(&mut self, topic: &str, id: &[u8], via: u64, now: Instant) -> bool {
+    /// Remembers an id that is new for the topic. Otherwise it returns the first attempt.
+    fn insert(
+        &mut self,
+        topic: &str,
+        id: &[u8],
+        (via, achievement): (u64, Option<&Achievement>),
+        now: Instant,
+    ) -> Option<FirstAttempt> {
         self.forget_expired(now);
         // Topics contain no zero byte, so the key is unambiguous.
         let key = [topic.as_bytes(), &[0], id].concat();
         let hash = self.hasher.hash_one(&key);
         let mut similar = self.seen.iter_hash(hash).map(|number| &self.order[(number - self.forgotten) as usize]);
         if let Some(before) = similar.find(|seen| seen.hash == hash && *seen.key == *key) {
-            return via != Self::HERE && via == before.via;
+            let first =
+                FirstAttempt { was_forwarded: before.via != Self::HERE, achievement: before.achievement.clone() };
+            return (via == Self::HERE || via != before.via).then_some(first);
         }
 
         if self.order.len() >= self.capacity {
             self.forget_oldest();
         }
         let number = self.forgotten + self.order.len() as u64;
-        self.order.push_back(Seen { key: key.into(), hash, via, at: now });
+        self.order.push_back(Seen { key: key.into(), hash, via, at: now, achievement: achievement.cloned() });
         self.seen.insert_unique(hash, number, |number| self.order[(number - self.forgotten) as usize].hash);
-        true
+        None
     }
 
     fn forget_expired(&mut self, now: Instant) {
@@ -109,6 +136,12 @@ impl Dedup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Dedup {
+        fn is_new(&mut self, topic: &str, id: &[u8], via: u64, now: Instant) -> bool {
+            self.insert(topic, id, (via, None), now).is_none()
+        }
+    }
 
     #[test]
     fn an_id_counts_once_per_topic_within_the_window() {

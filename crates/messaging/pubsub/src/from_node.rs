@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use crate::config::RunLimits;
-use crate::confirm::{Outcome, Wants};
+use crate::confirm::Outcome;
 use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
 use crate::node::congestion::Congestion;
@@ -30,6 +30,7 @@ use crate::route::Audience;
 use crate::run::{Block, Origin};
 use crate::subscription::Subscription;
 use crate::time_slice::TimeSlice;
+use crate::wants::Wants;
 
 /// An acknowledgement is sent after this many frames, this delay or a quarter of the window, whichever comes first.
 const ACK_FRAMES: u64 = 256;

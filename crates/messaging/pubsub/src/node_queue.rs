@@ -12,9 +12,9 @@ use sinew_wire::forward::{Flags, ForwardHeader};
 use sinew_wire::piece::PieceHeader;
 use sinew_wire::{Features, MeshControl, ttl};
 
-use crate::confirm::Wants;
 use crate::reach::Recipients;
 use crate::run::Slice;
+use crate::wants::Wants;
 
 /// A run, or a part of it, on its way to another node.
 #[derive(Debug, Clone)]

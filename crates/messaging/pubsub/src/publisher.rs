@@ -20,14 +20,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sinew_core::Reservation;
 use sinew_topic::{NameError, Topic};
-use sinew_wire::Refusal;
 use sinew_wire::entry::Summary;
+use sinew_wire::{Features, Refusal};
 use tokio::sync::Notify;
 
 use crate::client::ClientState;
 use crate::config::RunLimits;
-use crate::confirm::{Ack, Wants};
+use crate::confirm::Ack;
 use crate::delivery::Delivery;
+use crate::flushes::Flushes;
 use crate::hub::{Hub, PubSub};
 use crate::node::Remote;
 use crate::route::{Audience, Part, Route};
@@ -35,6 +36,7 @@ use crate::run::{Block, Origin, Run, Slice};
 use crate::stored::intake::Account;
 use crate::stored::wait::Patience;
 use crate::verdict::LastVerdict;
+use crate::wants::Wants;
 
 /// A run with its publish options.
 #[derive(Debug)]
@@ -72,6 +74,12 @@ pub struct Publisher {
     sender: Sender,
     /// Whether it may publish on internal topics.
     pub(crate) is_node_itself: bool,
+    /// See [`Publisher::show_reports`].
+    shows_reports: bool,
+    /// Only for an SDK client that understands them.
+    flushes: Option<Arc<Flushes>>,
+    /// The topic of its last retained value, if the next flush has to wait until that is written.
+    last_unwritten: Option<Topic>,
     /// The only subscribers that it reaches, if it publishes for another realm.
     pub(crate) part: Option<Part>,
     allowed: LastVerdict,
@@ -153,8 +161,16 @@ impl Publisher {
             delivery: Delivery::new(Arc::clone(&hub), woken),
             hub,
             origin,
+            flushes: match &sender {
+                Sender::Client(client) if client.features.contains(Features::RELEASE_0_2_0) => {
+                    Some(Flushes::new(Arc::clone(&client.outgoing)))
+                }
+                _ => None,
+            },
             sender,
             is_node_itself: false,
+            shows_reports: false,
+            last_unwritten: None,
             part: None,
             allowed: LastVerdict::default(),
             answered: LastVerdict::default(),

@@ -15,9 +15,10 @@ use crate::marks::{self, LATEST, WATCHED};
 use crate::node::Remote;
 use crate::overlooked::{Overlooked, is_of_clients};
 use crate::reach::NodeInterest;
-use crate::realm_interest::RealmInterest;
+use crate::realm_interest::LostNode;
 use crate::route::Interested;
 use crate::shard::Shard;
+use crate::shortfall::RealmInterest;
 use crate::stored::capture::{Acknowledge, Mark};
 use crate::stored::intake::Intake;
 use crate::stored::topics::StoredTopics;
@@ -43,10 +44,9 @@ impl PubSub {
         self.0.spread.lock().wake();
     }
 
-    /// What [`PubSub::set_realm_interest`] has set. The reports to SDK clients are [qualified](RealmInterest::qualify)
-    /// already.
-    pub fn realm_interest(&self) -> RealmInterest {
-        self.0.realm.interest()
+    /// Sets the lost nodes that no [`Remote`] stands for. Applies to the reports of all later messages.
+    pub fn set_lost_nodes(&self, nodes: Vec<LostNode>) {
+        self.0.realm.set_lost(nodes);
     }
 
     /// How many messages of clients have reached nobody before this node had met its realm.

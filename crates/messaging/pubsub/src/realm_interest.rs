@@ -1,38 +1,32 @@
 //! How much this node knows of the subscriptions in its realm, and what that means for a publisher's report.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-use sinew_wire::PublishResult;
+use arc_swap::ArcSwap;
+use sinew_topic::Pattern;
+use sinew_wire::PeerId;
 
-/// How much a node knows of the subscriptions on the other nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum RealmInterest {
-    /// The node has met its realm, or is alone by design.
-    #[default]
-    Known,
-    /// The node has found its realm, and the subscriptions of the members are still arriving.
-    Arriving,
-    /// The node was set up to join a realm, and has not reached it.
-    Unknown,
+use crate::route::Route;
+use crate::shortfall::RealmInterest;
+
+/// A node that cannot be reached, and whose subscriptions are in no route.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LostNode {
+    /// Its identity.
+    pub node: PeerId,
+    /// The patterns of its subscriptions, each with its queue group. `None` if it may have any.
+    pub subscriptions: Option<Vec<(Pattern, Option<String>)>>,
 }
 
-impl RealmInterest {
-    /// Counts the subscribers that the node may not know of as one more, whose outcome is unknown.
-    ///
-    /// The programs on an offline node can still rely on each other's reports, so there only a message that has
-    /// reached nobody is in doubt.
-    pub fn qualify(self, result: &mut PublishResult) {
-        let is_in_doubt = match self {
-            Self::Known => false,
-            Self::Arriving => true,
-            Self::Unknown => result.matched == 0,
+impl LostNode {
+    /// A queue group needs only one member.
+    fn may_miss(&self, route: &Route) -> bool {
+        let misses = |(pattern, group): &(Pattern, Option<String>)| {
+            pattern.matches(route.topic.as_str()) && group.as_deref().is_none_or(|name| route.group(name).is_none())
         };
-
-        if is_in_doubt && result.refusal.is_none() {
-            let new = u64::from(result.messages.saturating_sub(result.duplicates));
-            result.matched = result.matched.saturating_add(new);
-            result.unknown = result.unknown.saturating_add(new);
-        }
+        let is_counted = route.away.iter().any(|(remote, _)| remote.node() == self.node);
+        !is_counted && self.subscriptions.as_ref().is_none_or(|known| known.iter().any(misses))
     }
 }
 
@@ -40,6 +34,7 @@ impl RealmInterest {
 #[derive(Debug, Default)]
 pub(crate) struct RealmKnowledge {
     interest: AtomicU8,
+    lost: ArcSwap<Vec<LostNode>>,
     /// The clients' messages that reached nobody while the realm's subscriptions were not known.
     unheard: AtomicU64,
 }
@@ -55,6 +50,19 @@ impl RealmKnowledge {
 
     pub(crate) fn set_interest(&self, interest: RealmInterest) {
         self.interest.store(interest as u8, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_lost(&self, nodes: Vec<LostNode>) {
+        self.lost.store(Arc::new(nodes));
+    }
+
+    /// How many lost nodes may have a subscriber on this route.
+    pub(crate) fn lost_on(&self, route: &Route) -> usize {
+        let lost = self.lost.load();
+        if lost.is_empty() || sinew_topic::is_inbox(route.topic.as_str()) {
+            return 0;
+        }
+        lost.iter().filter(|node| node.may_miss(route)).count()
     }
 
     pub(crate) fn unheard(&self) -> u64 {

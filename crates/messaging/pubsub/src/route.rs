@@ -244,7 +244,7 @@ impl Plan {
     }
 
     /// As [`Self::matched`], without the stream.
-    fn subscribers(&self) -> u64 {
+    pub(crate) fn subscribers(&self) -> u64 {
         self.direct.len() as u64 + self.remote_direct + self.groups.len() as u64
     }
 

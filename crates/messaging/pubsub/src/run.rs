@@ -13,7 +13,8 @@ use sinew_topic::{Topic, TopicList};
 use sinew_wire::{Control, Features, PeerId, Refusal, Timing, encode_control, entry, pack, publish, ttl};
 
 use crate::config::RunLimits;
-use crate::confirm::{Ack, Wants};
+use crate::confirm::Ack;
+use crate::wants::Wants;
 
 /// Identifies a publisher: one client object of one peer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

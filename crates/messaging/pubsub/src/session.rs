@@ -149,6 +149,11 @@ impl SessionQueue {
         self.lagging().queued == 0 && self.queue.answers() == 0
     }
 
+    /// Whether it has ever dropped a message because it was full. The first time ends the wait in [`Self::ready`].
+    pub fn has_overflowed(&self) -> bool {
+        self.queue.has_overflowed.load(Ordering::Relaxed)
+    }
+
     /// How far the client is behind, over all its subscriptions.
     pub fn lagging(&self) -> Lagging {
         self.queue.lagging()

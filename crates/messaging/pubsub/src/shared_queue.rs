@@ -34,6 +34,8 @@ pub(crate) struct SharedQueue {
     pub(crate) ready: Notify,
     /// The last pop came to the end of a page of retained values. The reader lets other tasks run, and pops again.
     is_searching: AtomicBool,
+    /// It has dropped a message because it was full.
+    pub(crate) has_overflowed: AtomicBool,
     pub(crate) shared: Arc<Shared>,
     state: Mutex<State>,
     /// Has its own lock, because a result may be settled under the lock of this or any other queue.
@@ -77,6 +79,7 @@ impl SharedQueue {
             load: Load::default(),
             ready: Notify::new(),
             is_searching: AtomicBool::new(false),
+            has_overflowed: AtomicBool::new(false),
             shared,
             state: Mutex::new(state),
             results: Mutex::default(),
@@ -178,6 +181,9 @@ impl SharedQueue {
         let rest = queue.push(item, |gone, _| {
             refused += if gone.serial == *last_serial { gone.messages() as u64 } else { 0 };
             self.drop_queued(gaps, gone, DropReason::QueueFull);
+            if !self.has_overflowed.swap(true, Relaxed) {
+                self.ready.notify_one();
+            }
         });
         debug_assert!(rest.is_ok(), "only Policy::Block returns a rest");
         if let Some(ack) = ack {

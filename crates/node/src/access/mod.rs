@@ -12,3 +12,4 @@ mod user_copy;
 pub use membership::{decode_join_text, join, joined, leave, read_join_text};
 pub(crate) use setup::AccessSetup;
 pub use store::{confirm_first_list, list_version};
+pub(crate) use user_copy::state_directory;

@@ -70,6 +70,13 @@ impl Saved {
     }
 }
 
+/// The directory of the user's copies. It need not exist yet.
+pub(crate) fn state_directory() -> Option<PathBuf> {
+    let candidates = UserCopy::of_user().candidates;
+    let can_write = |dir: &&PathBuf| dir.ancestors().find(|dir| dir.exists()).is_some_and(is_writable);
+    candidates.iter().find(can_write).or_else(|| candidates.first()).cloned()
+}
+
 #[derive(Debug)]
 pub(super) struct UserCopy {
     /// The directories that may hold the copy, the best first.

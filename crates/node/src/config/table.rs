@@ -199,8 +199,9 @@ declare! {
         http_origins as "http.origins": Vec<String> = Vec::new(), ORIGINS;
         /// Answer `/varz`, `/connz` and `/jsz` without the admin token, which KEDA and the NATS exporter cannot send.
         open_monitoring as "protocols.open_monitoring": bool = false, SWITCH;
-        /// Messages of QoS 1 and 2 that an MQTT session stores while its client is offline. The oldest are dropped.
-        mqtt_offline_messages as "mqtt.offline_messages": usize = 1_000, COUNT in 1..=MAX_TABLE;
+        /// Messages that an MQTT session stores while its client is offline. The oldest are dropped. By default, the
+        /// limit on bytes comes first.
+        mqtt_offline_messages as "mqtt.offline_messages": usize = MAX_TABLE, COUNT in 1..=MAX_TABLE;
         /// Bytes of the messages that one offline MQTT session stores. `limits.queue_memory` bounds them too.
         mqtt_offline_bytes as "mqtt.offline_bytes": u64 = 1_024 * MIB, SIZE;
         /// Offline MQTT sessions also store messages of QoS 0, within the same limits.

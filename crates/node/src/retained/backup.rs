@@ -14,7 +14,7 @@ use sinew_store::journal::{self, Damage};
 use tracing::{info, warn};
 
 use super::file::{NAME, RetainedFile, are_well_formed};
-use super::format;
+use super::{format, recent};
 
 /// Adds retained values to a backup.
 #[derive(Debug)]
@@ -42,12 +42,17 @@ impl RetainedBackup {
     /// Adds the values that a node has saved. Returns whether damage has cost some of them.
     pub fn append_saved(&mut self, data_dir: &Path) -> io::Result<bool> {
         let mut failure = None;
-        let damage = read(&data_dir.join(NAME), |records| {
+        let mut append = |records: &[u8]| {
             if failure.is_none() {
                 failure = self.append(Bytes::copy_from_slice(records)).err();
             }
             true
-        })?;
+        };
+
+        let damage = read(&data_dir.join(NAME), &mut append)?;
+        for path in recent::paths(data_dir) {
+            read(&path, &mut append)?;
+        }
         failure.map_or_else(|| Ok(damage.is_some_and(|damage| damage.lost_bytes > 0)), Err)
     }
 
@@ -88,7 +93,7 @@ pub(super) fn restore(path: &Path, pubsub: &PubSub, own: &mut RetainedFile) -> i
 }
 
 /// `None` if there is no such file.
-fn read(path: &Path, mut take: impl FnMut(&[u8]) -> bool) -> io::Result<Option<Damage>> {
+pub(super) fn read(path: &Path, mut take: impl FnMut(&[u8]) -> bool) -> io::Result<Option<Damage>> {
     let file = match File::open(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         file => BufReader::new(file?),

@@ -4,6 +4,7 @@ mod backup;
 mod file;
 mod format;
 mod neighbours;
+mod recent;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use tracing::warn;
 pub use self::backup::RetainedBackup;
 use self::file::RetainedFile;
 use self::neighbours::Neighbours;
+use self::recent::RecentValues;
 use crate::Settings;
 use crate::data_dir::StorageError;
 
@@ -53,8 +55,12 @@ impl RetainedValues {
             let path = data_dir.join(file::NAME);
             let pubsub = pubsub.clone();
             let opened = spawn_blocking(move || open(&data_dir, &pubsub)).await;
-            let file = opened.map_err(|failed| StorageError::Retained { path, source: failed.into() })??;
-            values.saver = Some(Arc::new(Saver { file: Mutex::new(file), failures: Counter::default() }));
+            let (file, recent) = opened.map_err(|failed| StorageError::Retained { path, source: failed.into() })??;
+            values.saver = Some(Arc::new(Saver {
+                file: Mutex::new(file),
+                recent: Mutex::new(recent),
+                failures: Counter::default(),
+            }));
         }
         Ok(values)
     }
@@ -63,6 +69,8 @@ impl RetainedValues {
         self.export(readings);
         self.tasks.spawn(sweep(self.pubsub.clone()));
         if let Some(saver) = &self.saver {
+            self.pubsub.write_retained_first();
+            self.tasks.spawn(Arc::clone(saver).write_recent(self.pubsub.clone()));
             self.tasks.spawn(Arc::clone(saver).run(self.pubsub.clone()));
         }
         if let Some(mesh) = mesh {
@@ -130,19 +138,27 @@ impl RetainedValues {
     }
 }
 
-fn open(data_dir: &Path, pubsub: &PubSub) -> Result<RetainedFile, StorageError> {
+fn open(data_dir: &Path, pubsub: &PubSub) -> Result<(RetainedFile, RecentValues), StorageError> {
     let path = data_dir.join(file::NAME);
     let mut file =
         RetainedFile::open(path.clone(), pubsub.clone()).map_err(|source| StorageError::Retained { path, source })?;
 
+    // After a power cut these files may have any damage, because they are not synced.
+    for path in recent::paths(data_dir) {
+        let merged = backup::read(&path, |records| pubsub.merge_retained_backup(records, clock::now()).is_ok());
+        merged.map_err(|source| StorageError::Retained { path, source })?;
+    }
+    let recent = RecentValues::new(data_dir, pubsub.clone(), file.save().is_ok());
+
     let path = backup::path_in(data_dir);
     backup::restore(&path, pubsub, &mut file).map_err(|source| StorageError::Retained { path, source })?;
-    Ok(file)
+    Ok((file, recent))
 }
 
 #[derive(Debug)]
 struct Saver {
     file: Mutex<RetainedFile>,
+    recent: Mutex<RecentValues>,
     failures: Counter,
 }
 
@@ -158,11 +174,20 @@ impl Saver {
         }
     }
 
+    async fn write_recent(self: Arc<Self>, pubsub: PubSub) {
+        loop {
+            pubsub.retained_write_due().await;
+            let saver = Arc::clone(&self);
+            let _ended_with_the_runtime = spawn_blocking(move || saver.recent.lock().write()).await;
+        }
+    }
+
     /// Returns the pause before the next save.
     async fn save(self: Arc<Self>) -> Duration {
         let saving = spawn_blocking(move || {
             let mut file = self.file.lock();
-            file.save().inspect_err(|error| {
+            self.recent.lock().begin_save();
+            file.save().inspect(|_| self.recent.lock().end_save()).inspect_err(|error| {
                 self.failures.inc();
                 warn!(file = %file.path.display(), %error, "could not save the retained values");
             })

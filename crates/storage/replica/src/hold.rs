@@ -66,7 +66,7 @@ impl fmt::Display for Hold {
             Reason::Restore => write!(
                 f,
                 "node {node} waits for a backup to be restored, because it has `store.expected = restore`. Start one \
-                 node with the backup's `store` directory, and run `sinew store recover --force --skip-ahead` there"
+                 node with the backup's `store` directory, and run `sinew store recover --force` there"
             ),
             Reason::Unreadable => write!(
                 f,

@@ -53,7 +53,7 @@ pub use error::LogError;
 pub use log::Log;
 pub use machine::{Application, Batch, Location};
 pub use manage::rollout::ROLLOUT_CHECK;
-pub use network::{Network, NodeLocation, Peer, PeerPath, Tag};
+pub use network::{Addresses, Network, NodeLocation, Peer, PeerPath, Tag};
 pub use outage::Outage;
 pub use proposals::{Lane, Proposal, Turn};
 pub use shared::{LogConfig, Offer, View, store_directory};

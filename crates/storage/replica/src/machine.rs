@@ -45,8 +45,6 @@ pub trait Application: Send + Sync + 'static {
     fn switch_format(&self, format: u8);
     /// Called by a forced recovery, with the wall clock in milliseconds. Clients may have seen batches that are gone.
     fn recovered(&self, _clock: u64) {}
-    /// Called after that, if nothing that clients may have seen is to be given out again.
-    fn skip_ahead(&self, _clock: u64) {}
     /// Encodes the part of the state that is not in the tables. The result must not be empty.
     fn snapshot(&self) -> Result<Vec<u8>>;
     /// Joins an earlier snapshot and its tables into what a state file holds before the switch of the format.

@@ -33,12 +33,25 @@ pub trait Network: Debug + Send + Sync + 'static {
     fn inviters(&self) -> Vec<String>;
     /// Whether this node has found itself among its bootstrap addresses or the hosts of its invite.
     fn is_inviter(&self) -> bool;
+    /// Its bootstrap addresses, and the hosts of its invite.
+    fn addresses(&self) -> Addresses;
+    /// Whether the operator has given this node the first access list of a new realm.
+    fn is_founder(&self) -> bool;
     /// Whether this node has met none of the other hosts of an invite that is newer than the realm's first list.
     fn misses_earlier_hosts(&self) -> bool;
     /// The paths to the members that are up.
     fn paths(&self) -> Vec<PeerPath>;
     /// Where this node and the members that are up are.
     fn locations(&self) -> Vec<NodeLocation>;
+}
+
+/// The addresses at which a node was told to find its realm.
+#[derive(Debug, Clone, Default)]
+pub struct Addresses {
+    /// How many nodes they name. That includes this node, if it is among them.
+    pub count: usize,
+    /// The nodes that have answered there.
+    pub nodes: Vec<PeerId>,
 }
 
 /// The log's tags in a membership record.

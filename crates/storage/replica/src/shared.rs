@@ -66,6 +66,8 @@ pub struct LogConfig {
     pub host: String,
     /// Without a data directory, it cannot have a replica.
     pub data_dir: Option<PathBuf>,
+    /// Where it saves the realm's streams if it has no data directory.
+    pub user_catalog: Option<PathBuf>,
     /// The memory for the end of the log. The replica's other caches and buffers are in proportion to it.
     pub cache_bytes: usize,
     /// Whether the data directory ends with a reboot or with its container.

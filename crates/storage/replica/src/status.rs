@@ -158,6 +158,8 @@ pub struct RefilledStream {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RecoveryMode {
     Preview,
-    Force,
-    SkipAhead,
+    /// With the newest format that the replicas within reach know.
+    Force {
+        format: u8,
+    },
 }

@@ -123,6 +123,7 @@ pub(super) async fn look(check: &Check, admin: &Admin, limit: Duration) -> anyho
     findings.extend(store::retired(&readiness["store"]));
     findings.extend(store::set_aside(&readiness["former_stores"]));
     findings.extend(store::full_streams(&readiness["store"], &after));
+    findings.extend(store::dead_letters(&after));
     findings.extend(store::stalled_sources(&after));
     findings.extend(store::paused_schedules(&after));
     findings.extend(writes::held(&readiness["stored_topics"]));
@@ -131,6 +132,7 @@ pub(super) async fn look(check: &Check, admin: &Admin, limit: Duration) -> anyho
     findings.extend(writes::failing(&after));
     findings.extend(writes::lost(&after));
     findings.extend(writes::damaged_files(&after, &node));
+    findings.extend(writes::unsaved_list(&after));
     findings.extend(tables(&after));
     findings.extend(invite(&after, SystemTime::now()));
     findings.extend(joining::outdated_addresses(&after));

@@ -1,6 +1,7 @@
 //! The state of the realm's store, which every node knows.
 
 use serde_json::Value;
+use sinew_wire::stream::DEAD_LETTERS;
 
 use super::report::{Figure, Finding, State};
 use super::samples::Samples;
@@ -64,6 +65,13 @@ pub(super) fn full_streams(store: &Value, samples: &Samples<'_>) -> Option<Findi
         _ => format!("{count} streams are"),
     };
     Some(Finding::new("streams", State::Warning, format!("{subject} full: see `sinew stream ls`")))
+}
+
+/// They stay until somebody drops them, but are no fault of this node. Only a node with a replica knows them.
+pub(super) fn dead_letters(samples: &Samples<'_>) -> Option<Finding> {
+    let (_, count) = samples.rows("sinew_stream_messages", "stream").find(|(name, _)| *name == DEAD_LETTERS)?;
+    let letters = if count > 1.0 { "dead letters" } else { "dead letter" };
+    (count > 0.0).then(|| Finding::new("dead_letters", State::Ok, format!("{count} {letters}: see `sinew queue ls`")))
 }
 
 /// Mirrors and streams with sources that copy nothing. Only a node with a replica knows them.

@@ -29,6 +29,13 @@ pub(super) fn failing(samples: &Samples<'_>) -> Option<Finding> {
     Some(Finding::new("writes", State::Critical, text))
 }
 
+pub(super) fn unsaved_list(samples: &Samples<'_>) -> Option<Finding> {
+    samples.value("sinew_access_unsaved").filter(|unsaved| *unsaved > 0.0)?;
+    let text =
+        "the access list cannot be saved, so a restart may admit a revoked login: give the node a data directory";
+    Some(Finding::new("access_list", State::Warning, text))
+}
+
 pub(super) fn lost(samples: &Samples<'_>) -> Option<Finding> {
     samples.value("sinew_not_stored_recently").filter(|flag| *flag > 0.0)?;
 

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt, future, stream};
 use indicatif::ProgressBar;
-use rustix::fs::{FileType, fstat};
 use sinew_client::{Client, Draft, PublishError, Publisher, Reconnect, Report};
 use sinew_node::{Limits, format_duration};
 use tokio::task::coop::unconstrained;
@@ -104,7 +103,7 @@ async fn payloads(publish: &Publish, output: Output) -> anyhow::Result<Payloads>
         return Ok(lines.try_filter(move |line| future::ready(!(retain && line.is_empty()))).boxed());
     }
     let nothing = publish.payload.is_none() && publish.file.is_none() && !publish.clear;
-    if nothing && is_input_redirected() {
+    if nothing && payload::is_input_redirected() {
         output.say("warning: publishing an empty message: to read standard input instead, pass '-' as the payload");
     }
     let payload = payload::read(publish.payload.as_deref(), publish.file.as_deref()).await?;
@@ -117,12 +116,6 @@ async fn payloads(publish: &Publish, output: Output) -> anyhow::Result<Payloads>
     }
     let payload = Template::new(payload, publish.template)?;
     Ok(stream::iter(0..publish.count).map(move |index| Ok(payload.render(index))).boxed())
-}
-
-/// Whether standard input is a pipe or a file. That of cron and of services is neither.
-fn is_input_redirected() -> bool {
-    let kind = fstat(io::stdin()).map(|stat| FileType::from_raw_mode(stat.st_mode));
-    matches!(kind, Ok(FileType::Fifo | FileType::RegularFile))
 }
 
 /// Rejects contradictory flags before anything is sent.

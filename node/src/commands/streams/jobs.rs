@@ -68,7 +68,8 @@ pub(super) async fn order(client: &Client, of: &ConsumerName, by: Option<OrderBy
 
 pub(super) async fn dead(client: &Client, queue: &str, limit: usize, output: Output) -> Result<()> {
     check_name(queue)?;
-    let mut reader = client.stream(DEAD_LETTERS).filter(format!("{DEAD_PREFIX}{queue}.>")).read(Start::First).await?;
+    let mut reader =
+        client.stream(DEAD_LETTERS).filter(format!("{DEAD_PREFIX}{queue}.>")).read_current(Start::First).await?;
 
     let mut rows = Vec::new();
     let has_more = loop {

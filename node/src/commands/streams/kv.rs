@@ -6,7 +6,7 @@ use sinew_client::Client;
 use sinew_client::streams::{Bucket, Entry, Put, Rejection, StreamConfig, StreamError, StreamKind, WatchEvent};
 
 use super::manage;
-use super::session::{report_stale, with_client};
+use super::session::{offer_stale, report_stale, with_client};
 use crate::cli::{Common, KeyChange, KeyPath, KvCommand};
 use crate::commands::payload::{self, Payload};
 use crate::commands::signals::Signals;
@@ -34,12 +34,24 @@ pub(crate) async fn run(command: KvCommand, common: Common, output: Output) -> R
             write(Bucket::existing(client, &change.key.bucket).purge(&change.key.key), &change, "purged", output).await
         }
         KvCommand::Get { key, stale, raw } => get(client, &key, stale, raw, output).await,
-        KvCommand::Ls { keys: None } => manage::list(client, Some(StreamKind::Bucket), output).await,
-        KvCommand::Ls { keys: Some(keys) } => {
-            table(&keys, Bucket::existing(client, &keys.bucket).entries(&keys.key).await?, output)
+        KvCommand::Ls { keys: None, stale } => manage::list(client, Some(StreamKind::Bucket), stale, output).await,
+        KvCommand::Ls { keys: Some(keys), stale } => {
+            let bucket = Bucket::existing(client, &keys.bucket);
+            let entries = if stale {
+                bucket.entries_stale(&keys.key).await?
+            } else {
+                bucket.entries(&keys.key).await.map_err(offer_stale)?
+            };
+            table(&keys, entries, output)
         }
-        KvCommand::History { key } => {
-            table(&key, Bucket::existing(client, &key.bucket).history(&key.key).await?, output)
+        KvCommand::History { key, stale } => {
+            let bucket = Bucket::existing(client, &key.bucket);
+            let entries = if stale {
+                bucket.history_stale(&key.key).await?
+            } else {
+                bucket.history(&key.key).await.map_err(offer_stale)?
+            };
+            table(&key, entries, output)
         }
         KvCommand::Create(new) => manage::create(client, StreamConfig::bucket(&new.name), &new.settings, output).await,
         KvCommand::Watch { keys, count } => {

@@ -12,7 +12,7 @@ use sinew_node::{format_duration, format_size};
 use sinew_replica::serve::is_full;
 use sinew_wire::stream::{CopyHealth, Retention, StreamRules};
 
-use super::session::with_client;
+use super::session::{offer_stale, read, with_client};
 use super::{import, messages};
 use crate::cli::{Common, Full, StreamCommand, StreamSettings};
 use crate::commands::subscribe::stored::export;
@@ -36,10 +36,12 @@ pub(crate) async fn run(command: StreamCommand, common: Common, output: Output) 
             create(client, StreamConfig::new(name, topics), &settings, output).await
         }
         StreamCommand::Set { name, topics, settings } => set(client, &name, topics, &settings, output).await,
-        StreamCommand::Ls => list(client, None, output).await,
-        StreamCommand::Info { name } => info(client, &name, output).await,
+        StreamCommand::Ls { stale } => list(client, None, stale, output).await,
+        StreamCommand::Info { name, stale } => info(client, &name, stale, output).await,
         StreamCommand::Rm { name, consumer } => remove(client, &name, consumer.as_deref(), output).await,
-        StreamCommand::Export { name, from } => export(client.stream(name).read(from).await?, output).await,
+        StreamCommand::Export { name, from, stale } => {
+            export(read(&client.stream(name), from, stale).await?, output).await
+        }
         StreamCommand::Get(flags) => messages::get(client, &flags, output).await,
         StreamCommand::Topics(matching) => messages::topics(client, &matching, output).await,
         StreamCommand::Purge(flags) => messages::purge(client, &flags, output).await,
@@ -154,8 +156,9 @@ async fn remove(client: &Client, name: &str, consumer: Option<&str>, output: Out
     Ok(output.result(&json, format_args!("{name}: removed"))?)
 }
 
-pub(super) async fn list(client: &Client, kind: Option<StreamKind>, output: Output) -> Result<()> {
-    let mut streams = client.streams().await?;
+pub(super) async fn list(client: &Client, kind: Option<StreamKind>, stale: bool, output: Output) -> Result<()> {
+    let mut streams =
+        if stale { client.streams().await? } else { client.current_streams(None).await.map_err(offer_stale)? };
     streams.retain(|info| kind.is_none_or(|kind| kind == info.config.kind));
     let at_limit: Vec<_> = streams.iter().filter(|info| is_full(info)).collect();
     let refusing = futures::future::join_all(at_limit.iter().map(|info| refuses(client, info))).await;
@@ -183,8 +186,9 @@ async fn refuses(client: &Client, info: &StreamInfo) -> bool {
     is_full(info) && !matches!(client.copy_health(&info.config.name).await, Ok(Some(health)) if health.makes_room)
 }
 
-async fn info(client: &Client, name: &str, output: Output) -> Result<()> {
-    let info = client.stream(name).info().await?;
+async fn info(client: &Client, name: &str, stale: bool, output: Output) -> Result<()> {
+    let info =
+        if stale { client.stream(name).info().await? } else { client.current_info(name).await.map_err(offer_stale)? };
     let consumers = if info.consumers > 0 { client.stream(name).consumers().await? } else { Vec::new() };
     let range =
         if info.messages > 0 { format!(", from {} to {}", info.first_seq, info.last_seq) } else { String::new() };

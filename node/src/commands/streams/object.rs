@@ -102,7 +102,7 @@ async fn list(client: &Client, store: &str, output: Output) -> Result<()> {
 }
 
 async fn list_stores(client: &Client, output: Output) -> Result<()> {
-    let streams = client.streams_for("$O.>").await?.into_iter();
+    let streams = client.current_streams(Some("$O.>")).await?.into_iter();
     let stores = streams.filter_map(|info| Some((info.config.name.strip_prefix("OBJ_")?.to_owned(), info.bytes)));
     let listing = Listing { head: ["STORE", "SIZE"], nothing: "no object stores" };
     Ok(listing.print(

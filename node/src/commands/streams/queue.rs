@@ -37,6 +37,9 @@ pub(crate) async fn run(command: QueueCommand, common: Common, output: Output) -
 }
 
 async fn push(client: &Client, flags: &Push, output: Output) -> Result<()> {
+    if flags.payload.is_none() && flags.file.is_none() && !flags.lines && payload::is_input_redirected() {
+        output.say("warning: adding an empty job: to read standard input instead, pass '-' as the payload");
+    }
     let jobs = match &flags.file {
         file if !flags.lines => {
             stream::iter([Ok(payload::read(flags.payload.as_deref(), file.as_deref()).await?.into())]).boxed()
@@ -99,7 +102,7 @@ fn report(Letters { queue, seq }: &Letters, event: &str, letters: u64, output: O
 
 async fn list(client: &Client, output: Output) -> Result<()> {
     let mut queues = Vec::new();
-    for queue in client.streams().await?.into_iter().filter(|info| info.config.kind == StreamKind::Queue) {
+    for queue in client.current_streams(None).await?.into_iter().filter(|info| info.config.kind == StreamKind::Queue) {
         if let Some(mut consumer) = client.stream(&queue.config.name).consumers().await?.pop() {
             let dead_total = consumer.dead;
             if dead_total > 0 {

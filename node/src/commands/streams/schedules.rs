@@ -77,7 +77,7 @@ pub(super) async fn list(client: &Client, queue: Option<String>, output: Output)
     let lists_all = queue.is_none();
     let mut queues = Vec::from_iter(queue);
     if lists_all {
-        let all = client.streams().await?.into_iter().map(|info| info.config);
+        let all = client.current_streams(None).await?.into_iter().map(|info| info.config);
         queues.extend(all.filter(|config| config.kind != StreamKind::Bucket).map(|config| config.name));
     }
 

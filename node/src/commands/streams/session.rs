@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use sinew_client::streams::{Consumer, Queue, Rejection, StreamError};
+use sinew_client::streams::{Consumer, Queue, Reader, Rejection, Start, Stream, StreamError};
 use sinew_client::{Client, Reconnect};
 
 use crate::cli::{Common, Redelivery};
@@ -68,6 +68,18 @@ pub(crate) fn configured(consumer: Consumer, flags: &Redelivery) -> Consumer {
     let consumer = flags.ack_wait.into_iter().fold(consumer, Consumer::ack_wait);
     let consumer = flags.order_by.clone().into_iter().fold(consumer, Consumer::order_by);
     flags.max_deliveries.into_iter().fold(consumer, Consumer::max_deliveries)
+}
+
+/// Opens a reader. Unless `accepts_stale`, it has all that was acknowledged before it is caught up.
+pub(crate) async fn read(stream: &Stream, start: Start, accepts_stale: bool) -> anyhow::Result<Reader> {
+    if accepts_stale { Ok(stream.read(start).await?) } else { stream.read_current(start).await.map_err(offer_stale) }
+}
+
+/// For the error of a read that has needed a leader, and has the flag `--stale`.
+pub(crate) fn offer_stale(error: StreamError) -> anyhow::Error {
+    let StreamError::Rejected(Rejection::Unavailable(problem)) = error else { return error.into() };
+    let problem = format!("{problem}; with --stale, any replica answers");
+    StreamError::Rejected(Rejection::Unavailable(problem)).into()
 }
 
 pub(crate) fn report_stale_once(output: Output) {

@@ -16,7 +16,7 @@ use crate::cli::{Subscribe, Until};
 use crate::commands::connect::CLOSE_TIMEOUT;
 use crate::commands::hints;
 use crate::commands::streams::receipts::no_stream;
-use crate::commands::streams::session::{configured, report_stale, report_stale_once};
+use crate::commands::streams::session::{configured, read, report_stale, report_stale_once};
 use crate::exit::{Code, failure, usage};
 use crate::output::Output;
 use crate::stdout::{is_pipe, pipe_emptied};
@@ -74,7 +74,10 @@ impl Stored {
                 Some(name) => {
                     deliveries(configured(stream.consumer(name).start(start), &flags.redelivery).messages().await?)
                 }
-                None => events(stream.read(start).await?, !flags.no_follow && flags.until.is_none(), flags.until),
+                None => {
+                    let follows = !flags.no_follow && flags.until.is_none();
+                    events(read(&stream, start, follows || flags.stale).await?, follows, flags.until)
+                }
             });
         }
         Ok(Self {

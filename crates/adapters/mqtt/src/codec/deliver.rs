@@ -3,7 +3,8 @@
 use std::time::Instant;
 
 use bytes::BytesMut;
-use sinew_core::session::{Messages, Session};
+use sinew_core::session::{Messages, REPLY_TO, Session};
+use sinew_wire::Headers;
 use sinew_wire::entry::Entries;
 
 use super::MqttCodec;
@@ -64,10 +65,19 @@ impl MqttCodec {
                 continue;
             }
 
+            // A PUBACK promises nothing to a subscription at QoS 0, and the sender of a request does not wait for long.
+            self.outbound.is_promised =
+                run.reported && !self.outbound.is_online && fields.qos.is_none() && !is_request(entry.headers);
             match has_gap {
                 true => self.outbound.offer_or_queue(&message, run.confirm, session, out, now),
                 false => self.outbound.offer(&message, run.confirm, session, out, now),
             }
         }
+        self.outbound.is_promised = false;
     }
+}
+
+fn is_request(headers: &[u8]) -> bool {
+    let reply_to = Headers::decode(headers).ok().and_then(|headers| headers.get(REPLY_TO));
+    reply_to.and_then(|topic| str::from_utf8(topic).ok()).is_some_and(sinew_topic::is_inbox)
 }

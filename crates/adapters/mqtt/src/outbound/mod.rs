@@ -47,6 +47,8 @@ pub(crate) struct Outbound {
     pub(crate) budget: Arc<Budget>,
     pub(crate) limits: OfflineLimits,
     pub(crate) is_online: bool,
+    /// The publisher of the message that is being offered is told that this session has it, so it is stored at any QoS.
+    pub(crate) is_promised: bool,
     is_persistent: bool,
     receive_maximum: usize,
     window: Window,
@@ -72,6 +74,7 @@ impl Outbound {
             budget,
             limits,
             is_online: false,
+            is_promised: false,
             is_persistent: false,
             receive_maximum: 0,
             window: Window::default(),
@@ -163,7 +166,7 @@ impl Outbound {
     fn store(&mut self, message: &Message<'_>, confirm: Option<u64>, session: &mut impl Session, now: Instant) {
         // Offline sessions leave half of the queue memory to the connected clients.
         let spare = self.budget.free().saturating_sub(self.budget.limit() / 2);
-        let is_kept = (message.qos != Qos::Zero || self.limits.qos0) && spare > 0;
+        let is_kept = (message.qos != Qos::Zero || self.limits.qos0 || self.is_promised) && spare > 0;
         // A backlog stops growing when it is as large as what is left, so that one session cannot take it all.
         let max_bytes = self.limits.bytes.min(spare.max(self.backlog_bytes));
         let Some(copy) = is_kept.then(|| Stored::new(message, &self.budget)).flatten() else {

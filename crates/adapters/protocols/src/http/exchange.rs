@@ -37,14 +37,13 @@ pub(super) async fn publish(session: &mut ClientSession, asked: Asked) -> Result
     let (required, deadline) = (parameters.switch("require-subscribers")?, parameters.timeout(session.context())?);
     let (headers, payload) = message::read(request, &parameters, session.context()).await?;
     let (options, entry) = (options(&parameters, &payload)?, Entry { id, headers: &headers, payload: &payload });
-    let interest = session.context().pubsub.realm_interest();
+    session.show_reports();
     session.publish_now(topic, options, entry, |submission| {
         submission.wants = level.or(submission.wants);
         (submission.require_subscribers, submission.deadline) = (required, deadline);
     })?;
     loop {
-        if let Queued::Published(mut result) = session.next(1).await? {
-            interest.qualify(&mut result);
+        if let Queued::Published(result) = session.next(1).await? {
             return published(topic, &result, level == Some(Wants::Confirmed));
         }
     }
@@ -98,6 +97,7 @@ fn published(topic: &str, result: &PublishResult, is_acked: bool) -> Result<Resp
 
 const fn not_stored(refusal: RefusedRun, is_unknown: bool) -> Option<(StatusCode, &'static str)> {
     Some(match refusal {
+        RefusedRun::StreamsUnknown => (StatusCode::GATEWAY_TIMEOUT, RefusedRun::STREAMS_UNKNOWN),
         RefusedRun::StoreUnavailable if is_unknown => {
             (StatusCode::GATEWAY_TIMEOUT, "its stream did not answer in time, and may still store it")
         }

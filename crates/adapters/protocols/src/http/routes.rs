@@ -107,7 +107,7 @@ pub(super) static ROUTES: &[Route] = {
     routes! {
         POST "/pub/{topic}", Publish, "retain clear ttl id if-last if-stream-last level require-subscribers header timeout", Published,
             "Publish a message";
-        GET "/sub/{pattern}", Subscribe, "queue last count every heartbeat from follow", Messages,
+        GET "/sub/{pattern}", Subscribe, "queue last count every heartbeat from follow stale", Messages,
             "Subscribe, or replay a stream";
         POST "/req/{service}", Request,
             "timeout header strategy key answers priority idempotent hedged fresh stream heartbeat", Answer, "Call a service";
@@ -122,7 +122,7 @@ pub(super) static ROUTES: &[Route] = {
         PUT "/streams/{stream}", Store(CreateStream), SETTINGS, Stream, "Create a stream, bucket or queue";
         PATCH "/streams/{stream}", Store(ChangeStream), SETTINGS, Stream, "Change its settings";
         DELETE "/streams/{stream}", Store(RemoveStream), "", Done, "Remove it with its messages";
-        GET "/streams/{stream}/messages", Store(ListMessages), "from before limit match preview", Page,
+        GET "/streams/{stream}/messages", Store(ListMessages), "from before limit match preview stale", Page,
             "Read a page of messages";
         GET "/streams/{stream}/consumers", Store(ListConsumers), "after limit", Consumers,
             "List the consumers; without limit, all of them";
@@ -130,8 +130,8 @@ pub(super) static ROUTES: &[Route] = {
         GET "/streams/{stream}/schedules", Store(ListSchedules), "after limit", Schedules, "List the schedules";
         DELETE "/streams/{stream}/schedules/{schedule}", Store(RemoveSchedule), "", Done, "Remove a schedule";
 
-        GET "/kv/{bucket}", Store(ListKeys), "match from limit preview", Keys, "List keys with their values";
-        GET "/kv/{bucket}/{key}", Store(GetKey), "history from limit preview", Payload, "Read a key, or its history";
+        GET "/kv/{bucket}", Store(ListKeys), "match from limit preview stale", Keys, "List keys with their values";
+        GET "/kv/{bucket}/{key}", Store(GetKey), "history from limit preview stale", Payload, "Read a key, or its history";
         PUT "/kv/{bucket}/{key}", Store(PutKey), "ttl header timeout", Revision, "Set a key";
         DELETE "/kv/{bucket}/{key}", Store(DeleteKey), "timeout", Revision, "Delete a key";
         GET "/watch/{bucket}/{pattern}", Watch, "from count heartbeat", Messages, "Watch keys";
@@ -144,7 +144,7 @@ pub(super) static ROUTES: &[Route] = {
         POST "/ack/{receipt}", Store(Acknowledge), "as delay error", Done, "Report the outcome of a job";
         GET "/jobs/{queue}", Store(ListJobs), "consumer state after limit", Jobs, "List the unfinished jobs";
         DELETE "/jobs/{queue}/{job}", Store(CancelJob), "", Done, "Cancel a job of a queue";
-        GET "/dead", Store(ListDeadLetters), "stream before limit preview", Page, "List the dead letters";
+        GET "/dead", Store(ListDeadLetters), "stream before limit preview stale", Page, "List the dead letters";
         POST "/dead/{seq}/requeue", Store(Requeue), "republish", Stored, "Return a dead letter to its queue or consumer";
         DELETE "/dead/{seq}", Store(DropDeadLetter), "", Done, "Drop a dead letter";
 

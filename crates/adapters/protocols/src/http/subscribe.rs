@@ -49,7 +49,7 @@ pub(super) async fn subscribe(mut session: ClientSession, asked: Asked) -> Resul
 fn start(session: &mut ClientSession, asked: &Asked) -> Result<(), HttpError> {
     let parameters = &asked.parameters;
     let pattern = &pattern(&asked.name);
-    parameters.refuse(&["follow"], "it needs from")?;
+    parameters.refuse(&["follow", "stale"], "it needs from")?;
     let every = parameters.get("every", str::parse::<Interval>)?.unwrap_or(Interval::ZERO).duration();
     let last = parameters.switch("last")?;
     // A response without a body would lose its share of the group's messages.

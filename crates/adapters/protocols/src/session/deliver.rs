@@ -126,6 +126,7 @@ impl ClientSession {
         let expires = slice.run().expires;
         let received = Some(slice.run().received);
         let durable = slice.run().origin.instance == DURABLE_INSTANCE;
+        let reported = slice.run().ack.is_some() && confirm.is_none() && !retained;
         // An instance is random, so the sums of two publishers are far apart.
         let mut next = slice.run().origin.instance.wrapping_add(slice.first_seq());
 
@@ -143,6 +144,7 @@ impl ClientSession {
                 origin,
                 retained,
                 durable,
+                reported,
                 received,
                 expires,
                 confirm,

@@ -57,7 +57,8 @@ pub(crate) use self::will::UnstoredWill;
 use crate::context::Context;
 use crate::shared_payload::Payloads;
 
-/// The limits of one client's queue, as on nats-server. Beyond them the oldest messages are dropped and reported.
+/// The limits of one client's queue, as on nats-server. Beyond them a NATS client is disconnected, and any
+/// other loses its oldest messages.
 pub(crate) const QUEUE_LIMITS: Limits = Limits { messages: usize::MAX, bytes: 64 << 20 };
 
 /// A drain closes each client after its own delay in this range, so that they do not all reconnect at once.
@@ -239,6 +240,11 @@ impl ClientSession {
 
     pub(crate) fn set_patience(&mut self, patience: Patience) {
         self.runs.publisher.set_patience(patience);
+    }
+
+    /// See [`sinew_pubsub::Publisher::show_reports`].
+    pub(crate) const fn show_reports(&mut self) {
+        self.runs.publisher.show_reports();
     }
 
     pub(crate) fn may_publish(&mut self, topic: &str) -> Result<(), Refusal> {

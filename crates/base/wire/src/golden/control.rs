@@ -86,9 +86,12 @@ const fn place(control: &Control) -> usize {
         Control::Unreachable { .. } => 56,
         Control::LeaseVersion { .. } => 57,
         Control::Reconnected { .. } => 58,
+        Control::Storing { .. } => 59,
+        Control::Stored { .. } => 60,
+        Control::NotStored { .. } => 61,
     }
 }
-const CONTROLS: usize = 59;
+const CONTROLS: usize = 62;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -386,6 +389,12 @@ fn controls() -> Vec<(Control, &'static str)> {
         (Control::Unreachable { first_seq: 7, nodes: 2 }, "10000000 01 38000000 0700000000000000 02000000"),
         (Control::LeaseVersion { version: 7, age_ms: 2 }, "14000000 01 39000000 0700000000000000 0200000000000000"),
         (Control::Reconnected { version: 7 }, "0c000000 01 3a000000 0700000000000000"),
+        (Control::Storing { nonce: 7 }, "0c000000 01 3b000000 0700000000000000"),
+        (Control::Stored { nonce: 7 }, "0c000000 01 3c000000 0700000000000000"),
+        (
+            Control::NotStored { topic: "a".to_owned(), refusal: RefusedRun::StoreFull },
+            "11000000 01 3d000000 0100000000000000 61 07000000",
+        ),
     ]
 }
 

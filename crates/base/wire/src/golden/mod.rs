@@ -57,6 +57,7 @@ fn enums_without_fields() {
         RefusedRun::StoreRefused,
         RefusedRun::RetainedQuota,
         RefusedRun::RateQuota,
+        RefusedRun::StreamsUnknown,
     ];
     assert_plain_enum(&refused);
 }

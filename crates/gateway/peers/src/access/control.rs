@@ -1,6 +1,7 @@
 //! The handle that listeners, the overlay and the membership consult.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -37,6 +38,7 @@ pub struct AccessControl {
     pub(crate) joining: Arc<Mutex<Joining>>,
     pub(super) introducing: Arc<Mutex<Introducing>>,
     pub(crate) invite_hosts: Arc<Mutex<InviteHosts>>,
+    pub(super) is_founder: Arc<AtomicBool>,
     /// The tags for the node's first record, which other nodes would refuse without them.
     pub(crate) first_tags: Tags,
     pub(crate) inbox: Arc<OnceLock<Inbox>>,
@@ -80,6 +82,7 @@ impl AccessControl {
             joining: Arc::default(),
             introducing: Arc::default(),
             invite_hosts: Arc::default(),
+            is_founder: Arc::default(),
             first_tags: Tags::new(),
             inbox: Arc::default(),
             dropped,
@@ -134,6 +137,12 @@ impl AccessControl {
     /// The hosts of this node's invite.
     pub fn invite_hosts(&self) -> InviteHosts {
         self.invite_hosts.lock().clone()
+    }
+
+    /// Whether the node has had no list, and has got the first one of its realm from the operator. That realm has stored
+    /// nothing yet.
+    pub fn is_founder(&self) -> bool {
+        self.is_founder.load(Ordering::Acquire)
     }
 
     /// The filter for the overlay's connections.

@@ -1,13 +1,14 @@
 //! Answers requests on the access channel.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
 use sinew_access::report::AccessError;
 use sinew_access::request::{Introduction, JoinAnswer, Request};
-use sinew_access::{Head, MAX_LIST_BYTES, Origin, Refusal};
+use sinew_access::{Head, MAX_LIST_BYTES, Origin, Refusal, Version};
 use sinew_connection::{Channel, Greeting};
 use sinew_wire::{Features, PeerId, TooOld};
 use tokio::sync::{Semaphore, mpsc};
@@ -158,6 +159,12 @@ impl Session {
             channel.receiver.recv(2 * MAX_LIST_BYTES).await
         };
         let list = timeout(TRANSFER_TIMEOUT, transfer).await.map_err(failed)?.map_err(failed)?;
+        if self.state.access().signed().is_none()
+            && self.peer == verified.signer()
+            && verified.version() == Version::FIRST
+        {
+            self.state.control.is_founder.store(true, Ordering::Release);
+        }
         let is_current = self.state.update(move |spread| spread.offer(&head, &String::from_utf8_lossy(&list))).await?;
         let (generation, mut saved) = (self.state.control.shared.generation(), self.state.saved.subscribe());
         let _slow_disk = timeout(SAVE_TIMEOUT, saved.wait_for(|saved| *saved >= generation)).await;

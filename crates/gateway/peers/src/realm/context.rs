@@ -11,12 +11,14 @@ use hashbrown::HashMap;
 use parking_lot::RwLock;
 use sinew_connection::{Channel, Greeting};
 use sinew_link::{Dialer, Link};
-use sinew_membership::knowledge::{Knowledge, Probes};
+use sinew_membership::knowledge::{Knowledge, Probes, Subscriptions};
 use sinew_membership::{NodeInfo, Record};
 use sinew_observe::{Counter, Metrics, Pulse};
 use sinew_overlay::Overlay;
+use sinew_pubsub::{LostNode, PubSub};
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
+use sinew_topic::Pattern;
 use sinew_wire::PeerId;
 use sinew_wire::round_trip::patience;
 use tokio::net::UnixStream;
@@ -162,6 +164,18 @@ impl Context {
     /// Adds a fact to the knowledge, and wakes the lookups and views that depend on it.
     pub(crate) fn learn(&self, add: impl FnOnce(&mut Knowledge)) {
         self.discovery.knowledge().send_modify(add);
+    }
+
+    /// Lets the reports of publishers count the subscribers on missing nodes.
+    pub(crate) fn tell_lost_nodes(&self, pubsub: &PubSub, now: Instant) {
+        let parse = |known: &Subscriptions| {
+            known.iter().filter_map(|(pattern, group)| Some((Pattern::parse(pattern).ok()?, group.clone()))).collect()
+        };
+        let lost = |(node, known): (_, Option<_>)| LostNode { node, subscriptions: known.map(parse) };
+
+        // Under the lock, so that an older list cannot replace a newer one.
+        let knowledge = self.knowledge();
+        pubsub.set_lost_nodes(knowledge.lost_subscribers(now).map(lost).collect());
     }
 
     /// Adds a fact that changes no result by itself.

@@ -72,6 +72,7 @@ struct Findings {
 impl Join {
     /// Call it before the membership starts.
     pub(crate) fn start(context: &Arc<Context>, pubsub: PubSub, commands: mpsc::Sender<Command>) -> Self {
+        context.tell_lost_nodes(&pubsub, Instant::now());
         pubsub.set_realm_interest(interest(context.knowledge().standing()));
 
         let (progress, waiting) = watch::channel(None);
@@ -310,6 +311,8 @@ impl Follower {
 
     fn set(&self, standing: Standing) {
         if self.standing() != standing {
+            // A member may just have said what the lost nodes had subscribed to.
+            self.context.tell_lost_nodes(&self.pubsub, Instant::now());
             self.pubsub.set_realm_interest(interest(standing));
             self.context.learn(|knowledge| knowledge.set_standing(standing));
         }

@@ -193,8 +193,8 @@ async fn the_interest_of_a_crashed_node_is_gone_in_time_and_comes_back_with_it()
     let lost = || first.mesh.lost_peers().iter().map(|lost| lost.info.peer).collect::<Vec<_>>();
     eventually("it is shown as lost", || lost() == [peer]).await;
     drop((second, subscriber));
-    let result = publisher.confirmed("a", &["nobody is there"]).await;
-    assert_eq!((result.matched, result.delivered), (0, 0));
+    let result = publisher.confirmed("a", &["the subscriber is lost"]).await;
+    assert_eq!((result.matched, result.dropped), (1, 1));
 
     let again = Setup::new(&realm).knows(&[&first]).with(|setup| setup.identity = identity).start().await;
     assert_eq!(again.peer(), peer);

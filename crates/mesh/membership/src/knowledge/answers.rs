@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use sinew_wire::PeerId;
 
 use super::facts::{Knowledge, Standing};
-use super::member::{AbsentMember, KeyStorage, Loss, Memory, Source};
+use super::member::{AbsentMember, KeyStorage, Loss, Memory, Source, Subscriptions};
 
 /// A new subscription takes a moment to reach the other nodes. What it misses within this time is no gap.
 pub const USUAL_DELAY: Duration = Duration::from_secs(1);
@@ -84,6 +84,18 @@ impl Knowledge {
         unseen
     }
 
+    /// For reports: the missing nodes with their subscriptions, which are `None` if a node may have any. Pub/sub has the
+    /// subscriptions of the members that have failed in this run, so those are left out once all had arrived.
+    pub fn lost_subscribers(&self, now: Instant) -> impl Iterator<Item = (PeerId, Option<&Subscriptions>)> {
+        self.lost.iter().filter(move |(_, loss)| loss.is_missing(now)).filter_map(move |(node, loss)| {
+            match loss.source {
+                Source::Report => Some((*node, loss.subscriptions.as_ref())),
+                Source::Goodbye => None,
+                Source::Failure | Source::Memory | Source::Refusal => loss.counts_for_all(now).then_some((*node, None)),
+            }
+        })
+    }
+
     /// For views of presence: whether a node that is lost or unsteady may have a name that `matters`. Unlike a lookup,
     /// this covers new names and unread ones, and has no time limit while this node is cut off.
     pub fn may_lack(&self, matters: impl Fn(&str) -> bool, now: Instant) -> bool {
@@ -126,6 +138,7 @@ impl Knowledge {
         known.map(move |(node, loss)| AbsentMember {
             node: *node,
             services: loss.services.clone(),
+            subscriptions: loss.subscriptions.clone(),
             may_have_any_name: loss.may_have_any_name(),
             age: loss.age + now.saturating_duration_since(loss.since),
         })

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
 
-use super::member::{AbsentMember, Contact, KeyStorage, Loss, Memory, Source, Traits};
+use super::member::{AbsentMember, Contact, KeyStorage, Loss, Memory, Source, Subscriptions, Traits};
 use super::unsteady::Unsteady;
 
 /// For how long an unreachable node whose services are unknown counts as a possible provider of all.
@@ -232,6 +232,13 @@ impl Knowledge {
         self.add_loss(peer, loss);
     }
 
+    /// A member that has just [failed](Self::failed) is known to have had these subscriptions.
+    pub fn had_subscriptions(&mut self, peer: &PeerId, subscriptions: Subscriptions) {
+        if let Some(loss) = self.lost.get_mut(peer) {
+            loss.subscriptions = Some(subscriptions);
+        }
+    }
+
     /// A node is running, but is refused as too old. Its services are unknown, so it counts for all.
     pub fn refused(&mut self, peer: PeerId, traits: Traits, now: Instant) {
         // A member of the last run still counts towards half of the realm, and that run's end is when it was lost.
@@ -246,7 +253,7 @@ impl Knowledge {
 
     /// Another member has said that a node has been unreachable. What this node has seen itself stays.
     pub fn reported(&mut self, absent: AbsentMember, now: Instant) {
-        let AbsentMember { node, services, may_have_any_name, age } = absent;
+        let AbsentMember { node, services, subscriptions, may_have_any_name, age } = absent;
         let known = self.lost.get(&node);
         if node == self.node
             || age >= self.missing_time
@@ -267,6 +274,7 @@ impl Knowledge {
         loss.missing_until = until;
         loss.unknown_until = services.is_none().then_some(until);
         loss.services = services;
+        loss.subscriptions = subscriptions;
         self.add_loss(node, loss);
     }
 

@@ -45,6 +45,9 @@ pub struct Memory {
     pub age: Duration,
 }
 
+/// The patterns that a node's clients have subscribed to, each with its queue group.
+pub type Subscriptions = BTreeSet<(String, Option<String>)>;
+
 /// An unreachable node, as one member tells another that has just joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AbsentMember {
@@ -52,6 +55,8 @@ pub struct AbsentMember {
     pub node: PeerId,
     /// The services that it had, or `None` if it counts for all.
     pub services: Option<BTreeSet<String>>,
+    /// The subscriptions that it had, or `None` if it counts for all topics.
+    pub subscriptions: Option<Subscriptions>,
     /// Whether clients with other names may have come to it since.
     pub may_have_any_name: bool,
     /// For how long it has been unreachable.
@@ -102,6 +107,8 @@ pub(super) struct Loss {
     pub(super) missing_until: Instant,
     /// The services that it is known to have had. `None` if nobody has said.
     pub(super) services: Option<BTreeSet<String>>,
+    /// The same for its subscriptions.
+    pub(super) subscriptions: Option<Subscriptions>,
     /// Until when it counts for all services. Set if its own are not all known.
     pub(super) unknown_until: Option<Instant>,
     pub(super) has_ended: bool,
@@ -119,6 +126,7 @@ impl Loss {
             last_failure: since,
             missing_until,
             services: None,
+            subscriptions: None,
             unknown_until: None,
             has_ended: false,
             counts: false,

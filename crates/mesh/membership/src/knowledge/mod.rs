@@ -16,5 +16,5 @@ mod unsteady;
 pub use self::answers::{MissingMember, USUAL_DELAY};
 pub use self::facts::{Knowledge, Requests, Standing, UNKNOWN_TIME};
 pub use self::majority::Probes;
-pub use self::member::{AbsentMember, KeyStorage, Memory, Traits};
+pub use self::member::{AbsentMember, KeyStorage, Memory, Subscriptions, Traits};
 pub use self::standing::Outlook;

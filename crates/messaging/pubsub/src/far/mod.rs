@@ -20,7 +20,7 @@ use sinew_wire::{MAX_HEADERS, MAX_LARGE_PAYLOAD, PeerId, Refusal};
 use tokio::sync::Notify;
 
 pub use self::listeners::Listening;
-use crate::confirm::{Outcome, Wants};
+use crate::confirm::Outcome;
 use crate::hub::PubSub;
 use crate::publisher::{Publisher, Sender, Submission};
 use crate::reply;
@@ -30,6 +30,7 @@ use crate::session::SessionQueue;
 use crate::subscribe::SubscribeError;
 use crate::subscription::Subscription;
 use crate::subscription::spec::SubscriptionSpec;
+use crate::wants::Wants;
 
 /// The topic of the roll call that ends when the far sides know this realm's subscriptions.
 pub const FAR_SIDES_SETTLE: &str = "$uplink.flush";
@@ -162,6 +163,7 @@ impl FarSide {
         let publisher = self.publishers.get_or_insert_mut_ref(&key, || {
             let (origin, sender) = (Origin { peer: self.key, instance }, Sender::Client(self.queue.client().clone()));
             let mut new = Publisher::new(Arc::clone(&self.pubsub.0), Arc::new(origin), sender, self.woken.clone());
+            new.show_reports();
             new.part = Some(key.1.clone().map_or(Part::Direct, Part::Group));
             new
         });

@@ -130,6 +130,15 @@ impl Hub {
         stored != Stored::No
     }
 
+    /// Keeps track of the topics whose newest value this node lacks, and lets the views know of a change.
+    pub(super) fn note_copy(&self, value: &Value, is_stored: bool) {
+        let lacking = &self.persistence.lacking;
+        let is_change = if is_stored { lacking.remove(value) } else { lacking.add(value) };
+        if is_change {
+            self.spread.lock().progress.send_modify(|_| {});
+        }
+    }
+
     fn store(&self, value: &Value, source: Source, state: &mut ShardState, now: Instant) -> Stored {
         let Record { stamp, publisher, topic, .. } = value.record();
         let last = state.persistent.values.get(value.key());
@@ -144,11 +153,13 @@ impl Hub {
         }
         if value.is_expired(now) {
             state.persistent.delete(value, stamp);
+            self.note_copy(value, true);
             return Stored::No;
         }
         let is_change = !value.is_deletion() || last.as_ref().is_some_and(|last| !last.is_deletion());
         let allowance = if source == Source::File { Allowance::Unlimited } else { Allowance::Headroom };
         let is_stored = state.persistent.put(value, last.as_ref(), allowance);
+        self.note_copy(value, is_stored);
         // A local value has no stamp. A deletion that arrives by repair may be much older than it.
         if is_stored && (is_change || source != Source::Repair) {
             state.retained.remove(value.key());

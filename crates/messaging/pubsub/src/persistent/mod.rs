@@ -10,5 +10,7 @@ pub(crate) mod digest;
 pub(crate) mod merge;
 pub(crate) mod publish;
 pub(crate) mod records;
+pub(crate) mod refused;
 pub(crate) mod spread;
 pub(crate) mod table;
+pub(crate) mod unwritten;

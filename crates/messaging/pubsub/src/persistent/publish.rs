@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use sinew_wire::RefusedRun;
 use sinew_wire::retained::Stamp;
 
 use super::merge::COPY_BEFORE_MESSAGE;
@@ -31,8 +30,19 @@ pub(crate) enum Message {
     None,
 }
 
+/// What has become of a value that a client has published.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Retention {
+    Done,
+    /// It is in memory, and has yet to be written.
+    Unwritten,
+    /// There is no room, and the topic keeps its old value.
+    Refused,
+}
+
 impl Hub {
     /// Retains the last message of a slice, as a persistent or a local value. Call [`Hub::bound_retained`] afterwards.
+    #[must_use]
     pub(crate) fn retain(
         &self,
         slice: &Slice,
@@ -40,14 +50,15 @@ impl Hub {
         route: &Route,
         state: &mut ShardState,
         now: Instant,
-    ) {
+    ) -> Retention {
         let last = state.persistent.values.get(route.topic.as_str().as_bytes());
         let from_sdk = client.queue.is_none();
         let has_login = !client.permit.is_unrestricted();
         let replaces = last.as_ref().is_some_and(|last| !last.is_deletion());
         let is_persistent = !from_sdk || replaces || self.persistence.includes_sdk.load(Relaxed);
         let Some(&node) = self.shared.node.get().filter(|_| is_persistent) else {
-            return state.retained.keep(slice, has_login, now);
+            state.retained.keep(slice, has_login, now);
+            return Retention::Done;
         };
         let mut value = Value::new(slice, Stamp { time: time_after(last.as_ref(), now), node }, now);
         // A will directly follows the value that it replaces. So it loses to whatever the client has published
@@ -58,23 +69,24 @@ impl Hub {
             let oldest = if replaces && !value.is_deletion() { 0 } else { wall_clock().saturating_sub(WILL_AGE) };
             value = Value::new(slice, Stamp { time: earliest.max(oldest), node }, now);
         }
-        if state.persistent.put(&value, last.as_ref(), Allowance::Limit) {
-            state.retained.remove(value.key());
-            // If the run ends with a duplicate, no forwarded message can carry the stamp.
-            let message = if slice.ends_run() { Message::Stamped } else { Message::Unstamped };
-            if message == Message::Stamped {
-                slice.run().stamp.store(value.stamp().time, Relaxed);
-            }
-            self.replicate(&value, route, message, slice.run().priority, now);
-        } else if from_sdk {
-            // The SDK promises that the newest value is always kept, so it becomes a local one.
-            if replaces {
-                state.persistent.delete(&value, value.stamp());
-            }
-            state.retained.keep(slice, has_login, now);
-        } else if let Some(ack) = &slice.run().ack {
-            ack.note_refusal(RefusedRun::RetainedFull);
+        if !state.persistent.put(&value, last.as_ref(), Allowance::Limit) {
+            return Retention::Refused;
         }
+        state.retained.remove(value.key());
+        self.note_copy(&value, true);
+
+        // If the run ends with a duplicate, no forwarded message can carry the stamp.
+        let message = if slice.ends_run() { Message::Stamped } else { Message::Unstamped };
+        if message == Message::Stamped {
+            slice.run().stamp.store(value.stamp().time, Relaxed);
+        }
+        self.replicate(&value, route, message, slice.run().priority, now);
+
+        if !self.persistence.unwritten.is_wanted() {
+            return Retention::Done;
+        }
+        self.persistence.unwritten.add(&route.topic, &value);
+        Retention::Unwritten
     }
 
     /// Sends the other nodes an update that this node has accepted. `priority` is that of its message.

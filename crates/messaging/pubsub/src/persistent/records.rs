@@ -6,6 +6,7 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 
 use super::digest::Digest;
+use super::unwritten::UnwrittenValues;
 use crate::hub::PubSub;
 use crate::retained::value::Value;
 use crate::retained::values::Values;
@@ -102,6 +103,31 @@ impl PubSub {
 
     fn tables(&self) -> Vec<Values> {
         self.0.shards.iter().map(|shard| shard.state.lock().persistent.values.clone()).collect()
+    }
+}
+
+impl PubSub {
+    /// From now on, a result or a flush waits until the publisher's persistent values are
+    /// [taken](Self::take_unwritten_retained) and written.
+    pub fn write_retained_first(&self) {
+        self.0.persistence.unwritten.want();
+    }
+
+    /// Waits until there may be values that should be written now. Only one task may wait. Cancel safe.
+    pub async fn retained_write_due(&self) {
+        self.0.persistence.unwritten.due().await;
+    }
+
+    /// The values that this node's clients have set since the last call.
+    pub fn take_unwritten_retained(&self) -> UnwrittenValues {
+        self.0.persistence.unwritten.take()
+    }
+}
+
+impl UnwrittenValues {
+    /// Their records, in chunks of about 64 KiB.
+    pub fn records(&self) -> impl Iterator<Item = Bytes> {
+        chunks(self.values())
     }
 }
 

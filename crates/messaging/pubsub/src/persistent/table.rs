@@ -11,6 +11,8 @@ use sinew_wire::PeerId;
 use sinew_wire::retained::Stamp;
 
 use super::digest::Sums;
+use super::refused::RefusedCopies;
+use super::unwritten::Unwritten;
 use crate::config::PubSubConfig;
 use crate::retained::value::{Value, wall_clock};
 use crate::retained::values::Values;
@@ -39,6 +41,8 @@ pub(crate) struct Persistence {
     pub(super) changes: AtomicU64,
     pub(super) refused: AtomicU64,
     pub(super) refused_copies: AtomicU64,
+    pub(crate) lacking: RefusedCopies,
+    pub(crate) unwritten: Unwritten,
     /// Whether the values of SDK clients are persistent too.
     pub(super) includes_sdk: AtomicBool,
 }

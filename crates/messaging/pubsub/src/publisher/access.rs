@@ -112,7 +112,7 @@ impl Publisher {
         match work.wants.and_then(|wants| self.open_ack(wants, run, work.token, work.deadline)) {
             Some(ack) if understands => ack.refuse(refusal),
             Some(ack) => {
-                ack.begin(messages, 0);
+                ack.begin(messages, 0, crate::shortfall::Shortfall::default());
                 ack.dropped(messages);
             }
             None => {}

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use sinew_observe::DropReason;
 use sinew_topic::Topic;
-use sinew_wire::{Features, RefusedRun};
+use sinew_wire::RefusedRun;
 
 use super::{PendingRun, Publisher, Sender};
 use crate::client::ClientState;
@@ -82,21 +82,22 @@ impl Publisher {
         run.ack.clone_from(&ack);
 
         let mut whole = None;
-        let (route, mut parts, duplicates) = if (run.any_id || retain) && reply_route.is_none() {
+        let (route, mut parts, first_attempts) = if (run.any_id || retain) && reply_route.is_none() {
             let (slice, via) = self.slice_of(run, &audience);
             whole = Some(slice.clone());
             let (route, slices, duplicates) = self.admit(slice, via, retain, require_subscribers, now);
             // A newer route of the first topic may not hold for the others.
             let route = routed.first().map_or(route, |first| Arc::clone(&first.route));
-            self.hub.shared.metrics.duplicates.inc_by(u64::from(duplicates));
+            self.hub.shared.metrics.duplicates.inc_by(duplicates.len() as u64);
             (route, Parts::Split(slices), duplicates)
         } else {
             let route = match routed.first() {
                 Some(first) => Arc::clone(&first.route),
                 None => reply_route.unwrap_or_else(|| self.find_route(&run.topic, Some(now))),
             };
-            (route, Parts::Whole([self.slice_of(run, &audience).0]), 0)
+            (route, Parts::Whole([self.slice_of(run, &audience).0]), Vec::new())
         };
+        let duplicates = first_attempts.len() as u32;
         if matches!(audience, Audience::Realm) && !sinew_topic::is_internal(route.topic.as_str()) {
             for_each_topic(&route, messages, routed, |topic, _| self.hub.note_published(topic, now));
         }
@@ -141,13 +142,8 @@ impl Publisher {
             if require_subscribers && route.matched() == 0 {
                 ack.refuse(RefusedRun::NoSubscribers);
             } else {
-                if !route.away.is_empty()
-                    && let Sender::Client(client) = &self.sender
-                    && client.features().contains(Features::RELEASE_0_1_7)
-                {
-                    ack.report_unreachable(route.away.len());
-                }
-                ack.begin(due, duplicates);
+                let new = messages - duplicates;
+                ack.begin(due, duplicates, self.shortfall(ack, &route, new, &first_attempts, require_subscribers));
             }
         }
 

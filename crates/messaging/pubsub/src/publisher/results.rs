@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sinew_wire::{Limit, RefusedRun, live};
+use sinew_wire::{Features, Limit, RefusedRun, live};
 
 use super::{Publisher, Sender};
-use crate::confirm::{Ack, Reply, ResultSlot, Wants};
-use crate::realm_interest::RealmInterest;
+use crate::confirm::{Ack, ResultSlot};
+use crate::dedup::FirstAttempt;
 use crate::report::{PendingEvent, PublishEvent};
 use crate::route::Route;
 use crate::run::Run;
+use crate::shortfall::Shortfall;
+use crate::wants::Wants;
 
 impl Publisher {
     /// Whether somebody wants live events for its runs.
@@ -47,12 +49,7 @@ impl Publisher {
         let is_full = slot.is_none();
         // The publishers of a far side share one queue of results, so their sequence numbers may repeat.
         let number = if self.part.is_some() { token } else { run.first_seq };
-        let is_sdk = matches!(reply, Reply::Client(_));
         let ack = Ack::new(wants, reply, slot, deadline, number, run.messages);
-        let interest = self.hub.realm.interest();
-        if is_sdk && interest != RealmInterest::Known {
-            ack.qualify_by(interest);
-        }
 
         let is_client = matches!(self.sender, Sender::Client(_));
         let (limit, refusal) = if is_client && wants == Wants::Confirmed && run.memory.is_none() {
@@ -67,6 +64,50 @@ impl Publisher {
             ack.refuse(refusal);
         }
         None
+    }
+
+    /// Says that a client with a shared queue shows the counts of its results, as an SDK does.
+    pub const fn show_reports(&mut self) {
+        self.shows_reports = true;
+    }
+
+    /// What the report of `new` messages and of some duplicates has to count beyond their deliveries. The publisher's own
+    /// node accounts for the nodes that cannot be reached.
+    pub(super) fn shortfall(
+        &self,
+        ack: &Ack,
+        route: &Route,
+        new: u32,
+        duplicates: &[FirstAttempt],
+        requires_subscribers: bool,
+    ) -> Shortfall {
+        let client = match &self.sender {
+            Sender::Client(client) if client.queue.is_some() && !self.shows_reports => return Shortfall::default(),
+            Sender::Client(client) => Some(client),
+            Sender::Node(_) => None,
+        };
+
+        let has_other_nodes = client.is_some() && !(route.remotes.is_empty() && route.away.is_empty());
+        let needs_subscriber = requires_subscribers && route.stored.is_none();
+        let is_in_doubt = |first: &&FirstAttempt| match &first.achievement {
+            _ if first.was_forwarded && has_other_nodes => true,
+            // The first attempt is in this very run.
+            Some(achieved) if achieved.is(&ack.achievement()) => false,
+            Some(achieved) => !achieved.satisfies(ack.wants, needs_subscriber),
+            None => route.subscribers() > 0,
+        };
+        let unknown = duplicates.iter().filter(is_in_doubt).count() as u64;
+        let Some(client) = client else { return Shortfall { unknown, ..Shortfall::default() } };
+
+        let lost = self.hub.realm.lost_on(route);
+        if lost + route.away.len() > 0 && client.features().contains(Features::RELEASE_0_1_7) {
+            ack.report_unreachable(lost + route.away.len());
+        }
+        Shortfall {
+            dropped: u64::from(new) * route.away.iter().map(|(_, to)| to.expected()).sum::<u64>(),
+            unknown: unknown + u64::from(new) * lost as u64,
+            interest: self.hub.realm.interest(),
+        }
     }
 
     /// Schedules a result to expire at its deadline.

@@ -9,13 +9,13 @@ use sinew_wire::stream::is_stored_by_sender;
 
 use super::{Publisher, Sender};
 use crate::client::ClientState;
-use crate::confirm::Wants;
 use crate::route::Stored;
 use crate::run::Slice;
 use crate::stored::capture::Acknowledge;
 use crate::stored::intake::{Account, Withdrawal};
 use crate::stored::losses::Loss;
 use crate::stored::wait::{Fate, Patience, Refusals, StoreWait};
+use crate::wants::Wants;
 
 impl Publisher {
     /// Sets how long results wait for the store. Call it for each new connection of a session.
@@ -71,6 +71,7 @@ impl Publisher {
         }
 
         let refusals = refusals_of(client);
+        let names_doubt = stored.is_guess && (self.shows_reports || self.flushes.is_some());
         let ack = whole.run().ack.clone();
         let messages = whole.messages() as u64;
         let deliveries: u64 = fresh.iter().map(|slice| slice.messages() as u64).sum();
@@ -92,13 +93,17 @@ impl Publisher {
         };
         match ack {
             Some(ack) if waits(ack.wants) => {
-                ack.await_store(StoreWait::new(messages, deliveries, self.patience, refusals));
+                ack.await_store(
+                    StoreWait::new(messages, deliveries, self.patience, refusals).naming_doubt(names_doubt),
+                );
                 // Duplicates go too, since their first copy may not be stored. The stream knows their ids.
-                intake.push(whole, &account, Some(self.patience), stored.is_guess);
+                intake.push(whole, &account, (Some(self.patience), None), stored.is_guess);
             }
-            _ if stored.is_guess => parts.for_each(|part| _ = intake.push(part, &account, None, true)),
+            _ if stored.is_guess => parts.for_each(|part| _ = intake.push(part, &account, (None, None), true)),
             ack => {
-                let lost = parts.map(|part| intake.push(part, &account, None, false)).sum();
+                let flushes = self.flushes.as_ref().filter(|_| stored.acknowledge == Acknowledge::WhenStored);
+                let flush = flushes.map(|flushes| Arc::new(flushes.begin()));
+                let lost = parts.map(|part| intake.push(part, &account, (None, flush.clone()), false)).sum();
                 let mut queued = StoreWait::new(lost, deliveries, Patience::Deadline, Refusals::None);
                 queued.settle(0, lost, Fate::Lost(Loss::QueueFull));
                 if let Some(ack) = ack {

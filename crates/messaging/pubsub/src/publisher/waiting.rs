@@ -10,6 +10,7 @@ use sinew_wire::Control;
 
 use super::{PendingRun, Publisher, Sender, Waiting};
 use crate::delivery::miss_all;
+use crate::persistent::unwritten::Waiter;
 use crate::run::Slice;
 use crate::time_slice::TimeSlice;
 use crate::verdict::LastVerdict;
@@ -112,6 +113,13 @@ impl Publisher {
     fn pong(&mut self, nonce: u64) {
         // Each flush must learn of the denials since the one before.
         self.denied = LastVerdict::default();
+        if let Some(flushes) = &self.flushes {
+            if let Some(topic) = self.last_unwritten.take() {
+                self.hub.persistence.unwritten.wait(Waiter::Flush(flushes.begin(), topic));
+            }
+            flushes.ping(nonce);
+        }
+
         let Sender::Client(client) = &self.sender else { return };
         match &client.queue {
             Some(queue) => queue.barrier(nonce),

@@ -109,6 +109,8 @@ impl RetainedView {
     /// must be opened again.
     pub fn take(&mut self, now: Instant) -> Option<(Vec<ViewEvent>, Progress)> {
         let node = *self.node.borrow_and_update();
+        let lacks_value = self.pubsub.0.persistence.lacking.concern(&self.follower.pattern);
+        let node = if lacks_value { Progress::Incomplete } else { node };
         let backlog = self.follower.backlog()?;
         self.owed = (node == Progress::Complete).then(|| self.owed.unwrap_or(backlog));
 

@@ -24,6 +24,7 @@ pub use self::withdraw::Withdrawal;
 use super::losses::{Loss, Losses};
 use super::topics::StoredTopics;
 use super::wait::{Fate, Patience};
+use crate::flushes::Unflushed;
 use crate::run::{Run, Slice};
 use crate::subscriber::{Waiters, wake_all};
 
@@ -132,13 +133,20 @@ impl Intake {
         })
     }
 
-    /// Queues messages, and returns how many it could not take. With `patience`, their run's result waits for them.
-    pub(crate) fn push(&self, slice: Slice, account: &Arc<Account>, patience: Option<Patience>, is_guess: bool) -> u64 {
+    /// Queues messages, and returns how many it could not take. With `patience`, their run's result waits for them, and
+    /// with `flush` their client's next flush does.
+    pub(crate) fn push(
+        &self,
+        slice: Slice,
+        account: &Arc<Account>,
+        (patience, flush): (Option<Patience>, Option<Arc<Unflushed>>),
+        is_guess: bool,
+    ) -> u64 {
         // Live traffic must leave room for those who wait for an acknowledgement.
         let limit = if is_guess && patience.is_none() { self.limit() / 2 } else { self.limit() };
         let has_room = slice.run().memory.is_some() && self.bytes() < limit;
 
-        let mut rest = Some(Unstored::new(slice, account, patience, false));
+        let mut rest = Some(Unstored::new(slice, account, (patience, flush), false));
         let mut lost = 0;
         while let Some(all) = rest {
             let count = match all.slice.bytes() {
@@ -282,6 +290,7 @@ pub struct Unstored {
     slice: Slice,
     account: Arc<Account>,
     patience: Option<Patience>,
+    flush: Option<Arc<Unflushed>>,
     weight: usize,
     /// Its part of [`Totals::messages`].
     messages: usize,
@@ -291,7 +300,12 @@ pub struct Unstored {
 }
 
 impl Unstored {
-    fn new(slice: Slice, account: &Arc<Account>, patience: Option<Patience>, is_held: bool) -> Self {
+    fn new(
+        slice: Slice,
+        account: &Arc<Account>,
+        (patience, flush): (Option<Patience>, Option<Arc<Unflushed>>),
+        is_held: bool,
+    ) -> Self {
         let weight = slice.bytes() + slice.run().topic.as_str().len() + Run::OVERHEAD;
         let messages = slice.messages();
         account.totals.messages.fetch_add(messages, Relaxed);
@@ -299,6 +313,7 @@ impl Unstored {
             slice,
             account: Arc::clone(account),
             patience,
+            flush,
             weight,
             messages,
             is_held,
@@ -372,7 +387,7 @@ impl Unstored {
 
         self.is_settled = true;
         let front = self.slice.split_front(messages);
-        let part = |slice| Self::new(slice, &self.account, self.patience, self.is_held);
+        let part = |slice| Self::new(slice, &self.account, (self.patience, self.flush.clone()), self.is_held);
         (part(front), Some(part(self.slice.clone())))
     }
 
@@ -399,6 +414,7 @@ impl Unstored {
 
         let topic = self.slice.run().topic.as_str();
         self.account.totals.losses.count(loss, self.slice.messages() as u64, topic, cause);
+        self.flush.iter().for_each(|flush| flush.refuse(topic, loss.refusal()));
         self.settle(Fate::Lost(loss));
     }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use sinew_connection::clock;
 use sinew_observe::Counter;
+use sinew_wire::RefusedRun;
 
 /// Each kind of loss is logged at most once in this time.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
@@ -27,6 +28,15 @@ pub enum Loss {
 
 impl Loss {
     const LABELS: [&str; 4] = ["queue_full", "no_leader", "rejected", "unknown"];
+
+    /// What its publisher is told.
+    pub(crate) const fn refusal(self) -> RefusedRun {
+        match self {
+            Self::Refused => RefusedRun::StoreRefused,
+            Self::StreamFull => RefusedRun::StoreFull,
+            Self::QueueFull | Self::NoLeader | Self::Unknown => RefusedRun::StoreUnavailable,
+        }
+    }
 
     const fn label(self) -> usize {
         match self {

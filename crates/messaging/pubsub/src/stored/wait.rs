@@ -47,6 +47,8 @@ pub(crate) struct StoreWait {
     /// The sequence number of the first message that was lost.
     first_lost: u64,
     refusal: Option<RefusedRun>,
+    /// The node has not known whether there is a stream, and the client can be told so.
+    names_doubt: bool,
 }
 
 impl StoreWait {
@@ -60,7 +62,12 @@ impl StoreWait {
             unknown: 0,
             first_lost: u64::MAX,
             refusal: None,
+            names_doubt: false,
         }
+    }
+
+    pub(crate) const fn naming_doubt(self, names_doubt: bool) -> Self {
+        Self { names_doubt, ..self }
     }
 
     pub(crate) const fn is_open(&self) -> bool {
@@ -85,17 +92,20 @@ impl StoreWait {
         }
 
         // A refusal after which the client should send again wins over one that is final.
-        self.refusal = match loss {
-            Loss::Refused => self.refusal.or(Some(RefusedRun::StoreRefused)),
-            Loss::StreamFull if self.refusal != Some(RefusedRun::StoreUnavailable) => Some(RefusedRun::StoreFull),
-            _ => Some(RefusedRun::StoreUnavailable),
+        self.refusal = match loss.refusal() {
+            RefusedRun::StoreRefused => self.refusal.or(Some(RefusedRun::StoreRefused)),
+            _ if self.refusal == Some(RefusedRun::StoreUnavailable) => self.refusal,
+            refusal => Some(refusal),
         };
     }
 
     /// The run's deadline has passed.
     pub(crate) fn expire(&mut self) {
-        if self.patience == Patience::Deadline {
+        if self.patience == Patience::Deadline && self.is_open() {
             self.settle(0, u64::MAX, Fate::Lost(Loss::Unknown));
+            if self.names_doubt {
+                self.refusal = Some(RefusedRun::StreamsUnknown);
+            }
         }
     }
 

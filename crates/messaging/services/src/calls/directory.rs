@@ -2,6 +2,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hashbrown::HashMap;
 use sinew_access::Permit;
 use sinew_wire::{PeerId, ProviderHealth, Refusal};
 
@@ -39,6 +40,10 @@ pub trait Directory: Send + Sync + 'static {
     /// See [`Discovery::moving`].
     fn moving(&self, _name: &str) -> Vec<(PeerId, u64)> {
         Vec::new()
+    }
+    /// See [`Discovery::announced_since`].
+    fn announced_since(&self, _name: &str, _since: Instant) -> HashMap<(PeerId, u64), Instant> {
+        HashMap::new()
     }
     /// See [`Discovery::revision`].
     fn revision(&self) -> u64;
@@ -93,6 +98,10 @@ impl Directory for Discovery {
 
     fn moving(&self, name: &str) -> Vec<(PeerId, u64)> {
         Self::moving(self, name)
+    }
+
+    fn announced_since(&self, name: &str, since: Instant) -> HashMap<(PeerId, u64), Instant> {
+        Self::announced_since(self, name, since)
     }
 
     fn revision(&self) -> u64 {

@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
-use hashbrown::HashSet;
 use sinew_connection::clock;
-use sinew_wire::PeerId;
 use sinew_wire::call::{CallFrame, Data, DataFlags, Flags, MAX_CHUNK, Reply, Status, Strategy};
 use tokio::time::sleep;
 
@@ -34,21 +32,6 @@ struct LateProviders {
     since: Instant,
     until: Instant,
     handled: Handled,
-    awaited: Vec<PeerId>,
-    /// The nodes that have got a failed answer.
-    reported: HashSet<PeerId>,
-}
-
-impl LateProviders {
-    /// Leaves out the failures that were reported before, and does not wait for members that came up after the call
-    /// began. While this node itself is awaited, any member may be older than the call.
-    fn narrow(&mut self, everyone: &mut Everyone, own: PeerId) {
-        everyone.missed.retain(|(node, provider)| node != provider || self.reported.insert(*node));
-        if !self.awaited.contains(&own) {
-            everyone.awaited.retain(|node| self.awaited.contains(node));
-        }
-        self.awaited.clone_from(&everyone.awaited);
-    }
 }
 
 /// Sends as many buffered answers as the caller has credit for. Returns whether the call is complete.
@@ -105,8 +88,8 @@ impl Router {
         now: Instant,
     ) {
         let Some(since) = self.table.with(attempt, |entry| entry.opened) else { return };
-        let mut handled = Handled::default();
-        let Some(everyone) = self.choose_listed(procedure, since, &mut handled, now) else {
+        let mut handled = Handled::new(self.node, now);
+        let Some(mut everyone) = self.choose_listed(procedure, since, &mut handled, now) else {
             return self.resolve(attempt, procedure, Scope::Sample);
         };
         if everyone.picks.is_empty() && !everyone.awaited.is_empty() && all.is_none() {
@@ -129,11 +112,11 @@ impl Router {
             entry.gather = Some(Box::new(Gather::new(enough, memory)));
             entry.last_moment_for_listings()
         });
+        handled.end_round(&mut everyone.unseen, &mut everyone.awaited);
         self.add_children(attempt, procedure, &everyone, now);
 
         if let Some(until) = until.filter(|_| !everyone.awaited.is_empty()) {
-            let reported = everyone.missed.iter().map(|(node, _)| *node).collect();
-            let late = LateProviders { attempt, since, until, handled, awaited: everyone.awaited, reported };
+            let late = LateProviders { attempt, since, until, handled };
             tokio::spawn(Arc::clone(self).call_late_providers(Arc::clone(procedure), late));
         }
     }
@@ -160,7 +143,7 @@ impl Router {
     /// Calls the providers of the awaited members as soon as these have listed them.
     async fn call_late_providers(self: Arc<Self>, procedure: Arc<Procedure>, mut late: LateProviders) {
         let mut pause = FIRST_POLL;
-        while !late.awaited.is_empty() && self.table.with(late.attempt, |_| ()).is_some() {
+        while !late.handled.awaited().is_empty() && self.table.with(late.attempt, |_| ()).is_some() {
             sleep(pause).await;
             pause = LONGEST_POLL.min(pause * 2);
 
@@ -173,8 +156,7 @@ impl Router {
             }
 
             let everyone = if now >= late.until {
-                let missed = late.awaited.iter().map(|node| (*node, *node)).collect();
-                Some(Everyone { missed, ..Everyone::default() })
+                Some(Everyone { unseen: late.handled.awaited().to_vec(), ..Everyone::default() })
             } else if let Some(everyone) = self.choose_listed(&procedure, late.since, &mut late.handled, now) {
                 Some(everyone)
             } else {
@@ -183,7 +165,7 @@ impl Router {
             };
 
             if let Some(mut everyone) = everyone {
-                late.narrow(&mut everyone, self.node);
+                late.handled.end_round(&mut everyone.unseen, &mut everyone.awaited);
                 self.add_children(late.attempt, &procedure, &everyone, now);
             }
         }
@@ -197,12 +179,15 @@ impl Router {
         awaited.dedup();
 
         let unseen = self.directory.unseen(&procedure.name).into_iter().filter(|node| !awaited.contains(node));
-        Everyone { picks: Vec::new(), missed: unseen.map(|node| (node, node)).collect(), awaited }
+        Everyone { unseen: unseen.collect(), awaited, ..Everyone::default() }
     }
 
     /// Opens and sends one child call for each pick, and answers with a failure for each provider that is missed.
     fn add_children(self: &Arc<Self>, attempt: Attempt, procedure: &Arc<Procedure>, everyone: &Everyone, now: Instant) {
-        let Everyone { picks, missed, awaited } = everyone;
+        let Everyone { picks, missed, unseen, awaited } = everyone;
+
+        // A node that has not listed its clients stands for them.
+        let missed: Vec<_> = unseen.iter().map(|node| (*node, *node)).chain(missed.iter().copied()).collect();
         let child = |node, provider| Child { call: None, node, provider, parts: BytesMut::new() };
         let called = picks.iter().map(|(pick, provider)| child(pick.id.node, *provider));
         let children = called.chain(missed.iter().map(|(node, provider)| child(*node, *provider)));

@@ -83,8 +83,10 @@ struct State {
 pub(crate) struct Everyone {
     /// Those to call, each with its client.
     pub(crate) picks: Vec<(Pick, PeerId)>,
-    /// The node and client of those that cannot be called. A node that has not listed its clients stands for them.
+    /// The node and client of those that cannot be called.
     pub(crate) missed: Vec<(PeerId, PeerId)>,
+    /// The nodes that may have providers, and will not list them.
+    pub(crate) unseen: Vec<PeerId>,
     /// The members that are up and have yet to list their providers.
     pub(crate) awaited: Vec<PeerId>,
 }
@@ -296,7 +298,7 @@ impl Procedure {
         let may_lack = |other: &PeerId| *other == node || set.instances.iter().all(|one| one.node != *other);
         awaited.retain(may_lack);
         awaited.extend(&set.unlisted);
-        let new = handled.add(&set, &directory.moving(&self.name), &mut awaited);
+        let new = handled.add(&set, (directory, &self.name), &mut awaited);
         awaited.sort_unstable();
         awaited.dedup();
         unseen.retain(|other| may_lack(other) && !awaited.contains(other));
@@ -305,7 +307,7 @@ impl Procedure {
 
         let available: HashMap<InstanceId, Pick> = state.balancer.choose_all(now).map(|pick| (pick.id, pick)).collect();
         let mut picks = Vec::new();
-        let mut missed: Vec<_> = unseen.into_iter().map(|node| (node, node)).collect();
+        let mut missed = Vec::new();
         for one in new {
             if let Some(pick) = available.get(&id_of(one)) {
                 state.balancer.started(pick, now);
@@ -314,7 +316,7 @@ impl Procedure {
                 missed.push((one.node, one.provider));
             }
         }
-        Some(Everyone { picks, missed, awaited })
+        Some(Everyone { picks, missed, unseen, awaited })
     }
 
     /// Why [`Self::choose_all`] picked nobody.

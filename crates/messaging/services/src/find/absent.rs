@@ -1,4 +1,5 @@
-//! Tells a node that has just joined which nodes had become unreachable before it came, and what they provided.
+//! Tells a node that has just joined which nodes had become unreachable before it came, and what they provided and
+//! subscribed to.
 //!
 //! The membership does not pass on failed members. Without this exchange, a short script would take its list of
 //! providers for complete, while every node that has run for longer knows that a provider is missing. And a restarted node would suspect
@@ -9,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sinew_connection::clock;
-use sinew_membership::knowledge::AbsentMember;
-use sinew_wire::PeerId;
+use sinew_membership::knowledge::{AbsentMember, Subscriptions};
+use sinew_wire::{Features, PeerId};
 use tracing::debug;
 
 use crate::find::fetch::request_with_retry;
@@ -23,22 +24,51 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// Stands among the services of a node that may have got clients with any name. No service can have this name.
 const ANY_NAME: &str = "$any";
 
+/// Stands among them if the node's subscriptions are known. It is also the prefix of each, with the pattern and the
+/// queue group after a [`SEPARATOR`] each.
+const SUBSCRIBED: &str = "$subscribed";
+const SEPARATOR: char = '\0';
+
+fn to_names(subscriptions: Subscriptions) -> BTreeSet<String> {
+    let name = |(pattern, group): (String, Option<String>)| {
+        format!("{SUBSCRIBED}{SEPARATOR}{pattern}{SEPARATOR}{}", group.unwrap_or_default())
+    };
+    subscriptions.into_iter().map(name).chain([SUBSCRIBED.to_owned()]).collect()
+}
+
+fn take_subscriptions(names: &mut BTreeSet<String>) -> Option<Subscriptions> {
+    let are_known = names.remove(SUBSCRIBED);
+    let subscription = |name: String| {
+        let (pattern, group) = name.split_once(SEPARATOR)?.1.split_once(SEPARATOR)?;
+        Some((pattern.to_owned(), Some(group.to_owned()).filter(|group| !group.is_empty())))
+    };
+
+    let subscribed: BTreeSet<_>;
+    (subscribed, *names) = std::mem::take(names).into_iter().partition(|name| name.starts_with(SUBSCRIBED));
+    are_known.then(|| subscribed.into_iter().filter_map(subscription).collect())
+}
+
 impl DiscoveryState {
     /// The answer to [`Question::Absent`].
-    pub(crate) fn absent_nodes(&self, now: Instant) -> Bytes {
-        let mut room = MAX_ANSWER / 2;
+    pub(crate) fn absent_nodes(&self, features: Features, now: Instant) -> Bytes {
+        let (mut room, mut room_for_subscriptions) = (MAX_ANSWER / 2, MAX_ANSWER / 8);
+        let fits = |names: &BTreeSet<String>, room: &mut usize| {
+            let left = room.checked_sub(names.iter().map(|name| name.len() + 8).sum());
+            *room = left.unwrap_or(*room);
+            left.is_some()
+        };
 
-        let entry = |AbsentMember { node, mut services, may_have_any_name, age }| {
+        let entry = |AbsentMember { node, mut services, subscriptions, may_have_any_name, age }| {
             if let Some(names) = services.as_mut().filter(|_| may_have_any_name) {
                 names.insert(ANY_NAME.to_owned());
             }
 
-            // A node whose names do not fit counts for every service.
-            let names = services.filter(|names| {
-                let left = room.checked_sub(names.iter().map(|name| name.len() + 8).sum());
-                room = left.unwrap_or(room);
-                left.is_some()
-            });
+            // A node whose names do not fit counts for every service, or for every topic.
+            let mut names = services.filter(|names| fits(names, &mut room));
+            if let Some(names) = names.as_mut().filter(|_| features.contains(Features::RELEASE_0_2_0)) {
+                let subscriptions = subscriptions.map(to_names).filter(|more| fits(more, &mut room_for_subscriptions));
+                names.extend(subscriptions.into_iter().flatten());
+            }
             Absent { node, services: names, age_ms: u32::try_from(age.as_millis()).unwrap_or(u32::MAX) }
         };
 
@@ -63,9 +93,28 @@ impl DiscoveryState {
         self.knowledge.send_modify(|knowledge| {
             for Absent { node, mut services, age_ms } in absent {
                 let may_have_any_name = services.as_mut().is_none_or(|names| names.remove(ANY_NAME));
+                let subscriptions = services.as_mut().and_then(take_subscriptions);
                 let age = Duration::from_millis(age_ms.into());
-                knowledge.reported(AbsentMember { node, services, may_have_any_name, age }, now);
+                knowledge.reported(AbsentMember { node, services, subscriptions, may_have_any_name, age }, now);
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subscriptions_travel_among_the_services() {
+        let subscriptions =
+            Subscriptions::from([("a.>".to_owned(), None), ("jobs".to_owned(), Some("pool".to_owned()))]);
+        for known in [Some(subscriptions), Some(Subscriptions::new()), None] {
+            let mut names = BTreeSet::from(["db.main".to_owned()]);
+            names.extend(known.clone().into_iter().flat_map(to_names));
+
+            assert_eq!(take_subscriptions(&mut names), known);
+            assert_eq!(names, BTreeSet::from(["db.main".to_owned()]));
+        }
     }
 }

@@ -53,7 +53,7 @@ impl DiscoveryState {
         let region = self.config.region.clone();
         let answer = match question {
             Question::Search(_) | Question::Unused2 | Question::Unused3 => return None,
-            Question::Absent => return Some(self.absent_nodes(now)),
+            Question::Absent => return Some(self.absent_nodes(features, now)),
             Question::Instances { name, start, max } => {
                 let (instances, more) = self.page(&name, features, start, max, max_bytes, now);
                 let instances = instances.into_iter().map(|(detail, _)| detail).collect();

@@ -307,6 +307,25 @@ impl Discovery {
         awaited.map(|(node, departure, _)| (node, departure.instance)).collect()
     }
 
+    /// The listed instances that were announced after `since`, by their nodes and those nodes' numbers for them. The time
+    /// of a remote instance is too late by the travel time of its listing.
+    pub fn announced_since(&self, name: &str, since: Instant) -> hashbrown::HashMap<(PeerId, u64), Instant> {
+        let (shared, now) = (self.shared(), clock::now());
+        let snapshot = shared.snapshot.load();
+        let here = snapshot.get(name).into_iter().flat_map(|service| service.live(now));
+        let here = here.map(|instance| ((shared.node, instance.number), now.checked_sub(instance.age(now))));
+
+        let mut state = shared.state.lock();
+        let rows = state.cache.get(name).into_iter().flat_map(|table| table.rows.values());
+        let remote = rows.filter_map(|row| row.listing.as_deref()).flat_map(|listing| {
+            listing.instances.iter().map(|remote| {
+                let announced = listing.fetched.checked_sub(Duration::from_millis(remote.extra.age_ms));
+                ((remote.instance.node, remote.extra.number), announced)
+            })
+        });
+        here.chain(remote).filter_map(|(id, announced)| Some((id, announced.filter(|at| *at > since)?))).collect()
+    }
+
     /// The outcome of [`Discovery::lookup_report`].
     pub async fn lookup(&self, permit: &Permit, name: &str, deadline: Duration) -> LookupOutcome {
         self.lookup_report(permit, name, deadline).await.outcome

@@ -160,6 +160,7 @@ impl Detail {
             id,
             provider,
             instance,
+            version: extra.version.number,
             region: Arc::clone(region),
             procedure: Arc::new(procedure),
             health,

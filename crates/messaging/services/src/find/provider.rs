@@ -33,6 +33,8 @@ pub struct Provider {
     pub provider: PeerId,
     /// The client's instance number.
     pub instance: u64,
+    /// Higher for a later announcement of the same client, on any node. 0 if that is unknown.
+    pub version: u64,
     /// Region label of the node; may be empty.
     pub region: Arc<str>,
     /// Its call settings.

@@ -204,6 +204,7 @@ impl DiscoveryState {
             id: instance.number,
             provider: instance.owner.peer,
             instance: instance.owner.instance,
+            version: instance.stamp.version,
             region: Arc::clone(&self.region),
             procedure,
             health: instance.health,

@@ -150,12 +150,12 @@ pub(crate) fn recover(
     let lost = salvage.lost.iter().map(|range| (*range.start(), *range.end())).collect();
     let last_time = if salvage.time > 0 { application.calendar().date(salvage.time) } else { 0 };
     let recovery = Recovery { last_batch: salvage.last, last_time, lost, index, ..Recovery::default() };
-    if mode == RecoveryMode::Preview {
+    let RecoveryMode::Force { format: newest } = mode else {
         if rebuilt.is_some() {
             Keeper::remove_all_but(directory, saved.tables())?;
         }
         return Ok(recovery);
-    }
+    };
 
     // After a crash in between, the replica waits for another recovery, and must not supersede the others yet.
     let unfinished = Vote { condition: Condition::Damaged, generation: 0, ..fresh };
@@ -166,11 +166,11 @@ pub(crate) fn recover(
         replay(opened, application, flush_bytes(directory), salvage.last)?;
     let members = &mut applied.summary.members;
     let Members { wanted, automatic, format, .. } = *members;
+    // Only from format 9 on do the streams that this replica lacks skip ahead too.
+    let format = format.max(newest);
     *members = Members { wanted, automatic, format, ..Members::single(fresh.replica, own) };
+    application.switch_format(format);
     application.recovered(clock);
-    if mode == RecoveryMode::SkipAhead {
-        application.skip_ahead(clock);
-    }
     flusher.flush(applied.checkpoint(application)?, &unsaved)?;
     let checkpoint = unsaved.lock().take();
     checkpoint.map(|checkpoint| checkpoint.save(&store, application, &mut compaction(&store))).transpose()?;

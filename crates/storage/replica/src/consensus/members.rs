@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use sinew_stream::{OWNERS_FORMAT, UNBOUNDED_FORMAT};
+use sinew_stream::{CODES_FORMAT, OWNERS_FORMAT, UNBOUNDED_FORMAT};
 use sinew_wire::PeerId;
 
 use crate::error::{LogError, Result};
 
 /// The newest format of messages and log entries that this release knows.
-pub(crate) const FORMAT: u8 = OWNERS_FORMAT;
+pub(crate) const FORMAT: u8 = CODES_FORMAT;
 
 /// The oldest format in which this release takes requests. A leader switches an older log to it before it leads. Only
 /// `sinew store upgrade` switches to a later one.

@@ -24,9 +24,8 @@ const COMPLETION: Duration = Duration::from_secs(8);
 
 pub(crate) async fn execute(shared: &Shared, request: StoreRequest) -> Result<Vec<u8>> {
     match request {
-        StoreRequest::Recover { confirm: false } => Ok(json(&recover(shared, RecoveryMode::Preview).await?)),
-        StoreRequest::Recover { confirm: true } => Ok(json(&recover(shared, RecoveryMode::Force).await?)),
-        StoreRequest::RecoverAhead => Ok(json(&recover(shared, RecoveryMode::SkipAhead).await?)),
+        StoreRequest::Recover { confirm: false } => Ok(json(&recover(shared, false).await?)),
+        StoreRequest::Recover { confirm: true } | StoreRequest::RecoverAhead => Ok(json(&recover(shared, true).await?)),
         StoreRequest::Status => {
             let status = status(shared).await?;
             let refusal = shared.switch_refusal().filter(|_| status.format < SERVED_FORMAT);
@@ -299,7 +298,7 @@ fn resolve(shared: &Shared, text: &str, has_replica: bool) -> Result<Placement> 
     }
 }
 
-async fn recover(shared: &Shared, mode: RecoveryMode) -> Result<Recovery> {
+async fn recover(shared: &Shared, is_forced: bool) -> Result<Recovery> {
     if !shared.has_replica() {
         let name = &shared.config.name;
         return Err(LogError::Refused(format!(
@@ -317,6 +316,9 @@ async fn recover(shared: &Shared, mode: RecoveryMode) -> Result<Recovery> {
     let answered =
         |node| node == shared.config.node || others.iter().any(|(peer, info)| peer.node == node && info.is_some());
     let silent = shared.members().placements.into_iter().filter(|it| !answered(it.node)).map(|it| it.name).collect();
+    let format =
+        others.iter().filter_map(|(_, info)| Some(info.as_ref()?.format)).fold(FORMAT, u8::min).max(SERVED_FORMAT);
+    let mode = if is_forced { RecoveryMode::Force { format } } else { RecoveryMode::Preview };
     let recovery = shared.command(|reply| Command::Recover { mode, reply }).await?;
     if recovery.done {
         locate::leader(shared).await?;

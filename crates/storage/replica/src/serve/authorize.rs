@@ -5,7 +5,7 @@ use sinew_stream::{Routes, parse_all, parse_patterns};
 use sinew_topic::{Pattern, validate_topic};
 use sinew_wire::stream::{
     ConsumerRef, DEAD_LETTERS, DEAD_PREFIX, Feed, Import, ImportedState, Operation, Purge, Put, Rejection, Request,
-    Rollup, Schedule, Scope, Start, StreamConfig, StreamDefinition, Which, check_name,
+    Rollup, Schedule, Scope, Start, StreamConfig, StreamDefinition, Verdict, Which, check_name,
 };
 
 /// Checks the requests of one client, and records its refusals. It also validates their names.
@@ -116,6 +116,11 @@ impl<'a> Gate<'a> {
             // It does not name the letter's topics, which the node checks for `Request::Requeue`.
             Operation::Requeue { .. } if self.permit.is_unrestricted() => Ok(()),
             Operation::Requeue { .. } => Err(Rejection::Denied("only nodes move dead letters".to_owned())),
+            Operation::Ack { verdict: Verdict::Postpone(_), .. }
+            | Operation::Fail { verdict: Verdict::Postpone(_), .. }
+            | Operation::Report { verdict: Verdict::Postpone(_), .. } => {
+                Err(Rejection::Invalid("only the leader postpones a job".to_owned()))
+            }
             Operation::Ack { consumer, .. }
             | Operation::Fail { consumer, .. }
             | Operation::Renew { consumer, .. }

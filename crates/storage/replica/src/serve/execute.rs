@@ -138,6 +138,7 @@ impl Executor {
             return reply.send(rejection);
         }
 
+        item.excuse_full_disks(|| self.local.state.read().has_codes());
         match item.operation() {
             // Most often the command was meant for a leaf, and went to its hub.
             Some(Operation::SetCopy { direction: Some(_), .. })

@@ -30,7 +30,7 @@ use super::metrics::{STREAM_GAUGES, by_stream, consumer_lag, refuses, table_limi
 use super::probe::probe;
 use super::route::Router;
 use super::session::StreamSession;
-use super::{orphans, plain, schedules, sources};
+use super::{dead_letters, orphans, plain, schedules, sources};
 use crate::channel::Channel;
 use crate::error::LogError;
 use crate::log::Log;
@@ -57,6 +57,7 @@ impl Streams {
         tokio::spawn(stopped.clone().run_until_cancelled_owned(Arc::clone(&executor).run()));
         let local = Arc::clone(&executor.local);
         tokio::spawn(stopped.clone().run_until_cancelled_owned(orphans::run(Arc::clone(&local))));
+        tokio::spawn(stopped.clone().run_until_cancelled_owned(dead_letters::run(Arc::clone(&local))));
         tokio::spawn(stopped.clone().run_until_cancelled_owned(sources::run(Arc::clone(&local))));
         tokio::spawn(stopped.clone().run_until_cancelled_owned(schedules::run(Arc::clone(&local))));
 
@@ -327,11 +328,10 @@ impl Application for Applier {
     }
 
     fn recovered(&self, clock: u64) {
-        self.local().inspect(|local| local.state.write().renew_stream_ids(clock));
-    }
-
-    fn skip_ahead(&self, clock: u64) {
-        self.local().inspect(|local| local.state.write().skip_ahead(clock));
+        let Some(local) = self.local() else { return };
+        let mut state = local.state.write();
+        state.renew_stream_ids(clock);
+        state.skip_ahead(clock);
     }
 
     fn snapshot(&self) -> Result<Vec<u8>, LogError> {

@@ -340,6 +340,15 @@ impl Network for Mesh {
         self.inviters.iter().copied().map(name_of).collect()
     }
 
+    fn addresses(&self) -> crate::network::Addresses {
+        let up = self.inviters.iter().copied().filter(|inviter| self.is_up(*inviter));
+        crate::network::Addresses { count: self.inviters.len(), nodes: up.map(id_of).collect() }
+    }
+
+    fn is_founder(&self) -> bool {
+        false
+    }
+
     fn misses_earlier_hosts(&self) -> bool {
         false
     }

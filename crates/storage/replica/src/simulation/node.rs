@@ -64,6 +64,7 @@ impl Node {
     pub(super) fn start(config: Config, realm: &Arc<Realm>, dice: &Dice, setup: Setup) -> Arc<Self> {
         let Config { machine, role, inviters, remembered } = config;
         let config = LogConfig {
+            user_catalog: None,
             node: id_of(machine),
             name: name_of(machine),
             realm: REALM.to_owned(),

@@ -11,7 +11,7 @@ use super::node::Role;
 use super::setup::Setup;
 use super::world::World;
 use crate::consensus::files;
-use crate::consensus::members::{Members, Placement, Replica, SERVED_FORMAT};
+use crate::consensus::members::{FORMAT, Members, Placement, Replica, SERVED_FORMAT};
 use crate::manage::supervisor::FIRST_GENERATION;
 use crate::{Status, StoreRequest};
 
@@ -53,7 +53,7 @@ fn with_old_log(story: fn(&mut World, [usize; 3])) {
 /// Nobody takes a request before the switch, so the first leader that anybody sees has the new format.
 fn first_status(world: &World) -> Status {
     let status = world.wait_for(|| world.status());
-    assert_eq!(status.format, SERVED_FORMAT);
+    assert!(status.format >= SERVED_FORMAT);
     status
 }
 
@@ -92,8 +92,13 @@ fn an_old_log_switches_after_a_recovery() {
         assert!(world.on(survivor, |node| node.log.status()).unwrap().format < SERVED_FORMAT);
 
         world.command(survivor, &StoreRequest::Recover { confirm: true }).unwrap();
-        first_status(world);
+        assert_eq!(first_status(world).format, FORMAT);
         world.all().into_iter().for_each(|machine| world.start(machine));
-        serve_clients(world);
+
+        // The simulated clients count their messages from 1, so they cannot use a stream that has skipped ahead.
+        world.call(survivor, |node| super::clients::create_store(node, 3)).expect("the store is used");
+        world.create_stream();
+        let stream = world.call(survivor, async |node| node.store().find("s0").await).expect("is found");
+        assert!(stream.last_seq >= 1_000_000_000, "{stream:?}");
     });
 }

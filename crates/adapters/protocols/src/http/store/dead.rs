@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::append::receipt;
 use super::pages::{SEARCH_TIME, Shape, backwards, fetch, shown};
-use super::stale::listing;
+use super::stale::{confirmed, listing};
 use super::stored;
 use crate::http::asked::{Asked, number};
 use crate::http::error::{HttpError, done, ok};
@@ -24,7 +24,7 @@ pub(super) async fn list(store: &StoreClient, Asked { parameters, .. }: Asked) -
     stream.map(check_name).transpose()?;
     let letters = match store.find(DEAD_LETTERS).await {
         Err(Rejection::NoSuchStream(_)) => return Ok(ok(&json!({ "messages": [], "next": null }))),
-        found => found?,
+        found => confirmed(store, found?, &parameters).await?,
     };
     let fetch = fetch(&letters, stream.map(|stream| format!("{DEAD_PREFIX}{stream}.>")), Start::First);
     let deadline = Instant::now() + SEARCH_TIME;

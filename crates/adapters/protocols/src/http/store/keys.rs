@@ -15,7 +15,7 @@ use sinew_wire::{Headers, Refusal};
 use super::append::lacks_stream;
 use super::conditions::{Conditions, Needs};
 use super::pages::{Shape, fetch, forwards, shown};
-use super::stale::listing;
+use super::stale::{confirmed, listing};
 use super::stored;
 use crate::context::Context;
 use crate::http::asked::{Asked, pattern};
@@ -40,6 +40,7 @@ pub(super) async fn list(store: &StoreClient, asked: Asked) -> Result<Response, 
 async fn page(store: &StoreClient, asked: Asked, keys: String, current_only: bool) -> Result<Response, HttpError> {
     let (shape, start) = (Shape::new(&asked.parameters, stored::as_key)?, asked.parameters.start()?);
     let info = of_kind(store.find(&asked.name).await?, StreamKind::Bucket)?;
+    let info = confirmed(store, info, &asked.parameters).await?;
     let mut fetch = Fetch { current_only, ..fetch(&info, Some(keys), start.unwrap_or(Start::First)) };
     // Replaced values are no loss in a listing, so it starts at the oldest that is left.
     fetch.from = fetch.from.max(info.first_seq);

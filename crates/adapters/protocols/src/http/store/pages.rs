@@ -9,7 +9,7 @@ use sinew_replica::serve::{Found, StoreClient, StoredMessage};
 use sinew_wire::stream::{Fetch, Rejection, Start, StreamInfo, check_position};
 use tokio::time::{Instant, timeout_at};
 
-use super::stale::listing;
+use super::stale::{confirmed, listing};
 use super::stored;
 use crate::http::asked::{Asked, pattern};
 use crate::http::error::HttpError;
@@ -88,7 +88,7 @@ pub(super) async fn messages(
     if start.is_some() {
         parameters.refuse(&["before"], "it does not go with from")?;
     }
-    let info = store.find(&name).await?;
+    let info = confirmed(store, store.find(&name).await?, &parameters).await?;
     let fetch = fetch(&info, filter, start.unwrap_or(Start::First));
     let is_stale = store.is_stale(&info).await;
     let ((rows, next), has_gap) = match start {

@@ -25,7 +25,8 @@ pub(in crate::http) async fn replay(session: ClientSession, asked: Asked) -> Res
     let (streams, _) = store.list(List { pattern: Some(filter.clone()), ..List::default() }).await?;
     let info = match &streams[..] {
         [] => return Err(Rejection::NoStreamFor(filter).into()),
-        [info] => info,
+        [info] if follows(&asked)? => info,
+        [info] => &stale::confirmed(&store, info.clone(), &asked.parameters).await?,
         [first, second, ..] => {
             let (first, second) = (&first.config.name, &second.config.name);
             let text = format!("{filter} covers the streams {first} and {second}: replay one at a time");
@@ -98,6 +99,10 @@ fn log_refusal(problem: &Rejection) {
     tracing::info!(%problem, "refused to resume a replay");
 }
 
+fn follows(asked: &Asked) -> Result<bool, HttpError> {
+    Ok(asked.parameters.all("follow").next().is_none() || asked.parameters.switch("follow")?)
+}
+
 async fn follow(
     session: ClientSession,
     store: StoreClient,
@@ -107,7 +112,7 @@ async fn follow(
     show: fn(&StoredMessage, Option<usize>) -> Value,
     asked: Asked,
 ) -> Result<Response, HttpError> {
-    let follows = asked.parameters.all("follow").next().is_none() || asked.parameters.switch("follow")?;
+    let follows = follows(&asked)?;
     let events = Events::new(&asked)?;
     // The first page decides the status.
     let Found { messages, page, .. } = store.fetch(&fetch).await?;

@@ -8,10 +8,24 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::Value;
 use sinew_replica::serve::StoreClient;
+use sinew_wire::stream::StreamInfo;
 
-use crate::http::error::ok;
+use crate::http::error::{HttpError, ok};
+use crate::http::parameters::Parameters;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The stream for a read that ends. That needs a leader, unless the request accepts stale data.
+pub(super) async fn confirmed(
+    store: &StoreClient,
+    info: StreamInfo,
+    parameters: &Parameters,
+) -> Result<StreamInfo, HttpError> {
+    if parameters.switch("stale")? || !info.is_stale {
+        return Ok(info);
+    }
+    Ok(store.find_current(&info.config.name).await?)
+}
 
 pub(super) fn listing(mut body: Value, is_stale: bool) -> Response {
     if is_stale {

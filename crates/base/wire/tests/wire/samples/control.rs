@@ -124,6 +124,9 @@ fn leases() -> Vec<Value> {
         json!({ "Announced": { "lease": 5, "ttl_ms": 60_000 } }),
         json!("LeasesPaced"),
         json!({ "Unreachable": { "first_seq": 7, "nodes": 2 } }),
+        json!({ "Storing": { "nonce": 7 } }),
+        json!({ "Stored": { "nonce": 7 } }),
+        json!({ "NotStored": { "topic": "orders.new", "refusal": "StoreFull" } }),
         json!({ "LeaseVersion": { "version": 8, "age_ms": 90_000 } }),
         json!({ "Reconnected": { "version": 7 } }),
         json!({ "Renew": { "lease": 5 } }),
@@ -250,5 +253,6 @@ fn refused_runs() -> Value {
         "StoreRefused",
         "RetainedQuota",
         "RateQuota",
+        "StreamsUnknown",
     ])
 }

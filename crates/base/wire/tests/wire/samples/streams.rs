@@ -34,7 +34,7 @@ pub(super) fn samples() -> Vec<Sample> {
 
     let limits = json!(["Streams", "Consumers", "Keys", "Ids", "Clients", "OpenWrites", "Runs"]);
     let starts = json!(["First", "New", { "Seq": 41 }, { "TimeMs": TIME_MS }, "Last"]);
-    let verdicts = json!(["Done", { "Retry": null }, { "Retry": 2_500 }, "Progress", "Dead"]);
+    let verdicts = json!(["Done", { "Retry": null }, { "Retry": 2_500 }, "Progress", "Dead", { "Postpone": 2_500 }]);
     samples.extend(parts::<Rejection>("Rejection", rejections()));
     samples.extend(parts::<StreamLimit>("StreamLimit", limits));
     samples.extend(parts::<Start>("Start", starts));

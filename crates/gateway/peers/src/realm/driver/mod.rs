@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use sinew_connection::sleep_until;
-use sinew_membership::knowledge::{Requests, Traits, USUAL_DELAY};
+use sinew_membership::knowledge::{Requests, Subscriptions, Traits, USUAL_DELAY};
 use sinew_membership::{DownReason, Event, Interest, Key, Membership, Output, Record, ServiceSummary, Value};
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{NodeInterest, Overlooked, PubSub};
@@ -413,9 +413,11 @@ impl Driver {
 
         let knowledge = self.context.knowledge();
         let (is_cut_off, lacks_half) = (knowledge.is_cut_off(), knowledge.lacks_half());
+        let may_lack_values = knowledge.may_lack_values(now);
         drop(knowledge);
 
-        self.pubsub.set_cut_off(is_cut_off);
+        self.context.tell_lost_nodes(&self.pubsub, now);
+        self.pubsub.set_cut_off(may_lack_values);
         self.context.set_trait(traits::CUT_OFF, lacks_half);
         if is_cut_off {
             self.absence.note_cut_off(now);
@@ -559,6 +561,22 @@ impl Driver {
         })
     }
 
+    /// The subscriptions that a member has published for its clients.
+    fn subscriptions_of(&self, peer: &PeerId) -> Subscriptions {
+        let mut subscriptions = Subscriptions::new();
+        for entry in self.membership.member(peer).into_iter().flat_map(sinew_membership::Member::published) {
+            let (Key::Interest(pattern), Value::Interest(interest)) = entry else { continue };
+            if sinew_topic::is_internal(pattern) || sinew_topic::is_inbox(pattern) {
+                continue;
+            }
+
+            let groups = interest.groups.iter().map(|(name, _)| Some(name.clone()));
+            let listeners = (interest.direct > 0).then_some(None).into_iter().chain(groups);
+            subscriptions.extend(listeners.map(|group| (pattern.clone(), group)));
+        }
+        subscriptions
+    }
+
     /// The membership has given up on a failed member, or knows what has become of it.
     fn forget(&mut self, peer: PeerId) {
         let Some(member) = self.away.remove(&peer) else { return };
@@ -648,7 +666,11 @@ impl Driver {
         if reason == Some(DownReason::Failed) {
             self.look_for_end_of(member);
             let services = self.services_of(&peer).map(|(name, _)| name.to_owned()).collect();
-            return self.context.learn(|knowledge| knowledge.failed(peer, services, Instant::now()));
+            let subscriptions = self.subscriptions_of(&peer);
+            return self.context.learn(|knowledge| {
+                knowledge.failed(peer, services, Instant::now());
+                knowledge.had_subscriptions(&peer, subscriptions);
+            });
         }
 
         let has_restarted = reason == Some(DownReason::Restarted);

@@ -11,7 +11,7 @@ use sinew_wire::PeerId;
 use super::repairs::Offered;
 use super::state::{Spread, is_gone};
 use crate::hub::{Hub, PubSub};
-use crate::realm_interest::RealmInterest;
+use crate::shortfall::RealmInterest;
 
 /// How often a node that is catching up checks whether its repairs and the values that it has asked for have arrived.
 const POLL: Duration = Duration::from_millis(50);

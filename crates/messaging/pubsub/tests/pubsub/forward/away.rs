@@ -100,7 +100,8 @@ async fn nobody_waits_for_a_node_that_is_away() {
     let result = results(&publisher)[0];
     assert_eq!((result.matched, result.dropped, result.unknown), (2, 2, 0), "it was queued");
     publisher.publish_with("a", &["2"], acked());
-    assert_eq!(results(&publisher)[0].matched, 0);
+    let result = results(&publisher)[0];
+    assert_eq!((result.matched, result.dropped), (2, 2));
     let other = mesh.nodes[2].service.client(3);
     other.subscribe_with(1, "a", group);
     mesh.join();

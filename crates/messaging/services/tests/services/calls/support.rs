@@ -135,6 +135,7 @@ impl Directory for NodeDirectory {
             id,
             provider: owner.peer,
             instance: owner.instance,
+            version: 0,
             region: "".into(),
             procedure,
             health: ProviderHealth::Good,

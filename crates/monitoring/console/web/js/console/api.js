@@ -56,7 +56,8 @@ export async function send(method, url, { query = {}, body, headers = {}, also =
 
 /** @param {string} url @param {object} [query] @param {AbortSignal} [signal] @returns {Promise<any>} */
 export async function get(url, query, signal) {
-  const body = await (await send('GET', url, { query, signal })).json();
+  const stale = /^\/(streams\/[^/]+\/messages$|kv\/|dead$)/.test(url);
+  const body = await (await send('GET', url, { query: { ...query, stale }, signal })).json();
   if (/^\/(streams|kv|dead)/.test(url)) showUnconfirmed(body.stale === true);
   return body;
 }

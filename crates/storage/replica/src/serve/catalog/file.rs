@@ -1,7 +1,8 @@
-//! The catalog in the data directory, for a node that starts while the log has no leader.
+//! The catalog in the data directory or in the user's state directory, for a node that starts while the log has no leader.
 
 use std::io;
-use std::path::Path;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,7 @@ use sinew_wire::stream::CatalogRow;
 use super::contents::{Contents, Knowledge, Patterns};
 use crate::channel::json;
 use crate::host;
+use crate::shared::LogConfig;
 
 const NAME: &str = "stored-topics.json";
 const VERSION: u32 = 1;
@@ -25,10 +27,13 @@ struct File {
     rows: Vec<CatalogRow>,
 }
 
+pub(super) fn path(config: &LogConfig) -> Option<PathBuf> {
+    config.data_dir.as_ref().map(|data_dir| data_dir.join(NAME)).or_else(|| config.user_catalog.clone())
+}
+
 /// `None` if there is no file.
-pub(super) fn load(data_dir: &Path, realm: &str) -> Option<Contents> {
-    let path = data_dir.join(NAME);
-    match host::read_file(&path).and_then(|bytes| parse(&bytes, realm)) {
+pub(super) fn load(path: &Path, realm: &str) -> Option<Contents> {
+    match host::read_file(path).and_then(|bytes| parse(&bytes, realm)) {
         Ok(contents) => Some(contents),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
@@ -61,8 +66,16 @@ pub(super) fn encode(contents: &Contents, realm: &str) -> Vec<u8> {
     })
 }
 
-pub(super) fn save(data_dir: &Path, encoded: &[u8]) -> io::Result<()> {
-    host::replace_file(&data_dir.join(NAME), encoded)
+/// Several programs may write the user's file at once.
+pub(super) fn save(path: &Path, is_users: bool, encoded: &[u8]) -> io::Result<()> {
+    let Some(directory) = path.parent().filter(|_| is_users) else { return host::replace_file(path, encoded) };
+
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let mut draft = tempfile::NamedTempFile::new_in(directory)?;
+    io::Write::write_all(&mut draft, encoded)?;
+    draft.as_file().sync_all()?;
+    draft.persist(path)?;
+    Ok(())
 }
 
 #[cfg(test)]

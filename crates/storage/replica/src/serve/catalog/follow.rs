@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::future::pending;
+use std::io::ErrorKind::WouldBlock;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -268,25 +269,31 @@ impl Follower {
     async fn keep_saved(&self) {
         let log = &self.context.local.log;
         let realm = &log.config().realm;
-        let Some(data_dir) = &log.config().data_dir else { return };
-        let mut saved = file::load(data_dir, realm).map(|contents| file::encode(&contents, realm));
+        let Some(path) = file::path(log.config()) else { return };
+        let is_users = log.config().data_dir.is_none();
+        let mut saved = file::load(&path, realm).map(|contents| file::encode(&contents, realm));
         let mut changes = self.catalog.state.subscribe();
         let mut has_failed = false;
         loop {
-            let contents = changes.borrow_and_update().contents.clone();
+            let mut contents = changes.borrow_and_update().contents.clone();
+            // A store may be created while the user's programs do not run.
+            if is_users && !contents.knowledge.has_streams() {
+                contents = Contents::default();
+            }
             let encoded = file::encode(&contents, realm);
-            let is_needless = saved.is_none() && !contents.knowledge.has_streams() && !log.has_inviters();
+            let is_needless = saved.is_none() && !contents.knowledge.has_streams() && (is_users || !log.has_inviters());
             if is_needless || saved.as_ref() == Some(&encoded) {
                 let _never_closed = changes.changed().await;
                 continue;
             }
 
-            let data_dir = data_dir.clone();
-            let Ok(result) = host::blocking(move || file::save(&data_dir, &encoded).map(|()| encoded)).await else {
+            let path = path.clone();
+            let Ok(result) = host::blocking(move || file::save(&path, is_users, &encoded).map(|()| encoded)).await
+            else {
                 return;
             };
-            if !has_failed && let Err(error) = &result {
-                tracing::warn!(%error, "cannot save the stored topics in the data directory");
+            if !has_failed && let Some(error) = result.as_ref().err().filter(|error| error.kind() != WouldBlock) {
+                tracing::warn!(%error, "cannot save the stored topics");
             }
             has_failed = result.is_err();
             saved = result.ok().or(saved);

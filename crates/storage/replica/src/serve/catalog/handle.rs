@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::contents::{Contents, Knowledge, Patterns, acknowledge};
 use super::file;
 use super::presence::{Doubt, Opinion};
-use crate::network::Tag;
+use crate::network::{Peer, Tag};
 use crate::serve::errand::Answer;
 use crate::serve::local::Local;
 
@@ -47,10 +47,10 @@ pub(super) struct State {
 }
 
 impl Catalog {
-    /// Starts with the copy in the data directory.
+    /// Starts with the saved copy.
     pub(in crate::serve) fn load(local: Arc<Local>, pubsub: PubSub) -> Self {
         let config = local.log.config();
-        let saved = config.data_dir.as_ref().and_then(|path| file::load(path, &config.realm));
+        let saved = file::path(config).and_then(|path| file::load(&path, &config.realm));
         // Earlier releases saved nothing in a realm without streams.
         let unsaved = if config.remembers_members { Knowledge::NoStore } else { Knowledge::Unknown };
         let contents = saved.unwrap_or_else(|| Contents::new(unsaved, Vec::new()));
@@ -144,18 +144,18 @@ impl Catalog {
 
     /// Whether a member has yet to say that it knows no store. One that starts is a member before it shows its replica.
     pub fn member_may_have_store(&self) -> bool {
-        self.opinions().iter().any(|(_, opinion)| opinion.is_none())
+        self.opinions().iter().any(|(_, opinion)| matches!(opinion, None | Some(Opinion::Undecided)))
     }
 
-    /// What the members that are up say, by name.
-    pub(super) fn opinions(&self) -> Vec<(String, Option<Opinion>)> {
+    /// What the members that are up say.
+    pub(super) fn opinions(&self) -> Vec<(Peer, Option<Opinion>)> {
         let Some(network) = self.local.log.network() else { return Vec::new() };
 
         let tags: BTreeMap<_, _> =
             network.tagged(Tag::Catalog).into_iter().map(|(peer, tag)| (peer.node, tag)).collect();
         let opinion_of = |node| tags.get(&node).and_then(|tag| Opinion::from_tag(tag));
         let members = network.peers().into_iter().filter(|peer| peer.up);
-        members.map(|peer| (peer.name, opinion_of(peer.node))).collect()
+        members.map(|peer| (opinion_of(peer.node), peer)).map(|(opinion, peer)| (peer, opinion)).collect()
     }
 
     /// The patterns that leaders have marked. If one fails just after creating a stream, nothing else shows that.

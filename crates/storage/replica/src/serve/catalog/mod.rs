@@ -7,7 +7,7 @@
 //! | `presence`, `review` | the rule for a node that knows no streams: has the realm a store? |
 //! | `fetch` | reading the catalog of another node, of any release |
 //! | `follow` | the tasks that keep it current |
-//! | `file` | its copy in the data directory |
+//! | `file` | its saved copy |
 
 mod contents;
 pub(super) mod fetch;

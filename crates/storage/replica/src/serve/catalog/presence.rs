@@ -3,6 +3,8 @@
 /// What such a node tells the others, in a tag. One that has or awaits a store has no tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Opinion {
+    /// It has no sign of a store, but has not met its addresses. Release 0.1.7 takes this for no tag.
+    Undecided,
     /// It has no sign of a store, and waits for none of its own addresses.
     Open,
     NoStore,
@@ -11,13 +13,14 @@ pub(super) enum Opinion {
 impl Opinion {
     pub(super) const fn tag(self) -> &'static str {
         match self {
+            Self::Undecided => "undecided",
             Self::Open => "open",
             Self::NoStore => "none",
         }
     }
 
     pub(super) fn from_tag(tag: &str) -> Option<Self> {
-        [Self::Open, Self::NoStore].into_iter().find(|opinion| opinion.tag() == tag)
+        [Self::Undecided, Self::Open, Self::NoStore].into_iter().find(|opinion| opinion.tag() == tag)
     }
 }
 
@@ -29,10 +32,12 @@ pub(super) struct Facts {
     pub(super) expected: Option<bool>,
     /// This node or a member, if it has `store.expected = restore`.
     pub(super) restore_awaited_by: Option<String>,
-    /// It has found earlier that there is no store.
+    /// It has found earlier that there is no store, or its realm has only just been created.
     pub(super) was_without_store: bool,
-    /// It is set up to join others, so it cannot be the realm's first node.
+    /// Its addresses name another node, which may have a store.
     pub(super) joins: bool,
+    /// It is one of its own addresses, and more than half of these know of no store.
+    pub(super) has_majority: bool,
     /// All addresses to join have answered.
     pub(super) has_met_all: bool,
     /// The members that are up, by name.
@@ -59,8 +64,9 @@ pub(super) fn judge(facts: &Facts) -> (Option<Opinion>, Option<Doubt>) {
     }
 
     let member_with = |opinion| facts.members.iter().find(|member| member.1 == opinion).map(|member| member.0.clone());
-    let waiting = member_with(None);
+    let waiting = member_with(None).or_else(|| member_with(Some(Opinion::Undecided)));
     if facts.was_without_store
+        || facts.has_majority
         || member_with(Some(Opinion::NoStore)).is_some()
         || (facts.has_met_all && waiting.is_none())
     {
@@ -70,7 +76,7 @@ pub(super) fn judge(facts: &Facts) -> (Option<Opinion>, Option<Doubt>) {
     } else if facts.has_met_all {
         (Some(Opinion::Open), waiting.map(Doubt::MemberWaits))
     } else {
-        (None, Some(Doubt::NotJoined))
+        (Some(Opinion::Undecided), Some(Doubt::NotJoined))
     }
 }
 
@@ -88,7 +94,8 @@ impl Doubt {
             Self::NotJoined => {
                 let place = if silent.is_empty() { "its addresses to join".to_owned() } else { silent.join(", ") };
                 format!(
-                    "this node has met nobody at {place} (if the realm has no streams, set `store.expected = false`)"
+                    "this node has met nobody at {place} (start the nodes there, or if the realm has no streams, set \
+                     `store.expected = false`)"
                 )
             }
             Self::MemberWaits(name) => format!("node {name} does not know them either (see `sinew check` there)"),
@@ -98,7 +105,7 @@ impl Doubt {
 
 #[cfg(test)]
 mod tests {
-    use super::Opinion::{NoStore, Open};
+    use super::Opinion::{NoStore, Open, Undecided};
     use super::*;
 
     fn joiner(has_met_all: bool, members: &[Option<Opinion>]) -> Facts {
@@ -108,10 +115,17 @@ mod tests {
 
     #[test]
     fn a_joiner_waits_until_all_have_answered_or_a_member_knows() {
-        assert_eq!(judge(&joiner(false, &[])), (None, Some(Doubt::NotJoined)));
-        assert_eq!(judge(&joiner(false, &[Some(Open)])), (None, Some(Doubt::NotJoined)));
+        assert_eq!(judge(&joiner(false, &[])), (Some(Undecided), Some(Doubt::NotJoined)));
+        assert_eq!(judge(&joiner(false, &[Some(Open)])), (Some(Undecided), Some(Doubt::NotJoined)));
         assert_eq!(judge(&joiner(false, &[None, Some(NoStore)])), (Some(NoStore), None));
         assert_eq!(judge(&joiner(true, &[Some(Open)])), (Some(NoStore), None));
+    }
+
+    #[test]
+    fn a_seed_waits_for_most_of_its_addresses_and_an_undecided_node_vouches_for_nothing() {
+        let seed = Facts { has_majority: true, ..joiner(false, &[Some(Undecided)]) };
+        assert_eq!(judge(&seed), (Some(NoStore), None));
+        assert_eq!(judge(&joiner(true, &[Some(Undecided)])), (Some(Open), Some(Doubt::MemberWaits("a".to_owned()))));
     }
 
     #[test]
@@ -129,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_may_be_the_first_neither_waits_nor_vouches() {
+    fn a_node_without_addresses_neither_waits_nor_vouches() {
         assert_eq!(judge(&Facts::default()), (Some(Open), None));
         assert_eq!(judge(&Facts { expected: Some(false), ..joiner(false, &[]) }), (Some(Open), None));
     }

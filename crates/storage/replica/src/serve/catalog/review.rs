@@ -70,8 +70,8 @@ impl Review {
     }
 
     pub(super) fn update(&mut self) {
-        if self.knowledge() == Knowledge::Own && !self.catalog.local.log.exists() {
-            // The operator has removed the only replica.
+        // The operator has removed the only replica, or has set up a new realm at the same addresses.
+        if (self.knowledge() == Knowledge::Own && !self.catalog.local.log.exists()) || self.has_outdated_copy() {
             self.catalog.edit(|state| state.contents = Contents::default());
         }
 
@@ -82,6 +82,27 @@ impl Review {
             network.set_tag(Tag::Catalog, opinion.map(|opinion| opinion.tag().to_owned()));
         }
         self.report();
+    }
+
+    /// A copy in the user's state directory outlasts the data directories of its realm. It yields if the nodes at all of
+    /// this node's addresses know of no store.
+    fn has_outdated_copy(&self) -> bool {
+        let log = &self.catalog.local.log;
+        let is_copy = log.config().data_dir.is_none() && self.knowledge().has_streams() && !log.exists();
+        let Some(network) = self.network().filter(|_| is_copy) else { return false };
+
+        let (known, count) = self.addresses_without_store(network);
+        known == count && known > usize::from(network.is_inviter())
+    }
+
+    /// How many nodes at this node's addresses know of no store, and how many nodes the addresses name.
+    fn addresses_without_store(&self, network: &dyn Network) -> (usize, usize) {
+        let addresses = network.addresses();
+        let members = self.catalog.opinions();
+        let others = members.iter().filter(|(peer, opinion)| opinion.is_some() && addresses.nodes.contains(&peer.node));
+
+        let known = others.count() + usize::from(addresses.count > 0 && network.is_inviter());
+        (known, addresses.count.max(known))
     }
 
     fn decide(&mut self) -> Option<Opinion> {
@@ -111,7 +132,8 @@ impl Review {
             sees_store: has_patterns || log.exists(),
             expected: log.config().expected,
             restore_awaited_by: log.restore_awaited_by(),
-            was_without_store: self.knowledge() == Knowledge::NoStore,
+            was_without_store: self.knowledge() == Knowledge::NoStore
+                || self.network().is_some_and(Network::is_founder),
             has_met_all: true,
             ..Facts::default()
         };
@@ -123,27 +145,28 @@ impl Review {
         self.all_answer_since = all_answer.then(|| self.all_answer_since.unwrap_or_else(clock::now));
 
         let has_met_all = self.all_answer_since.is_some_and(|since| clock::since(since) >= INTRODUCTION);
-        Facts { joins: self.joins(), has_met_all, members: self.opinions(has_met_all), ..facts }
+        let (known, count) = self.addresses_without_store(network);
+        let has_majority = self.joins() && network.is_inviter() && 2 * known > count;
+        Facts { joins: self.joins(), has_majority, has_met_all, members: self.opinions(has_met_all), ..facts }
     }
 
     /// Leaves out the undecided members that have come after this node had met all its addresses. Each new node is
     /// undecided for a moment, so this node would otherwise wait for as long as nodes keep joining.
     fn opinions(&mut self, has_met_all: bool) -> Vec<(String, Option<Opinion>)> {
-        let mut members = self.catalog.opinions();
+        let mut members: Vec<_> = self.catalog.opinions().into_iter().map(|(peer, said)| (peer.name, said)).collect();
         if !has_met_all {
             self.first_members = None;
             return members;
         }
 
         let first = self.first_members.get_or_insert_with(|| members.iter().map(|(name, _)| name.clone()).collect());
-        members.retain(|(name, opinion)| opinion.is_some() || first.contains(name));
+        members.retain(|(name, opinion)| !matches!(opinion, None | Some(Opinion::Undecided)) || first.contains(name));
         members
     }
 
-    /// A node without a data directory is left out, because it would wait after every start, and not just the first.
+    /// Whether its addresses name another node.
     fn joins(&self) -> bool {
-        let log = &self.catalog.local.log;
-        log.config().data_dir.is_some() && log.has_inviters() && !self.network().is_some_and(Network::is_inviter)
+        self.network().is_some_and(|network| network.addresses().count > usize::from(network.is_inviter()))
     }
 
     fn report(&mut self) {
