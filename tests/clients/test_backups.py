@@ -107,8 +107,8 @@ def test_a_local_backup_asks_its_own_node_and_needs_none(nodes):
     assert not sinew(nodes.home, "store", "backup", nodes.home / "a", "--data-dir", node.directory, "--quiet").stderr
 
     node.kill()
-    done = sinew(nodes.home, "store", "backup", nodes.home / "b", "--data-dir", node.directory, "--quiet", "--json")
-    assert json.loads(done.stdout)["stale"] and b"no leader has confirmed it" in done.stderr
+    done = sinew(nodes.home, "store", "backup", nodes.home / "b", "--data-dir", node.directory, "--quiet", "--json", check=False)
+    assert done.returncode == 3 and json.loads(done.stdout)["stale"] and b"no leader has confirmed it" in done.stderr
 
 
 def test_a_replica_that_is_behind_or_alone_gives_no_current_backup(nodes):
@@ -117,7 +117,7 @@ def test_a_replica_that_is_behind_or_alone_gives_no_current_backup(nodes):
     wait_for_voters(first, second, behind)
     behind.stop()
     first.sinew("pub", "orders.new", "x", "--level=durable", "--timeout=20s")
-    assert b"behind its leader" in first.sinew("store", "backup", nodes.home / "a", "--data-dir", behind.directory).stderr
+    assert b"behind its leader" in first.sinew("store", "backup", nodes.home / "a", "--data-dir", behind.directory, check=False).stderr
 
     second.pause()
     assert first.sinew("store", "backup", nodes.home / "b", check=False).returncode > 0

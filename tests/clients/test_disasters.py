@@ -86,7 +86,7 @@ def test_the_runbooks_in_a_row_replace_a_dead_node_back_up_lose_all_hosts_and_re
     assert f"plant.key still names {address(0)}".encode() in signed.stderr
     restored = host(nodes, "fresh/join", "--set=store.expected=restore", backup="monday")
     operate(nodes, "realm", "--server", address(4), codes=(0, NOT_ALL_NODES))
-    as_owner(restored, "store", "recover", "--force", "--skip-ahead")
+    as_owner(restored, "store", "recover", "--force")
     wait_until_ready(restored)
     new = [restored, *(host(nodes, "fresh/join", "--set=store.expected=restore") for _ in range(2))]
 
@@ -155,7 +155,7 @@ def test_sessions_outlast_the_wait_for_a_backup_unless_their_login_is_revoked(no
     operate(nodes, "revoke", "contractor", "--yes")
 
     restored = host(nodes, "first/join", "--set=store.expected=restore", backup="monday")
-    as_owner(restored, "store", "recover", "--force", "--skip-ahead")
+    as_owner(restored, "store", "recover", "--force")
     wait_until(lambda: node.metric("sinew_mqtt_offline_sessions") == 1, "the session of the revoked login has ended")
     wait_until_ready(node)
     device = mqtt(node, V3, "device", clean=False, login=valve.pair)
@@ -180,7 +180,7 @@ def test_an_outdated_list_costs_no_session_stored_message_or_retained_value(node
     restored = host(nodes, "kept/join", backup="monday")
     device.closed()
     assert OLDER in readiness(early)
-    as_owner(restored, "store", "recover", "--force", "--skip-ahead")
+    as_owner(restored, "store", "recover", "--force")
     as_owner(restored, "pub", "cmd.1", "meanwhile", "--level=durable")
 
     operate(nodes, "realm")

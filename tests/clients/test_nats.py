@@ -270,22 +270,19 @@ async def test_an_interval_delivers_the_newest_message(mesh, connect, name):
     assert message.subject == f"{name}.a" and subscription.delivered < 100
 
 
-async def test_a_stalled_subscriber_stays_connected_and_learns_what_it_missed(nodes, connect):
+async def test_a_stalled_subscriber_is_closed_as_a_slow_consumer(nodes, connect):
     node = nodes.node("--set", "limits.queue_memory=8MiB")
     subscriber = await connect(node)
-    subscription = await subscriber.subscribe("flood")
+    await subscriber.subscribe("flood")
     await settle(node, subscriber)
     flood = b'CONNECT {"verbose":false}\r\n' + b"PUB flood 10000\r\n%s\r\n" % bytes(10_000) * 3_000 + b"PING\r\n"
     # The blocking socket stalls the event loop, and the subscriber with it.
     with socket.create_connection(("127.0.0.1", node.port("nats"))) as publisher:
         publisher.sendall(flood)
         assert b"PONG\r\n" in publisher.makefile("rb")
-    count = missed = 0
-    while count + missed < 3_000:
-        missed += int(((await subscription.next_msg(PATIENCE)).headers or {}).get("Sinew-Missed", 0))
-        count += 1
-    assert count + missed == 3_000 and 0 < missed == node.metric("sinew_dropped_total")
-    await eventually(lambda: "messages for a client were dropped" in node.log.read_text(), "the loss is logged")
+    await eventually(lambda: subscriber.is_closed, "the subscriber is closed")
+    assert "slow consumer" in str(subscriber.last_error).lower()
+    assert node.metric("sinew_dropped_total") > 0
 
 
 async def test_limits_are_reported_in_words_that_the_client_knows(nodes, connect):

@@ -39,6 +39,7 @@ ARCHIVES["0.1.6"] = {"copies", "mirrors"}
 ARCHIVES["0.1.7"] = ARCHIVES["0.1.4"] | {"owners", "long times to live", "retained values in the backup"}
 
 LOG_FORMAT = 8
+NEWEST_FORMAT = 9
 NOT_FOUND, DENIED = 4, 6
 
 
@@ -61,8 +62,8 @@ def words(node, line, **options):
     return run(node, f"{line} --quiet", **options).stdout.decode().split()
 
 
-def wait_for_format(node):
-    wait_until(lambda: [status["format"] for status in rows(node, "store", check=False)] == [LOG_FORMAT], "the log has switched its format")
+def wait_for_format(node, expected=LOG_FORMAT):
+    wait_until(lambda: [status["format"] for status in rows(node, "store", check=False)] == [expected], "the log has switched its format")
 
 
 def restart(*nodes):
@@ -187,7 +188,7 @@ def test_a_backup_is_restored(nodes, has, mqtt):
 
     node = start_member(nodes, 0)
     run(node, "store recover --force")
-    wait_for_format(node)
+    wait_for_format(node, NEWEST_FORMAT)
     check_messages(node, expected(nodes, "backup"))
     check_store(node, has)
     check_retained(has, mqtt(node, login=login(nodes)))

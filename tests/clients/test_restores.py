@@ -45,9 +45,9 @@ def test_no_node_creates_a_store_or_acknowledges_while_one_waits_for_a_restore(n
 
     shutil.copytree(nodes.home / "backup/store", nodes.home / "node3/store")
     restored = nodes.node("--set=store.expected=restore", "--bootstrap", waiting.ready["mesh"][0])
-    assert b"--force --skip-ahead" in restored.sinew("store", "recover", check=False).stderr
+    assert b"add --force" in restored.sinew("store", "recover", check=False).stderr
     assert device.answers.empty()
-    restored.sinew("store", "recover", "--force", "--skip-ahead")
+    restored.sinew("store", "recover", "--force")
 
     device.answer()
     assert payloads(waiting) == ["early"]
@@ -85,7 +85,7 @@ def test_no_node_admits_a_login_until_its_list_is_as_new_as_the_backup(nodes, is
     backup = nodes.home / "backup"
     if is_local:
         old.kill()
-        made = sinew(nodes.home, "store", "backup", backup, "--data-dir", old.directory, "--json")
+        made = sinew(nodes.home, "store", "backup", backup, "--data-dir", old.directory, "--json", check=False)
     else:
         made = as_owner(old, "store", "backup", backup, "--json")
         old.kill()
@@ -94,7 +94,7 @@ def test_no_node_admits_a_login_until_its_list_is_as_new_as_the_backup(nodes, is
     shutil.copytree(backup / "store", nodes.home / "node1/store")
     restored = join(nodes, f"quic://127.0.0.1:{PORT}")
     others = [join(nodes), join(nodes)]
-    as_owner(restored, "store", "recover", "--force", "--skip-ahead")
+    as_owner(restored, "store", "recover", "--force")
     restored.stop()
     restored.start()
 
@@ -135,7 +135,7 @@ def test_a_node_that_waits_for_the_backup_admits_no_login(nodes):
     shutil.copytree(nodes.home / "backup/store", nodes.home / "node2/store")
     restored = join(nodes, f"quic://127.0.0.1:{PORT}")
     sinew(nodes.home, "realm")
-    as_owner(restored, "store", "recover", "--force", "--skip-ahead")
+    as_owner(restored, "store", "recover", "--force")
     wait_until(lambda: app.http("GET /kv/accounts/ann") == (200, "100"), "the application is admitted")
     assert contractor.http("GET /kv/accounts/ann")[0] in (401, 403)
 

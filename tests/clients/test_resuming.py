@@ -85,8 +85,7 @@ async def test_a_position_beyond_the_end_is_noticed(mesh, js, name):
     assert await over_nats(js, f"{name}.a", 4) == [GAP, 1, 2]
 
 
-@pytest.mark.parametrize("skips", [False, True])
-async def test_a_restore_is_noticed(nodes, jetstream, skips):
+async def test_a_restore_is_noticed(nodes, jetstream):
     replay = "/sub/s.a?from=first&follow=false"
     node = nodes.node()
     js = await jetstream(node)
@@ -98,7 +97,7 @@ async def test_a_restore_is_noticed(nodes, jetstream, skips):
 
     shutil.copytree(nodes.home / "backup", nodes.home / "node1")
     node = nodes.node()
-    await cli(node, "store", "recover", "--force", *["--skip-ahead"] * skips)
+    await cli(node, "store", "recover", "--force")
     [entry] = await cli(node, "kv", "get", "b/key")
     seq = curl(node, "/pub/s.a?level=durable", "-d", "x").json()["seq"]
     js = await jetstream(node)
@@ -106,12 +105,11 @@ async def test_a_restore_is_noticed(nodes, jetstream, skips):
     ids = before, last_id(node, replay)
     assert [curl(node, replay, "-H", f"Last-Event-ID: {one}").status for one in ids] == [409, 200]
     assert await over_nats(js, "$KV.b.>", 3) == [GAP, entry["revision"]]
-    if skips:
-        assert curl(node, "/sub/s.a?follow=false&from=3").status == 409
-        assert b"was restored" in node.sinew("sub", "s.a", "--from=3", check=False).stderr
-        assert await over_nats(js, "s.a", 3) == [GAP, seq]
-        assert b'"missed":1}' in curl(node, "/sub/s.a?follow=false&from=2").body
-        await assert_all_read(node, js, "s.a", seq, [seq])
+    assert curl(node, "/sub/s.a?follow=false&from=3").status == 409
+    assert b"was restored" in node.sinew("sub", "s.a", "--from=3", check=False).stderr
+    assert await over_nats(js, "s.a", 3) == [GAP, seq]
+    assert b'"missed":1}' in curl(node, "/sub/s.a?follow=false&from=2").body
+    await assert_all_read(node, js, "s.a", seq, [seq])
 
 
 async def test_a_consumer_without_acknowledgements_outlives_its_node(nodes, jetstream):

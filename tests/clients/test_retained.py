@@ -90,14 +90,13 @@ def test_values_survive_a_crash_and_a_restart_until_they_expire(nodes, mqtt, ret
     wait_until(lambda: retained(node) == {"v/mqtt": "1", "v/sdk": "2"}, "only the brief value is gone")
 
 
-def test_a_full_node_refuses_new_topics_and_evicts_only_sdk_values(nodes, mqtt, retained):
+def test_a_full_node_refuses_new_topics(nodes, mqtt, retained):
     node = nodes.node("--set", "limits.retained_values=2")
     client = mqtt(node)
     assert [client.publish(f"v/{topic}", number, retain=True) for number, topic in enumerate("abca")] == [0, 0, 0x97, 0]
     assert node.metric("sinew_retained_refused_total") == 1
-    for topic in "xyz":
-        node.sinew("pub", f"v.{topic}", "sdk", "--retain")
-    assert retained(node) == {"v/a": "3", "v/b": "1", "v/y": "sdk", "v/z": "sdk"}
+    assert node.sinew("pub", "v.x", "sdk", "--retain", check=False).returncode == 1
+    assert retained(node) == {"v/a": "3", "v/b": "1"}
     client.publish("v/a", "", retain=True)
     assert client.publish("v/c", "4", retain=True) == 0
 
@@ -150,10 +149,11 @@ def test_a_periodic_repair_brings_a_value_whose_copy_was_refused(nodes, mqtt, re
     assert subscriber.payloads(1) == ["late"]
 
 
-def test_a_file_of_format_2_is_read(nodes, retained):
+@pytest.mark.parametrize("file", ["retained", "retained.recent-0", "retained.recent-1"])
+def test_a_file_of_format_2_is_read(nodes, retained, file):
     node = nodes.node()
     node.stop()
-    shutil.copy(HERE / "data/retained-v2", node.directory / "retained")
+    shutil.copy(HERE / "data/retained-v2", node.directory / file)
     node.start()
     assert retained(node) == {"v/kept": "old", "v/changed": "new"}
 

@@ -1,4 +1,4 @@
-"""Without a leader, every read says that it may be old, or fails."""
+"""Without a leader, a read fails, unless its caller accepts stale data. Then it says that it may be old."""
 
 import json
 import urllib.error
@@ -13,7 +13,8 @@ from nodes import PATIENCE, wait_until
 from store_support import wait_for_voters
 
 COMMANDS = ["kv ls", "kv ls config", "kv history config/mode", "stream ls", "stream info config", "stream export config"]
-PAGES = ["/streams", "/streams/config", "/streams/config/messages", "/kv/config", "/kv/config/mode?history"]
+DESCRIPTIONS = ["/streams", "/streams/config"]
+PAGES = ["/streams/config/messages?", "/kv/config?", "/kv/config/mode?history&"]
 UNAVAILABLE = 503
 
 
@@ -26,7 +27,7 @@ def warnings(node):
     """How often each command and each page says that it may be old."""
 
     def of_command(line):
-        done = node.sinew(*line.split(), "--quiet")
+        done = node.sinew(*line.split(), "--quiet", "--stale")
         assert done.stdout
         return done.stderr.count(b"stale:")
 
@@ -36,7 +37,7 @@ def warnings(node):
             return len(response.headers.get_all("Sinew-Stale", []))
 
     with ThreadPoolExecutor(len(COMMANDS)) as pool:
-        return {*pool.map(of_command, COMMANDS), *pool.map(of_page, PAGES)}
+        return {*pool.map(of_command, COMMANDS), *pool.map(of_page, DESCRIPTIONS + [f"{page}stale" for page in PAGES])}
 
 
 def pause_all(nodes):
@@ -72,6 +73,29 @@ def test_reads_warn_while_no_leader_confirms_them(replicas):
     wait_until(lambda: warnings(alone) == {0}, "nothing warns")
 
 
+def test_reads_that_end_fail_without_a_leader(replicas, tmp_path):
+    alone, *others = replicas
+    pause_all(others)
+
+    def of_command(line):
+        done = alone.sinew(*line.split(), "--timeout=3s", check=False)
+        return done.returncode, done.stdout, b"--stale" in done.stderr
+
+    def of_page(path):
+        with pytest.raises(urllib.error.HTTPError) as refused:
+            get(alone, path)
+        with refused.value as response:
+            return response.status
+
+    with ThreadPoolExecutor(16) as pool:
+        pages = pool.map(of_page, [*PAGES, "/sub/$kv.config.mode?from=first&follow=false"])
+        assert set(pool.map(of_command, [*COMMANDS, "sub $kv.config.> --from first --no-follow"])) == {(5, b"", True)}
+        assert set(pages) == {UNAVAILABLE}
+
+    backup = alone.sinew("store", "backup", tmp_path / "backup", "--data-dir", alone.directory, "--json", check=False)
+    assert (backup.returncode, json.loads(backup.stdout)["stale"]) == (3, True)
+
+
 async def test_only_a_leader_says_that_a_stream_is_missing(replicas, connect):
     alone, *others = replicas
     js = (await connect(alone)).jetstream(timeout=1)
@@ -95,6 +119,6 @@ def test_the_first_use_of_a_bucket_waits_for_the_leader(replicas):
     with alone.running("kv", "put", "new/key", "1", "--timeout=60s") as put:
         # By the end of these, the put has asked the replica too.
         for _ in range(2):
-            assert b"stale:" in alone.sinew("stream", "ls").stderr
+            assert b"stale:" in alone.sinew("stream", "ls", "--stale").stderr
         resume_all(others)
         assert put.wait(PATIENCE) == 0, put.stderr.read()

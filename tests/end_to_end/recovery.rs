@@ -113,7 +113,7 @@ async fn restores_that_skip_ahead_give_no_revision_twice() -> Result<()> {
 
     for _ in 0..2 {
         node = start_on_copy_of(&backup.path().join("store/0")).await?;
-        ok(&node, "store recover --force --skip-ahead").await?;
+        ok(&node, "store recover --force").await?;
         node = node.kill().await?.start().await?;
 
         let revision = ok(&node, "kv put config/a new --if-revision 1").await?[0]["revision"].as_u64();

@@ -455,7 +455,7 @@ async fn with_old_log(launch: Launch) -> Result<Node> {
 #[tokio::test]
 async fn a_recovered_old_log_switches_by_itself_and_takes_a_series() -> Result<()> {
     let node = with_old_log(Launch::new(ALONE)?).await?;
-    ensure!(ok(&node, "store").await?[0]["format"] == 8);
+    ensure!(ok(&node, "store").await?[0]["format"] == 9);
     let builder = sinew_client::Client::builder().server(node.url("tls"));
     let client = builder.stream_timeout(sinew_tests::PATIENCE).connect().await?;
 
@@ -474,7 +474,7 @@ async fn a_lone_replica_switches_its_format_and_survives_a_damaged_copy_of_its_i
     let node = with_old_log(Launch::new(ALONE)?).await?;
     publish(&node, "third").await?;
     let major_version = |data_dir: &Path| fs::read(files(data_dir).join("state-a")).map(|bytes| bytes[8]);
-    ensure!(ok(&node, "store").await?[0]["format"] == 8);
+    ensure!(ok(&node, "store").await?[0]["format"] == 9);
     status_when(&node, |_| major_version(node.data_dir()).is_ok_and(|major| major == 2)).await?;
     publish(&node, "fourth").await?;
 
@@ -506,7 +506,7 @@ async fn new_replicas_copy_the_index_of_an_old_log() -> Result<()> {
     ok(&first, &format!("store add {}", second.id())).await?;
     roles(&first, &["leader", "spare"]).await?;
     // Nothing is left for the command to do.
-    ensure!(ok(&third, "store upgrade").await?[0]["format"] == 8);
+    ensure!(ok(&third, "store upgrade").await?[0]["format"] == 9);
 
     ok(&first, &format!("store add {}", third.id())).await?;
     roles(&third, THREE).await?;

@@ -178,6 +178,12 @@ impl Realm {
         let _has_ended = process.commands.try_send(Command::Revoke(operator, device));
     }
 
+    /// Has a host's program begin a call to all.
+    pub(crate) fn call_all(&self, host: HostId) {
+        let process = self.working(host).expect("the program is running");
+        process.commands.try_send(Command::CallAll).expect("the program takes commands");
+    }
+
     /// Ends all faults, starts all programs, waits for the realm to recover, and applies the rules for a whole run.
     pub(crate) fn finish(mut self) {
         self.heal();
@@ -197,6 +203,7 @@ impl Realm {
         self.run_for(LONGEST_ENDING);
         rules::messages::check_accounts(&truth());
         rules::calls::check_executions(&truth());
+        rules::calls::check_calls_to_all(&truth());
 
         for host in 0..self.plan.hosts.len() {
             let (sent, received) = kernel::with(|kernel| kernel.network.ports[host].bytes());

@@ -41,6 +41,7 @@ pub(crate) fn begin(plan: Plan) {
         values: BTreeMap::new(),
         instances: BTreeMap::new(),
         calls: Vec::new(),
+        calls_to_all: Vec::new(),
         acked: Vec::new(),
     });
 }
@@ -74,6 +75,7 @@ pub(crate) struct Truth {
     pub(crate) values: BTreeMap<String, Write>,
     pub(crate) instances: BTreeMap<String, Instance>,
     pub(crate) calls: Vec<Call>,
+    pub(crate) calls_to_all: Vec<CallToAll>,
     pub(crate) acked: Vec<Acked>,
 }
 
@@ -147,6 +149,14 @@ pub(crate) struct Call {
     pub(crate) executions: u32,
     /// What the caller was told.
     pub(crate) outcome: Option<Executed>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct CallToAll {
+    /// The program of each execution.
+    pub(crate) executions: Vec<RunId>,
+    /// What the caller was told of each node.
+    pub(crate) outcomes: Vec<(PeerId, Executed)>,
 }
 
 /// A message at the level `acked`.

@@ -14,7 +14,7 @@ use crate::kernel::clock::now;
 use crate::network::HostId;
 use crate::rules::complete::check_providers;
 use crate::rules::{check_revoked, disturbance};
-use crate::truth::{Call, Phase, Run, truth};
+use crate::truth::{Call, CallToAll, Phase, Run, truth};
 
 /// The procedure that every program serves.
 const EVERYBODY: &str = "everybody.ping";
@@ -39,7 +39,12 @@ impl Program {
         };
 
         let own = self.client.serve(format!("work.{}", self.host)).handler(work).await?;
-        let shared = self.client.serve(EVERYBODY).handler(|_| async { Ok(Response::new("")) }).await?;
+        let count = move |request: Request| async move {
+            let [number] = decode(&request.body);
+            truth().calls_to_all[number as usize].executions.push(run as usize);
+            Ok(Response::new(""))
+        };
+        let shared = self.client.serve(EVERYBODY).handler(count).await?;
         truth().runs[self.run].serving_since = Some(now());
 
         tokio::select! {
@@ -115,15 +120,22 @@ impl Program {
     }
 
     /// The nodes of a result without failures.
-    async fn gather(&self) -> Result<BTreeSet<PeerId>> {
-        let mut answers = self.client.calling(EVERYBODY).deadline(DEADLINE).gather("").await?;
+    pub(super) async fn gather(&self) -> Result<BTreeSet<PeerId>> {
+        let number = truth().calls_to_all.len();
+        truth().calls_to_all.push(CallToAll::default());
+
+        let mut answers = self.client.calling(EVERYBODY).deadline(DEADLINE).gather(encode(&[number as u64])).await?;
         let mut nodes = BTreeSet::new();
+        let mut failure = None;
 
         while let Some(answer) = answers.next().await {
             let answer = answer?;
-            answer.result?;
+            let outcome = answer.result.as_ref().map_or_else(CallError::executed, |_| Executed::Yes);
+            truth().calls_to_all[number].outcomes.push((answer.node, outcome));
+
+            failure = failure.or(answer.result.err());
             nodes.insert(answer.node);
         }
-        Ok(nodes)
+        failure.map_or(Ok(nodes), |error| Err(error.into()))
     }
 }

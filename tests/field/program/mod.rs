@@ -30,6 +30,7 @@ const LOOK: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) enum Command {
     Drain,
+    CallAll,
     Revoke(Arc<Operator>, HostId),
 }
 
@@ -77,13 +78,20 @@ async fn start_and_serve(run: RunId, settings: Settings, mut commands: mpsc::Rec
         never = watch_members(run, &node, &look) => never,
     };
 
+    let program = Program { run, host, client: client.clone(), look: Arc::clone(&look) };
+    let caller = program.clone();
     let obeying = async {
-        while let Some(Command::Revoke(operator, device)) = commands.recv().await {
-            tokio::spawn(operator.revoke(device, own_node.clone()));
+        loop {
+            match commands.recv().await {
+                Some(Command::Revoke(operator, device)) => {
+                    drop(tokio::spawn(operator.revoke(device, own_node.clone())))
+                }
+                Some(Command::CallAll) => drop(caller.gather().await),
+                Some(Command::Drain) | None => return,
+            }
         }
     };
 
-    let program = Program { run, host, client: client.clone(), look: Arc::clone(&look) };
     tokio::select! {
         () = obeying => {}
         failed = program.work() => failed?,

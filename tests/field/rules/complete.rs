@@ -114,12 +114,12 @@ pub(crate) fn check_providers(truth: &Truth, id: RunId, what: &str, begun: Durat
 }
 
 /// A program that has just been frozen cannot know yet what it has missed.
-fn is_judged(truth: &Truth, id: RunId) -> bool {
+pub(super) fn is_judged(truth: &Truth, id: RunId) -> bool {
     truth.is_member(id) && truth.runs[id].has_run_for(GRACE)
 }
 
 /// Whether a node must still count on another node, which it has listed at `since` or later.
-fn is_expected(truth: &Truth, id: RunId, other: RunId, since: Duration) -> bool {
+pub(super) fn is_expected(truth: &Truth, id: RunId, other: RunId, since: Duration) -> bool {
     let is_recent = |listed: &Duration| *listed >= since && now() < *listed + MISSING_FOR;
     truth.is_member(other) && (id == other || truth.runs[id].last_listed.get(&other).is_some_and(is_recent))
 }

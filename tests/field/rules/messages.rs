@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use sinew_client::{Event, Report};
 
+use super::complete::{is_expected, is_judged};
 use super::{GRACE, Rule, broken, name};
 use crate::kernel::clock::now;
 use crate::kernel::host_name;
@@ -41,13 +42,20 @@ pub(crate) fn check_notice(truth: &Truth, id: RunId, source: HostId, notice: &Ev
     }
 }
 
-/// A complete report counts all subscribers that the node can reach, also in the node's first moments.
+/// A complete report counts all subscribers, also in the node's first moments. After a fault, it counts those whose
+/// nodes a lookup would wait for.
 pub(crate) fn check_report(truth: &Truth, id: RunId, sent: Duration, report: &Report) {
     let host = truth.runs[id].host;
-    let is_subscribed = |feed: &Feed| feed.source == host && feed.since + GRACE <= sent;
-    let subscribers = truth.members().filter(|(_, run)| run.feeds.iter().any(is_subscribed)).count() as u64;
+    let counts = |other: RunId, feed: &Feed| {
+        let known_from = feed.since + GRACE;
+        feed.source == host
+            && known_from <= sent
+            && (truth.troubled.is_empty() || is_expected(truth, id, other, known_from))
+    };
+    let subscribers =
+        truth.members().filter(|(other, run)| run.feeds.iter().any(|feed| counts(*other, feed))).count() as u64;
 
-    if truth.troubled.is_empty() && report.is_complete() && report.matched < subscribers {
+    if is_judged(truth, id) && report.is_complete() && report.matched < subscribers {
         let (host, matched) = (name(truth, id), report.matched);
         broken(Rule::CompleteReport, || {
             format!("a complete report of {host} has {matched} of {subscribers} subscribers")

@@ -36,6 +36,7 @@ pub(crate) enum Rule {
     Order,
     TimeToLive,
     Executed,
+    OnceEach,
     Revoked,
     Undisturbed,
     BestPath,

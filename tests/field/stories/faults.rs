@@ -1,5 +1,7 @@
 //! Scripted stories in which the nodes keep all rules.
 
+use std::time::Duration;
+
 use crate::kernel;
 use crate::network::{HostId, Link, NatKind};
 use crate::plan::Plan;
@@ -33,6 +35,31 @@ fn a_revoked_device_gets_nothing_more() {
         realm.finish();
 
         assert!(truth().runs[..2].iter().all(|run| run.knows_revoked.contains_key(&2)));
+    });
+}
+
+#[test]
+fn a_call_to_all_runs_once_on_providers_that_restart_while_it_waits_for_another() {
+    scripted(|| {
+        let mut realm = Realm::running(Plan::local(5));
+
+        // This host has not asked before, so it waits for the list of the one that is out of range.
+        realm.set_in_range(4, false);
+        let number = truth().calls_to_all.len();
+        realm.call_all(3);
+        while truth().calls_to_all.get(number).is_none_or(|call| call.executions.len() < 4) {
+            realm.run_for(Duration::from_millis(100));
+        }
+        realm.run_for(Duration::from_millis(100));
+        assert_eq!(truth().calls_to_all[number].outcomes.len(), 4);
+
+        realm.drain(1);
+        realm.kill(2);
+        realm.start(2);
+        realm.start(1);
+        realm.wait(12);
+        assert_eq!(truth().calls_to_all[number].outcomes.len(), 5);
+        realm.finish();
     });
 }
 

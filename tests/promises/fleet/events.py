@@ -51,10 +51,9 @@ def restored(site: Site, chance: random.Random) -> None:
     site.drain()
     site.restore(chance.choice(site.backups))
 
-    flags = chance.choice([[], ["--skip-ahead"]])
-    site.tell(" ".join(["is recovered", *flags]))
+    site.tell("is recovered")
     site.node.start()
-    site.must("store", "recover", "--force", *flags)
+    site.must("store", "recover", "--force")
     site.start().settle()
 
 
