@@ -172,10 +172,12 @@ export class Client extends Resource {
 
   /**
    * Lets the running handlers finish, sends what is queued, and disconnects. That ends all loops, and fails the calls
-   * that are still unanswered. It is safe at any moment, and never fails: use {@link flush} to learn of lost messages.
+   * that are still unanswered. It is safe at any moment. Use {@link flush} to learn of lost or denied messages.
+   *
+   * @throws SinewError, from the first call only, if a message since the last flush was not stored, or may not be.
    */
   close(): Promise<void> {
-    return (this.#closing ??= this.#close());
+    return this.#closing?.catch(() => undefined) ?? (this.#closing = this.#close());
   }
 
   async #close(): Promise<void> {
@@ -190,5 +192,6 @@ export class Client extends Resource {
     this.#subscriptions.closed();
     this.#publisher.confirm();
     await connection.shutDown(now() + closeTimeout);
+    if (this.#publisher.unstored) throw this.#publisher.unstored;
   }
 }

@@ -34,6 +34,7 @@ test('another login ends the announcements and empties the views, and the same l
 
   // This user logs out before the client has learned who it is.
   disconnect(page);
+  await assert.rejects(me.update({}), { code: 'denied', message: /logged out/ });
   start(page);
   const unknown = assert.rejects(announce(page, 'desk.unknown'), { code: 'denied' });
   disconnect(page);

@@ -37,6 +37,18 @@ test('messages are stored in the order of the calls, and read in pages', async (
   await assert.rejects(stream(client, 'bulk').create({ keepCount: 1 }), { code: 'conflict' });
 });
 
+test('flush and close fail if the stream has refused a plain publish', async (t) => {
+  const client = await created(t, 'tiny', { keepCount: 1, full: 'refuse' });
+  await client.publish('tiny.a', 'first');
+  await client.flush();
+
+  for (const end of [() => client.flush(), () => client.close()]) {
+    await client.publish('tiny.a', 'refused');
+    await assert.rejects(end(), { code: 'refused', message: /tiny.a was not stored/ });
+  }
+  await client.close();
+});
+
 test('ids, conditions and limits apply to each message', async (t) => {
   const client = await created(t, 'rules', { keepCount: 4, full: 'refuse' });
   const publish = (options, payload) => publishDurable(client, 'rules.a', payload, options);

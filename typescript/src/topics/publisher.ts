@@ -93,6 +93,9 @@ export class Publisher implements Part {
   /** What the next flush has to report. */
   #problem: SinewError | undefined;
 
+  /** Why a message since the last flush was not stored, or may not be. */
+  unstored: SinewError | undefined;
+
   /** The problems since the last flush, each of which is worth one warning. */
   readonly #warned = new Set<string>();
 
@@ -128,7 +131,7 @@ export class Publisher implements Part {
       for (const open of this.#storing) if (open <= nonce) this.#storing.delete(open);
     });
     connection.onControl('NotStored', ({ topic, refusal }) => {
-      this.#report(refusalError(refusal, `a message on ${topic} was not stored: `));
+      this.#reportUnstored(refusalError(refusal, `a message on ${topic} was not stored: `));
     });
 
     // The connection answers every ping but the last one of a node that shuts down.
@@ -153,7 +156,7 @@ export class Publisher implements Part {
     this.#confirmed = this.#published;
     this.#results.clear();
     this.#unreachable.clear();
-    if (this.#storing.size > 0) this.#report(refusalError('store-unavailable'));
+    if (this.#storing.size > 0) this.#reportUnstored(refusalError('store-unavailable'));
     this.#storing.clear();
     this.#pings.clear();
     this.#run = undefined;
@@ -234,6 +237,7 @@ export class Publisher implements Part {
 
     const problem = this.#problem;
     this.#problem = undefined;
+    this.unstored = undefined;
     this.#warned.clear();
     if (problem) throw problem;
   }
@@ -246,6 +250,11 @@ export class Publisher implements Part {
       return true;
     };
     this.#turn.wait(ping).catch(nothing);
+  }
+
+  #reportUnstored(problem: SinewError): void {
+    this.unstored ??= problem;
+    this.#report(problem);
   }
 
   /** The next flush fails with the first problem. */
