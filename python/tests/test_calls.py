@@ -302,3 +302,11 @@ def test_a_burst_of_calls_gets_a_thread_for_each_and_closing_ends_all_threads(si
     for serving in servings:
         serving.close()
     wait_until(lambda: not any(thread.name.startswith("sinew burst.") for thread in threading.enumerate()))
+
+
+async def test_wait_closed_raises_if_a_decorated_procedure_is_refused(client):
+    for number in range(65):
+        client.serve(f"many.p{number}")(lambda: None)
+
+    with pytest.raises(sinew.Error, match="max_"):
+        await asyncio.wait_for(client.wait_closed(), 60)

@@ -212,3 +212,13 @@ def test_objects_go_through_memory_and_files(sinew_client: sinew.blocking.Client
     assert file.read_bytes() == content and file.stat().st_mode & 0o777 == 0o600
     with pytest.raises(FileNotFoundError):
         models.get_file("b", tmp_path / "missing/copy")
+
+
+async def test_a_flush_fails_if_the_stream_has_refused_a_plain_publish(client):
+    await client.stream("tiny").create(keep_count=1, full="refuse")
+    await client.publish("tiny.a", "first")
+    await client.flush()
+
+    await client.publish("tiny.a", "refused")
+    with pytest.raises(sinew.Error, match="not stored"):
+        await client.flush()

@@ -295,6 +295,8 @@ mod tests {
                     ("lock", "wait") => "lock-wait",
                     ("lock", "ttl") => "lock-ttl",
                     ("serve", "cache-shared") => "serve-cache-shared",
+                    // The tests in `variables` check these, whose names have the whole path of the command.
+                    ("sub" | "ls" | "info" | "export" | "history", "stale") => continue,
                     _ => long,
                 };
                 let expected = format!("SINEW_{}", name.replace('-', "_").to_uppercase());
