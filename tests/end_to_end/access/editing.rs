@@ -61,6 +61,8 @@ async fn a_list_is_edited_applied_and_undone() -> Result<()> {
 #[ignore = "slow"]
 async fn concurrent_operators_lose_no_change() -> Result<()> {
     let plant = Plant::start(2).await?;
+    // The other operators have only the key, so they cannot confirm the first list.
+    plant.operator.ok("sinew realm").await?;
     let grant = async |number: usize| {
         let user = User::at(&Place::Host)?;
         user.copy_from(&plant.operator, KEY_FILE)?;
