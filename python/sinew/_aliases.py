@@ -8,7 +8,6 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple, get_args, get_origin
 
 from ._kinds import field_types, members, parts
-from ._warnings import warn_once
 
 
 class _Field(NamedTuple):
@@ -34,6 +33,15 @@ def _fields(kind: Any) -> list[_Field]:
             paths.append([name])
         fields.append(_Field(hint, written_as, paths))
     return fields
+
+
+def types_by_key(kind: Any) -> dict[Any, Any]:
+    """The types of a record's fields, under every key that a field may have in JSON."""
+    return {
+        key: field.kind
+        for field in _fields(kind)
+        for key in (*field.written_as, *(path[0] for path in field.read_from if len(path) == 1))
+    }
 
 
 def has_unread_names(kind: Any) -> bool:
@@ -87,9 +95,7 @@ def _renamed_fields(fields: list[_Field], value: dict[str, Any]) -> dict[str, An
                 result.pop(name, None)
                 _put(result, target, renamed(field.kind, value[name]))
             else:
-                warn_once(
-                    f"the field at {target} was sent as {name} and is not read: set validate_by_name in its model"
-                )
+                raise ValueError(f"{name}: pydantic reads this field only from {target}: set validate_by_name")
     return result
 
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
 from . import _codec, _native, _node, _session
 from ._arguments import as_list
-from ._codec import BYTES, Kind, Result
+from ._codec import BYTES, NOTHING, Kind, Result
 from ._feeds import Demand, Feed, Subscription
 from ._lazy import Module, exports
 from ._log import log
@@ -44,19 +44,22 @@ F = TypeVar("F", bound=Callable[..., Any])
 _DEFAULTS = {"close_timeout": 5.0, "send_timeout": 20.0}
 
 
-def _reply(body: bytes, headers: _codec.RawHeaders) -> records.Reply:
-    return records.Reply(body, _codec.text_headers(headers))
+def _reader(kind: Any) -> _codec.Decode | None:
+    """Decodes results, or is `None` for a `Reply`.
 
-
-def _reader(kind: Any) -> Callable[[bytes, _codec.RawHeaders], Any]:
-    """Decodes results. Made before the call, so that a type that cannot be read fails without executing anything."""
+    Made before the call, so that a type that cannot be read fails without executing anything.
+    """
+    if kind is bytes:
+        return _codec.as_bytes
     # Text does not need the records.
-    return _reply if kind is not str and kind is records.Reply else _codec.marked_decoder(kind)
+    return None if kind is not str and kind is records.Reply else _codec.decoder(kind)
 
 
-def _read(decode: Callable[[bytes, _codec.RawHeaders], Any], body: bytes, headers: _codec.RawHeaders = ()) -> Any:
+def _read(decode: _codec.Decode | None, body: bytes, mark: _codec.Mark, headers: _codec.RawHeaders = ()) -> Any:
+    if decode is None:
+        return records.Reply(body, _codec.text_headers(headers), _received=(body, mark))
     try:
-        return decode(body, headers)
+        return decode(body, mark)
     except ValueError as problem:
         error = InvalidArgument(f"invalid result: {problem}")
         error.executed = "yes"
@@ -102,16 +105,17 @@ class Client(Closing):
         """The changes of the connection from now on."""
         return Feed(self._session, "events", self._native.events(), lambda row: records.ConnectionEvent(*row))
 
-    async def publish(self, topic: str, payload: object = b"", **options: Unpack[_options.PublishOptions]) -> None:
+    async def publish(self, topic: str, payload: object = NOTHING, **options: Unpack[_options.PublishOptions]) -> None:
         """Queues a message, which each subscriber gets at most once. Waits up to `send_timeout` for room."""
         if options or not self._try_publish(topic, payload):
             await self._publish(topic, payload, options)
 
     async def _publish(self, topic: str, payload: object, options: _options.PublishOptions) -> None:
-        encoded = _codec.encode(payload)
-        if not options and not isinstance(payload, bytes | str) and self._try_publish(topic, encoded):
+        encoded, mark = _codec.encode(payload)
+        is_untried = not options and not isinstance(payload, bytes | str)
+        if is_untried and self._native.try_publish_encoded(topic, encoded, mark):
             return
-        publish = _native.publish(self._native, topic, encoded, options, False, None)
+        publish = _native.publish(self._native, topic, encoded, _codec.marked(options, mark), False, None)
         await self._send(publish, awaits_answer=bool(options.get("require_subscribers")))
         if not options:
             # The fast way refuses now and then, so that a loop of publishes does not starve the other tasks.
@@ -129,35 +133,35 @@ class Client(Closing):
             raise
 
     async def publish_reported(
-        self, topic: str, payload: object = b"", **options: Unpack[_options.PublishOptions]
+        self, topic: str, payload: object = NOTHING, **options: Unpack[_options.PublishOptions]
     ) -> records.Report:
         """Like `publish`, and reports for how many subscribers the message was queued."""
-        publish = _native.publish(self._native, topic, _codec.encode(payload), options, True, None)
+        publish = _native.publish(self._native, topic, *_codec.pack(payload, options), True, None)
         return records.Report(*await self._send(publish, awaits_answer=True))
 
     async def publish_acked(
         self,
         topic: str,
-        payload: object = b"",
+        payload: object = NOTHING,
         *,
         timeout: _options.Time = 5.0,
         **options: Unpack[_options.PublishOptions],
     ) -> records.Report:
         """Delivers a message at least once, and reports how many subscribers have read it within the timeout."""
-        publish = _native.publish(self._native, topic, _codec.encode(payload), options, True, timeout)
+        publish = _native.publish(self._native, topic, *_codec.pack(payload, options), True, timeout)
         return records.Report(*await self._run(publish))
 
     async def publish_durable(
-        self, topic: str, payload: object = b"", **options: Unpack[_options.DurableOptions]
+        self, topic: str, payload: object = NOTHING, **options: Unpack[_options.DurableOptions]
     ) -> records.Stored:
         """Stores a message in the stream of its topic, and waits until it is on disk."""
         return await (await self.send_durable(topic, payload, **options)).wait()
 
     async def send_durable(
-        self, topic: str, payload: object = b"", **options: Unpack[_options.DurableOptions]
+        self, topic: str, payload: object = NOTHING, **options: Unpack[_options.DurableOptions]
     ) -> _streams.Receipt:
         """Like `publish_durable`, but returns once the message is queued. Keep many receipts open for a high rate."""
-        store = _native.store(self._native, topic, _codec.encode(payload), options)
+        store = _native.store(self._native, topic, *_codec.pack(payload, options))
         return _streams.Receipt(self._session, await self._run(store))
 
     def transaction(self) -> _transaction.Transaction:
@@ -190,23 +194,21 @@ class Client(Closing):
     async def call(
         self,
         name: str,
-        argument: object = b"",
+        argument: object = NOTHING,
         *,
         result: Kind[Result] = BYTES,
         **options: Unpack[_options.CallOptions],
     ) -> Result:
         """Calls one provider, and reads its answer as `result`. An error says whether the call was `executed`."""
         if result is bytes:
-            call = _native.call(
-                self._native, name, _codec.encode_argument(argument), _codec.marked(argument, options), False
-            )
+            call = _native.call(self._native, name, *_codec.pack(argument, options), False)
             return (await self._run(call))[0]  # type: ignore[return-value]
         return await self._call(name, argument, result, options, asks_subscribers=False)
 
     async def request(
         self,
         name: str,
-        argument: object = b"",
+        argument: object = NOTHING,
         *,
         result: Kind[Result] = BYTES,
         **options: Unpack[_options.CallOptions],
@@ -218,30 +220,24 @@ class Client(Closing):
         self, name: str, argument: object, kind: Kind[Result], options: _options.CallOptions, asks_subscribers: bool
     ) -> Result:
         decode = _reader(kind)
-        body, headers = await self._run(
-            _native.call(
-                self._native, name, _codec.encode_argument(argument), _codec.marked(argument, options), asks_subscribers
-            )
-        )
-        result: Any = _read(decode, body, headers)
+        reply = await self._run(_native.call(self._native, name, *_codec.pack(argument, options), asks_subscribers))
+        result: Any = _read(decode, *reply)
         return result  # type: ignore[no-any-return]
 
     async def call_stream(
         self,
         name: str,
-        argument: object = b"",
+        argument: object = NOTHING,
         *,
         result: Kind[Result] = BYTES,
         **options: Unpack[_options.CallOptions],
     ) -> AsyncGenerator[Result, None]:
         """Sends one argument, and yields the answers. Closing the generator cancels the call."""
         decode = _reader(result)
-        answers, _ = await self._run(
-            _native.open_call(self._native, name, _codec.encode_argument(argument), _codec.marked(argument, options))
-        )
+        answers, _ = await self._run(_native.open_call(self._native, name, *_codec.pack(argument, options), False))
         with contextlib.closing(answers):
             while (answer := await self._run(answers.next())) is not None:
-                yield _read(decode, answer)
+                yield _read(decode, *answer)
 
     async def exchange(
         self,
@@ -252,10 +248,21 @@ class Client(Closing):
         **options: Unpack[_options.CallOptions],
     ) -> AsyncGenerator[Result, None]:
         """Sends items and yields answers at the same time. An exception in `items` cancels the call."""
+        decode = _reader(result)
+        async with contextlib.aclosing(self._exchange(name, items, options, needs_answer=False)) as answers:
+            async for answer in answers:
+                yield _read(decode, *answer)
+
+    async def _exchange(
+        self,
+        name: str,
+        items: Iterable[object] | AsyncIterable[object],
+        options: _options.CallOptions,
+        needs_answer: bool,
+    ) -> AsyncGenerator[tuple[bytes, _codec.Mark], None]:
         if isinstance(items, str | bytes):
             raise TypeError("items must be an iterable of payloads, not one payload")
-        decode = _reader(result)
-        answers, sender = await self._run(_native.open_call(self._native, name, None, options))
+        answers, sender = await self._run(_native.open_call(self._native, name, None, options, needs_answer))
         failures: list[Exception] = []
 
         async def send_all() -> None:
@@ -268,7 +275,7 @@ class Client(Closing):
         cancel = self._session.style.spawn(send_all())
         try:
             while (answer := await self._run(answers.next())) is not None:
-                yield _read(decode, answer)
+                yield answer
         finally:
             answers.close()
             cancel()
@@ -278,11 +285,11 @@ class Client(Closing):
     async def _send_items(self, sender: _native.Sender, items: Iterable[object] | AsyncIterable[object]) -> None:
         if isinstance(items, AsyncIterable):
             async for item in items:
-                if not await self._run(sender.send(_codec.encode_argument(item))):
+                if not await self._run(sender.send(*_codec.encode(item))):
                     return
         else:
             for item in items:
-                if not await self._run(sender.send(_codec.encode_argument(item))):
+                if not await self._run(sender.send(*_codec.encode(item))):
                     return
         await self._run(sender.finish())
 
@@ -295,16 +302,16 @@ class Client(Closing):
         **options: Unpack[_options.CallOptions],
     ) -> Result:
         """Sends items, and returns the one result."""
-        decode, last = _reader(result), b""
-        async for answer in self.exchange(name, items, **options):
+        decode = _reader(result)
+        async for answer in self._exchange(name, items, options, needs_answer=True):
             last = answer
-        value: Result = _read(decode, last)
+        value: Result = _read(decode, *last)
         return value
 
     async def gather(
         self,
         name: str,
-        argument: object = b"",
+        argument: object = NOTHING,
         *,
         result: Kind[Result] = BYTES,
         answers: int = 0,
@@ -312,16 +319,13 @@ class Client(Closing):
     ) -> AsyncGenerator[records.Answer[Result], None]:
         """Calls all providers, and yields their answers as they arrive: all, or the first `answers`."""
         decode = _reader(result)
-        rows = await self._run(
-            _native.gather(
-                self._native, name, _codec.encode_argument(argument), answers, _codec.marked(argument, options)
-            )
-        )
+        body, marked = _codec.pack(argument, options)
+        rows = await self._run(_native.gather(self._native, name, body, answers, marked))
         with contextlib.closing(rows):
             while (row := await self._run(rows.next())) is not None:
-                node, provider, outcome = row
+                node, provider, outcome, mark = row
                 try:
-                    outcome = outcome if isinstance(outcome, Error) else _read(decode, outcome)
+                    outcome = outcome if isinstance(outcome, Error) else _read(decode, outcome, mark)
                 except Error as error:
                     outcome = error
                 yield records.Answer(node, provider, outcome if isinstance(outcome, Error) else None, outcome)

@@ -1,25 +1,25 @@
-"""Turns values into payloads and back. Bytes stay bytes, text is UTF-8, and everything else is JSON."""
+"""Turns values into payloads and back, as `docs/reference/values.md` specifies it."""
 
 from __future__ import annotations
 
 import contextlib
 import enum
 import functools
-import re
 import reprlib
 import types
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Annotated, Any, TypeAlias, TypeVar, get_args
+from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeAlias, TypeVar, Union, get_args, get_origin
 
-from ._kinds import is_text, members, per_type
+from ._kinds import UNIONS, Ambiguous, is_text, members, per_type
 from ._lazy import Module
+from ._native import mark_for
 
 if TYPE_CHECKING:
     import json
 
     import typing_extensions
 
-    from . import _convert, _unions
+    from . import _convert, _reading, _writing
 
     T = typing_extensions.TypeVar("T", default=Any)
     Result = typing_extensions.TypeVar("Result", default=bytes)
@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 else:
     json = Module("json")
     _convert = Module("._convert")
-    _unions = Module("._unions")
+    _reading = Module("._reading")
+    _writing = Module("._writing")
 
     T, Result = TypeVar("T"), TypeVar("Result")
     Kind = type
@@ -37,176 +38,218 @@ BYTES: Any = bytes
 """The default of `result`, in a form that type checkers accept for any `Result`."""
 
 Json: TypeAlias = Annotated[T, "json"]
-"""`Json[str]` is a string in JSON's quotes, as a typed handler in Rust has it. A plain `str` is bare text."""
+"""`Json[str]` is a string in JSON's quotes, for clients of other protocols. A plain `str` is bare text."""
 
 RawHeaders: TypeAlias = Iterable[tuple[str, bytes]]
 
-TEXT_HEADER = "Sinew-Text"
-"""Marks text that could be taken for JSON, such as "42". Only a reader of a union like `int | str` looks at it."""
+Mark: TypeAlias = Literal["text", "bytes", "json", "base64", "utf8", "mixed"] | None
+"""What a payload is, where its bytes alone are ambiguous."""
 
-_NOT_JSON = (bytes, str, bytearray, memoryview)
-_LIKE_JSON = re.compile(r'[\s\ufeff]*(["\[{\d-]|(true|false|null|NaN|Infinity)\s*$)')
+Decode: TypeAlias = Callable[[bytes, Mark], Any]
+
+_TEXT_HEADER, _KIND_HEADER = "Sinew-Text", "Sinew-Kind"
+_JSON_MARKS = ("json", "base64", "utf8", "mixed")
+_BUILT_IN = (dict, list, tuple, str, int, float, types.NoneType)
+_BINARY = (bytes, bytearray)
 
 
-def encode(value: object) -> bytes:
+class _Nothing(bytes):
+    pass
+
+
+NOTHING: bytes = _Nothing()
+"""The default of a payload. Unlike `b""`, it is no value, and has no mark."""
+
+
+def encode(value: object) -> tuple[bytes, Mark]:
     if isinstance(value, bytes):
-        return value
+        return value, mark_for(value)
     if isinstance(value, str):
-        return value.encode()
+        return value.encode(), mark_for(value)
     if isinstance(value, bytearray | memoryview):
-        return bytes(value)
+        return encode(bytes(value))
     return to_json(value)
 
 
-def encode_argument(value: object) -> bytes:
-    """Like `encode`, for a job or a call, whose handler reads it by its type."""
-    if isinstance(value, _NOT_JSON):
-        return encode(value)
-    return _dump(value, _checking_writer())
+def pack(value: object, options: Mapping[str, Any]) -> tuple[bytes, Mapping[str, Any]]:
+    """The payload, and the options with the header of its mark."""
+    payload, mark = encode(value)
+    return payload, marked(options, mark)
 
 
-def text_mark(value: object) -> dict[str, str] | None:
-    return {TEXT_HEADER: "1"} if isinstance(value, str) and _LIKE_JSON.match(value) else None
+def marked(options: Mapping[str, Any], mark: Mark) -> Mapping[str, Any]:
+    if mark is None:
+        return options
+    header = {_TEXT_HEADER: "1"} if mark == "text" else {_KIND_HEADER: mark}
+    return {**options, "headers": {**header, **(options.get("headers") or {})}}
 
 
-def marked(value: object, options: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The options for sending this value to a handler."""
-    if isinstance(value, str) and (mark := text_mark(value)):
-        return {**options, "headers": {**(options.get("headers") or {}), **mark}}
-    return options
+def to_json(value: object) -> tuple[bytes, Mark]:
+    forms: set[Mark] = set()
+    try:
+        payload = _dump(value, forms)
+    except (TypeError, ValueError) as problem:
+        raise _writing.located(problem, value, lambda part: _dump(part, set())) from None
+
+    if forms:
+        return payload, forms.pop() if len(forms) == 1 else "mixed"
+    return payload, "json" if payload.startswith((b'"', b"n")) else None
 
 
-def to_json(value: object) -> bytes:
-    return _dump(value, _plain_writer())
+def _dump(value: Any, forms: set[Mark]) -> bytes:
+    """Adds the forms in which it writes bytes to `forms`. Numbers, lists and dicts do not import the converters."""
+    first = value[0] if type(value) is list and value else value
+    if not isinstance(first, _BUILT_IN) and (payload := _writing.by_library(value, forms)):
+        return payload
 
-
-def _dump(value: object, writer: json.JSONEncoder) -> bytes:
+    # Other languages cannot read NaN.
+    writer = json.JSONEncoder(
+        separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=lambda part: _writing.plain(part, forms)
+    )
     try:
         return writer.encode(value).encode()
     except TypeError:
         pass
-    # The encoder does not ask `plain` about keys.
+    # The encoder does not ask `default` about keys.
     return writer.encode(_convert.all_plain(value, writer.default)).encode()
 
 
-def _writer(default: Callable[[Any], Any]) -> json.JSONEncoder:
-    # Other languages cannot read NaN.
-    return json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=default)
-
-
-# The lambdas put off the import of the converters, which numbers, lists and dicts do not need.
-@functools.cache
-def _plain_writer() -> json.JSONEncoder:
-    return _writer(lambda value: _convert.plain(value))
-
-
-@functools.cache
-def _checking_writer() -> json.JSONEncoder:
-    return _writer(lambda value: _unions.checked_plain(value))
-
-
-def encoder(kind: Any) -> Callable[[Any], bytes]:
-    """For results that are annotated as `kind`."""
+def encoder(kind: Any) -> Callable[[Any], tuple[bytes, Mark]]:
+    """For results and items that are annotated as `kind`."""
     if kind == Json[str]:
         return to_json
-    if kind in (None, types.NoneType, bytes, str):
-        return lambda value: b"" if value is None else encode(value)
-    return lambda value: encode(value) if isinstance(value, bytes | str) else to_json(value)
+    if kind in (None, types.NoneType, str) or _has_bytes(kind):
+        return lambda value: (b"", "json") if value is None else encode(value)
+    return encode
 
 
-def item_encoder(kind: Any) -> Callable[[Any], bytes]:
-    """Like `encoder`, for the items of a stream. They have no headers, so text that needs a mark is refused."""
-    encode_item = encoder(kind)
-    if not needs_mark(kind) or _has_bytes(kind):
-        return encode_item
-
-    def checked(value: Any) -> bytes:
-        payload = encode_item(value)
-        if text_mark(value) and decoder(kind)(payload) != value:
-            raise ValueError(
-                f"as {kind}, the text {reprlib.repr(value)} would be read as JSON: put it into a dataclass"
-            )
-        return payload
-
-    return checked
+def as_bytes(payload: bytes, _mark: Mark) -> bytes:
+    """Reads any payload as it is."""
+    return payload
 
 
 @per_type
-def decoder(kind: Any) -> Callable[[bytes], Any]:
+def decoder(kind: Any) -> Decode:
     """Reads payloads as `kind`. The function raises ValueError."""
     if kind is bytes:
-        return bytes
+        return _bytes
     if kind is str:
-        return bytes.decode
+        return _text
     if kind in (None, types.NoneType):
-        return lambda _: None
-    convert = _payload_converter(kind)
-    may_be_text = kind != Json[str] and any(member in (Any, object) or is_text(member) for member in members(kind))
+        return lambda _payload, _mark: None
 
-    def decode(payload: bytes) -> Any:
+    choices = get_args(kind) if get_origin(kind) in UNIONS else (kind,)
+    others = tuple(choice for choice in choices if choice not in _BINARY)
+    binary = next((choice for choice in choices if choice in _BINARY), None)
+    if binary is not None:
+        return functools.partial(_bytes_or, binary, _json_or_text(Union[others] if others else types.NoneType))  # noqa: UP007
+    if any(member in (Any, object) for member in members(kind)):
+        return functools.partial(_anything, _json_or_text(kind))
+    return _json_or_text(kind)
+
+
+def _bytes(payload: bytes, mark: Mark) -> bytes:
+    if mark == "json" and payload == b"null":
+        raise ValueError("expected bytes, not None")
+    return payload
+
+
+def _text(payload: bytes, mark: Mark) -> Any:
+    return _json_reader(str)(payload or b"null", mark) if _is_never_text(payload, mark) else payload.decode()
+
+
+def _is_never_text(payload: bytes, mark: Mark) -> bool:
+    """A reader of text gets a list, an object or a number as its JSON. That would falsify a string, or `None`."""
+    return mark in _JSON_MARKS and not payload.startswith((b"{", b"["))
+
+
+def _bytes_or(binary: Any, decode: Decode, payload: bytes, mark: Mark) -> Any:
+    if mark in _JSON_MARKS:
+        return decode(payload, mark)
+    if mark != "bytes":
+        with contextlib.suppress(ValueError):
+            return decode(payload, mark)
+    return binary(payload)
+
+
+def _anything(decode: Decode, payload: bytes, mark: Mark) -> Any:
+    if mark != "bytes":
+        with contextlib.suppress(UnicodeDecodeError):
+            return decode(payload, mark)
+    return payload
+
+
+def _json_or_text(kind: Any) -> Decode:
+    read = _json_reader(kind)
+    is_json = "json" in getattr(kind, "__metadata__", ()) or Json[str] in get_args(kind)
+    may_be_text = any(member in (Any, object) or is_text(member) for member in members(kind))
+
+    def read_text(payload: bytes) -> Any:
+        text = payload.decode()
+        return text if kind is Any else _convert.converter(kind)(text)
+
+    def decode(payload: bytes, mark: Mark) -> Any:
+        if mark == "text" and not is_json:
+            # Text that the type has no place for may be JSON that the sender has written itself.
+            with contextlib.suppress(ValueError):
+                return read_text(payload)
+
+        is_nothing = not payload and (mark == "json" or not may_be_text)
         try:
-            return convert(_load(payload) if payload or may_be_text else None)
+            return read(b"null" if is_nothing else payload, mark)
         except ValueError as problem:
-            if may_be_text and not isinstance(problem, _convert.Ambiguous):
-                return convert(payload.decode())
+            if isinstance(problem, Ambiguous) or is_nothing or kind == Json[str] or _is_never_text(payload, mark):
+                raise
+            if may_be_text:
+                return read_text(payload)
+            if not payload.startswith((b"{", b"[", b'"', b"null")):
+                # A UUID, a date or the like has no quotes if it comes from a string.
+                with contextlib.suppress(ValueError):
+                    return read_text(payload)
             raise
 
     return decode
 
 
-def needs_mark(kind: Any) -> bool:
-    """Whether a payload of this type is read as JSON first, although it may be bare text."""
-    is_json = "json" in getattr(kind, "__metadata__", ()) or Json[str] in get_args(kind)
-    return kind is not str and not is_json and any(map(is_text, members(kind)))
-
-
-@per_type
-def marked_decoder(kind: Any) -> Callable[[bytes, RawHeaders], Any]:
-    """Like `decoder`, for a payload with its headers."""
-    decode = decoder(kind)
-    if not needs_mark(kind):
-        return lambda payload, _: decode(payload)
-    convert = _convert.converter(kind)
-
-    def decode_marked(payload: bytes, headers: RawHeaders) -> Any:
-        if any(key == TEXT_HEADER for key, _ in headers):
-            # Text that the type has no place for may be JSON that the sender has written itself.
-            with contextlib.suppress(ValueError):
-                return convert(payload.decode())
-        return decode(payload)
-
-    return decode_marked
-
-
 def _has_bytes(kind: Any) -> bool:
-    return any(member in (bytes, bytearray) for member in members(kind))
+    return any(member in _BINARY for member in members(kind))
 
 
 @per_type
-def _payload_converter(kind: Any) -> Callable[[Any], Any]:
+def _json_reader(kind: Any) -> Decode:
     if _has_bytes(kind):
         raise TypeError(f"cannot read JSON as {kind}: bytes are sent as they are, unless they are in a dataclass")
-    return (lambda value: value) if kind is Any else _convert.converter(kind)
+    return (lambda payload, _: load(payload)) if kind is Any else _reading.reader(kind, load)
 
 
-def parse(payload: bytes, kind: Kind[T]) -> T:
+def parse(payload: bytes, mark: Mark, kind: Kind[T]) -> T:
     """Reads JSON, and checks that it is a `kind`."""
     value: T
     try:
-        value = _payload_converter(kind)(_load(payload))
+        value = _json_reader(kind)(payload, mark)
     except ValueError:
         # The member of a `StrEnum` is a `str`, and was sent without quotes.
         if not any(is_text(member) and issubclass(member, enum.Enum) for member in members(kind)):
             raise
-        value = decoder(kind)(payload)
+        value = decoder(kind)(payload, mark)
     return value
 
 
-def _load(payload: bytes) -> Any:
+def load(payload: bytes, parse_float: Callable[[str], Any] | None = None) -> Any:
     try:
-        return json.loads(payload)
+        return json.loads(payload, parse_float=parse_float)
     except (ValueError, RecursionError) as error:
         raise ValueError(f"{reprlib.repr(payload)} is not JSON: {error}") from None
+
+
+def mark_in(headers: RawHeaders) -> Mark:
+    found: Any = None
+    for key, value in headers:
+        if key == _TEXT_HEADER:
+            return "text"
+        if key == _KIND_HEADER and found is None:
+            found = value.decode(errors="replace")
+    return found if found in ("bytes", *_JSON_MARKS) else None
 
 
 def text_headers(headers: Iterable[tuple[str, bytes]]) -> dict[str, str]:
@@ -214,5 +257,6 @@ def text_headers(headers: Iterable[tuple[str, bytes]]) -> dict[str, str]:
     found: dict[str, str] = {}
     for key, value in headers:
         found.setdefault(key, value.decode(errors="replace"))
-    found.pop(TEXT_HEADER, None)
+    found.pop(_TEXT_HEADER, None)
+    found.pop(_KIND_HEADER, None)
     return found

@@ -16,13 +16,9 @@ from collections.abc import Callable, Iterable
 from typing import Annotated, Any, Literal, NotRequired, Required, TypeAlias, TypeVar, get_args, get_origin
 
 from . import _libraries, _scalars
-from ._kinds import UNIONS, has_rivals, is_text, members, per_type
+from ._kinds import UNIONS, Ambiguous, has_rivals, is_text, members, per_type
 
 Convert: TypeAlias = Callable[[Any], Any]
-
-
-class Ambiguous(ValueError):
-    """Two members of a union fit equally well, and the first would be a guess."""
 
 
 def plain(value: Any) -> Any:
@@ -38,8 +34,20 @@ def plain(value: Any) -> Any:
     if isinstance(value, set | frozenset):
         return list(value)
     if hasattr(value, "tolist"):  # NumPy's arrays and numbers
-        return value.tolist()
+        return _with_python_times(value).tolist()
     raise TypeError(f"cannot send a {type(value).__name__} as JSON")
+
+
+def _with_python_times(array: Any) -> Any:
+    """NumPy gives a plain integer for a time in nanoseconds, and `None` for NaT."""
+    letter = getattr(getattr(array, "dtype", None), "kind", None)
+    if letter not in ("M", "m"):
+        return array
+
+    coarse = array.astype(f"{letter}8[us]") if array.dtype.name.endswith(("[ns]", "[ps]", "[fs]", "[as]")) else array
+    if (coarse != array).any():
+        raise ValueError(f"cannot send {reprlib.repr(array)}: it is NaT, or is finer than a microsecond")
+    return coarse
 
 
 def all_plain(value: Any, replace: Convert = plain) -> Any:
@@ -53,7 +61,7 @@ def all_plain(value: Any, replace: Convert = plain) -> Any:
 
     converted = {}
     for key, item in value.items():
-        name = all_plain(key)
+        name = all_plain(key, replace)
         if isinstance(name, list | dict) or name in converted:
             raise TypeError(f"cannot send {reprlib.repr(key)} as a key in JSON")
         converted[name] = all_plain(item, replace)
@@ -235,11 +243,24 @@ def _record(kind: Any, value: Any) -> Any:
             try:
                 given[name] = convert(value[name])
             except ValueError as problem:
-                error = Ambiguous if isinstance(problem, Ambiguous) else ValueError
-                raise error(f"{name}: {problem}") from None
+                raise _in_field(name, problem) from None
         elif is_required:
             raise ValueError(f"{kind.__name__} needs {name}")
     return kind(**given)
+
+
+def _in_field(name: object, problem: ValueError) -> ValueError:
+    return (Ambiguous if isinstance(problem, Ambiguous) else ValueError)(f"{name!s:.100}: {problem}")
+
+
+def _mapping(convert_key: Convert, convert_item: Convert, value: Any) -> dict[Any, Any]:
+    converted = {}
+    for key, item in _expect(value, dict).items():
+        try:
+            converted[convert_key(key)] = convert_item(item)
+        except ValueError as problem:
+            raise _in_field(key, problem) from None
+    return converted
 
 
 def _named_tuple(kind: Any, value: Any) -> Any:
@@ -270,7 +291,7 @@ def _collection_converter(origin: Any, arguments: tuple[Any, ...]) -> Convert | 
     if origin in (dict, collections.abc.Mapping):
         key = _key_converter(arguments[0] if arguments else str)
         item = converter(arguments[1] if arguments else Any)
-        return lambda value: {key(k): item(v) for k, v in _expect(value, dict).items()}
+        return functools.partial(_mapping, key, item)
     if origin is tuple and arguments and arguments[-1] is not ...:
         return functools.partial(_fixed_tuple, [converter(argument) for argument in arguments])
     if origin in (list, tuple, set, frozenset, collections.abc.Sequence):
@@ -288,12 +309,17 @@ def _fixed_tuple(items: list[Convert], value: Any) -> tuple[Any, ...]:
 
 def _scalar_converter(kind: Any) -> Convert:
     if read := _scalars.reader(kind):
-        return lambda value: read(_expect(value, str))
+        return lambda value: kind(value) if _is_read(kind, value) else read(_expect(value, str))
     if kind is decimal.Decimal:
         return _decimal
     if isinstance(kind, type) and issubclass(kind, enum.Enum):
         return kind
     raise TypeError(f"cannot read JSON as {kind}: use bytes, a dataclass, or a model of pydantic or msgspec")
+
+
+def _is_read(kind: Any, value: Any) -> bool:
+    """Bytes in another form than Base64 are read before their conversion."""
+    return type(value) is bytes and kind in (bytes, bytearray)
 
 
 def _decimal(value: Any) -> decimal.Decimal:

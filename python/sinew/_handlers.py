@@ -20,6 +20,7 @@ from .records import Reply
 log = get_logger()
 
 _RAISED, _BAD_ARGUMENT = 1, 400
+_UNTYPED = inspect.Parameter.empty
 _STREAMS = (abc.AsyncIterator, abc.AsyncIterable, abc.AsyncGenerator, abc.Iterator, abc.Iterable, abc.Generator)
 
 
@@ -29,7 +30,7 @@ def _request(call: _native.Call) -> Request:
 
 
 def _item_kind(kind: Any) -> Any:
-    return (get_args(kind) or [bytes])[0]
+    return (get_args(kind) or [_UNTYPED])[0]
 
 
 def _is_stream(kind: Any) -> bool:
@@ -53,17 +54,15 @@ class Handler:
             signature = inspect.signature(function, eval_str=True)
         except ValueError:  # Some built-in functions have none.
             signature = inspect.signature(lambda argument: None)
-        self.reads_mark = any(_codec.needs_mark(parameter.annotation) for parameter in signature.parameters.values())
         self._arguments = self._readers(signature)
-        returns = bytes if signature.return_annotation is signature.empty else signature.return_annotation
-        self._quotes_text = returns == _codec.Json[str]
-        self._encode = _codec.item_encoder(_item_kind(returns)) if self._yields else _codec.encoder(returns)
+        returns = _item_kind(signature.return_annotation) if self._yields else signature.return_annotation
+        self._encode = _codec.encoder(bytes if returns is _UNTYPED else returns)
 
     def _readers(self, signature: inspect.Signature) -> list[Callable[[_native.Call], Any]]:
         """For each parameter that a call fills, the function that makes its value."""
         readers: list[Callable[[_native.Call], Any]] = []
         for parameter in signature.parameters.values():
-            kind = bytes if parameter.annotation is parameter.empty else parameter.annotation
+            kind = parameter.annotation
             is_positional = parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD)
             if is_positional and kind is Request:
                 readers.append(_request)
@@ -86,17 +85,20 @@ class Handler:
         self.streams = True
         decode = _checked(kind)
 
+        def arguments(call: _native.Call) -> list[Any]:
+            body, mark = call.body(), call.mark()
+            return [decode(body, mark)] if body or mark in ("text", "bytes") else []
+
         async def in_task(call: _native.Call) -> AsyncIterator[Any]:
-            if body := call.body():
-                yield decode(body, call.details()[0])
+            for argument in arguments(call):
+                yield argument
             while (item := await ASYNCIO.run(call.receive())) is not None:
-                yield decode(item)
+                yield decode(*item)
 
         def in_thread(call: _native.Call) -> Iterator[Any]:
-            if body := call.body():
-                yield decode(body, call.details()[0])
+            yield from arguments(call)
             while (item := block(call.receive())) is not None:
-                yield decode(item)
+                yield decode(*item)
 
         return in_task if self.is_async else in_thread
 
@@ -105,15 +107,16 @@ class Handler:
             call.enter()
             result = self._function(*[read(call) for read in self._arguments])
             if self._yields:
-                result = await self._send_all(call, result)
-            elif self.is_async:
+                await self._send_all(call, result)
+                call.reply(b"", None)
+                return
+
+            if self.is_async:
                 result = await result
-            if type(result) is bytes:
-                call.reply(result)
-            elif type(result) is Reply:
-                call.reply(_codec.encode(result.body), result.headers)
+            if type(result) is Reply:
+                call.reply(*result._encoded(), result.headers)
             else:
-                call.reply(self._encode(result), None if self._quotes_text else _codec.text_mark(result))
+                call.reply(*self._encode(result))
         except AppError as error:
             # The provider of a nested call may have shown this one more than this one's caller may see.
             if error._is_received and error.code == _RAISED and call.failure_reference():
@@ -136,26 +139,25 @@ class Handler:
             log.error("the handler of %s raised an exception%s", self._name, under, exc_info=error)
         call.fail(_RAISED, text.encode(errors="replace"))
 
-    async def _send_all(self, call: _native.Call, items: Any) -> bytes:
+    async def _send_all(self, call: _native.Call, items: Any) -> None:
         if not call.wants_items():
             raise AppError(_BAD_ARGUMENT, f"{self._name} answers with a stream: call it with call_stream")
         if self.is_async:
             async with contextlib.aclosing(items):
                 async for item in items:
-                    await self._run(call.send(self._encode(item)))
+                    await self._run(call.send(*self._encode(item)))
         else:
             with contextlib.closing(items):
                 for item in items:
-                    await self._run(call.send(self._encode(item)))
-        return b""
+                    await self._run(call.send(*self._encode(item)))
 
 
-def _checked(kind: Any) -> Callable[..., Any]:
-    decode = _codec.marked_decoder(kind)
+def _checked(kind: Any) -> _codec.Decode:
+    decode = _codec.as_bytes if kind is _UNTYPED else _codec.decoder(kind)
 
-    def checked(payload: bytes, headers: _codec.RawHeaders = ()) -> Any:
+    def checked(payload: bytes, mark: _codec.Mark) -> Any:
         try:
-            return decode(payload, headers)
+            return decode(payload, mark)
         except ValueError as problem:
             raise AppError(_BAD_ARGUMENT, f"invalid argument: {problem}") from None
 
@@ -163,9 +165,7 @@ def _checked(kind: Any) -> Callable[..., Any]:
 
 
 def _argument(kind: Any) -> Callable[[_native.Call], Any]:
-    if kind is bytes:
+    if kind is _UNTYPED:
         return _native.Call.body
     decode = _checked(kind)
-    if _codec.needs_mark(kind):
-        return lambda call: decode(call.body(), call.details()[0])
-    return lambda call: decode(call.body())
+    return lambda call: decode(call.body(), call.mark())

@@ -19,6 +19,10 @@ R = TypeVar("R")
 UNIONS = (Union, types.UnionType)
 
 
+class Ambiguous(ValueError):
+    """Two members of a union fit equally well, and the first would be a guess."""
+
+
 def per_type(build: Callable[[Any], R]) -> Callable[[Any], R]:
     """Caches by type. Unions are equal in any order, so the spelling is a part of the key."""
     cached = functools.lru_cache(maxsize=1024)(lambda kind, _spelling: build(kind))
@@ -65,7 +69,7 @@ def field_types(kind: Any) -> dict[str, Any]:
         return {}
     if infos := getattr(kind, "__pydantic_fields__", None) or getattr(kind, "model_fields", None):
         return {name: info.annotation for name, info in infos.items()}
-    if not (dataclasses.is_dataclass(kind) or issubclass(kind, dict | tuple)):
+    if not (dataclasses.is_dataclass(kind) or issubclass(kind, dict | tuple) or hasattr(kind, "__struct_fields__")):
         return {}
 
     try:

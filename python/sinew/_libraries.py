@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import decimal
 import functools
 import json
 import sys
@@ -9,8 +10,7 @@ from collections.abc import Callable
 from typing import Annotated, Any, get_args, get_origin
 
 from . import _aliases
-from ._kinds import field_types
-from ._warnings import warn_once
+from ._leaves import leaves, path_of
 
 # Bytes outside of a model are Base64, as in a dataclass.
 _PYDANTIC_CONFIG = {"ser_json_bytes": "base64", "val_json_bytes": "base64"}
@@ -30,6 +30,31 @@ def dumper(value: Any) -> Callable[[], Any] | None:
     return None
 
 
+def writer(kind: Any) -> Callable[[Any], bytes] | None:
+    """Writes the JSON of a model or a struct in one step."""
+    if hasattr(kind, "__struct_fields__"):
+        encode: Callable[[Any], bytes] = sys.modules["msgspec"].json.encode
+        return encode
+
+    # A model's own `model_dump` decides what is sent.
+    model = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
+    if model is not None and issubclass(kind, model) and kind.model_dump is model.model_dump:
+        return lambda value: value.__pydantic_serializer__.to_json(value, by_alias=True)
+    return None
+
+
+def reader(kind: Any) -> Callable[[bytes], Any] | None:
+    """Reads the JSON of a model, a struct or a list of them in one step."""
+    record = get_args(kind)[0] if get_origin(kind) is list and get_args(kind) else kind
+    if hasattr(get_origin(record) or record, "__struct_fields__"):
+        return functools.partial(_with_msgspec, sys.modules["msgspec"].json.Decoder(kind).decode)
+    if not isinstance(record, type) or not hasattr(record, "model_validate_json") or _aliases.has_unread_names(kind):
+        return None
+
+    validate = kind.model_validate_json if record is kind else sys.modules["pydantic"].TypeAdapter(kind).validate_json
+    return lambda payload: _unmasked(validate(payload), _MASK.encode() in payload)
+
+
 def converter(kind: Any) -> Callable[[Any], Any] | None:
     """Builds a `kind` from parsed JSON. pydantic gets JSON again, because strict models take dates only from there."""
     origin = get_origin(kind) or kind
@@ -37,40 +62,54 @@ def converter(kind: Any) -> Callable[[Any], Any] | None:
     packages = {type(note).__module__.partition(".")[0] for note in notes}
 
     if "msgspec" in packages or hasattr(origin, "__struct_fields__"):
-        return functools.partial(_with_msgspec, kind)
+        return functools.partial(
+            _with_msgspec, lambda value: sys.modules["msgspec"].convert(value, kind, str_keys=True)
+        )
     if hasattr(origin, "model_validate_json"):
-        return _with_pydantic(kind, kind.model_validate_json)
+        return _with_pydantic(kind, kind.model_validate_json, kind.model_validate)
     if _is_pydantic(origin) or ("pydantic" in sys.modules and packages & {"pydantic", "annotated_types"}):
         adapter = _adapter(kind)
-        return _with_pydantic(kind, lambda text: adapter.validate_json(f"[{text}]")[0])
+        return _with_pydantic(
+            kind, lambda text: adapter.validate_json(f"[{text}]")[0], lambda value: adapter.validate_python((value,))[0]
+        )
     return None
 
 
-def _with_pydantic(kind: Any, validate: Callable[[str], Any]) -> Callable[[Any], Any]:
+def _with_pydantic(
+    kind: Any, from_json: Callable[[str], Any], from_python: Callable[[Any], Any]
+) -> Callable[[Any], Any]:
     # Looked up on first use: a model may name one that is defined later.
     needs_renaming = functools.cache(lambda: _aliases.has_unread_names(kind))
 
     def convert(value: Any) -> Any:
-        text = json.dumps(_aliases.renamed(kind, value) if needs_renaming() else value, allow_nan=False)
-        read = validate(text)
-        if _MASK in text and _has_masked_secret(read):
-            warn_once(
-                f"pydantic has sent a secret in {type(read).__name__} as asterisks: "
-                "use a str, or reveal it in a field_serializer"
-            )
-        return read
+        if needs_renaming():
+            value = _aliases.renamed(kind, value)
+        try:
+            text = json.dumps(value, allow_nan=False, default=_decimal_text)
+        except TypeError:  # It contains bytes that were read already.
+            return _unmasked(from_python(value), _MASK in leaves(value, str))
+        return _unmasked(from_json(text), _MASK in text)
 
     return convert
 
 
-def _has_masked_secret(value: Any) -> bool:
-    if hasattr(value, "get_secret_value"):
-        return value.get_secret_value() in (_MASK, _MASK.encode())
-    if isinstance(value, dict):
-        return any(map(_has_masked_secret, value.values()))
-    if isinstance(value, list | tuple | set | frozenset):
-        return any(map(_has_masked_secret, value))
-    return any(_has_masked_secret(getattr(value, name, None)) for name in field_types(type(value)))
+def _decimal_text(value: object) -> str:
+    if not isinstance(value, decimal.Decimal):
+        raise TypeError
+    return str(value)
+
+
+def _unmasked(value: Any, has_mask: bool) -> Any:
+    if not has_mask:
+        return value
+
+    for leaf in leaves(value, object):
+        if hasattr(leaf, "get_secret_value") and leaf.get_secret_value() in (_MASK, _MASK.encode()):
+            raise ValueError(
+                f"{path_of(value, leaf)}pydantic has sent this secret as asterisks: "
+                "use a str, or reveal it in a field_serializer"
+            )
+    return value
 
 
 def _is_pydantic(kind: Any) -> bool:
@@ -86,9 +125,8 @@ def _adapter(kind: Any) -> Any:
 _adapter_of_class = functools.lru_cache(maxsize=1024)(_adapter)
 
 
-def _with_msgspec(kind: Any, value: Any) -> Any:
-    msgspec = sys.modules["msgspec"]
+def _with_msgspec(read: Callable[[Any], Any], value: Any) -> Any:
     try:
-        return msgspec.convert(value, kind, str_keys=True)
-    except msgspec.ValidationError as problem:
+        return read(value)
+    except (sys.modules["msgspec"].DecodeError, RecursionError) as problem:
         raise ValueError(str(problem)) from None

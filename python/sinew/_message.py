@@ -17,7 +17,12 @@ def _text(self: Message) -> str:
 
 def _json(self: Message, kind: Any = Any) -> Any:
     """The payload, parsed as JSON. Raises ValueError unless it is a `kind`."""
-    return _codec.parse(self.payload, kind)
+    return _codec.parse(self.payload, _codec.mark_in(self.raw_headers), kind)
+
+
+def _read(self: Message, kind: Any = Any) -> Any:
+    """The value that was sent, as a handler's parameter of this type would get it. Raises ValueError."""
+    return _codec.decoder(kind)(self.payload, _codec.mark_in(self.raw_headers))
 
 
 def _headers(self: Message) -> dict[str, str]:
@@ -25,5 +30,5 @@ def _headers(self: Message) -> dict[str, str]:
     return _codec.text_headers(self.raw_headers)
 
 
-for _name, _member in {"text": property(_text), "json": _json, "headers": property(_headers)}.items():
+for _name, _member in {"text": property(_text), "json": _json, "read": _read, "headers": property(_headers)}.items():
     setattr(Message, _name, _member)

@@ -6,7 +6,7 @@ import pathlib
 
 from . import _codec, _native, _rows
 from ._session import Session
-from .errors import InvalidArgument, NotFound
+from .errors import NotFound
 from .options import Path
 from .records import ObjectInfo
 
@@ -31,7 +31,7 @@ class Objects:
         """Stores a value. Readers see the old object of this name until the new one is whole."""
         if isinstance(value, pathlib.PurePath) or hasattr(value, "read"):
             raise TypeError("put takes the content itself: for a file, use put_file with its path")
-        return _rows.object_info(await self._session.run((await self._open()).put(name, _codec.encode(value))))
+        return _rows.object_info(await self._session.run((await self._open()).put(name, _codec.encode(value)[0])))
 
     async def put_file(self, name: str, path: Path) -> ObjectInfo:
         """Like `put`, for a file that need not fit into memory."""

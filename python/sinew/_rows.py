@@ -23,8 +23,8 @@ def message(row: Any) -> StoredMessage:
 
 
 def entry(row: Any) -> Entry:
-    key, value, revision, seconds, deleted = row
-    return Entry(key, value, revision, datetime.fromtimestamp(seconds, UTC), deleted)
+    key, value, revision, seconds, deleted, mark = row
+    return Entry(key, value, revision, datetime.fromtimestamp(seconds, UTC), deleted, mark)
 
 
 def stream_info(row: Any) -> StreamInfo:

@@ -74,11 +74,11 @@ def _reader(kind: Any) -> Callable[[Attempt], Any]:
         return lambda job: job
     if isinstance(kind, type) and issubclass(kind, StoredMessage):
         raise TypeError("a runner settles its jobs by itself: annotate the parameter as sinew.Attempt")
-    decode = _codec.marked_decoder(kind)
+    decode = _codec.decoder(kind)
 
     def read(job: Attempt) -> Any:
         try:
-            return decode(job.payload, job.raw_headers)
+            return decode(job.payload, _codec.mark_in(job.raw_headers))
         except ValueError as problem:
             raise GiveUp(f"invalid job: {problem}") from None
 

@@ -37,12 +37,17 @@ def reader(kind: Any) -> Callable[[str], Any] | None:
     if kind in _TIMES:
         return lambda text: kind.fromisoformat(text)
     if kind in (bytes, bytearray):
-        return lambda text: kind(base64.b64decode(text, validate=True))
+        return lambda text: kind(from_base64(text))
     if kind is datetime.timedelta:
         return _duration
     if isinstance(kind, type) and issubclass(kind, _MADE_FROM_TEXT):
         return lambda text: kind(text)
     return None
+
+
+def from_base64(text: str) -> bytes:
+    """Also reads the alphabet for URLs, which pydantic writes."""
+    return base64.b64decode(text, altchars=b"-_", validate=True)
 
 
 def _duration(text: str) -> datetime.timedelta:

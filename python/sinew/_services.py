@@ -9,7 +9,7 @@ import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
 from typing import TYPE_CHECKING, Any, Literal
 
-from . import _codec, _native
+from . import _native
 from ._feeds import TURN
 from ._lazy import Module
 from ._log import log
@@ -20,14 +20,12 @@ from .errors import ConnectError, Denied, Error, InvalidArgument
 
 if TYPE_CHECKING:
     import asyncio
-    import dataclasses
     import inspect
 
     from . import _handlers
     from . import options as _options
 else:
     asyncio = Module("asyncio")
-    dataclasses = Module("dataclasses")
     inspect = Module("inspect")
     _handlers = Module("._handlers")
     _options = Module(".options")
@@ -107,9 +105,6 @@ class Serving(Announcement):
         self._handler = _handlers.Handler(name, function)
         if self._handler.is_async and session.style is not ASYNCIO:
             raise TypeError(f"the handler of {name} is `async def`, which needs the client of sinew.connect")
-        if self._handler.reads_mark and (cache := options.get("cache")):
-            options = options.copy()
-            options["cache"] = dataclasses.replace(cache, vary=[*cache.vary, _codec.TEXT_HEADER])
 
         self._code: types.CodeType | None = getattr(inspect.unwrap(function), "__code__", None)
         self._module = getattr(function, "__module__", None)

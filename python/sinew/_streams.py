@@ -283,7 +283,8 @@ class Bucket(Managed):
 
     async def put(self, key: str, value: object, **options: Unpack[PutOptions]) -> int:
         """Sets the key's value, and returns its new revision."""
-        return await self._session.run((await self._open()).put(key, _codec.encode(value), options))
+        encoded, mark = _codec.encode(value)
+        return await self._session.run((await self._open()).put(key, encoded, {**options, "_mark": mark}))
 
     async def delete(self, key: str, *, if_revision: int | None = None) -> int:
         """Deletes the key, and returns the revision of that."""
@@ -324,16 +325,15 @@ class Queue(Managed):
 
     async def send(self, payload: object, **options: Unpack[PushOptions]) -> Receipt:
         """Like `push`, but returns once the job is queued. Keep many receipts open for a high rate."""
-        push = (await self._open()).push(_codec.encode_argument(payload), _codec.marked(payload, options))
+        push = (await self._open()).push(*_codec.pack(payload, options))
         return Receipt(self._session, await self._session.run(push))
 
-    async def schedule(self, name: str, payload: object = b"", **options: Unpack[ScheduleOptions]) -> None:
+    async def schedule(self, name: str, payload: object = _codec.NOTHING, **options: Unpack[ScheduleOptions]) -> None:
         """Makes the store add this job by `every` or by `cron`.
 
         It replaces the schedule of this name. With the same timing its next tick stays, so call it at each start.
         """
-        job = _codec.encode_argument(payload)
-        await self._session.run(_native.schedule(await self._open(), name, job, _codec.marked(payload, options)))
+        await self._session.run(_native.schedule(await self._open(), name, *_codec.pack(payload, options)))
 
     @opens
     async def work(self, **options: Unpack[WorkOptions]) -> Feed[Job]:

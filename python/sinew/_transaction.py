@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Protocol, Self, TypeVar, Unpack
+from typing import Any, Protocol, Self, TypeVar, Unpack
 
 from . import _codec, _native
 from ._runner import Attempt
@@ -47,15 +47,16 @@ class Transaction:
     def __repr__(self) -> str:
         return f"<sinew.Transaction of {len(self._steps)} parts>"
 
-    def publish(self, topic: str, payload: object = b"", **options: Unpack[DurableOptions]) -> None:
+    def publish(self, topic: str, payload: object = _codec.NOTHING, **options: Unpack[DurableOptions]) -> None:
         """Stores a message in the stream of its topic."""
-        encoded = _codec.encode(payload)
-        self._add(lambda: self._native.publish(self._session.native, topic, encoded, options))
+        packed = _codec.pack(payload, options)
+        self._add(lambda: self._native.publish(self._session.native, topic, *packed))
         self._conditions.append((topic, options.get("if_last")))
 
     def put(self, bucket: Named | str, key: str, value: object, **options: Unpack[PutOptions]) -> None:
         """Sets a key."""
-        self._change(self._handle(Bucket, bucket), key, _codec.encode(value), options)
+        encoded, mark = _codec.encode(value)
+        self._change(self._handle(Bucket, bucket), key, encoded, {**options, "_mark": mark})
 
     def delete(self, bucket: Named | str, key: str, *, if_revision: int | None = None) -> None:
         """Deletes a key."""
@@ -64,10 +65,10 @@ class Transaction:
     def push(self, queue: Named | str, payload: object, **options: Unpack[PushOptions]) -> None:
         """Adds a job to a queue."""
         handle = self._handle(Queue, queue)
-        encoded = _codec.encode_argument(payload)
+        packed = _codec.pack(payload, options)
 
         async def step() -> None:
-            self._native.push(await handle._open(), encoded, _codec.marked(payload, options))
+            self._native.push(await handle._open(), *packed)
 
         self._add(step)
 
@@ -121,7 +122,7 @@ class Transaction:
         self._check_open()
         self._steps.append(step)
 
-    def _change(self, bucket: Bucket, key: str, value: bytes | None, options: PutOptions) -> None:
+    def _change(self, bucket: Bucket, key: str, value: bytes | None, options: dict[str, Any]) -> None:
         async def step() -> None:
             self._native.put(await bucket._open(), key, value, options)
 

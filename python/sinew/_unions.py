@@ -8,13 +8,12 @@ import json
 from collections.abc import Iterator
 from typing import Any, get_origin
 
-from ._convert import all_plain, converter, plain
+from ._convert import all_plain, converter
 from ._kinds import field_types, has_rivals, parts
-from ._warnings import warn_once
 
 
-def checked_plain(value: Any) -> Any:
-    """Like `plain`. Warns if a field of a dataclass would be read as another member of its union."""
+def check(value: Any) -> None:
+    """Raises if a field of a dataclass would be read as another member of its union."""
     kind: Any = type(value)
     for name, hint, declared in _fields_with_unions(kind):
         item = getattr(value, name)
@@ -25,11 +24,10 @@ def checked_plain(value: Any) -> Any:
 
         for sent, read in _pairs(item, arriving):
             if type(sent) in declared and type(sent) is not type(read) and sent != read:
-                warn_once(
-                    f"the {type(sent).__name__} in {kind.__name__}.{name} arrives as {type(read).__name__}: "
+                raise ValueError(
+                    f"the {type(sent).__name__} in {kind.__name__}.{name} would arrive as {type(read).__name__}: "
                     f"convert it, or change the type {hint}"
                 )
-    return plain(value)
 
 
 @functools.lru_cache(maxsize=1024)

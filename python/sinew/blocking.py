@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
 from . import _client, _feeds, _services, _views
-from ._codec import BYTES, Kind, Result
+from ._codec import BYTES, NOTHING, Kind, Result
 from ._lazy import Module, exports
 from ._native import Message
 from ._node import Node
@@ -167,7 +167,7 @@ class Client(_Closing[_client.Client]):
     def node(self) -> Node:
         return self._inner.node
 
-    def publish(self, topic: str, payload: object = b"", **options: Unpack[_options.PublishOptions]) -> None:
+    def publish(self, topic: str, payload: object = NOTHING, **options: Unpack[_options.PublishOptions]) -> None:
         """Queues a message, which each subscriber gets at most once. Waits up to `send_timeout` for room."""
         if options or not self._try_publish(topic, payload):
             finish(self._inner._publish(topic, payload, options))
@@ -205,7 +205,7 @@ class Client(_Closing[_client.Client]):
     def call(
         self,
         name: str,
-        argument: object = b"",
+        argument: object = NOTHING,
         *,
         result: Kind[Result] = BYTES,
         **options: Unpack[_options.CallOptions],
@@ -216,7 +216,7 @@ class Client(_Closing[_client.Client]):
     def request(
         self,
         name: str,
-        argument: object = b"",
+        argument: object = NOTHING,
         *,
         result: Kind[Result] = BYTES,
         **options: Unpack[_options.CallOptions],
@@ -238,7 +238,7 @@ class Client(_Closing[_client.Client]):
     def call_stream(
         self,
         name: str,
-        argument: object = b"",
+        argument: object = NOTHING,
         *,
         result: Kind[Result] = BYTES,
         **options: Unpack[_options.CallOptions],
@@ -260,7 +260,7 @@ class Client(_Closing[_client.Client]):
     def gather(
         self,
         name: str,
-        argument: object = b"",
+        argument: object = NOTHING,
         *,
         result: Kind[Result] = BYTES,
         answers: int = 0,

@@ -122,11 +122,11 @@ class AppError(Error):
     def __init__(self, code: int, body: object = b"") -> None:
         if not 0 <= code <= 0xFFFF:
             raise InvalidArgument(f"the code of an AppError is from 0 to 65535, not {code}")
-        self.code, self.body = code, _codec.encode(body)
+        self.code, self.body = code, _codec.encode(body)[0]
 
     def json(self, kind: Kind[T] = Any) -> T:
         """The body, parsed as JSON."""
-        return _codec.parse(self.body, kind)
+        return _codec.parse(self.body, None, kind)
 
     def __str__(self) -> str:
         return f"{self.code}: {self.body[:1000].decode(errors='replace')}"

@@ -23,6 +23,9 @@ class Readable:
     def _bytes(self) -> bytes:
         raise NotImplementedError
 
+    def _mark(self) -> _codec.Mark:
+        raise NotImplementedError
+
     @property
     def text(self) -> str:
         """The content as text."""
@@ -30,7 +33,12 @@ class Readable:
 
     def json(self, kind: Kind[T] = Any) -> T:
         """The content, parsed as JSON. Raises ValueError unless it is a `kind`."""
-        return _codec.parse(self._bytes(), kind)
+        return _codec.parse(self._bytes(), self._mark(), kind)
+
+    def read(self, kind: Kind[T] = Any) -> T:
+        """The value that was sent, as a handler's parameter of this type would get it. Raises ValueError."""
+        value: T = _codec.decoder(kind)(self._bytes(), self._mark())
+        return value
 
 
 @dataclass(frozen=True)
@@ -106,9 +114,17 @@ class Reply(Readable):
 
     body: bytes
     headers: Mapping[str, str] = field(default_factory=dict)
+    _received: tuple[bytes, _codec.Mark] | None = field(default=None, repr=False, compare=False, kw_only=True)
+
+    def _encoded(self) -> tuple[bytes, _codec.Mark]:
+        """A reply that a handler passes on keeps its mark."""
+        return self._received if self._received and self._received[0] is self.body else _codec.encode(self.body)
 
     def _bytes(self) -> bytes:
-        return self.body
+        return self._encoded()[0]
+
+    def _mark(self) -> _codec.Mark:
+        return self._encoded()[1]
 
 
 @dataclass(frozen=True)
@@ -266,6 +282,9 @@ class StoredMessage(Readable):
     def _bytes(self) -> bytes:
         return self.payload
 
+    def _mark(self) -> _codec.Mark:
+        return _codec.mark_in(self.raw_headers)
+
 
 @dataclass(frozen=True, slots=True)
 class Entry(Readable):
@@ -276,9 +295,13 @@ class Entry(Readable):
     revision: int
     time: datetime
     deleted: bool
+    _stored_mark: _codec.Mark = field(default=None, repr=False, compare=False)
 
     def _bytes(self) -> bytes:
         return self.value
+
+    def _mark(self) -> _codec.Mark:
+        return self._stored_mark
 
 
 @dataclass(frozen=True)

@@ -7,13 +7,15 @@ use bytes::Bytes;
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use pyo3::prelude::*;
 use sinew_client::{
-    Answers, CallBuilder, CallError, CallSender, MissingNodes, PeerId, Request, SendError, ServiceInstance, Strategy,
+    Answers, CallBuilder, CallError, CallSender, Mark, MissingNodes, PeerId, Request, SendError, ServiceInstance,
+    Strategy,
 };
 use tokio::sync::Mutex;
 
 use crate::arguments::{Options, configure, data, flag, headers, one_of, time, unknown};
 use crate::client::Client;
 use crate::failure::Failure;
+use crate::marks;
 use crate::operation::{Operation, Outcome};
 use crate::process::Owned;
 use crate::serve::{Call, handled_call};
@@ -83,7 +85,7 @@ fn calling(name: &str, call: impl Future<Output = Outcome> + Send + 'static) -> 
     Operation::new(call.map_err(move |failure| failure.calling(&name)))
 }
 
-/// Gives the result and its headers. With `asks_subscribers` it also reaches NATS and MQTT responders.
+/// Gives the result, its mark and its headers. With `asks_subscribers` it also reaches NATS and MQTT responders.
 #[pyfunction]
 pub(crate) fn call(
     client: &Client,
@@ -93,7 +95,9 @@ pub(crate) fn call(
     asks_subscribers: bool,
 ) -> PyResult<Operation> {
     let (call, body) = (builder(client, name, options)?, Bytes::copy_from_slice(body));
-    let result = |reply: sinew_client::Reply| value((reply.body.clone(), header_list(reply.headers())));
+    let result = |reply: sinew_client::Reply| {
+        value((reply.body.clone(), marks::name(Mark::of(reply.headers())), header_list(reply.headers())))
+    };
     let (sdk, procedure) = (client.sdk()?.clone(), name.to_owned());
 
     calling(name, async move {
@@ -119,16 +123,18 @@ pub(crate) async fn missing_nodes(client: &sinew_client::Client, name: &str) -> 
     MissingNodes(&MissingNodes::names(&missing, own)).to_string()
 }
 
-/// Gives a source of answers, and a sender of items unless `body` is the one argument.
+/// Gives a source of answers with their marks, and a sender of items unless `body` is the one argument. With
+/// `needs_answer`, an empty result counts as an answer if there was no other.
 #[pyfunction]
 pub(crate) fn open_call(
     client: &Client,
     name: &str,
     body: Option<&[u8]>,
     options: &Options<'_>,
+    needs_answer: bool,
 ) -> PyResult<Operation> {
     let (call, body) = (builder(client, name, options)?, body.map(Bytes::copy_from_slice));
-    let source = |answers: Answers| Source::new(answers.map(|answer| Ok(value(answer?))));
+    let source = move |answers| marked_answers(answers, needs_answer);
     calling(name, async move {
         let Some(body) = body else {
             let (sender, answers) = call.open().await?;
@@ -140,7 +146,15 @@ pub(crate) fn open_call(
     })
 }
 
-/// Gives a source of each provider's node, id, and result or exception.
+fn marked_answers(answers: Answers, needs_answer: bool) -> PyResult<Source> {
+    Source::unfold((answers, needs_answer), async |(mut answers, needs_answer): (Answers, bool)| {
+        let answer = answers.next().await.or_else(|| needs_answer.then(|| Ok(Bytes::new())));
+        let mark = marks::name(answers.mark());
+        (answer.map(|answer| Ok(value((answer?, mark)))), (answers, false))
+    })
+}
+
+/// Gives a source of each provider's node, id, result or exception, and mark.
 #[pyfunction]
 pub(crate) fn gather(
     client: &Client,
@@ -165,7 +179,7 @@ pub(crate) fn gather(
                     Ok(body) => value(body)(py)?,
                     Err(error) => Failure::from(error).exception(py)?.unbind(),
                 };
-                Ok((answer.node.to_string(), answer.provider.to_string(), result))
+                Ok((answer.node.to_string(), answer.provider.to_string(), result, marks::name(answer.mark)))
             }))
         });
         Ok(made(|_| Source::new(answers)))
@@ -180,12 +194,13 @@ pub(crate) struct Sender(Owned<Arc<Mutex<Option<CallSender>>>>);
 #[pymethods]
 impl Sender {
     /// Gives `False` if the call has ended. Its answers then have the outcome.
-    fn send(&self, item: &[u8]) -> PyResult<Operation> {
+    fn send(&self, item: &[u8], mark: Option<&str>) -> PyResult<Operation> {
+        let mark = marks::named(mark);
         let (sender, item) = (Arc::clone(self.0.get()?), Bytes::copy_from_slice(item));
         Operation::new(async move {
             let mut sender = sender.lock().await;
             let Some(sender) = &mut *sender else { return Ok(value(false)) };
-            match sender.send(item).await {
+            match sender.send_marked(item, mark).await {
                 Err(SendError::Ended) => Ok(value(false)),
                 sent => Ok(sent.map(|()| value(true))?),
             }

@@ -7,6 +7,7 @@ use sinew_client::{Builder, ConnectionEvent, FlushError, Reconnect};
 
 use crate::arguments::{Options, configure, data, flag, time, unknown};
 use crate::failure::Failure;
+use crate::marks;
 use crate::operation::{Operation, Outcome};
 use crate::process::Owned;
 use crate::source::Source;
@@ -117,8 +118,13 @@ impl Client {
     /// Publishes bytes or text if that needs no waiting, and it is not time to let other tasks run. `publish` reports
     /// any error.
     fn try_publish(&self, topic: &str, payload: &Bound<'_, PyAny>) -> PyResult<bool> {
-        let Ok(payload) = data(payload) else { return Ok(false) };
-        Ok(self.sdk()?.publish(topic, payload).now_or_never() == Some(Ok(())))
+        let Ok(bytes) = data(payload) else { return Ok(false) };
+        Ok(self.sdk()?.publish_marked(topic, bytes, marks::needed(payload)?).now_or_never() == Some(Ok(())))
+    }
+
+    /// Like `try_publish`, for a value that Python has encoded.
+    fn try_publish_encoded(&self, topic: &str, payload: &[u8], mark: Option<&str>) -> PyResult<bool> {
+        Ok(self.sdk()?.publish_marked(topic, payload, marks::named(mark)).now_or_never() == Some(Ok(())))
     }
 
     fn id(&self) -> PyResult<String> {

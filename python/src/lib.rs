@@ -11,6 +11,7 @@ mod failure;
 mod lease;
 mod lock;
 mod log;
+mod marks;
 mod messages;
 mod node;
 mod objects;
@@ -56,6 +57,7 @@ mod _native {
         lease::Lease,
         lock::{Lock, take_lock},
         log::log_lines,
+        marks::mark_for,
         messages::{Message, Subscription, publish, subscribe},
         node::{Node, merged_settings, start_node},
         objects::{Objects, open_objects},

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use sinew_client::{AppError, CachePolicy, ItemSender, Items, Request, Response, SendError, ServeBuilder};
+use sinew_client::{AppError, CachePolicy, ItemSender, Items, Mark, Request, Response, SendError, ServeBuilder};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -16,6 +16,7 @@ use crate::arguments::{Options, configure, flag, headers, metadata, time, unknow
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lease::Offer;
+use crate::marks::{self, MarkName};
 use crate::operation::Operation;
 use crate::process::Owned;
 use crate::source::Source;
@@ -146,6 +147,10 @@ impl Call {
         Ok(&self.request()?.body)
     }
 
+    fn mark(&self) -> PyResult<MarkName> {
+        Ok(marks::name(Mark::of(self.request()?.headers())))
+    }
+
     /// The headers, the caller's id and login, and the seconds until the deadline.
     fn details(&self) -> PyResult<(HeaderList, String, Option<String>, f64)> {
         let request = self.request()?;
@@ -187,28 +192,36 @@ impl Call {
         })
     }
 
-    /// The caller's next item, or `None` after the last of a complete stream.
+    /// The caller's next item with its mark, or `None` after the last of a complete stream.
     fn receive(&self) -> PyResult<Operation> {
         let call = Arc::clone(self.0.get()?);
         Operation::new(async move {
-            let item = call.ended.run_until_cancelled(async { call.items.lock().await.next().await }).await;
+            let next = async {
+                let mut items = call.items.lock().await;
+                Some((items.next().await?, marks::name(items.mark())))
+            };
+            let item = call.ended.run_until_cancelled(next).await;
             Ok(value(item.ok_or(SendError::Ended)?))
         })
     }
 
-    fn send(&self, item: &[u8]) -> PyResult<Operation> {
+    fn send(&self, item: &[u8], mark: Option<&str>) -> PyResult<Operation> {
+        let mark = marks::named(mark);
         let (call, item) = (Arc::clone(self.0.get()?), Bytes::copy_from_slice(item));
         Operation::new(async move {
-            call.sender.lock().await.send(item).await?;
+            call.sender.lock().await.send_marked(item, mark).await?;
             Ok(none())
         })
     }
 
-    #[pyo3(signature = (body, headers = None))]
-    fn reply(&self, body: &[u8], headers: Option<&Bound<'_, PyAny>>) -> PyResult<()> {
+    #[pyo3(signature = (body, mark, headers = None))]
+    fn reply(&self, body: &[u8], mark: Option<&str>, headers: Option<&Bound<'_, PyAny>>) -> PyResult<()> {
         let mut response = Ok(Response::new(Bytes::copy_from_slice(body)));
         if let Some(given) = headers {
             response = self::headers(response, given, |response, key, value| response?.header(key, value))?;
+        }
+        if let Some((key, value)) = marks::named(mark).map(Mark::header) {
+            response = response.and_then(|response| response.header(key, value));
         }
         self.answer(Ok(response.map_err(Failure::from)?))
     }

@@ -10,6 +10,7 @@ use sinew_client::streams::{
 
 use crate::arguments::{Options, configure, one_of, texts, time, unknown};
 use crate::client::Client;
+use crate::marks::{self, MarkName};
 use crate::messages::Message;
 use crate::operation::{Operation, Outcome};
 use crate::process::Owned;
@@ -288,8 +289,8 @@ pub(crate) fn open_bucket(client: &Client, name: String) -> PyResult<Operation> 
     })
 }
 
-fn entry_row(entry: Entry) -> (String, bytes::Bytes, u64, f64, bool) {
-    (entry.key, entry.value, entry.revision, timestamp(entry.time), entry.deleted)
+fn entry_row(entry: Entry) -> (String, bytes::Bytes, u64, f64, bool, MarkName) {
+    (entry.key, entry.value, entry.revision, timestamp(entry.time), entry.deleted, marks::name(entry.mark))
 }
 
 fn entry_rows(entries: Vec<Entry>) -> Value {
@@ -301,6 +302,7 @@ impl Bucket {
         let bucket = self.0.get()?;
         let put = value.map_or_else(|| bucket.delete(key), |value| bucket.put(key, value));
         configure(put, options, |put, name, given| match name {
+            "_mark" => Ok(put.marked(marks::named(given.extract()?))),
             "if_revision" => Ok(put.if_revision(given.extract()?)),
             "ttl" => Ok(put.ttl(time(given)?)),
             _ => unknown(),

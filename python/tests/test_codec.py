@@ -1,5 +1,6 @@
 import enum
 import uuid
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -49,6 +50,9 @@ NOW = datetime.now(UTC)
     [
         (str, '"quoted"'),
         (str, ""),
+        (bytes | None, None),
+        (bytes | None, b""),
+        (Any, "42"),
         (str | None, "123"),
         (str | None, None),
         (int | None, None),
@@ -64,8 +68,8 @@ NOW = datetime.now(UTC)
     ],
 )
 def test_values_come_back_as_they_were(kind, value):
-    for payload in (encode(value), encoder(kind)(value)):
-        assert decoder(kind)(payload) == value
+    for sent in (encode(value), encoder(kind)(value)):
+        assert decoder(kind)(*sent) == value
 
 
 @pytest.mark.parametrize(
@@ -85,11 +89,11 @@ def test_values_come_back_as_they_were(kind, value):
 )
 def test_wrong_payloads_say_what_is_wrong(kind, payload, words):
     with pytest.raises(ValueError, match=words):
-        decoder(kind)(payload)
+        decoder(kind)(payload, None)
 
 
 def test_json_strings_have_quotes():
-    assert encoder(sinew.Json[str])("a") == b'"a"' and decoder(sinew.Json[str])(b'"a"') == "a"
+    assert encoder(sinew.Json[str])("a")[0] == b'"a"' and decoder(sinew.Json[str])(b'"a"', None) == "a"
 
 
 @dataclass
@@ -116,11 +120,11 @@ class Refunded:
     ],
 )
 def test_a_union_gives_the_type_that_was_sent(kind: Any, value: object) -> None:
-    assert repr(decoder(kind)(encode(value))) == repr(value)
+    assert repr(decoder(kind)(*encode(value))) == repr(value)
 
 
 def test_a_union_ignores_the_fields_of_a_newer_sender() -> None:
-    assert decoder(Created | Refunded | dict)(b'{"order":7,"cents":5,"new":1}') == Refunded(7, 5)
+    assert decoder(Created | Refunded | dict)(b'{"order":7,"cents":5,"new":1}', None) == Refunded(7, 5)
 
 
 class Point(NamedTuple):
@@ -159,7 +163,7 @@ class Cancelled:
     ],
 )
 def test_everyday_values_arrive_equal(kind: Any, value: object) -> None:
-    assert repr(sinew.Message("a", encode(value)).json(kind)) == repr(value)
+    assert repr(sinew.Message("a", encode(value)[0]).json(kind)) == repr(value)
 
 
 @pytest.mark.parametrize(
@@ -171,13 +175,56 @@ def test_everyday_values_arrive_equal(kind: Any, value: object) -> None:
         (list[bytes | str], ["abcd"], "fits both"),
         (Cancelled, Cancelled(0), "greater than 0"),
         (Annotated[int, msgspec.Meta(gt=0)], 0, ">= 1"),
-        (bytes | None, b'"abcd"', "as they are"),
+        (Annotated[bytes, "raw"], b'"abcd"', "as they are"),
+        (str, None, "expected str, not None"),
+        (bytes, None, "expected bytes, not None"),
+        (dict[str, int], {"count": "1"}, "count: expected int"),
+        (dict, {"rows": [{"owner": object()}]}, "rows: 0: owner: cannot send"),
         (str, pydantic.SecretStr("a"), "cannot send"),
     ],
 )
 def test_what_would_arrive_changed_is_refused(kind: Any, value: object, words: str) -> None:
     with pytest.raises((ValueError, TypeError), match=words):
-        decoder(kind)(encode(value))
+        decoder(kind)(*encode(value))
+
+
+@pytest.mark.parametrize(
+    ("kind", "payload", "mark", "value"),
+    [
+        (str, b"", None, ""),
+        (str | None, b"", None, ""),
+        (str | None, b"null", None, None),
+        (str | None, b"42", None, "42"),
+        (int | str, b"42", "text", "42"),
+        (int | None, b"", None, None),
+        (Any, b"42", None, 42),
+        (uuid.UUID, b'"00000000-0000-0000-0000-000000000007"', None, uuid.UUID(int=7)),
+        (list[bytes], b'["/w=="]', None, [b"\xff"]),
+        (pydantic.RootModel[list[bytes]], b'["SKU12345"]', None, pydantic.RootModel[list[bytes]]([b"SKU12345"])),
+        (Created, b'{"order":7}', "text", Created(7)),
+    ],
+)
+def test_what_release_0_1_7_has_stored_is_read_as_before(kind, payload, mark, value):
+    assert decoder(kind)(payload, mark) == value
+
+
+def test_nothing_and_empty_values_differ_in_every_kind_of_call(sinew_client):
+    def items(values: Iterator[str | bytes | None]) -> Iterator[str | bytes | None]:
+        yield from values
+
+    def nothing(values: Iterator[bytes]):
+        list(values)
+
+    sinew_client.serve("items", items)
+    sinew_client.serve("nothing", nothing)
+    sinew_client.serve("relay", lambda: sinew_client.call("nothing", result=sinew.Reply))
+
+    values = ["", "", None, b"", "", None]
+    assert list(sinew_client.exchange("items", values, result=str | bytes | None)) == values
+    assert list(sinew_client.call_stream("items", "", result=Any)) == [""]
+    assert list(sinew_client.call_stream("items")) == list(sinew_client.call_stream("nothing")) == []
+    assert sinew_client.upload("nothing", ["a"], result=str | None) is None
+    assert sinew_client.call("relay", result=bytes | None) is None
 
 
 def test_text_that_looks_like_json_stays_text(sinew_client: sinew.blocking.Client) -> None:

@@ -2,17 +2,20 @@
 
 import enum
 import itertools
+import math
 import uuid
 from dataclasses import dataclass, make_dataclass
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
+from typing import Any
 
+import msgspec
+import numpy
 import pydantic
 import pytest
 from typing_extensions import TypedDict
 
-from sinew._codec import decoder, encode_argument
-from sinew._warnings import warn_once
+from sinew._codec import decoder, encode
 
 
 @dataclass
@@ -67,22 +70,8 @@ def in_dataclass(kind, value):
     return job, job(value)
 
 
-@pytest.fixture
-def warnings(caplog):
-    """Returns a function that gives the warnings since its last call. After it, the same warnings are logged again."""
-
-    def take():
-        texts = [record.getMessage() for record in caplog.records if record.name == "sinew"]
-        caplog.clear()
-        warn_once.cache_clear()
-        return texts
-
-    take()
-    return take
-
-
 def round_trip(kind, value):
-    return decoder(kind)(encode_argument(value))
+    return decoder(kind)(*encode(value))
 
 
 @pytest.mark.parametrize("first", SAMPLES, ids=str)
@@ -94,25 +83,25 @@ def test_the_first_member_of_a_union_always_arrives(first):
 
 
 @pytest.mark.parametrize("second", SAMPLES, ids=str)
-def test_a_later_member_arrives_or_is_warned_of(second, warnings):
+def test_a_later_member_arrives_or_is_refused(second):
     for first, value in itertools.product(SAMPLES, SAMPLES[second]):
         # Text and dicts are parsed by a stricter member before them.
         is_parsed = second in (str, dict, dict[str, int]) or (first, second) == (list[uuid.UUID], list[str])
         for field in containers(first | second, value):
             kind, job = in_dataclass(*field)
-            payload = encode_argument(job)
-            if warned := warnings():
-                assert "in Job.field arrives as" in warned[0]
+            try:
+                sent = encode(job)
+            except ValueError as refusal:
+                assert "in Job.field would arrive as" in str(refusal)
             else:
-                assert decoder(kind)(payload) == job or is_parsed, field
+                assert decoder(kind)(*sent) == job or is_parsed, field
 
 
-def test_a_key_that_may_be_text_is_text(warnings):
+def test_a_key_that_may_be_text_is_text():
     kind, job = in_dataclass(dict[int | str, int], {"1": 1})
     assert round_trip(kind, job) == job
-    assert not warnings()
-    assert round_trip(kind, kind({1: 1})) == job
-    assert "arrives as str" in warnings()[0]
+    with pytest.raises(ValueError, match="would arrive as str"):
+        encode(kind({1: 1}))
 
 
 ALIASES = [
@@ -135,7 +124,7 @@ def test_a_field_with_an_alias_arrives(aliases, arguments, extra):
         cents: int = pydantic.Field(0, **aliases)
 
     # As release 0.1.2 stored it.
-    assert decoder(Data)(b'{"cents":500}').cents == 500
+    assert decoder(Data)(b'{"cents":500}', None).cents == 500
 
     for inner in Model, Data:
         value = inner(**arguments)
@@ -149,22 +138,93 @@ def test_a_field_with_an_alias_arrives(aliases, arguments, extra):
             assert round_trip(outer, outer(field=field)).field == field
 
 
-def test_a_field_that_cannot_be_renamed_gets_its_default_with_a_warning(warnings):
+def test_a_field_that_cannot_be_renamed_is_refused():
     class Model(pydantic.BaseModel):
         cents: int = pydantic.Field(0, validation_alias=pydantic.AliasPath("amounts", 0))
 
-    assert round_trip(Model, Model(amounts=[500])).cents == 0
-    assert "set validate_by_name" in warnings()[0]
+    with pytest.raises(ValueError, match="cents: .* set validate_by_name"):
+        round_trip(Model, Model(amounts=[500]))
 
 
-def test_a_masked_secret_is_read_with_a_warning(warnings):
+def test_a_masked_secret_is_refused():
     for kind, field in containers(pydantic.SecretStr, pydantic.SecretStr("card-7")):
         model = pydantic.create_model("Payment", field=(kind, ...))
-        assert isinstance(round_trip(model, model(field=field)), model)
-        assert "a secret in Payment as asterisks" in warnings()[0]
+        with pytest.raises(ValueError, match="field: .*secret as asterisks"):
+            round_trip(model, model(field=field))
 
 
-def test_a_job_that_changes_is_pushed_with_one_warning(sinew_client, warnings):
+def test_a_job_that_would_change_is_not_pushed(sinew_client):
     _, job = in_dataclass(str | uuid.UUID, ID)
-    assert [sinew_client.queue("jobs").push(job).seq for _ in range(3)] == [1, 2, 3]
-    assert len([text for text in warnings() if "the UUID in Job.field arrives as str" in text]) == 1
+    with pytest.raises(ValueError, match="the UUID in Job.field would arrive as str"):
+        sinew_client.queue("jobs").push(job)
+    assert sinew_client.queue("jobs").jobs() == []
+
+
+def records(kind):
+    """A class of each library with one field of this type."""
+    yield make_dataclass("Plain", [("field", kind)])
+    yield msgspec.defstruct("Struct", [("field", kind)])
+    yield pydantic.create_model("Model", field=(kind, ...))
+    yield pydantic.create_model("Model64", field=(kind, ...), __config__={"ser_json_bytes": "base64"})
+    yield pydantic.dataclasses.dataclass(make_dataclass("Checked", [("field", kind)]))
+
+
+# The first is valid Base64, and the last differs between the two alphabets.
+@pytest.mark.parametrize("data", [b"SKU12345", b"%PDF-1.7", b"", b"\xfb\xff"])
+def test_bytes_survive_between_all_libraries(data):
+    for kind, field in [*containers(bytes, data), (dict[bytes, int], {data: 1})]:
+        for writer, reader in itertools.product([dict, *records(kind)], records(kind)):
+            if data == b"\xfb\xff" and writer.__name__ in ("Model", "Checked"):
+                with pytest.raises(ValueError, match="field: .*UTF-8"):
+                    encode(writer(field=field))
+            else:
+                assert round_trip(reader, writer(field=field)).field == field, (writer, reader, kind)
+
+
+def test_a_field_with_its_own_form_for_bytes_keeps_working():
+    class Encoded(pydantic.BaseModel):
+        field: pydantic.Base64Bytes
+
+    class Both(Encoded):
+        text: bytes
+
+    both = Both(field=b"/w==", text=b"abcd")
+    assert round_trip(Encoded, {"field": b"\xff"}).field == b"\xff"
+    assert round_trip(Both, both) == both
+    with pytest.raises(ValueError, match="field: the sender writes bytes both as"):
+        round_trip(make_dataclass("Plain", [("field", bytes), ("text", bytes)]), both)
+
+
+@pytest.mark.parametrize("digits", ["19.99", "1.000000000000000001", "123456789012.345678", "1e-400", "1" * 30])
+def test_a_decimal_gets_all_digits_of_a_number(digits):
+    assert decoder(Decimal)(digits.encode(), None) == Decimal(digits)
+    for kind, field in containers(Decimal, Decimal(digits)):
+        payload = encode({"field": field})[0].replace(b'"%b"' % str(Decimal(digits)).encode(), digits.encode())
+        for reader in records(kind):
+            assert decoder(reader)(payload, None).field == field, (reader, kind)
+
+
+@pytest.mark.parametrize("number", [math.nan, -math.inf])
+def test_nan_fails_at_the_sender_with_its_field(number):
+    for kind, field in [*containers(float, number), (Any, number)]:
+        for writer in [dict, *records(kind)]:
+            for value in (writer(field=field), [writer(field=field)], {"outer": writer(field=field)}):
+                with pytest.raises(ValueError, match="field: "):
+                    encode(value)
+
+
+def test_a_model_may_leave_nan_out():
+    class Model(pydantic.BaseModel):
+        hidden: float = pydantic.Field(math.nan, exclude=True)
+        missing: float | None = None
+
+    assert encode(Model()) == (b'{"missing":null}', None)
+
+
+def test_times_of_numpy_arrive_or_are_refused():
+    times = numpy.array(["2027-01-05T10:00:00.000001"], "datetime64[ns]")
+    assert round_trip(list[datetime], times) == [datetime(2027, 1, 5, 10, 0, 0, 1)]
+    assert round_trip(timedelta, numpy.timedelta64(2000, "ns")) == timedelta(microseconds=2)
+    for time in (times + 1, numpy.datetime64("NaT")):
+        with pytest.raises(ValueError, match="at: cannot send"):
+            encode({"at": time})

@@ -12,7 +12,7 @@ import type { Observable } from './core/observable.js';
 import type { Status } from './core/status.js';
 import { renewTokens } from './core/tokens.js';
 import { configure, type ConnectOptions } from './options.js';
-import { Body, decode } from './payload.js';
+import { Body } from './payload.js';
 import { Publisher } from './topics/publisher.js';
 import { type Subscription, Subscriptions } from './topics/subscription.js';
 import type { PublishOptions, Report, SubscribeOptions, Timed } from './topics/types.js';
@@ -132,7 +132,7 @@ export class Client extends Resource {
   call<T = unknown>(name: string, argument?: unknown, options?: CallOptions): Promise<T>;
   async call(name: string, argument?: unknown, options: CallOptions & { raw?: boolean } = {}): Promise<unknown> {
     const { body, headers } = await this.#caller.perform(specify(this.connection, name, argument, options, 0));
-    return options.raw ? new Body(body, headers) : decode(body, headers);
+    return resultOf(new Body(body, headers), options.raw);
   }
 
   /** Sends one argument, and receives a stream of answers. */
@@ -153,7 +153,7 @@ export class Client extends Resource {
   async upload(name: string, items: Items, options: CallOptions & { raw?: boolean } = {}): Promise<unknown> {
     const spec = specify(this.connection, name, undefined, options, ITEMS_IN);
     const { body, headers } = await this.#caller.perform(spec, new Input(items, this.connection));
-    return options.raw ? new Body(body, headers) : decode(body, headers);
+    return resultOf(new Body(body, headers), options.raw);
   }
 
   /** Calls all providers, and yields their answers as they arrive. */
@@ -194,4 +194,8 @@ export class Client extends Resource {
     await connection.shutDown(now() + closeTimeout);
     if (this.#publisher.unstored) throw this.#publisher.unstored;
   }
+}
+
+function resultOf(body: Body, isRaw: boolean | undefined): unknown {
+  return isRaw ? body : body.value();
 }

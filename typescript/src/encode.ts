@@ -1,35 +1,42 @@
+// Turns values into payloads, as docs/reference/values.md specifies it.
+
+import { stringify } from './json.js';
 import { EMPTY, utf8 } from './wire/bytes.js';
 
-/** Learns of the values whose contents JSON has dropped. */
-export interface Sender {
-  sentAsEmpty(type: string): void;
-}
+/** What a payload is, where its bytes alone are ambiguous. The index is its number in the flags of an item. */
+export const MARKS = ['', 'text', 'bytes', 'json', 'base64', 'utf8', 'mixed'];
+export const TEXT = 1;
+export const BYTES = 2;
+export const JSON_VALUE = 3;
+const BASE64 = 4;
+
+/** Python takes a leading zero byte for the start of JSON in UTF-16. */
+export const LIKE_JSON = /^\s*(["[{\d\0-]|(true|false|null|NaN|Infinity)\s*$)|^$/;
+
+/** A payload and the number of its mark. */
+export type Packed = readonly [bytes: Uint8Array, mark: number];
 
 /** Bytes stay bytes, a text becomes UTF-8, `undefined` is empty, and everything else becomes JSON. */
-export function toBytes(value: unknown, sender?: Sender): Uint8Array {
-  if (value instanceof Uint8Array) return value;
-  if (typeof value === 'string') return utf8(value);
-  if (value === undefined) return EMPTY;
-  if (value instanceof ArrayBuffer) return new Uint8Array(value);
-  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
-
-  // JSON would silently turn these into nothing, or into an empty object.
-  const isOpaque = value instanceof Promise || value instanceof Map || value instanceof Set || value instanceof Blob;
-  const json = isOpaque ? undefined : (JSON.stringify(value) as string | undefined);
-  if (json === undefined) throw new TypeError(`${Object.prototype.toString.call(value)} has no form in JSON`);
-
-  // A replacer is slow, so it runs only if the result has an empty object.
-  if (json.includes('{}')) {
-    JSON.stringify(value, (_, item: Typed | null | undefined) => {
-      const type = item?.[Symbol.toStringTag] ?? item?.constructor?.name ?? 'Object';
-      if (!/^(Object|Array|String|Number)$/.test(type) && JSON.stringify(item) === '{}') sender?.sentAsEmpty(type);
-      return item;
-    });
+export function toPayload(value: unknown): Packed {
+  if (value instanceof Uint8Array) return [value, mayBeText(value) ? BYTES : 0];
+  if (typeof value === 'string') {
+    if ((value as { isWellFormed?(): boolean }).isWellFormed?.() === false) {
+      throw new TypeError('the text has half of a surrogate pair, which has no form in UTF-8');
+    }
+    return [utf8(value), LIKE_JSON.test(value) ? TEXT : 0];
   }
-  return utf8(json);
+  if (value === undefined) return [EMPTY, JSON_VALUE];
+  if (value instanceof ArrayBuffer) return toPayload(new Uint8Array(value));
+  if (ArrayBuffer.isView(value)) return toPayload(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
+
+  const [json, hasBytes] = stringify(value);
+  return [utf8(json), hasBytes ? BASE64 : json[0] === '"' || json === 'null' ? JSON_VALUE : 0];
 }
 
-interface Typed {
-  readonly [Symbol.toStringTag]?: string;
-  readonly constructor?: { readonly name?: string };
+/** In UTF-8, no byte of the form `10xxxxxx` follows an ASCII character. Binary data soon has such a pair. */
+function mayBeText(bytes: Uint8Array): boolean {
+  for (let at = 0; at < 32 && at < bytes.length; at++) {
+    if ((bytes[at] ?? 0) >> 6 === 2 && (bytes[at - 1] ?? 0) < 128) return false;
+  }
+  return true;
 }

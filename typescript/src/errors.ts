@@ -1,4 +1,5 @@
-import { toBytes } from './encode.js';
+import { toPayload } from './encode.js';
+import { parse } from './json.js';
 import { textAt } from './wire/bytes.js';
 import type { Refusal } from './wire/control.js';
 
@@ -110,7 +111,7 @@ export class AppError extends SinewError {
    * @param body - Bytes, a text, or a value to send as JSON.
    */
   constructor(appCode: number, body?: unknown) {
-    const bytes = new Uint8Array(toBytes(body));
+    const bytes = new Uint8Array(toPayload(body)[0]);
     super('application', `${appCode}: ${textAt(bytes.subarray(0, 1000))}`, { executed: 'yes' });
     if (appCode !== (appCode & 0xffff)) throw invalid(`the code of an AppError is from 0 to 65535, not ${appCode}`);
     this.appCode = appCode;
@@ -124,7 +125,7 @@ export class AppError extends SinewError {
 
   /** The details, parsed as JSON. The type is not checked. */
   json<T = unknown>(): T {
-    return JSON.parse(this.text) as T;
+    return parse(this.text) as T;
   }
 }
 

@@ -1,6 +1,7 @@
 import { Opaque } from './core/opaque.js';
-import { type Sender, toBytes } from './encode.js';
+import { BYTES, LIKE_JSON, MARKS, type Packed, TEXT, toPayload } from './encode.js';
 import { invalid, messageOf } from './errors.js';
+import { parse } from './json.js';
 import { detached, EMPTY, textAt, utf8, Writer } from './wire/bytes.js';
 import { type Entry, readHeaders, writeHeader } from './wire/runs.js';
 
@@ -18,9 +19,9 @@ interface HeadersLike {
   readonly [key: string]: any;
 }
 
-/** Marks a text that could be taken for JSON, such as "42". The Python package has the same rule. */
+/** The header of the mark of a text, and that of the other marks. */
 const TEXT_HEADER = 'Sinew-Text';
-const LIKE_JSON = /^\s*(["[{\d-]|(true|false|null|NaN|Infinity)\s*$)|^$/;
+const KIND_HEADER = 'Sinew-Kind';
 
 const strictDecoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const headerWriter = new Writer();
@@ -36,12 +37,12 @@ export abstract class Payload extends Opaque {
   }
 
   /**
-   * The bytes, parsed as JSON. The type is not checked.
+   * The bytes, parsed as JSON. An integer that is too large for a `number` becomes a `bigint`. The type is not checked.
    *
    * @throws SyntaxError if the bytes are not JSON.
    */
   json<T = unknown>(): T {
-    return JSON.parse(this.text) as T;
+    return parse(this.text) as T;
   }
 
   /** The same as {@link text}. */
@@ -62,11 +63,30 @@ export abstract class Envelope extends Payload {
     if (!this.#headers) {
       const first = new Map<string, string>();
       for (const [key, value] of this.rawHeaders) {
-        if (key !== TEXT_HEADER && !first.has(key)) first.set(key, textAt(value));
+        if (key !== TEXT_HEADER && key !== KIND_HEADER && !first.has(key)) first.set(key, textAt(value));
       }
       this.#headers = Object.fromEntries(first);
     }
     return this.#headers;
+  }
+
+  /**
+   * The value that was sent: a string, bytes, or parsed JSON. The type is not checked.
+   *
+   * If the sender has not marked it, an empty payload is `undefined`, valid JSON is parsed, and other UTF-8 is a string.
+   */
+  value<T = unknown>(): T {
+    return decode(this.bytes, this.mark) as T;
+  }
+
+  /** @internal */
+  get mark(): number {
+    return markIn(this.rawHeaders);
+  }
+
+  /** @internal */
+  protected get bytes(): Uint8Array {
+    return this.payload;
   }
 }
 
@@ -74,12 +94,14 @@ export abstract class Envelope extends Payload {
 export class Body extends Envelope {
   #bytes: Uint8Array;
   readonly #headers: Uint8Array;
+  readonly #mark: number;
 
-  /** @internal */
-  constructor(bytes: Uint8Array, headers = EMPTY) {
+  /** @internal An item has its mark without a header. */
+  constructor(bytes: Uint8Array, headers = EMPTY, mark = 0) {
     super();
     this.#bytes = bytes;
     this.#headers = headers;
+    this.#mark = mark;
   }
 
   get payload(): Uint8Array<ArrayBuffer> {
@@ -90,27 +112,32 @@ export class Body extends Envelope {
     return textAt(this.bytes);
   }
 
-  /**
-   * The value that was sent, as far as the bytes tell: `undefined` if they are empty, JSON if they are valid JSON and
-   * are not marked as text, a string if they are UTF-8, and otherwise the bytes. The type is not checked.
-   */
-  value<T = unknown>(): T {
-    return decode(this.bytes, this.#headers) as T;
-  }
-
   get rawHeaders(): [string, Uint8Array][] {
     return readHeaders(this.#headers);
   }
 
   /** @internal */
-  protected get bytes(): Uint8Array {
+  override get mark(): number {
+    return this.#mark || (this.#headers.length && super.mark);
+  }
+
+  /** @internal */
+  protected override get bytes(): Uint8Array {
     return this.#bytes;
   }
 }
 
-/** @internal Reverses `encode` and `markText`, as far as the bytes tell what was sent. */
-export function decode(bytes: Uint8Array, headers: Uint8Array): unknown {
-  if (headers.length > 0 && readHeaders(headers).some(([key]) => key === TEXT_HEADER)) return textAt(bytes);
+function markIn(headers: [string, Uint8Array][]): number {
+  if (headers.some(([key]) => key === TEXT_HEADER)) return TEXT;
+
+  const kind = headers.find(([key]) => key === KIND_HEADER);
+  return kind ? Math.max(MARKS.indexOf(textAt(kind[1])), 0) : 0;
+}
+
+/** Reverses `pack`. */
+function decode(bytes: Uint8Array, mark: number): unknown {
+  if (mark === TEXT) return textAt(bytes);
+  if (mark === BYTES) return detached(bytes);
   if (bytes.length === 0) return undefined;
 
   let text = textAt(bytes);
@@ -121,19 +148,24 @@ export function decode(bytes: Uint8Array, headers: Uint8Array): unknown {
   }
 
   try {
-    return LIKE_JSON.test(text) ? JSON.parse(text) : text;
+    return LIKE_JSON.test(text) ? parse(text) : text;
   } catch {
     return text;
   }
 }
 
-/** @internal */
-export function encode(value: unknown, sender?: Sender): Uint8Array {
+/** @internal A payload that was received keeps its mark. */
+export function pack(value: unknown): Packed {
   try {
-    return value instanceof Payload ? value.payload : toBytes(value, sender);
+    return value instanceof Envelope ? [value.payload, value.mark] : toPayload(value);
   } catch (error) {
     throw invalid(`cannot encode the payload: ${messageOf(error)}`, error);
   }
+}
+
+/** @internal For an id, a key or a header, which have no marks. */
+export function encode(value: unknown): Uint8Array {
+  return value === undefined ? EMPTY : pack(value)[0];
 }
 
 /** @internal `Headers` and `Map` have no entries that spreading or `Object.entries` would find. */
@@ -142,17 +174,20 @@ export function toRecord(headers: HeadersInit | undefined): HeaderRecord | undef
   return isIterable ? Object.fromEntries(headers as Iterable<[string, string]>) : headers;
 }
 
-/** @internal The headers for a value that a handler or a caller will read. */
-export function markText(value: unknown, headers: HeadersInit | undefined): HeadersInit | undefined {
-  return typeof value === 'string' && LIKE_JSON.test(value) ? { ...toRecord(headers), [TEXT_HEADER]: '1' } : headers;
-}
+/** The encoded header of each mark. Many messages have no other. */
+const markHeaders = MARKS.map((name, mark) => {
+  if (mark)
+    writeHeader(headerWriter, utf8(mark === TEXT ? TEXT_HEADER : KIND_HEADER), utf8(mark === TEXT ? '1' : name));
+  return headerWriter.take();
+});
 
 /** @internal */
-export function encodeHeaders(headers: HeadersInit | undefined, limit: number): Uint8Array {
-  if (!headers) return EMPTY;
+export function encodeHeaders(headers: HeadersInit | undefined, mark: number, limit: number): Uint8Array {
+  const last = markHeaders[mark] ?? EMPTY;
+  if (!headers) return last;
 
   const encoded = Object.entries(toRecord(headers) ?? {}).map(([key, value]) => [utf8(key), encode(value)] as const);
-  let size = 0;
+  let size = last.length;
   for (const [key, value] of encoded) {
     if (key.length < 1 || key.length > 255) throw invalid(`the key of a header has 1 to 255 bytes, not ${key.length}`);
     size += 3 + key.length + value.length;
@@ -160,12 +195,14 @@ export function encodeHeaders(headers: HeadersInit | undefined, limit: number): 
   checkSize('the block of headers', size, limit);
 
   for (const [key, value] of encoded) writeHeader(headerWriter, key, value);
-  return headerWriter.take();
+  return headerWriter.bytes(last).take();
 }
 
 /** @internal */
-export function encodeEntry(sender: Sender, payload: unknown, headers?: HeadersInit, id?: string | Uint8Array): Entry {
-  const entry = { id: encode(id), headers: encodeHeaders(headers, 32 << 10), payload: encode(payload, sender) };
+export function encodeEntry(value: unknown, headers?: HeadersInit, id?: string | Uint8Array): Entry {
+  // A message without a payload has no mark.
+  const [payload, mark] = value === undefined ? [EMPTY, 0] : pack(value);
+  const entry = { id: encode(id), headers: encodeHeaders(headers, mark, 32 << 10), payload };
   checkSize('the id', entry.id.length, 255);
   return entry;
 }

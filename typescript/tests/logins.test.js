@@ -14,7 +14,10 @@ test('a provider learns the login of its caller', async (t) => {
 });
 
 test('a caller gets only a reference to an exception', async (t) => {
-  const [provider, caller] = [open(t, node, { user: 'backend', password }), open(t, node, { token: token('ann', 600) })];
+  const [provider, caller] = [
+    open(t, node, { user: 'backend', password }),
+    open(t, node, { token: token('ann', 600) }),
+  ];
   await serve(provider, 'open.order', (request) => {
     throw request.text() === 'hat' ? new AppError(1, 'sold out') : new Error('password hunter2');
   });

@@ -7,11 +7,7 @@ import { all, Node, open, take } from './nodes.js';
 
 const node = await new Node().start();
 
-function emptiedTypes(client) {
-  return client.warnings.flatMap(({ message }) => /^(.+) has no form in JSON/.exec(message)?.[1] ?? []);
-}
-
-test('a value that JSON empties causes one warning for its type, however it is sent', async (t) => {
+test('a value that JSON would lose fails with its field, however it is sent', async (t) => {
   const client = open(t, node);
   const file = new File(['contents'], 'a.txt');
   await stream(client, 'emptied').create();
@@ -21,29 +17,66 @@ test('a value that JSON empties causes one warning for its type, however it is s
     yield { error: new TypeError('lost') };
   });
 
-  await client.publish('any', { name: 'a', file });
-  await client.publish('any', [[file]]);
-  await client.call('response', new FormData());
-  await client.upload('count', [{ data: new ArrayBuffer(4) }]);
-  await all(client.callStream('errors'));
-  await bucket(client, 'emptied-keys').put('a', new URLSearchParams('a=b'));
-  await queue(client, 'emptied-jobs').push({ ids: new Set([1]) });
-  await publishDurable(client, 'emptied.a', file.stream());
-  await transaction(client).publish('emptied.a', { names: new Map() }).commit();
-
-  assert.deepEqual(emptiedTypes(client), [
-    ...['File', 'FormData', 'Response', 'ArrayBuffer', 'TypeError'],
-    ...['URLSearchParams', 'Set', 'ReadableStream', 'Map'],
-  ]);
+  const attempts = {
+    'file: File': () => client.publish('any', { name: 'a', file }),
+    '0: 1: NaN': () => client.publish('any', [[1, NaN]]),
+    '-Infinity': () => client.publish('any', -Infinity),
+    'at: an invalid Date': () => client.publish('any', { at: new Date('soon') }),
+    FormData: () => client.call('response', new FormData()),
+    Response: () => client.call('response'),
+    'data: Float32Array': () => client.upload('count', [{ data: new Float32Array(4) }]),
+    'error: TypeError': () => all(client.callStream('errors')),
+    URLSearchParams: () => bucket(client, 'emptied-keys').put('a', new URLSearchParams('a=b')),
+    'ids: Set': () => queue(client, 'emptied-jobs').push({ ids: new Set([1]) }),
+    ReadableStream: () => publishDurable(client, 'emptied.a', file.stream()),
+    'names: Map': async () => transaction(client).publish('emptied.a', { names: new Map() }).commit(),
+  };
+  for (const [named, attempt] of Object.entries(attempts)) {
+    await assert.rejects(attempt(), { message: new RegExp(`payload: ${named} has no form in JSON`) });
+  }
+  await assert.rejects(client.publish('any', 'a\ud800'), { message: /surrogate/ });
 });
 
-test('a value that is empty, or has a form of its own, causes no warning', async (t) => {
+test('any other value is written as JSON.stringify writes it', async (t) => {
   const client = open(t, node);
-  const own = Object.assign(new Map(), { toJSON: () => ({}) });
-  await client.publish('any', [{}, Object.create(null), [], '{}', null, undefined, new Date(), own]);
-  await client.publish('any', { empty: {}, constructor: null, inner: { constructor: { name: 'Ann' } } });
+  await serve(client, 'written', (request) => request.text);
 
-  assert.deepEqual(client.warnings, []);
+  const own = Object.assign(new Map(), { toJSON: (key) => ({ key }) });
+  const point = new (class Point {
+    x = 1;
+  })();
+  const values = [
+    [{}, Object.create(null), [], '{}', null, undefined, new Date(), own, point, () => 1, new String('a'), Array(2)],
+    {
+      empty: {},
+      constructor: null,
+      inner: { constructor: { name: 'Ann' } },
+      gone: undefined,
+      '"': new URL('http://a'),
+    },
+  ];
+  for (const value of values) assert.equal(await client.call('written', value), JSON.stringify(value));
+  assert.equal(await client.call('written', [new Uint8Array([255]).buffer, 1n]), '["/w==",1]');
+});
+
+test('a cache keeps equal payloads with different marks apart', async (t) => {
+  const client = open(t, node);
+  await serve(client, 'cached', (request) => [inspect(request.value())], { cache: { ttl: 60_000 } });
+
+  const values = [42, '42', new Uint8Array([52, 50]), null, 'null', '', undefined];
+  for (const value of [...values, ...values]) assert.deepEqual(await client.call('cached', value), [inspect(value)]);
+});
+
+test('empty items keep their kinds, and a received value keeps its kind when it is passed on', async (t) => {
+  const client = open(t, node);
+  await serve(client, 'echo', (request) => request.items);
+
+  const values = ['', '', undefined, new Uint8Array(), '', '42', 42];
+  const answers = await all(client.exchange('echo', values));
+  assert.deepEqual(
+    answers.map((answer) => answer.value()),
+    values,
+  );
 });
 
 test('a Headers object works wherever headers do', async (t) => {

@@ -3,10 +3,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use serde::Serialize;
-use sinew_wire::encode_header;
 use sinew_wire::entry::Entry;
 use sinew_wire::publish::Flags;
 use sinew_wire::stream::Conditions;
+use sinew_wire::{Mark, encode_header};
 
 use crate::client::Client;
 use crate::error::messages::PublishError;
@@ -83,7 +83,7 @@ impl<P> Draft<P> {
         Draft { client, topic, checked, options, conditions, id, headers, invalid, payload }
     }
 
-    /// Sets a JSON payload. If serialization fails, publishing returns [`PublishError::Encode`].
+    /// Sets a JSON payload. If serialization fails, as it does for NaN, publishing returns [`PublishError::Encode`].
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::PublishError> {
@@ -95,10 +95,14 @@ impl<P> Draft<P> {
     /// # }
     /// ```
     pub fn json<T: Serialize + ?Sized>(mut self, content: &T) -> Draft<Vec<u8>> {
-        let payload = serde_json::to_vec(content).unwrap_or_else(|error| {
+        let payload = crate::json::encode(content).unwrap_or_else(|error| {
             self.invalid.get_or_insert_with(|| PublishError::Encode(error.to_string()));
             Vec::new()
         });
+
+        if let Some((key, value)) = Mark::for_json(&payload).map(Mark::header) {
+            self = self.header(key, value);
+        }
         self.payload(payload)
     }
 

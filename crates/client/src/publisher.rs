@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_topic::validate_topic;
-use sinew_wire::Limit;
 use sinew_wire::entry::{Entry, EntryLimits};
 use sinew_wire::publish::Flags;
+use sinew_wire::{Limit, Mark};
 
 use crate::client::Client;
 use crate::error::messages::PublishError;
@@ -45,6 +45,13 @@ impl Client {
         let publication =
             Publication { topic: topic.as_ref(), checked: false, options: RunOptions::default(), entries };
         self.shared().publish(&publication).await
+    }
+
+    /// Like [`Client::publish`], for the bindings of other languages.
+    #[doc(hidden)]
+    pub async fn publish_marked(&self, topic: &str, payload: &[u8], mark: Option<Mark>) -> Result<(), PublishError> {
+        let entries = &[marked_entry(payload, mark)];
+        self.shared().publish(&Publication { topic, checked: false, options: RunOptions::default(), entries }).await
     }
 
     /// Returns a [`Publisher`], for sending many messages to one topic.
@@ -154,6 +161,10 @@ impl Publisher {
 
 pub(crate) const fn plain_entry(payload: &[u8]) -> Entry<'_> {
     Entry { id: &[], headers: &[], payload }
+}
+
+pub(crate) fn marked_entry(payload: &[u8], mark: Option<Mark>) -> Entry<'_> {
+    Entry { headers: mark.map_or(&[], Mark::encoded), ..plain_entry(payload) }
 }
 
 debug_fields!(Publisher, topic);

@@ -128,7 +128,7 @@ impl Message {
     /// # Errors
     /// The payload is not valid JSON for a `T`.
     pub fn json<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
-        serde_json::from_slice(&self.payload)
+        crate::json::parse(&self.payload)
     }
 
     /// Converts the message to its payload.

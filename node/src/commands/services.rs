@@ -138,7 +138,7 @@ fn row(instance: &ServiceInstance) -> Value {
         "name": instance.name,
         "provider": instance.provider.to_string(),
         "node": instance.node.to_string(),
-        "instance": instance.instance,
+        "instance": instance.instance.to_string(),
         "region": instance.region,
         "ttl_ms": instance.ttl_ms,
         "metadata": metadata,

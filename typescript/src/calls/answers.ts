@@ -2,12 +2,12 @@ import { nothing, onAbort } from '../core/abort.js';
 import { Feed } from '../core/feed.js';
 import { cancelled } from '../errors.js';
 import { Body } from '../payload.js';
-import { detached } from '../wire/bytes.js';
+import { detached, EMPTY } from '../wire/bytes.js';
 import { readGathered, Status } from '../wire/calls.js';
 import { peerId } from '../wire/peer.js';
 import type { Caller } from './caller.js';
 import type { Input } from './input.js';
-import type { Pipe } from './pipe.js';
+import { asItem, type Item, type Pipe } from './pipe.js';
 import { failure, type Spec } from './spec.js';
 import type { Answer } from './types.js';
 
@@ -18,13 +18,13 @@ import type { Answer } from './types.js';
 export class Answers<T = Body> extends Feed<T> {
   readonly #stop = new AbortController();
   readonly #signal: AbortSignal | undefined;
-  readonly #convert: (item: Uint8Array) => T;
+  readonly #convert: (item: Item) => T;
   #stopListening = nothing;
   #pipe: Pipe | undefined;
-  #last: Uint8Array | undefined;
+  #last: Item | undefined;
 
   /** @internal */
-  constructor(caller: Caller, spec: Spec, input: Input | undefined, convert: (item: Uint8Array) => T) {
+  constructor(caller: Caller, spec: Spec, input: Input | undefined, convert: (item: Item) => T) {
     super();
     const { signal } = spec;
     const abort = (): void => {
@@ -42,9 +42,9 @@ export class Answers<T = Body> extends Feed<T> {
       };
     };
     caller.perform({ ...spec, signal: this.#stop.signal }, input, onOpen).then(
-      ({ body }) => {
+      ({ body, headers }) => {
         // A handler that returns a plain result has answered with one item.
-        if (body.length > 0) this.#last = detached(body);
+        this.#last = asItem(detached(body), new Body(body, headers).mark);
         this.end();
       },
       (error: unknown) => {
@@ -76,15 +76,15 @@ export class Answers<T = Body> extends Feed<T> {
 }
 
 /** @internal */
-export function toBody(item: Uint8Array): Body {
-  return new Body(item);
+export function toBody({ bytes, mark }: Item): Body {
+  return new Body(bytes, EMPTY, mark);
 }
 
 /** @internal */
-export function toAnswer(procedure: string, item: Uint8Array): Answer {
-  const outcome = readGathered(item);
+export function toAnswer(procedure: string, { bytes, mark }: Item): Answer {
+  const outcome = readGathered(bytes);
   const source = { node: peerId(outcome.node), provider: peerId(outcome.provider) };
   return outcome.status === Status.ok
-    ? { ...source, result: new Body(outcome.body) }
+    ? { ...source, result: new Body(outcome.body, EMPTY, mark) }
     : { ...source, error: failure(procedure, outcome) };
 }

@@ -1,10 +1,11 @@
 // Runs the handler of one call, and sends what it returns or throws.
 
 import type { Connection } from '../core/connection.js';
+import type { Packed } from '../encode.js';
 import { AppError, isReceived, messageOf, SinewError } from '../errors.js';
-import { encode, encodeHeaders, markText } from '../payload.js';
+import { encodeHeaders, pack } from '../payload.js';
 import { concat, EMPTY } from '../wire/bytes.js';
-import { END_ITEM, HIDES_FAILURES, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
+import { HIDES_FAILURES, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
 import { MAX_CALL_HEADER_BYTES, MAX_CHUNK, Status } from '../wire/calls.js';
 import { type Incoming, TOO_LARGE } from './incoming.js';
 import { dismiss, iterate } from './pipe.js';
@@ -39,8 +40,9 @@ export async function execute(connection: Connection, name: string, handler: Han
     } else {
       const given = result instanceof Reply ? result.headers : undefined;
       if (result instanceof Reply) result = result.body;
-      headers = encodeHeaders(markText(result, given), MAX_CALL_HEADER_BYTES);
-      body = encodeWithin(result, connection);
+      const [bytes, mark] = packWithin(result, connection);
+      headers = encodeHeaders(given, mark, MAX_CALL_HEADER_BYTES);
+      body = bytes;
     }
   } catch (cause) {
     status = Status.application;
@@ -102,20 +104,20 @@ async function sendItems(call: Incoming, name: string, stream: Items, connection
     while (call.isOpen) {
       const { done, value } = await items.next();
       if (done) return;
-      await call.send(encodeWithin(value, connection), END_ITEM);
+      await call.sendItem(packWithin(value, connection));
     }
   } finally {
     stop();
   }
 }
 
-function encodeWithin(value: unknown, connection: Connection): Uint8Array {
+function packWithin(value: unknown, connection: Connection): Packed {
   const limit = connection.config.maxCallBytes;
-  const bytes = encode(value, connection);
+  const [bytes, mark] = pack(value);
   if (bytes.length > limit) {
     throw new AppError(TOO_LARGE, `the result has ${bytes.length} bytes, and its provider's maxCallBytes is ${limit}`);
   }
-  return bytes;
+  return [bytes, mark];
 }
 
 function describe(error: unknown): string {

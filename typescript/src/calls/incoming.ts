@@ -3,7 +3,7 @@ import type { Connection } from '../core/connection.js';
 import type { Link } from '../core/link.js';
 import { SinewError } from '../errors.js';
 import { EMPTY, utf8, Writer } from '../wire/bytes.js';
-import { type CallFrame, END, END_ITEM, ENDLESS, INITIAL_WINDOW, ITEMS_IN, ITEMS_OUT, MORE } from '../wire/calls.js';
+import { type CallFrame, END, ENDLESS, INITIAL_WINDOW, ITEMS_IN, ITEMS_OUT, MORE } from '../wire/calls.js';
 import { type RequestFrame, Status, writeCallFrame } from '../wire/calls.js';
 import { type Refusal, refusal } from '../wire/control.js';
 import { DEFAULT_WINDOW, Pipe } from './pipe.js';
@@ -86,7 +86,7 @@ export class Incoming extends Pipe {
       const hasItems = (this.request.flags & ITEMS_IN) !== 0;
       this.isComplete = (frame.flags & END) !== 0;
 
-      if (this.receive(frame.body, hasItems && (frame.flags & END_ITEM) !== 0)) {
+      if (this.receive(frame, hasItems)) {
         this.onChange();
       } else if (this.hasBegun) {
         const text = `an item is larger than the provider's maxCallBytes, ${this.#limit}`;

@@ -1,8 +1,9 @@
 import type { Connection } from '../core/connection.js';
+import type { Packed } from '../encode.js';
 import { invalid } from '../errors.js';
-import { checkSize, encode } from '../payload.js';
+import { checkSize, pack } from '../payload.js';
 import { EMPTY } from '../wire/bytes.js';
-import { END, END_ITEM } from '../wire/calls.js';
+import { END } from '../wire/calls.js';
 import { dismiss, iterate, type Pipe } from './pipe.js';
 import type { Items } from './types.js';
 
@@ -13,7 +14,7 @@ const MAX_KEPT = 4096;
 export class Input {
   readonly #items: ReturnType<typeof iterate>;
   readonly #connection: Connection;
-  #kept: Promise<Uint8Array | undefined>[] | undefined = [];
+  #kept: Promise<Packed | undefined>[] | undefined = [];
 
   constructor(items: Items, connection: Connection) {
     if (typeof items !== 'object' || ArrayBuffer.isView(items) || items instanceof Blob) {
@@ -43,7 +44,7 @@ export class Input {
       }
 
       const item = await next;
-      await pipe.send(item ?? EMPTY, item ? END_ITEM : END);
+      await (item ? pipe.sendItem(item) : pipe.send(EMPTY, END));
       if (!item) return;
     }
   }
@@ -52,14 +53,14 @@ export class Input {
     dismiss(this.#items);
   }
 
-  async #next(): Promise<Uint8Array | undefined> {
+  async #next(): Promise<Packed | undefined> {
     const { done, value } = await this.#items.next();
     if (done) return undefined;
 
-    const item = encode(value, this.#connection);
+    const [item, mark] = pack(value);
     checkSize('an item', item.length, this.#connection.config.maxCallBytes);
 
     // The source may reuse its buffer for the next item.
-    return this.#kept ? new Uint8Array(item) : item;
+    return [this.#kept ? new Uint8Array(item) : item, mark];
   }
 }

@@ -4,7 +4,7 @@ import type { Connection } from '../core/connection.js';
 import type { Link } from '../core/link.js';
 import { cancelled, SinewError } from '../errors.js';
 import { EMPTY } from '../wire/bytes.js';
-import { ACCEPTED, AGAIN, CALLER, type CallFrame, END, END_ITEM, INITIAL_WINDOW, ITEMS_OUT } from '../wire/calls.js';
+import { ACCEPTED, AGAIN, CALLER, type CallFrame, END, INITIAL_WINDOW, ITEMS_OUT } from '../wire/calls.js';
 import { MAX_CHUNK, MORE, MOVABLE, type ReplyFrame, Status } from '../wire/calls.js';
 import type { Input } from './input.js';
 import { Pipe } from './pipe.js';
@@ -98,7 +98,7 @@ export class Outgoing extends Pipe {
       if (frame.flags === ACCEPTED) {
         this.#stopTimer();
         this.#sendData();
-      } else if (this.receive(frame.body, (frame.flags & END_ITEM) !== 0 && (this.spec.flags & ITEMS_OUT) !== 0)) {
+      } else if (this.receive(frame, (this.spec.flags & ITEMS_OUT) !== 0)) {
         this.onChange();
       } else {
         this.#tooLarge();

@@ -2,8 +2,10 @@ import { nothing } from '../core/abort.js';
 import type { Connection } from '../core/connection.js';
 import type { Link } from '../core/link.js';
 import { Queue } from '../core/queue.js';
+import { BYTES, type Packed, TEXT } from '../encode.js';
 import { concat, detached, EMPTY, type Id } from '../wire/bytes.js';
-import { type CallFrame, MAX_CHUNK, type ReplyFrame, writeCallerFrame } from '../wire/calls.js';
+import { type CallFrame, END_ITEM, MARK_SHIFT, MAX_CHUNK, type ReplyFrame, writeCallerFrame } from '../wire/calls.js';
+import { RELEASE_020 } from '../wire/control.js';
 import type { Items } from './items.js';
 
 /** A node may reduce a window to 64 KiB, so a higher threshold for returning credit might never be reached. */
@@ -11,14 +13,25 @@ const GRANT_BYTES = 32 << 10;
 
 export const DEFAULT_WINDOW = 256 << 10;
 
-interface Unread {
-  readonly bytes: Uint8Array;
+/** How often the mark may change between consecutive empty items, until the reader has caught up. */
+const MAX_MARK_CHANGES = 1 << 16;
 
+export interface Item {
+  readonly bytes: Uint8Array;
+  readonly mark: number;
+}
+
+interface Unread extends Item {
   /** The credit to return when the item is taken. */
   readonly cost: number;
 
-  /** Counts consecutive empty items. They cost no credit, so they must not cost memory. */
+  /** Counts consecutive empty items with this mark. They cost no credit, so they must not cost memory. */
   times: number;
+}
+
+/** The argument or the result of a plain call counts as a stream of one item, unless it is nothing. */
+export function asItem(bytes: Uint8Array, mark: number): Item | undefined {
+  return bytes.length > 0 || mark === TEXT || mark === BYTES ? { bytes, mark } : undefined;
 }
 
 export function iterate(items: Items): Iterator<unknown, unknown> | AsyncIterator<unknown, unknown> {
@@ -52,6 +65,7 @@ export class Pipe {
   #partBytes = 0;
   #partCost = 0;
   #unreturned = 0;
+  #markChanges = 0;
 
   /**
    * @param side - The flag that says which side of the call this is.
@@ -76,17 +90,22 @@ export class Pipe {
     writeCallerFrame(this.link.batch(), frame);
   }
 
-  /** Adds a received part. Returns false if the item or the body has become too large. */
-  receive(bytes: Uint8Array, endsItem: boolean): boolean {
+  /** Adds a received part. Returns false if the item or the body has become too large, or too many are unread. */
+  receive({ body: bytes, flags }: { body: Uint8Array; flags: number }, hasItems: boolean): boolean {
     this.#partBytes += bytes.length;
     this.#partCost += bytes.length;
     if (this.#partBytes > this.#connection.config.maxCallBytes) return false;
     if (bytes.length > 0) this.#parts.push(detached(bytes));
 
-    if (endsItem) {
+    if (hasItems && flags & END_ITEM) {
       const unread = (this.#unread ??= new Queue());
-      if (this.#partBytes === 0 && unread.last?.bytes.length === 0) unread.last.times++;
-      else unread.push({ bytes: this.rest(), cost: this.#partCost, times: 1 });
+      const mark = flags >> MARK_SHIFT;
+      const run = this.#partBytes === 0 && unread.last?.bytes.length === 0 ? unread.last : undefined;
+      if (!unread.first) this.#markChanges = 0;
+
+      if (run?.mark === mark) run.times++;
+      else if (run && ++this.#markChanges > MAX_MARK_CHANGES) return false;
+      else unread.push({ bytes: this.rest(), mark, cost: this.#partCost, times: 1 });
       this.#partCost = 0;
     }
 
@@ -95,13 +114,13 @@ export class Pipe {
   }
 
   /** Removes and returns the next whole item. */
-  take(): Uint8Array | undefined {
+  take(): Item | undefined {
     const item = this.#unread?.first;
     if (item && --item.times === 0) {
       this.#unread?.shift();
       this.#returnCredit(item.cost);
     }
-    return item?.bytes;
+    return item;
   }
 
   /** Removes and returns what has arrived after the last whole item, followed by `last`. */
@@ -131,6 +150,11 @@ export class Pipe {
     this.#round++;
     this.#credit = 0;
     this.grant(credit);
+  }
+
+  sendItem([bytes, mark]: Packed): Promise<boolean> {
+    const nodeReadsMarks = (this.#connection.welcome?.features ?? 0n) & RELEASE_020;
+    return this.send(bytes, END_ITEM | (nodeReadsMarks ? mark << MARK_SHIFT : 0));
   }
 
   /** Sends the bytes as credit allows, with `flags` on the last frame. Returns false if that was cut short. */

@@ -6,6 +6,7 @@ import { EMPTY, textAt } from '../wire/bytes.js';
 import { ITEMS_IN } from '../wire/calls.js';
 import { peerId } from '../wire/peer.js';
 import type { Incoming } from './incoming.js';
+import { asItem } from './pipe.js';
 
 /** The application error for an argument that the handler cannot read. */
 export const BAD_ARGUMENT = 400;
@@ -33,8 +34,9 @@ class Argument extends Body {
 class CallerItems extends Feed<Body> {
   readonly #call: Incoming;
   #last: Uint8Array;
+  #lastMark: number;
 
-  constructor(call: Incoming, argument: Uint8Array) {
+  constructor(call: Incoming, argument: Uint8Array, mark: number) {
     super();
     const update = (): void => {
       if (call.isComplete && this.isOpen) this.#last = call.rest(this.#last);
@@ -45,6 +47,7 @@ class CallerItems extends Feed<Body> {
 
     this.#call = call;
     this.#last = argument;
+    this.#lastMark = mark;
     call.onChange = update;
     call.widen();
     update();
@@ -52,11 +55,12 @@ class CallerItems extends Feed<Body> {
 
   protected take(): Body | undefined {
     let item = this.#call.take();
-    if (!item && this.#last.length > 0) {
-      item = this.#last;
+    if (!item) {
+      item = asItem(this.#last, this.#lastMark);
       this.#last = EMPTY;
+      this.#lastMark = 0;
     }
-    return item && new Argument(item);
+    return item && new Argument(item.bytes, EMPTY, item.mark);
   }
 
   protected release(): void {
@@ -97,7 +101,7 @@ export class Request extends Argument {
 
   /** The stream that the caller sends. The argument of a plain call counts as a stream of one item. */
   get items(): AsyncIterableIterator<Body, undefined> {
-    return (this.#items ??= new CallerItems(this.#call, super.bytes));
+    return (this.#items ??= new CallerItems(this.#call, super.bytes, this.mark));
   }
 
   /** @internal */

@@ -121,10 +121,9 @@ export class Serving extends Announcement {
 
   /** @internal */
   protected override message(): ControlOf<'Serve'> {
-    // A node of 0.1.7 would give a cached result to every login.
+    // The cache of a node of 0.1.7 ignores logins and marks.
     const features = this.connection.welcome?.features ?? 0n;
-    const mayCache = features & RELEASE_020 || this.#serve.cache?.vary.includes(SHARED);
-    return mayCache ? this.#serve : { ...this.#serve, cache: undefined };
+    return features & RELEASE_020 ? this.#serve : { ...this.#serve, cache: undefined };
   }
 
   /** @internal */

@@ -4,8 +4,8 @@ import { checkChoice, checkNumber, checkTopic } from '../check.js';
 import { now } from '../core/alarms.js';
 import type { Connection } from '../core/connection.js';
 import { AppError, type ErrorCode, type Executed, invalid, received, refused, SinewError } from '../errors.js';
-import { checkSize, encode, encodeHeaders, markText, toRecord } from '../payload.js';
-import { type Id, Reader, textAt } from '../wire/bytes.js';
+import { checkSize, encode, encodeHeaders, pack, toRecord } from '../payload.js';
+import { EMPTY, type Id, Reader, textAt } from '../wire/bytes.js';
 import { DECLINED, ENDLESS, FRESH, HEDGE, IDEMPOTENT, INSTANCE, ITEMS_IN, ITEMS_OUT } from '../wire/calls.js';
 import { MAX_CALL_HEADER_BYTES, type Outcome, Status, STRATEGIES } from '../wire/calls.js';
 import { type Refusal, refusal } from '../wire/control.js';
@@ -61,6 +61,7 @@ export function specify(
     headers = { ...(traceparent && { traceparent }), ...(tracestate && { tracestate }), ...headers };
   }
 
+  const [body, mark] = streams & ITEMS_IN ? [EMPTY, 0] : pack(argument);
   const spec = {
     procedure,
     name: checkTopic(procedure),
@@ -76,8 +77,8 @@ export function specify(
     answers: isEndless ? ENDLESS : checkNumber('answers', answers ?? 0, 0, ENDLESS - 1),
     window: window === undefined ? undefined : checkNumber('window', window, 4 << 10, 1 << 20),
     key: instance ? keyOf(instance.provider) : encode(key),
-    headers: encodeHeaders(markText(argument, headers), MAX_CALL_HEADER_BYTES),
-    body: encode(argument, connection),
+    headers: encodeHeaders(headers, mark, MAX_CALL_HEADER_BYTES),
+    body,
     until: now() + Math.min(timeout, parent?.timeLeft ?? Infinity),
     isEndless,
     isPatient: options.patient === true,

@@ -1,4 +1,4 @@
-import { type ErrorCode, type Executed, invalid, messageOf, refused, SinewError } from '../errors.js';
+import { type ErrorCode, type Executed, messageOf, refused, SinewError } from '../errors.js';
 import type { Config } from '../options.js';
 import type { Reader } from '../wire/bytes.js';
 import { codec, type Control, type ControlOf, LAST_PING } from '../wire/control.js';
@@ -88,7 +88,6 @@ export class Connection {
   failedRounds = 0;
 
   readonly #features = new Map<unknown, unknown>();
-  readonly #emptyTypes = new Set<string>();
   readonly #gates: Gate[] = [];
   readonly #controlHandlers = new Map<string, ControlHandler>();
   readonly #frameHandlers: (((body: Reader, link: Link) => void) | undefined)[] = [];
@@ -234,14 +233,6 @@ export class Connection {
     } catch (error) {
       console.error(error);
     }
-  }
-
-  /** Warns once of each type of value that JSON has turned into `{}`. */
-  sentAsEmpty(type: string): void {
-    if (this.#emptyTypes.has(type)) return;
-
-    this.#emptyTypes.add(type);
-    this.warn(invalid(`${type} has no form in JSON, and is sent as {}`));
   }
 
   readonly listenerFailed = (cause: unknown): void => {

@@ -21,10 +21,7 @@ export function bucket(client: Client, name: string): Bucket {
 /** The last values of each key. A key has the form of a topic, such as `lamp.7`. */
 export class Bucket extends Managed {
   /** Returns the key's value after all acknowledged writes. With `stale`, any one replica may answer. */
-  async get(
-    key: string,
-    { stale = false, signal }: LookOptions = {},
-  ): Promise<Entry | undefined> {
+  async get(key: string, { stale = false, signal }: LookOptions = {}): Promise<Entry | undefined> {
     const topic = keyTopic(this.name, key);
     checkTopic(topic);
     await this.#ensure(signal);
@@ -35,12 +32,12 @@ export class Bucket extends Managed {
 
   /** Sets the key's value, and returns its new revision. */
   async put(key: string, value: unknown, options: PutOptions & Abortable = {}): Promise<number> {
-    return this.#store(keyDraft(this.session, this.name, key, value, options), options.signal);
+    return this.#store(keyDraft(this.name, key, value, options), options.signal);
   }
 
   /** Deletes the key, and returns the revision of that. */
   async delete(key: string, { ifRevision, signal }: Omit<PutOptions, 'ttl'> & Abortable = {}): Promise<number> {
-    return this.#store(keyDraft(this.session, this.name, key, undefined, { ifRevision }, true), signal);
+    return this.#store(keyDraft(this.name, key, undefined, { ifRevision }, true), signal);
   }
 
   /** Returns the current values of the keys that match, sorted by key. With `stale`, it needs no leader. */

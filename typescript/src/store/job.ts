@@ -1,6 +1,6 @@
 import type { SinewError } from '../errors.js';
 import type { ConsumerRef } from '../wire/streams.js';
-import { type Slot, Valued } from './message.js';
+import { type Slot, Recorded } from './message.js';
 
 /** Executes a job. Returning finishes the job, and throwing fails this attempt. */
 export type JobHandler = (job: Job) => unknown;
@@ -23,7 +23,7 @@ export class GiveUp extends Error {
 }
 
 /** One attempt at a job. */
-export class Job extends Valued {
+export class Job extends Recorded {
   /** How often the job was delivered, including this time. */
   readonly deliveries: number;
 

@@ -1,7 +1,6 @@
-import { decode } from '../payload.js';
 import { BaseMessage } from '../topics/message.js';
-import { detached, Reader } from '../wire/bytes.js';
-import { entryEnd, readEntry } from '../wire/runs.js';
+import { detached } from '../wire/bytes.js';
+import { entryEnd } from '../wire/runs.js';
 import type { ResponseOf, StoredRun } from '../wire/streams.js';
 
 /** @internal A message of a page. */
@@ -74,25 +73,8 @@ export class StoredMessage extends Recorded {
   }
 }
 
-/** A job or an entry. A text that looks like JSON was marked when it was stored. */
-export abstract class Valued extends Recorded {
-  readonly #bytes: Uint8Array;
-
-  /** @internal */
-  constructor(slot: Slot) {
-    super(slot);
-    this.#bytes = slot.bytes;
-  }
-
-  /** The value that was pushed or put, as `Body.value` reads it. The type is not checked. */
-  value<T = unknown>(): T {
-    const { payload, headers } = readEntry(new Reader(this.#bytes));
-    return decode(payload, headers) as T;
-  }
-}
-
 /** One revision of a key. */
-export class Entry extends Valued {
+export class Entry extends Recorded {
   /** The key, without the name of its bucket. */
   get key(): string {
     return this.topic.slice(this.topic.indexOf('.', '$kv.'.length) + 1);

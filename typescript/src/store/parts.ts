@@ -4,7 +4,7 @@ import { checkNumber, checkTopic } from '../check.js';
 import { onAbort } from '../core/abort.js';
 import type { Welcome } from '../core/dial.js';
 import { cancelled, type Executed, hasCode, invalid, SinewError } from '../errors.js';
-import { checkSize, encode, encodeEntry, markText, toRecord } from '../payload.js';
+import { checkSize, encode, encodeEntry, toRecord } from '../payload.js';
 import { checkEntry } from '../topics/publisher.js';
 import { textAt, Writer } from '../wire/bytes.js';
 import { type Entry, entrySize, writeEntry } from '../wire/runs.js';
@@ -90,8 +90,8 @@ function conditionsOf(topic: string, options: DurableOptions): Part['put'] {
   };
 }
 
-export function messageDraft({ connection }: Session, topic: string, payload: unknown, options: DurableOptions): Draft {
-  const entry = encodeEntry(connection, payload, options.headers, options.id);
+export function messageDraft(topic: string, payload: unknown, options: DurableOptions): Draft {
+  const entry = encodeEntry(payload, options.headers, options.id);
   return draft(topic, entry, options.ttl, {}, conditionsOf(topic, options));
 }
 
@@ -100,29 +100,17 @@ export function keyTopic(bucket: string, key: string): string {
   return `$kv.${bucket}.${key}`;
 }
 
-export function keyDraft(
-  { connection }: Session,
-  bucket: string,
-  key: string,
-  value: unknown,
-  options: PutOptions,
-  isDelete = false,
-): Draft {
+export function keyDraft(bucket: string, key: string, value: unknown, options: PutOptions, isDelete = false): Draft {
   const ifRevision = checkSeq('ifRevision', options.ifRevision);
-  return draft(keyTopic(bucket, key), encodeEntry(connection, value, markText(value, undefined)), options.ttl, {
+  return draft(keyTopic(bucket, key), encodeEntry(value), options.ttl, {
     ifRevision,
     delete: isDelete,
   });
 }
 
-export function jobDraft(
-  { connection }: Session,
-  queue: string,
-  payload: unknown,
-  { key, delay, id, headers }: PushOptions,
-): Draft {
+export function jobDraft(queue: string, payload: unknown, { key, delay, id, headers }: PushOptions): Draft {
   const topic = `$queue.${queue}.5${key === undefined ? '' : `.${key}`}`;
-  const entry = encodeEntry(connection, payload, markText(payload, headers), id);
+  const entry = encodeEntry(payload, headers, id);
   return draft(topic, entry, undefined, { delayMs: checkSeq('delay', delay) ?? 0 }, conditionsOf(topic, { headers }));
 }
 

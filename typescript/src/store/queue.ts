@@ -18,7 +18,7 @@ export function queue(client: Client, name: string): Queue {
 export class Queue extends Managed {
   /** Adds a job, and waits until it is on disk. Jobs are stored in the order of these calls. */
   async push(payload: unknown, options: PushOptions & Abortable = {}): Promise<Stored> {
-    const draft = jobDraft(this.session, this.name, payload, options);
+    const draft = jobDraft(this.name, payload, options);
     const { connection } = this.session;
     const { user } = connection;
     await ensureWritable(this.session, 'queue', this.name, options.signal);

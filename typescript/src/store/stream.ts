@@ -37,7 +37,7 @@ export async function publishDurable(
   options: DurableOptions & Abortable = {},
 ): Promise<Stored> {
   const session = connectionOf(client).use(Session);
-  return store(session, messageDraft(session, topic, payload, options), options.signal, (stored) => stored);
+  return store(session, messageDraft(topic, payload, options), options.signal, (stored) => stored);
 }
 
 /**

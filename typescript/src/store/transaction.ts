@@ -50,25 +50,22 @@ export class Transaction extends Opaque {
 
   /** Stores a message in the stream of its topic. */
   publish(topic: string, payload?: unknown, options: DurableOptions = {}): this {
-    return this.#add(this.#parts, messageDraft(this.#session, topic, payload, options));
+    return this.#add(this.#parts, messageDraft(topic, payload, options));
   }
 
   /** Sets a key. */
   put(bucket: Bucket | string, key: string, value: unknown, options: PutOptions = {}): this {
-    return this.#add(this.#parts, keyDraft(this.#session, this.#need('bucket', bucket), key, value, options));
+    return this.#add(this.#parts, keyDraft(this.#need('bucket', bucket), key, value, options));
   }
 
   /** Deletes a key. */
   delete(bucket: Bucket | string, key: string, { ifRevision }: Omit<PutOptions, 'ttl'> = {}): this {
-    return this.#add(
-      this.#parts,
-      keyDraft(this.#session, this.#need('bucket', bucket), key, undefined, { ifRevision }, true),
-    );
+    return this.#add(this.#parts, keyDraft(this.#need('bucket', bucket), key, undefined, { ifRevision }, true));
   }
 
   /** Adds a job to a queue. */
   push(queue: Queue | string, payload: unknown, options: PushOptions = {}): this {
-    return this.#add(this.#parts, jobDraft(this.#session, this.#need('queue', queue), payload, options));
+    return this.#add(this.#parts, jobDraft(this.#need('queue', queue), payload, options));
   }
 
   /** Finishes a job, which must still be open. So its results are stored once, however often it has run. */

@@ -353,7 +353,7 @@ function prepare(
 
   return {
     topic: checkTopic(topic),
-    entry: encodeEntry(connection, payload, options?.headers, options?.id),
+    entry: encodeEntry(payload, options?.headers, options?.id),
     flags: flags | (options?.retain ? RETAIN : 0) | (options?.requireSubscribers ? REQUIRE_SUBSCRIBERS : 0),
     ttlMs: options?.ttl === undefined ? 0 : checkNumber('ttl', options.ttl, 1, Number.MAX_SAFE_INTEGER),
     fromMs: options?.ttl ? stamp() : 0,

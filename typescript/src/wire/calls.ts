@@ -34,6 +34,9 @@ export const END = 4;
 export const ACCEPTED = 8;
 export const AGAIN = 16;
 
+/** The bits above it are the mark of the item that ends with the frame. */
+export const MARK_SHIFT = 5;
+
 /** The strategies that a caller can name, in the order of their numbers. */
 export const STRATEGIES = ['balanced', 'fastest', 'round-robin'] as const;
 

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 use sinew_core::session::{CONTENT_TYPE, CORRELATION_ID, MQTT_EXPIRES, MQTT_FIELDS, Publish, PublishOptions, REPLY_TO};
-use sinew_wire::{Headers, Refusal, encode_header};
+use sinew_wire::{Headers, Mark, Refusal, encode_header};
 
 use crate::names;
 use crate::packet::properties::{self, Properties, Value};
@@ -137,7 +137,7 @@ impl Fields {
                 (QOS, b"1") => self.qos = Some(Qos::One),
                 (QOS, b"2") => self.qos = Some(Qos::Two),
                 (RETAIN, b"1") => self.retain = true,
-                (MQTT_EXPIRES, _) => {}
+                (MQTT_EXPIRES | Mark::HEADER, _) => {}
                 _ if version == Version::V3 => {}
                 (FORMAT, b"1") if is_first(properties::PAYLOAD_FORMAT) => {
                     self.properties.put_slice(&[properties::PAYLOAD_FORMAT, 1])

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use sinew_core::session::{CORRELATION_ID, GAP, MISSED, MQTT_FIELDS, REPLY_TO, STATUS, UNCOUNTED};
 use sinew_topic::validate_topic;
-use sinew_wire::{Headers, encode_header};
+use sinew_wire::{Headers, Mark, encode_header};
 
 /// The header that names the subject of a request without responders.
 pub const SUBJECT: &str = "Nats-Subject";
@@ -160,7 +160,8 @@ pub(crate) fn make_ascii(block: &mut BytesMut) {
 
 /// A header's value for a protocol of text lines, such as NATS or HTTP. Returns `None` for a header that is left out.
 pub fn header_text<'a>(key: &str, value: &'a [u8]) -> Option<Cow<'a, str>> {
-    if !key.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':') || MQTT_FIELDS.contains(&key) {
+    let is_internal = MQTT_FIELDS.contains(&key) || key == Mark::HEADER;
+    if is_internal || !key.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':') {
         return None;
     }
     let text = one_line(value);

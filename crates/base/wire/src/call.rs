@@ -33,7 +33,7 @@ use bytes::{BufMut, BytesMut};
 use crate::bits::flags;
 use crate::cursor::Cursor;
 use crate::{
-    DecodeError, FrameHeader, FrameKind, HEADER_LEN, Headers, MAX_SERVICE, PeerId, ProviderHealth, Refusal, codec,
+    DecodeError, FrameHeader, FrameKind, HEADER_LEN, Headers, MAX_SERVICE, Mark, PeerId, ProviderHealth, Refusal, codec,
 };
 
 pub use missing::MissingNodes;
@@ -115,6 +115,46 @@ flags! {
         /// the first one, with a credit of [`INITIAL_WINDOW`]. The client answers each such frame with an empty frame
         /// that has this flag and [`DataFlags::CALLER`]. The node ignores the data that arrives before that answer.
         AGAIN = 4,
+        /// The lowest of the three bits of the [mark](DataFlags::mark).
+        MARK_0 = 5,
+        /// The second bit of the mark.
+        MARK_1 = 6,
+        /// The third bit of the mark.
+        MARK_2 = 7,
+    }
+}
+
+impl DataFlags {
+    const MARK_SHIFT: u32 = Self::MARK_0.0.trailing_zeros();
+
+    /// The mark of the item that ends here. Only peers with [`crate::Features::RELEASE_0_2_0`] may get one.
+    pub fn mark(self) -> Option<Mark> {
+        Mark::numbered(self.0 >> Self::MARK_SHIFT)
+    }
+
+    /// These flags with another mark.
+    #[must_use]
+    pub fn marked(self, mark: Option<Mark>) -> Self {
+        Self(self.0 & (Self::MARK_0.0 - 1) | mark.map_or(0, |mark| (mark as u8) << Self::MARK_SHIFT))
+    }
+
+    /// These flags as a peer with these features may get them.
+    #[must_use]
+    pub fn for_peer(self, features: crate::Features) -> Self {
+        if features.contains(crate::Features::RELEASE_0_2_0) { self } else { self.marked(None) }
+    }
+}
+
+impl From<DataFlags> for u8 {
+    fn from(flags: DataFlags) -> Self {
+        flags.0
+    }
+}
+
+/// Every bit has a meaning.
+impl From<u8> for DataFlags {
+    fn from(byte: u8) -> Self {
+        Self(byte)
     }
 }
 

@@ -46,11 +46,10 @@ impl Procedure {
         self.cache.as_ref().map_or(Ok(()), CachePolicy::validate)
     }
 
-    /// The procedure as a node with these features may know it. A node of 0.1.7 gives a cached result to every login.
+    /// The procedure as a node with these features may know it. The cache of a node of 0.1.7 ignores logins and marks.
     #[must_use]
     pub fn for_node(&self, features: Features) -> Self {
-        let keeps_logins_apart = features.contains(Features::RELEASE_0_2_0);
-        Self { cache: self.cache.clone().filter(|cache| keeps_logins_apart || cache.is_shared()), ..*self }
+        Self { cache: self.cache.clone().filter(|_| features.contains(Features::RELEASE_0_2_0)), ..*self }
     }
 }
 
@@ -64,7 +63,7 @@ pub struct CachePolicy {
     pub negative_ttl_ms: u32,
     /// Largest result to cache, in bytes.
     pub max_bytes: u32,
-    /// Headers that are part of the cache key, in addition to the argument. At most [`MAX_VARY`].
+    /// Headers that are part of the cache key, in addition to the argument and its mark. At most [`MAX_VARY`].
     pub vary: Vec<String>,
 }
 

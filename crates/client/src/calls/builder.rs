@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_topic::validate_topic;
 use sinew_wire::call::{ENDLESS, Flags, MAX_KEY, Strategy};
-use sinew_wire::{Headers, PeerId, ServiceInstance, TRACEPARENT, encode_call_header};
+use sinew_wire::{Headers, Mark, PeerId, ServiceInstance, TRACEPARENT, encode_call_header};
 use tokio::time::Instant;
 
 use crate::calls::open::{CallOptions, CallSpec};
@@ -15,6 +15,7 @@ use crate::calls::stream::{Answers, CallSender, Gathered};
 use crate::client::Client;
 use crate::clock::deadline_in;
 use crate::error::calls::CallError;
+use crate::json;
 
 /// Smallest window, in bytes.
 const MIN_WINDOW: u32 = 4 << 10;
@@ -97,7 +98,7 @@ impl Client {
     }
 
     /// Calls a procedure with a JSON argument and result, such as one served by
-    /// [`ServeBuilder::typed_handler`](crate::ServeBuilder::typed_handler).
+    /// [`ServeBuilder::typed_handler`](crate::ServeBuilder::typed_handler). A result that is bare text counts as a string.
     ///
     /// ```no_run
     /// # async fn example(client: sinew_client::Client) -> Result<(), sinew_client::CallError> {
@@ -119,7 +120,7 @@ impl Client {
         Req: Serialize + Sync + ?Sized,
         Res: DeserializeOwned,
     {
-        self.call(name, json(request)?).await?.json()
+        self.calling(name.as_ref()).send_typed(request).await
     }
 }
 
@@ -288,7 +289,19 @@ impl CallBuilder {
         Req: Serialize + Sync + ?Sized,
         Res: DeserializeOwned,
     {
-        self.send(json(request)?).await?.json()
+        let (call, body) = self.with_json(request)?;
+        let reply = call.send(body).await?;
+        json::decode(&reply.body, Mark::of(reply.headers())).map_err(|error| CallError::Decode(error.to_string()))
+    }
+
+    /// The body for this argument, and the call with the body's mark.
+    pub(crate) fn with_json<T: Serialize + ?Sized>(self, argument: &T) -> Result<(Self, Vec<u8>), CallError> {
+        let body = json::encode(argument).map_err(|error| CallError::Encode(error.to_string()))?;
+        let call = match Mark::for_json(&body).map(Mark::header) {
+            Some((key, value)) => self.header(key, value),
+            None => self,
+        };
+        Ok((call, body))
     }
 
     /// Sends one argument and receives a stream of answers.
@@ -372,10 +385,6 @@ impl CallBuilder {
 /// The span of a call, which lasts through all its attempts.
 fn span(procedure: &str) -> tracing::Span {
     tracing::debug_span!("call", procedure)
-}
-
-fn json<T: Serialize + ?Sized>(request: &T) -> Result<Vec<u8>, CallError> {
-    serde_json::to_vec(request).map_err(|error| CallError::Encode(error.to_string()))
 }
 
 fn check_procedure(name: &str) -> Result<(), CallError> {

@@ -111,12 +111,10 @@ impl Shared {
     }
 
     fn data(&self, data: &Data<'_>) -> Result<(), String> {
-        let ends_item = data.flags.contains(DataFlags::END_ITEM);
-        let complete = data.flags.contains(DataFlags::END);
         let received = if data.flags.contains(DataFlags::CALLER) {
-            self.served(data.call).map(|pipe| pipe.receive(data.body, ends_item, complete))
+            self.served(data.call).map(|pipe| pipe.receive(data.body, data.flags))
         } else {
-            self.called(data.call).map(|pipe| pipe.receive(data.body, ends_item, false))
+            self.called(data.call).map(|pipe| pipe.receive(data.body, data.flags))
         };
         received.unwrap_or(Ok(())).map_err(|overrun| format!("window of a call exceeded: {overrun}"))
     }

@@ -3,6 +3,8 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use sinew_connection::clock;
 use sinew_core::Overrun;
+use sinew_wire::Mark;
+use sinew_wire::call::DataFlags;
 
 use crate::calls::window::CallWindow;
 
@@ -12,6 +14,9 @@ const SMALL: usize = 512;
 /// The size of such a block.
 const BLOCK: usize = 4 << 10;
 
+/// How often the mark may change between consecutive empty items, until the reader has caught up.
+const MAX_MARK_CHANGES: u32 = 1 << 16;
+
 /// The received but unread parts of a call's stream or body. The window bounds their size.
 #[derive(Debug)]
 pub(crate) struct Inflow {
@@ -19,13 +24,15 @@ pub(crate) struct Inflow {
     /// The free space of the current block.
     block: BytesMut,
     window: CallWindow,
+    mark_changes: u32,
 }
 
 #[derive(Debug)]
 struct Part {
     bytes: Bytes,
     ends_item: bool,
-    /// Counts consecutive empty items. They cost no credit, so they must not cost memory.
+    mark: Option<Mark>,
+    /// Counts consecutive empty items with this mark. They cost no credit, so they must not cost memory.
     times: u64,
 }
 
@@ -35,29 +42,41 @@ pub(crate) struct Taken {
     pub(crate) bytes: Bytes,
     /// Whether these bytes complete an item.
     pub(crate) ends_item: bool,
+    pub(crate) mark: Option<Mark>,
     /// Credit to grant to the sender.
     pub(crate) credit: Option<u32>,
 }
 
 impl Inflow {
     pub(crate) fn new(window: CallWindow) -> Self {
-        Self { parts: VecDeque::new(), block: BytesMut::new(), window }
+        Self { parts: VecDeque::new(), block: BytesMut::new(), window, mark_changes: 0 }
     }
 
     /// Keeps a copy of a part. Fails, and keeps nothing, when the peer had no credit for it.
-    pub(crate) fn receive(&mut self, bytes: &[u8], ends_item: bool) -> Result<(), Overrun> {
+    pub(crate) fn receive(&mut self, bytes: &[u8], flags: DataFlags) -> Result<(), Overrun> {
         self.window.receive(bytes.len())?;
-        if !bytes.is_empty() {
-            let bytes = self.copy(bytes);
-            self.parts.push_back(Part { bytes, ends_item, times: 1 });
+        let ends_item = flags.contains(DataFlags::END_ITEM);
+        if self.is_overfull() || (bytes.is_empty() && !ends_item) {
             return Ok(());
         }
-        match self.parts.back_mut() {
-            _ if !ends_item => {}
-            Some(last) if last.bytes.is_empty() => last.times = last.times.saturating_add(1),
-            _ => self.parts.push_back(Part { bytes: Bytes::new(), ends_item, times: 1 }),
+
+        let mark = flags.mark();
+        if let Some(last) = self.parts.back_mut().filter(|last| bytes.is_empty() && last.bytes.is_empty()) {
+            if last.mark == mark {
+                last.times = last.times.saturating_add(1);
+                return Ok(());
+            }
+            self.mark_changes += 1;
         }
+
+        let bytes = if bytes.is_empty() { Bytes::new() } else { self.copy(bytes) };
+        self.parts.push_back(Part { bytes, ends_item, mark, times: 1 });
         Ok(())
+    }
+
+    /// Whether too many empty items were unread, so that the call must fail. No window limits their number.
+    pub(crate) const fn is_overfull(&self) -> bool {
+        self.mark_changes > MAX_MARK_CHANGES
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -72,15 +91,16 @@ impl Inflow {
         };
         if first.times > 1 {
             first.times -= 1;
-            return Some(Taken { bytes: Bytes::new(), ends_item: true, credit: None });
+            return Some(Taken { bytes: Bytes::new(), ends_item: true, mark: first.mark, credit: None });
         }
-        let Part { bytes, ends_item, .. } = self.parts.pop_front()?;
+        let Part { bytes, ends_item, mark, .. } = self.parts.pop_front()?;
         if self.parts.is_empty() {
             self.block = BytesMut::new();
+            self.mark_changes = 0;
         }
         // The part fitted the window, so its length fits a `u32`.
         let credit = self.window.consume(bytes.len() as u32, clock::now);
-        Some(Taken { bytes, ends_item, credit })
+        Some(Taken { bytes, ends_item, mark, credit })
     }
 
     fn copy(&mut self, bytes: &[u8]) -> Bytes {
@@ -104,25 +124,39 @@ mod tests {
     #[test]
     fn the_window_holds() {
         let mut inflow = Inflow::new(CallWindow::fixed(100_000));
-        assert_eq!(inflow.receive(&[0; 100_000], true), Ok(()));
-        assert!(inflow.receive(&[0], true).is_err());
-        assert_eq!(inflow.receive(&[], true), Ok(()));
+        assert_eq!(inflow.receive(&[0; 100_000], DataFlags::END_ITEM), Ok(()));
+        assert!(inflow.receive(&[0], DataFlags::END_ITEM).is_err());
+        assert_eq!(inflow.receive(&[], DataFlags::END_ITEM), Ok(()));
         assert_eq!(inflow.take().and_then(|taken| taken.credit), Some(100_000));
-        assert_eq!(inflow.receive(&[0; 100_000], true), Ok(()));
+        assert_eq!(inflow.receive(&[0; 100_000], DataFlags::END_ITEM), Ok(()));
     }
 
     #[test]
     fn empty_items_cost_no_memory() {
         let mut inflow = Inflow::new(CallWindow::fixed(10));
         for _ in 0..1_000_000 {
-            assert_eq!(inflow.receive(&[], true), Ok(()));
-            assert_eq!(inflow.receive(&[], false), Ok(()));
+            assert_eq!(inflow.receive(&[], DataFlags::END_ITEM), Ok(()));
+            assert_eq!(inflow.receive(&[], DataFlags::default()), Ok(()));
         }
         assert_eq!(inflow.parts.len(), 1);
         for _ in 0..1_000_000 {
-            assert_eq!(inflow.take(), Some(Taken { bytes: Bytes::new(), ends_item: true, credit: None }));
+            assert_eq!(inflow.take(), Some(Taken { bytes: Bytes::new(), ends_item: true, mark: None, credit: None }));
         }
         assert_eq!(inflow.take(), None);
+    }
+
+    #[test]
+    fn empty_items_keep_their_marks_within_a_bound() {
+        let mut marks = [Some(Mark::Text), Some(Mark::Text), None].into_iter().cycle();
+        let mut inflow = Inflow::new(CallWindow::fixed(10));
+        for mark in marks.clone().take(1_000_000) {
+            assert_eq!(inflow.receive(&[], DataFlags::END_ITEM.marked(mark)), Ok(()));
+        }
+
+        assert!(inflow.is_overfull() && inflow.parts.len() < 70_000);
+        for _ in 0..6 {
+            assert_eq!(inflow.take().map(|taken| taken.mark), marks.next());
+        }
     }
 
     proptest! {
@@ -136,7 +170,7 @@ mod tests {
             let mut credit = u64::from(window);
             for (at, (len, ends_item, takes)) in steps.into_iter().enumerate() {
                 let bytes = vec![at as u8; len];
-                let received = inflow.receive(&bytes, ends_item);
+                let received = inflow.receive(&bytes, if ends_item { DataFlags::END_ITEM } else { DataFlags::default() });
                 prop_assert_eq!(received.is_ok(), len as u64 <= credit);
                 if received.is_ok() {
                     credit -= len as u64;

@@ -2,7 +2,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 use sinew_core::Overrun;
-use sinew_wire::call::INITIAL_WINDOW;
+use sinew_wire::call::{DataFlags, INITIAL_WINDOW};
 use tokio::sync::Notify;
 
 use crate::calls::inflow::{Inflow, Taken};
@@ -55,6 +55,8 @@ struct Wakers {
 #[derive(Debug)]
 pub(crate) enum NextPart {
     Part(Taken),
+    /// See [`Inflow::is_overfull`].
+    Overfull,
     /// No parts are left and the peer has finished sending. The call is still open.
     Complete,
     /// No parts are left and the call has ended. See [`Pipe::take_end`].
@@ -78,14 +80,14 @@ impl<E> Pipe<E> {
         Self { call, link, caller, state: Mutex::new(state), ended_signal: Notify::new() }
     }
 
-    /// Queues a received part. `complete` marks the last one.
-    pub(crate) fn receive(&self, bytes: &[u8], ends_item: bool, complete: bool) -> Result<(), Overrun> {
+    /// Queues a received part.
+    pub(crate) fn receive(&self, bytes: &[u8], flags: DataFlags) -> Result<(), Overrun> {
         let mut state = self.state.lock();
         if state.ended || state.complete {
             return Ok(());
         }
-        state.inflow.receive(bytes, ends_item)?;
-        state.complete = complete;
+        state.inflow.receive(bytes, flags)?;
+        state.complete = flags.contains(DataFlags::END);
         let waker = state.wakers.reader.take();
         drop(state);
         wake(waker);
@@ -165,6 +167,9 @@ impl<E> Pipe<E> {
 
     pub(crate) fn poll_part(&self, cx: &Context<'_>) -> Poll<NextPart> {
         let mut state = self.state.lock();
+        if state.inflow.is_overfull() {
+            return Poll::Ready(NextPart::Overfull);
+        }
         if let Some(taken) = state.inflow.take() {
             return Poll::Ready(NextPart::Part(taken));
         }

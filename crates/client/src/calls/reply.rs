@@ -31,7 +31,7 @@ impl Reply {
         // Only for a type without content. For an `Option` or a `Value`, an empty result is still an error.
         let is_unit = self.body.is_empty() && size_of::<T>() == 0;
         let json = if is_unit { b"null" } else { &self.body[..] };
-        serde_json::from_slice(json).map_err(|error| CallError::Decode(error.to_string()))
+        crate::json::parse(json).map_err(|error| CallError::Decode(error.to_string()))
     }
 
     /// Headers of the result.

@@ -5,7 +5,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use sinew_wire::call::{GatheredItem, Status};
-use sinew_wire::{Headers, PeerId};
+use sinew_wire::{Headers, Mark, PeerId};
 
 use crate::calls::open::OpenCall;
 use crate::calls::reply::failure;
@@ -33,6 +33,12 @@ impl Answers {
     /// The headers of the final reply. Empty until the stream has ended.
     pub fn headers(&self) -> Headers<'_> {
         Headers::decode(&self.headers).unwrap_or_default()
+    }
+
+    /// The mark of the item that was returned last. After the end, it is that of the result.
+    #[doc(hidden)]
+    pub fn mark(&self) -> Option<Mark> {
+        if self.open.is_some() { self.reader.mark() } else { Mark::of(self.headers()) }
     }
 
     /// Returns the next item, or `None` after the call has ended. Cancel safe.
@@ -64,8 +70,10 @@ impl Stream for Answers {
             NextItem::TooLarge => Some(Err(CallError::ResultTooLarge { limit: open.limit() })),
             NextItem::Ended(front) => match open.end_of_stream(front) {
                 Ok(reply) => {
+                    let is_item =
+                        !reply.body.is_empty() || matches!(Mark::of(reply.headers()), Some(Mark::Text | Mark::Bytes));
                     this.headers = reply.headers;
-                    (!reply.body.is_empty()).then_some(Ok(reply.body))
+                    is_item.then_some(Ok(reply.body))
                 }
                 Err(error) => Some(Err(error)),
             },
@@ -102,7 +110,13 @@ impl CallSender {
     /// # Errors
     /// [`SendError::TooLarge`], or [`SendError::Ended`] if the call is over. [`Answers`] has its outcome.
     pub async fn send(&mut self, item: impl Into<Bytes> + Send) -> Result<(), SendError> {
-        self.writer.item(item.into()).await
+        self.send_marked(item.into(), None).await
+    }
+
+    /// Like [`CallSender::send`], for the bindings of other languages.
+    #[doc(hidden)]
+    pub async fn send_marked(&mut self, item: Bytes, mark: Option<Mark>) -> Result<(), SendError> {
+        self.writer.item(item, mark).await
     }
 
     /// Marks the end of the stream.
@@ -139,6 +153,9 @@ pub struct GatheredAnswer {
     pub provider: PeerId,
     /// Its result.
     pub result: Result<Bytes, CallError>,
+    /// The mark of the result.
+    #[doc(hidden)]
+    pub mark: Option<Mark>,
 }
 
 /// The answers of several providers: a [`Stream`] that ends with the call. An error of the call as a whole is its last
@@ -166,12 +183,12 @@ impl Gathered {
     }
 }
 
-fn gathered(procedure: &str, item: &Bytes) -> Result<GatheredAnswer, CallError> {
+fn gathered(procedure: &str, item: &Bytes, mark: Option<Mark>) -> Result<GatheredAnswer, CallError> {
     let GatheredItem { node, provider, status, code, body } =
         GatheredItem::decode(item).map_err(|error| CallError::Decode(error.to_string()))?;
     let body = item.slice_ref(body);
     let result = if status == Status::Ok { Ok(body) } else { Err(failure(procedure, status, code, 0, body)) };
-    Ok(GatheredAnswer { node, provider, result })
+    Ok(GatheredAnswer { node, provider, result, mark })
 }
 
 impl Stream for Gathered {
@@ -179,6 +196,6 @@ impl Stream for Gathered {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let item = ready!(self.answers.poll_next_unpin(cx));
-        Poll::Ready(item.map(|item| item.and_then(|item| gathered(&self.procedure, &item))))
+        Poll::Ready(item.map(|item| item.and_then(|item| gathered(&self.procedure, &item, self.answers.mark()))))
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
+use sinew_wire::Mark;
 use sinew_wire::call::{Data, DataFlags, MAX_CHUNK, encode_credit};
 
 use crate::calls::inflow::Taken;
@@ -27,6 +28,7 @@ pub(crate) struct ItemReader<E> {
     last_len: usize,
     /// Credit to grant on the first read.
     extra: u32,
+    mark: Option<Mark>,
 }
 
 /// The result of [`ItemReader::poll_item`].
@@ -37,13 +39,18 @@ pub(crate) enum NextItem {
     Complete(Bytes),
     /// The call has ended. Holds the bytes after the last item.
     Ended(Bytes),
-    /// An item exceeds `max_call_bytes`.
+    /// An item exceeds `max_call_bytes`, or too many empty items are unread.
     TooLarge,
 }
 
 impl<E> ItemReader<E> {
     pub(crate) fn new(shared: Arc<Shared>, pipe: Arc<Pipe<E>>, extra: u32) -> Self {
-        Self { shared, pipe, partial: BytesMut::new(), last_len: 0, extra }
+        Self { shared, pipe, partial: BytesMut::new(), last_len: 0, extra, mark: None }
+    }
+
+    /// The mark of the last item.
+    pub(crate) const fn mark(&self) -> Option<Mark> {
+        self.mark
     }
 
     pub(crate) fn poll_item(&mut self, cx: &Context<'_>) -> Poll<NextItem> {
@@ -52,13 +59,15 @@ impl<E> ItemReader<E> {
             self.extra = 0;
         }
         loop {
-            let Taken { bytes, ends_item, credit } = match ready!(self.pipe.poll_part(cx)) {
+            let Taken { bytes, ends_item, mark, credit } = match ready!(self.pipe.poll_part(cx)) {
                 NextPart::Part(part) => part,
+                NextPart::Overfull => return Poll::Ready(NextItem::TooLarge),
                 NextPart::Complete => {
                     return Poll::Ready(NextItem::Complete(std::mem::take(&mut self.partial).freeze()));
                 }
                 NextPart::Ended => return Poll::Ready(NextItem::Ended(std::mem::take(&mut self.partial).freeze())),
             };
+            self.mark = mark;
             if let Some(credit) = credit {
                 self.give_credit(credit);
             }
@@ -107,29 +116,32 @@ pub(crate) struct ItemWriter<E> {
     pipe: Arc<Pipe<E>>,
     /// The remainder of a partly sent item.
     rest: Bytes,
+    /// The flags that end that item.
+    end_item: DataFlags,
     /// The writer ends when the pipe begins a later round.
     round: u32,
 }
 
 impl<E> ItemWriter<E> {
     pub(crate) const fn new(shared: Arc<Shared>, pipe: Arc<Pipe<E>>) -> Self {
-        Self { shared, pipe, rest: Bytes::new(), round: 0 }
+        Self { shared, pipe, rest: Bytes::new(), end_item: DataFlags::END_ITEM, round: 0 }
     }
 
     /// A writer that begins anew, and ends the earlier writers of the pipe.
     pub(crate) fn restart(shared: Arc<Shared>, pipe: Arc<Pipe<E>>) -> Self {
         let round = pipe.restart();
-        Self { shared, pipe, rest: Bytes::new(), round }
+        Self { round, ..Self::new(shared, pipe) }
     }
 
     /// Sends an item. If cancelled, either nothing was sent or the remainder is sent before the next item.
-    pub(crate) async fn item(&mut self, mut item: Bytes) -> Result<(), SendError> {
+    pub(crate) async fn item(&mut self, mut item: Bytes, mark: Option<Mark>) -> Result<(), SendError> {
         let limit = self.shared.config.max_call_bytes;
         if item.len() > limit {
             return Err(SendError::TooLarge { actual: item.len(), limit });
         }
         self.rest().await?;
-        self.part(&mut item, DataFlags::END_ITEM).await?;
+        self.end_item = DataFlags::END_ITEM.marked(mark);
+        self.part(&mut item, self.end_item).await?;
         // Now that the item has begun, its remainder must survive cancellation.
         self.rest = item;
         self.rest().await
@@ -140,7 +152,7 @@ impl<E> ItemWriter<E> {
         while !self.rest.is_empty() {
             // `self.rest` changes only after a part is sent, which makes this cancel safe.
             let mut rest = self.rest.clone();
-            self.part(&mut rest, DataFlags::END_ITEM).await?;
+            self.part(&mut rest, self.end_item).await?;
             self.rest = rest;
         }
         Ok(())
@@ -237,7 +249,7 @@ impl<E> ItemWriter<E> {
             return Ok(PartSent::NoCredit);
         }
         let side = if self.pipe.caller { DataFlags::CALLER } else { DataFlags::default() };
-        let flags = side.with(if len == bytes.len() { end } else { more });
+        let flags = side.with(if len == bytes.len() { end } else { more }).for_peer(state.features);
         state.batch.frames(|out| Data { call: self.pipe.call, flags, body: &bytes[..len] }.encode(out));
         state.turns.record(call, len);
         Ok(PartSent::Yes(len))

@@ -117,7 +117,7 @@ async fn send_all<S: Stream>(mut writer: ItemWriter<CallEnd>, items: S, convert:
             Some(Err(error)) => return error,
             None => break,
         };
-        match writer.item(item).await {
+        match writer.item(item, None).await {
             Ok(()) => {}
             Err(SendError::TooLarge { actual, limit }) => return CallError::ItemTooLarge { actual, limit },
             Err(_ended) => break,

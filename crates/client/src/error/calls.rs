@@ -224,7 +224,7 @@ impl AppError {
     /// Creates an error with a JSON body, which the caller reads with [`CallError::application`]. If serialization
     /// fails, the body is that failure's text.
     pub fn json<T: Serialize + ?Sized>(code: u16, error: &T) -> Self {
-        match serde_json::to_vec(error) {
+        match crate::json::encode(error) {
             Ok(body) => Self::new(code, body),
             Err(invalid) => Self { code, ..Self::text(invalid) },
         }

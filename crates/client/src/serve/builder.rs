@@ -261,8 +261,8 @@ impl ServeBuilder {
         self.stream_handler(move |request| handler(shared.clone(), request)).await
     }
 
-    /// Serves calls with a JSON argument and result, as made by [`Client::call_typed`]. An argument that cannot be
-    /// parsed gets application error 400.
+    /// Serves calls with a JSON argument and result, as made by [`Client::call_typed`]. An argument that is bare
+    /// text counts as a string. An argument that cannot be parsed gets application error 400.
     ///
     /// Otherwise it behaves like [`ServeBuilder::handler`].
     ///
@@ -276,7 +276,7 @@ impl ServeBuilder {
         Res: Serialize,
     {
         let handler = move |request: Request| {
-            let started = request.json().map(&handler);
+            let started = request.argument().map(&handler);
             async move { Response::json(&started?.await?) }
         };
         self.handler(handler).await

@@ -10,12 +10,13 @@ use futures::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use sinew_connection::clock;
 use sinew_wire::call::Flags;
-use sinew_wire::{Headers, PeerId, TRACEPARENT, encode_call_header};
+use sinew_wire::{Headers, Mark, PeerId, TRACEPARENT, encode_call_header};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
 use crate::clock::deadline_in;
 use crate::error::calls::{AppError, CallError, SendError};
+use crate::json;
 use crate::serve::opening::{Opening, accept_once};
 use crate::serve::procedure::{IncomingCall, ProviderPipe, ServeEnd};
 use crate::serve::reference::FailureReference;
@@ -98,7 +99,12 @@ impl Request {
     /// # Errors
     /// Application error 400 if the argument is not valid JSON for a `T`.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, AppError> {
-        serde_json::from_slice(&self.body).map_err(|error| AppError::new(400, error.to_string()))
+        json::parse(&self.body).map_err(|error| AppError::new(400, error.to_string()))
+    }
+
+    /// Reads the argument of a typed handler.
+    pub(crate) fn argument<T: DeserializeOwned>(&self) -> Result<T, AppError> {
+        json::decode(&self.body, Mark::of(self.headers())).map_err(|error| AppError::new(400, error.to_string()))
     }
 
     /// The node's number of the call.
@@ -264,6 +270,12 @@ impl Items {
     pub async fn next(&mut self) -> Option<Bytes> {
         StreamExt::next(self).await
     }
+
+    /// The mark of the item that was returned last.
+    #[doc(hidden)]
+    pub fn mark(&self) -> Option<Mark> {
+        self.reader.as_ref()?.mark()
+    }
 }
 
 impl Stream for Items {
@@ -309,12 +321,18 @@ impl ItemSender {
     /// # Errors
     /// The caller did not ask for a stream, the item is too large, or the call has ended.
     pub async fn send(&mut self, item: impl Into<Bytes> + Send) -> Result<(), SendError> {
+        self.send_marked(item.into(), None).await
+    }
+
+    /// Like [`ItemSender::send`], for the bindings of other languages.
+    #[doc(hidden)]
+    pub async fn send_marked(&mut self, item: Bytes, mark: Option<Mark>) -> Result<(), SendError> {
         if let Some(capture) = &self.capture {
-            return capture.send(item.into()).await.map_err(|_| SendError::Ended);
+            return capture.send(item).await.map_err(|_| SendError::Ended);
         }
         let Some(writer) = &mut self.writer else { return Err(SendError::NotWanted) };
         accept_once(&mut self.opening);
-        writer.item(item.into()).await
+        writer.item(item, mark).await
     }
 }
 

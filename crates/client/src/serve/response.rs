@@ -1,6 +1,6 @@
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
-use sinew_wire::{DecodeError, encode_call_header};
+use sinew_wire::{DecodeError, Mark, encode_call_header};
 
 use crate::error::calls::AppError;
 
@@ -22,9 +22,11 @@ impl Response {
     /// A JSON result. See [`Request::json`](crate::Request::json) for an example.
     ///
     /// # Errors
-    /// Serialization failed, as it does for a map with compound keys.
+    /// Serialization failed, as it does for NaN, and for a map with compound keys.
     pub fn json<T: Serialize + ?Sized>(result: &T) -> Result<Self, AppError> {
-        Ok(Self::new(serde_json::to_vec(result)?))
+        let body = crate::json::encode(result)?;
+        let headers = Mark::for_json(&body).map_or(&[][..], Mark::encoded).into();
+        Ok(Self { body: body.into(), headers })
     }
 
     /// Adds a header, within the limits of [`CallBuilder::header`](crate::CallBuilder::header).

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
 use sinew_topic::validate_topic;
+use sinew_wire::Mark;
 use sinew_wire::stream::{Fetch, Rejection, Request, Start, StreamConfig, StreamInfo, StreamKind, check_name};
 
 use super::error::StreamError;
@@ -16,7 +17,7 @@ use super::publish::{StoreOptions, long_millis};
 use super::reader::{ReadEvent, Reader, first_fetch};
 use super::scope::scope_of;
 use crate::client::Client;
-use crate::publisher::plain_entry;
+use crate::publisher::marked_entry;
 
 /// A stream that keeps the last values of each key. A key has the form of a topic, such as `lamp.7`.
 ///
@@ -66,6 +67,9 @@ pub struct Entry {
     pub time: SystemTime,
     /// The key was deleted or has expired. Occurs only in watches and histories.
     pub deleted: bool,
+    /// The mark of the value.
+    #[doc(hidden)]
+    pub mark: Option<Mark>,
 }
 
 impl Entry {
@@ -76,6 +80,7 @@ impl Entry {
             revision: message.seq(),
             time: message.time(),
             deleted: message.is_deletion(),
+            mark: Mark::of(message.headers()),
         }
     }
 }
@@ -125,6 +130,7 @@ impl Bucket {
             key: key.to_owned(),
             value: value.as_ref().to_vec(),
             options: StoreOptions::default(),
+            mark: None,
             purges: false,
         }
     }
@@ -242,6 +248,7 @@ pub struct Put {
     bucket: Bucket,
     key: String,
     value: Vec<u8>,
+    mark: Option<Mark>,
     options: StoreOptions,
     purges: bool,
 }
@@ -254,12 +261,19 @@ impl Put {
         self
     }
 
-    /// Its topic, value and options, for a transaction.
-    pub(super) fn as_part(&self) -> Result<(String, &[u8], StoreOptions), Rejection> {
+    /// Sets the mark of the value, for the bindings of other languages.
+    #[doc(hidden)]
+    pub const fn marked(mut self, mark: Option<Mark>) -> Self {
+        self.mark = mark;
+        self
+    }
+
+    /// Its topic, entry and options, for a transaction.
+    pub(super) fn as_part(&self) -> Result<(String, sinew_wire::entry::Entry<'_>, StoreOptions), Rejection> {
         if self.purges {
             return Err(Rejection::Invalid("a transaction can delete a key, but not purge it".to_owned()));
         }
-        Ok((self.bucket.topic(&self.key)?, &self.value, self.options))
+        Ok((self.bucket.topic(&self.key)?, marked_entry(&self.value, self.mark), self.options))
     }
 
     /// Deletes the key after this time, unless it is written again.
@@ -281,7 +295,8 @@ impl IntoFuture for Put {
                 check_kind(&info, StreamKind::Bucket)?;
                 client.check_purge(history.insert(scope_of(&info, std::slice::from_ref(&topic)))).await?;
             }
-            let revision = client.shared().store(&topic, &plain_entry(&self.value), self.options).await?.await?.seq;
+            let entry = marked_entry(&self.value, self.mark);
+            let revision = client.shared().store(&topic, &entry, self.options).await?.await?.seq;
             if let Some(history) = history {
                 client.purge_range(&history, 1..=revision.saturating_sub(1), u64::MAX).await?;
             }

@@ -17,7 +17,6 @@ use super::worker::Delivery;
 use crate::client::Client;
 use crate::draft::Draft;
 use crate::error::messages::PublishError;
-use crate::publisher::plain_entry;
 
 /// Messages, keys and jobs that are stored together or not at all. Created by [`Client::transaction`].
 ///
@@ -105,8 +104,8 @@ impl Transaction {
     /// Sets or deletes a key.
     pub fn put(self, put: Put) -> Self {
         self.with(|this| {
-            let (topic, value, options) = put.as_part()?;
-            this.add_part(&topic, &plain_entry(value), options, Conditions::default())
+            let (topic, entry, options) = put.as_part()?;
+            this.add_part(&topic, &entry, options, Conditions::default())
         })
     }
 

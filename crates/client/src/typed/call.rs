@@ -7,15 +7,15 @@ use futures::{Stream, StreamExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_wire::call::Strategy;
-use sinew_wire::{Headers, PeerId, ServiceInstance};
+use sinew_wire::{Mark, PeerId, ServiceInstance};
 
 use super::error::ProcedureError;
-use super::json::decode;
 use super::procedure::Procedure;
 use crate::calls::builder::CallBuilder;
 use crate::calls::stream::GatheredAnswer;
 use crate::client::Client;
 use crate::error::calls::CallError;
+use crate::json::decode;
 use crate::serve::request::Request;
 
 impl<A: Serialize, R: DeserializeOwned, E: DeserializeOwned> Procedure<A, R, E> {
@@ -32,14 +32,14 @@ impl<A: Serialize, R: DeserializeOwned, E: DeserializeOwned> Procedure<A, R, E> 
         ProcedureCall { procedure: self, builder: client.calling(self.name()) }
     }
 
-    fn outcome(self, answer: Result<(&[u8], Headers<'_>), &CallError>) -> Result<R, ProcedureError<E>> {
-        let (body, headers) = answer.map_err(|cause| self.failure(cause.clone()))?;
-        decode(body, headers).map_err(|error| ProcedureError::Call(CallError::Decode(error.to_string())))
+    fn outcome(self, answer: Result<(&[u8], Option<Mark>), &CallError>) -> Result<R, ProcedureError<E>> {
+        let (body, mark) = answer.map_err(|cause| self.failure(cause.clone()))?;
+        decode(body, mark).map_err(|error| ProcedureError::Call(CallError::Decode(error.to_string())))
     }
 
     fn failure(self, cause: CallError) -> ProcedureError<E> {
         let declared = match &cause {
-            CallError::Application { code, body } if *code == self.error_code => decode(body, Headers::default()).ok(),
+            CallError::Application { code, body } if *code == self.error_code => decode(body, None).ok(),
             _ => None,
         };
 
@@ -83,9 +83,9 @@ impl<A: Serialize, R: DeserializeOwned, E: DeserializeOwned> ProcedureCall<A, R,
     /// # Errors
     /// The declared error, those of [`CallBuilder::send`], [`CallError::Encode`] and [`CallError::Decode`].
     pub async fn send(self, argument: &A) -> Result<R, ProcedureError<E>> {
-        let body = encode(argument).map_err(ProcedureError::Call)?;
-        let reply = self.builder.send(body).await;
-        self.procedure.outcome(reply.as_ref().map(|reply| (&reply.body[..], reply.headers())))
+        let (builder, body) = self.builder.with_json(argument).map_err(ProcedureError::Call)?;
+        let reply = builder.send(body).await;
+        self.procedure.outcome(reply.as_ref().map(|reply| (&reply.body[..], Mark::of(reply.headers()))))
     }
 
     /// Calls all providers at once, and yields their answers as they arrive. See [`CallBuilder::gather`].
@@ -98,11 +98,12 @@ impl<A: Serialize, R: DeserializeOwned, E: DeserializeOwned> ProcedureCall<A, R,
     ) -> Result<impl Stream<Item = Result<ProcedureAnswer<R, E>, CallError>> + Send + Unpin + use<A, R, E>, CallError>
     {
         let Self { procedure, builder } = self;
-        let answers = builder.gather(encode(argument)?).await?;
+        let (builder, body) = builder.with_json(argument)?;
+        let answers = builder.gather(body).await?;
 
         Ok(answers.map(move |answer| {
-            let GatheredAnswer { node, provider, result } = answer?;
-            let result = procedure.outcome(result.as_ref().map(|body| (&body[..], Headers::default())));
+            let GatheredAnswer { node, provider, result, mark } = answer?;
+            let result = procedure.outcome(result.as_ref().map(|body| (&body[..], mark)));
             Ok(ProcedureAnswer { node, provider, result })
         }))
     }
@@ -126,8 +127,4 @@ pub struct ProcedureAnswer<R, E> {
     pub provider: PeerId,
     /// Its result.
     pub result: Result<R, ProcedureError<E>>,
-}
-
-fn encode<A: Serialize>(argument: &A) -> Result<Vec<u8>, CallError> {
-    serde_json::to_vec(argument).map_err(|error| CallError::Encode(error.to_string()))
 }

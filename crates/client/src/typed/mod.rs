@@ -2,7 +2,6 @@
 
 mod call;
 mod error;
-mod json;
 mod procedure;
 mod serve;
 

@@ -7,10 +7,8 @@ use serde::de::DeserializeOwned;
 use sinew_wire::CachePolicy;
 
 use super::error::HandlerError;
-use super::json::decode;
 use super::procedure::Procedure;
 use crate::client::Client;
-use crate::error::calls::AppError;
 use crate::error::services::AnnounceError;
 use crate::serve::builder::ServeBuilder;
 use crate::serve::request::Request;
@@ -58,11 +56,11 @@ impl<A: DeserializeOwned + 'static, R: Serialize + 'static, E: Serialize + 'stat
     {
         let code = self.procedure.error_code;
         let handler = move |request: Request| {
-            let argument = decode(&request.body, request.headers());
+            let argument = request.argument();
             let started = argument.map(|argument| handler(argument, request));
 
             async move {
-                let handling = started.map_err(|error| AppError::new(400, error.to_string()))?;
+                let handling = started?;
                 Response::json(&handling.await.map_err(|error| error.encode(code))?)
             }
         };

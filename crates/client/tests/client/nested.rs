@@ -20,7 +20,7 @@ async fn report(request: Request) -> Result<Response, AppError> {
 }
 
 async fn seen(call: CallBuilder) -> Seen {
-    call.send_typed(&()).await.expect("has a result")
+    call.send_typed(&0).await.expect("has a result")
 }
 
 fn parent(deadline: Duration) -> Request {

@@ -185,6 +185,7 @@ async fn an_empty_result_is_read_as_the_unit_type() -> Result<(), Error> {
 
     client.call_typed::<_, ()>("nothing", &1).await?;
     Procedure::<u8, ()>::new("nothing").call(&client, &1).await?;
-    assert!(matches!(client.call_typed::<_, Option<u8>>("nothing", &1).await, Err(CallError::Decode(_))));
+    assert_eq!(client.call_typed::<_, Option<u8>>("nothing", &1).await?, None);
+    assert!(matches!(client.call_typed::<_, u8>("nothing", &1).await, Err(CallError::Decode(_))));
     Ok(())
 }

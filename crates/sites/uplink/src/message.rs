@@ -12,8 +12,11 @@ use sinew_wire::stream::{CopiedRun, Held, Place, Position};
 /// The feature of an end of release 0.1.7 or later. Such an end has all other features too.
 pub const RELEASE_0_1_7: u64 = 1 << 5;
 
+/// The feature of an end of release 0.2.0 or later, which reads the marks of items.
+pub const RELEASE_0_2_0: u64 = 1 << 6;
+
 /// The features of this release. An end of 0.1.7 still tests bits 0, 1, 2 and 4, so they must stay set.
-pub const FEATURES: u64 = 0b1_0111 | RELEASE_0_1_7;
+pub const FEATURES: u64 = 0b1_0111 | RELEASE_0_1_7 | RELEASE_0_2_0;
 
 /// Checks the features of the other end. A hub and a leaf apply the same rule.
 pub const fn check_features(features: u64) -> Result<(), TooOld> {

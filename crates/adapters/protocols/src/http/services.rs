@@ -167,7 +167,7 @@ pub(super) async fn show(
         json!({
             "node": node,
             "node_name": name_of(&members, one.node),
-            "instance": id.unwrap_or(one.instance).to_string(),
+            "instance": one.instance.to_string(),
             "client": clients.filter(|(instance, _)| Some(*instance) == id).map(|(_, name)| name).next(),
             "serves": id.is_some(),
             "login": shown.and_then(|(_, shown)| shown.login.as_ref()),

@@ -202,7 +202,7 @@ fn what_is_reserved_or_unknown_is_refused() {
     let cases: [(&[u8], usize, u8); 14] = [
         (&request, 0, 0),
         (&request, 0, 7),
-        (&data, 1, 1 << 5),
+        (&data, 1, 1 << 5 | 1 << 3),
         (&request, 2, 5),
         (&reply, 1, 11),
         (&reply, 20, 3),

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use sinew_core::Reservation;
-use sinew_wire::PeerId;
 use sinew_wire::call::{GatheredItem, Reply, Status};
+use sinew_wire::{Mark, PeerId};
 
 use crate::calls::id::CallId;
 
@@ -19,8 +19,8 @@ pub(crate) struct Gather {
     /// The call ends after this many results. 0 waits for all.
     pub(crate) enough: usize,
     pub(crate) results: usize,
-    /// Encoded answers that wait for the caller's credit.
-    pub(crate) items: VecDeque<Bytes>,
+    /// Encoded answers that wait for the caller's credit, each with the mark of its result.
+    pub(crate) items: VecDeque<(Bytes, Option<Mark>)>,
     /// Charges the buffered answers to the memory budget.
     pub(crate) memory: Reservation,
 }
@@ -90,6 +90,6 @@ impl Gather {
             item.extend_from_slice(&parts);
             item.extend_from_slice(reply.body);
         }
-        self.items.push_back(item.freeze());
+        self.items.push_back((item.freeze(), Mark::of(reply.headers)));
     }
 }

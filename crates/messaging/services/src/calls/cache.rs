@@ -10,7 +10,7 @@ use moka::sync::Cache;
 use parking_lot::Mutex;
 use sinew_observe::CacheCounters;
 use sinew_wire::call::{Reply, Request, Status};
-use sinew_wire::{CachePolicy, Headers, ProviderHealth};
+use sinew_wire::{CachePolicy, Headers, Mark, ProviderHealth};
 
 use crate::calls::config::CacheConfig;
 use crate::calls::id::Attempt;
@@ -28,6 +28,7 @@ pub(crate) struct CacheKey {
     login: Bytes,
     /// The values of the policy's `vary` headers, followed by the request body.
     argument: Bytes,
+    mark: Option<Mark>,
 }
 
 #[derive(Debug)]
@@ -75,7 +76,7 @@ impl CacheKey {
         }
         argument.put_slice(request.body);
         let login = if policy.is_shared() { Bytes::new() } else { login };
-        Self { results, name, login, argument: argument.freeze() }
+        Self { results, name, login, argument: argument.freeze(), mark: Mark::of(request.headers) }
     }
 }
 

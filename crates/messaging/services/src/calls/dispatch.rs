@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use sinew_connection::{Body, CallQueueError};
 use sinew_wire::Features;
-use sinew_wire::call::{CallFrame, Data, ENDLESS, Flags, Reply, Request, Status, Strategy, encode_cancel};
+use sinew_wire::call::{CallFrame, ENDLESS, Flags, Reply, Request, Status, Strategy, encode_cancel};
 
 use crate::calls::entry::{CallEntry, Stage};
 use crate::calls::finish::Cause;
@@ -116,7 +116,7 @@ impl Router {
             };
             let Some(early_data) = early_data else { break };
             for (flags, body) in early_data.into_frames() {
-                if link.queue.send_data(&Data { call: number, flags, body: &[] }, body.into(), true).is_err() {
+                if link.send_data(number, flags, body.into()).is_err() {
                     return self.lost(attempt, CONGESTED, now);
                 }
             }

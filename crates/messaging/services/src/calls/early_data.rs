@@ -30,9 +30,7 @@ impl EarlyData {
             return false;
         }
         self.count += 1;
-        let end_item = u8::from(flags.contains(DataFlags::END_ITEM));
-        let end = u8::from(flags.contains(DataFlags::END));
-        self.frames.put_u8(end_item | end << 1);
+        self.frames.put_u8(flags.into());
         self.frames.put_u32_le(body.len() as u32);
         self.frames.put_slice(body);
         true
@@ -47,14 +45,7 @@ impl EarlyData {
             let len = u32::from_le_bytes([a, b, c, d]) as usize;
             let _head = rest.split_to(HEAD);
             let body = rest.split_to(len.min(rest.len()));
-            let mut flags = DataFlags::CALLER;
-            if bits & 1 != 0 {
-                flags = flags.with(DataFlags::END_ITEM);
-            }
-            if bits & 2 != 0 {
-                flags = flags.with(DataFlags::END);
-            }
-            Some((flags, body))
+            Some((DataFlags::from(bits), body))
         })
     }
 }
@@ -80,6 +71,7 @@ mod tests {
                 let mut flags = DataFlags::CALLER;
                 flags = if end_item { flags.with(DataFlags::END_ITEM) } else { flags };
                 flags = if end { flags.with(DataFlags::END) } else { flags };
+                flags = flags.marked(end_item.then_some(sinew_wire::Mark::Text));
                 let body = vec![n as u8; len];
                 prop_assert!(early_data.push(flags, &body));
                 expected.push((flags, Bytes::from(body)));

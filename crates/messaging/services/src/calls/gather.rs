@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
 use sinew_connection::clock;
-use sinew_wire::call::{CallFrame, Data, DataFlags, Flags, MAX_CHUNK, Reply, Status, Strategy};
+use sinew_wire::call::{CallFrame, DataFlags, Flags, MAX_CHUNK, Reply, Status, Strategy};
 use tokio::time::sleep;
 
 use crate::calls::answers::{Child, Gather};
@@ -39,14 +39,13 @@ struct LateProviders {
 /// Runs with the call locked, so that two tasks cannot interleave parts of an answer.
 fn send_answers(entry: &mut CallEntry, now: Instant) -> bool {
     let (Some(gather), ReplyTo::Peer { link, number }) = (&mut entry.gather, &entry.reply_to) else { return false };
-    while let Some(item) = gather.items.front_mut() {
+    while let Some((item, mark)) = gather.items.front_mut() {
         let len = item.len().min(MAX_CHUNK).min(entry.out_credit as usize);
         if len == 0 {
             break;
         }
-        let flags = if len == item.len() { DataFlags::END_ITEM } else { DataFlags::default() };
-        let data = Data { call: *number, flags, body: &[] };
-        if link.queue.send_data(&data, item.slice(..len).into(), false).is_err() {
+        let flags = if len == item.len() { DataFlags::END_ITEM.marked(*mark) } else { DataFlags::default() };
+        if link.send_data(*number, flags, item.slice(..len).into()).is_err() {
             entry.timer = entry.deadline.min(now + MEMORY_RETRY);
             break;
         }

@@ -73,9 +73,9 @@ impl Calls {
     }
 
     /// Like [`Calls::client`], for a connection that stands for the providers of another realm. Those providers limit
-    /// their endless streams themselves.
+    /// their endless streams themselves. The bridge removes from the frames what the other realm cannot read.
     pub fn bridge(&self, owner: Owner, permit: Permit, queue: Arc<CallQueue>) -> CallEndpoint {
-        self.session(owner, permit, Features::default(), queue, true)
+        self.session(owner, permit, Features::RELEASE_0_2_0, queue, true)
     }
 
     fn session(

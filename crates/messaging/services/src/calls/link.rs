@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::Permit;
-use sinew_connection::CallQueue;
-use sinew_wire::call::Notice;
+use sinew_connection::{Body, CallQueue, CallQueueError};
+use sinew_wire::call::{Data, DataFlags, Notice};
 use sinew_wire::{Features, PeerId};
 
 use crate::calls::id::CallId;
@@ -25,7 +25,7 @@ pub(crate) struct CallLink {
     pub(crate) queue: Arc<CallQueue>,
     /// Whether the peer stands for all providers of another realm, whose slots are not known here.
     pub(crate) is_bridge: bool,
-    /// Those of a provider or a node.
+    /// Those of an SDK or a node.
     pub(crate) features: Features,
     /// Calls that the peer has opened.
     pub(crate) incoming: Mutex<Incoming>,
@@ -85,6 +85,12 @@ impl CallLink {
     /// The quota `rate` for the calls of an SDK. The other protocols count their bytes as they read them.
     pub(crate) fn rate(&self) -> Option<u64> {
         self.permit.rate().filter(|_| matches!(self.kind, PeerKind::Client { .. }))
+    }
+
+    /// Queues a data frame of the call with this number.
+    pub(crate) fn send_data(&self, call: u64, flags: DataFlags, body: Body<'_>) -> Result<(), CallQueueError> {
+        let data = Data { call, flags: flags.for_peer(self.features), body: &[] };
+        self.queue.send_data(&data, body, flags.contains(DataFlags::CALLER))
     }
 
     /// Sends a want, an offer or a decline. If the link is congested, the notice is dropped, and a later want makes up

@@ -66,9 +66,7 @@ impl Router {
         let Stepped::Kept((action, attempt, was_dispatched)) = stepped else { return Ok(()) };
         match action {
             Action::Forward(to, number) => {
-                if to.queue.send_data(&Data { call: number, ..*data }, data.body.into(), true)
-                    == Err(CallQueueError::Full)
-                {
+                if to.send_data(number, data.flags, data.body.into()) == Err(CallQueueError::Full) {
                     self.lost(attempt, CONGESTED, now);
                 }
             }
@@ -163,9 +161,7 @@ impl Router {
         }
         match action {
             Action::Forward(to, number) => {
-                if to.queue.send_data(&Data { call: number, ..*data }, data.body.into(), false)
-                    == Err(CallQueueError::Full)
-                {
+                if to.send_data(number, data.flags, data.body.into()) == Err(CallQueueError::Full) {
                     self.lost(attempt, "the link to the caller is congested", now);
                 }
             }

@@ -588,7 +588,9 @@ async fn procedures_are_called_by_what_their_node_says_of_them() {
     let set = here.discovery.providers("sum", TIMEOUT).await.expect("two can be called");
     let seen: Vec<_> =
         set.instances.iter().map(|at| (at.node, at.id, at.provider, &*at.region, &*at.procedure)).collect();
-    let expected = [1, 2].map(|n| (there.id(), ids[n as usize - 1], client(n), "eu", &procedure));
+    // These nodes have no membership, so the asker could be one whose cache ignores logins.
+    let uncached = Procedure { cache: None, ..procedure };
+    let expected = [1, 2].map(|n| (there.id(), ids[n as usize - 1], client(n), "eu", &uncached));
     assert_eq!(seen, expected);
     assert_eq!(here.discovery.providers_now("sum").map(|set| set.revision), Some(set.revision), "it is kept");
 
