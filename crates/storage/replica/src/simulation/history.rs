@@ -36,8 +36,8 @@ pub(super) struct History {
     pub(super) violation: Option<String>,
     /// No fault has happened yet, so no request may fail and no job may repeat.
     pub(super) is_ordinary: bool,
-    /// The numbers of the messages in each stream, as far as any reader has got.
-    pub(super) streams: Vec<Vec<usize>>,
+    /// For each stream, the number of the message at each sequence number, as far as any reader has got.
+    pub(super) streams: Vec<BTreeMap<u64, usize>>,
     /// The clients that have got something done since this was cleared.
     pub(super) served: BTreeSet<Seat>,
     messages: Vec<Message>,
@@ -98,14 +98,14 @@ impl History {
 
     /// A reader has got a message, and all before it.
     pub(super) fn read(&mut self, stream: usize, seq: u64, number: usize) {
-        if let Some(&known) = self.streams[stream].get(seq as usize - 1) {
+        if let Some(&known) = self.streams[stream].get(&seq) {
             if known != number {
                 self.violate(format!("readers: {seq} of stream {stream} was message {known}, and is {number} now"));
             }
             return;
         }
 
-        self.streams[stream].push(number);
+        self.streams[stream].insert(seq, number);
         self.find(number, seq);
 
         let message = &self.messages[number];

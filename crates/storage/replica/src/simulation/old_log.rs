@@ -94,10 +94,8 @@ fn an_old_log_switches_after_a_recovery() {
         world.command(survivor, &StoreRequest::Recover { confirm: true }).unwrap();
         assert_eq!(first_status(world).format, FORMAT);
         world.all().into_iter().for_each(|machine| world.start(machine));
+        serve_clients(world);
 
-        // The simulated clients count their messages from 1, so they cannot use a stream that has skipped ahead.
-        world.call(survivor, |node| super::clients::create_store(node, 3)).expect("the store is used");
-        world.create_stream();
         let stream = world.call(survivor, async |node| node.store().find("s0").await).expect("is found");
         assert!(stream.last_seq >= 1_000_000_000, "{stream:?}");
     });

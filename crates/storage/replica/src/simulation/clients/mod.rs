@@ -9,6 +9,7 @@ mod readers;
 mod roaming;
 mod ticks;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,6 +77,6 @@ pub(super) async fn create_stream(node: Arc<Node>, shared: Arc<Shared>) -> Resul
     config.dedup = client::DEDUP;
 
     node.store().execute(Operation::Create(config)).await?;
-    shared.history.lock().streams.push(Vec::new());
+    shared.history.lock().streams.push(BTreeMap::new());
     Ok(())
 }

@@ -4,6 +4,9 @@ use sinew_wire::stream::{Fetch, Rejection};
 
 use super::client::Client;
 
+/// A forced recovery skips at least this many sequence numbers. Any other gap is a fault.
+const LEAST_SKIP: u64 = 1_000_000_000;
+
 /// Reads some of what is known of each stream, and what is new.
 pub(super) async fn follow(client: &Client) -> Result<(), Rejection> {
     read(client, client.dice.pick(&[0, 5, 50])).await?;
@@ -12,16 +15,17 @@ pub(super) async fn follow(client: &Client) -> Result<(), Rejection> {
 }
 
 pub(in crate::simulation) async fn read_everything(client: Client) -> Result<(), Rejection> {
-    read(&client, u64::MAX).await
+    read(&client, usize::MAX).await
 }
 
 /// Starts `back` messages before the last one that any reader has got.
-async fn read(client: &Client, back: u64) -> Result<(), Rejection> {
+async fn read(client: &Client, back: usize) -> Result<(), Rejection> {
     let store = client.node.store();
     let streams = client.history().streams.len();
 
     for stream in 0..streams {
-        let known = client.history().streams[stream].len() as u64;
+        let before = |count| client.history().streams[stream].keys().nth_back(count).copied().unwrap_or(0);
+        let (known, mut last) = (before(0), before(back));
         let info = match store.find(&format!("s{stream}")).await {
             Err(gone @ (Rejection::NoSuchStream(_) | Rejection::NoLog)) => {
                 client.history().violate(format!("readers: n{} says of stream {stream}: {gone}", client.node.machine));
@@ -30,7 +34,7 @@ async fn read(client: &Client, back: u64) -> Result<(), Rejection> {
             info => info?,
         };
         if info.last_seq < known && !info.is_stale {
-            client.history().violate(format!("readers: stream {stream} had {known} messages: {info:?}"));
+            client.history().violate(format!("readers: stream {stream} had reached {known}: {info:?}"));
         }
 
         let mut fetch = Fetch {
@@ -38,19 +42,24 @@ async fn read(client: &Client, back: u64) -> Result<(), Rejection> {
             stream_id: info.id,
             topics: info.config.topics,
             filtered: false,
-            from: known.saturating_sub(back) + 1,
+            from: last + 1,
             since_ms: 0,
             live_after: info.last_seq,
             current_only: false,
             wait: true,
         };
         while fetch.from <= info.last_seq {
-            for message in store.fetch(&fetch).await?.messages {
-                assert_eq!(message.seq, fetch.from, "readers: stream {stream} has a gap");
+            let found = store.fetch(&fetch).await?;
+            for message in found.messages {
+                assert!(
+                    message.seq == last + 1 || message.seq > last + LEAST_SKIP,
+                    "readers: stream {stream} has a gap"
+                );
                 let number = client.number_in(&message.payload) as usize;
                 client.history().read(stream, message.seq, number);
-                fetch.from += 1;
+                last = message.seq;
             }
+            fetch.from = found.page.next;
         }
     }
     Ok(())

@@ -43,7 +43,8 @@ pub(in crate::simulation) async fn audit_ticks(client: Client) -> Result<(), Rej
     let mut next_due = u64::MAX;
     let mut stored = Vec::new();
     while fetch.from <= info.last_seq + 1 {
-        for job in store.fetch(&fetch).await?.messages {
+        let found = store.fetch(&fetch).await?;
+        for job in found.messages {
             let headers = Headers::decode(&job.headers).unwrap();
             let text = String::from_utf8_lossy(headers.get(TICK_HEADER).unwrap());
             let due = humantime::parse_rfc3339(&text).unwrap().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
@@ -65,8 +66,8 @@ pub(in crate::simulation) async fn audit_ticks(client: Client) -> Result<(), Rej
             }
 
             last_due = due;
-            fetch.from = job.seq + 1;
         }
+        fetch.from = found.page.next;
     }
     Ok(())
 }
