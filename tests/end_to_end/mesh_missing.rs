@@ -77,9 +77,9 @@ async fn a_lost_node_is_named_until_any_member_is_told_to_forget_it() -> Result<
 
     let publisher = connect(&nodes[1]).await?;
     let report = publisher.message("news").payload("x").report().await?;
-    ensure!(report.is_complete() && report.unreachable == 1, "{report:?}");
+    ensure!(!report.is_complete() && report.unreachable == 1, "{report:?}");
     ensure!(publisher.message("other").payload("x").report().await?.unreachable == 0);
-    user.expect(&format!("sinew pub news x --level acked --server {}", nodes[1].url("quic")), 0, "subscribers: 1")
+    user.expect(&format!("sinew pub news x --level acked --server {}", nodes[1].url("quic")), 3, "subscribers: 1")
         .await?;
 
     user.expect(&format!("sinew forget n2 {admin}"), 0, "forgotten: n2").await?;

@@ -41,7 +41,7 @@ async fn other_hosts_need_the_token_and_every_command_sends_it() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_doctor_finds_the_token_that_a_node_has_made() -> Result<()> {
+async fn the_doctor_sends_no_token_from_a_data_directory_to_another_host() -> Result<()> {
     let mut network = Network::new()?;
     let node = network.host()?.launch(&[], &[])?.start().await?;
     let asked = node.admin_address()?.to_string();
@@ -51,7 +51,8 @@ async fn the_doctor_finds_the_token_that_a_node_has_made() -> Result<()> {
     let place = node.data_dir().to_str().context("a plain path")?;
     assert_eq!(sinew(&["peers", "--admin", &asked]).await?.code, Some(6));
     let doctor = sinew(&["doctor", "--open", "--admin", &asked, "--data-dir", place]).await?;
-    ensure!(doctor.stdout.contains("says that it is ready"), "{}", doctor.stdout);
+    ensure!(doctor.code == Some(1) && doctor.stdout.contains("asks for its admin token"), "{}", doctor.stdout);
+
     let kept = std::fs::read_to_string(node.data_dir().join("admin-token"))?;
     let peers = sinew(&["peers", "--admin", &asked, "--admin-token", kept.trim()]).await?;
     assert_eq!(peers.code, Some(0), "{}", peers.stderr);

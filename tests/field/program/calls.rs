@@ -133,7 +133,7 @@ impl Program {
             let outcome = answer.result.as_ref().map_or_else(CallError::executed, |_| Executed::Yes);
             truth().calls_to_all[number].outcomes.push((answer.node, outcome));
 
-            failure = failure.or(answer.result.err());
+            failure = failure.or_else(|| answer.result.err());
             nodes.insert(answer.node);
         }
         failure.map_or(Ok(nodes), |error| Err(error.into()))
