@@ -131,7 +131,12 @@ impl Program {
         while let Some(answer) = answers.next().await {
             let answer = answer?;
             let outcome = answer.result.as_ref().map_or_else(CallError::executed, |_| Executed::Yes);
-            truth().calls_to_all[number].outcomes.push((answer.node, outcome));
+
+            // A node that has not joined its realm answers for the providers elsewhere, and not for its own.
+            let own = self.client.connection().map(|connection| connection.node);
+            if answer.provider != answer.node || Some(answer.node) != own {
+                truth().calls_to_all[number].outcomes.push((answer.node, outcome));
+            }
 
             failure = failure.or_else(|| answer.result.err());
             nodes.insert(answer.node);
