@@ -1,12 +1,14 @@
 //! The `sinew` command as a library, for the binary and the Python package. Its API may change in any release: programs
 //! use `sinew-client` and `sinew-node`.
 
+mod child;
 mod cli;
 mod commands;
 mod contexts;
 mod escape;
 mod exit;
 mod human;
+mod init;
 mod logging;
 mod memory;
 mod operator;
@@ -24,6 +26,7 @@ use crate::output::Output;
 
 pub use crate::commands::defaults::{Destination, client_builder};
 pub use crate::exit::{Code, sdk_code};
+pub use crate::init::act_as_init;
 pub use crate::output_file::OutputFile;
 
 /// Runs a command line, whose first word is the program's name. Call it once: it sets up the process's log and signals,
@@ -38,9 +41,5 @@ pub fn run(arguments: &[OsString]) -> Code {
     });
     let cli = Cli::from_matches(&matches);
     let output = Output::new(&cli.common);
-    commands::run(cli, &matches, output).unwrap_or_else(|error| {
-        let safe = cli::secrets::hidden(&exit::words(&error), arguments);
-        let safe = safe.map(|text| exit::failure(exit::code_of(&error), text));
-        exit::report(&safe.unwrap_or(error), output)
-    })
+    commands::run(cli, &matches, output).unwrap_or_else(|error| exit::report(&error, arguments, output))
 }

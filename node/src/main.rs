@@ -7,5 +7,9 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    sinew::run(&std::env::args_os().collect::<Vec<_>>()).into()
+    let arguments: Vec<_> = std::env::args_os().collect();
+    if let Some((program, rest)) = arguments.split_first() {
+        sinew::act_as_init(program, rest);
+    }
+    sinew::run(&arguments).into()
 }

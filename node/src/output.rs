@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal, Write};
 use serde::Serialize;
 
 use crate::cli::Common;
-use crate::escape;
+use crate::{escape, stdout};
 
 /// The output mode of a command.
 #[derive(Debug, Clone, Copy)]
@@ -30,8 +30,14 @@ impl Output {
         !self.quiet && io::stderr().is_terminal()
     }
 
-    /// One result: `value` with `--json`, `words` without.
+    /// One result: `value` with `--json`, `words` without. A closed pipe is no error, so that the command finishes its
+    /// work and keeps its exit code.
     pub(crate) fn result(self, value: &impl Serialize, words: impl fmt::Display) -> io::Result<()> {
+        stdout::unless_closed(self.item(value, words))
+    }
+
+    /// One of the results of a command that should stop when nobody reads them.
+    pub(crate) fn item(self, value: &impl Serialize, words: impl fmt::Display) -> io::Result<()> {
         let line = if self.json { serde_json::to_string(value)? } else { words.to_string() };
         let mut stdout = io::stdout().lock();
         write_line(&mut stdout, &line)?;

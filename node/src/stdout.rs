@@ -86,6 +86,13 @@ impl Stdout {
         }
         self.out.flush().await
     }
+
+    /// Like [`Stdout::write`], but discards the buffer if the reader has left.
+    pub(crate) async fn write_or_discard(&mut self) -> io::Result<()> {
+        let written = self.write().await;
+        self.buffer.clear();
+        unless_closed(written)
+    }
 }
 
 pub(crate) fn is_pipe() -> bool {
@@ -113,7 +120,7 @@ pub(crate) async fn pipe_emptied() -> io::Result<()> {
     let mut pause = Duration::from_millis(1);
     loop {
         // In this order, because a reader may take the rest and leave between the two.
-        let has_left = is_closed(Some(&Timespec { tv_sec: 0, tv_nsec: 0 }));
+        let has_left = is_closed();
         if is_empty() {
             return Ok(());
         } else if has_left {
@@ -127,12 +134,22 @@ pub(crate) async fn pipe_emptied() -> io::Result<()> {
 
 /// Returns when the reading end of the stdout pipe is closed. Never returns for a file.
 pub(crate) async fn stdout_closed() {
-    if !tokio::task::spawn_blocking(|| is_closed(None)).await.unwrap_or(false) {
+    if !tokio::task::spawn_blocking(|| closes(None)).await.unwrap_or(false) {
         std::future::pending().await
     }
 }
 
-fn is_closed(within: Option<&Timespec>) -> bool {
+/// Whether the reader of the stdout pipe has left.
+pub(crate) fn is_closed() -> bool {
+    closes(Some(&Timespec { tv_sec: 0, tv_nsec: 0 }))
+}
+
+/// Takes a write that has failed because the reader has left for a success.
+pub(crate) fn unless_closed(written: io::Result<()>) -> io::Result<()> {
+    written.or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
+}
+
+fn closes(within: Option<&Timespec>) -> bool {
     let stdout = io::stdout();
     // No events are requested: poll always reports errors and hang-ups.
     let mut fds = [PollFd::new(&stdout, PollFlags::empty())];

@@ -41,6 +41,9 @@ else:
 
 F = TypeVar("F", bound=Callable[..., Any])
 
+# The variable with the address of the node that the fixture `sinew_client` has started.
+TEST_SERVER = "_SINEW_TEST_SERVER"
+
 _DEFAULTS = {"close_timeout": 5.0, "send_timeout": 20.0}
 
 
@@ -565,6 +568,11 @@ async def open_connected(style: Style, servers: str | Sequence[str] | None, opti
         for url in given.split(",")
         if url.strip()
     ]
+    if urls == [_variable(TEST_SERVER)]:
+        # The fixture's node has neither the realm nor the logins of the real one.
+        context, realm, identity = "none", None, None
+        rest = {name: value for name, value in rest.items() if name not in ("pin", "password", "token", "token_file")}
+
     try:
         return await _connect(style, (urls, context, realm, identity and os.path.expanduser(identity)), rest, None)
     except ConnectError as error:

@@ -104,7 +104,8 @@ class Handler:
 
     async def execute(self, call: _native.Call) -> None:
         try:
-            call.enter()
+            if not call.enter():
+                return
             result = self._function(*[read(call) for read in self._arguments])
             if self._yields:
                 await self._send_all(call, result)

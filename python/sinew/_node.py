@@ -6,13 +6,12 @@ import contextlib
 import itertools
 import os
 import re
-import signal
 import stat
 import time
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
-from . import _native, _session
+from . import _native, _session, _sigterm
 from ._arguments import as_list
 from ._lazy import Module
 from ._log import log
@@ -69,10 +68,7 @@ class Node:
         self._discarded = 0
         self._pid = os.getpid()
         _session.nodes.add(self)
-
-        # A pool ends its workers with SIGTERM, even when all has gone well.
-        if _session.is_multiprocessing_child() and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-            native.close_on_sigterm()
+        _sigterm.close_nodes_first()
 
     def __repr__(self) -> str:
         return f"<sinew.Node {self.name} at {self.url}>"

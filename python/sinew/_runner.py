@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from . import _codec, _native, _rows, _signals
+from . import _codec, _native, _pulse, _rows, _signals
 from ._handlers import is_function
 from ._log import log
 from ._services import Threads, until_ended
@@ -193,6 +193,7 @@ class Runner(Closing):
         own = {name: value for name, value in options.items() if name not in WorkOptions.__annotations__}
         self._attempts, self._runner = await self._session.run(_native.start_runner(consumer, own))
         self._session.offers.add(self)
+        _pulse.start(self._session)
 
         if self._handler.is_async:
             start_task(self._read())

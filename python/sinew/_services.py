@@ -9,7 +9,7 @@ import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
 from typing import TYPE_CHECKING, Any, Literal
 
-from . import _native
+from . import _native, _pulse
 from ._feeds import TURN
 from ._lazy import Module
 from ._log import log
@@ -42,6 +42,7 @@ class Announcement(Closing):
         self.name = name
         self._session, self._lease = session, lease
         session.offers.add(self)
+        _pulse.start(session)
 
     def __repr__(self) -> str:
         return f"<sinew.{type(self).__name__} {self.name}>"

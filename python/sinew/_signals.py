@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
+from . import _sigterm
 from ._lazy import Module
 from ._waiting import SIGNAL_SECONDS
 
@@ -89,7 +90,7 @@ def _on_signal(number: int, frame: FrameType | None) -> None:
     for stop in _stops:
         stop()
     terminates = number == signal.SIGTERM and own is None and signal.getsignal(number) is _on_signal
-    _restore()
+    _restore(is_second=number == signal.SIGTERM)
 
     if terminates:
         for finish in _waits:
@@ -100,11 +101,14 @@ def _on_signal(number: int, frame: FrameType | None) -> None:
         own(number, frame)
 
 
-def _restore(keep_sigterm: bool = False) -> None:
+def _restore(keep_sigterm: bool = False, is_second: bool = False) -> None:
+    """`is_second` says that the next SIGTERM would be the second, which ends the process at once."""
     for number in (signal.SIGINT,) if keep_sigterm else (signal.SIGINT, signal.SIGTERM):
         handler = _previous.pop(number, None)
         if handler is not None and signal.getsignal(number) is _on_signal:
             signal.signal(number, handler)
+            if number == signal.SIGTERM and not is_second:
+                _sigterm.close_nodes_first()
 
 
 def _in_child() -> None:

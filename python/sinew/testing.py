@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from . import blocking
+from ._client import TEST_SERVER
 from ._node import Node
 
 
@@ -24,9 +25,10 @@ def sinew_client(
         ) as client,
     ):
         monkeypatch.setenv("SINEW_SERVER", f"unix://{sockets}/node")
+        monkeypatch.setenv(TEST_SERVER, f"unix://{sockets}/node")
         monkeypatch.setenv("SINEW_CONTEXT", "none")
-        monkeypatch.delenv("SINEW_REALM", raising=False)
-        monkeypatch.delenv("SINEW_IDENTITY", raising=False)
+        for name in ("REALM", "IDENTITY", "PIN", "LOGIN"):
+            monkeypatch.delenv(f"SINEW_{name}", raising=False)
         yield client
 
 

@@ -17,6 +17,7 @@ mod node;
 mod objects;
 mod operation;
 mod process;
+mod pulse;
 mod receipt;
 mod runner;
 mod schedules;
@@ -36,9 +37,10 @@ use std::io::Write;
 
 use pyo3::prelude::*;
 
-/// Runs the `sinew` command, and returns its exit code.
+/// Runs the `sinew` command, and returns its exit code. `python` and `own_arguments` have started this process.
 #[pyfunction]
-fn command(py: Python<'_>, arguments: Vec<OsString>) -> u8 {
+fn command(py: Python<'_>, arguments: Vec<OsString>, python: OsString, own_arguments: Vec<OsString>) -> u8 {
+    sinew::act_as_init(&python, &own_arguments);
     let code = py.detach(|| sinew::run(&arguments));
     // Rust flushes only when its own `main` returns.
     let _closed = std::io::stdout().flush();
@@ -63,6 +65,7 @@ mod _native {
         objects::{Objects, open_objects},
         operation::{Operation, Port},
         process::after_fork,
+        pulse::Pulse,
         receipt::{Receipt, store},
         runner::{Attempt, Runner, start_runner},
         schedules::{list_schedules, schedule, unschedule},

@@ -134,13 +134,13 @@ impl Call {
 
 #[pymethods]
 impl Call {
-    /// Marks the current context as that of this call's handler.
-    fn enter(&self, py: Python<'_>) -> PyResult<()> {
+    /// Marks the current context as that of this call's handler. `false` if the call has gone back to the node.
+    fn enter(&self, py: Python<'_>) -> PyResult<bool> {
         let create = || py.import("contextvars")?.call_method1("ContextVar", ("sinew.call",)).map(Bound::unbind);
         let variable = HANDLED_CALL.get_or_try_init(py, create)?;
 
         variable.call_method1(py, intern!(py, "set"), (self.request()?.number(),))?;
-        Ok(())
+        Ok(self.request()?.begin())
     }
 
     fn body(&self) -> PyResult<&[u8]> {

@@ -1,9 +1,10 @@
-//! Closes the nodes of a worker process before SIGTERM ends it, which is how `multiprocessing.Pool` stops its workers.
+//! Closes the embedded nodes before SIGTERM ends the process.
 //!
-//! A handler in Python would not do. It cannot run during a long call into C, so `terminate()` would no longer end such
-//! a worker. Python does not see this handler, and replaces it if the program sets one of its own.
+//! A handler in Python would not do. It cannot run during a long call into C, so the signal would no longer end such
+//! a program. Python does not see this handler, and replaces it if the program sets one of its own.
 
-use std::io;
+use std::io::{self, Read};
+use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock, Weak};
 use std::thread;
@@ -19,7 +20,6 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::process::spawn;
 
-/// The handler only sets a flag. A pipe would be shared with forked children, whose signals would then end this process.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long the nodes may deliver their messages, and when the process ends in any case.
@@ -47,8 +47,9 @@ pub(crate) fn close_first(node: &Arc<Running>) -> io::Result<()> {
     let watch = WATCH.load_full().map_or_else(Watch::start, Ok)?;
 
     let mut nodes = watch.nodes.lock();
-    nodes.retain(|node| node.strong_count() > 0);
-    nodes.push(Arc::downgrade(node));
+    let node = Arc::downgrade(node);
+    nodes.retain(|known| known.strong_count() > 0 && !known.ptr_eq(&node));
+    nodes.push(node);
     Ok(())
 }
 
@@ -76,7 +77,8 @@ impl Watch {
 
         let watch = Arc::new(Self::default());
         let running = Arc::clone(&watch);
-        thread::Builder::new().name("sinew-sigterm".to_owned()).spawn(move || running.run())?;
+        let (bell, rope) = UnixStream::pair()?;
+        thread::Builder::new().name("sinew-sigterm".to_owned()).spawn(move || running.run(&bell))?;
         WATCH.store(Some(Arc::clone(&watch)));
 
         ENDS_AT_ONCE.store(false, Ordering::SeqCst);
@@ -84,12 +86,16 @@ impl Watch {
             flag::register_conditional_default(SIGTERM, Arc::clone(&ENDS_AT_ONCE))?;
             flag::register(SIGTERM, Arc::clone(&HAS_ARRIVED))?;
         }
+        low_level::pipe::register(SIGTERM, rope)?;
         Ok(watch)
     }
 
-    fn run(&self) {
+    fn run(&self, mut bell: &UnixStream) {
+        // The signals of forked children ring too, but set only their own flag.
         while !HAS_ARRIVED.load(Ordering::SeqCst) {
-            thread::sleep(POLL_INTERVAL);
+            if bell.read_exact(&mut [0]).is_err() {
+                thread::sleep(POLL_INTERVAL);
+            }
         }
         ENDS_AT_ONCE.store(true, Ordering::SeqCst);
         let deadline = Instant::now() + EXIT_TIME;
@@ -111,5 +117,9 @@ impl Watch {
 }
 
 fn end_process() {
+    // The default action does not end the first process of a container.
+    if std::process::id() == 1 {
+        low_level::exit(128 + SIGTERM);
+    }
     let _is_known_signal = low_level::emulate_default_handler(SIGTERM);
 }

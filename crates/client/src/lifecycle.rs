@@ -169,6 +169,8 @@ impl Shared {
             state.events = None;
             state.streams.close();
             let inboxes = std::mem::take(&mut state.inboxes);
+            let paused = std::mem::take(&mut state.paused_leases);
+            state.leases.extend(paused);
             (inboxes, std::mem::take(&mut state.leases), std::mem::take(&mut state.watches))
         };
         let shut_out = self.state.lock().shut_out.clone();

@@ -71,6 +71,8 @@ pub(crate) struct Shared {
     pub(crate) call_room: Notify,
     /// Wakes the procedures that are stopping, and the nested calls that wait for them.
     pub(crate) stopping_changed: Notify,
+    /// See [`Client::set_paused`](crate::Client::set_paused).
+    pub(crate) is_paused: tokio::sync::watch::Sender<bool>,
     /// Starts the session's deadline timer.
     pub(crate) ticks_needed: Notify,
     /// Members of queue groups have credit to return.
@@ -154,6 +156,8 @@ pub(crate) struct State {
     pub(crate) queries: HashMap<u32, oneshot::Sender<Control>>,
     pub(crate) last_query: u32,
     pub(crate) leases: HashMap<u32, Arc<Lease>>,
+    /// The leases that are withdrawn until a pause ends.
+    pub(crate) paused_leases: HashMap<u32, Arc<Lease>>,
     pub(crate) last_lease: u32,
     /// Leases being withdrawn. Dropping the sender signals completion.
     pub(crate) withdrawals: HashMap<u32, oneshot::Sender<()>>,
@@ -199,6 +203,7 @@ impl Shared {
             overrides: Overrides::default(),
             call_room: Notify::new(),
             stopping_changed: Notify::new(),
+            is_paused: tokio::sync::watch::Sender::new(false),
             ticks_needed: Notify::new(),
             credit_due: AtomicBool::new(false),
             has_warned_of_block: AtomicBool::new(false),

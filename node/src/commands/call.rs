@@ -47,12 +47,12 @@ pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::R
             is_cut_off: false,
         },
     };
-    // A unary call may have side effects, so it continues when stdout is closed.
-    let streams = call.stream || call.lines;
+    // Other calls may have side effects, so they finish when stdout is closed.
+    let streams = call.lines || (call.stream && call.strategy != Strategy::All);
     let stdout_closed = async { if streams { stdout_closed().await } else { std::future::pending().await } };
-    let code = tokio::select! {
-        code = job.run(&call) => code?,
-        () = stdout_closed => Code::Ok,
+    tokio::select! {
+        ended = job.run(&call) => ended?,
+        () = stdout_closed => {}
         interrupted = super::signals::interrupted() => {
             interrupted?;
             output.say("interrupted: open calls are cancelled");
@@ -60,13 +60,13 @@ pub(crate) async fn run(call: Call, common: Common, output: Output) -> anyhow::R
             let _ = timeout(CLOSE_TIMEOUT, client.close()).await;
             return Ok(Code::Failure);
         }
-    };
+    }
     if job.printer.is_cut_off {
         name_missing_nodes(&client, &call.name, output).await;
     }
 
     client.close().await?;
-    Ok(code)
+    Ok(job.printer.code)
 }
 
 /// Tells an outage from a procedure that nobody has ever provided.
@@ -146,17 +146,16 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run(&mut self, call: &Call) -> anyhow::Result<Code> {
+    async fn run(&mut self, call: &Call) -> io::Result<()> {
         if call.lines {
-            self.lines().await?;
+            self.lines().await
         } else if call.strategy == Strategy::All {
-            self.gather(call.count).await?;
+            self.gather(call.count).await
         } else if call.stream {
-            self.stream(call.count).await?;
+            self.stream(call.count).await
         } else {
-            self.unary(call).await?;
+            self.unary(call).await
         }
-        Ok(self.printer.code)
     }
 
     async fn unary(&mut self, call: &Call) -> io::Result<()> {
@@ -297,7 +296,7 @@ impl Printer<'_> {
                 self.out.put(b"\n");
             }
         }
-        self.out.write().await
+        self.out.write_or_discard().await
     }
 
     async fn answers(&mut self, mut answers: sinew_client::Answers) -> io::Result<()> {
@@ -357,7 +356,7 @@ impl Printer<'_> {
         let error_name = kind(error);
         let message = error.to_string();
         self.out.json(&Failure { from, error: error_name, message, executed, code, retry_after_ms, payload })?;
-        self.out.write().await
+        self.out.write_or_discard().await
     }
 }
 

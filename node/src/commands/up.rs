@@ -8,7 +8,7 @@ use anyhow::Context;
 use clap::ArgMatches;
 use futures::future::join_all;
 use serde::Serialize;
-use sinew_node::{Node, Settings};
+use sinew_node::{LogFormat, Mesh, Node, Settings, StartError};
 use tokio::runtime::Builder;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -19,7 +19,7 @@ use super::local::mark_daemon;
 use super::signals::{Signals, ignore_hangup};
 use super::{config, hints};
 use crate::cli::{Common, Up};
-use crate::exit::Code;
+use crate::exit::{Code, InJsonLog};
 use crate::logging;
 use crate::output::Output;
 use crate::runtime::raise_file_limit;
@@ -53,7 +53,7 @@ pub(crate) fn run(up: &Up, common: &Common, matches: &ArgMatches, output: Output
     });
     // A hung disk or DNS lookup must not prevent the exit.
     runtime.shutdown_timeout(EXIT_TIMEOUT);
-    ended
+    if config.log.format == LogFormat::Json { ended.context(InJsonLog) } else { ended }
 }
 
 /// Runs the nodes until a signal arrives or all are drained.
@@ -118,7 +118,7 @@ async fn start(config: &Settings, count: u16, nodes: &mut Vec<Node>, output: Out
         if let Some(first) = nodes.first() {
             config.mesh.bootstrap.extend(first.mesh_addresses());
         }
-        nodes.push(Node::start_with(config).await.map_err(hints::of_start)?);
+        nodes.push(start_node(config).await.map_err(hints::of_start)?);
     }
     if nodes.iter().filter_map(Node::admin_address).any(|at| DEFAULT_ADDRESS.ends_with(&format!(":{}", at.port()))) {
         mark_daemon();
@@ -136,6 +136,19 @@ async fn start(config: &Settings, count: u16, nodes: &mut Vec<Node>, output: Out
         next_steps(first, config, count).iter().for_each(|line| output.hint(line));
     }
     Ok(())
+}
+
+/// A program with an embedded node may hold the default mesh port. The node then joins it from another port.
+async fn start_node(mut config: Settings) -> Result<Node, StartError> {
+    let default = Mesh::default().listeners();
+    match Node::start_with(config.clone()).await {
+        Err(StartError::Mesh(error)) if config.mesh_listeners() == default && !config.meet => {
+            info!(%error, "cannot take the default mesh port: joining the program that has it");
+            (config.meet, config.mesh.listen) = (true, Some(default));
+            Node::start_with(config).await
+        }
+        started => started,
+    }
 }
 
 /// What a person at a terminal needs next.

@@ -16,6 +16,7 @@ import {
 } from '../wire/calls.js';
 import { CALL } from '../wire/frames.js';
 import type { Input } from './input.js';
+import { Lanes } from './lanes.js';
 import { type End, Outgoing } from './outgoing.js';
 import { DEFAULT_WINDOW } from './pipe.js';
 import { failure, refusalOf, type Spec } from './spec.js';
@@ -42,6 +43,7 @@ export class Caller implements Part {
   readonly #open = new Map<Id, Outgoing>();
   readonly #connection: Connection;
   readonly #turn: Gate;
+  readonly #lanes: Lanes;
   #last = 0;
 
   /** The open calls without a stream. */
@@ -51,6 +53,7 @@ export class Caller implements Part {
   constructor(connection: Connection) {
     this.#connection = connection;
     this.#turn = connection.gate(true);
+    this.#lanes = new Lanes(connection, () => this.#limit);
     connection.parts.add(this);
     connection.onControl('Limit', ({ limit, allowed }) => {
       if (limit === 'max_calls_per_client') this.allowed = allowed;
@@ -82,8 +85,18 @@ export class Caller implements Part {
     const { user } = connection;
     let earlier: SinewError | undefined;
     let pause = FIRST_PAUSE;
+    let isInLane = false;
 
     try {
+      if (!(spec.flags & (ITEMS_IN | ITEMS_OUT))) {
+        const entering = this.#lanes.enter(procedure, spec);
+        if (entering) {
+          this.#warnOfWait();
+          await entering;
+        }
+        isInLane = true;
+      }
+
       for (;;) {
         const [end, call, slots] = await this.#attempt(spec, user, input, onOpen);
         if (end.type === 'failed') throw end.error;
@@ -115,7 +128,12 @@ export class Caller implements Part {
       throw new SinewError(error.code, error.message, { executed: 'maybe', cause: earlier });
     } finally {
       input?.close();
+      if (isInLane) this.#lanes.leave(procedure);
     }
+  }
+
+  get #limit(): number {
+    return Math.min(this.#connection.config.maxCalls, this.allowed);
   }
 
   /** Sends the request as soon as there is room. Returns its end, and how many slots were in use with it. */
@@ -135,7 +153,7 @@ export class Caller implements Part {
         connection.checkUser(user);
         if (now() >= until) throw connection.timeoutError();
 
-        const hasSlot = isStream || this.#slots < Math.min(connection.config.maxCalls, this.allowed);
+        const hasSlot = isStream || this.#slots < this.#limit;
         if (!hasSlot) this.#warnOfWait();
 
         const link = hasSlot ? connection.usableLink() : undefined;
@@ -167,7 +185,7 @@ export class Caller implements Part {
     this.#hasWarned = true;
 
     const advice = 'raise maxCalls, and limits.max_calls_per_client on the node';
-    const text = `calls wait in this client, because it has ${this.#slots} open calls: ${advice}`;
+    const text = `calls wait in this client, which allows ${this.#limit} open calls: ${advice}`;
     this.#connection.warn(new SinewError('overloaded', text));
   }
 

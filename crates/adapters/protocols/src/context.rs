@@ -21,6 +21,8 @@ use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::intake::Intake;
+
 /// Sessions that may ask the mesh to settle at once, so that a wave of reconnects does not flood it.
 const MAX_SETTLES: usize = 32;
 
@@ -38,6 +40,7 @@ pub(crate) struct Context {
     /// The largest payload of any protocol. Each codec applies its own limit.
     pub(crate) max_payload: usize,
     budget: Arc<Budget>,
+    pub(crate) intake: Intake,
     pub(crate) pubsub: PubSub,
     /// `None` on a node without streams.
     pub(crate) jetstream: Option<Arc<JetStream>>,
@@ -77,6 +80,11 @@ impl Context {
             limits: gateway.config().clone(),
             max_payload: gateway.config().message.payload.max(mqtt.message.payload),
             budget: Arc::clone(&mqtt.budget),
+            intake: Intake::new(
+                Arc::clone(&mqtt.budget),
+                gateway.config().idle_timeout,
+                gateway.metrics().limit_refused(Limit::QueueMemory).clone(),
+            ),
             pubsub: services.pubsub,
             calls: services.calls,
             discovery: services.discovery,

@@ -12,6 +12,8 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
+use futures::FutureExt;
+use futures::future::{BoxFuture, OptionFuture};
 use sinew_connection::{CLOSE_TIMEOUT, End};
 use sinew_core::session::Codec;
 use sinew_wire::Refusal;
@@ -21,6 +23,7 @@ use tracing::warn;
 
 use crate::connection::Connection;
 use crate::context::LARGE_BUFFER;
+use crate::intake::{FREE_BYTES, Ticket};
 use crate::session::ClientSession;
 use crate::stranded::Stranded;
 
@@ -49,7 +52,8 @@ thread_local! {
 /// Serves a client until its connection is over. The caller then closes the connection. Cancel safe.
 pub(crate) async fn drive(connection: &mut Connection, codec: &mut impl Codec, session: &mut ClientSession) -> End {
     connection.end_handshake();
-    let Err(end) = Driver { connection, codec, session, shrink_at: None, stranded: Stranded::default() }.run().await;
+    let (shrink_at, stranded, ticket, awaited_ticket) = Default::default();
+    let Err(end) = Driver { connection, codec, session, shrink_at, stranded, ticket, awaited_ticket }.run().await;
     end
 }
 
@@ -59,12 +63,16 @@ struct Driver<'a, C> {
     session: &'a mut ClientSession,
     shrink_at: Option<Instant>,
     stranded: Stranded,
+    /// Pays for the input while that is large. The connection is not read while it waits for one.
+    ticket: Option<Box<Ticket>>,
+    awaited_ticket: Option<BoxFuture<'static, Result<Box<Ticket>, Refusal>>>,
 }
 
 enum Event {
     Read(io::Result<()>),
     Written(io::Result<()>),
     Session(Result<(), Refusal>),
+    Ticket(Result<Box<Ticket>, Refusal>),
     Timer,
 }
 
@@ -100,6 +108,7 @@ impl<C: Codec> Driver<'_, C> {
                 event = poll_fn(|cx| poll_connection(self.connection, room, has_more, cx)) => event,
                 changed = self.session.changed() => Event::Session(changed),
                 () = ready(()), if is_paused => Event::Read(Ok(())),
+                Some(ticket) = OptionFuture::from(self.awaited_ticket.as_mut()) => Event::Ticket(ticket),
                 () = &mut timer => Event::Timer,
             };
             let due = deadline.max(now);
@@ -125,7 +134,8 @@ impl<C: Codec> Driver<'_, C> {
             }
             Event::Read(Err(error)) => return Err(lost(error)),
             Event::Written(Err(error)) => return Err(self.write_failed(error).await),
-            Event::Session(Err(reason)) => {
+            Event::Ticket(Ok(ticket)) => (self.ticket, self.awaited_ticket) = (Some(ticket), None),
+            Event::Session(Err(reason)) | Event::Ticket(Err(reason)) => {
                 self.codec.close(&reason, &mut self.connection.output);
                 return Err(End::Refused(reason));
             }
@@ -137,7 +147,8 @@ impl<C: Codec> Driver<'_, C> {
 
     /// The most bytes to read now.
     fn input_room(&mut self) -> usize {
-        let may_read = !self.codec.is_paused() && self.connection.output.len() < MAX_OUTPUT;
+        let is_held = self.codec.is_paused() || self.awaited_ticket.is_some();
+        let may_read = !is_held && self.connection.output.len() < MAX_OUTPUT;
         if may_read { self.session.input_room().min(self.session.rate_room()) } else { 0 }
     }
 
@@ -173,7 +184,23 @@ impl<C: Codec> Driver<'_, C> {
         if self.connection.input.len() > LARGE_BUFFER || self.connection.input_memory.is_some() {
             self.charge_input()?;
         }
+
+        if self.connection.input.len() <= FREE_BYTES {
+            self.awaited_ticket = None;
+            self.return_ticket_if(Ticket::is_scarce);
+        } else if self.ticket.is_none() && self.awaited_ticket.is_none() {
+            let context = self.session.context();
+            let ticket = context.intake.clone().ticket(context.max_payload.min(LARGE_BUFFER));
+            self.awaited_ticket = Some(ticket.map(|ticket| ticket.map(Box::new)).boxed());
+        }
         Ok(())
+    }
+
+    /// Frees the large buffer with its ticket. While nobody needs the ticket, both serve the next message too.
+    fn return_ticket_if(&mut self, is_due: impl Fn(&Ticket) -> bool) {
+        if self.connection.input.len() <= FREE_BYTES && self.ticket.take_if(|ticket| is_due(ticket)).is_some() {
+            self.connection.input = BytesMut::from(&self.connection.input[..]);
+        }
     }
 
     /// Charges the part of a large message that has arrived to the queue memory, and frees its buffer afterwards.
@@ -230,6 +257,7 @@ impl<C: Codec> Driver<'_, C> {
 
     fn tick(&mut self, now: Instant) -> Result<(), End> {
         if self.shrink_at.take_if(|at| *at <= now).is_some() {
+            self.return_ticket_if(|_| true);
             self.connection.shrink();
             self.session.shrink();
         }

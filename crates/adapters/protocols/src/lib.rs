@@ -18,6 +18,7 @@ mod connection;
 mod context;
 mod driver;
 mod http;
+mod intake;
 mod joining;
 pub mod json;
 mod listener;

@@ -12,7 +12,7 @@ use tracing::Span;
 
 use crate::calls::pipe::Pipe;
 use crate::calls::reply::Reply;
-use crate::calls::slots::{CallSlot, CallSlots};
+use crate::calls::slots::{CallSlot, CallSlots, Target};
 use crate::calls::table::{CallEnd, CallEntry, CallerPipe};
 use crate::calls::transfer::{ItemReader, ItemWriter, NextItem};
 use crate::calls::window::{CallWindow, first_window};
@@ -217,11 +217,11 @@ impl CallSpec<'_> {
             served.await.map_err(|_| CallError::TimedOut { maybe_executed: false })?;
         }
 
-        let slots = shared.slots(self.options.is_stream() && !self.options.endless);
-        // Streams have 16 times as many slots, and may last for so long that none can be held back.
+        let needs_stream_slot = self.options.is_stream() && !self.options.endless;
+        let slots = shared.slots(needs_stream_slot);
         let is_own = !self.options.is_stream() && shared.state.lock().serves(self.name);
-        let own = is_own.then_some(self.name);
-        if let Some(slot) = slots.try_take(own)
+        let target = Target { procedure: (!needs_stream_slot).then_some(self.name), is_own };
+        if let Some(slot) = slots.try_take(target)
             && let Some(pipe) = self.try_send(shared)?
         {
             return Ok(self.opened(client, pipe, slot));
@@ -229,12 +229,12 @@ impl CallSpec<'_> {
 
         // An endless stream needs its slot only until it is accepted.
         if !self.options.endless {
-            slots.warn_if_full(own);
+            slots.warn_if_full(target);
         }
 
         // Only this slow path needs a timer. The session's tick covers open calls.
         let opening = async {
-            let slot = self.wait_for_slot(shared, slots, own).await;
+            let slot = self.wait_for_slot(shared, slots, target).await;
             let pipe = wait_for(&shared.call_room, || self.try_send(shared).transpose()).await?;
             Ok(self.opened(client, pipe, slot))
         };
@@ -244,8 +244,8 @@ impl CallSpec<'_> {
         shared.clock.timeout_at(self.until, opening).await.unwrap_or_else(timed_out)
     }
 
-    async fn wait_for_slot(&self, shared: &Shared, slots: &Arc<CallSlots>, own: Option<&str>) -> CallSlot {
-        let mut taking = pin!(slots.take(own));
+    async fn wait_for_slot(&self, shared: &Shared, slots: &Arc<CallSlots>, target: Target<'_>) -> CallSlot {
+        let mut taking = pin!(slots.take(target));
 
         if let Some(progress) = slots.shares.progress() {
             match shared.clock.timeout_at(deadline_in(STALL).min(self.until), &mut taking).await {

@@ -1,3 +1,4 @@
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ pub(crate) struct Pipe<E> {
     pub(crate) link: u64,
     /// Whether this side has opened the call.
     pub(crate) caller: bool,
+    is_claimed: AtomicBool,
     state: Mutex<PipeState<E>>,
     /// Wakes the tasks in [`Pipe::ended`].
     ended_signal: Notify,
@@ -77,7 +79,19 @@ impl<E> Pipe<E> {
             end: None,
             wakers: Wakers::default(),
         };
-        Self { call, link, caller, state: Mutex::new(state), ended_signal: Notify::new() }
+        Self {
+            call,
+            link,
+            caller,
+            is_claimed: AtomicBool::new(false),
+            state: Mutex::new(state),
+            ended_signal: Notify::new(),
+        }
+    }
+
+    /// Decides between a handler that begins the call, and a pause that gives it back. Only the first gets `true`.
+    pub(crate) fn claim(&self) -> bool {
+        !self.is_claimed.swap(true, Ordering::Relaxed)
     }
 
     /// Queues a received part.

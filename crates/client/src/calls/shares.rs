@@ -1,12 +1,7 @@
-//! Keeps slots free for the calls that a client's own handlers make.
-//!
-//! A call to a procedure that the same client serves holds its slot while the handler runs. If such calls held all
-//! slots, no handler could make a call of its own, and none would end. So for every four slots that the calls to one
-//! such procedure hold, they leave one to other procedures. That also leaves room at each level of a chain of handlers.
-//! A larger reserve would stop programs that rely on 200 simultaneous calls.
+//! Keeps the calls to one procedure from taking all slots of a client.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
@@ -14,9 +9,24 @@ use tokio::sync::Notify;
 
 use crate::clock::wait_for;
 
-/// Counts the open calls to the procedures that this client serves.
+/// The idle lanes are dropped when there are this many more lanes than after the last time.
+const NEW_LANES: usize = 64;
+
+/// For whom the calls to a procedure leave slots free.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Reserve {
+    /// One for every sixteen, so that the backlog of a busy pool holds up no call to an idle procedure.
+    OtherProcedures,
+    /// A call to a procedure that the same client serves holds its slot while the handler runs. If such calls held all
+    /// slots, no handler could make a call of its own, and none would end. So they leave one for every four, which also
+    /// leaves room at each level of a chain of handlers. More would stop programs that rely on 200 simultaneous calls.
+    OwnHandlers,
+}
+
+/// Counts open calls by their procedure.
 #[derive(Debug)]
 pub(crate) struct Shares {
+    reserve: Reserve,
     counts: Mutex<Counts>,
     /// Wakes the first waiting call of each procedure.
     changed: Notify,
@@ -27,8 +37,9 @@ struct Counts {
     slots: usize,
     open: usize,
     ended: u64,
-    /// Has entries only for procedures that this client serves, and drops the idle ones when it grows.
-    lanes: HashMap<String, Weak<Lane>>,
+    lanes: HashMap<String, Arc<Lane>>,
+    /// The number of lanes that were in use when the idle ones were last dropped.
+    busy_lanes: usize,
 }
 
 /// The calls to one procedure.
@@ -48,15 +59,19 @@ pub(crate) struct Share {
 }
 
 impl Counts {
-    fn has_room(&self, lane: &Lane) -> bool {
-        let must_stay_free = lane.open.load(Ordering::Relaxed).div_ceil(4);
-        self.open + must_stay_free < self.slots
+    fn has_room(&self, lane: &Lane, reserve: Reserve) -> bool {
+        let open = lane.open.load(Ordering::Relaxed);
+        match reserve {
+            // The first calls to a procedure queue for the slots themselves, where none can overtake them.
+            Reserve::OtherProcedures => open < 16 || self.open + open / 16 < self.slots,
+            Reserve::OwnHandlers => self.open + open.div_ceil(4) < self.slots,
+        }
     }
 }
 
 impl Shares {
-    pub(crate) fn new(slots: usize) -> Arc<Self> {
-        Arc::new(Self { counts: Mutex::new(Counts { slots, ..Counts::default() }), changed: Notify::new() })
+    pub(crate) fn new(slots: usize, reserve: Reserve) -> Arc<Self> {
+        Arc::new(Self { reserve, counts: Mutex::new(Counts { slots, ..Counts::default() }), changed: Notify::new() })
     }
 
     pub(crate) fn set_slots(&self, slots: usize) {
@@ -70,14 +85,13 @@ impl Shares {
         (counts.open > 0).then_some(counts.ended)
     }
 
-    /// The number of open calls to procedures that this client serves.
     pub(crate) fn open(&self) -> usize {
         self.counts.lock().open
     }
 
     pub(crate) fn has_room(&self, procedure: &str) -> bool {
         let lane = self.lane(procedure);
-        self.counts.lock().has_room(&lane)
+        self.counts.lock().has_room(&lane, self.reserve)
     }
 
     /// Takes a share if the procedure has room, and no earlier call waits.
@@ -96,19 +110,20 @@ impl Shares {
 
     fn lane(&self, procedure: &str) -> Arc<Lane> {
         let mut counts = self.counts.lock();
-        if let Some(lane) = counts.lanes.get(procedure).and_then(Weak::upgrade) {
-            return lane;
+        if let Some(lane) = counts.lanes.get(procedure) {
+            return Arc::clone(lane);
         }
 
-        let lane = Arc::default();
-        counts.lanes.retain(|_, lane| lane.strong_count() > 0);
-        counts.lanes.insert(procedure.to_owned(), Arc::downgrade(&lane));
-        lane
+        if counts.lanes.len() >= counts.busy_lanes + NEW_LANES {
+            counts.lanes.retain(|_, lane| Arc::strong_count(lane) > 1);
+            counts.busy_lanes = counts.lanes.len();
+        }
+        Arc::clone(counts.lanes.entry(procedure.to_owned()).or_default())
     }
 
     fn admit(self: &Arc<Self>, lane: &Arc<Lane>) -> Option<Share> {
         let mut counts = self.counts.lock();
-        if !counts.has_room(lane) {
+        if !counts.has_room(lane, self.reserve) {
             return None;
         }
 
@@ -140,7 +155,7 @@ mod tests {
 
     #[test]
     fn each_procedure_of_a_chain_leaves_room_for_the_next() {
-        let shares = Shares::new(256);
+        let shares = Shares::new(256, Reserve::OwnHandlers);
         let chain = ["a", "b", "c", "d"].map(|procedure| take_all(&shares, procedure));
         assert_eq!(chain.each_ref().map(Vec::len), [205, 41, 8, 1]);
 
@@ -150,8 +165,18 @@ mod tests {
     }
 
     #[test]
+    fn a_backlog_leaves_slots_to_other_procedures() {
+        let shares = Shares::new(256, Reserve::OtherProcedures);
+        let backlog = take_all(&shares, "busy");
+        assert_eq!(backlog.len(), 241);
+
+        assert!((0..1_000).all(|number| shares.try_take(&format!("idle.{number}")).is_some()));
+        assert!(shares.counts.lock().lanes.len() <= 1 + NEW_LANES && !shares.has_room("busy"));
+    }
+
+    #[test]
     fn a_single_slot_still_lets_a_call_through() {
-        assert_eq!(take_all(&Shares::new(1), "a").len(), 1);
-        assert_eq!(take_all(&Shares::new(2), "a").len(), 1);
+        assert_eq!(take_all(&Shares::new(1, Reserve::OwnHandlers), "a").len(), 1);
+        assert_eq!(take_all(&Shares::new(2, Reserve::OwnHandlers), "a").len(), 1);
     }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::calls::shares::{Share, Shares};
+use crate::calls::shares::{Reserve, Share, Shares};
 
 /// A node allows a client this many times more streams than other calls.
 pub(crate) const STREAMS_PER_CALL: usize = 16;
@@ -21,7 +21,10 @@ pub(crate) struct CallSlots {
     size: Mutex<usize>,
     /// How many slots in use must be discarded on release, because the limit was lowered.
     surplus: AtomicUsize,
+    /// Of the calls to the procedures that this client serves.
     pub(crate) shares: Arc<Shares>,
+    /// Of all calls.
+    lanes: Arc<Shares>,
     has_warned: AtomicBool,
     has_warned_of_handlers: AtomicBool,
 }
@@ -31,7 +34,22 @@ pub(crate) struct CallSlots {
 pub(crate) struct CallSlot {
     slots: Arc<CallSlots>,
     permit: Option<OwnedSemaphorePermit>,
-    _share: Option<Share>,
+    _shares: [Option<Share>; 2],
+}
+
+/// What a call needs a slot for.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Target<'a> {
+    /// `None` for a stream with a deadline. Those have so many slots, and may last for so long, that none is held back.
+    pub(crate) procedure: Option<&'a str>,
+    /// Whether this client serves the procedure.
+    pub(crate) is_own: bool,
+}
+
+impl<'a> Target<'a> {
+    fn own(self) -> Option<&'a str> {
+        self.procedure.filter(|_| self.is_own)
+    }
 }
 
 impl CallSlots {
@@ -43,7 +61,8 @@ impl CallSlots {
             max,
             size: Mutex::new(max),
             surplus: AtomicUsize::new(0),
-            shares: Shares::new(max),
+            shares: Shares::new(max, Reserve::OwnHandlers),
+            lanes: Shares::new(max, Reserve::OtherProcedures),
             has_warned: AtomicBool::new(false),
             has_warned_of_handlers: AtomicBool::new(false),
         })
@@ -66,26 +85,33 @@ impl CallSlots {
         }
         *size = slots;
         self.shares.set_slots(slots);
+        self.lanes.set_slots(slots);
     }
 
-    /// Takes a slot if one is free. `own` is the name of the procedure, if this client serves it.
-    pub(crate) fn try_take(self: &Arc<Self>, own: Option<&str>) -> Option<CallSlot> {
-        let share = match own {
-            Some(procedure) => Some(self.shares.try_take(procedure)?),
-            None => None,
-        };
+    /// Takes a slot if one is free.
+    pub(crate) fn try_take(self: &Arc<Self>, target: Target<'_>) -> Option<CallSlot> {
+        let mut shares = [None, None];
+        if let Some(procedure) = target.own() {
+            shares[0] = Some(self.shares.try_take(procedure)?);
+        }
+        if let Some(procedure) = target.procedure {
+            shares[1] = Some(self.lanes.try_take(procedure)?);
+        }
 
         let permit = Arc::clone(&self.free).try_acquire_owned().ok()?;
-        Some(CallSlot { slots: Arc::clone(self), permit: Some(permit), _share: share })
+        Some(CallSlot { slots: Arc::clone(self), permit: Some(permit), _shares: shares })
     }
 
     /// Warns once if a call has to wait here, where no node can count it or apply its priority.
-    pub(crate) fn warn_if_full(&self, own: Option<&str>) {
-        let reason = match own {
+    pub(crate) fn warn_if_full(&self, target: Target<'_>) {
+        let reason = match target.procedure {
             _ if self.free.available_permits() == 0 => "because".to_owned(),
-            Some(procedure) if !self.shares.has_room(procedure) => {
+            Some(procedure) if target.is_own && !self.shares.has_room(procedure) => {
                 let own = self.shares.open();
                 format!("which keeps the other slots for its handlers after {own} calls to itself, and is full once")
+            }
+            Some(procedure) if !self.lanes.has_room(procedure) => {
+                "which keeps its last slots for other procedures, and is full once".to_owned()
             }
             _ => return,
         };
@@ -109,15 +135,18 @@ impl CallSlots {
         }
     }
 
-    /// Waits for a slot, in FIFO order. `own` is as for [`CallSlots::try_take`]. Cancel safe.
-    pub(crate) async fn take(self: &Arc<Self>, own: Option<&str>) -> CallSlot {
-        let share = match own {
-            Some(procedure) => Some(self.shares.take(procedure).await),
-            None => None,
-        };
+    /// Waits for a slot, in FIFO order for each procedure. Cancel safe.
+    pub(crate) async fn take(self: &Arc<Self>, target: Target<'_>) -> CallSlot {
+        let mut shares = [None, None];
+        if let Some(procedure) = target.own() {
+            shares[0] = Some(self.shares.take(procedure).await);
+        }
+        if let Some(procedure) = target.procedure {
+            shares[1] = Some(self.lanes.take(procedure).await);
+        }
 
         let permit = Arc::clone(&self.free).acquire_owned().await.expect("is never closed");
-        CallSlot { slots: Arc::clone(self), permit: Some(permit), _share: share }
+        CallSlot { slots: Arc::clone(self), permit: Some(permit), _shares: shares }
     }
 
     /// Decrements the surplus. Returns `false` if it was zero.
@@ -154,7 +183,7 @@ mod tests {
                 match step {
                     0 => {
                         let before = taken.len();
-                        taken.extend(slots.try_take(None));
+                        taken.extend(slots.try_take(Target::default()));
                         prop_assert!(taken.len() == before || taken.len() <= allowed, "{} of {allowed}", taken.len());
                     }
                     1 if !taken.is_empty() => drop(taken.swap_remove(n % taken.len())),
@@ -166,7 +195,7 @@ mod tests {
                 }
             }
             taken.clear();
-            taken.extend(std::iter::from_fn(|| slots.try_take(None)));
+            taken.extend(std::iter::from_fn(|| slots.try_take(Target::default())));
             prop_assert_eq!(taken.len(), allowed);
         }
     }

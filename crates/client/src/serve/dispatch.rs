@@ -12,6 +12,7 @@ use crate::calls::pipe::Pipe;
 use crate::calls::window::CallWindow;
 use crate::clock::DEADLINE_GRACE;
 use crate::serve::held::returned_reply;
+use crate::serve::pause::paused_reply;
 use crate::serve::procedure::{Admitted, IncomingCall, Procedure, ProviderPipe, ServeEnd, ServedEntry};
 use crate::serve::request::WINDOW;
 use crate::state::{MAX_BATCH_BYTES, Shared, State};
@@ -97,6 +98,9 @@ impl State {
         let Some(procedure) = self.serving.procedures.get(&lease).cloned() else {
             return self.refuse(link, &Reply::failure(request.call, Status::NotSent, "it is not served any more"));
         };
+        if self.paused_leases.contains_key(&lease) {
+            return self.refuse(link, &paused_reply(request.call));
+        }
         if request.flags.contains(Flags::ITEMS_IN) && !procedure.handling.streams {
             return self.unavailable(link, request.call, "this procedure takes no stream");
         }

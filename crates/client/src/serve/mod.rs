@@ -5,6 +5,7 @@ pub(crate) mod dispatch;
 pub(crate) mod execute;
 pub(crate) mod held;
 pub(crate) mod opening;
+mod pause;
 pub(crate) mod procedure;
 mod reference;
 pub(crate) mod request;

@@ -113,6 +113,12 @@ impl Request {
         self.pipe.call
     }
 
+    /// Keeps a [pause](crate::Client::set_paused) from giving the call back. `false` if one has done so. Call it once.
+    #[doc(hidden)]
+    pub fn begin(&self) -> bool {
+        self.pipe.claim()
+    }
+
     /// A new reference for an unexpected failure, or `None` if the caller may see the failure's text.
     #[doc(hidden)]
     pub fn failure_reference(&self) -> Option<FailureReference> {

@@ -99,7 +99,9 @@ impl Shared {
     pub(crate) fn on_lease_ended(&self, number: u32, refusal: Option<Refusal>) {
         let outcome = self.with(|state| {
             // Completes `withdraw_and_wait`, if this frame answers one.
-            state.withdrawals.remove(&number);
+            if state.withdrawals.remove(&number).is_some() {
+                return None;
+            }
             let lease = Arc::clone(state.leases.get(&number)?);
             let refusal = reason_for_end(refusal);
             match lease.refused(&refusal, clock::now()) {
@@ -137,6 +139,7 @@ impl Shared {
     pub(crate) fn withdraw(&self, lease: &Lease) {
         let number = lease.number;
         self.with(|state| {
+            state.paused_leases.remove(&number);
             if state.leases.remove(&number).is_some() && state.phase == LinkPhase::Up {
                 state.batch.control(&Control::Withdraw { lease: number });
             }
@@ -147,6 +150,7 @@ impl Shared {
     pub(crate) async fn withdraw_and_wait(&self, lease: &Lease) -> Result<(), AnnounceError> {
         let number = lease.number;
         let done = self.with(|state| {
+            state.paused_leases.remove(&number);
             state.leases.remove(&number)?;
             if state.phase != LinkPhase::Up {
                 return None;

@@ -135,6 +135,8 @@ impl Runner {
         let mut is_stopped = false;
         let mut renewal = pin!(sleep(Duration::MAX));
         let mut result = Ok(());
+        let mut pauses = consumer.client.shared().is_paused.subscribe();
+        let mut is_paused = *pauses.borrow_and_update();
 
         while worker.is_some() || jobs.are_running() || !jobs.reports.is_empty() {
             tokio::select! {
@@ -151,8 +153,14 @@ impl Runner {
                 Some((attempts, renewed)) = jobs.renewals.next(), if !jobs.renewals.is_empty() => {
                     advance(renewal.as_mut(), jobs.on_renewed(&attempts, renewed));
                 }
+                Ok(()) = pauses.changed() => {
+                    is_paused = *pauses.borrow_and_update();
+                    if is_paused {
+                        jobs_left = jobs_left.saturating_add(jobs.give_back_unbegun());
+                    }
+                }
                 () = give_up_reports(), if is_stopped && !jobs.are_running() => break,
-                Some(next) = next_of(&mut worker), if jobs.have_room(concurrency) => match next {
+                Some(next) = next_of(&mut worker), if !is_paused && jobs.have_room(concurrency) => match next {
                     Ok(delivery) => {
                         advance(renewal.as_mut(), renewal_period(delivery.ack_wait()));
                         if let Some(attempt) = jobs.hold(delivery) {

@@ -126,6 +126,12 @@ impl Jobs {
         left.map_or(Duration::MAX, renewal_period)
     }
 
+    /// Gives back the jobs that wait for their program to begin them. Returns their number.
+    pub(super) fn give_back_unbegun(&self) -> u64 {
+        let unbegun = self.held.values().filter(|held| !held.attempt.has_begun());
+        unbegun.inspect(|held| held.attempt.lose()).count() as u64
+    }
+
     pub(super) fn on_ended(&mut self, ended: Ended, consumer: &Consumer) {
         if ended.0.is_busy() {
             self.overruns.push(Box::pin(overrun(ended, consumer.clone())));

@@ -43,7 +43,7 @@ const QUIC_ANSWER: Duration = Duration::from_millis(250);
 pub(crate) struct Meeting {
     port: SocketAddr,
     notes: Notes,
-    own_note: Mutex<Option<OwnNote>>,
+    own_note: Mutex<Vec<OwnNote>>,
     /// Another node held the port when this one started.
     is_guest: bool,
     are_awaited: AtomicBool,
@@ -78,7 +78,7 @@ impl Meeting {
         if !is_listening(port).await {
             match Overlay::start(identity, config.clone()).await {
                 Err(OverlayError::Listen { source, .. }) if is_in_use(&source, port) => {}
-                started => return Ok((started?, meeting(None, false))),
+                started => return Ok((started?, meeting(Vec::new(), false))),
             }
         }
 
@@ -92,7 +92,7 @@ impl Meeting {
         let note = note.inspect_err(|error| {
             warn!(%error, "other programs on this host will find this node only while port {} is held", port.port());
         });
-        Ok((started, meeting(note.unwrap_or_default(), true)))
+        Ok((started, meeting(note.ok().flatten().unwrap_or_default(), true)))
     }
 
     /// Dials the nodes that were there before this one, until each has become a member or has gone.
@@ -157,7 +157,7 @@ impl Meeting {
 
     /// From now on, no starting node waits for this one.
     pub(crate) fn leave(&self) {
-        self.own_note.lock().take();
+        self.own_note.lock().clear();
     }
 }
 

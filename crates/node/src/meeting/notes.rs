@@ -2,10 +2,11 @@
 //!
 //! A node that could not take the meeting port leaves a file that is named after its own port and its id.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, digest};
 use rustix::fs::{FlockOperation, flock};
@@ -19,7 +20,8 @@ const MAX_NOTES: usize = 1_024;
 /// The notes of one meeting port and realm.
 #[derive(Debug, Clone)]
 pub(super) struct Notes {
-    directory: PathBuf,
+    /// A login shell and a service of the same user have only the temporary directory in common.
+    directories: Vec<PathBuf>,
     prefix: String,
 }
 
@@ -42,14 +44,27 @@ impl Notes {
     pub(super) fn new(port: SocketAddr, realm: &str) -> Self {
         let hash = digest(&SHA256, format!("{} {} {realm}", port.ip(), port.port()).as_bytes());
         let key: String = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-        Self { directory: runtime_dir::path(), prefix: format!("{key}-") }
+
+        let mut directories = vec![runtime_dir::path(), runtime_dir::within(&std::env::temp_dir())];
+        directories.dedup_by_key(|directory| directory.parent().and_then(|parent| fs::canonicalize(parent).ok()));
+        Self { directories, prefix: format!("{key}-") }
     }
 
-    pub(super) fn write(&self, port: u16, node: PeerId) -> io::Result<OwnNote> {
-        runtime_dir::create(&self.directory)?;
+    /// Leaves the note in each directory. Fails only if none can take it.
+    pub(super) fn write(&self, port: u16, node: PeerId) -> io::Result<Vec<OwnNote>> {
+        let mut written: Vec<_> =
+            self.directories.iter().map(|directory| self.write_in(directory, port, node)).collect();
+        if written.iter().any(Result::is_ok) {
+            written.retain(Result::is_ok);
+        }
+        written.into_iter().collect()
+    }
+
+    fn write_in(&self, directory: &Path, port: u16, node: PeerId) -> io::Result<OwnNote> {
+        runtime_dir::create(directory)?;
 
         // Others ask for the lock only once the file has content, and until then go by the port.
-        let path = self.directory.join(format!("{}{port}-{node}", self.prefix));
+        let path = directory.join(format!("{}{port}-{node}", self.prefix));
         let mut file = File::create(&path)?;
         flock(&file, FlockOperation::LockExclusive)?;
         file.write_all(b"locked while the node runs\n")?;
@@ -58,8 +73,11 @@ impl Notes {
 
     /// The notes of the nodes that may be running. Removes those of nodes that were killed.
     pub(super) fn read(&self) -> Vec<Note> {
-        let notes = runtime_dir::files(&self.directory).filter_map(|path| self.parse(path)).take(MAX_NOTES);
-        notes.filter(|note| !note.remove_if_abandoned()).collect()
+        let files = self.directories.iter().flat_map(|directory| runtime_dir::files(directory));
+        let notes = files.filter_map(|path| self.parse(path)).take(MAX_NOTES);
+
+        let mut seen = HashSet::new();
+        notes.filter(|note| !note.remove_if_abandoned() && seen.insert((note.node, note.port))).collect()
     }
 
     fn parse(&self, path: PathBuf) -> Option<Note> {
@@ -103,7 +121,10 @@ mod tests {
     use super::*;
 
     fn notes(parent: &tempfile::TempDir) -> Notes {
-        Notes { directory: parent.path().join("notes"), ..Notes::new("127.0.0.1:4500".parse().unwrap(), "default") }
+        Notes {
+            directories: vec![parent.path().join("notes")],
+            ..Notes::new("127.0.0.1:4500".parse().unwrap(), "default")
+        }
     }
 
     #[test]
@@ -119,7 +140,7 @@ mod tests {
         assert!(read[0].exists());
 
         // A killed node leaves its file behind, without the lock.
-        let path = own.path.clone();
+        let path = own[0].path.clone();
         drop(own);
         fs::write(&path, "locked while the node runs\n").unwrap();
         assert!(notes.read().is_empty());
@@ -127,14 +148,15 @@ mod tests {
     }
 
     #[test]
-    fn the_notes_of_0_1_4_are_read() {
+    fn a_terminal_and_a_service_read_each_other_once() {
         let parent = tempfile::tempdir().unwrap();
-        let notes = notes(&parent);
-        let node = PeerId::from_public_key([1; 32]);
+        let service = notes(&parent);
+        let mut terminal = service.clone();
+        terminal.directories.insert(0, parent.path().join("login"));
 
-        runtime_dir::create(&notes.directory).unwrap();
-        File::create(notes.directory.join(format!("a822204b4a1aa909-4711-{node}"))).unwrap();
-        assert_eq!(notes.read().len(), 1);
+        let _first = service.write(4711, PeerId::from_public_key([1; 32])).unwrap();
+        let _second = terminal.write(4712, PeerId::from_public_key([2; 32])).unwrap();
+        assert_eq!((service.read().len(), terminal.read().len()), (2, 2));
     }
 
     #[test]
@@ -143,7 +165,7 @@ mod tests {
         let notes = notes(&parent);
         let _own = notes.write(4711, PeerId::from_public_key([1; 32])).unwrap();
 
-        fs::set_permissions(&notes.directory, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
+        fs::set_permissions(&notes.directories[0], std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
         assert!(notes.read().is_empty());
         assert!(notes.write(4712, PeerId::from_public_key([2; 32])).is_err());
     }

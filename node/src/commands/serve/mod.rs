@@ -2,10 +2,8 @@
 //! a command that is run for each tunnel, or by an echo.
 
 mod exec;
-pub(super) mod process;
 mod stdio;
 mod tunnels;
-pub(super) mod watchdog;
 mod workers;
 
 use std::sync::Arc;
@@ -23,7 +21,6 @@ use super::signals::Signals;
 use crate::cli::{Common, Serve};
 use crate::exit::Code;
 use crate::logging::ConnectionLog;
-use crate::memory;
 use crate::output::Output;
 use crate::runtime::raise_file_limit;
 
@@ -49,9 +46,6 @@ async fn provide(
     output: Output,
 ) -> anyhow::Result<Code> {
     let command = serve.exec.as_deref().filter(|_| !serve.echo);
-    if command.is_some() || serve.stdio.is_some() {
-        memory::use_any_pages();
-    }
     let workers = command.zip(serve.workers).map(|(command, count)| Workers::start(command, &serve.name, count));
     let workers = workers.transpose().context("can't start the workers")?;
     let exec = command.filter(|_| workers.is_none()).map(|command| exec::Exec::new(command, &serve.name));

@@ -8,20 +8,16 @@ use std::time::Duration;
 use rustix::process::Signal;
 use sinew_client::{AppError, Request, Tunnel};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::process::{Child, ChildStdin, ChildStdout};
+use tokio::process::{ChildStdin, ChildStdout};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::process::{Group, code, for_call};
 use super::tunnels::{accept, decline, opening_time};
-use super::watchdog::Watchdog;
+use crate::child::{Child, Launcher, code, for_call};
 use crate::logging::ConnectionLog;
 
 /// The time between SIGTERM and SIGKILL. A command such as `docker run` needs it to stop what it has started.
 const GRACE: Duration = Duration::from_secs(2);
-
-/// How often a group is checked for remaining processes. Only the end of its leader can be awaited.
-const POLL: Duration = Duration::from_millis(20);
 
 /// Bytes of the buffer for the command's output, which is as large as a pipe.
 const BUFFER: usize = 64 << 10;
@@ -33,7 +29,7 @@ pub(super) struct Commands {
     concurrency: u32,
     /// A process group keeps its permit until it is gone, which may be after the end of its tunnel.
     permits: Arc<Semaphore>,
-    watchdog: Watchdog,
+    launcher: Launcher,
     log: ConnectionLog,
 }
 
@@ -44,7 +40,7 @@ impl Commands {
             name: name.to_owned(),
             concurrency,
             permits: Arc::new(Semaphore::new(concurrency as usize)),
-            watchdog: Watchdog::start()?,
+            launcher: Launcher::new()?,
             log,
         }))
     }
@@ -58,12 +54,12 @@ impl Commands {
         let permit = permit.map_err(|_| decline(&request, "earlier commands are still ending", &log))??;
 
         let mut command = for_call(&self.line, &self.name, &request);
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let child = self.launcher.start(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
         let child = child.map_err(|error| decline(&request, &format!("can't start the command: {error}"), &log))?;
         accept(&request, &log);
 
         // This future is dropped when the tunnel breaks. A task of its own can still end the group in an orderly way.
-        let status = tokio::spawn(self.run(child, tunnel, permit)).await??;
+        let status = tokio::spawn(run(child, tunnel, permit)).await??;
         if status.success() {
             return Ok(());
         }
@@ -77,38 +73,28 @@ impl Commands {
     pub(super) async fn ended(&self) {
         let _all_permits = self.permits.acquire_many(self.concurrency).await;
     }
+}
 
-    async fn run(
-        self: Arc<Self>,
-        mut child: Child,
-        tunnel: Tunnel,
-        _permit: OwnedSemaphorePermit,
-    ) -> io::Result<ExitStatus> {
-        let group = Group::of(&child);
-        let _watched = self.watchdog.watch(&child).inspect_err(|error| {
-            tracing::warn!(%error, "the command will run on if this provider is killed");
-        });
+async fn run(mut child: Child, tunnel: Tunnel, _permit: OwnedSemaphorePermit) -> io::Result<ExitStatus> {
+    let (stdin, stdout) = child.take_pipes();
+    let broken = tunnel.broken();
+    let (from_tunnel, to_tunnel) = tokio::io::split(tunnel);
+    let (gone, is_gone) = oneshot::channel();
 
-        let (stdin, stdout) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
-        let broken = tunnel.broken();
-        let (from_tunnel, to_tunnel) = tokio::io::split(tunnel);
-        let (gone, is_gone) = oneshot::channel();
+    let supervising = async {
+        tokio::select! {
+            _ = child.wait() => {}
+            _ = broken => {}
+            _ = feed(from_tunnel, stdin) => {}
+        }
 
-        let supervising = async {
-            tokio::select! {
-                _ = child.wait() => {}
-                _ = broken => {}
-                _ = feed(from_tunnel, stdin) => {}
-            }
+        let status = end_group(child).await;
+        let _output_has_ended = gone.send(());
+        status
+    };
 
-            let status = end_group(&mut child, group).await;
-            let _output_has_ended = gone.send(());
-            status
-        };
-
-        let (status, sent) = tokio::join!(supervising, send_output(stdout, to_tunnel, is_gone));
-        sent.and(status)
-    }
+    let (status, sent) = tokio::join!(supervising, send_output(stdout, to_tunnel, is_gone));
+    sent.and(status)
 }
 
 /// Copies the tunnel to the command's input, and closes the input at its end. Resolves only if the tunnel fails.
@@ -149,21 +135,13 @@ async fn send_output(
 }
 
 /// Ends the command and all other processes of its group, and gives the command's status.
-async fn end_group(child: &mut Child, group: Group) -> io::Result<ExitStatus> {
-    group.signal(Signal::TERM);
-
-    let emptied = async {
-        let _status = child.wait().await;
-        while !group.is_empty() {
-            sleep(POLL).await;
-        }
-    };
-    match timeout(GRACE, emptied).await {
-        Ok(()) => group.ended(),
-        Err(_) => drop(group),
+async fn end_group(mut child: Child) -> io::Result<ExitStatus> {
+    child.signal(Signal::TERM);
+    if timeout(GRACE, child.wait_for_group()).await.is_err() {
+        child.signal(Signal::KILL);
     }
 
-    // The command may have moved to another group.
-    let _has_ended = child.start_kill();
-    child.wait().await
+    let status = child.kill().await;
+    child.spare();
+    status
 }

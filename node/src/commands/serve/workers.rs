@@ -9,24 +9,23 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use sinew_client::AppError;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStdin, ChildStdout};
+use tokio::process::{ChildStdin, ChildStdout};
 use tracing::warn;
 
-use super::process::{Group, MAX_RESULT, code, shell};
+use crate::child::{Child, Launcher, MAX_RESULT, code, shell};
 
 /// The workers of one procedure. Each handles one call at a time.
 pub(super) struct Workers {
     command: String,
     name: String,
     count: usize,
+    launcher: Launcher,
     /// Used in turn, so that a new one has the most time to start.
     idle: Mutex<VecDeque<Worker>>,
 }
 
 /// Dropping a worker kills its process group.
 struct Worker {
-    // Dropped before the child: until that is waited for, its process id can't be reused.
-    group: Group,
     child: Child,
     stdin: ChildStdin,
     stdout: BufReader<ChildStdout>,
@@ -34,8 +33,19 @@ struct Worker {
 
 impl Workers {
     pub(super) fn start(command: &str, name: &str, count: u32) -> io::Result<Self> {
-        let idle = (0..count).map(|_| Worker::start(command, name)).collect::<io::Result<_>>()?;
-        Ok(Self { command: command.to_owned(), name: name.to_owned(), count: count as usize, idle: Mutex::new(idle) })
+        let (command, name, launcher) = (command.to_owned(), name.to_owned(), Launcher::new()?);
+        let workers = Self { command, name, count: count as usize, launcher, idle: Mutex::default() };
+        *workers.idle.lock() = (0..count).map(|_| workers.start_one()).collect::<io::Result<_>>()?;
+        Ok(workers)
+    }
+
+    fn start_one(&self) -> io::Result<Worker> {
+        let mut command = shell(&self.command);
+        command.env("SINEW_CALL_NAME", &self.name).env_remove("TRACEPARENT");
+
+        let mut child = self.launcher.start(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
+        let (stdin, stdout) = child.take_pipes();
+        Ok(Worker { child, stdin, stdout: BufReader::new(stdout) })
     }
 
     /// Answers one call. After an error or a cancellation the worker is not used again: its next line might be the
@@ -71,19 +81,11 @@ impl Workers {
                 Some(_) => warn!("a worker has ended; starting another"),
             }
         }
-        Worker::start(&self.command, &self.name)
+        self.start_one()
     }
 }
 
 impl Worker {
-    fn start(command: &str, name: &str) -> io::Result<Self> {
-        let mut command = shell(command);
-        command.env("SINEW_CALL_NAME", name).env_remove("TRACEPARENT");
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-        let (stdin, stdout) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
-        Ok(Self { group: Group::of(&child), child, stdin, stdout: BufReader::new(stdout) })
-    }
-
     /// Writes a line and reads one; `None` if the worker has closed a pipe instead.
     async fn exchange(&mut self, line: &[u8]) -> io::Result<Option<Bytes>> {
         let (mut input, mut answer) = (Buf::chain(line, &b"\n"[..]), Vec::new());
@@ -109,7 +111,7 @@ impl Worker {
         drop(self.stdin);
         match self.child.wait().await {
             Ok(status) => {
-                self.group.ended();
+                self.child.spare();
                 AppError::new(code(status).max(1), format!("the worker ended without an answer ({status})"))
             }
             Err(error) => error.into(),
@@ -134,12 +136,11 @@ impl Drop for Slot<'_> {
                  (stdbuf -oL, python3 -u, jq --unbuffered)"
             );
         }
-        let Workers { command, name, count, idle } = self.workers;
         // If none can be started, the next call tries again and gets the error.
-        let worker = self.kept.take().or_else(|| Worker::start(command, name).ok());
-        let mut idle = idle.lock();
+        let worker = self.kept.take().or_else(|| self.workers.start_one().ok());
+        let mut idle = self.workers.idle.lock();
         idle.extend(worker);
-        idle.truncate(*count);
+        idle.truncate(self.workers.count);
     }
 }
 

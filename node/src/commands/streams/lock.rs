@@ -8,14 +8,13 @@ use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
 use sinew_client::Client;
 use sinew_client::streams::Lock;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::session::with_client;
+use crate::child::{Child, Launcher, code, shell};
 use crate::cli::{self, Common};
-use crate::commands::serve::process::{Group, code, shell};
-use crate::commands::serve::watchdog::Watchdog;
 use crate::commands::signals::Signals;
 use crate::exit::{Code, failure};
 use crate::output::Output;
@@ -61,34 +60,29 @@ async fn supervise(lock: &Lock, flags: &cli::Lock, signals: &mut Signals) -> Res
     let _ignored = signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?;
 
     // The watchdog must know the command's group before the command runs, so an idle shell founds that group.
-    let watchdog = Watchdog::start().context("cannot run sh")?;
-    let mut founder = helper("read end")?;
-    let founded = watchdog.watch(&founder)?;
-
-    // A command such as `timeout` leaves for a group of its own.
-    let mut child = start(lock, flags, founded.id.try_into()?)?;
-    let groups = [Group::of(&founder), Group::of(&child)];
-    let send = |signal| groups.iter().for_each(|group| group.signal(signal));
-    let _own = watchdog.watch(&child)?;
+    let launcher = Launcher::new().context("cannot run sh")?;
+    let founder = launcher.start(shell("read end").stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()));
+    let founder = founder.context("cannot run sh")?;
+    let mut groups = Groups { command: start(&launcher, lock, flags, founder.id())?, founder };
 
     let mut is_interrupted = false;
     loop {
         tokio::select! {
-            _ = child.wait() => break,
-            _ = lock.lost() => break send(Signal::TERM),
+            _ = groups.command.wait() => break,
+            _ = lock.lost() => break groups.signal(Signal::TERM),
             () = signals.next() => {
-                send(if is_interrupted { Signal::KILL } else { Signal::TERM });
+                groups.signal(if is_interrupted { Signal::KILL } else { Signal::TERM });
                 is_interrupted = true;
             }
         }
     }
 
-    founder.kill().await?;
+    groups.founder.kill().await?;
     if is_interrupted {
         // The lock is still renewed, so the program behind a script may finish its work.
         tokio::select! {
-            _ = timeout(flags.ttl.max(MAX_GRACE), all_ended(&mut child, &groups)) => send(Signal::KILL),
-            () = signals.next() => send(Signal::KILL),
+            _ = timeout(flags.ttl.max(MAX_GRACE), groups.ended()) => groups.signal(Signal::KILL),
+            () = signals.next() => groups.signal(Signal::KILL),
             _ = lock.lost() => {}
         }
     }
@@ -96,12 +90,12 @@ async fn supervise(lock: &Lock, flags: &cli::Lock, signals: &mut Signals) -> Res
     let held = lock.check();
     if held.is_err() {
         // Half of the time that a lock has left when its renewals fail.
-        let _killed_then = timeout(MAX_GRACE.min(flags.ttl / 6), all_ended(&mut child, &groups)).await;
-        drop(groups);
-    } else {
-        groups.into_iter().for_each(Group::ended);
+        let _killed_then = timeout(MAX_GRACE.min(flags.ttl / 6), groups.ended()).await;
+        groups.signal(Signal::KILL);
     }
-    let status = child.wait().await?;
+    let status = groups.command.wait().await?;
+    groups.founder.spare();
+    groups.command.spare();
 
     if let Err(lost) = held {
         bail!("the lock {} was lost, so the command was stopped: {lost}", flags.name);
@@ -109,28 +103,30 @@ async fn supervise(lock: &Lock, flags: &cli::Lock, signals: &mut Signals) -> Res
     Ok(code(status))
 }
 
-fn helper(script: &str) -> Result<Child> {
-    shell(script).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("cannot run sh")
-}
-
-fn start(lock: &Lock, flags: &cli::Lock, group_id: i32) -> Result<Child> {
+fn start(launcher: &Launcher, lock: &Lock, flags: &cli::Lock, group_id: i32) -> Result<Child> {
     let (program, arguments) = flags.command.split_first().context("the command is missing")?;
 
     // A process group in the background is stopped when it reads from the terminal.
     let input = if io::stdin().is_terminal() { Stdio::null() } else { Stdio::inherit() };
-    Command::new(program)
-        .args(arguments)
-        .env("SINEW_LOCK_FENCE", lock.fence().to_string())
-        .stdin(input)
-        .process_group(group_id)
-        .spawn()
-        .with_context(|| format!("cannot run {}", program.to_string_lossy()))
+    let mut command = Command::new(program);
+    command.args(arguments).env("SINEW_LOCK_FENCE", lock.fence().to_string()).stdin(input).process_group(group_id);
+    launcher.start(&mut command).with_context(|| format!("cannot run {}", program.to_string_lossy()))
 }
 
-/// A shell ends at once on SIGTERM, while its children may still be cleaning up.
-async fn all_ended(child: &mut Child, groups: &[Group]) {
-    let _status = child.wait().await;
-    while !groups.iter().all(Group::is_empty) {
-        sleep(Duration::from_millis(20)).await;
+/// The group in which the command starts, and the one for which a command such as `timeout` leaves.
+struct Groups {
+    founder: Child,
+    command: Child,
+}
+
+impl Groups {
+    fn signal(&self, signal: Signal) {
+        self.founder.signal(signal);
+        self.command.signal(signal);
+    }
+
+    async fn ended(&mut self) {
+        self.command.wait_for_group().await;
+        self.founder.wait_for_group().await;
     }
 }

@@ -6,28 +6,22 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use serde_json::json;
 use sinew_client::Client;
 use sinew_client::streams::{Attempt, JobError, Runner};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, ChildStderr};
-use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::sleep;
+use tokio::sync::{Notify, mpsc};
 
 use super::session::{configured, open_queue};
+use crate::child::{Child, Ended, Launcher, code, shell};
 use crate::cli::Work;
-use crate::commands::serve::process::{Group, code, shell};
-use crate::commands::serve::watchdog::Watchdog;
 use crate::commands::signals::Signals;
 use crate::exit::usage;
 use crate::output::Output;
+use crate::stdout;
 
 /// How much of the end of a failed command's stderr is stored with its job.
 const MAX_STDERR: usize = 900;
-
-/// How long the end of stderr is awaited after the command's. A process that it has left behind may keep it open.
-const STDERR_WAIT: Duration = Duration::from_millis(500);
 
 /// The exit code after SIGKILL.
 const KILLED: u16 = 137;
@@ -40,7 +34,7 @@ pub(super) async fn run(client: &Client, flags: &Work, output: Output) -> Result
         return Err(usage("--time-limit 0 would fail every job: leave it out for no limit"));
     }
     let mut signals = Signals::listen()?;
-    let watchdog = Watchdog::start().context("cannot run the command")?;
+    let launcher = Launcher::new().context("cannot run the command")?;
 
     // Starting a process takes longer than fetching a job, and a kill costs each prefetched job an attempt.
     let consumer = open_queue(client, &flags.queue, output).await?.consumer().prefetch(1);
@@ -48,7 +42,7 @@ pub(super) async fn run(client: &Client, flags: &Work, output: Output) -> Result
     output.say(format_args!("working on {}", flags.queue));
 
     let (fatal, mut problems) = mpsc::channel(1);
-    let exec = Arc::new(Exec { line: flags.exec.clone(), queue: flags.queue.clone(), output, watchdog, fatal });
+    let exec = Arc::new(Exec { line: flags.exec.clone(), queue: flags.queue.clone(), output, launcher, fatal });
     let reporter = Arc::clone(&exec);
     let runner = (flags.time_limit.into_iter().fold(worker.runner(), Runner::time_limit))
         .concurrency(flags.parallel.into())
@@ -84,8 +78,7 @@ struct Exec {
     line: String,
     queue: String,
     output: Output,
-    /// A command must not run on beside the next attempt at its job.
-    watchdog: Watchdog,
+    launcher: Launcher,
     /// Takes the first problem that is the worker's, not a job's.
     fatal: mpsc::Sender<anyhow::Error>,
 }
@@ -93,46 +86,37 @@ struct Exec {
 impl Exec {
     /// Dropping the future kills the command's process group.
     async fn run(self: Arc<Self>, job: Attempt) -> Result<(), JobError> {
-        let mut child = self.start(&job).inspect_err(|error| {
-            job.set_begun(false);
-            let _not_the_first = self.fatal.try_send(anyhow::anyhow!("cannot run the command: {error}"));
-        })?;
-        let watched = self.watchdog.watch(&child).inspect_err(|error| {
-            tracing::warn!(%error, "the command will run on if this worker is killed");
-        });
-        let group = Group::of(&child);
-
-        let stderr = child.stderr.take().ok_or("the command has no stderr")?;
-        let (running, ended) = oneshot::channel();
-        let copying = tokio::spawn(copy_stderr(stderr, ended));
-        if let Some(mut stdin) = child.stdin.take() {
-            let _need_not_read = stdin.write_all(job.payload()).await;
-        }
-
-        let status = child.wait().await?;
-        group.ended();
-        drop(watched);
-        drop(running);
-        let tail = copying.await.unwrap_or_default();
+        let child =
+            self.start(&job).inspect_err(|error| self.give_up(&job, anyhow!("cannot run the command: {error}")))?;
+        let Ended { status, stderr, .. } = child.run(job.payload()).await?;
         if status.success() {
             return Ok(());
         }
 
-        let stderr = String::from_utf8_lossy(&tail).trim().to_owned();
+        // Each further job that prints something would fail too.
+        if !self.output.is_json() && stdout::is_closed() {
+            self.give_up(&job, io::Error::from(io::ErrorKind::BrokenPipe).into());
+        }
+        let stderr = String::from_utf8_lossy(&stderr[stderr.len().saturating_sub(MAX_STDERR)..]).trim().to_owned();
         Err(Exited { status, stderr }.into())
     }
 
+    /// Stops the worker, and gives the job back without using an attempt.
+    fn give_up(&self, job: &Attempt, problem: anyhow::Error) {
+        job.set_begun(false);
+        let _not_the_first = self.fatal.try_send(problem);
+    }
+
     fn start(&self, job: &Attempt) -> io::Result<Child> {
-        shell(&self.line)
+        let mut command = shell(&self.line);
+        command
             .env("SINEW_JOB_QUEUE", &self.queue)
             .env("SINEW_JOB_SEQ", job.seq().to_string())
             .env("SINEW_JOB_DELIVERIES", job.deliveries().to_string())
             .env("SINEW_JOB_TICKS", job.ticks().to_string())
             .env("SINEW_JOB_KEY", job.key().unwrap_or_default())
-            .stdin(Stdio::piped())
-            .stdout(if self.output.is_json() { io::stderr().into() } else { Stdio::inherit() })
-            .stderr(Stdio::piped())
-            .spawn()
+            .stdout(if self.output.is_json() { io::stderr().into() } else { Stdio::inherit() });
+        self.launcher.start_once(&mut command)
     }
 
     fn report(&self, job: &Attempt, error: Option<&JobError>) {
@@ -149,46 +133,9 @@ impl Exec {
 
         let row = json!({ "queue": self.queue, "seq": seq, "deliveries": deliveries, "exit_code": exit_code });
         if self.output.is_json()
-            && let Err(error) = self.output.result(&row, "")
+            && let Err(error) = self.output.item(&row, "")
         {
             let _not_the_first = self.fatal.try_send(error.into());
         }
     }
-}
-
-/// Passes the command's stderr on, and returns its last bytes.
-async fn copy_stderr(mut from: ChildStderr, command_ended: oneshot::Receiver<()>) -> Vec<u8> {
-    let mut left_open = pin!(async {
-        let _dropped = command_ended.await;
-        sleep(STDERR_WAIT).await;
-    });
-
-    let mut to = tokio::io::stderr();
-    let mut tail = Vec::new();
-    let mut part = Vec::with_capacity(8 << 10);
-    loop {
-        let read = tokio::select! {
-            read = from.read_buf(&mut part) => read,
-            () = &mut left_open => break,
-        };
-        let Ok(1..) = read else { return tail };
-
-        tail.extend_from_slice(&part);
-        tail.drain(..tail.len().saturating_sub(MAX_STDERR));
-
-        let _nobody_reads = to.write_all(&part).await;
-        let _nobody_reads = to.flush().await;
-        part.clear();
-    }
-
-    if let Err(error) = keep_copying(from) {
-        tracing::warn!(%error, "a process that a job has left behind loses its stderr");
-    }
-    tail
-}
-
-/// Gives the pipe a reader that outlives the worker. Without one, a job's background process dies of SIGPIPE.
-fn keep_copying(from: ChildStderr) -> io::Result<()> {
-    let from: Stdio = from.try_into()?;
-    shell("exec cat").stdin(from).stdout(io::stderr()).spawn().map(drop)
 }

@@ -1,14 +1,13 @@
 //! A message as an HTTP request or response.
 
-use std::error::Error;
 use std::time::Instant;
 
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
-use http_body_util::{BodyExt, LengthLimitError};
+use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use sinew_access::Permit;
 use sinew_core::session::{CONTENT_TYPE, CORRELATION_ID};
@@ -18,6 +17,7 @@ use sinew_wire::{DecodeError, Headers, Limit, Refusal, TRACEPARENT, encode_heade
 use super::error::HttpError;
 use super::parameters::Parameters;
 use crate::context::Context;
+use crate::intake::FREE_BYTES;
 
 /// Headers that have the same name in HTTP and in a message.
 const UNCHANGED: [&str; 3] = [CONTENT_TYPE, CORRELATION_ID, TRACEPARENT];
@@ -84,17 +84,32 @@ pub(super) async fn metered(request: Request, permit: &Permit) -> Result<Request
     }))
 }
 
-pub(super) async fn read_body(body: Body, context: &Context) -> Result<Bytes, HttpError> {
+pub(super) async fn read_body(mut body: Body, context: &Context) -> Result<Bytes, HttpError> {
     let limit = context.limits.message.payload;
-    let too_large = || context.over_limit(Limit::MessageBytes, limit).into();
-    if body.size_hint().lower() > limit as u64 {
-        return Err(too_large());
-    }
-    match tokio::time::timeout(context.limits.idle_timeout, to_bytes(body, limit)).await {
-        Ok(Ok(body)) => Ok(body),
-        Ok(Err(error)) if error.source().is_some_and(|cause| cause.is::<LengthLimitError>()) => Err(too_large()),
-        Ok(Err(error)) => Err(HttpError::bad_request(format!("can't read the body: {error}"))),
-        Err(_) => Err(HttpError(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time".to_owned())),
+    let announced = body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+    let mut deadline = Instant::now() + context.limits.idle_timeout;
+    let mut read = BytesMut::new();
+    let mut ticket = None;
+
+    loop {
+        let least = announced.unwrap_or(read.len());
+        if least > limit {
+            return Err(context.over_limit(Limit::MessageBytes, limit).into());
+        }
+        if least > FREE_BYTES && ticket.is_none() {
+            ticket = Some(context.intake.clone().ticket(announced.unwrap_or(limit)).await?);
+            deadline = Instant::now() + context.limits.idle_timeout;
+        }
+
+        let frame = tokio::time::timeout_at(deadline.into(), body.frame()).await;
+        let frame =
+            frame.map_err(|_| HttpError(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time".to_owned()))?;
+        let frame =
+            frame.transpose().map_err(|error| HttpError::bad_request(format!("can't read the body: {error}")))?;
+        let Some(frame) = frame else { return Ok(read.freeze()) };
+
+        read.reserve(least.saturating_sub(read.len()));
+        read.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
     }
 }
 

@@ -94,7 +94,7 @@ pub(crate) async fn run(greeting: Box<Greeting>, welcome: Welcome, slot: ClientS
         End::Goodbye(_) => (CloseReason::Client, Refusal::Closed.to_string()),
         End::Closed(reason) | End::Refused(reason) => (reason.into(), reason.to_string()),
         End::Eof | End::Broken(_) | End::Silent(_) => {
-            (CloseReason::Lost, format!("the client was killed or vanished: {end}"))
+            (CloseReason::Lost, format!("the connection has ended without a goodbye: {end}"))
         }
     };
     // Boxed, so that an idle session does not carry a second copy of its state.

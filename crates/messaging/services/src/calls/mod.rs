@@ -81,6 +81,7 @@ mod table;
 mod tally;
 mod timers;
 mod unary;
+mod unary_slots;
 mod unary_stream;
 mod unserved;
 mod view;

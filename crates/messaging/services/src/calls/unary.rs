@@ -4,16 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt;
+use futures::future::Either;
 use sinew_access::Permit;
 use sinew_connection::{CallQueue, clock};
 use sinew_topic::validate_topic;
 use sinew_wire::call::{CallFrame, Flags, MAX_KEY, Reply, Request, Status, Strategy};
 use sinew_wire::{HEADER_LEN, Headers, Limit, MAX_PAYLOAD, MAX_SMALL_HEADERS, PeerId, Refusal};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 
 use crate::calls::link::{CallLink, PeerKind};
 use crate::calls::replies::OUT_OF_MEMORY;
 use crate::calls::router::Router;
+use crate::calls::unary_slots::{Slot, Slots};
 
 /// Each call has a link of its own, so all calls can have the same number.
 const NUMBER: u64 = 1;
@@ -34,7 +37,7 @@ pub struct UnaryCaller {
     peer: PeerId,
     permit: Permit,
     pub(super) max_reply_bytes: usize,
-    slots: Arc<Semaphore>,
+    slots: Arc<Slots>,
 }
 
 /// The options of [`UnaryCaller::call_with`] and [`UnaryCaller::stream`].
@@ -102,16 +105,16 @@ pub(super) struct OpenCall {
     link: Arc<CallLink>,
     /// Frames that were taken from the link's queue, and not yet read.
     input: Bytes,
-    _slot: OwnedSemaphorePermit,
+    _slot: Slot,
 }
 
 impl UnaryCaller {
     pub(crate) fn new(router: Arc<Router>, peer: PeerId, permit: Permit, max_reply_bytes: usize) -> Self {
-        let slots = Arc::new(Semaphore::new(router.config.max_calls_per_client.min(Semaphore::MAX_PERMITS)));
+        let slots = Arc::new(Slots::new(router.config.max_calls_per_client));
         Self { router, peer, permit, max_reply_bytes, slots }
     }
 
-    /// Starts a call at once. Dropping the future cancels it. A `timeout` of zero means the node's default.
+    /// Starts a call at once, or when the client has a free slot. Dropping the future cancels it. A `timeout` of zero means the node's default.
     ///
     /// The caller must have checked `headers` and `body` against the node's size limits for a message.
     pub fn call(
@@ -131,25 +134,34 @@ impl UnaryCaller {
         options: &UnaryOptions<'_>,
         body: &[u8],
     ) -> impl Future<Output = UnaryReply> + Send + use<> {
-        let opened = self.open(name, options, body, false);
         let max_bytes = self.max_reply_bytes;
+        let finish = async move |opened: Result<OpenCall, UnaryReply>| match opened {
+            Ok(call) => call.reply(max_bytes).await.unwrap_or_else(|text| UnaryReply::failure(Status::Unknown, text)),
+            Err(failure) => failure,
+        };
+
+        let request = self.request(name, options, body, false);
+        let opened = Self::check(&request).and_then(|()| match self.slots.try_take(name) {
+            Some(slot) => self.send(&request, slot).map(Either::Left),
+            None => self.send_later(&request).map(|later| Either::Right(later.boxed())),
+        });
         async move {
             match opened {
-                Ok(call) => {
-                    call.reply(max_bytes).await.unwrap_or_else(|text| UnaryReply::failure(Status::Unknown, text))
-                }
+                Ok(Either::Left(call)) => finish(Ok(call)).await,
+                Ok(Either::Right(later)) => finish(later.await).await,
                 Err(refusal) => UnaryReply::refused(refusal),
             }
         }
     }
 
-    pub(super) fn open(
-        &self,
-        name: &str,
-        options: &UnaryOptions<'_>,
-        body: &[u8],
-        is_stream: bool,
-    ) -> Result<OpenCall, Refusal> {
+    /// Opens a call for a stream of answers. It does not wait for a slot.
+    pub(super) fn open_stream(&self, name: &str, options: &UnaryOptions<'_>, body: &[u8]) -> Result<OpenCall, Refusal> {
+        let request = self.request(name, options, body, true);
+        Self::check(&request)?;
+        self.send(&request, self.slots.try_take(name).ok_or_else(|| self.too_many_calls())?)
+    }
+
+    fn request<'a>(&self, name: &'a str, options: &UnaryOptions<'a>, body: &'a [u8], is_stream: bool) -> Request<'a> {
         let is_gather = options.strategy == Strategy::All;
         let flags = [
             (options.idempotent, Flags::IDEMPOTENT),
@@ -159,7 +171,7 @@ impl UnaryCaller {
         ];
         let window = if is_stream { STREAM_WINDOW } else { self.max_reply_bytes.max(1) };
 
-        self.send(&Request {
+        Request {
             call: NUMBER,
             flags: flags
                 .into_iter()
@@ -177,11 +189,10 @@ impl UnaryCaller {
             key: &options.key[..options.key.len().min(MAX_KEY)],
             headers: options.headers,
             body,
-        })
+        }
     }
 
-    fn send(&self, request: &Request<'_>) -> Result<OpenCall, Refusal> {
-        let router = &self.router;
+    fn check(request: &Request<'_>) -> Result<(), Refusal> {
         validate_topic(request.name).map_err(|error| Refusal::InvalidName(error.to_string()))?;
         if request.headers.as_bytes().len() > MAX_SMALL_HEADERS {
             return Err(Refusal::Limit { limit: Limit::HeaderBytes, allowed: MAX_SMALL_HEADERS as u64 });
@@ -190,11 +201,50 @@ impl UnaryCaller {
         if request.body.len() > MAX_PAYLOAD {
             return Err(Refusal::Limit { limit: Limit::MessageBytes, allowed: MAX_PAYLOAD as u64 });
         }
-        let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
-            router.metrics.limit_refused(Limit::CallsPerClient).inc();
-            router.metrics.calls(Status::Refused).inc();
-            Refusal::Limit { limit: Limit::CallsPerClient, allowed: router.config.max_calls_per_client as u64 }
-        })?;
+        Ok(())
+    }
+
+    fn too_many_calls(&self) -> Refusal {
+        self.router.metrics.limit_refused(Limit::CallsPerClient).inc();
+        self.router.metrics.calls(Status::Refused).inc();
+        Refusal::Limit { limit: Limit::CallsPerClient, allowed: self.router.config.max_calls_per_client as u64 }
+    }
+
+    /// Keeps a copy of the request until a slot is free. The wait counts towards the call's deadline.
+    fn send_later(
+        &self,
+        request: &Request<'_>,
+    ) -> Result<impl Future<Output = Result<OpenCall, UnaryReply>> + Send + use<>, Refusal> {
+        let mut frame = BytesMut::new();
+        request.encode(&mut frame);
+
+        // Calls that only wait leave half of the memory to the rest of the node.
+        let (budget, config) = (&self.router.budget, &self.router.config);
+        let memory = budget.try_reserve(frame.len()).filter(|_| budget.free() >= budget.limit() / 2);
+        let (memory, slot) = memory.zip(self.slots.wait(request.name)).ok_or_else(|| self.too_many_calls())?;
+
+        let asked = Duration::from_millis(request.deadline_ms.into());
+        let time = if asked.is_zero() { config.default_deadline } else { asked.min(config.max_deadline) };
+        let (caller, begun) = (self.clone(), clock::now());
+
+        Ok(async move {
+            let Ok(slot) = timeout(time, slot).await else {
+                caller.router.metrics.calls(Status::TimedOut).inc();
+                return Err(UnaryReply::failure(Status::TimedOut, "no slot has become free in time".to_owned()));
+            };
+            drop(memory);
+
+            let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame[HEADER_LEN..]) else {
+                return Err(UnaryReply::failure(Status::NotSent, "the request is malformed".to_owned()));
+            };
+            let left = time.saturating_sub(clock::since(begun)).as_millis();
+            let request = Request { deadline_ms: u32::try_from(left).unwrap_or(u32::MAX).max(1), ..request };
+            caller.send(&request, slot).map_err(UnaryReply::refused)
+        })
+    }
+
+    fn send(&self, request: &Request<'_>, slot: Slot) -> Result<OpenCall, Refusal> {
+        let router = &self.router;
         let mut frame = BytesMut::new();
         request.encode(&mut frame);
         let link = router.link(self.peer, PeerKind::Unary, self.permit.clone(), CallQueue::new(QUEUE_BYTES));

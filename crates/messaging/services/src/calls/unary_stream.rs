@@ -27,7 +27,7 @@ impl UnaryCaller {
     /// [`GatheredItem`](sinew_wire::call::GatheredItem).
     pub fn stream(&self, name: &str, options: &UnaryOptions<'_>, body: &[u8]) -> StreamedAnswers {
         StreamedAnswers {
-            call: self.open(name, options, body, true).map_err(UnaryReply::refused),
+            call: self.open_stream(name, options, body).map_err(UnaryReply::refused),
             item: BytesMut::new(),
             memory: self.router.budget.try_reserve(0),
             max_item_bytes: self.max_reply_bytes,

@@ -74,8 +74,10 @@ async fn calls_are_checked_limited_cancelled_and_timed_out() {
     assert_eq!(*refusals.0.lock(), ["call b: line 3 does not allow it"]);
     let open = start("a", 0);
     let call = world.next(provider).await.request().call;
+    assert_eq!(soon("the deadline of a waiting call", start("a", 20)).await.status, Status::TimedOut);
+    let waiting: Vec<_> = (0..16).map(|_| start("a", 0)).collect();
     assert_eq!(start("a", 0).await.refusal, Some(Refusal::Limit { limit: Limit::CallsPerClient, allowed: 1 }));
-    drop(open);
+    drop((waiting, open));
     assert_eq!(world.next(provider).await.frame(), CallFrame::Cancel { call });
     assert_eq!(soon("the deadline", start("a", 50)).await.status, Status::TimedOut);
     world.assert_clean();
