@@ -26,8 +26,8 @@ pub(crate) struct Probe {
 #[derive(Debug, Default)]
 struct Contact {
     round_trip: RoundTrip,
-    /// The last measurements, or zero.
-    recent: [Duration; DISTANCE_SAMPLES],
+    /// The last measurements.
+    recent: [Option<Duration>; DISTANCE_SAMPLES],
     heard: Option<Instant>,
     /// The round trip to assume until the next measurement.
     assumed: Option<Duration>,
@@ -60,7 +60,7 @@ impl Contacts {
         let contact = self.members.entry(peer).or_default();
         contact.round_trip.measured(took);
         contact.recent.rotate_right(1);
-        contact.recent[0] = took;
+        contact.recent[0] = Some(took);
     }
 
     pub(crate) fn expect_slow_answer(&mut self, peer: PeerId) {
@@ -94,8 +94,10 @@ impl Contacts {
     }
 
     /// The least of the recent round trips. Unlike [`Self::round_trip`], a pause of either process does not raise it.
-    pub(crate) fn distance(&self, peer: &PeerId) -> Duration {
-        self.members.get(peer).and_then(|contact| contact.recent.into_iter().min()).unwrap_or_default()
+    /// The `estimate` stands in for the measurements that a new member lacks.
+    pub(crate) fn distance(&self, peer: &PeerId, estimate: Duration) -> Duration {
+        let recent = self.members.get(peer).map(|contact| contact.recent).unwrap_or_default();
+        recent.into_iter().map(|took| took.unwrap_or(estimate)).min().unwrap_or(estimate)
     }
 
     pub(crate) fn forget(&mut self, peer: &PeerId) {

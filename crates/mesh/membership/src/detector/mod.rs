@@ -192,7 +192,7 @@ impl Detector {
     }
 
     pub(crate) fn estimated(&mut self, peer: PeerId, round_trip: Duration) {
-        if let Some(suspicion) = self.suspicions.get_mut(&peer).filter(|_| !self.contacts.is_measured(&peer)) {
+        if let Some(suspicion) = self.suspicions.get_mut(&peer) {
             suspicion.round_trip = round_trip;
         }
     }
@@ -378,10 +378,10 @@ mod tests {
     }
 
     #[test]
-    fn a_far_suspect_that_has_never_answered_gets_six_estimated_round_trips() {
+    fn a_far_suspect_that_has_never_answered_gets_eighteen_estimated_round_trips() {
         let verdict = time_to_verdict(1, Duration::ZERO, |detector| {
             detector.accuse(id(1).peer, detector.next_deadline());
-            detector.estimated(id(1).peer, Duration::from_secs(2));
+            detector.estimated(id(1).peer, Duration::from_millis(700));
         });
         assert!((12..14).contains(&verdict.as_secs()), "{verdict:?}");
     }

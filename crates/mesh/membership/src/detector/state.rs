@@ -50,7 +50,7 @@ pub(super) struct Suspicion {
     pub(super) is_own: bool,
     /// Another node has declared it down.
     pub(super) is_declared: bool,
-    /// The transport's estimate, if the member has never answered a probe of this node.
+    /// The transport's estimate, or zero.
     pub(super) round_trip: Duration,
     /// No verdict falls before this time.
     pub(super) postponed: Option<Instant>,

@@ -131,7 +131,7 @@ impl Detector {
     }
 
     fn end_of(&self, peer: &PeerId, suspicion: &Suspicion) -> Instant {
-        let round_trip = suspicion.round_trip.max(self.contacts.distance(peer) * FAR_FACTOR);
+        let round_trip = self.contacts.distance(peer, suspicion.round_trip) * FAR_FACTOR;
         let time = patience(self.patience(self.config.suspicion, peer), round_trip);
         let silent_since = self.contacts.last_heard(peer).map_or(suspicion.since, |at| at.max(suspicion.since));
 

@@ -214,8 +214,8 @@ impl Membership {
         }
     }
 
-    /// Reports the transport's estimate of the round trip to a suspect. It counts only if the member has never
-    /// answered a probe, as happens while a node joins over a thin link.
+    /// Reports the transport's estimate of the round trip to a suspect. It counts only if the member has answered
+    /// few probes, as happens while a node joins over a thin link.
     pub fn estimated(&mut self, peer: PeerId, round_trip: Duration) {
         self.detector.estimated(peer, round_trip);
     }
