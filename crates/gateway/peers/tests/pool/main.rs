@@ -23,7 +23,7 @@ use fake::{ROW, TOUCHED};
 use player::Role;
 use sinew_peers::Mesh;
 use sinew_peers::pool::Closed;
-use sinew_wire::Policy;
+use sinew_wire::{PeerId, Policy};
 use support::{Client, Node, PATIENCE, Setup, eventually, realm};
 use tokio::task::JoinHandle;
 
@@ -46,14 +46,14 @@ fn many_peers_share_the_links_there_may_be() {
         None => runtime.block_on(async {
             let realm = realm();
             let mut crowd = Crowd::start("many_peers_share_the_links_there_may_be", &realm, PEERS).await;
-            the_least_recently_used_make_room(&mut crowd, &realm).await;
-            idle_links_are_closed(&mut crowd, &realm).await;
+            let first = the_least_recently_used_make_room(&mut crowd, &realm).await;
+            idle_links_are_closed(&mut crowd, &realm, first).await;
         }),
     }
 }
 
-/// A node that knows all of them.
-async fn start(crowd: &Crowd, realm: &str, change: impl FnOnce(&mut Setup)) -> Node {
+/// A node that knows all of them. It may know the `former` node too, whose goodbye has gone to peers that pass nothing on.
+async fn start(crowd: &Crowd, realm: &str, former: Option<PeerId>, change: impl FnOnce(&mut Setup)) -> Node {
     let setup = Setup::new(realm).with(|setup| {
         setup.mesh.membership = courier::unprobed(realm);
         setup.overlay.bootstrap = crowd.courier();
@@ -68,12 +68,13 @@ async fn start(crowd: &Crowd, realm: &str, change: impl FnOnce(&mut Setup)) -> N
     });
     let node = setup.with(change).start().await;
     // And the one that knows them all.
-    node.meets(PEERS + 1).await;
+    let others = || node.mesh.peers().iter().filter(|peer| Some(peer.info.peer) != former).count();
+    eventually("it knows the others", || others() == PEERS + 1).await;
     node
 }
 
-async fn the_least_recently_used_make_room(crowd: &mut Crowd, realm: &str) {
-    let node = start(crowd, realm, |_| {}).await;
+async fn the_least_recently_used_make_room(crowd: &mut Crowd, realm: &str) -> PeerId {
+    let node = start(crowd, realm, None, |_| {}).await;
     let bound = Bound::watch(&node.mesh);
     let mut client = node.client(1);
     client.subscribe(1, TOUCHED, Policy::Block);
@@ -110,8 +111,11 @@ async fn the_least_recently_used_make_room(crowd: &mut Crowd, realm: &str) {
     assert_eq!(bound.most().await, LINKS, "the links there may be were all in use");
     let (_, most_open) = crowd.links();
     println!("the peers saw at most {most_open} links at once, with those that were just saying goodbye");
+
+    let id = node.peer();
     node.leave().await;
     eventually("every link is gone", || crowd.links().0 == 0).await;
+    id
 }
 
 /// More than an idle link may take of a node's memory, in bytes: the aim of 50 KiB, and what the allocator may keep for itself.
@@ -249,10 +253,10 @@ impl Bound {
     }
 }
 
-async fn idle_links_are_closed(crowd: &mut Crowd, realm: &str) {
+async fn idle_links_are_closed(crowd: &mut Crowd, realm: &str, former: PeerId) {
     const IDLE: Duration = Duration::from_millis(1_500);
     const ROWS: usize = 2;
-    let node = start(crowd, realm, |setup| {
+    let node = start(crowd, realm, Some(former), |setup| {
         setup.mesh.pool.min = 0;
         setup.mesh.pool.idle = IDLE;
         setup.mesh.pool.sweep = Duration::from_millis(250);
