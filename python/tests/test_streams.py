@@ -214,6 +214,23 @@ def test_objects_go_through_memory_and_files(sinew_client: sinew.blocking.Client
         models.get_file("b", tmp_path / "missing/copy")
 
 
+async def test_a_flush_after_a_retry_with_an_id_succeeds_only_once_the_message_is_stored(client):
+    stream = client.stream("tiny")
+    await stream.create(keep_count=1, full="refuse")
+    await client.publish_durable("tiny.a", "first")
+
+    for _ in range(2):
+        await client.publish("tiny.a", "second", id="2")
+        with pytest.raises(sinew.Error, match="not stored"):
+            await client.flush()
+
+    await stream.purge()
+    for _ in range(2):
+        await client.publish("tiny.a", "second", id="2")
+        await client.flush()
+    assert ((await stream.info()).messages, (await stream.last()).text) == (1, "second")
+
+
 async def test_a_flush_fails_if_the_stream_has_refused_a_plain_publish(client):
     await client.stream("tiny").create(keep_count=1, full="refuse")
     await client.publish("tiny.a", "first")

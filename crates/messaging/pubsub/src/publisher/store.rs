@@ -103,7 +103,13 @@ impl Publisher {
             ack => {
                 let flushes = self.flushes.as_ref().filter(|_| stored.acknowledge == Acknowledge::WhenStored);
                 let flush = flushes.map(|flushes| Arc::new(flushes.begin()));
-                let lost = parts.map(|part| intake.push(part, &account, (None, flush.clone()), false)).sum();
+                let push = |part| intake.push(part, &account, (None, flush.clone()), false);
+
+                // A flush vouches for duplicates too, whose first copy the stream may have refused.
+                let lost = match flush.is_some() && deliveries < messages {
+                    true => whole.unmixed(&self.hub.shared.budget).map(push).sum::<u64>().min(deliveries),
+                    false => parts.map(push).sum(),
+                };
                 let mut queued = StoreWait::new(lost, deliveries, Patience::Deadline, Refusals::None);
                 queued.settle(0, lost, Fate::Lost(Loss::QueueFull));
                 if let Some(ack) = ack {
