@@ -34,12 +34,19 @@ def reader(kind: Any, load: Callable[..., Any]) -> Decode:
 
     # Looked up on first use: a type may name one that is defined later.
     @functools.cache
-    def plan() -> tuple[Callable[[bytes], Any] | None, bool, bool]:
+    def plan() -> tuple[Callable[[bytes], Any] | None, bool, bool, bool]:
         inner = parts(kind)
-        return _libraries.reader(kind), Decimal in inner, any(binary in inner for binary in _BINARY)
+        has_bytes = any(binary in inner for binary in _BINARY)
+        return _libraries.reader(kind), Decimal in inner, has_bytes, has_bytes and any(map(_only_writes_base64, inner))
 
     def read(payload: bytes, mark: Mark) -> Any:
-        by_library, has_decimals, has_bytes = plan()
+        by_library, has_decimals, has_bytes, expects_base64 = plan()
+
+        # The mark is lost if a program without types passes the value on.
+        if expects_base64 and mark is None:
+            with contextlib.suppress(ValueError):
+                return read(payload, "base64")
+
         has_form = has_bytes and mark in ("base64", "utf8", "mixed")
 
         if has_decimals and _LONG_NUMBER.search(payload):
@@ -51,6 +58,12 @@ def reader(kind: Any, load: Callable[..., Any]) -> Decode:
         return _with_bytes(kind, tree, mark) if has_form else convert(tree)
 
     return read
+
+
+def _only_writes_base64(kind: Any) -> bool:
+    """Whether pydantic would read this model's own bytes as UTF-8."""
+    config = getattr(kind, "model_config", {})
+    return config.get("ser_json_bytes") == "base64" and "val_json_bytes" not in config
 
 
 def _as_number(kinds: list[Any], leaf: Any) -> Any:

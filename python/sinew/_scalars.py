@@ -21,6 +21,8 @@ _DURATION = re.compile(r"(-)?P(?=.*\d)(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\
 def text_of(value: object) -> str | None:
     if isinstance(value, _TIMES):
         return value.isoformat()
+    if isinstance(value, decimal.Decimal) and not value.is_finite():
+        raise ValueError(f"{value} has no form in JSON")
     if isinstance(value, (decimal.Decimal, *_MADE_FROM_TEXT)):
         return str(value)
     if isinstance(value, bytes | bytearray):

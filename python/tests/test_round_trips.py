@@ -181,6 +181,18 @@ def test_bytes_survive_between_all_libraries(data):
                 assert round_trip(reader, writer(field=field)).field == field, (writer, reader, kind)
 
 
+def test_a_model_that_writes_base64_reads_its_own_json_without_a_mark():
+    model = pydantic.create_model("Model64", field=(bytes, ...), __config__={"ser_json_bytes": "base64"})
+    sent = model(field=b"\xfb\xff\xfe")
+    assert decoder(model)(encode(sent)[0], None) == sent
+    assert decoder(model)(b'{"field": "no Base64!"}', None).field == b"no Base64!"
+
+
+def test_a_decimal_that_is_no_number_fails_at_the_sender():
+    with pytest.raises(ValueError, match="total: NaN has no form"):
+        encode({"total": Decimal("NaN")})
+
+
 def test_a_field_with_its_own_form_for_bytes_keeps_working():
     class Encoded(pydantic.BaseModel):
         field: pydantic.Base64Bytes

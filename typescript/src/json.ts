@@ -82,7 +82,8 @@ function isLost(value: unknown): boolean {
 
 function typeOf(value: object): string {
   const { [Symbol.toStringTag]: tag, constructor } = value as Typed;
-  return tag ?? constructor?.name ?? 'Object';
+  const name = tag ?? constructor?.name ?? '';
+  return name === '' ? 'Object' : name;
 }
 
 function formless(path: string, value: unknown): TypeError {
