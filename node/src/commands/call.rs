@@ -332,7 +332,7 @@ impl Printer<'_> {
         }
         if self.code == Code::Ok {
             self.code = call_code(error);
-            self.is_cut_off = self.code == Code::NobodyThere && !has_no_provider;
+            self.is_cut_off = self.code == Code::NobodyThere && !has_no_provider && who.is_empty();
             if has_no_provider {
                 self.output.hint(format_args!("to provide it: sinew serve {} --exec COMMAND", self.name));
             }

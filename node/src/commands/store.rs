@@ -29,6 +29,9 @@ pub(crate) async fn run(store: Store, common: Common, output: Output) -> Result<
     };
     let status: Status = ask(&common, &request).await?;
     print_status(&status, output)?;
+    if matches!(request, StoreRequest::Upgrade) {
+        output.say(format_args!("the log has format {}", status.format));
+    }
 
     let Some(problem) = status.problem else { return Ok(Code::Ok) };
     output.error(problem);

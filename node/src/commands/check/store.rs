@@ -45,8 +45,8 @@ pub(super) fn set_aside(directories: &Value) -> Option<Finding> {
     let argument = if is_plain { directory.to_owned() } else { format!("'{}'", directory.replace('\'', r"'\''")) };
 
     let text = format!(
-        "the data that this node stored before it joined the realm is set aside: to use it, run `sinew stream import \
-         {argument}` on this node's host. Delete that directory when you no longer need it"
+        "the data that this node has stored in another realm, or before it joined this one, is set aside: to use it here, \
+         run `sinew stream import {argument}` on this node's host. Delete that directory only if no realm needs it"
     );
     Some(Finding::new("former_store", State::Warning, text))
 }

@@ -184,7 +184,7 @@ pub(crate) fn check_realm(label: Label, realm: &str) -> Result<()> {
         return Ok(());
     }
     Err(LogError::Refused(format!(
-        "its files belong to another realm than `{realm}`; start the node in that realm, or move them out of \
-         `store/0`, restart it, and add them to this realm with `sinew stream import DIRECTORY`"
+        "its files belong to another realm than `{realm}`; start the node in that realm or with another --data-dir, or \
+         move them out of `store/0`, restart it, and add them to this realm with `sinew stream import DIRECTORY`"
     )))
 }
