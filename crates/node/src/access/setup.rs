@@ -78,6 +78,7 @@ impl AccessSetup {
         let parts = AccessParts {
             name: settings.node_name(),
             started_open: settings.open,
+            started_invited: self.is_invited(),
             unsaved_key: settings.identity_file().is_none(),
             trusts_join_file: settings.trust_join_file,
             searches: settings.meet || component_config::discovery(settings).expects_peers,

@@ -35,6 +35,8 @@ pub struct AccessParts {
     pub name: String,
     /// Whether the node was started with `--open`.
     pub started_open: bool,
+    /// Whether it was started with an invite. Otherwise it has admitted all who could reach it.
+    pub started_invited: bool,
     /// Whether the node's key ends with its process.
     pub unsaved_key: bool,
     /// Whether the node admits logins by a list that is not confirmed.
@@ -334,8 +336,8 @@ impl State {
         }
         *self.control.proof.lock() = proof;
         let enforced = self.with_backups(access);
-        // An open list admits nobody whom `--open` would not, so securing a realm in place interrupts no client.
-        let stays_open = self.parts.started_open && access.is_open(now());
+        // An open list admits nobody whom such a node would not, so securing a realm in place interrupts no client.
+        let stays_open = (self.parts.started_open || !self.parts.started_invited) && access.is_open(now());
         let is_trusted = self.is_confirmed() || self.parts.trusts_join_file || stays_open;
         let enforced = if is_trusted { enforced } else { enforced.unconfirmed() };
         self.control.shared.replace(if is_expelled { enforced.expelled() } else { enforced });
