@@ -6,12 +6,12 @@ from .options import Headers, Path, Time
 
 __all__ = [
     "Attempt", "Bucket", "Call", "Client", "Consumer", "Delivery", "Demand", "Lease", "Lock", "Message", "Node",
-    "Objects", "Operation", "Port", "Queue", "Receipt", "Runner", "Sender", "Source", "Stream", "Subscription",
+    "Objects", "Operation", "Port", "Pulse", "Queue", "Receipt", "Runner", "Sender", "Source", "Stream", "Subscription",
     "Transaction", "VERSION", "View", "after_fork", "announce", "call", "command", "connect", "find", "follow_demand",
-    "gather", "list_schedules", "list_streams", "log_lines", "lookup", "lookup_report", "merged_settings",
-    "open_bucket", "open_call",
-    "open_objects", "open_queue", "presence", "publish", "reset_sigterm", "retained", "schedule", "serve", "services",
-    "settle", "start_node", "start_runner", "store", "subscribe", "take_lock", "unschedule", "watch_services",
+    "gather", "list_schedules", "list_streams", "log_lines", "lookup", "lookup_report", "mark_for", "merged_settings",
+    "open_bucket", "open_call", "open_objects", "open_queue", "presence", "publish", "reset_sigterm", "retained",
+    "schedule", "serve", "services", "settle", "start_node", "start_runner", "store", "subscribe", "take_lock",
+    "unschedule", "watch_services",
 ]  # fmt: skip
 
 _R_co = TypeVar("_R_co", covariant=True)

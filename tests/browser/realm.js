@@ -7,6 +7,7 @@ import { connect } from 'sinew';
 import { WebSocket } from 'ws';
 
 const PIXEL = 'iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg==';
+const ADMIN_TOKEN = 'a-token-of-the-tests';
 
 /** @param {import('./mesh.js').Mesh} mesh */
 export async function securedRealm(mesh) {
@@ -14,6 +15,7 @@ export async function securedRealm(mesh) {
   Object.assign(process.env, { XDG_CONFIG_HOME: mesh.directory, SINEW_REALM_KEY: join(mesh.directory, 'plant.key') });
   await operator('realm', 'new', 'plant', '--at', `${mesh.ip(1)}:4400`, '--dir', 'secrets');
   process.env.SINEW_JOIN_FILE = join(mesh.directory, 'secrets/join');
+  process.env.SINEW_ADMIN_TOKEN = ADMIN_TOKEN;
   await Promise.all([1, 2, 3].map((i) => mesh.start(i, 'eu-west')));
   await operator('grant', 'app', '--everything', '--yes');
   const ops = await operator('grant', 'ops', '--secret', '--everything', '--yes');
@@ -50,5 +52,5 @@ export async function securedRealm(mesh) {
     clients.push(connect({ WebSocket, servers: `ws://${mesh.ip(i)}:4700`, token: ops.token, closeTimeout: 100 }));
     return clients.at(-1);
   };
-  return { admin: mesh.page(1), http, api, sinew, client, clients, startCalls, passwords: { ops: ops.secret, siren: siren.secret } };
+  return { admin: mesh.page(1), adminToken: ADMIN_TOKEN, http, api, sinew, client, clients, startCalls, passwords: { ops: ops.secret, siren: siren.secret } };
 }

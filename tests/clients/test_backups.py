@@ -98,7 +98,13 @@ def test_a_log_of_the_first_format_is_backed_up_over_the_network(nodes):
     node = restore(nodes, nodes.home / "old")
     node.sinew("kv", "put", "later/key", "1")
     node.sinew("store", "backup", nodes.home / "backup")
-    assert restore(nodes, nodes.home / "backup").sinew("stream", "ls").stdout == node.sinew("stream", "ls").stdout
+
+    # A recovery skips the last sequence number ahead.
+    def listed(node):
+        streams = map(json.loads, node.sinew("stream", "ls", "--json").stdout.splitlines())
+        return [(stream["name"], stream["messages"], stream["bytes"]) for stream in streams]
+
+    assert listed(restore(nodes, nodes.home / "backup")) == listed(node)
 
 
 def test_a_local_backup_asks_its_own_node_and_needs_none(nodes):
@@ -158,7 +164,9 @@ def test_retained_values_come_back_unless_they_were_changed_since(nodes, mqtt, s
     if source == "stopped":
         node.stop()
     place = ("--server", node.url("tls")) if source == "network" else ("--data-dir", node.directory)
-    said = sinew(nodes.home, "store", "backup", backup, *place).stderr
+    done = sinew(nodes.home, "store", "backup", backup, *place, check=False)
+    said = done.stderr
+    assert done.returncode == (3 if source == "stopped" else 0), said
     assert b"left out: MQTT sessions" in said and b"retained" not in said
     if source == "stopped":
         node.start()

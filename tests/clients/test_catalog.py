@@ -6,7 +6,7 @@ import pytest
 from nats.js.errors import NoStreamResponseError
 
 from mqtt_client import V3
-from nodes import sinew, wait_until
+from nodes import wait_until
 from test_acknowledged import check, payloads, post, wait_until_saved
 
 UNKNOWN = "sinew_store_topics_unknown"
@@ -76,7 +76,7 @@ def test_a_wiped_seed_waits_with_the_setting_that_the_check_names(nodes, mqtt):
 def test_a_backup_that_awaits_recovery_counts_as_a_store(nodes, mqtt):
     old = nodes.node()
     old.sinew("stream", "create", "meters")
-    sinew(nodes.home, "store", "backup", nodes.home / "backup", "--data-dir", old.directory)
+    old.sinew("store", "backup", nodes.home / "backup", "--data-dir", old.directory)
     old.kill()
 
     shutil.copytree(nodes.home / "backup/store", nodes.home / "node1/store")

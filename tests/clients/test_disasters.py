@@ -174,7 +174,7 @@ def test_an_outdated_list_costs_no_session_stored_message_or_retained_value(node
     as_owner(old, "store", "backup", nodes.home / "monday")
     old.kill()
 
-    early = host(nodes, "kept/join", at=0)
+    early = host(nodes, "kept/join", "--set=trust_join_file=true", at=0)
     device = mqtt(early, V3, "device", clean=False, login=valve.pair)
     device.subscribe("cmd/#")
     restored = host(nodes, "kept/join", backup="monday")

@@ -23,7 +23,7 @@ ADDED = ("Nats-Stream-Source", "Sinew-Leaf-Time")
 
 def back_up(node):
     path = node.home / f"backup{len(list(node.home.glob('backup*')))}"
-    sinew(node.home, "store", "backup", path, "--data-dir", node.directory)
+    node.sinew("store", "backup", path, "--data-dir", node.directory)
     return path
 
 

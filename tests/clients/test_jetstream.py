@@ -49,8 +49,8 @@ async def test_writes_and_requests_keep_the_order_of_their_connection(mesh: Mesh
     assert [ack.seq for ack in await asyncio.wait_for(asyncio.gather(*receipts), PATIENCE)] == list(range(1, 501))
 
 
-async def test_a_stream_of_the_cli_acknowledges_unless_somebody_can_answer(mesh: Mesh, connect: Connect, name: str) -> None:
-    await cli(mesh[0], "stream", "create", name)
+async def test_a_stream_may_acknowledge_only_what_nobody_can_answer(mesh: Mesh, connect: Connect, name: str) -> None:
+    await cli(mesh[0], "stream", "create", name, "--replies=if-unanswered")
     asker, responder = await connect(mesh[0]), await connect(mesh[1])
     js = asker.jetstream(timeout=PATIENCE)
     acks = [await js.publish(f"{name}.event", b"x", headers={"Nats-Msg-Id": "1"}) for _ in range(2)]
@@ -141,7 +141,9 @@ async def test_purging_a_key_with_a_wildcard_removes_the_keys_that_match(js: Jet
         await bucket.put(key, b"1")
     await bucket.purge("a.*")
     assert sorted(await bucket.keys()) == ["a", "a.y.z", "b.x"]
-    assert (await bucket.status()).values == 4
+
+    # The two purged keys each leave a deletion, from which watches learn of the purge.
+    assert (await bucket.status()).values == 4 + 2
 
 
 @pytest.mark.parametrize("direct", [False, True])

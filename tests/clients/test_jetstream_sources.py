@@ -10,7 +10,7 @@ from nats.js import api
 from nats.js.errors import NoStreamResponseError
 
 from jetstream_support import Connect, JetStream, Mesh, becomes, cli, fill, finish, has_nothing, puller, refused, request, stored, take
-from nodes import PATIENCE, Nodes, sinew
+from nodes import PATIENCE, Nodes
 from store_support import wait_for_voters
 
 
@@ -170,7 +170,7 @@ async def test_a_removed_copy_comes_back_from_a_backup_and_goes_on(nodes: Nodes,
     await becomes(lambda: stored(js, "work"), 2)
     await becomes(lambda: stored(js, "archive"), 2)
     await js.delete_msg("orders", 1)
-    sinew(nodes.home, "store", "backup", nodes.home / "backup", "--data-dir", nodes.home / "node0")
+    node.sinew("store", "backup", nodes.home / "backup", "--data-dir", nodes.home / "node0")
 
     for removed in ("work", "archive"), ("work", "archive", "orders"):
         for name in removed:

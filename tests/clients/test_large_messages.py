@@ -90,14 +90,19 @@ def test_stalled_subscribers_share_one_copy_and_delay_nobody(nodes, mqtt):
         client.close()
 
 
-def test_unfinished_messages_stay_within_the_queue_memory(nodes, mqtt):
-    node, unfinished = nodes.node("--set", "limits.queue_memory=16MiB"), []
-    for _ in range(6):
+# In the first case two clients may send at a time, and the others wait. In the second, five may, and fill the memory.
+@pytest.mark.parametrize(
+    ("mib", "refusal"), [(4, "too many large messages are arriving"), (8, "no memory for its large message")]
+)
+def test_unfinished_messages_stay_within_the_queue_memory(nodes, mqtt, mib, refusal):
+    limits = [f"--set=limits.queue_memory={4 * mib}MiB", "--set=limits.idle_timeout=3s", "--set=limits.keep_alive=1s"]
+    node, unfinished = nodes.node(*limits), []
+    for _ in range(5):
         try:
-            unfinished.append(raw_client(node, b"\x30\x80\x80\x80\x02\0\x01a" + b"x" * 3 * MIB))
+            unfinished.append(raw_client(node, b"\x30\x80\x80\x80%c\0\x01a" % (mib // 2) + b"x" * (mib - 1) * MIB))
         except ConnectionError:
             pass
-    wait_until(lambda: "no memory for its large message" in node.log.read_text(), "a client is refused")
+    wait_until(lambda: refusal in node.log.read_text(), "a client is refused")
     client = mqtt(node)
     client.subscribe("a")
     client.publish("a", "small")

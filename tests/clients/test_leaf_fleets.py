@@ -229,7 +229,7 @@ def test_a_roster_of_version_1_is_read_and_its_old_loss_raises_no_alarm(nodes: N
 
 async def test_the_hub_answers_jetstream_publishes_and_no_other_requests(nodes: Nodes, connect: Connect) -> None:
     hub = nodes.node(listen=())
-    run(hub, "stream create log")
+    run(hub, "stream create log --replies=if-unanswered")
     leaf = leaf_of(nodes, hub, "", "--send=log.>", "--receive=log.>")
     client = await connect(leaf)
     js = client.jetstream(timeout=PATIENCE)

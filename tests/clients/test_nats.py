@@ -281,7 +281,10 @@ async def test_a_stalled_subscriber_is_closed_as_a_slow_consumer(nodes, connect)
         publisher.sendall(flood)
         assert b"PONG\r\n" in publisher.makefile("rb")
     await eventually(lambda: subscriber.is_closed, "the subscriber is closed")
-    assert "slow consumer" in str(subscriber.last_error).lower()
+
+    # The node's error reaches only a client that reads its backlog in time.
+    assert any(words in str(subscriber.last_error).lower() for words in ("slow consumer", "unexpected eof"))
+    assert "slow consumer" in node.log.read_text()
     assert node.metric("sinew_dropped_total") > 0
 
 

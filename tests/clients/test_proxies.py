@@ -130,7 +130,7 @@ def test_a_client_behind_a_proxy_needs_a_login(nodes: Nodes, stranger: Stranger,
 
     with proxy(node, *setup, admin_port(node)):
         status, body = get(stranger, "/api/v1/clients")
-        assert status == 401 and SETTING in body, body
+        assert status == 401 and "the admin token is missing" in body, body
         assert get(stranger, "/api/v1/clients", f"-HAuthorization: Bearer {token}")[0] == 200
         assert get(stranger, "/livez")[0] == 200
 
@@ -185,5 +185,7 @@ def test_never_leaves_a_node_without_a_list_only_its_unix_socket(nodes: Nodes) -
 
     # The admin server needs a token now, so the node has made one.
     admin = f"--admin=127.0.0.1:{admin_port(node)}"
-    assert b"admin-token" in sinew(nodes.home, "peers", admin, check=False).stderr
+    curl = ["curl", "-s", "--noproxy", "*", f"http://127.0.0.1:{admin_port(node)}/api/v1/peers"]
+    assert b"the admin token is missing" in subprocess.run(curl, capture_output=True, check=True).stdout
+    sinew(nodes.home, "peers", admin)
     sinew(nodes.home, "peers", admin, f"--admin-token={(node.directory / 'admin-token').read_text().strip()}")

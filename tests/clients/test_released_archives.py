@@ -38,6 +38,7 @@ ARCHIVES["0.1.4"] = ARCHIVES["0.1.3"] | {"schedules"}
 ARCHIVES["0.1.6"] = {"copies", "mirrors"}
 ARCHIVES["0.1.7"] = ARCHIVES["0.1.4"] | {"owners", "long times to live", "retained values in the backup"}
 
+DELETED_KEY = "$kv.config.gone"
 LOG_FORMAT = 8
 NEWEST_FORMAT = 9
 NOT_FOUND, DENIED = 4, 6
@@ -82,7 +83,9 @@ def check_ids(nodes):
 def check_messages(node, exports):
     """Each message has every field that the release has read from it, such as its number, time, publisher and headers."""
     for stream, messages in exports.items():
-        found = rows(node, f"stream export {stream}")
+        # A deleted key leaves its bucket an hour after the archive was written.
+        found = [row for row in rows(node, f"stream export {stream}") if row["topic"] != DELETED_KEY]
+        messages = [message for message in messages if message["topic"] != DELETED_KEY]
         assert len(found) == len(messages), stream
         for now, then in zip(found, messages, strict=True):
             assert {field: now.get(field) for field in then} == then, stream

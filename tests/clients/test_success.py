@@ -47,7 +47,7 @@ def test_an_empty_seed_holds_its_acknowledgements_and_says_why(nodes):
     assert held.returncode == TIMED_OUT and b"store.expected" in held.stderr
 
     nodes.node("--mesh", others[0], *[f"--bootstrap={address}" for address in (own, *others)])
-    wait_until(lambda: seed.admin("/readyz") and seed.metric("sinew_peers") == 1, "the seeds have met")
+    wait_until(lambda: seed.metric("sinew_peers") == 1, "the seeds have met")
     with seed.running("sub", "orders.new", "--count=1") as reader:
         wait_until(lambda: report(seed, "orders.new", "second")[1].get("delivered"), "the message is acknowledged")
         assert reader.wait() == 0

@@ -53,7 +53,7 @@ async def test_watchers_get_the_message_and_its_publisher_the_acknowledgement(me
 
 
 async def test_a_responder_beside_watchers_answers_until_it_leaves(mesh, name, connect, mqtt):
-    mesh[0].sinew("stream", "create", name)
+    mesh[0].sinew("stream", "create", name, "--replies=if-unanswered")
     responder = await connect(mesh[1])
     client = await connect(mesh[2])
     before = mesh[2].metric(WITHHELD)
@@ -93,7 +93,7 @@ async def test_the_defaults_are_shown_and_other_changes_keep_the_value(nodes, je
     node.sinew("stream", "create", "own")
     node.sinew("kv", "create", "config")
     await (await jetstream(node)).add_stream(name="theirs")
-    assert [replies(node, name) for name in ("own", "config", "theirs")] == ["if-unanswered", "always", "always"]
+    assert [replies(node, name) for name in ("own", "config", "theirs")] == ["always"] * 3
     assert b"a bucket always replies" in node.sinew("stream", "set", "config", "--replies=never", check=False).stderr
 
     node.sinew("stream", "set", "own", "--no-ack")
@@ -101,7 +101,7 @@ async def test_the_defaults_are_shown_and_other_changes_keep_the_value(nodes, je
     node.sinew("stream", "set", "own", "--ack", "--keep-count=5")
     node.stop()
     node.start()
-    assert replies(node, "own") == "if-unanswered"
+    assert replies(node, "own") == "always"
 
 
 def test_a_restored_old_log_takes_the_setting_at_once(nodes):

@@ -19,7 +19,7 @@ test('a caller gets only a reference to an exception', async (t) => {
     open(t, node, { token: token('ann', 600) }),
   ];
   await serve(provider, 'open.order', (request) => {
-    throw request.text() === 'hat' ? new AppError(1, 'sold out') : new Error('password hunter2');
+    throw request.text === 'hat' ? new AppError(1, 'sold out') : new Error('password hunter2');
   });
   await assert.rejects(caller.call('open.order', 'hat'), /sold out/);
 

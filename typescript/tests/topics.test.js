@@ -63,7 +63,7 @@ test('bad input is refused with its cause, and the connection stays', async (t) 
     [() => client.publish('$SYS.x'), /reserved/],
     [() => client.publish('a', new Uint8Array(2 << 20)), /limit is 1048576/],
     [() => client.publish('a', Promise.resolve(1)), /Promise/],
-    [() => client.publish('a', 1n), /cannot encode/],
+    [() => client.publish('a', NaN), /cannot encode/],
     [() => client.publish('a', '', { headers: { '': 'x' } }), /key of a header/],
     [() => client.publish('a', '', { ttl: -1 }), /ttl/],
   ]) {

@@ -23,13 +23,15 @@ export async function logIn(page, user, password) {
 }
 
 export async function login({ page, context, realm }) {
-  await page.goto(`${realm.admin}/`);
+  await page.goto(`${realm.admin}/?token=${realm.adminToken}`);
   await click(page, 'Open the console');
   await logIn(page, 'ops', 'wrong');
   await page.locator('.problem').waitFor();
   await logIn(page, 'ops', realm.passwords.ops);
   await see(page, /^Live$/);
-  assert.deepEqual(await context.cookies(), []);
+
+  // The admin server has set its token, and the login has set nothing.
+  assert.deepEqual((await context.cookies()).map(({ name }) => name), ['sinew_token']);
 }
 
 export async function unheard({ page, realm }) {

@@ -15,7 +15,7 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     })
 }
 
-/// The shortest exact form that [`parse_size`] reads back.
+/// The shortest exact form that [`parse_size()`] reads back.
 pub fn format_size(bytes: u64) -> String {
     let unit = BINARY.iter().find(|(_, factor)| bytes >= *factor && bytes.is_multiple_of(*factor));
     match unit {
