@@ -96,6 +96,9 @@ def test_a_retry_claims_no_more_than_the_first_attempt(nodes):
         pause(reader)
         assert all(report(node, "stop", "now", "--id=unread")[0] != 0 for _ in range(2))
 
+    # Otherwise a publisher that only wants its message stored would repeat it in vain.
+    wait_until(lambda: report(node, "stop", "now", "--id=unread")[0] == 0, "a retry is complete without a subscriber")
+
 
 def test_an_offline_session_keeps_what_was_acknowledged_or_reported(nodes, mqtt):
     node = nodes.node()

@@ -11,7 +11,7 @@ use crate::dedup::FirstAttempt;
 use crate::report::{PendingEvent, PublishEvent};
 use crate::route::Route;
 use crate::run::Run;
-use crate::shortfall::Shortfall;
+use crate::shortfall::{RealmInterest, Shortfall};
 use crate::wants::Wants;
 
 impl Publisher {
@@ -89,7 +89,13 @@ impl Publisher {
 
         let has_other_nodes = client.is_some() && !(route.remotes.is_empty() && route.away.is_empty());
         let needs_subscriber = requires_subscribers && route.stored.is_none();
+        let lost = if client.is_some() { self.hub.realm.lost_on(route) + route.away.len() } else { 0 };
+        let interest = self.hub.realm.interest();
+
+        // If nobody could get the message now, a retry says as much as a new message would.
+        let has_audience = needs_subscriber || route.subscribers() > 0 || lost > 0 || interest != RealmInterest::Known;
         let is_in_doubt = |first: &&FirstAttempt| match &first.achievement {
+            _ if !has_audience => false,
             _ if first.was_forwarded && has_other_nodes => true,
             // The first attempt is in this very run.
             Some(achieved) if achieved.is(&ack.achievement()) => false,
@@ -99,14 +105,13 @@ impl Publisher {
         let unknown = duplicates.iter().filter(is_in_doubt).count() as u64;
         let Some(client) = client else { return Shortfall { unknown, ..Shortfall::default() } };
 
-        let lost = self.hub.realm.lost_on(route);
-        if lost + route.away.len() > 0 && client.features().contains(Features::RELEASE_0_1_7) {
-            ack.report_unreachable(lost + route.away.len());
+        if lost > 0 && client.features().contains(Features::RELEASE_0_1_7) {
+            ack.report_unreachable(lost);
         }
         Shortfall {
             dropped: u64::from(new) * route.away.iter().map(|(_, to)| to.expected()).sum::<u64>(),
-            unknown: unknown + u64::from(new) * lost as u64,
-            interest: self.hub.realm.interest(),
+            unknown: unknown + u64::from(new) * (lost - route.away.len()) as u64,
+            interest,
         }
     }
 
