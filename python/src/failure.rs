@@ -1,6 +1,8 @@
 //! Chooses the class of `sinew.errors` for an error.
 
 use std::error::Error;
+use std::io;
+use std::path::Path;
 
 use pyo3::prelude::*;
 use sinew::Code;
@@ -11,6 +13,7 @@ use sinew_node::{ConfigError, StartError};
 use crate::value::{Value, value};
 
 pub(crate) struct Failure {
+    module: &'static str,
     class: &'static str,
     text: String,
     attributes: Vec<(&'static str, Value)>,
@@ -19,7 +22,7 @@ pub(crate) struct Failure {
 
 impl Failure {
     pub(crate) fn new(class: &'static str, text: impl Into<String>) -> Self {
-        Self { class, text: text.into(), attributes: Vec::new(), names_procedure: false }
+        Self { module: "sinew.errors", class, text: text.into(), attributes: Vec::new(), names_procedure: false }
     }
 
     pub(crate) fn with(mut self, attribute: &'static str, value: Value) -> Self {
@@ -29,6 +32,16 @@ impl Failure {
 
     pub(crate) fn class(self, class: &'static str) -> Self {
         Self { class, ..self }
+    }
+
+    /// The exception that Python's own functions raise for a file.
+    pub(crate) fn of_file(error: &io::Error, path: &Path) -> Self {
+        let class = match error.kind() {
+            io::ErrorKind::NotFound => "FileNotFoundError",
+            io::ErrorKind::PermissionDenied => "PermissionError",
+            _ => "OSError",
+        };
+        Self { module: "builtins", ..Self::new(class, format!("cannot write {}: {error}", path.display())) }
     }
 
     /// Why a worker has ended. If access control has closed its client, the text says so.
@@ -102,7 +115,7 @@ impl Failure {
 
     /// Skips `__init__`: Python code that runs below a Rust frame can end a daemon thread there at exit.
     pub(crate) fn exception(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
-        let class = py.import("sinew.errors")?.getattr(self.class)?;
+        let class = py.import(self.module)?.getattr(self.class)?;
         let exception = class.call_method1("__new__", (&class,))?;
         exception.setattr("args", (self.text,))?;
         for (attribute, value) in self.attributes {

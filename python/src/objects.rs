@@ -65,7 +65,7 @@ impl Objects {
     fn get_file(&self, name: String, path: PathBuf) -> PyResult<Operation> {
         let objects = self.0.get()?.clone();
         Operation::spawned(async move {
-            let file = OutputFile::open(&path, &name).await?;
+            let file = OutputFile::open(&path, &name).await.map_err(|error| Failure::of_file(&error, &path))?;
             let info = objects.get(&name, file.writer()?).await.map_err(failure)?;
             if info.is_some() {
                 file.finish().await?;
