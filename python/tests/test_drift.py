@@ -35,7 +35,9 @@ HOMES = {
 
 RENAMED = {
     "Attempt.is_lost": "Attempt.cancelled",
+    "Bucket.entries_stale": "Bucket.entries.stale",
     "Bucket.get_stale": "Bucket.get.stale",
+    "Bucket.history_stale": "Bucket.history.stale",
     "Client.copy_stream": "options.StreamOptions.copy",
     "Client.create_stream": "Stream.create",
     "Client.replies": "Stream.replies",
@@ -67,6 +69,7 @@ RENAMED = {
     "StoredMessage.is_deletion": "StoredMessage.deleted",
     "Stream.consumer": "Stream.consume",
     "Stream.filter": "Stream.read.filter",
+    "Stream.read_current": "Stream.read.follow",
     "StreamError.current_revision": "WrongRevision.current",
     "StreamInfo.config": "StreamInfo.name",
     "UnknownOutcome.retry": "Client.outcome",

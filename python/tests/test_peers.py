@@ -71,7 +71,8 @@ def test_a_node_that_was_declared_down_tells_its_subscribers(start, meeting_poin
 
 
 def test_a_script_that_cannot_reach_its_realm_starts_and_learns_what_was_lost(meeting_point):
-    with sinew.blocking.embedded(mesh="127.0.0.1:0", bootstrap=meeting_point, connect_timeout=0.5) as client:
+    options = {"bootstrap": meeting_point, "connect_timeout": 0.5, "settings": {"store.expected": False}}
+    with sinew.blocking.embedded(mesh="127.0.0.1:0", **options) as client:
         assert not client.publish_acked("news", "x").complete
 
     assert client.shutdown().discarded == 1

@@ -35,5 +35,5 @@ def test_a_schedule_needs_one_timing(sinew_client: Client) -> None:
 def test_many_large_schedules_are_all_listed(sinew_client: Client) -> None:
     queue = sinew_client.queue("large")
     for number in range(20):
-        queue.schedule(f"{number:02}", bytes([number]) * 48 * 1024, every=3600)
+        queue.schedule(f"{number:02}", bytes([number]) * 47 * 1024, every=3600)
     assert [schedule.payload[-1] for schedule in queue.schedules()] == list(range(20))

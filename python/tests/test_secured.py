@@ -112,7 +112,7 @@ def test_no_way_of_meeting_admits_a_node_without_a_valid_invite(hosts):
     expired = operator.run("invite --for 1s")["invite"]
     time.sleep(1)
 
-    quiet = {"settings": {"mesh.mdns": False}}
+    quiet = {"settings": {"mesh.mdns": False, "store.expected": False}}
     for number, (host, way) in enumerate([(other, {}), (pc, quiet), (other, quiet | {"bootstrap": "10.0.0.2"})]):
         stranger = host.python(REFUSED, realm="house", open=True, **way)
         states = {f"{number}-expired": expired, f"{number}-revoked": revoked}
