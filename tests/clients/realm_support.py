@@ -9,10 +9,10 @@ from typing import Any
 from nodes import PATIENCE, Node, Nodes, sinew
 
 
-def start(nodes: Nodes, port: int, *arguments: str) -> Node:
+def start(nodes: Nodes, port: int, *arguments: str, protocols: tuple[str, ...] = ("nats", "mqtt", "http")) -> Node:
     """The realm's key names the node's address, so its port is fixed."""
     sinew(nodes.home, "realm", "new", "plant", "--at", f"127.0.0.1:{port}", "--dir", nodes.home / "realm")
-    return nodes.node(f"--set=join_file={nodes.home}/realm/join", *arguments, listen=(f"quic://127.0.0.1:{port}", "nats", "mqtt", "http"))
+    return nodes.node(f"--set=join_file={nodes.home}/realm/join", *arguments, listen=(f"quic://127.0.0.1:{port}", *protocols))
 
 
 class Login:

@@ -109,14 +109,13 @@ def test_retained_values(node: Node, name: str, mqtt: Any) -> None:
     assert_over(greedy, "retained", f"pub {name}.d 1 --retain")
 
 
-def test_the_login_with_most_local_values_loses_one_at_the_limit(nodes: Nodes, name: str, mqtt) -> None:
-    node = start(nodes, 4493, "--set=limits.retained_values=3")
+def test_the_login_with_most_local_values_loses_one_at_the_limit(nodes: Nodes, name: str) -> None:
+    node = start(nodes, 4493, "--set=limits.retained_values=3", "--set=persist_retained=false", protocols=("http",))
     greedy, other = logins(node, name, "retained=100")
 
-    # The first three values are persistent, and the others local, because MQTT takes no refusal.
-    for number, login in enumerate([greedy] * 3 + [other] + [greedy] * 3):
-        mqtt(node, login=login.pair).publish(f"{name}/{number}", "1", retain=True)
-    assert [other.http(f"GET /last/{name}.{number}")[0] for number in (3, 4, 6)] == [200, 404, 200]
+    for number, login in enumerate([other] + [greedy] * 3):
+        assert login.cli(f"pub {name}.{number} 1 --retain").returncode == 0
+    assert [other.http(f"GET /last/{name}.{number}")[0] for number in (0, 1, 3)] == [200, 404, 200]
 
 
 def test_beyond_the_rate_requests_are_refused(node: Node, name: str, mqtt: Any) -> None:

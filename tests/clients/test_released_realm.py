@@ -61,7 +61,7 @@ def test_a_backup_is_restored_with_the_invite_that_was_signed_without_a_node(nod
 
     node = nodes.node(listen=(*LOCAL, f"unix://{nodes.home}/node0/sinew.sock"))
     run(nodes, f"store recover --force --realm=house --server={node.url('unix')}")
-    run(nodes, "realm")
+    run(nodes, f"realm --server={LOCAL[0]}")
     check_data(nodes)
 
 

@@ -173,7 +173,7 @@ class Site:
 
     def back_up(self) -> None:
         self.settle()
-        sinew(self.binary, "store", "backup", self.add_disk(self.backups), "--data-dir", self.node.directory)
+        self.must("store", "backup", self.add_disk(self.backups), "--data-dir", self.node.directory)
 
     def restore(self, backup: Disk) -> None:
         self.tell(f"gets {backup.path.name} on {self.node.name}")

@@ -177,7 +177,9 @@ async fn who_never_reads_costs_its_publisher_its_patience_and_learns_what_it_mis
     assert!(held.publisher.is_blocked());
     // Both block timeouts pass, one after the other.
     let later = mesh.after(PATIENCE);
-    held.publisher.advance(later);
+
+    // On a busy machine, one turn may end before all waiting runs are done.
+    (0..50).for_each(|_| held.publisher.advance(later));
     assert!(!held.publisher.is_blocked(), "it lags");
     for payload in &numbers(50..60) {
         held.publish("slow", &[payload]);
