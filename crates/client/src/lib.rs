@@ -247,8 +247,8 @@ pub use views::{View, ViewChange};
 pub use sinew_link::{Address, AddressError, DialError, Identity, IdentityError, LinkError, WebAddress};
 pub use sinew_topic::{NameError, Pattern};
 #[doc(hidden)]
-#[doc(hidden)]
 pub use sinew_wire::Mark;
+#[doc(hidden)]
 pub use sinew_wire::call::MissingNodes;
 pub use sinew_wire::call::Strategy;
 pub use sinew_wire::view::Presence;
