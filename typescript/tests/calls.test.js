@@ -141,6 +141,19 @@ test('more calls than the limits allow wait for their turn', async (t) => {
   assert.equal(await caller.call('counted', 1), 1);
 });
 
+test('a backlog for one procedure holds up no call to another', async (t) => {
+  const [provider, caller] = pair(t, { maxCalls: 64 });
+  let release;
+  const released = new Promise((resolve) => (release = resolve));
+  await serve(provider, 'backlog.busy', (request) => released.then(() => request.value()));
+  await serve(provider, 'backlog.idle', (request) => request.value());
+
+  const backlog = Promise.all(range(300).map((number) => caller.call('backlog.busy', number, { timeout: 60_000 })));
+  assert.equal(await caller.call('backlog.idle', 1), 1);
+  release();
+  assert.deepEqual(await backlog, range(300));
+});
+
 test('a burst of calls to an own procedure leaves slots for two levels of nested calls', async (t) => {
   for (const maxCalls of [256, 16]) {
     const [stock, app] = pair(t, { maxCalls });

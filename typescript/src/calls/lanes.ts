@@ -15,6 +15,7 @@ export class Lanes {
 
   /** Only the procedures with open or waiting calls have an entry. */
   readonly #lanes = new Map<string, Lane>();
+  readonly #waiting = new Set<Lane>();
   #open = 0;
 
   constructor(owner: Owner, slots: () => number) {
@@ -26,18 +27,24 @@ export class Lanes {
   enter(procedure: string, patience: Patience): Promise<unknown> | undefined {
     const lane = this.#lanes.get(procedure) ?? { turn: new Gate(this.#owner, true), open: 0 };
     this.#lanes.set(procedure, lane);
+    if (lane.turn.isEmpty && this.#take(lane)) return undefined;
 
     // The connection does not wake this gate when it closes. But then all open calls end, and each of them wakes it.
-    return lane.turn.isEmpty && this.#take(lane) ? undefined : lane.turn.wait(() => this.#take(lane), patience);
+    this.#waiting.add(lane);
+    return lane.turn.wait(() => this.#take(lane), patience);
   }
 
   leave(procedure: string): void {
+    const lane = this.#lanes.get(procedure);
+    if (!lane) return;
     this.#open--;
-    for (const [name, lane] of this.#lanes) {
-      if (name === procedure) lane.open--;
-      lane.turn.wake();
-      if (lane.open === 0) this.#lanes.delete(name);
+    lane.open--;
+
+    for (const waiting of this.#waiting) {
+      waiting.turn.wake();
+      if (waiting.turn.isEmpty) this.#waiting.delete(waiting);
     }
+    if (lane.open === 0) this.#lanes.delete(procedure);
   }
 
   #take(lane: Lane): boolean {

@@ -114,7 +114,8 @@ impl UnaryCaller {
         Self { router, peer, permit, max_reply_bytes, slots }
     }
 
-    /// Starts a call at once, or when the client has a free slot. Dropping the future cancels it. A `timeout` of zero means the node's default.
+    /// Starts a call at once, or when the client has a free slot. Dropping the future cancels it. A `timeout` of zero
+    /// means the node's default.
     ///
     /// The caller must have checked `headers` and `body` against the node's size limits for a message.
     pub fn call(

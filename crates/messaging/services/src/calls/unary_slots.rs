@@ -12,8 +12,8 @@ const WAITING_PER_SLOT: usize = 16;
 /// The calls to one procedure leave one of this many slots to the others.
 const RESERVE: usize = 16;
 
-/// Beyond this many lanes, the idle ones are dropped.
-const KEPT_LANES: usize = 16;
+/// The least number of new lanes between two searches for idle ones.
+const NEW_LANES: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct Slots {
@@ -61,8 +61,11 @@ impl Slots {
             return Arc::clone(lane);
         }
 
-        if lanes.len() >= KEPT_LANES {
+        // Only before the table would grow, so that a burst to many procedures does not search it for each call.
+        if lanes.len() == lanes.capacity() {
             lanes.retain(|_, lane| Arc::strong_count(lane) > 1);
+            let room = lanes.len().max(NEW_LANES);
+            lanes.reserve(room);
         }
         let lane = Arc::new(Semaphore::new(self.count - self.count / RESERVE));
         lanes.insert(procedure.to_owned(), Arc::clone(&lane));
@@ -89,5 +92,14 @@ mod tests {
         busy.pop();
         assert!(waiting[1].as_mut().now_or_never().is_none());
         assert!(waiting[0].as_mut().now_or_never().is_some());
+    }
+
+    #[test]
+    fn idle_lanes_are_dropped_and_busy_ones_stay() {
+        let slots = Slots::new(32);
+        let _busy: Vec<_> = std::iter::from_fn(|| slots.try_take("busy")).collect();
+
+        assert!((0..1_000).all(|number| slots.try_take(&format!("idle.{number}")).is_some()));
+        assert!(slots.lanes.lock().len() <= 4 * NEW_LANES && slots.try_take("busy").is_none());
     }
 }
