@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import enum
 import functools
+import re
 import reprlib
 import types
 from collections.abc import Callable, Iterable, Mapping
@@ -51,6 +53,9 @@ _TEXT_HEADER, _KIND_HEADER = "Sinew-Text", "Sinew-Kind"
 _JSON_MARKS = ("json", "base64", "utf8", "mixed")
 _BUILT_IN = (dict, list, tuple, str, int, float, types.NoneType)
 _BINARY = (bytes, bytearray)
+
+# A key that was no string. A repeated key is never the first of its object.
+_CONVERTED_KEY = re.compile(rb',"(?:-?\d[\d.e+-]*|true|false|null)":')
 
 
 class _Nothing(bytes):
@@ -107,11 +112,21 @@ def _dump(value: Any, forms: set[Mark]) -> bytes:
         separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=lambda part: _writing.plain(part, forms)
     )
     try:
-        return writer.encode(value).encode()
+        payload = writer.encode(value).encode()
     except TypeError:
-        pass
-    # The encoder does not ask `default` about keys.
-    return writer.encode(_convert.all_plain(value, writer.default)).encode()
+        # The encoder does not ask `default` about keys.
+        payload = writer.encode(_convert.all_plain(value, writer.default)).encode()
+
+    if _CONVERTED_KEY.search(payload):
+        json.loads(payload, object_pairs_hook=_refuse_repeated_keys)
+    return payload
+
+
+def _refuse_repeated_keys(pairs: list[tuple[str, Any]]) -> None:
+    """The keys 1 and "1" are the same in JSON, and a reader would keep only one of their values."""
+    if len(dict(pairs)) < len(pairs):
+        [(key, _)] = collections.Counter(key for key, _ in pairs).most_common(1)
+        raise ValueError(f"two keys would both arrive as {reprlib.repr(key)}: give all keys the same type")
 
 
 def encoder(kind: Any) -> Callable[[Any], tuple[bytes, Mark]]:

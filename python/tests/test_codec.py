@@ -179,6 +179,8 @@ def test_everyday_values_arrive_equal(kind: Any, value: object) -> None:
         (str, None, "expected str, not None"),
         (bytes, None, "expected bytes, not None"),
         (dict[str, int], {"count": "1"}, "count: expected int"),
+        (dict, {"counts": {"1": 2, 1: 3}}, "counts: two keys would both arrive as '1'"),
+        (dict, {None: 1, "null": 2, uuid.UUID(int=1): 3}, "two keys would both arrive as 'null'"),
         (dict, {"rows": [{"owner": object()}]}, "rows: 0: owner: cannot send"),
         (str, pydantic.SecretStr("a"), "cannot send"),
     ],
