@@ -102,7 +102,7 @@ def test_a_log_of_the_first_format_is_backed_up_over_the_network(nodes):
     # A recovery skips the last sequence number ahead.
     def listed(node):
         streams = map(json.loads, node.sinew("stream", "ls", "--json").stdout.splitlines())
-        return [(stream["name"], stream["messages"], stream["bytes"]) for stream in streams]
+        return [{**stream, "last_seq": None} for stream in streams]
 
     assert listed(restore(nodes, nodes.home / "backup")) == listed(node)
 
