@@ -58,8 +58,8 @@ fn a_call_to_all_runs_once_on_providers_that_restart_while_it_waits_for_another(
         realm.start(2);
         realm.start(1);
         realm.wait(12);
-        assert_eq!(truth().calls_to_all[number].outcomes.len(), 5);
         realm.finish();
+        assert_eq!(truth().calls_to_all[number].outcomes.len(), 5);
     });
 }
 
