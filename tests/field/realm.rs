@@ -184,6 +184,11 @@ impl Realm {
         process.commands.try_send(Command::CallAll).expect("the program takes commands");
     }
 
+    pub(crate) fn run_on(&self, host: HostId, task: program::Task) {
+        let process = self.working(host).expect("the program is running");
+        process.commands.try_send(Command::Run(task)).expect("the program takes commands");
+    }
+
     /// Ends all faults, starts all programs, waits for the realm to recover, and applies the rules for a whole run.
     pub(crate) fn finish(mut self) {
         self.heal();

@@ -33,23 +33,34 @@ test('many messages arrive once and in order, with a small window too', async (t
   );
 });
 
-test('a client warns if its publishes wait for its own subscription, and not if they wait for another', async (t) => {
-  const [client, other] = range(2).map(() => open(t, node, { sendTimeout: 60_000 }));
-  const subscription = client.subscribe('held.*', { policy: 'block', window: 8192, buffer: 1 });
-  const unrelated = other.subscribe('free', { policy: 'block' });
-  await Promise.all([subscription.ready(), unrelated.ready(), client.publish('held.own'), client.publish('free')]);
+test('publishes that wait for one subscriber hold up none to another', async (t) => {
+  const client = open(t, node);
+  const [raw, clean] = ['stage.raw.*', 'stage.clean'].map((pattern) =>
+    client.subscribe(pattern, { policy: 'block', window: 8192, buffer: 8 }),
+  );
+  await Promise.all([raw.ready(), clean.ready()]);
 
-  let isFlooding = true;
-  const flood = async (publisher, topic) => {
-    while (isFlooding) await publisher.publish(topic, new Uint8Array(100_000));
+  let [published, filtered, lead] = [0, 0, 0];
+  const source = async () => {
+    for (; published < 3000; published++) {
+      await client.publish(`stage.raw.${published % 7}`, `${published} ${'x'.repeat(2000)}`);
+      lead = Math.max(lead, published - filtered);
+    }
   };
-  const floods = [flood(other, 'held.other'), flood(client, 'held.own')];
-  await until(() => client.warnings.length > 0);
+  const filter = async () => {
+    for await (const message of raw) {
+      await client.publish('stage.clean', message.text);
+      if (++filtered === 3000) return;
+    }
+  };
 
-  isFlooding = false;
-  await Promise.all([subscription.close(), ...floods]);
-  assert.deepEqual([client.warnings.length, other.warnings], [1, []]);
-  assert.match(client.warnings[0].message, /own subscription to held\.\*.*publish on held\.own with a second client/);
+  const [messages] = await Promise.all([take(clean, 3000), source(), filter()]);
+  assert.deepEqual(
+    texts(messages).map((text) => parseInt(text)),
+    range(3000),
+  );
+  assert.ok(lead < 1000, `the source was ${lead} messages ahead`);
+  assert.deepEqual(client.warnings, []);
 });
 
 test('bad input is refused with its cause, and the connection stays', async (t) => {

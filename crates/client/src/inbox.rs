@@ -224,11 +224,6 @@ impl Inbox {
         Poll::Pending
     }
 
-    /// Whether the application has read all messages, and waits for more.
-    pub(crate) fn is_awaited(&self) -> bool {
-        self.state.lock().waker.is_some()
-    }
-
     /// Parses a topic, or reuses the previous one if the name is the same.
     pub(crate) fn topic(&self, name: &str) -> Result<Topic, NameError> {
         let mut state = self.state.lock();

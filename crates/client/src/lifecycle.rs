@@ -114,6 +114,7 @@ impl Shared {
         });
         // Credit does not carry over to the next link.
         self.credit_due.store(false, Ordering::Relaxed);
+        self.set_pauses(Vec::new());
         self.wake_senders();
         self.pong.notify_waiters();
         unconfirmed

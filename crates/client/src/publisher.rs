@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_topic::validate_topic;
+use sinew_topic::{Pattern, validate_topic};
 use sinew_wire::entry::{Entry, EntryLimits};
 use sinew_wire::publish::Flags;
 use sinew_wire::{Limit, Mark};
 
 use crate::client::Client;
+use crate::clock::wait_for;
 use crate::error::messages::PublishError;
 use crate::outgoing::RunOptions;
 use crate::state::{LinkPhase, MAX_BATCH_BYTES, Shared, State};
@@ -28,8 +29,9 @@ impl Client {
     /// Publishes a message at level fire: each current subscriber gets it at most once, and learns of every drop.
     ///
     /// Returns once the message is queued for the next write, which starts immediately. Waits, in FIFO order, while the
-    /// node is behind (no publish credit) or the client is disconnected. [`Client::flush`] confirms that the message
-    /// has arrived.
+    /// node is behind (no publish credit) or the client is disconnected. It also waits while a subscriber of this topic
+    /// with the policy `block` is behind, and publishes to other subscribers go on meanwhile. [`Client::flush`] confirms
+    /// that the message has arrived.
     ///
     /// Cancel safe: if the future is dropped, nothing is published, so you can wrap it in a timeout. For many messages
     /// to one topic, [`Client::publisher`] is a little faster.
@@ -201,6 +203,37 @@ impl Shared {
         }
     }
 
+    /// Like [`Shared::in_turn`], but a publish on a paused topic waits apart from the others. Cancel safe.
+    pub(crate) async fn publish_in_turn<T, E>(
+        &self,
+        topic: &str,
+        mut attempt: impl FnMut(&mut State) -> Result<Option<T>, E>,
+    ) -> Result<T, E> {
+        let mut place = None;
+        loop {
+            let unless_paused = |state: &mut State| match state.pauses.queue_for(topic) {
+                Some(queue) if place.is_none() || state.pauses.is_paused(topic) => Ok(Some(Err(queue))),
+                _ => Ok(attempt(state)?.map(Ok)),
+            };
+            let queue = match self.in_turn(unless_paused).await? {
+                Ok(done) => return Ok(done),
+                Err(queue) => queue,
+            };
+
+            if place.is_none() {
+                place = Some(queue.acquire_owned().await.expect("is never closed"));
+            }
+            wait_for(&self.pauses_changed, || (!self.state.lock().pauses.is_paused(topic)).then_some(())).await;
+        }
+    }
+
+    pub(crate) fn set_pauses(&self, patterns: Vec<Pattern>) {
+        self.state.lock().pauses.set(patterns);
+        self.pauses_changed.notify_waiters();
+        // The publish whose turn it is may have to step aside.
+        self.room.notify_one();
+    }
+
     /// Publishes now, or fails with [`PublishError::Full`].
     pub(crate) fn try_publish(&self, publication: &Publication<'_>) -> Result<(), PublishError> {
         let published = self.with(|state| state.append_now(publication))?;
@@ -232,7 +265,7 @@ impl State {
 
     /// Like [`State::append`], but overtakes waiting publishers by at most [`OVERTAKE_BYTES`].
     fn append_now(&mut self, publication: &Publication<'_>) -> Result<Option<u64>, PublishError> {
-        if self.waiting > 0 && self.overtaken >= OVERTAKE_BYTES {
+        if (self.waiting > 0 && self.overtaken >= OVERTAKE_BYTES) || self.pauses.is_paused(publication.topic) {
             return Ok(None);
         }
         let before = self.unyielded;

@@ -11,7 +11,7 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_connection::{CLOSE_TIMEOUT, End, Handler, LinkClock, clock};
 use sinew_link::Address;
-use sinew_topic::TopicList;
+use sinew_topic::{Pattern, TopicList};
 use sinew_wire::call::CallFrame;
 use sinew_wire::deliver::{DeliverHeader, Flags};
 use sinew_wire::entry::{self, EntryLimits};
@@ -455,6 +455,9 @@ impl FrameHandler {
             Control::Unreachable { first_seq, nodes } => self.shared.on_unreachable(first_seq, nodes),
             Control::PublishDenied { topic, reason } => self.shared.on_publish_denied(topic, reason),
             Control::NotStored { topic, refusal } => self.shared.on_not_stored(topic, refusal),
+            Control::Paused { patterns } => {
+                self.shared.set_pauses(patterns.iter().filter_map(|pattern| Pattern::parse(pattern).ok()).collect());
+            }
             Control::Storing { nonce } => self.shared.state.lock().store_waits.begin(nonce),
             Control::Stored { nonce } => self.shared.on_stored(nonce),
             Control::Lagged { subscription, missed } => {

@@ -25,6 +25,7 @@ use crate::in_place::InPlaceTask;
 use crate::inbox::{Inbox, LinkWindow};
 use crate::outgoing::{Batch, Confirmations, FrameSource, WriterStep};
 use crate::overrides::Overrides;
+use crate::pauses::Pauses;
 use crate::results::PendingResults;
 use crate::serve::procedure::ServedTable;
 use crate::services::lease::Lease;
@@ -77,7 +78,8 @@ pub(crate) struct Shared {
     pub(crate) ticks_needed: Notify,
     /// Members of queue groups have credit to return.
     pub(crate) credit_due: AtomicBool,
-    pub(crate) has_warned_of_block: AtomicBool,
+    /// Wakes the publishes that wait for the end of a pause.
+    pub(crate) pauses_changed: Notify,
     /// The work that dropped handles have left to tasks, such as the release of a lock. Closing waits for it.
     pub(crate) cleanups: TaskTracker,
     /// One permit per lookup or page of a listing.
@@ -155,6 +157,7 @@ pub(crate) struct State {
     pub(crate) resubscribed: usize,
     pub(crate) queries: HashMap<u32, oneshot::Sender<Control>>,
     pub(crate) last_query: u32,
+    pub(crate) pauses: Pauses,
     pub(crate) leases: HashMap<u32, Arc<Lease>>,
     /// The leases that are withdrawn until a pause ends.
     pub(crate) paused_leases: HashMap<u32, Arc<Lease>>,
@@ -206,7 +209,7 @@ impl Shared {
             is_paused: tokio::sync::watch::Sender::new(false),
             ticks_needed: Notify::new(),
             credit_due: AtomicBool::new(false),
-            has_warned_of_block: AtomicBool::new(false),
+            pauses_changed: Notify::new(),
             cleanups: TaskTracker::new(),
             lookup_permits: Semaphore::new(MAX_LOOKUPS),
             settle_permits: Semaphore::new(MAX_SETTLING),

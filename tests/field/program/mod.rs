@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use rand::RngExt;
 use sinew_client::{Client, View};
 use sinew_node::{Node, Settings};
@@ -26,11 +27,15 @@ use crate::truth::{Phase, RunId, truth};
 /// How often a program looks at its node's members, and has its views judged.
 const LOOK: Duration = Duration::from_secs(2);
 
+pub(crate) type Task = fn(Client) -> BoxFuture<'static, ()>;
+
 /// What a story asks of a running program.
 #[derive(Debug)]
 pub(crate) enum Command {
     Drain,
     CallAll,
+    /// Runs a story's own task with the program's client.
+    Run(Task),
     Revoke(Arc<Operator>, HostId),
 }
 
@@ -87,6 +92,7 @@ async fn start_and_serve(run: RunId, settings: Settings, mut commands: mpsc::Rec
                     drop(tokio::spawn(operator.revoke(device, own_node.clone())))
                 }
                 Some(Command::CallAll) => drop(caller.gather().await),
+                Some(Command::Run(task)) => drop(tokio::spawn(task(client.clone()))),
                 Some(Command::Drain) | None => return,
             }
         }

@@ -1,5 +1,6 @@
 //! The tests: random stories, scripted stories, and tests of the simulator itself.
 
+mod backpressure;
 mod faults;
 mod homes;
 mod idle;

@@ -31,9 +31,6 @@ export interface Part {
   /** The user has logged out. The part fails the writes that it still holds. */
   loggedOut?(): void;
 
-  /** The client's publishes have waited for credit for a while. */
-  heldUp?(): void;
-
   /** The client is about to close. The part completes its work, and takes no more. */
   finish?(until: number): Promise<unknown>;
 

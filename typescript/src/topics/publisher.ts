@@ -78,6 +78,9 @@ export class Publisher implements Part {
   #run: OpenRun | undefined;
   #credit = 0;
 
+  /** The tokens of the patterns whose subscribers have the policy `block`, and are behind. */
+  #paused: string[][] = [];
+
   /** The number of the last message. A ping has the number of the message before it, and its pong confirms that. */
   #published = 0;
   #confirmed = 0;
@@ -105,6 +108,7 @@ export class Publisher implements Part {
     connection.parts.add(this);
 
     connection.onControl('PublishCredit', ({ bytes }) => (this.#credit += bytes));
+    connection.onControl('Paused', ({ patterns }) => (this.#paused = patterns.map((pattern) => pattern.split('.'))));
     connection.onControl('Pong', ({ nonce }) => {
       this.#confirmed = this.#pings.get(nonce) ?? this.#confirmed;
       this.#pings.delete(nonce);
@@ -159,6 +163,7 @@ export class Publisher implements Part {
     if (this.#storing.size > 0) this.#reportUnstored(refusalError('store-unavailable'));
     this.#storing.clear();
     this.#pings.clear();
+    this.#paused = [];
     this.#run = undefined;
     this.#stopConfirming?.();
     this.#stopConfirming = undefined;
@@ -180,10 +185,15 @@ export class Publisher implements Part {
 
     try {
       const publication = prepare(this.#connection, topic, payload, options, 0, 0);
-      if (this.#turn.isEmpty && !options?.signal?.aborted && this.#trySend(publication)) return QUEUED;
+      const isSent = this.#turn.isEmpty && !options?.signal?.aborted && this.#trySend(publication);
+      if (isSent && !this.#isPaused(topic)) return QUEUED;
 
-      const until = now() + this.#connection.config.sendTimeout;
-      return this.#turn.wait(() => this.#trySend(publication), { until, signal: options?.signal }).then(nothing);
+      // A pause delays the caller but not the message, so publishes that are not awaited keep their order too.
+      const patience = { until: now() + this.#connection.config.sendTimeout, signal: options?.signal };
+      const sent = isSent ? QUEUED : this.#turn.wait(() => this.#trySend(publication), patience);
+      return sent.then(() =>
+        this.#connection.changed.wait(() => !this.#isPaused(topic), patience).then(nothing, nothing),
+      );
     } catch (error) {
       return Promise.reject(error as Error);
     }
@@ -252,6 +262,14 @@ export class Publisher implements Part {
     this.#turn.wait(ping).catch(nothing);
   }
 
+  #isPaused(topic: string): boolean {
+    return this.#paused.some((pattern) => {
+      const tokens = topic.split('.');
+      const fits = pattern.at(-1) === '>' ? tokens.length >= pattern.length : tokens.length === pattern.length;
+      return fits && pattern.every((token, at) => token === tokens[at] || token === '*' || token === '>');
+    });
+  }
+
   #reportUnstored(problem: SinewError): void {
     this.unstored ??= problem;
     this.#report(problem);
@@ -306,19 +324,11 @@ export class Publisher implements Part {
   }
 
   #confirmSoon(link: Link): Cancel {
-    const published = this.#published;
-
     return this.#connection.alarms.after(CONFIRM_AFTER, () => {
       // A node that is behind gets no further pings.
       const isBehind = this.#pings.size + this.#storing.size > 0;
-      const isHeldUp = this.#credit <= 0;
-      this.#stopConfirming = isBehind || isHeldUp ? this.#confirmSoon(link) : undefined;
+      this.#stopConfirming = isBehind ? this.#confirmSoon(link) : undefined;
       if (!isBehind && this.#confirmed < this.#published) this.#ping(link);
-
-      // A reader that is merely slow returns credit sooner. The node starts to drop messages after 5 s.
-      if (isHeldUp && published === this.#published && !this.#turn.isEmpty) {
-        for (const part of this.#connection.parts) part.heldUp?.();
-      }
     });
   }
 

@@ -7,7 +7,6 @@ import { Feed } from '../core/feed.js';
 import type { Link } from '../core/link.js';
 import { Queue } from '../core/queue.js';
 import { invalid, refused, SinewError } from '../errors.js';
-import { Reader } from '../wire/bytes.js';
 import { type ControlOf, POLICIES } from '../wire/control.js';
 import { DELIVER } from '../wire/frames.js';
 import { type DeliveredRun, entryEnd, readDeliveredRun } from '../wire/runs.js';
@@ -58,9 +57,6 @@ export class Subscription extends Feed<Message> {
   /** The node that has confirmed it, and how many messages that node has delivered or reported as missed. */
   #node: string | undefined;
   #position = 0;
-
-  /** With the policy block: a topic on which it has received this client's own messages. It is empty after a warning. */
-  #ownTopic: string | undefined;
 
   /** @internal */
   constructor(owner: Subscriptions, number: number, pattern: string, options: SubscribeOptions) {
@@ -152,25 +148,10 @@ export class Subscription extends Feed<Message> {
 
   /** @internal */
   deliver(run: DeliveredRun, link: Link): void {
-    // A run starts with the instance of its publisher.
-    const { instance } = this.#connection.reconnector.identity;
-    if (this.#request.policy === 'block' && BigInt(new Reader(run.bytes).u64()) === instance)
-      this.#ownTopic ??= run.topic;
-
     this.#position += run.messages;
     this.#queuedBytes += run.bytes.length - run.start;
     this.#queue.push({ type: 'run', run, link, expiry: link.clock.expiry, at: run.start, taken: 0 });
     this.wake();
-  }
-
-  /** @internal Unread messages hold back their publisher's credit, and a client has one window for all topics. */
-  heldUp(): void {
-    const topic = this.#ownTopic;
-    if (!topic || !this.#queue.first) return;
-
-    this.#ownTopic = '';
-    const cause = `publishes wait for this client's own subscription to ${this.pattern} with the policy block`;
-    this.#connection.warn(new SinewError('overloaded', `${cause}: publish on ${topic} with a second client`));
   }
 
   /** @internal Notes a gap, whose size is unknown if it is 0. Adjacent notices are merged, so they cannot pile up. */
@@ -327,10 +308,6 @@ export class Subscriptions implements Part {
 
   up(link: Link, welcome: Welcome): void {
     for (const subscription of this.all.values()) subscription.request(link, welcome);
-  }
-
-  heldUp(): void {
-    for (const subscription of this.all.values()) subscription.heldUp();
   }
 
   closed(error?: SinewError): void {

@@ -3,7 +3,7 @@
 import type { Reader, Writer } from './bytes.js';
 import type { Control } from './control.js';
 import { beginFrame, CONTROL, endFrame } from './frames.js';
-import { bool, choice, id64, type Layout, named, optional, peer, text } from './layout.js';
+import { bool, choice, id64, type Layout, list, named, optional, peer, text } from './layout.js';
 import { u16, u32, u64, UnknownVariant, type Value } from './layout.js';
 
 export const PROTOCOL_VERSION = 1;
@@ -161,6 +161,7 @@ export const BASIC_MESSAGES = {
   Storing: [59, { nonce: id64 }],
   Stored: [60, { nonce: id64 }],
   NotStored: [61, { topic: text, refusal: refusedRun }],
+  Paused: [62, { patterns: list(text) }],
 } as const;
 
 export type Refusal = Value<typeof refusal>;

@@ -371,9 +371,18 @@ pub enum Control {
         /// Why.
         refusal: crate::RefusedRun,
     },
+    /// Node to a client with [`crate::Features::RELEASE_0_2_0`]: subscribers with the policy `block` are behind, so
+    /// publishes on these patterns should wait. It replaces the earlier list, and ends with the link.
+    Paused {
+        /// At most [`Control::MAX_PAUSED`]. An empty list lets all publishes go on.
+        patterns: Vec<String>,
+    },
 }
 
 impl Control {
+    /// The most patterns in [`Control::Paused`].
+    pub const MAX_PAUSED: usize = 64;
+
     /// A liveness probe. It ends a nonexistent watch, which every node answers at once with [`Control::WatchEnded`].
     /// [`Control::Ping`] is unsuitable, because its answer waits for earlier publishes, which may be blocked.
     pub const PROBE: Self = Self::Unwatch { request: 0 };
@@ -439,8 +448,14 @@ impl Control {
             Self::ServicesFound { outcome: Ok(found), .. } => FoundRow::validate_all(&found.rows, MAX_FOUND),
             Self::WatchServices { prefix, .. } => check_prefix(prefix),
             Self::PublishDenied { topic, .. } | Self::NotStored { topic, .. } => crate::label::check_topic(topic),
+            Self::Paused { patterns } => check_paused(patterns),
             Self::Nodes(nodes) => NodeAddresses::validate_all(nodes),
             _ => Ok(()),
         }
     }
+}
+
+pub(crate) fn check_paused(patterns: &[String]) -> Result<(), DecodeError> {
+    DecodeError::check_count("paused patterns", patterns.len(), Control::MAX_PAUSED)?;
+    patterns.iter().try_for_each(|pattern| crate::label::check_topic(pattern))
 }

@@ -86,7 +86,7 @@ impl Features {
     pub const RELEASE_0_1_7: Self = Self(1 << 63);
 
     /// All that release 0.2.0 adds, for clients and between nodes: [`crate::call::Request::hides_failures`], a cache
-    /// of results that keeps logins apart, [`crate::Control::Storing`], the
+    /// of results that keeps logins apart, [`crate::Control::Storing`], [`crate::Control::Paused`], the
     /// [marks of items](crate::call::DataFlags::mark), and format 9 of the log.
     pub const RELEASE_0_2_0: Self = Self(1 << 57);
 

@@ -12,7 +12,7 @@ use crate::{DecodeError, Features, FrameKind, PeerId, codec, forward, frame};
 /// add new ones at the end. Golden tests pin the bytes.
 ///
 /// Frames that must not be lost are *counted*: forward frames, pieces, `ForwardResult`, `Hold`, `Release`, `Missed`,
-/// `MissedBy`, `Every`, `Behind` and `Overlooked`.
+/// `MissedBy`, `Every`, `Behind`, `Overlooked` and `HoldPatterns`.
 /// Each node counts those that it receives from a peer's epoch (`received`), across all links, from a
 /// starting value of its choice. On a new link the two exchange their counts, and each resends exactly the frames that
 /// the other lacks.
@@ -159,6 +159,16 @@ pub enum MeshControl {
         /// At most [`MeshControl::MAX_BODY`] bytes. Empty if the question is refused.
         body: Vec<u8>,
     },
+    /// To a node with [`crate::Features::RELEASE_0_2_0`]: a [`MeshControl::Hold`] that only these patterns have caused.
+    /// A node that can [pause](crate::Control::Paused) its client on them goes on forwarding that client's runs.
+    HoldPatterns {
+        /// The publisher.
+        publisher: PeerId,
+        /// Its instance.
+        instance: u64,
+        /// At most [`crate::Control::MAX_PAUSED`]. They replace those of the earlier hold.
+        patterns: Vec<String>,
+    },
 }
 
 impl MeshControl {
@@ -183,6 +193,7 @@ impl MeshControl {
                 return group.as_deref().map_or(Ok(()), check_group);
             }
             Self::Every { patterns } => return patterns.iter().try_for_each(|(pattern, _)| check_topic(pattern)),
+            Self::HoldPatterns { patterns, .. } => return crate::control::check_paused(patterns),
             _ => return Ok(()),
         };
         if !topic.is_empty() {

@@ -4,10 +4,10 @@ use futures::future::try_join_all;
 use sinew_client::{AppError, Client, Error, Policy, Procedure, Serving};
 
 use crate::PATIENCE;
+use crate::soon::soon;
 use crate::support::{Warnings, embedded};
 
 const STALLED: &str = "give the handlers a second client";
-const HELD_UP: &str = "own subscription to raw, which has the policy block: publish on raw with a second client";
 
 type Step = Procedure<u32, u32>;
 
@@ -76,18 +76,31 @@ async fn nested_calls_that_still_wait_cause_a_warning() -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn publishes_that_wait_for_an_own_subscription_cause_a_warning() -> Result<(), Error> {
-    let warnings = Warnings::record();
-    let (_node, client) = embedded(|_| {}).await;
-    let _unread = client.subscription("raw").policy(Policy::Block).subscribe().await?;
+async fn a_pipeline_with_backpressure_at_each_stage_loses_nothing() -> Result<(), Error> {
+    const COUNT: u32 = 3_000;
+    let (_node, client) = embedded(|settings| settings.limits.block_timeout = PATIENCE).await;
+    let stage =
+        async |topic| client.subscription(topic).policy(Policy::Block).buffer(8).window(8 << 10).subscribe().await;
+    let (mut raw, mut clean) = (stage("raw").await?.messages(), stage("clean").await?.messages());
+    let payload = |number: u32| number.to_le_bytes().repeat(500);
 
-    let flood = async {
-        loop {
-            client.publish("raw", [0; 32 << 10]).await?;
+    let source = async {
+        for number in 0..COUNT {
+            client.publish("raw", payload(number)).await?;
         }
+        Ok::<_, Error>(client.flush().await?)
     };
-    tokio::select! {
-        failed = flood => failed,
-        () = warnings.wait_for(HELD_UP) => Ok(()),
-    }
+    let filter = async {
+        for _ in 0..COUNT {
+            client.publish("clean", raw.next().await.expect("is open").payload()).await?;
+        }
+        Ok(())
+    };
+    let sink = async {
+        for number in 0..COUNT {
+            assert!(*clean.next().await.expect("is open").payload() == payload(number), "{number} is missing");
+        }
+        Ok(())
+    };
+    soon("the pipeline", async { tokio::try_join!(source, filter, sink) }).await.map(drop)
 }

@@ -1,5 +1,9 @@
 //! Hands a run to the subscribers of its route.
 
+mod blocked;
+mod lanes;
+mod parking;
+
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -8,6 +12,8 @@ use sinew_core::Batch;
 use sinew_observe::DropReason;
 use tokio::sync::Notify;
 
+use self::blocked::{Blocked, Target};
+use self::lanes::Lanes;
 use crate::copies::NodeShares;
 use crate::group::{Group, GroupMember, GroupNode};
 use crate::hub::Hub;
@@ -34,66 +40,28 @@ pub(crate) struct Delivery {
     worker_jobs: Vec<u64>,
     /// Other nodes that got a copy of the current run.
     reached: usize,
-}
-
-#[derive(Debug)]
-enum Blocked {
-    /// The subscription's queue is full.
-    Queue(Arc<Subscription>, Slice),
-    /// The node's queue is full, or the node has put this publisher on hold.
-    Remote(Arc<Remote>, Forwarded),
-    /// The worker's job queue is full.
-    Worker(usize, Job),
-    /// No member of the queue group has room.
-    Share(Arc<str>, Slice),
-    /// The workers have not finished this publisher's earlier runs.
-    BehindWorkers(Arc<Route>, Slice, Audience),
-    /// The run is queued for the store, which is far behind this publisher.
-    Store(Arc<Account>),
-}
-
-impl Blocked {
-    const fn slice(&self) -> Option<&Slice> {
-        match self {
-            Self::Queue(_, slice) | Self::Share(_, slice) | Self::BehindWorkers(_, slice, _) => Some(slice),
-            Self::Remote(_, item) => Some(&item.slice),
-            Self::Worker(_, job) => Some(&job.slice),
-            Self::Store(_) => None,
-        }
-    }
-
-    /// Other messages for the same destination.
-    fn with_slice(&self, slice: Slice) -> Self {
-        match self {
-            Self::Queue(subscription, _) => Self::Queue(Arc::clone(subscription), slice),
-            Self::Remote(remote, item) => Self::Remote(Arc::clone(remote), Forwarded::new(slice, Arc::clone(&item.to))),
-            Self::Worker(worker, job) => Self::Worker(*worker, Job { slice, route: Arc::clone(&job.route) }),
-            Self::Share(name, _) => Self::Share(Arc::clone(name), slice),
-            Self::BehindWorkers(route, _, audience) => Self::BehindWorkers(Arc::clone(route), slice, audience.clone()),
-            Self::Store(account) => Self::Store(Arc::clone(account)),
-        }
-    }
-}
-
-/// The destination of a blocked part.
-#[derive(Debug, PartialEq, Eq, Hash)]
-enum Target {
-    /// A subscription, by its key.
-    Queue(u64),
-    /// Another node, by its number.
-    Remote(u64),
-    Group(Arc<str>),
-    Worker(usize),
-    /// Any delivery worker.
-    Workers,
+    /// The parts that wait for subscribers with the policy `block`, without blocking the publisher.
+    lanes: Lanes,
 }
 
 impl Delivery {
     pub(crate) fn new(hub: Arc<Hub>, woken: Arc<Notify>) -> Self {
-        Self { hub, woken, blocked: Vec::new(), busy: HashSet::new(), worker_jobs: Vec::new(), reached: 0 }
+        Self {
+            hub,
+            woken,
+            blocked: Vec::new(),
+            busy: HashSet::new(),
+            worker_jobs: Vec::new(),
+            reached: 0,
+            lanes: Lanes::default(),
+        }
     }
 
     pub(crate) const fn is_blocked(&self) -> bool {
+        self.has_blocked_parts() || self.lanes.are_full()
+    }
+
+    pub(crate) const fn has_blocked_parts(&self) -> bool {
         !self.blocked.is_empty()
     }
 
@@ -178,7 +146,8 @@ impl Delivery {
         share: Slice,
         mut forward: impl FnMut(&GroupNode, Slice) -> Option<Slice>,
     ) {
-        if !self.busy.is_empty() && self.busy.contains(&Target::Group(Arc::clone(&group.name))) {
+        let is_busy = !self.busy.is_empty() && self.busy.contains(&Target::Group(Arc::clone(&group.name)));
+        if is_busy || self.lanes.of_share(&group.name, &share).is_some() {
             return self.blocked.push(Blocked::Share(Arc::clone(&group.name), share));
         }
         let Some(rest) = group.fill(share, &mut forward) else { return };
@@ -255,7 +224,8 @@ impl Delivery {
 
     fn offer(&mut self, subscription: &Arc<Subscription>, slice: Slice) {
         let target = Target::Queue(subscription.key);
-        let rest = if self.busy.contains(&target) { Some(slice) } else { subscription.offer(slice, &self.woken) };
+        let is_busy = self.busy.contains(&target) || self.lanes.has_queue(subscription);
+        let rest = if is_busy { Some(slice) } else { subscription.offer(slice, &self.woken) };
         if let Some(rest) = rest {
             self.block_on_target(target, Blocked::Queue(Arc::clone(subscription), rest));
         }

@@ -13,7 +13,7 @@ use sinew_wire::entry::EntryLimits;
 use sinew_wire::forward::{Flags, ForwardHeader, GroupList};
 use sinew_wire::piece::PieceHeader;
 use sinew_wire::stream::is_stored_by_sender;
-use sinew_wire::{MeshControl, Refusal};
+use sinew_wire::{Features, MeshControl, Refusal};
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -60,7 +60,7 @@ const IDLE_SEARCH: usize = 64;
 ///
 /// Each remote publisher has its own queue, so one that waits for a slow subscriber does not delay the others. When
 /// that queue reaches [`crate::ForwardConfig::hold_bytes`], the other node is asked to put the publisher *on hold*: to
-/// stop forwarding its runs until it is released.
+/// stop forwarding its runs until it is released. If only some of its runs wait, the hold names their patterns.
 #[derive(Debug)]
 pub struct Inbound {
     hub: Arc<Hub>,
@@ -75,8 +75,10 @@ pub struct Inbound {
     /// The earliest deadline of a busy publisher. May be too early.
     due: Option<Instant>,
     blocked: usize,
-    /// Blocked entry bytes of all publishers.
+    /// Blocked and parked entry bytes of all publishers.
     pending: u64,
+    /// Whether the node understands a hold with patterns.
+    may_pause: bool,
     woken: Arc<Notify>,
     /// See [`Inbound::has_searched`].
     searched: bool,
@@ -93,9 +95,10 @@ struct RemotePublisher {
     publisher: Publisher,
     /// Blocked entry bytes.
     pending: u64,
+    parked: u64,
     blocked: bool,
-    /// Set while it is on hold: when to repeat the hold.
-    held: Option<Instant>,
+    /// Set while it is on hold: when to repeat the hold, and its patterns.
+    held: Option<(Instant, Vec<Pattern>)>,
     /// Entry bytes since its subscribers were last checked, and whether one was behind then.
     unchecked: u64,
     was_behind: bool,
@@ -116,6 +119,7 @@ impl PubSub {
             due: None,
             blocked: 0,
             pending: 0,
+            may_pause: false,
             woken: Arc::default(),
             searched: false,
             groups: Arc::default(),
@@ -135,6 +139,11 @@ impl Inbound {
     /// reader has stopped. The count starts at a random value, so that the other node can detect a new receiver.
     pub const fn received(&self) -> u64 {
         self.received
+    }
+
+    /// Takes the features that the node has announced on its link.
+    pub const fn set_features(&mut self, features: Features) {
+        self.may_pause = features.contains(Features::RELEASE_0_2_0);
     }
 
     /// Bytes that the other node may have in flight, for the handshake of a new link.
@@ -174,8 +183,20 @@ impl Inbound {
         let (hub, remote, woken) = (&self.hub, &self.remote, &self.woken);
         let source = self.origins.get_or_insert_mut_ref(&origin, || {
             let sender = Sender::Node(Arc::clone(remote));
-            let publisher = Publisher::new(Arc::clone(hub), Arc::new(origin.clone()), sender, Arc::clone(woken));
-            RemotePublisher { publisher, pending: 0, blocked: false, held: None, unchecked: 0, was_behind: false }
+            let mut publisher = Publisher::new(Arc::clone(hub), Arc::new(origin.clone()), sender, Arc::clone(woken));
+            if self.may_pause {
+                // The node's whole queue may still arrive. `BLOCKED_SHARE` bounds that.
+                publisher.allow_pauses(usize::MAX);
+            }
+            RemotePublisher {
+                publisher,
+                pending: 0,
+                parked: 0,
+                blocked: false,
+                held: None,
+                unchecked: 0,
+                was_behind: false,
+            }
         });
         let block = Block {
             bytes: entries,
@@ -260,11 +281,18 @@ impl Inbound {
             }
             MeshControl::Hold { publisher, instance } => {
                 self.count(0, now);
-                self.remote.hold(Origin { peer: publisher, instance }, true, now)
+                self.remote.hold(Origin { peer: publisher, instance }, Vec::new(), now)
+            }
+            MeshControl::HoldPatterns { publisher, instance, patterns } => {
+                self.count(0, now);
+                let patterns = patterns.iter().map(|pattern| Pattern::parse(pattern)).collect::<Result<_, _>>();
+                let patterns = patterns.map_err(|error| Refusal::InvalidName(error.to_string()))?;
+                self.remote.hold(Origin { peer: publisher, instance }, patterns, now)
             }
             MeshControl::Release { publisher, instance } => {
                 self.count(0, now);
-                self.remote.hold(Origin { peer: publisher, instance }, false, now)
+                self.remote.release(&Origin { peer: publisher, instance });
+                Ok(())
             }
             MeshControl::Missed { messages, .. } => {
                 self.count(0, now);
@@ -409,23 +437,19 @@ impl Inbound {
         let Some(source) = self.origins.peek_mut(origin) else { return };
         let processed = source.publisher.take_processed();
         source.pending = source.pending.saturating_sub(processed);
-        self.pending = self.pending.saturating_sub(processed);
-        let blocked = source.publisher.is_blocked();
+        let was_parked = std::mem::replace(&mut source.parked, source.publisher.parked_bytes());
+        self.pending = (self.pending + source.parked).saturating_sub(processed + was_parked);
+        let blocked = source.publisher.is_waiting();
         if blocked != source.blocked {
             source.blocked = blocked;
             if blocked { self.blocked += 1 } else { self.blocked -= 1 }
         }
 
-        let hold_bytes = self.hub.shared.forwarding.hold_bytes as u64;
-        if source.held.is_some() && (!blocked || source.pending < hold_bytes / 2) {
-            source.held = None;
-            self.remote.control(MeshControl::Release { publisher: origin.peer, instance: origin.instance });
-        } else if source.held.map_or(blocked && source.pending >= hold_bytes, |at| at <= now) {
-            source.held = Some(now + HOLD_RENEWAL);
-            self.remote.control(MeshControl::Hold { publisher: origin.peer, instance: origin.instance });
+        if let Some(frame) = source.next_hold(origin, self.hub.shared.forwarding.hold_bytes as u64, now) {
+            self.remote.control(frame);
         }
 
-        let deadline = source.publisher.deadline().into_iter().chain(source.held).min();
+        let deadline = source.publisher.deadline().into_iter().chain(source.held.as_ref().map(|(at, _)| *at)).min();
         if let Some(at) = deadline {
             self.due = Some(self.due.map_or(at, |due| due.min(at)));
         }
@@ -453,10 +477,35 @@ impl Inbound {
         let Some((origin, source)) = gone else { return };
         self.busy.remove(&origin);
         self.blocked -= usize::from(source.blocked);
-        self.pending = self.pending.saturating_sub(source.pending);
+        self.pending = self.pending.saturating_sub(source.pending + source.parked);
         if source.held.is_some() {
             self.remote.control(MeshControl::Release { publisher: origin.peer, instance: origin.instance });
         }
+    }
+}
+
+impl RemotePublisher {
+    /// The hold or the release that is due.
+    fn next_hold(&mut self, origin: &Origin, hold_bytes: u64, now: Instant) -> Option<MeshControl> {
+        let (publisher, instance) = (origin.peer, origin.instance);
+        let was_whole = self.held.as_ref().is_some_and(|(_, patterns)| patterns.is_empty());
+        let is_whole =
+            self.publisher.is_blocked() && self.pending >= if was_whole { hold_bytes / 2 } else { hold_bytes };
+        let patterns = if is_whole { &[] } else { self.publisher.paused() };
+
+        if !is_whole && patterns.is_empty() {
+            return self.held.take().map(|_| MeshControl::Release { publisher, instance });
+        }
+        if self.held.as_ref().is_some_and(|(renewal, held)| now < *renewal && held == patterns) {
+            return None;
+        }
+
+        self.held = Some((now + HOLD_RENEWAL, patterns.to_vec()));
+        let patterns = patterns.iter().map(ToString::to_string).collect();
+        Some(match is_whole {
+            true => MeshControl::Hold { publisher, instance },
+            false => MeshControl::HoldPatterns { publisher, instance, patterns },
+        })
     }
 }
 

@@ -4,6 +4,7 @@ mod behind;
 pub(crate) mod closing;
 pub(crate) mod congestion;
 mod control;
+mod hold;
 mod intervals;
 mod links;
 mod losses;
@@ -32,6 +33,7 @@ use tokio::sync::Notify;
 
 use crate::confirm::{PendingAck, PendingAcks};
 use crate::fair_queue::TURN_BYTES;
+use crate::node::hold::OnHold;
 use crate::node::intervals::{Requested, Throttles};
 use crate::node::losses::Losses;
 use crate::node::missed::MissedCounts;
@@ -41,7 +43,7 @@ use crate::node_queue::{Forwarded, InFlight, Sent, encode_forward};
 use crate::reach::{Listener, Recipients};
 use crate::reply;
 use crate::run::{Origin, Priority};
-use crate::subscriber::{Backlog, Load, Shared, Waiters, wake_all};
+use crate::subscriber::{Backlog, Load, Shared, wake_all};
 
 /// Missed counts and intervals are sent only while fewer control frames than this are in flight.
 const MAX_REPORTS: usize = 4_096;
@@ -108,17 +110,6 @@ struct State {
 struct CurrentLink {
     outgoing: Arc<Outgoing>,
     window: u64,
-}
-
-/// A publisher that the other node has put on hold.
-#[derive(Debug, Default)]
-struct OnHold {
-    /// The block timeout has passed: its runs are dropped until it is released.
-    lagging: bool,
-    /// When the node last repeated the hold.
-    renewed: Option<Instant>,
-    /// Woken on release.
-    waiters: Waiters,
 }
 
 impl Remote {
@@ -218,6 +209,7 @@ impl Remote {
             self.after_push(guard);
             return None;
         }
+        state.count_past_hold(&item, OnHold::count);
         let acked = item.slice.is_acked();
         if !acked && (!item.to.waits || state.backlog.lagging) {
             self.push_locked(state, item);
@@ -225,7 +217,8 @@ impl Remote {
             return None;
         }
         let rest = self.fill_locked(state, item);
-        if rest.is_some() {
+        if let Some(rest) = &rest {
+            state.count_past_hold(rest, OnHold::uncount);
             state.backlog.waiters.add(waiter);
         }
         self.after_push(guard);
@@ -468,13 +461,21 @@ impl Remote {
 }
 
 impl State {
-    /// Set if the node has put the publisher on hold.
+    /// Set if the node has put the publisher on hold, and this run has to wait for that.
     fn hold_of(&mut self, item: &Forwarded) -> Option<&mut OnHold> {
         if self.held.is_empty() {
             return None;
         }
 
-        self.held.get_mut(&*item.slice.run().origin)
+        self.held.get_mut(&*item.slice.run().origin).filter(|held| held.stops(item))
+    }
+
+    fn count_past_hold(&mut self, item: &Forwarded, count: fn(&mut OnHold, &Forwarded)) {
+        if !self.held.is_empty()
+            && let Some(held) = self.held.get_mut(&*item.slice.run().origin)
+        {
+            count(held, item);
+        }
     }
 
     /// Whether anything is unsent or unacknowledged.

@@ -6,6 +6,7 @@ mod dispatch;
 mod lag;
 mod losses;
 mod mixed;
+mod pauses;
 mod quotas;
 mod requests;
 mod results;
@@ -67,6 +68,8 @@ pub(crate) enum Sender {
 /// Runs are processed in the order of [`Publisher::submit`]. A run is *blocked* if it meets a full queue with policy
 /// `block`, a busy delivery worker, or at level acked any full queue. Later runs wait behind it, bounded by the
 /// client's publish window. The owner then waits for [`Publisher::woken`] and calls [`Publisher::advance`].
+///
+/// A publisher that [can be paused](Publisher::allow_pauses) is not blocked by a queue with policy `block`.
 #[derive(Debug)]
 pub struct Publisher {
     pub(crate) hub: Arc<Hub>,
@@ -110,6 +113,10 @@ pub struct Publisher {
     /// From its first message on a stored topic on.
     account: Option<Arc<Account>>,
     mark: Option<u32>,
+    /// The pings that wait for parked runs, each with the number of runs that were parked before it.
+    late_pongs: VecDeque<(u64, u64)>,
+    /// The generation of the permit with which the parked runs were last checked.
+    parked_generation: u64,
 }
 
 #[derive(Debug)]
@@ -188,6 +195,8 @@ impl Publisher {
             patience: Patience::Deadline,
             account: None,
             mark: None,
+            late_pongs: VecDeque::new(),
+            parked_generation: 0,
         }
     }
 
@@ -277,13 +286,14 @@ impl Publisher {
     /// When to call [`Publisher::advance`] at the latest.
     pub fn deadline(&self) -> Option<Instant> {
         let ack = self.acks.first_key_value().map(|((at, _), _)| *at);
-        [self.block_deadline.filter(|_| self.delivery.is_blocked()), ack].into_iter().flatten().min()
+        let blocked = self.block_deadline.filter(|_| self.delivery.has_blocked_parts());
+        [blocked, self.delivery.parked_deadline(), ack].into_iter().flatten().min()
     }
 
     /// Whether no run is blocked, queued at a worker or waiting for confirmations.
     pub(crate) fn is_idle(&mut self) -> bool {
         self.acks.retain(|_, ack| !ack.is_settled());
-        !self.is_blocked() && self.acks.is_empty() && !self.delivery.workers_pending()
+        !self.is_waiting() && self.acks.is_empty() && !self.delivery.workers_pending()
     }
 
     /// Entry bytes processed since the last call.
@@ -309,6 +319,10 @@ impl Publisher {
     /// A blocked run waits until its `deadline`, or else for the block timeout.
     #[inline]
     fn note_dispatched(&mut self, bytes: u64, deadline: Option<Instant>, now: Instant) {
+        if self.delivery.has_blocked_parts() {
+            self.park(now);
+        }
+
         if self.delivery.is_blocked() {
             self.blocked_bytes = bytes;
             self.block_deadline = deadline.or_else(|| now.checked_add(self.hub.shared.config.block_timeout));

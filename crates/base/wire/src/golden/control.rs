@@ -89,9 +89,10 @@ const fn place(control: &Control) -> usize {
         Control::Storing { .. } => 59,
         Control::Stored { .. } => 60,
         Control::NotStored { .. } => 61,
+        Control::Paused { .. } => 62,
     }
 }
-const CONTROLS: usize = 62;
+const CONTROLS: usize = 63;
 
 fn controls() -> Vec<(Control, &'static str)> {
     let hello = Hello {
@@ -394,6 +395,10 @@ fn controls() -> Vec<(Control, &'static str)> {
         (
             Control::NotStored { topic: "a".to_owned(), refusal: RefusedRun::StoreFull },
             "11000000 01 3d000000 0100000000000000 61 07000000",
+        ),
+        (
+            Control::Paused { patterns: vec!["a".to_owned()] },
+            "15000000 01 3e000000 0100000000000000 0100000000000000 61",
         ),
     ]
 }

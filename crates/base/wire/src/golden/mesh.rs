@@ -23,6 +23,7 @@ const fn mesh_place(control: &MeshControl) -> usize {
         MeshControl::MarkerRead { .. } => 14,
         MeshControl::Question { .. } => 15,
         MeshControl::Answer { .. } => 16,
+        MeshControl::HoldPatterns { .. } => 17,
     }
 }
 
@@ -77,6 +78,11 @@ fn mesh_frames() {
         (MeshControl::MarkerRead { at_us: 2 }, "0c000000 05 0e000000 0200000000000000"),
         (MeshControl::Question { id: 2, body: vec![7] }, "15000000 05 0f000000 0200000000000000 0100000000000000 07"),
         (MeshControl::Answer { id: 2, body: vec![7] }, "15000000 05 10000000 0200000000000000 0100000000000000 07"),
+        (
+            MeshControl::HoldPatterns { publisher, instance: 4, patterns: vec!["a".into()] },
+            "3d000000 05 11000000 abababababababababababababababababababababababababababababababab 0400000000000000 \
+             0100000000000000 0100000000000000 61",
+        ),
     ];
     for (place, (control, golden)) in golden.into_iter().enumerate() {
         assert_eq!(mesh_place(&control), place);
@@ -85,5 +91,5 @@ fn mesh_frames() {
         assert_eq!(hex(&frame), hex(&unhex(golden)), "{control:?}");
         assert_eq!(MeshControl::decode(&frame[HEADER_LEN..]), Ok(control));
     }
-    assert!(MeshControl::decode(&[17, 0, 0, 0]).is_err(), "a variant has no golden bytes");
+    assert!(MeshControl::decode(&[18, 0, 0, 0]).is_err(), "a variant has no golden bytes");
 }

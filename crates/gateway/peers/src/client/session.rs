@@ -124,12 +124,16 @@ impl Session {
         let origin = Arc::new(Origin { peer: client.peer, instance: client.instance });
         let owner = Owner { session: client.session, peer: client.peer, instance: client.instance };
         let trigger = Arc::new(Trigger::default());
+        let mut publisher = context.pubsub.publisher(Arc::clone(&origin), Arc::clone(&state));
+        if features.contains(Features::RELEASE_0_2_0) {
+            publisher.allow_pauses(config.publish_window as usize + context.run_limits.frame.run);
+        }
         let session = Self {
             context: Arc::clone(context),
             client: Arc::clone(client),
             outgoing: Arc::clone(&outgoing),
             calls: Arc::clone(&calls),
-            publisher: context.pubsub.publisher(Arc::clone(&origin), Arc::clone(&state)),
+            publisher,
             credit: ReceiveWindow::new(config.publish_window, context.run_limits.frame.run as u64),
             clock: LinkClock::new(reader.signs(), features.contains(Features::VIEWS))
                 .resume(context.clocks.of((client.peer, client.instance)), round_trip),
@@ -178,7 +182,7 @@ impl Session {
                 biased;
                 // These two branches come first, because a busy client's connection is always readable.
                 () = self.monitor.changed() => self.check_monitor()?,
-                () = unblocked.notified(), if self.publisher.is_blocked() => {
+                () = unblocked.notified(), if self.publisher.is_waiting() => {
                     self.publisher.advance(clock::now());
                     // This branch may be ready after every yield, and must not keep frames from being read.
                     if let Some(readable) = connection.readable().now_or_never() {

@@ -295,7 +295,7 @@ async fn a_node_that_floods_a_slow_subscriber_costs_bounded_memory_and_is_heard_
                 }
                 match MeshControl::decode(frame.body) {
                     Ok(MeshControl::ForwardAck { received }) => told = received,
-                    Ok(MeshControl::Hold { .. }) => held = true,
+                    Ok(MeshControl::HoldPatterns { patterns, .. }) if patterns == ["a"] => held = true,
                     // On a busy machine the flood lasts longer than a subscriber may block.
                     Ok(MeshControl::Release { .. }) if held => {}
                     other => panic!("{other:?}"),

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use sinew_topic::Pattern;
 use sinew_wire::{Limit, MeshControl, Refusal};
+use tokio::sync::Notify;
 
 use super::Remote;
 use crate::confirm::{Outcome, PendingAck, Reply, ResultSink, ResultSlot};
@@ -27,20 +29,41 @@ impl Remote {
         }
     }
 
-    /// Puts a publisher on hold at the node's request, or releases it.
-    pub(crate) fn hold(&self, origin: Origin, on: bool, now: Instant) -> Result<(), Refusal> {
+    /// Puts a publisher on hold at the node's request. `patterns` is empty if all its runs wait there.
+    pub(crate) fn hold(&self, origin: Origin, patterns: Vec<Pattern>, now: Instant) -> Result<(), Refusal> {
         let mut state = self.state.lock();
-        if on {
-            if state.held.len() >= MAX_HELD && !state.held.contains_key(&origin) {
-                return Err(Refusal::Protocol(format!("more than {MAX_HELD} publishers are on hold")));
-            }
-            state.held.entry(origin).and_modify(|held| held.renewed = Some(now)).or_default();
-            return Ok(());
+        if state.held.len() >= MAX_HELD && !state.held.contains_key(&origin) {
+            return Err(Refusal::Protocol(format!("more than {MAX_HELD} publishers are on hold")));
         }
-        let released = state.held.remove(&origin);
+
+        let held = state.held.entry(origin).and_modify(|held| held.renewed = Some(now)).or_default();
+        let waiters = if held.set_patterns(patterns) { held.waiters.take() } else { Vec::new() };
         drop(state);
-        wake_all(released.map(|mut held| held.waiters.take()).unwrap_or_default());
+        wake_all(waiters);
         Ok(())
+    }
+
+    pub(crate) fn release(&self, origin: &Origin) {
+        let released = self.state.lock().held.remove(origin);
+        wake_all(released.map(|mut held| held.waiters.take()).unwrap_or_default());
+    }
+
+    /// See [`OnHold::pass_on`](super::hold::OnHold::pass_on).
+    pub(crate) fn pass_hold_on(&self, origin: &Origin, allowance: usize) -> bool {
+        self.state.lock().held.get_mut(origin).is_some_and(|held| held.pass_on(allowance))
+    }
+
+    /// Adds the patterns of the hold on this publisher, and notifies `waiter` of a change. `false` if there is no hold.
+    pub(crate) fn held_patterns(&self, origin: &Origin, waiter: &Arc<Notify>, patterns: &mut Vec<Pattern>) -> bool {
+        let mut state = self.state.lock();
+        let Some(held) = state.held.get_mut(origin) else { return false };
+
+        held.waiters.add(waiter);
+        // No publisher waits for a node that is away.
+        if !self.is_away() {
+            patterns.extend_from_slice(held.patterns());
+        }
+        true
     }
 
     /// When the node last repeated its hold on the publisher of this run.

@@ -60,7 +60,7 @@ impl Publisher {
     /// Delivers the blocked runs of a client that has left. Each waits no longer than its own deadline.
     pub async fn drain(mut self) {
         let unblocked = self.woken();
-        while self.is_blocked() {
+        while self.is_blocked() || self.delivery.has_parked() {
             tokio::select! {
                 () = unblocked.notified() => {}
                 () = sinew_connection::sleep_until(self.deadline()) => {}
@@ -71,9 +71,11 @@ impl Publisher {
     }
 
     fn retry(&mut self, now: Instant) {
-        if !self.delivery.is_blocked() {
+        if !self.delivery.is_blocked() && !self.delivery.has_lanes() {
             return;
         }
+        self.recheck_parked();
+        self.delivery.retry_parked(now);
         self.recheck_blocked();
 
         // A node that repeats its hold is working off this publisher's earlier runs, each with a timeout of its own.
@@ -90,6 +92,7 @@ impl Publisher {
         if self.delivery.mixed_left() < left {
             self.block_deadline = now.checked_add(self.hub.shared.config.block_timeout);
         }
+        self.park(now);
         if !self.delivery.is_blocked() {
             self.block_deadline = None;
             self.processed += std::mem::take(&mut self.blocked_bytes);
@@ -123,6 +126,7 @@ impl Publisher {
         let Sender::Client(client) = &self.sender else { return };
         match &client.queue {
             Some(queue) => queue.barrier(nonce),
+            None if self.delivery.has_parked() => self.late_pongs.push_back((self.delivery.parked_runs(), nonce)),
             None => client.outgoing.control(&Control::Pong { nonce }),
         }
     }
@@ -130,7 +134,7 @@ impl Publisher {
     /// Runs and barriers that wait behind a blocked run, and the answers in the client's [`crate::SessionQueue`].
     pub fn backlog(&self) -> usize {
         let queue = if let Sender::Client(client) = &self.sender { client.queue.as_ref() } else { None };
-        self.waiting.len() + queue.map_or(0, |queue| queue.answers())
+        self.waiting.len() + self.late_pongs.len() + queue.map_or(0, |queue| queue.answers())
     }
 }
 
@@ -140,7 +144,7 @@ impl Drop for Publisher {
         self.account.iter().for_each(|account| account.is_closed.store(true, Ordering::Relaxed));
 
         let reason = DropReason::Draining;
-        self.delivery.miss_blocked(reason);
+        self.delivery.miss_parked(reason);
         for waiting in std::mem::take(&mut self.waiting) {
             let runs = match waiting {
                 Waiting::Run(work) => self.by_topic(work),

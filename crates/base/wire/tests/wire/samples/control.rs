@@ -127,6 +127,7 @@ fn leases() -> Vec<Value> {
         json!({ "Storing": { "nonce": 7 } }),
         json!({ "Stored": { "nonce": 7 } }),
         json!({ "NotStored": { "topic": "orders.new", "refusal": "StoreFull" } }),
+        json!({ "Paused": { "patterns": ["frames.>"] } }),
         json!({ "LeaseVersion": { "version": 8, "age_ms": 90_000 } }),
         json!({ "Reconnected": { "version": 7 } }),
         json!({ "Renew": { "lease": 5 } }),
