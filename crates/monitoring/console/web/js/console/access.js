@@ -3,10 +3,13 @@
 import { count } from '../format.js';
 import { address } from '../pages.js';
 import { get, me } from './api.js';
-import { card, h, lacking, poll, status, table, when } from './ui.js';
+import { card, h, lacking, paged, poll, status, table, when } from './ui.js';
 
 /** A denial is an alarm for this long. */
 const RECENT_MS = 120_000;
+
+/** Rows on one page, and the most that the node lists. */
+const [PAGE, MAX_ROWS] = [200, 1000];
 
 /** The node puts a question mark behind a name that was only claimed. */
 export function who(row) {
@@ -53,12 +56,13 @@ export function access(host, signal) {
     ],
     (row) => [row.node, who(row), row.protocol, row.action, row.subject].join(' '),
   );
+  const pages = paged(list, PAGE);
   poll(signal, 3000, outcome, async () => {
-    const { denials, total, missing } = await get('/denials', { limit: 200 }, signal);
-    list.show(denials);
+    const { denials, total, missing } = await get('/denials', { limit: MAX_ROWS }, signal);
+    pages.show(denials);
     if (!me.access_list) return 'This realm has no access list, so every client may do everything. The command "sinew realm new" creates one.';
-    const shown = total > denials.length ? `These are the latest ${denials.length} of ${count(total)}. ` : '';
+    const shown = total > denials.length ? `These are the latest ${count(denials.length)} of ${count(total)}. ` : '';
     return (total ? `${shown}A row goes away once the list allows it.` : 'Nothing was denied.') + lacking(missing);
   });
-  host.append(card(list.element, outcome));
+  host.append(card(list.element, pages.element, outcome));
 }

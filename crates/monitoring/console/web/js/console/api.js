@@ -50,8 +50,14 @@ export async function send(method, url, { query = {}, body, headers = {}, also =
   const request = fetch(search.size ? `.${url}?${search}` : `.${url}`, { method, body, headers: all, signal, credentials: 'omit' });
   const response = await request.catch(() => Promise.reject(new Failure(0, 'the node does not answer')));
   if (response.ok || also.includes(response.status)) return response;
+  if ([401, 403].includes(response.status) && url !== '/whoami') checkLogin();
   const { error } = await response.json().catch(() => ({}));
   throw new Failure(response.status, error ?? `the node answered with status ${response.status}`);
+}
+
+/** If the login was revoked or changed, starts the page again. That removes all data, and shows the form with the reason. */
+function checkLogin() {
+  send('GET', '/whoami').catch((error) => error.status === 401 && location.reload());
 }
 
 /** @param {string} url @param {object} [query] @param {AbortSignal} [signal] @returns {Promise<any>} */
@@ -74,4 +80,15 @@ export function matches(pattern, topic) {
 }
 
 /** Whether to offer an action. The node decides whether it is allowed. @param {string} verb @param {string} name */
-export const may = (verb, name) => !me.allowed || me.allowed[verb].some((pattern) => matches(pattern, name));
+export function may(verb, name) {
+  // `manage` also takes the start of a name, as in `billing*`.
+  const starts = (pattern) => /[^.]\*$/.test(pattern) && name.startsWith(pattern.slice(0, -1));
+  return !me.allowed || me.allowed[verb].some((pattern) => matches(pattern, name) || starts(pattern));
+}
+
+/** Whether to offer an action on a name that the user has yet to type. @param {string} verb @param {string} [under] its first tokens */
+export function maySome(verb, under) {
+  const tokens = under?.split('.') ?? [];
+  const fits = (pattern) => matches(pattern, [...tokens, ...pattern.split('.').slice(tokens.length)].join('.')) || matches(pattern, `${under}.>`);
+  return !me.allowed || me.allowed[verb].some((pattern) => (under ? fits(pattern) : !pattern.startsWith('$')));
+}

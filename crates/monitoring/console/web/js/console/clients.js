@@ -4,7 +4,10 @@ import { count, duration } from '../format.js';
 import { address } from '../pages.js';
 import { counted } from '../problems.js';
 import { get, path, send } from './api.js';
-import { bar, button, card, detail, facts, fill, h, lacking, link, poll, report, search, split, status, table } from './ui.js';
+import { bar, button, card, detail, facts, fill, h, lacking, link, paged, poll, report, search, split, status, table } from './ui.js';
+
+/** Rows on one page, and the most that the node lists. */
+const [PAGE, MAX_ROWS] = [200, 1000];
 
 const keyOf = (client) => `${client.node} ${client.session}`;
 const isBrowser = (client) => client.protocol === 'http' && client.name === 'Mozilla/5.0';
@@ -27,7 +30,7 @@ export function folded(clients) {
 
 /** @type {import('../pages.js').Page} */
 export function clients(host, signal) {
-  const [outcome, filter] = [status(), search('Search names, logins, addresses and subscriptions', () => refresh())];
+  const [outcome, filter] = [status(), search('Search names, logins, addresses and subscriptions', () => (pages.reset(), refresh()))];
   const list = table(
     'Clients',
     [
@@ -42,12 +45,14 @@ export function clients(host, signal) {
     ],
     keyOf,
   );
+  const pages = paged(list, PAGE);
   let [rows, redraw] = [null, () => {}];
   const refresh = poll(signal, 2000, outcome, async () => {
-    const answer = await get('/clients', { q: filter.value.trim(), limit: 200 }, signal);
-    list.show(folded((rows = answer.clients.toSorted(inOrder))));
+    const unknown = (error) => ((rows = null), redraw(), Promise.reject(error));
+    const answer = await get('/clients', { q: filter.value.trim(), limit: MAX_ROWS }, signal).catch(unknown);
+    pages.show(folded((rows = answer.clients.toSorted(inOrder))));
     redraw();
-    const more = answer.total > rows.length ? `, of which these ${rows.length} are furthest behind` : '';
+    const more = answer.total > rows.length ? `, of which these ${count(rows.length)} are furthest behind. Search to find the others` : '';
     return `${counted(answer.total, 'client')}${more}.${lacking(answer.missing)}`;
   });
 
@@ -87,6 +92,6 @@ export function clients(host, signal) {
     pane.append(box);
     redraw();
   };
-  const navigate = split(host, signal, card(bar(filter), list.element, outcome), open, 'even');
+  const navigate = split(host, signal, card(bar(filter), list.element, pages.element, outcome), open, 'even');
   return (names) => (list.choose(names.join(' ')), navigate(names));
 }

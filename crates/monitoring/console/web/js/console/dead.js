@@ -1,7 +1,7 @@
 // Dead letters: read one, and requeue or drop it.
 
 import { address } from '../pages.js';
-import { get, path, send } from './api.js';
+import { get, may, path, send } from './api.js';
 import { bytesOf, preview, viewer } from './payload.js';
 import { bar, button, card, detail, facts, link, note, pager, poll, report, search, split, status, table, when } from './ui.js';
 
@@ -52,11 +52,12 @@ export function dead(host, signal) {
       const requeue = button('Requeue', () => close('POST', path('dead', seq, 'requeue'), `Dead letter ${seq} is back in ${name}.`), 'primary');
       const republish = button('Republish', () => close('POST', path('dead', seq, 'requeue'), `Dead letter ${seq} is stored again.`, { republish: true }));
       const drop = () => confirm(`Drop dead letter ${seq}?`) && close('DELETE', path('dead', seq), `Dead letter ${seq} is dropped.`);
+      const mayReturn = may('publish', letter.source_topic);
       const from = link(name, address(isJob ? 'queues' : 'streams', name));
       const figures = { From: from, Topic: !isJob && letter.source_topic, 'Number there': String(letter.source_seq), 'Given up': when(letter.time) };
       const cause = facts({ Attempts: String(letter.attempts ?? ''), 'Last error': letter.error });
-      problem.before(facts(figures), cause, payload.element, bar(requeue, ...(isJob ? [] : [republish]), button('Drop', drop, 'danger')));
-      if (!isJob) problem.before(note('Requeue returns it to its consumer alone, from format 7 of the store on. Republish stores it again, for every consumer.'));
+      problem.before(facts(figures), cause, payload.element, bar(mayReturn && requeue, mayReturn && !isJob && republish, may('manage', name) && button('Drop', drop, 'danger')));
+      if (mayReturn && !isJob) problem.before(note('Requeue returns it to its consumer alone, from format 7 of the store on. Republish stores it again, for every consumer.'));
     });
   };
   const navigate = split(host, signal, card(bar(stream), done, list.element, pages.element, outcome), open, 'even');

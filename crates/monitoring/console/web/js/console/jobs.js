@@ -1,6 +1,6 @@
 // Which messages of a consumer wait, run or retry, and why they have failed.
 
-import { get, path, send } from './api.js';
+import { get, may, path, send } from './api.js';
 import { badge, bar, button, card, h, pager, poll, report, status, table, when } from './ui.js';
 
 const PAGE = 20;
@@ -34,7 +34,7 @@ export function jobs(stream, consumer, isQueue, signal) {
       ['Attempts', (row) => String(row.attempts), 'num'],
       ['Until', (row) => row.due && when(row.due), 'wide'],
       ['Last error', (row) => row.error && h('span', { title: row.error }, row.error), 'fill'],
-      ['', (row) => isQueue && button('Cancel', () => cancel(row.seq), 'danger')],
+      ['', (row) => isQueue && may('manage', stream) && button('Cancel', () => cancel(row.seq), 'danger')],
     ],
     (row) => row.seq,
   );

@@ -2,7 +2,7 @@
 
 import { byId, say } from '../dom.js';
 import { get, hasLogin, me, setLogin } from './api.js';
-import { card, field, form, h, note } from './ui.js';
+import { card, field, form, h, note, report } from './ui.js';
 
 /** Returns once the node accepts this browser. */
 export async function logIn() {
@@ -20,7 +20,11 @@ export async function logIn() {
   return me;
 }
 
-function ask() {
+/** @param {import('./api.js').Failure} [failure] why the node has not accepted this browser */
+function ask(failure) {
+  const isRefused = failure?.status === 401;
+  const reason = isRefused ? hasLogin() && `Your login is no longer accepted: ${failure.message}` : failure?.message;
+  if (isRefused) setLogin(null);
   const user = h('input', { name: 'user', autocomplete: 'username', autocapitalize: 'none', required: '' });
   const password = h('input', { name: 'password', type: 'password', autocomplete: 'current-password', required: '' });
   const others = [...document.querySelectorAll('[data-pages], #pages, .about, .title')];
@@ -37,7 +41,9 @@ function ask() {
       loggedIn(answer);
     };
     const hint = note('An operator creates a login with ', h('code', {}, 'sinew grant NAME --secret'), '.');
-    const box = card(h('h1', {}, 'Log in'), form('Log in', submit, [field('User', user), field('Password', password)]), hint);
+    const fields = form('Log in', submit, [field('User', user), field('Password', password)]);
+    if (reason) report(fields.querySelector('[role=status]'), () => Promise.reject(new Error(reason)));
+    const box = card(h('h1', {}, 'Log in'), fields, hint);
     box.classList.add('login');
     byId('page').replaceChildren(box);
     byId('page').hidden = false;

@@ -2,12 +2,12 @@
 
 import { bytes, count } from '../format.js';
 import { get, path } from './api.js';
-import { bar, card, h, poll, search, status, table, when } from './ui.js';
+import { bar, card, h, paged, poll, search, status, table, when } from './ui.js';
 
 export const OBJECT_STORE = 'OBJ_';
 
 const MAX_READ = 20000;
-const MAX_ROWS = 200;
+const PAGE = 200;
 
 /** `null` for a deleted object, or a message that describes none. @param {any} message */
 function described({ payload, time, topic }) {
@@ -22,7 +22,7 @@ function described({ payload, time, topic }) {
 /** @param {string} stream @param {AbortSignal} signal */
 export function objects(stream, signal) {
   const outcome = status();
-  const filter = search('Filter the objects', () => refresh());
+  const filter = search('Filter the objects', () => (pages.reset(), refresh()));
   const list = table(
     'Objects',
     [
@@ -32,6 +32,8 @@ export function objects(stream, signal) {
     ],
     (row) => row.topic,
   );
+
+  const pages = paged(list, PAGE);
 
   const match = `$O.${stream.slice(OBJECT_STORE.length)}.M.>`;
   const refresh = poll(signal, 10000, outcome, async () => {
@@ -44,10 +46,10 @@ export function objects(stream, signal) {
     }
 
     const rows = [...newest.values()].filter((row) => row?.name.includes(filter.value.trim()));
-    list.show(rows.sort((a, b) => a.name.localeCompare(b.name)).slice(0, MAX_ROWS));
+    pages.show(rows.sort((a, b) => a.name.localeCompare(b.name)));
     if (from !== null) return `Only the oldest ${count(MAX_READ)} were searched. "sinew object ls" lists all.`;
-    return rows.length > MAX_ROWS ? `These are the first ${MAX_ROWS} of ${count(rows.length)}.` : rows.length === 0 && 'No objects.';
+    return rows.length === 0 && 'No objects.';
   });
 
-  return card(bar(h('h2', {}, 'Objects'), filter), list.element, outcome);
+  return card(bar(h('h2', {}, 'Objects'), filter), list.element, pages.element, outcome);
 }

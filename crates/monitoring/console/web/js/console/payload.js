@@ -109,17 +109,25 @@ export function viewer() {
 /** The message headers of a response. @param {Response} response */
 export function headersOf(response) {
   const all = [...response.headers].filter(([name]) => /^(msg-|content-type$|correlation-id$|traceparent$)/.test(name));
-  return Object.fromEntries(all.map(([name, value]) => [name.replace(/^msg-/, ''), value]));
+  // The browser makes a letter of each byte, but the node sends UTF-8.
+  const decoded = (value) => textOf(Uint8Array.from(value, (letter) => letter.charCodeAt(0))) ?? value;
+  return Object.fromEntries(all.map(([name, value]) => [name.replace(/^msg-/, ''), decoded(value)]));
 }
 
 /** The fields for a payload and its headers. @param {string} label */
 export function editor(label) {
   const text = h('textarea', { rows: '3', spellcheck: 'false' });
   const headers = h('textarea', { rows: '1', spellcheck: 'false', placeholder: 'KEY=VALUE, one on each line' });
+  let given = [];
+  /** Fills the fields. @param {string} content @param {Record<string, string | string[]>} [all] the headers */
+  const show = (content, all = {}) => {
+    given = Object.entries(all).flatMap(([name, values]) => [values].flat().map((value) => `${name}=${value}`));
+    [text.value, headers.value, headers.rows] = [content, given.join('\n'), Math.min(8, given.length || 1)];
+  };
   /** As bytes, so that the browser adds no `Content-Type`. */
   const request = (query = {}) => ({
     body: new TextEncoder().encode(text.value),
-    query: { ...query, header: headers.value.split('\n').map((line) => line.trim()) },
+    query: { ...query, header: headers.value.split('\n').map((line) => (given.includes(line) ? line : line.trim())) },
   });
-  return { text, headers, fields: [field(label, text), field('Headers', headers)], request };
+  return { text, show, fields: [field(label, text), field('Headers', headers)], request };
 }

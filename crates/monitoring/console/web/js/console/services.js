@@ -2,7 +2,8 @@
 
 import { count, latency, short } from '../format.js';
 import { address } from '../pages.js';
-import { get, me, path, send } from './api.js';
+import { counted } from '../problems.js';
+import { get, may, me, path, send } from './api.js';
 import { editor, headersOf, viewer } from './payload.js';
 import { badge, bar, card, detail, facts, fill, form, h, lacking, link, note, pager, poll, search, split, status, table } from './ui.js';
 
@@ -12,33 +13,62 @@ const RECENT_MS = 30_000;
 /** Announcements on one page. The node reads the state of each. */
 const PAGE = 25;
 
+/** Services on one page. */
+const SERVICES = 100;
+
 /** An announcement's metadata as one line. @param {{ metadata: Record<string, string> }} instance */
 const stateOf = ({ metadata }) => Object.entries(metadata).map(([key, value]) => `${key}: ${value}`).join(', ') || '–';
+
+/** A row for each instance that the listing has, so that a login stands beside its state. @param {any} announced */
+function instanceRows({ name, instances, states }) {
+  const rows = states.map((one) => ({ login: one.login ?? '–', state: stateOf(one) }));
+  if (instances > states.length) rows.push({ state: `${count(instances - states.length)} more, not shown here` });
+  return (rows.length > 0 ? rows : [{}]).map((row, at) => ({ ...row, name, instances, at }));
+}
+
+/** A search has one page, and a node that does not answer has no part in a listing. @param {any} answer @param {number} limit of a search, or 0 */
+function gaps({ services: rows, missing }, limit) {
+  const cut = limit > 0 && rows.length >= limit ? ` These are the best ${limit} results. More words narrow the search.` : '';
+  return cut + (missing > 0 ? ` ${counted(missing, 'node')} did not answer, so this list may be incomplete.` : '');
+}
+
+/**
+ * Judges a provider by its calls since `before`. Its counters alone do not say when the calls were made.
+ * @param {any} row @param {{ calls: number, failed: number }} before @returns {Parameters<typeof badge>}
+ */
+export function providerState(row, before) {
+  const [calls, failed] = [row.calls - before.calls, row.failed - before.failed];
+  if (row.avoided || (failed > 0 && failed >= calls / 2 && row.failed >= Math.min(3, row.calls))) return ['failing', 'critical'];
+  if (failed > 0) return ['some calls fail', 'warning'];
+  if (calls > 0) return ['ok', 'good'];
+  if (row.calls === 0) return ['no calls yet', 'none'];
+  return [row.failed >= row.calls / 2 ? 'failed earlier, no new calls' : 'no new calls', 'none'];
+}
 
 /** The names that are announced and serve nothing, such as users who are online. @param {HTMLInputElement} words @param {AbortSignal} signal */
 function announcements(words, signal) {
   const [outcome, pages] = [status(), pager(() => refresh())];
-  const lines = (row, text) => [...new Set(row.states.map(text))].map((line) => h('div', {}, line));
   const list = table(
     'Announcements',
     [
-      ['Name', (row) => link(row.name, address('services', row.name)), 'wrap'],
-      ['Login', (row) => lines(row, (one) => one.login ?? '–'), 'extra'],
-      ['State', (row) => lines(row, stateOf), 'wrap extra'],
-      ['Instances', (row) => count(row.instances), 'num'],
+      ['Name', (row) => row.at === 0 && link(row.name, address('services', row.name)), 'wrap'],
+      ['Login', (row) => row.login, 'extra'],
+      ['State', (row) => row.state, 'wrap extra'],
+      ['Instances', (row) => row.at === 0 && count(row.instances), 'num'],
     ],
-    (row) => row.name,
+    (row) => (row.at === 0 ? row.name : `${row.name} ${row.at}`),
   );
 
   const element = card(h('h2', {}, 'Announcements'), list.element, pages.element, outcome);
   element.classList.add('absent');
   const refresh = poll(signal, 5000, outcome, async () => {
     const q = words.value.trim();
-    const { services: rows, next } = await get('/services', { kind: 'announcements', q, after: !q && pages.start(), limit: PAGE }, signal);
-    list.show(rows);
+    const answer = await get('/services', { kind: 'announcements', q, after: !q && pages.start(), limit: PAGE }, signal);
+    const { services: rows, next } = answer;
+    list.show(rows.flatMap(instanceRows));
     pages.show(next);
     element.classList.toggle('absent', rows.length === 0 && pages.element.hidden);
-    return 'These names are announced, and serve no calls.';
+    return `These names are announced, and serve no calls.${gaps(answer, q ? PAGE : 0)}`;
   });
   return { element, choose: list.choose, reset: pages.reset };
 }
@@ -60,26 +90,35 @@ export function services(host, signal) {
   );
   const refresh = poll(signal, 5000, outcome, async () => {
     const q = words.value.trim();
-    const { services: rows, next } = await get('/services', { kind: 'procedures', q, after: !q && pages.start() }, signal);
+    const answer = await get('/services', { kind: 'procedures', q, after: !q && pages.start(), limit: SERVICES }, signal);
+    const { services: rows, next } = answer;
     list.show(rows);
     pages.show(next);
     const none = me.allowed ? 'There is no service that you may call.' : 'No service is running.';
-    if (rows.length === 0) return q ? 'No service fits these words. Try others.' : none;
+    return (rows.length > 0 ? '' : q ? 'No service fits these words. Try others.' : none) + gaps(answer, q ? SERVICES : 0);
   });
   const lists = h('div', { class: 'lists' }, card(bar(words), list.element, pages.element, outcome), announced.element);
   const navigate = split(host, signal, lists, service);
   return (names) => (list.choose(names[0]), announced.choose(names[0]), navigate(names));
 }
 
+/** Gives each row a `key`. The instances of one client have the same id. @param {any[]} providers */
+function numbered(providers) {
+  const seen = new Map();
+  return providers.map((row) => {
+    const id = `${row.node} ${row.instance}`;
+    seen.set(id, (seen.get(id) ?? 0) + 1);
+    return { ...row, key: `${id} ${seen.get(id)}` };
+  });
+}
+
 /** @param {HTMLElement} pane @param {string[]} names @param {AbortSignal} signal */
 function service(pane, [name], signal) {
   const [about, outcome, earlier] = [note(), status(), []];
-  const keyOf = (row) => `${row.node} ${row.instance}`;
+  const keyOf = (row) => row.key;
   const state = (row) => {
-    const before = earlier[0]?.rows.find((one) => keyOf(one) === keyOf(row) && one.calls < row.calls) ?? { calls: 0, failed: 0 };
-    const [calls, failed] = [row.calls - before.calls, row.failed - before.failed];
-    if (row.avoided || (failed >= calls / 2 && row.failed >= Math.max(1, Math.min(3, row.calls)))) return badge('failing', 'critical');
-    return failed > 0 ? badge('some calls fail', 'warning') : calls > 0 ? badge('ok', 'good') : badge('no calls yet', 'none');
+    const isBefore = (one) => one.key === row.key && one.calls <= row.calls;
+    return badge(...providerState(row, earlier.find(({ rows }) => rows.some(isBefore)).rows.find(isBefore)));
   };
   const providers = table(
     'Providers',
@@ -114,12 +153,14 @@ function service(pane, [name], signal) {
     const { running, waiting, free, missing } = found.load;
     const serves = found.providers.some((row) => row.serves);
     about.textContent = found.about;
-    show(found.providers);
+    const rows = numbered(found.providers);
+    earlier.push({ at: performance.now(), rows });
+    // A hidden tab takes no samples, so several can be too old at once.
+    while (performance.now() - earlier[0].at > RECENT_MS) earlier.shift();
+    show(rows);
     fill(figures, serves && facts({ 'Running calls': count(running), 'Waiting calls': count(waiting), 'Free slots': count(free) }));
-    calling.classList.toggle('absent', !serves);
-    earlier.push({ at: performance.now(), rows: found.providers });
-    if (performance.now() - earlier[0].at > RECENT_MS) earlier.shift();
-    return lacking([...new Set([...found.missing, ...(serves ? missing : [])])]);
+    calling.classList.toggle('absent', !serves || !may('call', name));
+    return (found.complete ? '' : 'This list may be incomplete.') + lacking([...new Set([...found.missing, ...(serves ? missing : [])])]);
   });
 
   const [message, reply] = [editor('Request'), viewer()];
@@ -133,5 +174,6 @@ function service(pane, [name], signal) {
     return `Answered in ${took}.`;
   };
   const calling = card(h('h2', {}, 'Call it'), form('Call', call, message.fields), reply.element);
+  calling.classList.add('absent');
   pane.append(detail(name, address('services'), about, figures, providers.element, announced.element, outcome), calling);
 }

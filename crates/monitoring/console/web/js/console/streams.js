@@ -2,23 +2,24 @@
 
 import { bytes, count, duration } from '../format.js';
 import { address } from '../pages.js';
-import { get, may, me, path, send } from './api.js';
+import { get, may, maySome, me, path, send } from './api.js';
 import { backlog } from './backlog.js';
 import { jobs } from './jobs.js';
 import { messages } from './messages.js';
 import { OBJECT_STORE, objects } from './objects.js';
 import { editor } from './payload.js';
 import { schedules } from './schedules.js';
-import { bar, button, card, detail, facts, field, fill, folded, form, h, link, poll, report, search, split, status, table } from './ui.js';
+import { bar, button, card, detail, facts, field, fill, folded, form, h, link, pager, poll, report, search, split, status, table } from './ui.js';
 
-const MAX_ROWS = 500;
-const MAX_CONSUMERS = 1000;
+/** Rows on one page. */
+const PAGE = 200;
 
-/** @typedef {(pane: HTMLElement, names: string[], signal: AbortSignal) => void} Open */
+/** @typedef {import('./ui.js').Open} Open */
 
 /** @param {'stream' | 'bucket' | 'queue'} kind @param {Open} open @returns {import('../pages.js').Page} */
 export const listing = (kind, open) => (host, signal) => {
-  const [outcome, filter] = [status(), search(`Filter the ${kind}s`, () => refresh())];
+  const [outcome, pages] = [status(), pager(() => refresh())];
+  const filter = search(`Filter the ${kind}s`, () => pages.reset());
   const list = table(
     `${kind}s`,
     [
@@ -32,14 +33,15 @@ export const listing = (kind, open) => (host, signal) => {
   );
   const refresh = poll(signal, 3000, outcome, async () => {
     const rows = [];
-    for (let after = ''; after !== null && rows.length <= MAX_ROWS; ) {
+    for (let after = pages.start() ?? ''; after !== null && rows.length <= PAGE; ) {
       const page = await get('/streams', { after }, signal);
       const isOwn = (row) => row.kind === kind && row.name !== 'dead-letters';
       rows.push(...page.streams.filter((row) => isOwn(row) && row.name.includes(filter.value.trim())));
       after = page.next;
     }
-    list.show(rows.slice(0, MAX_ROWS));
-    return rows.length > MAX_ROWS ? `These are the first ${MAX_ROWS}.` : rows.length === 0 && whyEmpty(kind, filter.value.trim());
+    list.show(rows.slice(0, PAGE));
+    pages.show(rows.length > PAGE ? rows[PAGE - 1].name : null);
+    return rows.length === 0 && (pages.start() ? 'There are no more.' : whyEmpty(kind, filter.value.trim()));
   });
   const [name, topics] = [h('input', { required: '' }), h('input', { placeholder: 'NAME.>' })];
   const create = async () => {
@@ -47,8 +49,8 @@ export const listing = (kind, open) => (host, signal) => {
     await send('PUT', path('streams', name.value.trim()), { query });
     location.hash = address(`${kind}s`, name.value.trim());
   };
-  const creation = folded(`Create a ${kind}`, form('Create', create, [field('Name', name), kind === 'stream' && field('Topics', topics)]));
-  const navigate = split(host, signal, card(bar(filter), list.element, outcome, creation), open);
+  const creation = maySome('manage') && folded(`Create a ${kind}`, form('Create', create, [field('Name', name), kind === 'stream' && field('Topics', topics)]));
+  const navigate = split(host, signal, card(bar(filter), list.element, pages.element, outcome, creation), open);
   return (names) => (list.choose(names[0]), navigate(names), void refresh());
 };
 
@@ -79,26 +81,26 @@ export function summary(page, name, signal, ...more) {
 
 /** @param {string} page @returns {Open} */
 const stream = (page) => (pane, [name, consumer = page === 'queues' ? 'workers' : ''], signal) => {
-  const outcome = status();
+  const [outcome, pages] = [status(), pager(() => refresh())];
   const consumers = table(
     'Consumers',
     [
       ['Consumer', (row) => link(row.name, address(page, name, row.name))],
       ['Lag', (row) => count(row.pending), 'num'],
       ['In progress', (row) => count(row.in_progress), 'num wide'],
-      ['Retrying', (row) => count(row.retrying), 'num'],
-      ['Missed', (row) => count(row.missed), 'num wide'],
+      ['Delayed or retrying', (row) => count(row.retrying), 'num'],
+      [page === 'queues' ? 'Cancelled or expired' : 'Missed', (row) => count(row.missed), 'num wide'],
       ['Dead so far', (row) => (row.dead ? link(count(row.dead), address('dead', name)) : '0'), 'num'],
     ],
     (row) => row.name,
   );
-  poll(signal, 2000, outcome, async () => {
-    const first = await get(path('streams', name, 'consumers'), { limit: MAX_CONSUMERS }, signal);
-    consumers.show(first.consumers);
-    return first.next !== null && `These are the first ${MAX_CONSUMERS} consumers.`;
+  const refresh = poll(signal, 2000, outcome, async () => {
+    const found = await get(path('streams', name, 'consumers'), { after: pages.start(), limit: PAGE }, signal);
+    consumers.show(found.consumers);
+    pages.show(found.next);
   });
   const stored = messages(name, page === 'queues', signal);
-  pane.append(summary(page, name, signal, consumers.element, outcome));
+  pane.append(summary(page, name, signal, consumers.element, pages.element, outcome));
   if (page === 'queues') pane.append(backlog(name, signal));
   if (consumer) pane.append(jobs(name, consumer, page === 'queues', signal));
   if (page === 'streams' && name.startsWith(OBJECT_STORE)) pane.append(objects(name, signal));

@@ -3,7 +3,7 @@
 import { count, rate } from '../format.js';
 import { address } from '../pages.js';
 import { counted } from '../problems.js';
-import { get, me } from './api.js';
+import { get, maySome, me } from './api.js';
 import { preview } from './payload.js';
 import { publishForm, topic } from './topic.js';
 import { badge, bar, button, card, folded, h, lacking, link, poll, search, split, status, table } from './ui.js';
@@ -107,7 +107,7 @@ export function topics(host, signal) {
     return (total ? `${counted(total, 'topic')}.` : none) + (full ? ' There are more than the nodes can list.' : '') + lacking(missing);
   });
 
-  const tree = card(bar(filter), list.element, outcome, folded('Publish on another topic', publishForm(null, refresh)));
+  const tree = card(bar(filter), list.element, outcome, maySome('publish') && folded('Publish on another topic', publishForm(null, refresh)));
   const navigate = split(host, signal, tree, (pane, [name], ending) => topic(pane, name, ending), 'even');
   return (names) => {
     const tokens = names[0]?.split('.') ?? [];

@@ -1,9 +1,19 @@
 // The parts that the console's pages are made of. Strings are always inserted as text.
 
 import { Keyed, el, say } from '../dom.js';
+import { count } from '../format.js';
+
+/** After this long without an answer, a card says that it may be out of date. */
+const LATE_MS = 5000;
 
 /** @typedef {Node | string | null | undefined | false} Child */
 /** @typedef {[label: string, cell: (row: any) => Child | Child[], classes?: string]} Column */
+
+/**
+ * Fills the pane of a `split`. If it returns a function, the pane stays while the first name is the same, and that
+ * function gets the names, now and whenever they change.
+ * @typedef {(pane: HTMLElement, names: string[], signal: AbortSignal) => ((names: string[]) => void) | void} Open
+ */
 
 /** @param {string} tag @param {object} attributes @param {...Child} children @returns {any} */
 export const h = (tag, attributes = {}, ...children) => el(tag, attributes, ...children.filter(Boolean));
@@ -48,13 +58,21 @@ export async function report(place, work) {
   say(place, text);
 }
 
+/** Ignores further presses until `work` has ended. A `disabled` button would lose the keyboard's focus. @param {HTMLElement} pressed @param {() => any} work */
+async function busy(pressed, work) {
+  if (pressed.hasAttribute('aria-disabled')) return;
+  pressed.setAttribute('aria-disabled', 'true');
+  try {
+    await work();
+  } finally {
+    pressed.removeAttribute('aria-disabled');
+  }
+}
+
 /** @param {string} label @param {() => any} act @param {string} [style] */
 export function button(label, act, style) {
   const element = h('button', { type: 'button', class: style }, label);
-  element.addEventListener('click', async () => {
-    element.disabled = true;
-    await Promise.resolve(act()).finally(() => (element.disabled = false));
-  });
+  element.addEventListener('click', () => busy(element, act));
   return element;
 }
 
@@ -62,11 +80,9 @@ export function button(label, act, style) {
 export function form(label, submit, fields, ...beside) {
   const [go, outcome] = [h('button', { class: 'primary' }, label), status()];
   const element = h('form', {}, ...fields, bar(go, ...beside), outcome);
-  element.addEventListener('submit', async (event) => {
+  element.addEventListener('submit', (event) => {
     event.preventDefault();
-    go.disabled = true;
-    await report(outcome, submit);
-    go.disabled = false;
+    busy(go, () => report(outcome, submit));
   });
   return element;
 }
@@ -87,12 +103,19 @@ export function search(label, changed) {
 
 /**
  * Runs `load` again and again while the tab is visible. A refusal ends that, so that looking fills no table of denials.
+ * While `load` fails, the card around `place` hides its data.
  * @param {AbortSignal} signal @param {number} ms @param {HTMLElement} place for its text or error
  * @param {() => Promise<any>} load
  * @returns {() => Promise<void>} loads at once, after the load that is running
  */
 export function poll(signal, ms, place, load) {
   let [timer, running] = [0, Promise.resolve()];
+  place.dataset.poll = '';
+  const warn = () => {
+    if (place.className === 'problem') return;
+    place.className = 'late';
+    say(place, 'The node has not answered yet, so this may be out of date.');
+  };
   const once = async () => {
     clearTimeout(timer);
     if (signal.aborted) return;
@@ -101,7 +124,9 @@ export function poll(signal, ms, place, load) {
       isRefused = [400, 401, 403].includes(error.status);
       throw error;
     };
+    const late = setTimeout(warn, LATE_MS);
     if (!document.hidden) await report(place, () => load().catch(noted));
+    clearTimeout(late);
     if (!isRefused) timer = setTimeout(refresh, ms);
   };
   const refresh = () => (running = running.then(once));
@@ -112,14 +137,16 @@ export function poll(signal, ms, place, load) {
 
 /** A table that updates in place. @param {string} name @param {Column[]} columns @param {(row: any) => any} keyOf */
 export function table(name, columns, keyOf) {
-  const head = columns.map(([label, , style]) => h('th', { scope: 'col', class: style }, label || h('span', { class: 'hidden' }, 'Actions')));
+  // A column without a label has buttons. It stays in view when a narrow screen cuts the table off.
+  const styles = columns.map(([label, , style]) => (label ? style : 'actions'));
+  const head = columns.map(([label], at) => h('th', { scope: 'col', class: styles[at] }, label || h('span', { class: 'hidden' }, 'Actions')));
   const body = h('tbody');
   const content = h('table', {}, h('caption', { class: 'hidden' }, name), h('thead', {}, h('tr', {}, ...head)), body);
   const element = h('div', { class: 'scroll', tabindex: '0', role: 'region', 'aria-label': name, hidden: '' }, content);
   let [last, chosen] = [[], undefined];
   const rows = new Keyed(
     body,
-    () => h('tr', {}, ...columns.map(([, , style]) => h('td', { class: style }))),
+    () => h('tr', {}, ...styles.map((style) => h('td', { class: style }))),
     (tr, row) => {
       columns.forEach(([, cell], at) => fill(tr.children[at], ...[cell(row)].flat()));
       tr.classList.toggle('chosen', keyOf(row) === chosen);
@@ -140,20 +167,22 @@ export function table(name, columns, keyOf) {
 /**
  * A list, and beside it the details of what the address names.
  * @param {HTMLElement} host @param {AbortSignal} signal @param {Node} list
- * @param {(pane: HTMLElement, names: string[], signal: AbortSignal) => void} open @param {string} [style]
+ * @param {Open} open @param {string} [style]
  */
 export function split(host, signal, list, open, style = '') {
   const pane = h('div', { class: 'pane' });
   host.append(h('div', { class: `split ${style}` }, list, pane));
-  let ending = new AbortController();
+  let [ending, first, within] = [new AbortController(), '', undefined];
   signal.addEventListener('abort', () => ending.abort());
   return (/** @type {string[]} */ names) => {
-    ending.abort();
-    ending = new AbortController();
-    pane.replaceChildren();
-    if (names.length === 0) return;
-    open(pane, names, ending.signal);
-    if (pane.getBoundingClientRect().top < 0) pane.scrollIntoView();
+    if (!within || names[0] !== first) {
+      ending.abort();
+      [ending, first] = [new AbortController(), names[0]];
+      pane.replaceChildren();
+      within = names.length > 0 ? open(pane, names, ending.signal) : undefined;
+    }
+    within?.(names);
+    if (names.length > 0 && pane.getBoundingClientRect().top < 0) pane.scrollIntoView();
   };
 }
 
@@ -173,6 +202,21 @@ export function pager(changed, labels = ['Previous', 'Next']) {
   };
   show(null);
   return { element, show, start: () => starts.at(-1), reset: (...to) => step(to) };
+}
+
+/** Pages for rows that are all loaded. @param {ReturnType<typeof table>} list @param {number} size rows on a page */
+export function paged(list, size) {
+  let rows = [];
+  const draw = () => {
+    const first = pages.start() ?? 0;
+    if (first > 0 && first >= rows.length) return pages.reset();
+    list.show(rows.slice(first, first + size));
+    pages.show(first + size < rows.length ? first + size : null);
+    say(range, `${count(first + 1)} to ${count(Math.min(first + size, rows.length))} of ${count(rows.length)}`);
+  };
+  const [pages, range] = [pager(draw), h('span', { class: 'note' })];
+  pages.element.append(range);
+  return { element: pages.element, reset: pages.reset, show: (/** @type {any[]} */ all) => ((rows = all), draw()) };
 }
 
 const clock = new Intl.DateTimeFormat('sv', { dateStyle: 'short', timeStyle: 'medium' });
