@@ -52,6 +52,8 @@ function ofNode(node, rising) {
   const name = node.region ? `${nameOf(node.node)} (${node.region})` : nameOf(node.node);
   const key = (what) => `${node.node} ${what}`;
   if (node.state === 'lost') {
+    // The missing nodes share one alarm.
+    if (node.missing) return [];
     return [{ key: key('lost'), level: 'critical', lost: true, text: `Node ${name} is lost` }];
   }
   const alarms = [];
@@ -120,7 +122,7 @@ function ofIntake(intake, rising) {
   return alarms;
 }
 
-/** Returns `show(alarms)`. New alarms are announced to screen readers once. */
+/** Returns `show(alarms, doubt)`. A `doubt` replaces "No alarms". New alarms are announced to screen readers once. */
 export function makeAlarmStrip() {
   const news = byId('alarm-news');
   const list = new Keyed(
@@ -128,12 +130,12 @@ export function makeAlarmStrip() {
     () => el('li', {}, el('a')),
     (li, alarm) => {
       li.dataset.level = alarm.level;
-      set(li.firstChild, 'href', alarm.level === 'none' ? null : (alarm.href ?? '#/nodes'));
+      set(li.firstChild, 'href', alarm.key === 'none' ? null : (alarm.href ?? '#/nodes'));
       say(li.firstChild, alarm.text);
     },
   );
   let known = new Set();
-  return (alarms) => {
+  return (alarms, doubt) => {
     const fresh = alarms.filter((alarm) => !known.has(alarm.key));
     known = new Set(alarms.map((alarm) => alarm.key));
     if (fresh.length > 0)
@@ -148,7 +150,7 @@ export function makeAlarmStrip() {
     if (alarms.length > SHOWN) {
       shown.push({ key: 'more', level: 'critical', text: `and ${alarms.length - SHOWN} more` });
     }
-    if (alarms.length === 0) shown.push({ key: 'none', level: 'none', text: 'No alarms' });
+    if (alarms.length === 0) shown.push({ key: 'none', level: doubt ? 'unknown' : 'none', text: doubt ?? 'No alarms' });
     list.show(shown, (alarm) => alarm.key);
   };
 }

@@ -10,7 +10,7 @@ const ROWS = [
   ['Name', (node) => node.name ?? '–'],
   ['Region', (node) => node.region || '–'],
   ['Up for', (node) => duration(node.uptime_s)],
-  ['Last report', (node) => `${count(node.heard_ms)} ms ago`],
+  ['Last report', (node) => (node.heard_ms === undefined ? '–' : `${count(node.heard_ms)} ms ago`)],
   ['Clients', (node) => `${count(node.clients)}, ${count(node.subscriptions)} subscriptions`],
   ['Memory', (node) => beside(bytes, node.memory, node.usage?.memory_limit)],
   ['Processors', (node) => beside(processors, node.usage?.cpu, node.usage?.cpu_limit)],
@@ -39,7 +39,8 @@ function workers({ busy, longest_wait_us: wait }) {
 }
 
 function linksOf(node) {
-  const links = node.links ?? [];
+  const { links } = node;
+  if (!links) return '–';
   if (links.length === 0) return 'none';
   const paths = new Map();
   for (const link of links) paths.set(link.path, (paths.get(link.path) ?? 0) + 1);

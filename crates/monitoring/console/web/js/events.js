@@ -25,14 +25,18 @@ export class Recent {
     this.kept = kept;
   }
 
+  /** Returns how many of the events are new. The samples of consecutive frames overlap. */
   add(sample) {
+    const before = this.list.length;
     for (const event of sample) {
       if (this.#ids.has(event.id)) continue;
       this.#ids.add(event.id);
       this.list.push(event);
     }
+    const added = this.list.length - before;
     const old = Math.max(0, this.list.length - this.kept);
     for (const event of this.list.splice(0, old)) this.#ids.delete(event.id);
+    return added;
   }
 }
 
@@ -84,8 +88,8 @@ export function makeEvents() {
     show();
   };
   const add = (sample) => {
-    if (paused !== null) missed += sample.length;
-    recent.add(sample);
+    const added = recent.add(sample);
+    if (paused !== null) missed += added;
   };
   byId('pause').addEventListener('click', toggle);
   byId('filters').addEventListener('input', show);

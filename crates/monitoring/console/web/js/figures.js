@@ -24,7 +24,7 @@ export function makeFigures() {
   });
   return (frame, secs) => {
     const window = frame.windows?.[secs] ?? {};
-    FIGURES.forEach(([, text], index) => say(values[index], text(window, frame)));
+    FIGURES.forEach(([, text], index) => say(values[index], frame.outdated ? '–' : text(window, frame)));
   };
 }
 

@@ -8,7 +8,8 @@ import { makeEvents } from './events.js';
 import { follow } from './feed.js';
 import { makeFigures } from './figures.js';
 import { makeFind } from './find.js';
-import { count } from './format.js';
+import { count, time } from './format.js';
+import { memberAlarms, outdated, withMissing } from './members.js';
 import { nameOf, updateNames } from './names.js';
 import { History, WINDOWS } from './history.js';
 import { makeKeys } from './keys.js';
@@ -43,6 +44,8 @@ const problemsOf = watchProblems();
 const alarmStrip = makeAlarmStrip();
 let frame = null;
 let alarms = [];
+/** What the list of alarms says while it is empty, unless that is "No alarms". */
+let doubt = null;
 let looked = null;
 let asked = false;
 const topology = makeTopology((node) => {
@@ -64,7 +67,7 @@ function draw() {
   charts.draw(history, secs);
   panels(frame, secs);
   storage(frame);
-  alarmStrip(alarms);
+  alarmStrip(alarms, doubt);
   const critical = alarms.filter((alarm) => alarm.level === 'critical').length;
   document.title = critical > 0 ? `(${critical}) Sinew` : 'Sinew';
   byId('alarm-count').hidden = alarms.length === 0;
@@ -79,11 +82,14 @@ function repaint() {
   requestAnimationFrame(draw);
 }
 
-function take(next) {
+function take(received) {
+  const mesh = site.mesh(received);
+  const next = withMissing(received, mesh);
   frame = next;
+  doubt = mesh ? null : 'Whether a node is missing is not known. "sinew check" names missing nodes.';
   updateNames(next.nodes ?? []);
   history.add(next);
-  const all = [...alarmsOf(next), ...problemsOf(next), ...site.alarms()];
+  const all = [...alarmsOf(next), ...memberAlarms(next, mesh), ...problemsOf(next), ...site.alarms()];
   alarms = ['critical', 'warning'].flatMap((level) => all.filter((alarm) => alarm.level === level));
   events.add(next.sample ?? []);
   repaint();
@@ -93,7 +99,13 @@ function link(state) {
   byId('link').dataset.state = state;
   say(byId('link-text'), STATES[state]);
   document.body.classList.toggle('old', state !== 'live');
+  byId('outdated').hidden = state === 'live' || !frame;
   if (state === 'live') loadHistory();
+  else if (frame) {
+    say(byId('outdated'), `The node's last figures are from ${time(frame.time_ms).slice(0, 8)}, so this page does not show the present.`);
+    [frame, alarms, doubt] = [outdated(frame), [], 'Alarms are not known without data from the node.'];
+    repaint();
+  }
 }
 
 /** Fills the charts for the time before the page was opened, or while it was disconnected. */

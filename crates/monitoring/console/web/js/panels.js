@@ -153,7 +153,7 @@ function clients() {
 }
 
 function nodes() {
-  const rates = (field) => (row) => row.rates?.[field] ?? 0;
+  const rates = (field) => (row) => row.rates?.[field] ?? null;
   const columns = [
     node('Node', (row) => row.node),
     text('Region', (row) => row.region || '–'),
@@ -187,7 +187,8 @@ function nodes() {
 
 /** State of a node in words, and its mark. */
 export function stateOf(one) {
-  if (one.state === 'lost') return { text: 'lost', mark: 'critical' };
+  if (one.outdated) return { text: 'unknown', mark: 'none' };
+  if (one.state === 'lost') return { text: one.missing ? 'missing' : 'lost', mark: 'critical' };
   if (one.state === 'leaving') return { text: 'leaving', mark: 'none' };
   if (one.ready === false) return { text: `not ready: ${(one.failing ?? []).join(', ')}`, mark: 'warning' };
   return { text: 'up', mark: 'good' };

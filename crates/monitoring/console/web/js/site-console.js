@@ -1,4 +1,4 @@
 // The page as the HTTP listener shows it, in place of `site.js`: the console.
 
 export { alarms } from './console/access.js';
-export { enter, history, liveUrl } from './console/main.js';
+export { enter, history, liveUrl, mesh } from './console/main.js';

@@ -8,6 +8,12 @@ const DENIED_MS = 60_000;
 
 let [denied, deniedAt] = [Infinity, -Infinity];
 
+/** @type {import('./members.js').Mesh | undefined} */
+let members;
+
+/** @type {(frame: any) => import('./members.js').Mesh | undefined} */
+export const mesh = () => members;
+
 export const liveUrl = async () => 'api/v1/live';
 
 export const history = async () => (await fetch('api/v1/history')).json();
@@ -22,6 +28,7 @@ export function alarms() {
 
 async function readNode() {
   const node = await (await fetch('api/v1/node')).json();
+  members = node.mesh ?? { missing: [], cut_off: false };
   if (node.access.denied > denied) deniedAt = performance.now();
   denied = node.access.denied;
   if (!node.console) return;
@@ -32,7 +39,7 @@ async function readNode() {
 }
 
 export async function enter() {
-  const read = () => readNode().catch(() => {});
+  const read = () => readNode().catch(() => (members = undefined));
   read();
   setInterval(() => byId('link').dataset.state === 'live' && read(), POLL_MS);
   watchUplinks();

@@ -18,7 +18,7 @@ const CONSUMERS = [
   text('Stream', (row) => row.stream),
   text('Consumer', (row) => row.name),
   number('Lag', (row) => row.lag),
-  number('Retrying', (row) => row.retrying, count, wide),
+  number('Delayed or retrying', (row) => row.retrying, count, wide),
   number('Dead', (row) => row.dead),
 ];
 

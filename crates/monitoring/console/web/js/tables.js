@@ -1,6 +1,7 @@
 // Sortable tables that update in place.
 
 import { Keyed, el, say, set } from './dom.js';
+import { count } from './format.js';
 
 const OTHER = '(other)';
 
@@ -11,6 +12,10 @@ const OTHER = '(other)';
 export class Table {
   #rows;
   #head;
+  /** The index of the first row that is shown. */
+  #first = 0;
+  #range = el('span', { class: 'note' });
+  #pages = el('div', { class: 'bar', hidden: '' }, this.#turn('Previous', -1), this.#turn('Next', 1), this.#range);
 
   constructor(place, { name, columns, sort = 0, descending = true, empty, limit = 50 }) {
     this.columns = columns;
@@ -29,7 +34,7 @@ export class Table {
     );
     this.empty = el('p', { class: 'note' }, empty);
     const scroll = el('div', { class: 'scroll', tabindex: '0', role: 'region', 'aria-label': name }, this.table);
-    place.append(scroll, this.empty);
+    place.append(scroll, this.#pages, this.empty);
     this.scroll = scroll;
     this.#rows = new Keyed(
       this.body,
@@ -44,9 +49,23 @@ export class Table {
     this.last = rows;
     const ordered = !resort && this.#held() ? this.#asBefore(rows) : this.#sorted(rows);
     this.order = ordered.map((row) => row.key);
-    this.#rows.show(ordered.slice(0, this.limit), (row) => row.key);
+    const lastPage = Math.max(0, Math.ceil(rows.length / this.limit) - 1);
+    this.#first = Math.max(0, Math.min(this.#first, lastPage * this.limit));
+    const shown = ordered.slice(this.#first, this.#first + this.limit);
+    this.#rows.show(shown, (row) => row.key);
+    this.#pages.hidden = lastPage === 0;
+    say(this.#range, `${count(this.#first + 1)} to ${count(this.#first + shown.length)} of ${count(rows.length)}`);
     this.scroll.hidden = rows.length === 0;
     this.empty.hidden = rows.length > 0;
+  }
+
+  #turn(label, step) {
+    const button = el('button', { type: 'button' }, label);
+    button.addEventListener('click', () => {
+      this.#first += step * this.limit;
+      this.update(this.last);
+    });
+    return button;
   }
 
   /** Rows keep their order while the pointer or the focus is in the table. */

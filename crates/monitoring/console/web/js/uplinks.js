@@ -94,7 +94,7 @@ export function watchUplinks() {
       table ??= new Table(byId('uplink-table'), { name: 'Uplinks', columns: COLUMNS, sort: 2, empty: '', limit: MAX_ROWS });
     }
     table?.update(links.map(rowOf));
-    say(byId('uplink-count'), `${links.length > MAX_ROWS ? `${MAX_ROWS} of ` : ''}${count(links.length)}`);
+    say(byId('uplink-count'), count(links.length));
   }
 
   async function read() {

@@ -13,6 +13,9 @@ import { card, note } from './ui.js';
 
 export const liveUrl = async () => `.${(await (await send('POST', '/ticket', { body: '/live' })).json()).url}`;
 
+/** @type {(frame: any) => import('../members.js').Mesh | undefined} */
+export const mesh = (frame) => frame.mesh;
+
 export const history = () => get('/history');
 
 /** @type {import('../pages.js').Page} */
