@@ -52,5 +52,5 @@ export async function securedRealm(mesh) {
     clients.push(connect({ WebSocket, servers: `ws://${mesh.ip(i)}:4700`, token: ops.token, closeTimeout: 100 }));
     return clients.at(-1);
   };
-  return { admin: mesh.page(1), adminToken: ADMIN_TOKEN, http, api, sinew, client, clients, startCalls, passwords: { ops: ops.secret, siren: siren.secret } };
+  return { admin: mesh.page(1), adminToken: ADMIN_TOKEN, http, api, sinew, operator, client, clients, startCalls, passwords: { ops: ops.secret, siren: siren.secret } };
 }

@@ -9,12 +9,12 @@ import { judge } from './access.js';
 
 export const PAGES = 'overview topics services streams buckets queues dead clients access nodes traffic events'.split(' ');
 
-const click = (page, name) => page.getByRole('link', { name, exact: true }).first().click();
-const press = (page, name) => page.getByRole('button', { name, exact: true }).click();
-const see = (page, text) => page.getByText(text).locator('visible=true').first().waitFor();
-const open = (page, name) => page.locator('#pages a', { hasText: name }).click();
-const fact = (page, name, value) => page.locator('.pane .facts div', { hasText: new RegExp(`^${name}${value}$`) }).waitFor();
-const picture = (page, name) => process.env.BROWSER_PICTURES && page.screenshot({ path: join(process.env.BROWSER_PICTURES, `${name}.png`) });
+export const click = (page, name) => page.getByRole('link', { name, exact: true }).first().click();
+export const press = (page, name) => page.getByRole('button', { name, exact: true }).click();
+export const see = (page, text) => page.getByText(text).locator('visible=true').first().waitFor();
+export const open = (page, name) => page.locator('#pages a', { hasText: name }).click();
+export const fact = (page, name, value) => page.locator('.pane .facts div', { hasText: new RegExp(`^${name}${value}$`) }).waitFor();
+export const picture = (page, name) => process.env.BROWSER_PICTURES && page.screenshot({ path: join(process.env.BROWSER_PICTURES, `${name}.png`) });
 
 export async function logIn(page, user, password) {
   await page.getByLabel('User').fill(user);
@@ -68,7 +68,9 @@ export async function failingProvider({ page, realm }) {
   // Not earlier: a failing provider gets ever fewer calls, until the alarm ends.
   realm.startCalls();
   await page.getByRole('link', { name: /Service labels\.print fails/ }).click();
-  await page.locator('.pane tr', { hasText: 'host-3' }).getByText('failing').waitFor();
+  // The state follows from the calls that are made while the page is open, and these reach every provider.
+  const calls = setInterval(() => realm.api('POST', '/req/labels.print?strategy=all').then((reply) => reply.text()).catch(() => {}), 500);
+  await page.locator('.pane tr', { hasText: 'host-3' }).getByText('failing').waitFor().finally(() => clearInterval(calls));
   await page.locator('.pane tr', { hasText: 'host-2' }).getByText('ok', { exact: true }).waitFor();
 }
 

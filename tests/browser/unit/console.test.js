@@ -2,9 +2,13 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { who } from '../../../crates/monitoring/console/web/js/console/access.js';
+import { may, maySome, me } from '../../../crates/monitoring/console/web/js/console/api.js';
 import { folded } from '../../../crates/monitoring/console/web/js/console/clients.js';
 import { indented } from '../../../crates/monitoring/console/web/js/console/payload.js';
+import { tickLabel } from '../../../crates/monitoring/console/web/js/console/plot.js';
+import { providerState } from '../../../crates/monitoring/console/web/js/console/services.js';
 import { nearlyMatches } from '../../../crates/monitoring/console/web/js/console/topic.js';
+import { memberAlarms, withMissing } from '../../../crates/monitoring/console/web/js/members.js';
 import { watchProblems } from '../../../crates/monitoring/console/web/js/problems.js';
 
 test('indented JSON keeps its numbers and strings', () => {
@@ -13,7 +17,7 @@ test('indented JSON keeps its numbers and strings', () => {
 });
 
 test('a pattern nearly matches with a mistyped, missing or extra token', () => {
-  for (const pattern of ['sensor.>', 'sensors.*', 'Sensors.hall.temp', 'sensors.hall.temp.*', 'sensors/#']) {
+  for (const pattern of ['sensor.>', 'sensors.*', 'Sensors.hall.temp', 'sensors.hall.temp.*', 'sensors/#', 'snesors.>', 'ensors.>', 'sensors.ball.temp', 'sensors.hall.tmp']) {
     assert.ok(nearlyMatches(pattern, 'sensors.hall.temp'), pattern);
   }
   assert.ok(!nearlyMatches('orders.>', 'sensors.hall.temp'));
@@ -34,4 +38,33 @@ test('a consumer is an alarm until its backlog shrinks', () => {
   const problems = watchProblems();
   const at = (seconds, lag) => problems({ time_ms: seconds * 1000, storage: { streams: [], consumers: [{ stream: 's', name: 'c', lag, retrying: 0 }] } });
   assert.deepEqual([at(0, 500), at(10, 600), at(20, 300), at(30, 300), at(31, 5)].map((all) => all.length), [0, 1, 0, 1, 0]);
+});
+
+test('a label of an axis has the digits of its value', () => {
+  assert.deepEqual([1_400_000, 0.00016, 0.1 + 0.2, -0, -2.5, 1.5e-9, 3e20].map(tickLabel), ['1,400,000', '0.00016', '0.3', '0', '-2.5', '1.5e-9', '3e+20']);
+});
+
+test('a provider is judged by its new calls', () => {
+  const state = (calls, failed, before) => providerState({ calls, failed }, before)[0];
+  assert.equal(state(9, 9, { calls: 9, failed: 9 }), 'failed earlier, no new calls');
+  assert.equal(state(10, 10, { calls: 9, failed: 9 }), 'failing');
+  assert.equal(state(10, 9, { calls: 9, failed: 9 }), 'ok');
+  assert.equal(state(20, 1, { calls: 9, failed: 0 }), 'some calls fail');
+});
+
+test('a missing node is listed once, and a cut-off node says so', () => {
+  const mesh = { missing: [{ node: 'a', name: null }, { node: 'b', name: null }], cut_off: true };
+  const frame = withMissing({ nodes: [{ node: 'a', state: 'lost', rates: { published: 5 } }] }, mesh);
+  assert.deepEqual(frame.nodes.map((node) => [node.node, node.state, node.rates]), [['a', 'lost', undefined], ['b', 'lost', undefined]]);
+  assert.deepEqual(memberAlarms(frame, mesh).map(({ key }) => key), ['cut off', 'missing']);
+});
+
+test('an action is offered if the login may do it for some name', (context) => {
+  context.after(() => (me.allowed = null));
+  const offers = (publish) => ((me.allowed = { publish }), [maySome('publish'), maySome('publish', '$kv.b')]);
+  for (const pattern of ['$kv.>', '$kv.*.key', '$kv.b.lamp.*', '$kv.b.>']) assert.deepEqual(offers([pattern]), [false, true], pattern);
+  assert.deepEqual([[], ['>'], ['$kv.c.>']].map(offers), [[false, false], [true, false], [false, false]]);
+
+  me.allowed = { manage: ['billing-*'] };
+  assert.deepEqual(['billing-eu', 'orders'].map((name) => may('manage', name)), [true, false]);
 });
