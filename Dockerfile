@@ -5,8 +5,7 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-# The setting is explained in .cargo/config.toml, which is not copied.
-RUN AWS_LC_SYS_NO_JITTER_ENTROPY=1 cargo build --profile dist --locked --package sinew
+RUN cargo build --profile dist --locked --package sinew
 
 FROM debian:bookworm-slim
 # An unprivileged user that owns only the data directory and the mount point for a join file.

@@ -108,9 +108,6 @@ pub(crate) fn run(seed: u64) -> Verdict {
     command.args([&test_name(), "--exact", "--include-ignored", "--nocapture", "--quiet", "--test-threads=1"]);
     command.env(SEED, seed.to_string()).current_dir(&directory).stdin(Stdio::null()).stdout(Stdio::piped());
 
-    // libp2p's TLS would mix the processor's own random numbers into its keys. These variables hide that instruction.
-    command.env("OPENSSL_ia32cap", "~0x4000000000000000").env("OPENSSL_armcap", "0");
-
     let mut child = command.spawn().expect("the test program starts");
     let lines = BufReader::new(child.stdout.take().expect("is piped")).lines().map_while(Result::ok);
 

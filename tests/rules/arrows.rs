@@ -51,7 +51,6 @@ const HOMES: &[(&str, &[&str])] = &[
     ("libp2p-identity", &["sinew-link", "sinew-overlay"]),
     ("libp2p", &["sinew-overlay"]),
     ("libp2p-stream", &["sinew-overlay"]),
-    ("jsonwebtoken", &["sinew-peers"]),
     ("x509-parser", &["sinew-protocols"]),
     ("bincode", &["sinew-wire"]),
     ("postcard", &["sinew-uplink"]),

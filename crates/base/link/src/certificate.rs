@@ -3,8 +3,7 @@
 //! The certificate is self-signed with a temporary key. An extension binds that key to a peer: it holds the peer's
 //! public key and the peer's signature of the temporary key. Names in the certificate are ignored.
 //!
-//! The `libp2p-tls` crate does the same, but would add about 70 crates and a C library (aws-lc) to the SDK. The tests
-//! compare both implementations.
+//! The `libp2p-tls` crate does the same, but would add about 70 crates and a C library (aws-lc) to the SDK.
 
 use std::fmt;
 use std::ops::RangeInclusive;

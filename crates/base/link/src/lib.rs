@@ -20,6 +20,8 @@
 //! The dialer must write first. A QUIC listener sees the stream only once it carries data, and [`Incoming::establish`]
 //! waits for that.
 //!
+//! [`MeshQuic`] opens the QUIC connections of the overlay, which carry many streams and no frames.
+//!
 //! The API exposes no quinn, rustls or libp2p types, except the key pair that the overlay shares.
 //! `docs/internals/decisions/0003-quic-transport.md` explains the defaults, with measurements.
 
@@ -40,6 +42,7 @@ mod knock;
 mod link;
 mod listener;
 mod memory;
+mod mesh;
 #[cfg(all(test, unix))]
 mod narrow;
 mod no_sigpipe;
@@ -84,6 +87,7 @@ pub use identity::{Identity, IdentityError};
 pub use knock::{QUIC_KNOCK_BYTES, TCP_KNOCK_BYTES, knock_quic, knock_tcp};
 pub use link::Link;
 pub use listener::{Incoming, Listener, WebAcceptor};
+pub use mesh::{MeshConnection, MeshEndpoint, MeshQuic, MeshStream};
 pub use probe::Probe;
 pub use profile::RealmProfile;
 #[cfg(feature = "proxy")]

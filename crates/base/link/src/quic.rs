@@ -1,6 +1,6 @@
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -211,7 +211,14 @@ fn endpoint(
     endpoint
         .max_udp_payload_size(largest)
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a UDP payload is from 1200 to 65527 bytes"))?;
-    let socket = socket::udp(address, families, config.socket_buffer)?;
+    endpoint_on(socket::udp(address, families, config.socket_buffer)?, endpoint, server)
+}
+
+pub(crate) fn endpoint_on(
+    socket: UdpSocket,
+    endpoint: EndpointConfig,
+    server: Option<ServerConfig>,
+) -> io::Result<Endpoint> {
     #[cfg(unix)]
     let socket = Arc::new(crate::quic_socket::QuicSocket::new(socket)?);
     #[cfg(not(unix))]
@@ -323,14 +330,19 @@ fn established(
     windows: Option<Arc<WindowBudget>>,
     full_window: u64,
 ) -> Result<Established, LinkError> {
-    let chain = connection.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-    let peer = peer_of_chain(chain.as_deref().map(Vec::as_slice))?;
+    let peer = peer_of(&connection)?;
     if let Some(windows) = &windows {
         windows.links.fetch_add(1, Ordering::Relaxed);
     }
     let open = Arc::new(SharedConnection { connection, windows });
     let reader = QuicReader { stream: receive, open: Arc::clone(&open) };
     Ok((peer, reader, QuicWriter { stream: send, open, share: 0, full_window, send_window: 0, driver: None }))
+}
+
+/// The peer of a finished handshake.
+pub(crate) fn peer_of(connection: &Connection) -> Result<PeerId, LinkError> {
+    let chain = connection.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
+    peer_of_chain(chain.as_deref().map(Vec::as_slice))
 }
 
 impl QuicReader {

@@ -87,13 +87,19 @@ impl Families {
     }
 }
 
-/// Binds a UDP socket with large buffers, so that bursts are not dropped.
-pub(crate) fn udp(address: SocketAddr, families: Families, buffer: usize) -> io::Result<UdpSocket> {
+/// Binds a UDP socket with the system's buffers.
+pub(crate) fn plain_udp(address: SocketAddr, families: Families) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     families.apply(SockRef::from(&socket), address)?;
-    let granted = size_buffers(&socket, buffer)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
+    Ok(socket)
+}
+
+/// Binds a UDP socket with large buffers, so that bursts are not dropped.
+pub(crate) fn udp(address: SocketAddr, families: Families, buffer: usize) -> io::Result<UdpSocket> {
+    let socket = plain_udp(address, families)?;
+    let granted = size_buffers(&socket, buffer)?;
     if granted < buffer {
         info!(wanted = buffer, granted, "UDP buffers are smaller than wanted: raise {BUFFER_LIMITS}");
     }

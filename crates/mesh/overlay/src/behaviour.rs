@@ -1,28 +1,23 @@
 //! The libp2p protocols of a node, and their settings.
 
-use std::collections::HashSet;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use libp2p::core::Endpoint;
-use libp2p::core::transport::PortUse;
 use libp2p::identity::Keypair;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::swarm::{
-    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, StreamProtocol, THandler, THandlerInEvent,
-    THandlerOutEvent, ToSwarm,
-};
-use libp2p::{Multiaddr, PeerId, autonat, dcutr, identify, kad, mdns, ping, relay, request_response};
+use libp2p::swarm::{NetworkBehaviour, StreamProtocol};
+use libp2p::{PeerId, autonat, dcutr, identify, kad, mdns, ping, relay, request_response};
 use parking_lot::Mutex;
 
 use crate::book::AddressBook;
 use crate::codec::Codec;
 use crate::kademlia::Kademlia;
+use crate::nat_tests::NatTests;
+use crate::shortlist::{Addresses, Shortlisted};
 use crate::status::AtomicCounters;
 use crate::store::{Quotas, Store};
-use crate::{OverlayConfig, OverlayError, Purpose, address, agent, gate, introductions, limits, streams};
+use crate::{OverlayConfig, OverlayError, Purpose, agent, gate, introductions, limits, streams};
 
 /// Concurrent requests per connection and purpose, in both directions together. libp2p silently drops any excess, so
 /// this must cover [`REQUESTS_PER_PEER`] plus the peer's own requests.
@@ -47,13 +42,6 @@ const IDENTIFY_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Makes reservations and circuits last as long as their connection. The relay sends the expiry as wall-clock time, so
 /// a short duration would fail when the clocks of relay and client differ.
 const UNLIMITED: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
-
-/// Maximum number of observed addresses that AutoNAT tests.
-const CANDIDATES: usize = 256;
-
-/// AutoNAT tests for each address. A test sends up to 100 KB and must end within 10 s, which it never does on a slow
-/// or far link. The client would repeat it for ever.
-const TESTS_PER_CANDIDATE: usize = 3;
 
 /// The names of our protocols. The realm is part of each.
 #[derive(Debug, Clone)]
@@ -100,15 +88,15 @@ impl ProtocolNames {
 pub(crate) struct Behaviour {
     pub(crate) gate: gate::Behaviour,
     pub(crate) limits: limits::Behaviour,
-    pub(crate) identify: identify::Behaviour,
+    pub(crate) identify: Shortlisted<identify::Behaviour>,
     pub(crate) streams: streams::Behaviour,
     pub(crate) membership: request_response::Behaviour<Codec>,
     pub(crate) discovery: request_response::Behaviour<Codec>,
-    pub(crate) kad: Kademlia,
+    pub(crate) kad: Shortlisted<Kademlia>,
     pub(crate) relay_client: relay::client::Behaviour,
-    pub(crate) relay_server: Toggle<relay::Behaviour>,
+    pub(crate) relay_server: Shortlisted<Toggle<relay::Behaviour>>,
     pub(crate) dcutr: dcutr::Behaviour,
-    pub(crate) autonat_client: CandidateFilter<autonat::v2::client::Behaviour>,
+    pub(crate) autonat_client: NatTests,
     pub(crate) autonat_server: autonat::v2::server::Behaviour,
     pub(crate) mdns: Toggle<mdns::tokio::Behaviour>,
 }
@@ -126,28 +114,34 @@ impl Behaviour {
         let peer = public.to_peer_id();
         let mdns = config.mdns.then(|| mdns::tokio::Behaviour::new(mdns::Config::default(), peer)).transpose();
         let mdns = mdns.map_err(|source| OverlayError::Setup { what: "multicast DNS", source })?;
-        let autonat = autonat::v2::client::Config::default().with_probe_interval(Duration::from_secs(2));
         Ok(Self {
             gate: gate::Behaviour::new(book, Arc::clone(counters), config.filter.clone()),
             limits: limits::Behaviour::new(config.max_connections as usize),
-            identify: identify::Behaviour::new(
+            identify: Shortlisted::new(identify::Behaviour::new(
                 identify::Config::new(names.version.clone(), public)
                     .with_agent_version(agent::join(&config.agent, rand::random()))
                     .with_interval(IDENTIFY_INTERVAL)
                     .with_push_listen_addr_updates(true)
                     .with_cache_size(IDENTIFIED),
-            ),
+            )),
             streams: streams::Behaviour::new(names.streams.clone()),
             membership: requests(names, Purpose::Membership, counters),
             discovery: requests(names, Purpose::Discovery, counters),
-            kad: Kademlia::new(kademlia(peer, names, config)),
+            kad: Shortlisted::new(Kademlia::new(kademlia(peer, names, config))),
             relay_client,
-            relay_server: config.relay_server.then(|| relay_server(peer)).into(),
+            relay_server: Shortlisted::new(config.relay_server.then(|| relay_server(peer)).into()),
             dcutr: dcutr::Behaviour::new(peer),
-            autonat_client: CandidateFilter::new(autonat::v2::client::Behaviour::new(rand::make_rng(), autonat)),
+            autonat_client: NatTests::new(),
             autonat_server: autonat::v2::server::Behaviour::default(),
             mdns: mdns.into(),
         })
+    }
+
+    /// Sets the addresses of this node in all protocols that tell them to peers.
+    pub(crate) fn advertise(&mut self, addresses: &Addresses) {
+        self.identify.show(addresses);
+        self.kad.show(addresses);
+        self.relay_server.show(addresses);
     }
 
     /// The protocol of requests for this purpose.
@@ -221,113 +215,6 @@ fn relay_server(peer: PeerId) -> relay::Behaviour {
     let mut relay = relay::Behaviour::new(peer, relay_config());
     relay.set_status(Some(relay::Status::Enable));
     relay
-}
-
-/// Filters the observed addresses that reach the AutoNAT client.
-///
-/// The client never forgets a candidate, so it gets at most [`CANDIDATES`], and no loopback addresses or detours. Confirmations of
-/// our own listen addresses are dropped, because each would trigger a needless update to all peers.
-pub(crate) struct CandidateFilter<B> {
-    inner: B,
-    forwarded: HashSet<Multiaddr>,
-    listening: HashSet<Multiaddr>,
-    tests_left: usize,
-    /// Whether this node's link is thin.
-    pub(crate) is_thin: bool,
-}
-
-impl<B> CandidateFilter<B> {
-    fn new(inner: B) -> Self {
-        Self { inner, forwarded: HashSet::new(), listening: HashSet::new(), tests_left: 0, is_thin: false }
-    }
-
-    /// Behind a NAT, most tests upload 30 to 100 KB, which would fill a thin link for many seconds each.
-    fn may_test(&self) -> bool {
-        let is_own = |address: &Multiaddr| self.listening.iter().any(|own| address::ip(own) == address::ip(address));
-        self.tests_left > 0 && (!self.is_thin || self.forwarded.iter().all(is_own))
-    }
-}
-
-impl<B: NetworkBehaviour> NetworkBehaviour for CandidateFilter<B> {
-    type ConnectionHandler = B::ConnectionHandler;
-    type ToSwarm = B::ToSwarm;
-
-    fn handle_established_inbound_connection(
-        &mut self,
-        connection: ConnectionId,
-        peer: PeerId,
-        local: &Multiaddr,
-        remote: &Multiaddr,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.inner.handle_established_inbound_connection(connection, peer, local, remote)
-    }
-
-    fn handle_established_outbound_connection(
-        &mut self,
-        connection: ConnectionId,
-        peer: PeerId,
-        address: &Multiaddr,
-        role: Endpoint,
-        port: PortUse,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.inner.handle_established_outbound_connection(connection, peer, address, role, port)
-    }
-
-    fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
-        match &event {
-            FromSwarm::NewExternalAddrCandidate(candidate) => {
-                if address::ip(candidate.addr).is_none_or(|ip| ip.is_loopback()) {
-                    return;
-                }
-
-                // The verdict is by IP address, and a test for a second transport would upload up to 100 KB.
-                let ip = address::ip(candidate.addr);
-                let is_second = |other: &Multiaddr| other != candidate.addr && address::ip(other) == ip;
-                if self.listening.contains(&address::split_peer(candidate.addr.clone()).0)
-                    && !address::is_quic(candidate.addr)
-                    && self.forwarded.iter().any(is_second)
-                {
-                    return;
-                }
-
-                if !self.forwarded.contains(candidate.addr) {
-                    if self.forwarded.len() >= CANDIDATES {
-                        return;
-                    }
-                    self.forwarded.insert(candidate.addr.clone());
-                    self.tests_left += TESTS_PER_CANDIDATE;
-                }
-            }
-            FromSwarm::NewListenAddr(new) => {
-                self.listening.insert(new.addr.clone());
-            }
-            FromSwarm::ExpiredListenAddr(expired) => {
-                self.listening.remove(expired.addr);
-            }
-            _ => {}
-        }
-        self.inner.on_swarm_event(event);
-    }
-
-    fn on_connection_handler_event(&mut self, peer: PeerId, connection: ConnectionId, event: THandlerOutEvent<Self>) {
-        self.inner.on_connection_handler_event(peer, connection, event);
-    }
-
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
-        loop {
-            match self.inner.poll(cx) {
-                Poll::Ready(ToSwarm::ExternalAddrConfirmed(confirmed))
-                    if self.listening.contains(&address::split_peer(confirmed.clone()).0) => {}
-                // The client takes a dropped test for one that still runs, and does not start another.
-                Poll::Ready(ToSwarm::NotifyHandler { .. }) if !self.may_test() => {}
-                test @ Poll::Ready(ToSwarm::NotifyHandler { .. }) => {
-                    self.tests_left -= 1;
-                    return test;
-                }
-                other => return other,
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -18,21 +18,21 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use libp2p::Multiaddr;
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, Transport, TransportError, TransportEvent};
-use libp2p::{Multiaddr, quic};
 use sinew_wire::round_trip::patience;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Timeout, timeout};
 
 use self::dials::Stage;
-use crate::address;
 use crate::shared::Shared;
+use crate::{address, quic};
 
 /// Timeout of QUIC's handshake and of TCP's, which take one round trip. It can be short, because failed dials are retried.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Timeout of QUIC's handshake while [`Shared::is_patient`].
-pub(crate) const PATIENT_TIMEOUT: Duration = Duration::from_secs(18);
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(18);
 
 /// TCP and noise need this many round trips together, where QUIC needs one.
 const TCP_ROUND_TRIPS: u32 = 2;
@@ -81,8 +81,7 @@ impl<T: Send + 'static> Handshakes<T> {
 
         let usual = patience(TIMEOUT, self.shared.dials.budget.usual_time()).min(PATIENT_TIMEOUT);
         let limit = if self.shared.is_patient.load(Ordering::Relaxed) { PATIENT_TIMEOUT } else { usual };
-        async move { timeout(limit, handshake).await.map_err(|_| io::Error::other(quic::Error::HandshakeTimedOut))? }
-            .boxed()
+        async move { timeout(limit, handshake).await.map_err(|_| quic::timed_out())? }.boxed()
     }
 }
 

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use libp2p::Multiaddr;
 use libp2p::core::Endpoint;
 use libp2p::core::transport::{DialOpts, ListenerId, PortUse, Transport, TransportError, TransportEvent};
 use libp2p::multiaddr::Protocol;
-use libp2p::{Multiaddr, quic};
 use parking_lot::Mutex;
 use sinew_link::{TCP_KNOCK_BYTES, head_start, knock_quic, knock_tcp};
 use sinew_wire::PeerId;
@@ -26,6 +26,7 @@ use tokio::time::timeout;
 use crate::handshakes::TIMEOUT;
 use crate::handshakes::dials::Stage;
 use crate::handshakes::retries::Rank;
+use crate::quic::timed_out;
 use crate::shared::Shared;
 use crate::{address, peer_id};
 
@@ -118,10 +119,6 @@ impl Drop for PendingDial {
             pending.remove(&self.target);
         }
     }
-}
-
-fn timed_out() -> io::Error {
-    io::Error::other(quic::Error::HandshakeTimedOut)
 }
 
 /// Waits until a dial may start beside the pending QUIC dial. Fails if that makes it needless.

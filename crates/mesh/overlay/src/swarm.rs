@@ -10,8 +10,8 @@ use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;
 use libp2p::core::transport::{Boxed, Transport};
 use libp2p::core::upgrade::Version;
-use libp2p::identity::Keypair;
-use libp2p::{PeerId, Swarm, noise, quic, relay, swarm, tcp, yamux};
+use libp2p::{PeerId, Swarm, noise, relay, swarm, tcp, yamux};
+use sinew_link::{Identity, MeshQuic};
 
 use crate::behaviour::{Behaviour, ProtocolNames};
 use crate::detour::DetourTransport;
@@ -19,6 +19,7 @@ use crate::handshakes::circuits::Circuits;
 use crate::handshakes::{self, Handshakes};
 use crate::introductions::Introductions;
 use crate::names::DnsTransport;
+use crate::quic::Quic;
 use crate::quic_first::QuicFirst;
 use crate::shared::Shared;
 use crate::web::WebTransport;
@@ -27,33 +28,22 @@ use crate::{OverlayConfig, OverlayError, address, ended_streams};
 /// Timeout of a whole connection. Over TCP it takes four round trips, and through a relay twice as many.
 const CONNECT: Duration = Duration::from_secs(20);
 
-/// QUIC's idle timeout. The membership detects a killed peer sooner.
-const QUIC_IDLE: Duration = Duration::from_secs(30);
-
-/// Only a last resort: the membership's probes and the pings come sooner.
-const QUIC_KEEP_ALIVE: Duration = Duration::from_secs(27);
-
-/// Receive window of a stream, in bytes.
-const STREAM_WINDOW: u32 = 1 << 20;
-
-/// Receive window of a connection, in bytes.
-const CONNECTION_WINDOW: u32 = 4 << 20;
-
 /// Streams a peer may have open on one connection.
 const STREAMS: u32 = 256;
 
 pub(crate) fn build(
-    keypair: &Keypair,
+    identity: &Identity,
     names: &ProtocolNames,
     config: &OverlayConfig,
     shared: &Arc<Shared>,
     detours: DetourTransport,
     web: WebTransport,
 ) -> Result<Swarm<Behaviour>, OverlayError> {
+    let keypair = identity.keypair();
     let peer = keypair.public().to_peer_id();
     let (relay_transport, relay_client) = relay::client::new(peer);
     let introductions = Introductions::new(config.filter.clone(), Arc::clone(shared));
-    let transport = transport(keypair, shared, &introductions, relay_transport, detours, web)?;
+    let transport = transport(identity, shared, &introductions, relay_transport, detours, web)?;
     let behaviour = Behaviour::new(keypair, names, config, relay_client, Arc::clone(&shared.book), &shared.counters)?;
     let settings = swarm::Config::with_tokio_executor()
         .with_smart_dial()
@@ -63,27 +53,20 @@ pub(crate) fn build(
 }
 
 fn transport(
-    keypair: &Keypair,
+    identity: &Identity,
     shared: &Arc<Shared>,
     introductions: &Arc<Introductions>,
     relay: relay::client::Transport,
     detours: DetourTransport,
     web: WebTransport,
 ) -> Result<Boxed<(PeerId, StreamMuxerBox)>, OverlayError> {
-    let noise = noise::Config::new(keypair)
+    let noise = noise::Config::new(identity.keypair())
         .map_err(|error| OverlayError::Setup { what: "noise", source: io::Error::other(error) })?;
     let mut muxer = yamux::Config::default();
     muxer.set_max_num_streams(STREAMS as usize);
 
-    // The probes for a larger packet size would cost twice as much as the handshake.
-    let mut settings = quic::Config::new(keypair).disable_path_mtu_discovery();
-    settings.handshake_timeout = handshakes::PATIENT_TIMEOUT;
-    settings.max_idle_timeout = u32::try_from(QUIC_IDLE.as_millis()).expect("seconds fit in 32 bits of milliseconds");
-    settings.keep_alive_interval = QUIC_KEEP_ALIVE;
-    settings.max_concurrent_stream_limit = STREAMS;
-    settings.max_stream_data = STREAM_WINDOW;
-    settings.max_connection_data = CONNECTION_WINDOW;
-    let quic = quic::tokio::Transport::new(settings).map(|(peer, muxer), _| (peer, ended_streams::boxed(muxer)));
+    let quic = MeshQuic::new(identity, STREAMS).map_err(|source| OverlayError::Setup { what: "QUIC", source })?;
+    let quic = Quic::new(quic).map(|(peer, muxer), _| (peer, ended_streams::boxed(muxer)));
 
     let tcp = TransportTimeout::new(tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)), handshakes::TIMEOUT)
         .upgrade(Version::V1Lazy)

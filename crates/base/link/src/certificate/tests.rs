@@ -11,13 +11,8 @@ fn at(seconds: u64) -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_secs(seconds))
 }
 
-/// Authenticates a certificate, and asserts that libp2p-tls reaches the same result.
-#[track_caller]
-fn cross_check(der: &[u8]) -> Result<PeerId, Rejection> {
-    let ours = authenticate(der, UnixTime::now());
-    let theirs = libp2p_tls::certificate::parse(&der.into()).ok().map(|parsed| parsed.peer_id().to_string());
-    assert_eq!(ours.as_ref().ok().map(PeerId::to_string), theirs, "{ours:?}");
-    ours
+fn check(der: &[u8]) -> Result<PeerId, Rejection> {
+    authenticate(der, UnixTime::now())
 }
 
 /// The parts of a valid certificate, for a test to change.
@@ -57,12 +52,17 @@ fn sequence(elements: &[&[u8]]) -> Vec<u8> {
     AnyRef::new(Tag::Sequence, &elements.concat()).unwrap().to_der().unwrap()
 }
 
+/// `.ci/mixed-versions` shows that libp2p-tls, which 0.1.7 uses for its overlay, accepts ours.
 #[test]
-fn libp2p_tls_and_this_module_accept_each_others_certificates() {
+fn our_certificate_and_one_of_libp2p_tls_are_accepted() {
     let identity = Identity::generate();
-    for (der, _) in [generate(&identity).unwrap(), libp2p_tls::certificate::generate(identity.keypair()).unwrap()] {
-        assert_eq!(cross_check(&der), Ok(identity.peer_id()));
-        assert_eq!(authenticate(&der, at(0)), Ok(identity.peer_id()), "with a clock that was never set");
+    let (ours, _) = generate(&identity).unwrap();
+    let theirs = include_bytes!("../../tests/libp2p-tls/certificate.der");
+    let their_id = "12D3KooWAuh1ZDZV3e2oLjRdDz5K8e8s1HhgCccrv3Dz5QkwQfVE".parse().unwrap();
+
+    for (der, id) in [(&ours[..], identity.peer_id()), (theirs, their_id)] {
+        assert_eq!(check(der), Ok(id));
+        assert_eq!(authenticate(der, at(0)), Ok(id), "with a clock that was never set");
     }
 }
 
@@ -70,19 +70,19 @@ fn libp2p_tls_and_this_module_accept_each_others_certificates() {
 fn the_certificate_key_may_be_ecdsa_or_ed25519() {
     for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519] {
         let draft = Draft::with_algorithm(algorithm);
-        assert_eq!(cross_check(&draft.der()), Ok(draft.identity.peer_id()));
+        assert_eq!(check(&draft.der()), Ok(draft.identity.peer_id()));
     }
 }
 
 /// The seeds were made like the certificate of `examples/clients/certificate.sh`, with other keys and hashes.
 #[test]
 fn openssl_certificates_need_a_named_curve_and_a_strong_hash() {
-    let check = |name| cross_check(&std::fs::read(format!("../../../fuzz/seeds/certificate/{name}")).unwrap()).err();
+    let rejection = |name| check(&std::fs::read(format!("../../../fuzz/seeds/certificate/{name}")).unwrap()).err();
     for name in ["ed25519", "p256", "rsa", "rsa-pss"] {
-        assert_eq!(check(name), None, "{name}");
+        assert_eq!(rejection(name), None, "{name}");
     }
     for name in ["p256-explicit", "p256-sha1", "p256-sha224", "rsa-md5", "rsa-sha1"] {
-        assert_eq!(check(name), Some(Rejection::Algorithm), "{name}");
+        assert_eq!(rejection(name), Some(Rejection::Algorithm), "{name}");
     }
 }
 
@@ -98,16 +98,16 @@ fn the_dates_are_checked_even_for_a_cached_certificate() {
     for now in [0, first - 86_401, last + 1] {
         assert_eq!(authenticate(&der, at(now)), Err(Rejection::Validity));
     }
-    assert_eq!(cross_check(&der), Err(Rejection::Validity));
+    assert_eq!(check(&der), Err(Rejection::Validity));
 }
 
 #[test]
 fn the_extension_must_occur_exactly_once() {
     let mut draft = Draft::new();
     draft.params.custom_extensions.extend_from_within(..);
-    assert_eq!(cross_check(&draft.der()), Err(Rejection::Malformed));
+    assert_eq!(check(&draft.der()), Err(Rejection::Malformed));
     draft.params.custom_extensions.clear();
-    assert_eq!(cross_check(&draft.der()), Err(Rejection::NoExtension));
+    assert_eq!(check(&draft.der()), Err(Rejection::NoExtension));
 }
 
 #[test]
@@ -115,9 +115,9 @@ fn an_unknown_extension_is_ignored_unless_it_is_critical() {
     let mut draft = Draft::new();
     draft.params.custom_extensions[0].set_criticality(false);
     draft.params.custom_extensions.push(CustomExtension::from_oid_content(&[1, 2, 3], vec![5, 0]));
-    assert_eq!(cross_check(&draft.der()), Ok(draft.identity.peer_id()));
+    assert_eq!(check(&draft.der()), Ok(draft.identity.peer_id()));
     draft.params.custom_extensions[1].set_criticality(true);
-    assert_eq!(cross_check(&draft.der()), Err(Rejection::CriticalExtension));
+    assert_eq!(check(&draft.der()), Err(Rejection::CriticalExtension));
 }
 
 #[test]
@@ -129,8 +129,8 @@ fn the_peer_must_sign_the_prefix_and_this_certificates_key() {
     for signature in [by_another_peer, of_another_key, without_prefix] {
         draft.set_peer_signature(signature);
         let der = draft.der();
-        assert_eq!(cross_check(&der), Err(Rejection::PeerSignature));
-        assert_eq!(cross_check(&der), Err(Rejection::PeerSignature), "a rejected certificate is not cached");
+        assert_eq!(check(&der), Err(Rejection::PeerSignature));
+        assert_eq!(check(&der), Err(Rejection::PeerSignature), "a rejected certificate is not cached");
     }
 }
 
@@ -141,7 +141,7 @@ fn the_peer_key_must_be_ed25519() {
     // The key type of secp256k1.
     key[1] = 2;
     draft.params.custom_extensions = vec![extension(&key, &draft.identity.sign(&draft.message()))];
-    assert_eq!(cross_check(&draft.der()), Err(Rejection::KeyType));
+    assert_eq!(check(&draft.der()), Err(Rejection::KeyType));
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn the_certificate_must_be_self_signed() {
     let (draft, other) = (Draft::new(), Draft::new());
     let issuer = other.params.self_signed(&other.key).unwrap();
     let certificate = draft.params.signed_by(&draft.key, &issuer, &other.key).unwrap();
-    assert_eq!(cross_check(certificate.der()), Err(Rejection::SelfSignature));
+    assert_eq!(check(certificate.der()), Err(Rejection::SelfSignature));
 }
 
 #[test]

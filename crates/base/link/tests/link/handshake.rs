@@ -212,12 +212,18 @@ async fn present(
     accepted.map(|link| link.peer())
 }
 
+/// A peer with its certificate and that certificate's key, made by the crate libp2p-tls 0.7.
+fn of_libp2p_tls() -> (sinew_wire::PeerId, CertificateDer<'static>, PrivateKeyDer<'static>) {
+    let id = "12D3KooWAuh1ZDZV3e2oLjRdDz5K8e8s1HhgCccrv3Dz5QkwQfVE".parse().unwrap();
+    let key = PrivateKeyDer::try_from(&include_bytes!("../libp2p-tls/key.der")[..]).unwrap();
+    (id, CertificateDer::from_slice(include_bytes!("../libp2p-tls/certificate.der")), key)
+}
+
 #[tokio::test]
 async fn a_client_needs_tls_13_exactly_one_certificate_and_its_key() {
-    let identity = Identity::generate();
-    let (certificate, key) = libp2p_tls::certificate::generate(identity.keypair()).unwrap();
+    let (id, certificate, key) = of_libp2p_tls();
     let (chain, other_key) = ([certificate.clone(), certificate], Careless::certificate().1);
-    assert_eq!(present(&TLS13, &chain[..1], &key).await.unwrap(), identity.peer_id());
+    assert_eq!(present(&TLS13, &chain[..1], &key).await.unwrap(), id);
     for (version, certificates, key, reason) in [
         (&TLS12, 1, &key, "incompatible"),
         (&TLS13, 0, &key, "none was sent"),
@@ -231,10 +237,9 @@ async fn a_client_needs_tls_13_exactly_one_certificate_and_its_key() {
 
 #[tokio::test]
 async fn a_listener_needs_the_key_of_its_certificate() {
-    let identity = Identity::generate();
-    let (certificate, key) = libp2p_tls::certificate::generate(identity.keypair()).unwrap();
+    let (id, certificate, key) = of_libp2p_tls();
     let dialer = Dialer::new(Identity::generate(), LinkConfig::default());
-    for (key, expected) in [(key, Some(identity.peer_id())), (Careless::certificate().1, None)] {
+    for (key, expected) in [(key, Some(id)), (Careless::certificate().1, None)] {
         let key = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
         let mut config = Careless::server(b"sinew/1");
         config.cert_resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate.clone()], key)));

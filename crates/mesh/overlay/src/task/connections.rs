@@ -40,6 +40,7 @@ impl Task {
             SwarmEvent::ConnectionClosed { peer_id, connection_id, cause, .. } => {
                 tracing::debug!(peer = %peer_id, ?cause, "connection closed");
                 self.on_closed(peer_id, connection_id, cause.is_some(), now);
+                self.addresses_dirty |= self.own_addresses.has_outer_ones();
             }
             SwarmEvent::OutgoingConnectionError { connection_id, peer_id, error } => {
                 self.on_dial_failed(connection_id, peer_id, &error, now);
@@ -62,20 +63,11 @@ impl Task {
                     && self.listeners.contains_key(&listener_id)
                     && !address::is_local_only(&address)
                 {
-                    self.swarm.add_external_address(address.clone());
-                    self.external.insert(address);
                     self.is_public = true;
-                    self.withdraw_loopback_addresses();
                 }
                 self.addresses_dirty = true;
             }
-            SwarmEvent::ExpiredListenAddr { address, .. } => {
-                if self.config.relay_server && self.config.external.is_empty() {
-                    self.swarm.remove_external_address(&address);
-                    self.external.remove(&address);
-                }
-                self.addresses_dirty = true;
-            }
+            SwarmEvent::ExpiredListenAddr { .. } => self.addresses_dirty = true,
             SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
                 if self.relays.closed(listener_id, now) {
                     count!(self, reservations_lost);
@@ -88,29 +80,16 @@ impl Task {
             }
             SwarmEvent::ExternalAddrConfirmed { address } => {
                 if !address::is_relayed(&address) {
-                    self.external.insert(address::split_peer(address).0);
+                    self.own_addresses.confirmed(address::split_peer(address).0);
                 }
                 self.addresses_dirty = true;
                 self.dirty = true;
-            }
-            SwarmEvent::ExternalAddrExpired { address } => {
-                self.external.remove(&address::split_peer(address).0);
-                self.addresses_dirty = true;
             }
             SwarmEvent::ListenerError { error, .. } => {
                 // This concerns one connection attempt. The listener keeps running.
                 tracing::debug!(%error, "an incoming connection failed");
             }
             _ => {}
-        }
-    }
-
-    /// A relay's clients get a circuit address for each of its external addresses, and others dial them all at once.
-    fn withdraw_loopback_addresses(&mut self) {
-        if !self.external.iter().all(address::is_loopback) {
-            for loopback in self.external.extract_if(address::is_loopback) {
-                self.swarm.remove_external_address(&loopback);
-            }
         }
     }
 

@@ -199,7 +199,7 @@ impl Task {
         let (detours, entrance) = DetourTransport::new();
         let (web, arrivals) = WebTransport::new();
         shared.websockets.get_or_init(|| arrivals);
-        let swarm = swarm::build(identity.keypair(), &names, &config, &shared, detours, web)?;
+        let swarm = swarm::build(identity, &names, &config, &shared, detours, web)?;
         let (libp2p_id, own, now) = (*swarm.local_peer_id(), shared.peer, Instant::now());
         let mut bootstrap = Bootstrap::new(libp2p_id);
         for text in config.meeting_port.iter().chain(&config.bootstrap) {

@@ -43,7 +43,8 @@ impl Task {
                 (false, false) => Origin::Aided,
             };
             self.reach.observed(seen, origin, &own, now);
-            *self.shared.router.lock() = self.reach.router();
+            let former = std::mem::replace(&mut *self.shared.router.lock(), self.reach.router());
+            self.addresses_dirty |= former != self.reach.router();
         }
 
         let socket = address::quic_socket(&observed).filter(|socket| !socket.ip().is_loopback());

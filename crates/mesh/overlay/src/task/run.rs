@@ -33,7 +33,6 @@ impl Task {
         let now = Instant::now();
         for text in self.config.external.clone() {
             let address = address::split_peer(parse(&text)?).0;
-            self.swarm.add_external_address(address.clone());
             self.external.insert(address);
             self.is_public = true;
         }

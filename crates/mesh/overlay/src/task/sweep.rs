@@ -1,5 +1,6 @@
 //! Periodic maintenance: closes dead and unused connections, keeps up reservations and publishes snapshots.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use super::messages::State;
 use super::peer::{Connection, Peer};
 use super::rivals::REFUSAL;
 use super::{Task, count};
+use crate::shortlist::Addresses;
 use crate::{Nat, OverlayPeer, Reserve, Status, Unreached, address, peer_id};
 
 /// Interval between sweeps.
@@ -219,7 +221,11 @@ impl Task {
     }
 
     pub(super) fn publish_addresses(&mut self) {
-        let advertised = self.own_addresses.advertised(self.swarm.listeners().cloned().collect(), &self.external);
+        let listening: Vec<_> = self.swarm.listeners().cloned().collect();
+        let advertised = self.own_addresses.advertised(listening.clone(), &self.external, |ip| self.is_current(ip));
+        let shortlist = self.shortlist(listening, &advertised);
+        self.swarm.behaviour_mut().advertise(&shortlist);
+
         let complete = advertised.into_iter().filter_map(|one| one.with_p2p(self.libp2p_id).ok());
         let texts: Vec<String> = complete.map(|one| one.to_string()).collect();
         if texts != **self.shared.addresses.load() {
@@ -229,6 +235,30 @@ impl Task {
             self.shared.addresses.store(Arc::new(texts));
             self.event_queue.addresses_changed();
         }
+    }
+
+    /// Whether a router may still have this address. A site with two uplinks has two at a time.
+    fn is_current(&self, ip: IpAddr) -> bool {
+        let is_replaced = self.reach.router().is_some_and(|router| router != ip && router.is_ipv4() == ip.is_ipv4());
+        let mut connections = self.peers.values().flat_map(|peer| &peer.connections);
+        !is_replaced || !address::is_global(ip) || connections.any(|one| one.works() && one.seen_at == Some(ip))
+    }
+
+    /// The advertised addresses, as libp2p's protocols need them.
+    fn shortlist(&self, mut listening: Vec<Multiaddr>, advertised: &[Multiaddr]) -> Addresses {
+        // A relay's clients get a circuit address for each external address. Without configured ones, all are external.
+        let is_all_external = self.config.relay_server && self.config.external.is_empty();
+        let is_inner = |one: &Multiaddr| {
+            !is_all_external && !address::is_relayed(one) && listening.contains(one) && !self.external.contains(one)
+        };
+        let external = advertised.iter().filter(|one| !is_inner(one)).cloned().collect();
+
+        // Peers on this host also take a loopback address.
+        let is_usual_loopback = |ip: IpAddr| ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST;
+        let is_for_this_host =
+            |one: &Multiaddr| !address::is_relayed(one) && address::ip(one).is_some_and(is_usual_loopback);
+        listening.retain(|one| advertised.contains(one) || is_for_this_host(one));
+        Addresses { listening, external }
     }
 
     /// Whether the addresses to publish have a new one of this host itself, and not of its router or its relay.

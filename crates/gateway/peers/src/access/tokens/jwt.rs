@@ -4,22 +4,36 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use jsonwebtoken::Algorithm::{self, ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
-use jsonwebtoken::DecodingKey;
+use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
 use sinew_access::{Claims, Provider, PublicKey, Refusal};
 use sinew_wire::SecretLogin;
 
-/// The algorithms of each type of key. A token can choose only among those of the key, so never a shared secret.
-const RSA: &[Algorithm] = &[RS256, RS384, RS512, PS256, PS384, PS512];
-const ECDSA: &[Algorithm] = &[ES256, ES384];
-const EDDSA: &[Algorithm] = &[EdDSA];
+/// The algorithms that a token may name. Each fits one type of key, and none takes a shared secret.
+const ALGORITHMS: [(&str, Algorithm); 9] = [
+    ("RS256", Algorithm::Rsa(&signature::RSA_PKCS1_2048_8192_SHA256)),
+    ("RS384", Algorithm::Rsa(&signature::RSA_PKCS1_2048_8192_SHA384)),
+    ("RS512", Algorithm::Rsa(&signature::RSA_PKCS1_2048_8192_SHA512)),
+    ("PS256", Algorithm::Rsa(&signature::RSA_PSS_2048_8192_SHA256)),
+    ("PS384", Algorithm::Rsa(&signature::RSA_PSS_2048_8192_SHA384)),
+    ("PS512", Algorithm::Rsa(&signature::RSA_PSS_2048_8192_SHA512)),
+    ("ES256", Algorithm::Ecdsa(&signature::ECDSA_P256_SHA256_FIXED)),
+    ("ES384", Algorithm::Ecdsa(&signature::ECDSA_P384_SHA384_FIXED)),
+    ("EdDSA", Algorithm::Ed25519),
+];
 
 /// How far the provider's clock may be ahead. A token is often used in the second in which it becomes valid.
 const CLOCK_AHEAD_SECONDS: f64 = 60.0;
 
 /// The most bytes of a token's claims, with the path repeated for each value.
 const MAX_CLAIM_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Copy)]
+pub(super) enum Algorithm {
+    Rsa(&'static RsaParameters),
+    Ecdsa(&'static dyn VerificationAlgorithm),
+    Ed25519,
+}
 
 /// A JSON Web Token. Nothing in it is true until a [`Key`] has signed it.
 pub(super) struct Token<'a> {
@@ -71,8 +85,8 @@ impl<'a> Token<'a> {
             return Err(Refusal::Token("needs an extension that this node does not know"));
         }
 
-        let is_asymmetric = |algorithm: &_| [RSA, ECDSA, EDDSA].iter().any(|family| family.contains(algorithm));
-        let algorithm = algorithm_in(&self.header).filter(is_asymmetric);
+        let known = ALGORITHMS.iter().find(|(name, _)| algorithm_in(&self.header) == Some(name));
+        let algorithm = known.map(|(_, algorithm)| *algorithm);
         algorithm.ok_or(Refusal::Token("is not signed with RSA, P-256, P-384 or Ed25519"))
     }
 
@@ -128,48 +142,51 @@ fn flatten(path: &str, value: &Value, out: &mut String) -> Result<(), Refusal> {
     }
 }
 
-fn algorithm_in(object: &Value) -> Option<Algorithm> {
-    match object["alg"].as_str()? {
-        "Ed25519" => Some(EdDSA),
-        name => name.parse().ok(),
-    }
+fn algorithm_in(object: &Value) -> Option<&str> {
+    object["alg"].as_str().map(|name| if name == "Ed25519" { "EdDSA" } else { name })
 }
 
 /// A public key of a provider.
 pub(super) struct Key {
     /// Null for a key from the list.
     jwk: Value,
-    algorithms: &'static [Algorithm],
-    key: DecodingKey,
+    key: KeyBytes,
+}
+
+enum KeyBytes {
+    RsaDer(Vec<u8>),
+    Rsa(RsaPublicKeyComponents<Vec<u8>>),
+    /// An uncompressed point.
+    Ecdsa(Vec<u8>),
+    Ed25519(Vec<u8>),
 }
 
 impl Key {
     pub(super) fn listed(key: &PublicKey) -> Self {
-        let (algorithms, key) = match key {
-            PublicKey::Rsa(bytes) => (RSA, DecodingKey::from_rsa_der(bytes)),
-            PublicKey::Ecdsa(bytes) => (ECDSA, DecodingKey::from_ec_der(bytes)),
-            PublicKey::Ed25519(bytes) => (EDDSA, DecodingKey::from_ed_der(bytes)),
+        let key = match key {
+            PublicKey::Rsa(bytes) => KeyBytes::RsaDer(bytes.to_vec()),
+            PublicKey::Ecdsa(bytes) => KeyBytes::Ecdsa(bytes.to_vec()),
+            PublicKey::Ed25519(bytes) => KeyBytes::Ed25519(bytes.to_vec()),
         };
-        Self { jwk: Value::Null, algorithms, key }
+        Self { jwk: Value::Null, key }
     }
 
     /// `None` for a key of another type or purpose, which a set may have among its others.
     pub(super) fn from_jwk(jwk: &Value) -> Option<Self> {
         let text = |field: &str| jwk[field].as_str().map(|text| text.trim_end_matches('='));
+        let bytes = |field: &str| BASE64.decode(text(field)?).ok();
 
         // Java puts a zero byte in front of a modulus, with which ring would accept no signature.
-        let number = |field: &str| -> Option<Vec<u8>> {
-            Some(BASE64.decode(text(field)?).ok()?.into_iter().skip_while(|byte| *byte == 0).collect())
-        };
+        let number = |field: &str| Some(bytes(field)?.into_iter().skip_while(|byte| *byte == 0).collect());
 
-        let (algorithms, key) = match (text("kty")?, text("crv")) {
+        let key = match (text("kty")?, text("crv")) {
             _ if text("use").is_some_and(|purpose| !matches!(purpose, "sig" | "jwt-svid")) => return None,
-            ("RSA", _) => (RSA, Ok(DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?))),
-            ("EC", Some("P-256" | "P-384")) => (ECDSA, DecodingKey::from_ec_components(text("x")?, text("y")?)),
-            ("OKP", Some("Ed25519")) => (EDDSA, DecodingKey::from_ed_components(text("x")?)),
+            ("RSA", _) => KeyBytes::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? }),
+            ("EC", Some("P-256" | "P-384")) => KeyBytes::Ecdsa([vec![4], bytes("x")?, bytes("y")?].concat()),
+            ("OKP", Some("Ed25519")) => KeyBytes::Ed25519(bytes("x")?),
             _ => return None,
         };
-        Some(Self { jwk: jwk.clone(), algorithms, key: key.ok()? })
+        Some(Self { jwk: jwk.clone(), key })
     }
 
     /// Whether two entries of a key set hold the same public key. Their other fields only describe it.
@@ -178,13 +195,24 @@ impl Key {
     }
 
     pub(super) fn has_signed(&self, token: &Token<'_>) -> bool {
-        let Ok(algorithm) = token.algorithm() else { return false };
-        let fits = self.algorithms.contains(&algorithm)
-            && (self.jwk["alg"].is_null() || algorithm_in(&self.jwk) == Some(algorithm))
+        let (Ok(algorithm), Ok(signature)) = (token.algorithm(), BASE64.decode(token.signature)) else { return false };
+        let fits = (self.jwk["alg"].is_null() || algorithm_in(&self.jwk) == algorithm_in(&token.header))
             && self.jwk["kid"].as_str().zip(token.header["kid"].as_str()).is_none_or(|(own, named)| own == named);
 
-        let verify = || jsonwebtoken::crypto::verify(token.signature, token.signed.as_bytes(), &self.key, algorithm);
-        fits && verify().unwrap_or(false)
+        fits && self.key.verifies(algorithm, token.signed.as_bytes(), &signature)
+    }
+}
+
+impl KeyBytes {
+    fn verifies(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
+        let (algorithm, key): (&'static dyn VerificationAlgorithm, _) = match (self, algorithm) {
+            (Self::Rsa(key), Algorithm::Rsa(padding)) => return key.verify(padding, message, signature).is_ok(),
+            (Self::RsaDer(key), Algorithm::Rsa(padding)) => (padding, key),
+            (Self::Ecdsa(key), Algorithm::Ecdsa(curve)) => (curve, key),
+            (Self::Ed25519(key), Algorithm::Ed25519) => (&signature::ED25519, key),
+            _ => return false,
+        };
+        UnparsedPublicKey::new(algorithm, key).verify(message, signature).is_ok()
     }
 }
 

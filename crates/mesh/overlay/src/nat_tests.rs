@@ -1,0 +1,194 @@
+//! AutoNAT's client, which tests whether peers can dial this node.
+
+use std::collections::{HashSet, VecDeque};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use libp2p::autonat::v2::client;
+use libp2p::core::Endpoint;
+use libp2p::core::transport::PortUse;
+use libp2p::swarm::derive_prelude::Either;
+use libp2p::swarm::{
+    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler, THandlerInEvent,
+    THandlerOutEvent, ToSwarm,
+};
+use libp2p::{Multiaddr, PeerId};
+
+use crate::address;
+
+/// Maximum number of observed addresses that AutoNAT tests.
+const CANDIDATES: usize = 256;
+
+/// AutoNAT tests for each address. A test sends up to 100 KB and must end within 10 s, which it never does on a slow
+/// or far link. The client would repeat it for ever.
+const TESTS_PER_CANDIDATE: usize = 3;
+
+type Test = THandlerInEvent<client::Behaviour>;
+
+/// What the client's handler on a dialled connection reports. libp2p does not export its name.
+type Report = <THandlerOutEvent<client::Behaviour> as HasLeft>::Left;
+
+trait HasLeft {
+    type Left;
+}
+
+impl<L, R> HasLeft for Either<L, R> {
+    type Left = L;
+}
+
+/// A connection on which a peer offers tests.
+struct Tester {
+    connection: ConnectionId,
+    peer: PeerId,
+    /// Only one at a time, because an outcome does not show which test it belongs to.
+    running: Option<Test>,
+}
+
+/// Filters the observed addresses that reach the client, and repeats a test whose connection has closed. The client
+/// would wait for its outcome for ever.
+///
+/// The client never forgets a candidate, so it gets at most [`CANDIDATES`], and no loopback addresses or detours. Confirmations of
+/// our own listen addresses are dropped, because each would trigger a needless update to all peers.
+pub(crate) struct NatTests {
+    inner: client::Behaviour,
+    testers: Vec<Tester>,
+    /// At most one test for each candidate, with the connection that the client has chosen for it.
+    waiting: VecDeque<(ConnectionId, Test)>,
+    forwarded: HashSet<Multiaddr>,
+    listening: HashSet<Multiaddr>,
+    tests_left: usize,
+    /// Whether this node's link is thin.
+    pub(crate) is_thin: bool,
+}
+
+impl NatTests {
+    pub(crate) fn new() -> Self {
+        let config = client::Config::default().with_probe_interval(Duration::from_secs(2));
+        Self {
+            inner: client::Behaviour::new(rand::make_rng(), config),
+            testers: Vec::new(),
+            waiting: VecDeque::new(),
+            forwarded: HashSet::new(),
+            listening: HashSet::new(),
+            tests_left: 0,
+            is_thin: false,
+        }
+    }
+
+    fn next_test(&mut self) -> Option<ToSwarm<client::Event, Test>> {
+        let (chosen, _) = self.waiting.front()?;
+        if !self.may_test() {
+            // The client takes a dropped test for one that still runs, and does not start another.
+            self.waiting.clear();
+            return None;
+        }
+
+        let free = self.testers.iter_mut().filter(|tester| tester.running.is_none());
+        let tester = free.max_by_key(|tester| tester.connection == *chosen)?;
+        let (_, test) = self.waiting.pop_front()?;
+        self.tests_left -= 1;
+        tester.running = Some(test.clone());
+        Some(ToSwarm::NotifyHandler {
+            peer_id: tester.peer,
+            handler: NotifyHandler::One(tester.connection),
+            event: test,
+        })
+    }
+
+    /// Behind a NAT, most tests upload 30 to 100 KB, which would fill a thin link for many seconds each.
+    fn may_test(&self) -> bool {
+        let is_own = |address: &Multiaddr| self.listening.iter().any(|own| address::ip(own) == address::ip(address));
+        self.tests_left > 0 && (!self.is_thin || self.forwarded.iter().all(is_own))
+    }
+}
+
+impl NetworkBehaviour for NatTests {
+    type ConnectionHandler = THandler<client::Behaviour>;
+    type ToSwarm = client::Event;
+
+    fn handle_established_inbound_connection(
+        &mut self,
+        connection: ConnectionId,
+        peer: PeerId,
+        local: &Multiaddr,
+        remote: &Multiaddr,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.inner.handle_established_inbound_connection(connection, peer, local, remote)
+    }
+
+    fn handle_established_outbound_connection(
+        &mut self,
+        connection: ConnectionId,
+        peer: PeerId,
+        address: &Multiaddr,
+        role: Endpoint,
+        port: PortUse,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.inner.handle_established_outbound_connection(connection, peer, address, role, port)
+    }
+
+    fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
+        match &event {
+            FromSwarm::NewExternalAddrCandidate(candidate) => {
+                if address::ip(candidate.addr).is_none_or(|ip| ip.is_loopback()) {
+                    return;
+                }
+
+                // The verdict is by IP address, and a test for a second transport would upload up to 100 KB.
+                let ip = address::ip(candidate.addr);
+                let is_second = |other: &Multiaddr| other != candidate.addr && address::ip(other) == ip;
+                if self.listening.contains(&address::split_peer(candidate.addr.clone()).0)
+                    && !address::is_quic(candidate.addr)
+                    && self.forwarded.iter().any(is_second)
+                {
+                    return;
+                }
+
+                if !self.forwarded.contains(candidate.addr) {
+                    if self.forwarded.len() >= CANDIDATES {
+                        return;
+                    }
+                    self.forwarded.insert(candidate.addr.clone());
+                    self.tests_left += TESTS_PER_CANDIDATE;
+                }
+            }
+            FromSwarm::NewListenAddr(new) => {
+                self.listening.insert(new.addr.clone());
+            }
+            FromSwarm::ExpiredListenAddr(expired) => {
+                self.listening.remove(expired.addr);
+            }
+            FromSwarm::ConnectionClosed(closed) => {
+                let lost = self.testers.extract_if(.., |tester| tester.connection == closed.connection_id);
+                self.waiting.extend(lost.filter_map(|tester| Some((tester.connection, tester.running?))));
+            }
+            _ => {}
+        }
+        self.inner.on_swarm_event(event);
+    }
+
+    fn on_connection_handler_event(&mut self, peer: PeerId, connection: ConnectionId, event: THandlerOutEvent<Self>) {
+        match (&event, self.testers.iter_mut().find(|tester| tester.connection == connection)) {
+            (Either::Left(Report::PeerHasServerSupport), None) => {
+                self.testers.push(Tester { connection, peer, running: None });
+            }
+            (Either::Left(Report::TestOutcome { .. }), Some(tester)) => tester.running = None,
+            _ => {}
+        }
+        self.inner.on_connection_handler_event(peer, connection, event);
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
+        loop {
+            match self.inner.poll(cx) {
+                Poll::Ready(ToSwarm::ExternalAddrConfirmed(confirmed))
+                    if self.listening.contains(&address::split_peer(confirmed.clone()).0) => {}
+                Poll::Ready(ToSwarm::NotifyHandler { handler: NotifyHandler::One(chosen), event, .. }) => {
+                    self.waiting.push_back((chosen, event));
+                }
+                Poll::Pending => return self.next_test().map_or(Poll::Pending, Poll::Ready),
+                other => return other,
+            }
+        }
+    }
+}
