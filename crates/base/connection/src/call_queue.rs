@@ -67,6 +67,9 @@ struct State {
     backlog: Backlog,
     /// The link's turn in bytes, as the writer has last reported it.
     turn: Option<usize>,
+    /// What the last refill has added beyond the backlog's share, because it adds whole turns. That counts towards the
+    /// next shares, or the queue of a writer that takes less than a turn at a time would only grow.
+    overshot: usize,
     /// Whether bulk data was queued since the queue was last empty.
     has_bulk: bool,
     /// Set if the queue outlives its link.
@@ -334,8 +337,13 @@ impl CallQueue {
         state.has_bulk &= state.bytes > 0;
 
         // The backlog gets at least a quarter of the freed room. Otherwise a steady flow of new calls would starve it.
-        let refill_to = state.within_turn(self.data_limit()).max(state.bytes + taken / 4).min(self.max.max(1));
+        let (before, share) = (state.bytes, (taken / 4).saturating_sub(state.overshot));
+        let refill_to = state.within_turn(self.data_limit()).max(before + share).min(self.max.max(1));
         self.refill(&mut state, refill_to);
+        state.overshot = match state.bytes > before {
+            true => state.bytes.saturating_sub(refill_to),
+            false => state.overshot.saturating_sub(taken / 4),
+        };
         // After a recall, the backlog may have refilled a queue that was empty.
         self.wake_if(taken == 0 && max_bytes > 0 && state.bytes > 0);
         (taken, has_bulk)

@@ -143,6 +143,20 @@ mod tests {
     }
 
     #[test]
+    fn a_writer_that_takes_less_than_a_turn_at_a_time_keeps_the_queue_short() {
+        let queue = thin_queue(1 << 30);
+        for call in (1..=6).cycle().take(600) {
+            send_item(&queue, call, &vec![0; 5_000 + 700 * call as usize]).expect("has room");
+        }
+
+        for _ in 0..500 {
+            queue.collect_turn(&mut Vec::new(), 2_700, Some(TURN));
+            let queued = queue.state.lock().bytes;
+            assert!((1..4 * TURN).contains(&queued), "{queued} bytes are queued");
+        }
+    }
+
+    #[test]
     fn without_memory_for_a_backlog_the_queue_takes_its_usual_share() {
         let queue = thin_queue(200 << 10);
         let taken = (0..100).take_while(|_| send_item(&queue, 1, &vec![0; MAX_CHUNK]).is_ok()).count();
