@@ -33,8 +33,9 @@ pub(crate) fn link(config: &Settings) -> LinkConfig {
         handshake_timeout: config.limits.handshake_timeout,
         // Above the gateway's limit, so that the gateway is the one to refuse, count and log excess connections.
         max_pending_handshakes: most_pending(config.limits.max_pending_handshakes).saturating_add(BEYOND_PENDING),
-        // The session closes a silent link first, and with a reason.
-        idle_timeout: config.limits.idle_timeout + config.limits.idle_timeout / 4,
+        // The session closes a silent link first, and with a reason. QUIC takes the shorter timeout of the two ends, so
+        // a shorter one than the default would cut off the leaves and nodes that do not know this node's.
+        idle_timeout: defaults.idle_timeout.max(config.limits.idle_timeout + config.limits.idle_timeout / 4),
         segmentation_offload: config.link.segmentation_offload,
         // Transport buffers for slow peers use memory just as queues do, so they scale with the queue budget.
         shared_windows: (config.limits.queue_memory / 2).clamp(LEAST_WINDOWS, defaults.shared_windows),

@@ -252,11 +252,7 @@ impl Signer for Key {
     }
 }
 
-/// The sessions between nodes send their own pings, and the membership notices a restart. So QUIC needs no keep-alive,
-/// unless its idle timeout is too short for these pings.
+/// The sessions between nodes send their own pings, and the membership notices a restart. So QUIC needs no keep-alive.
 fn link_to_members(config: &Settings) -> LinkConfig {
-    let link = component_config::link(config);
-    let ping_interval = MeshConfig::new(config.realm.clone()).keep_alive;
-
-    LinkConfig { keep_alive: link.idle_timeout < 2 * ping_interval, ..link }
+    LinkConfig { keep_alive: false, ..component_config::link(config) }
 }
