@@ -203,6 +203,13 @@ pub(super) const MULTIADDRESSES: Kind<Vec<String>> = Kind {
     })
 };
 
+pub(super) const BOOTSTRAP: Kind<Vec<String>> = Kind {
+    check: MULTIADDRESSES.check,
+    ..kind("list of multiaddresses", List(|texts| Ok(split(texts).flat_map(at_mesh_port).collect())), |list| {
+        json!(list)
+    })
+};
+
 pub(super) const MESH_LISTENERS: Kind<Option<Vec<String>>> = Kind {
     check: |list| list.as_ref().map_or(Ok(()), MULTIADDRESSES.check),
     ..kind("list of multiaddresses, `off`", List(parse_mesh_listeners), |list| match list.as_deref() {
@@ -274,6 +281,13 @@ fn parse_protocol_addresses(texts: &[String]) -> Result<Vec<ListenAddress>, Stri
 
 fn parse_port(text: &str) -> Result<Option<u16>, String> {
     (text != "off").then(|| text.parse()).transpose().map_err(|_| format!("{} is neither a port nor off", quoted(text)))
+}
+
+/// Like [`multiaddresses`], but a host needs no port.
+fn at_mesh_port(text: &str) -> Vec<String> {
+    let with_port = format!("{text}:{}", sinew_overlay::DEFAULT_PORT);
+    let is_host = !text.contains('/') && format!("quic://{with_port}").parse::<Address>().is_ok();
+    multiaddresses(if is_host { &with_port } else { text })
 }
 
 /// `host:port` stands for QUIC and TCP there.

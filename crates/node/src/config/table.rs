@@ -237,9 +237,9 @@ declare! {
         /// standalone node.
         listen: Option<Vec<String>> = None, MESH_LISTENERS, alias "mesh",
             effective |c: &Settings| Some(c.with_joined_defaults().mesh.listeners());
-        /// Nodes to contact first, retried indefinitely. `HOST:PORT` stands for QUIC and TCP. A name is resolved at each attempt.
-        /// `wss://HOST/PATH` leads to the HTTP listener of a node.
-        bootstrap: Vec<String> = Vec::new(), MULTIADDRESSES, alias "bootstrap";
+        /// Nodes to contact first, retried indefinitely. `HOST:PORT` stands for QUIC and TCP, and `HOST` for port 4500.
+        /// A name is resolved at each attempt. `wss://HOST/PATH` leads to the HTTP listener of a node.
+        bootstrap: Vec<String> = Vec::new(), BOOTSTRAP, alias "bootstrap";
         /// Find nodes on the local network by multicast DNS. No effect if all mesh listeners are on loopback.
         mdns: bool = true, SWITCH;
         /// Act as a relay for nodes that can't be reached directly. Other nodes must be able to dial this one, at its
