@@ -15,12 +15,9 @@ const ORDER = [
   ...['pausedEvents', 'missingInConsole', 'missingNode', 'lostNodes'],
 ];
 
-/** These run only if they are named. They need `expires_in_ms` in a stored message, and `mesh` in a frame. */
-const KNOWN_FAULTS = ['keyExpiry', 'missingInConsole'];
-
 const checks = { ...uses, ...keys, ...truth };
 const named = process.argv.slice(3);
-const isChosen = (name) => (named.length > 0 ? ['login', ...named].includes(name) : !KNOWN_FAULTS.includes(name));
+const isChosen = (name) => named.length === 0 || ['login', ...named].includes(name);
 const unknown = named.find((name) => !ORDER.includes(name));
 if (unknown) throw new Error(`there is no check ${unknown}`);
 

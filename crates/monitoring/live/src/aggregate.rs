@@ -3,7 +3,7 @@ use std::time::Instant;
 use sinew_wire::PeerId;
 use sinew_wire::live::{Batch, Inventory, State, Usage};
 
-use crate::frame::{FRAME_VERSION, Frame, Intake, MAX_CLIENTS, MAX_SERVICES, MAX_TOPICS, Service, Topic};
+use crate::frame::{FRAME_VERSION, Frame, Intake, MAX_CLIENTS, MAX_SERVICES, MAX_TOPICS, Mesh, Service, Topic};
 use crate::nodes::Nodes;
 use crate::sample::Sampler;
 use crate::seen::Seen;
@@ -21,6 +21,8 @@ pub struct Local {
     pub depth: u64,
     /// As in [`Intake::capacity`].
     pub capacity: u64,
+    /// As in [`Frame::mesh`].
+    pub mesh: Mesh,
     /// Services of the realm, truncated to [`crate::frame::MAX_SERVICES`].
     pub services: Vec<Service>,
     /// Topics of the node, truncated to [`crate::frame::MAX_TOPICS`].
@@ -146,6 +148,7 @@ impl Aggregate {
             intake: Intake { forged: local.forged, depth: local.depth, capacity: local.capacity, ..self.intake() },
             windows: self.windows.frame(now),
             nodes: self.nodes.frame(now),
+            mesh: Some(local.mesh.clone()),
             services: local.services.iter().take(MAX_SERVICES).cloned().collect(),
             topics: local.topics.iter().take(MAX_TOPICS).cloned().collect(),
             clients: self.nodes.top(|node| &node.clients, |client| (client.missed, client.queued), MAX_CLIENTS, now),

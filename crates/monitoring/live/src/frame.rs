@@ -45,6 +45,9 @@ pub struct Frame {
     pub windows: Windows,
     /// The nodes that have reported, sorted by id.
     pub nodes: Vec<Node>,
+    /// What the node knows of the members that it cannot reach. `None` from a node of 0.1.7.
+    #[serde(default)]
+    pub mesh: Option<Mesh>,
     /// Services of the realm.
     pub services: Vec<Service>,
     /// Topics that clients of this node publish on.
@@ -64,6 +67,24 @@ pub struct Frame {
     pub storage: Option<Storage>,
     /// A sample of recent events, newest last. Consecutive frames may overlap.
     pub sample: Vec<Sample>,
+}
+
+/// The same facts as `sinew check` reports.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Mesh {
+    /// The members that were lost, and have neither returned nor been forgotten.
+    pub missing: Vec<MissingNode>,
+    /// Whether the node has lost contact with half of its realm.
+    pub cut_off: bool,
+}
+
+/// A member that is missing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingNode {
+    /// Its id.
+    pub node: String,
+    /// Its name, if that is known.
+    pub name: Option<String>,
 }
 
 /// A row of one node in a list that covers all nodes.

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use sinew_access::Permit;
 use sinew_connection::clock;
-use sinew_live::frame::{MAX_SERVICES, MAX_TOPICS, Service, Topic};
+use sinew_live::frame::{MAX_SERVICES, MAX_TOPICS, Mesh, MissingNode, Service, Topic};
 use sinew_live::{Aggregate, Local};
 use sinew_observe::{Beats, wall_clock_ms};
+use sinew_peers::MissingMember;
 use sinew_pubsub::{Heard, Tap};
 use sinew_topic::Pattern;
 use sinew_wire::live::{Batch, EVENTS_TOPIC, Inventory, State, Usage};
@@ -188,7 +189,16 @@ impl ActiveView {
             published: row.published,
             unheard: row.unheard,
         };
+        let missing = |member: MissingMember| MissingNode {
+            node: member.node.to_string(),
+            name: Some(member.name).filter(|name| !name.is_empty()),
+        };
+        let mesh = handles.realm.others.as_ref().map(|others| Mesh {
+            missing: others.mesh.missing().into_iter().map(missing).collect(),
+            cut_off: others.mesh.is_cut_off(),
+        });
         Local {
+            mesh: mesh.unwrap_or_default(),
             viewers: u32::try_from(viewers).unwrap_or(u32::MAX),
             forged: handles.metrics.live_forged.get().saturating_sub(self.forged_before) + self.malformed,
             depth: self.tap.depth()() as u64,

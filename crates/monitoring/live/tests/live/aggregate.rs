@@ -262,6 +262,7 @@ fn a_frame_as_json() {
         capacity: 64,
         services: vec![Service { name: "math.square".to_owned(), instances: 2, nodes: 2 }; 60],
         topics: vec![Topic { topic: "a".to_owned(), matched: 3, published: 100, unheard: 0 }; 60],
+        ..Local::default()
     };
     let now = realm.at(1000);
     let frame = realm.aggregate.frame(&local, now, 1_732_212_345_678);

@@ -6,7 +6,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use sinew_access::{Operation, Target};
-use sinew_replica::serve::{AppendError, Cursor, StoreClient, StoredMessage, of_kind};
+use sinew_replica::serve::{AppendError, Cursor, Incarnation, StoreClient, StoredMessage, of_kind};
 use sinew_topic::validate_topic;
 use sinew_wire::entry::Entry;
 use sinew_wire::stream::{Append, Fetch, Rejection, Start, StreamConfig, StreamKind, check_name};
@@ -96,6 +96,10 @@ pub(super) async fn write(
     let write = Write { append, entry: Entry { id: &[], headers: &headers, payload: &payload }, conditions, timeout };
 
     let outcome = match write.run(store).await {
+        // A write that expects a value must not bring back a bucket that was removed.
+        Err(error) if lacks_stream(&error) && !delete && !write.conditions.hold(Incarnation::default(), 0) => {
+            Outcome::Unmet { current: 0 }
+        }
         Err(error) if lacks_stream(&error) && !delete => {
             store.ensure(&StreamConfig::bucket(&bucket)).await?;
             write.run(store).await?

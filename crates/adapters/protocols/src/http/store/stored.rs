@@ -1,6 +1,7 @@
 //! The JSON of a message from a stream.
 
 use serde_json::{Value, json};
+use sinew_observe::wall_clock_ms;
 use sinew_replica::serve::StoredMessage;
 use sinew_wire::Headers;
 use sinew_wire::entry::Entry;
@@ -48,6 +49,10 @@ pub(super) fn as_key(stored: &StoredMessage, preview: Option<usize>) -> Value {
 
 fn completed(stored: &StoredMessage, mut object: Value) -> Value {
     (object["time"], object["size"]) = (shown::time(stored.run.time_ms).into(), stored.payload.len().into());
+    if stored.run.label.ttl_ms > 0 {
+        let expires_ms = stored.run.time_ms.saturating_add(stored.run.label.ttl_ms);
+        object["expires_in_ms"] = expires_ms.saturating_sub(wall_clock_ms()).into();
+    }
     if stored.run.label.deleted {
         object["deleted"] = true.into();
     }

@@ -22,10 +22,9 @@ function obstacle(text, message) {
   return Object.keys(message.headers ?? {}).some((name) => name.includes('=')) && 'This key cannot be edited here, because the name of a header contains "=".';
 }
 
-/** @param {{ expires_in_ms?: number | null }} message */
+/** @param {{ expires_in_ms?: number }} message */
 function expiry({ expires_in_ms: ms }) {
-  if (ms === undefined) return 'unknown, and saving removes an expiry';
-  return ms === null ? 'never' : when(new Date(Date.now() + ms).toISOString());
+  return ms === undefined ? 'not by itself' : when(new Date(Date.now() + ms).toISOString());
 }
 
 /** @param {string} bucket @param {string} key @param {() => any} changed @param {AbortSignal} signal */
@@ -70,7 +69,7 @@ export function keyCard(bucket, key, changed, signal) {
     return done;
   };
   const put = async () => {
-    // Read again, for the time that is left now, and because a write would create a removed bucket anew.
+    // Read again, for the time that is left now.
     const message = await stored(tag);
     if (!message || message.expires_in_ms === 0) throw new Error(CHANGED);
     return write('PUT', value.request({ ttl: message.expires_in_ms && `${message.expires_in_ms}ms` }));
