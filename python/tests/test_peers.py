@@ -111,3 +111,14 @@ def test_values_outlive_a_batch_of_scripts_that_end_together_after_the_oldest_ha
 
         with client.retained("done.>") as view:
             wait_until(lambda: len(view) == len(scripts))
+
+
+def test_a_killed_script_does_not_keep_the_store_from_being_created(start, meeting_point, tmp_path):
+    with sinew.blocking.embedded(mesh=meeting_point, data_dir=tmp_path / "data") as client:
+        robot, _ = start_robot(start, client, meeting_point, "killed", 1)
+        robot.kill()
+        robot.wait()
+
+        settings = client.bucket("settings")
+        settings.put("mode", "eco")
+        assert settings.get("mode") is not None

@@ -181,6 +181,11 @@ impl Network for LogNetwork {
             .collect()
     }
 
+    fn without_disk(&self) -> Vec<PeerId> {
+        // A node with a data directory saves its key there.
+        self.others.mesh.with_unsaved_key()
+    }
+
     fn changes(&self) -> tokio::sync::watch::Receiver<()> {
         self.others.mesh.members_changed()
     }

@@ -32,6 +32,7 @@ use crate::realm::driver::{ClientAddresses, Command, Driver};
 use crate::realm::info::{Blocked, LostPeer, PeerInfo, PoolInfo, Settled};
 use crate::realm::join::{self, JOIN_TIMEOUT, Join};
 use crate::realm::tags::{self, Tagged};
+use crate::realm::traits;
 
 /// Capacity of the membership task's command queue. Senders wait when it is full.
 const COMMANDS: usize = 1_024;
@@ -228,6 +229,12 @@ impl Mesh {
         tagged.sort_by_key(|member| member.peer);
         tagged.dedup_by_key(|member| member.peer);
         tagged
+    }
+
+    /// The live and failed members that say that their key ends with their process, sorted by id.
+    pub fn with_unsaved_key(&self) -> Vec<PeerId> {
+        let unsaved = self.tagged(traits::TAG).into_iter().filter(|node| !node.value.contains(traits::SAVED_KEY));
+        unsaved.map(|node| node.peer).collect()
     }
 
     /// The live members that have this tag, sorted.

@@ -17,6 +17,8 @@ pub trait Network: Debug + Send + Sync + 'static {
     fn peers(&self) -> Vec<Peer>;
     /// The members that have a tag, including those that have failed.
     fn tagged(&self, tag: Tag) -> Vec<(Peer, String)>;
+    /// The members that are known to have no data directory, including those that have failed.
+    fn without_disk(&self) -> Vec<PeerId>;
     /// Signals changes of the members and their tags.
     fn changes(&self) -> tokio::sync::watch::Receiver<()>;
     /// Sets a tag in this node's membership record.

@@ -155,11 +155,14 @@ async fn ask_members(shared: &Shared, without: &[String]) -> Result<Vec<(Peer, I
     peers.extend(shared.other_replicas().into_iter().map(|(peer, _)| peer));
     peers.sort_by_key(|peer| peer.node);
     peers.dedup_by_key(|peer| peer.node);
+    // A script that was killed never returns, and cannot have had a replica.
+    let without_disk: Vec<_> = shared.network.iter().flat_map(|network| network.without_disk()).collect();
+
     let (mut answers, mut silent) = (Vec::new(), Vec::new());
     for (peer, info) in survey(shared, peers).await {
         match info {
             Some(info) => answers.push((peer, info)),
-            None if is_waived(&peer, without) => {}
+            None if is_waived(&peer, without) || without_disk.contains(&peer.node) => {}
             None => silent.push(peer.name),
         }
     }

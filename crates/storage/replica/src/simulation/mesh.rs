@@ -307,6 +307,10 @@ impl Network for Mesh {
         members.iter().filter_map(|(machine, it)| value(it).map(|value| (peer(*machine, it), value))).collect()
     }
 
+    fn without_disk(&self) -> Vec<PeerId> {
+        Vec::new()
+    }
+
     fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
