@@ -195,7 +195,7 @@ pub(crate) struct StreamSettings {
     /// End --no-ack
     #[arg(long, group = "acks")]
     pub(crate) ack: bool,
-    /// Which NATS requests get JetStream's acknowledgement: always, if-unanswered or never [default: if-unanswered; in buckets always]
+    /// Which NATS requests get JetStream's acknowledgement: always, if-unanswered or never [default: always]
     #[arg(long, value_name = "WHEN")]
     pub(crate) replies: Option<Replies>,
     /// Keep all streams of the realm on at least 1, 3 or 5 nodes; without it, a new store takes 3 if it can
