@@ -11,10 +11,10 @@ use sinew_connection::{CallQueue, clock};
 use sinew_topic::validate_topic;
 use sinew_wire::call::{CallFrame, Flags, MAX_KEY, Reply, Request, Status, Strategy};
 use sinew_wire::{HEADER_LEN, Headers, Limit, MAX_PAYLOAD, MAX_SMALL_HEADERS, PeerId, Refusal};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::calls::link::{CallLink, PeerKind};
-use crate::calls::replies::OUT_OF_MEMORY;
+use crate::calls::replies::{MERELY_BUSY, OUT_OF_MEMORY};
 use crate::calls::router::Router;
 use crate::calls::unary_slots::{Slot, Slots};
 
@@ -29,6 +29,9 @@ const QUEUE_BYTES: usize = 64 << 10;
 
 /// How many bytes of a stream's answers may be in transit or unread.
 const STREAM_WINDOW: usize = 256 << 10;
+
+/// A call that finds its provider too busy pauses for at most one of this many parts of its remaining time.
+const PAUSE_SHARE: u32 = 4;
 
 /// Makes calls on behalf of one client. Clones share the client's limit of open calls.
 #[derive(Debug, Clone)]
@@ -105,7 +108,7 @@ pub(super) struct OpenCall {
     link: Arc<CallLink>,
     /// Frames that were taken from the link's queue, and not yet read.
     input: Bytes,
-    _slot: Slot,
+    _slot: Arc<Slot>,
 }
 
 impl UnaryCaller {
@@ -136,20 +139,15 @@ impl UnaryCaller {
         body: &[u8],
     ) -> impl Future<Output = UnaryReply> + Send + use<> {
         let max_bytes = self.max_reply_bytes;
-        let finish = async move |opened: Result<OpenCall, UnaryReply>| match opened {
-            Ok(call) => call.reply(max_bytes).await.unwrap_or_else(|text| UnaryReply::failure(Status::Unknown, text)),
-            Err(failure) => failure,
-        };
-
         let request = self.request(name, options, body, false);
         let opened = Self::check(&request).and_then(|()| match self.slots.try_take(name) {
-            Some(slot) => self.send(&request, slot).map(Either::Left),
+            Some(slot) => self.send(&request, Arc::new(slot)).map(Either::Left),
             None => self.send_later(&request).map(|later| Either::Right(later.boxed())),
         });
         async move {
             match opened {
-                Ok(Either::Left(call)) => finish(Ok(call)).await,
-                Ok(Either::Right(later)) => finish(later.await).await,
+                Ok(Either::Left(call)) => call.finish(max_bytes).await,
+                Ok(Either::Right(later)) => later.await,
                 Err(refusal) => UnaryReply::refused(refusal),
             }
         }
@@ -159,7 +157,7 @@ impl UnaryCaller {
     pub(super) fn open_stream(&self, name: &str, options: &UnaryOptions<'_>, body: &[u8]) -> Result<OpenCall, Refusal> {
         let request = self.request(name, options, body, true);
         Self::check(&request)?;
-        self.send(&request, self.slots.try_take(name).ok_or_else(|| self.too_many_calls())?)
+        self.send(&request, Arc::new(self.slots.try_take(name).ok_or_else(|| self.too_many_calls())?))
     }
 
     fn request<'a>(&self, name: &'a str, options: &UnaryOptions<'a>, body: &'a [u8], is_stream: bool) -> Request<'a> {
@@ -212,10 +210,7 @@ impl UnaryCaller {
     }
 
     /// Keeps a copy of the request until a slot is free. The wait counts towards the call's deadline.
-    fn send_later(
-        &self,
-        request: &Request<'_>,
-    ) -> Result<impl Future<Output = Result<OpenCall, UnaryReply>> + Send + use<>, Refusal> {
+    fn send_later(&self, request: &Request<'_>) -> Result<impl Future<Output = UnaryReply> + Send + use<>, Refusal> {
         let mut frame = BytesMut::new();
         request.encode(&mut frame);
 
@@ -227,24 +222,40 @@ impl UnaryCaller {
         let asked = Duration::from_millis(request.deadline_ms.into());
         let time = if asked.is_zero() { config.default_deadline } else { asked.min(config.max_deadline) };
         let (caller, begun) = (self.clone(), clock::now());
+        let left = move || time.saturating_sub(clock::since(begun));
 
         Ok(async move {
-            let Ok(slot) = timeout(time, slot).await else {
+            let _memory = memory;
+            let Ok(slot) = timeout(time, slot).await.map(Arc::new) else {
                 caller.router.metrics.calls(Status::TimedOut).inc();
-                return Err(UnaryReply::failure(Status::TimedOut, "no slot has become free in time".to_owned()));
+                return UnaryReply::failure(Status::TimedOut, "no slot has become free in time".to_owned());
             };
-            drop(memory);
 
-            let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame[HEADER_LEN..]) else {
-                return Err(UnaryReply::failure(Status::NotSent, "the request is malformed".to_owned()));
-            };
-            let left = time.saturating_sub(clock::since(begun)).as_millis();
-            let request = Request { deadline_ms: u32::try_from(left).unwrap_or(u32::MAX).max(1), ..request };
-            caller.send(&request, slot).map_err(UnaryReply::refused)
+            let reply = caller.send_copy(&frame, left(), Arc::clone(&slot)).await;
+            if reply.status != Status::Overloaded || reply.code != MERELY_BUSY {
+                return reply;
+            }
+
+            // If the refusal freed the slot, the forecast of one moment would refuse all waiting calls, one after another.
+            sleep(Duration::from_millis(reply.retry_after_ms.into()).min(left() / PAUSE_SHARE)).await;
+            caller.send_copy(&frame, left(), slot).await
         })
     }
 
-    fn send(&self, request: &Request<'_>, slot: Slot) -> Result<OpenCall, Refusal> {
+    /// Makes the call of an encoded request, with the time that is `left` for it.
+    async fn send_copy(&self, frame: &[u8], left: Duration, slot: Arc<Slot>) -> UnaryReply {
+        let Ok(CallFrame::Request(request)) = CallFrame::decode(&frame[HEADER_LEN..]) else {
+            return UnaryReply::failure(Status::NotSent, "the request is malformed".to_owned());
+        };
+
+        let deadline_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
+        match self.send(&Request { deadline_ms, ..request }, slot) {
+            Ok(call) => call.finish(self.max_reply_bytes).await,
+            Err(refusal) => UnaryReply::refused(refusal),
+        }
+    }
+
+    fn send(&self, request: &Request<'_>, slot: Arc<Slot>) -> Result<OpenCall, Refusal> {
         let router = &self.router;
         let mut frame = BytesMut::new();
         request.encode(&mut frame);
@@ -255,6 +266,10 @@ impl UnaryCaller {
 }
 
 impl OpenCall {
+    async fn finish(self, max_bytes: usize) -> UnaryReply {
+        self.reply(max_bytes).await.unwrap_or_else(|text| UnaryReply::failure(Status::Unknown, text))
+    }
+
     /// Joins the data frames and the reply. The router's timer ends the wait at the deadline.
     async fn reply(mut self, max_bytes: usize) -> Result<UnaryReply, String> {
         let too_large = || format!("the result is larger than the limit of {max_bytes} bytes");

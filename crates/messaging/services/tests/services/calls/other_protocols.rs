@@ -82,3 +82,30 @@ async fn calls_are_checked_limited_cancelled_and_timed_out() {
     assert_eq!(soon("the deadline", start("a", 50)).await.status, Status::TimedOut);
     world.assert_clean();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_call_that_finds_its_provider_too_busy_keeps_its_slot_and_tries_again() {
+    let mut world = World::new(1, &CallsConfig { max_calls_per_client: 2, ..CallsConfig::default() });
+    let provider = world.provider(0, "a", Procedure { concurrency: 1, ..Procedure::default() });
+    let caller = world.nodes[0].calls.unary_caller(peer(7), Permit::unrestricted(), 100);
+    let start = |seconds| tokio::spawn(caller.call("a", Headers::default(), b"", Duration::from_secs(seconds)));
+    let calls = [60, 60, 10, 10, 10].map(start);
+
+    // After this answer, the provider seems too slow for the waiting calls.
+    let slow = world.next(provider).await.request().call;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    world.answer(provider, slow, Status::Ok, b"");
+    world.pump();
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    assert_eq!(calls.iter().filter(|call| call.is_finished()).count(), 1);
+
+    for _ in 1..calls.len() {
+        let call = world.next(provider).await.request().call;
+        world.answer(provider, call, Status::Ok, b"");
+        world.pump();
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    for call in calls {
+        assert_eq!(call.await.expect("does not panic").status, Status::Ok);
+    }
+}
