@@ -1,5 +1,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -88,6 +89,8 @@ pub(crate) struct Inbox {
     pub(crate) options: SubscribeOptions,
     /// Locked while a member takes a message, and before any other lock.
     pub(crate) membership: Mutex<Membership>,
+    /// See [`Inbox::note_reading`].
+    is_being_read: AtomicBool,
     state: Mutex<InboxState>,
 }
 
@@ -137,7 +140,7 @@ impl Inbox {
             waker: None,
         };
         let membership = Mutex::new(Membership::Reading { link: 0, offset: 0 });
-        Self { number, options, membership, state: Mutex::new(state) }
+        Self { number, options, membership, is_being_read: AtomicBool::new(false), state: Mutex::new(state) }
     }
 
     /// The frame that subscribes on the current link. Call [`Inbox::begin_link`] first.
@@ -315,6 +318,19 @@ impl Inbox {
         let mut state = self.state.lock();
         let bytes = state.window.flush()?;
         Some(self.credit(&mut state, bytes))
+    }
+
+    /// Makes [`Inbox::credit_at_tick`] tell the node that the application has taken a message.
+    pub(crate) fn note_reading(&self) {
+        self.is_being_read.store(true, Ordering::Relaxed);
+    }
+
+    /// The credit that does not wait for half a window. It is 0 bytes while the application is within one run.
+    pub(crate) fn credit_at_tick(&self) -> Option<Control> {
+        if self.is_being_read.swap(false, Ordering::Relaxed) {
+            return self.flush_credit().or(Some(Control::DeliverCredit { subscription: self.number, bytes: 0 }));
+        }
+        if self.is_member() { self.flush_credit() } else { None }
     }
 
     const fn credit(&self, state: &mut InboxState, bytes: u64) -> Control {

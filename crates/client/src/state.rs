@@ -76,7 +76,7 @@ pub(crate) struct Shared {
     pub(crate) is_paused: tokio::sync::watch::Sender<bool>,
     /// Starts the session's deadline timer.
     pub(crate) ticks_needed: Notify,
-    /// Members of queue groups have credit to return.
+    /// Subscriptions have credit to return at the next tick.
     pub(crate) credit_due: AtomicBool,
     /// Wakes the publishes that wait for the end of a pause.
     pub(crate) pauses_changed: Notify,

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::Stream;
 use sinew_topic::Pattern;
-use sinew_wire::Control;
+use sinew_wire::{Control, Policy};
 
 use crate::client::Client;
 use crate::clock::deadline_in;
@@ -238,6 +238,7 @@ impl Subscription {
         if let Some(run) = self.current.take_if(|run| run.is_empty() || message.is_none()) {
             self.taken(&run);
         }
+        self.note_reading();
         Poll::Ready(message.map(Event::Message))
     }
 
@@ -257,11 +258,23 @@ impl Subscription {
 
         if let Some(front) = run.split_topic() {
             self.current = Some(run);
+            self.note_reading();
             return Poll::Ready(Some(RunEvent::Run(front)));
         }
 
         self.taken(&run);
+        self.note_reading();
         Poll::Ready(Some(RunEvent::Run(run)))
+    }
+
+    /// A slow reader may need minutes for half a window. Without earlier credit, the node would take it for stopped,
+    /// and drop messages instead of blocking their publishers.
+    #[inline]
+    fn note_reading(&self) {
+        if self.inbox.options.policy == Policy::Block && (self.current.is_some() || !self.local.is_empty()) {
+            self.inbox.note_reading();
+            self.shared().return_credit_soon();
+        }
     }
 
     fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<InboxItem>> {
@@ -391,8 +404,8 @@ impl Shared {
         }
     }
 
-    /// Makes the next tick return the credit of queue group members, however little, so that the node soon knows which
-    /// messages were read.
+    /// Makes the next tick return [`Inbox::credit_at_tick`], however little, so that the node soon knows which messages
+    /// were read.
     fn return_credit_soon(&self) {
         if self.credit_due.load(Ordering::Relaxed) || self.credit_due.swap(true, Ordering::Relaxed) {
             return;

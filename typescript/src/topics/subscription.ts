@@ -16,6 +16,9 @@ import type { Lagged, Resumed, SubscribeOptions, Timed } from './types.js';
 /** A subscription without unread messages returns this much credit, because the node may have reduced its window. */
 const IDLE_CREDIT_BYTES = 32 << 10;
 
+/** With the policy block, credit returns this often. The node would otherwise take a slow reader for stopped. */
+const READING_CREDIT_MS = 50;
+
 const RESUMED: Resumed = { type: 'resumed' };
 
 /** A run with the part of it that the application has taken. */
@@ -48,6 +51,7 @@ export class Subscription extends Feed<Message> {
   #every: number;
   #queuedBytes = 0;
   #unreturned = 0;
+  #returnedAt = 0;
   #failure: SinewError | undefined;
 
   /** The link on which it was requested, and the last one on which it was confirmed. */
@@ -238,6 +242,10 @@ export class Subscription extends Feed<Message> {
       this.#unreturned += unread.at - at;
       if (this.#unreturned >= this.#request.window / 2) this.#returnCredit();
       else if (this.#request.group !== undefined) link.beforeFlush(this.#returnCredit);
+      else if (this.#request.policy === 'block' && this.#queue.first && now() - this.#returnedAt >= READING_CREDIT_MS) {
+        this.#returnedAt = now();
+        this.#returnCredit();
+      }
     }
   }
 

@@ -130,7 +130,7 @@ impl Shared {
             || state.serving.open.values().any(|call| call.until.is_none())
     }
 
-    /// Ends expired calls and returns the credit of queue group members. Returns whether any deadline is left.
+    /// Ends expired calls and returns the credit that is due. Returns whether any deadline is left.
     pub(crate) fn tick(&self, now: Instant) -> bool {
         let mut late = Vec::new();
         let more = self.with(|state| {
@@ -144,9 +144,7 @@ impl Shared {
             }
             state.expire_served(now);
             if self.credit_due.swap(false, Ordering::Relaxed) && state.phase == LinkPhase::Up {
-                for credit in
-                    state.inboxes.values().filter(|inbox| inbox.is_member()).filter_map(|inbox| inbox.flush_credit())
-                {
+                for credit in state.inboxes.values().filter_map(|inbox| inbox.credit_at_tick()) {
                     encode_control(&credit, &mut state.urgent);
                 }
             }

@@ -1,5 +1,7 @@
 //! A program that does everything through one client.
 
+use std::time::Duration;
+
 use futures::future::try_join_all;
 use sinew_client::{AppError, Client, Error, Policy, Procedure, Serving};
 
@@ -103,4 +105,30 @@ async fn a_pipeline_with_backpressure_at_each_stage_loses_nothing() -> Result<()
         Ok(())
     };
     soon("the pipeline", async { tokio::try_join!(source, filter, sink) }).await.map(drop)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_reader_with_backpressure_loses_nothing() -> Result<(), Error> {
+    const COUNT: u32 = 20_000;
+    let (node, client) = embedded(|_| {}).await;
+    let mut messages = client.subscription("rows").policy(Policy::Block).buffer(8).subscribe().await?.messages();
+    let payload = |number: u32| number.to_le_bytes().repeat(25);
+
+    let publisher = node.client().await?;
+    let source = async {
+        for number in 0..COUNT {
+            publisher.publish("rows", payload(number)).await?;
+        }
+        Ok::<_, Error>(())
+    };
+    let sink = async {
+        for number in 0..COUNT {
+            assert!(*messages.next().await.expect("is open").payload() == payload(number), "{number} is missing");
+            if number < 30 {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+        Ok(())
+    };
+    tokio::try_join!(source, sink).map(drop)
 }

@@ -270,14 +270,18 @@ impl Delivery {
         self.busy.contains(&Target::Workers) || workers.any(|(worker, job)| !worker.is_done(*job, &self.woken))
     }
 
-    /// When a node last repeated a hold for which a part is waiting. An acked run has a deadline of its own.
-    pub(crate) fn hold_renewed(&self) -> Option<Instant> {
+    /// The last sign of progress where a part is waiting: a subscriber has read, or a node has repeated its hold. An
+    /// acked run has a deadline of its own.
+    pub(crate) fn last_progress(&self) -> Option<Instant> {
         let renewed = |blocked: &Blocked| match blocked {
+            Blocked::Queue(subscription, slice) if !slice.is_acked() => subscription.read_at(),
             Blocked::Remote(remote, item) if !item.slice.is_acked() => remote.hold_renewed(item),
             Blocked::Share(name, share) if !share.is_acked() => {
                 let (first, _) = share.clone().split(share.on_first_topic());
                 let route = self.hub.route(&first.to_topic());
-                route.group(name)?.remotes.iter().filter_map(|node| node.hold_renewed(&first)).max()
+                let group = route.group(name)?;
+                let holds = group.remotes.iter().filter_map(|node| node.hold_renewed(&first));
+                holds.chain(group.members.iter().filter_map(|member| member.read_at())).max()
             }
             _ => None,
         };

@@ -18,7 +18,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use sinew_connection::{Outgoing, Source, WriteBatch};
+use sinew_connection::{Outgoing, Source, WriteBatch, clock};
 use sinew_core::{Batch, Overgranted, Queue, SendWindow};
 use sinew_observe::DropReason;
 use sinew_topic::{Pattern, Topic};
@@ -86,6 +86,8 @@ struct State {
     /// A gap of unknown size has yet to be reported.
     has_gap: bool,
     backlog: Backlog,
+    /// With the policy `block`, when the client last returned credit.
+    read_at: Option<Instant>,
     /// Whether the outgoing queue counts this queue as non-empty.
     unsent: bool,
     /// For members of queue groups.
@@ -323,6 +325,9 @@ impl Subscription {
     pub fn grant(self: &Arc<Self>, bytes: u64) -> Result<(), Overgranted> {
         let mut state = self.state.lock();
         state.window.grant(bytes)?;
+        if self.spec.policy == Policy::Block {
+            state.read_at = Some(clock::now());
+        }
         if let Some(untaken) = &mut state.untaken {
             untaken.credit(bytes);
         }

@@ -316,7 +316,7 @@ declare! {
         max_queue_bytes: u64 = 4 * MIB, SIZE;
         /// Bytes in all queues together. At least `max_message_bytes` plus 4 KiB, and four times a limit above 1 MiB.
         queue_memory: u64 = scaled(256 * MIB, 2 * MIB), SCALED_SIZE;
-        /// How long a full queue with policy `block` may continuously block its publishers.
+        /// How long a full queue with policy `block` blocks its publishers while its subscriber reads nothing.
         block_timeout: Duration = secs(5), TIME in TIMEOUTS;
         /// Bytes that a client may publish before the node has processed them.
         publish_window: u64 = MIB, SIZE in WINDOWS;

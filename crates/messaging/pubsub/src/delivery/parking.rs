@@ -139,8 +139,7 @@ impl Delivery {
             let Some((part, run)) = lane.pop_front() else { return };
             self.blocked.push(part);
 
-            // A node that repeats its hold is working off this publisher's earlier runs.
-            let renewed = self.hold_renewed().filter(|renewed| *renewed > lane.progressed);
+            let renewed = self.last_progress().filter(|renewed| *renewed > lane.progressed);
             lane.progressed = renewed.unwrap_or(lane.progressed);
             self.retry(renewed.is_none() && deadline.is_some_and(|at| at <= now));
 

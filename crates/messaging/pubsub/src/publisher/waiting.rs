@@ -78,9 +78,9 @@ impl Publisher {
         self.delivery.retry_parked(now);
         self.recheck_blocked();
 
-        // A node that repeats its hold is working off this publisher's earlier runs, each with a timeout of its own.
+        // The timeout is for subscribers that have stopped, and not for slow ones.
         if self.block_deadline.is_some_and(|at| at <= now)
-            && let Some(renewed) = self.delivery.hold_renewed()
+            && let Some(renewed) = self.delivery.last_progress()
         {
             self.block_deadline = renewed.checked_add(self.hub.shared.config.block_timeout);
         }

@@ -52,6 +52,7 @@ impl Subscription {
             ping: Ping::None,
             position,
             filter: (0, true),
+            read_at: None,
             absence: None,
             newest: None,
         };

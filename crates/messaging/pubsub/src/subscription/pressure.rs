@@ -46,6 +46,11 @@ impl Subscription {
         }
     }
 
+    /// When the subscriber last showed that it reads. A slow one may need longer than the block timeout to make room.
+    pub(crate) fn read_at(&self) -> Option<Instant> {
+        self.state.lock().read_at
+    }
+
     /// Handles a run that has been blocked until its timeout. An acked run is dropped. Otherwise the queue starts
     /// lagging: it drops its oldest messages instead of blocking.
     pub(crate) fn give_up(self: &Arc<Self>, slice: Slice) {
