@@ -10,28 +10,28 @@ manual_check='.ci/compatibility tests/compatibility'
 # The slow steps, and the files of their narrow hashes. Paths are git pathspecs.
 declare -A covers=(
   ['system tests']='tests/system tests/harness Dockerfile docker-compose.yml crates/base/link/src crates/base/connection/src
-    crates/mesh/overlay/src crates/mesh/membership/src crates/gateway/peers/src crates/client/src crates/storage/store/src crates/storage/replica/src
+    crates/mesh/overlay/src crates/mesh/membership/src crates/gateway/admission/src crates/gateway/peers/src crates/client/src crates/storage/store/src crates/storage/replica/src
     crates/base/access/src crates/monitoring/observe/src crates/node/src node/src tests/end_to_end/access/stored
     :(glob)crates/messaging/*/src/** crates/base/wire/src crates/base/core/src'
   ['dashboard in a browser']='tests/browser examples/wall typescript/src typescript/compile.js typescript/short-names.js crates/monitoring crates/node/src/live
     crates/node/src/snapshots.rs'
   ['console in a browser']='tests/browser crates/monitoring/console/web crates/adapters/protocols/src/http crates/adapters/protocols/src/survey'
-  ['login in a browser']='tests/browser examples/login typescript/src typescript/compile.js typescript/short-names.js crates/gateway/peers/src/access'
+  ['login in a browser']='tests/browser examples/login typescript/src typescript/compile.js typescript/short-names.js crates/gateway/admission/src crates/gateway/peers/src/access'
   ['TypeScript in a browser']='tests/browser typescript/src typescript/compile.js typescript/short-names.js typescript/package.json crates/gateway/peers/src/accept
     crates/adapters/protocols/src/http'
   ['OpenAPI description']='.ci/http crates/adapters/protocols/src/http crates/adapters/protocols/src/survey'
   ['alerts fire and clear']='docs/operating/prometheus crates/monitoring/observe/src crates/node/src/metrics.rs crates/node/src/health'
   ['exits of Python programs']='.ci/wheel python/sinew python/src python/tests/test_process.py'
-  ['soak']='benches/soak benches/soak.rs benches/suite crates/messaging/pubsub/src crates/messaging/services/src crates/gateway/peers/src'
+  ['soak']='benches/soak benches/soak.rs benches/suite crates/messaging/pubsub/src crates/messaging/services/src crates/gateway/admission/src crates/gateway/peers/src'
   ['benchmark with embedded nodes']='benches/compare benches/suite node/src/commands/bench crates/base/link/src/memory.rs'
-  ['access under faults']='.ci/access benches/suite crates/base/access/src crates/gateway/peers/src/access crates/node/src/access
+  ['access under faults']='.ci/access benches/suite crates/base/access/src crates/gateway/admission/src crates/gateway/peers/src/access crates/node/src/access
     node/src/operator'
   ['promises']="$product $checker"
   ['field set-up']="$product $checker tests/promises/peers/suspend.c"
   ['ordinary days']="$product $checker"
   ['compatibility: Rust']="$product $manual_check"
   ['compatibility: examples']="$product $manual_check examples/tests tests/harness"
-  ['compatibility: web pages']="$manual_check tests/browser examples/wall examples/login typescript/src crates/gateway/peers/src/access"
+  ['compatibility: web pages']="$manual_check tests/browser examples/wall examples/login typescript/src crates/gateway/admission/src crates/gateway/peers/src/access"
   ['compatibility: mixed versions']="$product .ci/compatibility .ci/mixed-* benches/suite"
   ['compatibility: stored data']="$product .ci/compatibility .ci/rolling-upgrade tests/clients/data"
 )

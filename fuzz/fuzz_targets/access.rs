@@ -5,7 +5,7 @@
 
 #[path = "../../crates/base/access/tests/access/decoders.rs"]
 mod decoders;
-#[path = "../../crates/gateway/peers/src/access/tokens/jwt.rs"]
+#[path = "../../crates/gateway/admission/src/tokens/jwt.rs"]
 mod jwt;
 
 use std::time::Duration;

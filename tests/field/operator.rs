@@ -10,8 +10,8 @@ use sinew_access::{
     Invite, InviteScope, JoinFile, List, Note, RealmKey, RecoveryCode, SecretKey, SignedList, Spread, Timestamp,
     Version,
 };
+use sinew_admission::AccessClient;
 use sinew_link::{Address, Dialer, Identity, LinkConfig};
-use sinew_peers::AccessClient;
 use tokio::time::sleep;
 
 use crate::kernel::clock::now;

@@ -15,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["sinew-core", "sinew-link", "sinew-membership", "sinew-live", "sinew-access", "sinew-search", "sinew-stream"],
     &["sinew-connection", "sinew-overlay", "sinew-observe", "sinew-nats", "sinew-mqtt", "sinew-store", "sinew-uplink"],
     &["sinew-pubsub", "sinew-services", "sinew-client", "sinew-import"],
-    &["sinew-replica", "sinew-ledger"],
+    &["sinew-replica", "sinew-admission", "sinew-ledger"],
     &["sinew-peers", "sinew-jetstream"],
     &["sinew-protocols", "sinew-leaves"],
     &["sinew-node"],

@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
+use sinew_admission::AccessControl;
 use sinew_link::{Address, LinkConfig};
 use sinew_overlay::{OverlayConfig, Reserve};
 use sinew_peers::MeshConfig;
 use sinew_peers::pool::PoolConfig;
-use sinew_peers::{AccessControl, GatewayConfig, most_pending};
+use sinew_peers::{GatewayConfig, most_pending};
 use sinew_pubsub::{ForwardConfig, PubSubConfig, RunLimits};
 use sinew_services::calls::{CacheConfig, CallsConfig};
 use sinew_services::find::{DiscoveryConfig, Limits};

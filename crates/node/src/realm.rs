@@ -4,11 +4,12 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sinew_admission::{AccessControl, Joining};
 use sinew_core::Budget;
 use sinew_link::{Address, Dialer, Identity, LinkConfig};
 use sinew_observe::{Metrics, wall_clock_ms};
 use sinew_overlay::{Overlay, OverlayError, Started};
-use sinew_peers::{AccessControl, Closing, Joining, LocalNodes, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
+use sinew_peers::{Closing, LocalNodes, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;

@@ -9,9 +9,10 @@ use sinew_access::report::{AccessError, NodeReport, NodeState};
 use sinew_access::{
     Access, Certificate, Client, Credential, Entry, Head, List, NodeAdmission, Realm, SignedList, Spread, Version,
 };
+use sinew_admission::AccessClient;
 use sinew_client::PeerId;
 use sinew_link::{Address, Dialer, Identity, LinkConfig};
-use sinew_peers::{AccessClient, FoundMember};
+use sinew_peers::FoundMember;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 

@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use sinew_access::report::DeniedRow;
 use sinew_access::{Access, Login, Name, Refusal};
+use sinew_admission::denials::{Line, Source, now};
+use sinew_admission::{Admission, origin_of_socket};
 use sinew_link::{Incoming, Listener};
 use sinew_observe::{Metrics, Pulse, TrustLoopback};
 use sinew_replica::serve::{Logins, Streams};
@@ -14,9 +16,6 @@ use tokio_util::task::TaskTracker;
 
 use crate::accept::limiter::Queued;
 use crate::accept::{self, OnLeaf};
-use crate::access::admission::Admission;
-use crate::access::control::origin_of_socket;
-use crate::access::denials::{Line, Source, now};
 use crate::client::config::GatewayConfig;
 use crate::client::context::{Context, Services};
 use crate::client::entry::{ClientEntry, LoginError, NewClient};
@@ -31,7 +30,7 @@ impl Gateway {
     pub fn new(config: GatewayConfig, services: Services, metrics: Metrics) -> Self {
         if let Some(streams) = &services.streams {
             let clients = Arc::clone(&config.access.clients);
-            let meter_of = move |login: &Name| Arc::clone(&clients.usages.lock().of(login, Instant::now()).meter);
+            let meter_of = move |login: &Name| clients.meter_of(login);
             streams.set_logins(Logins { access: config.access.shared().clone(), meter_of: Box::new(meter_of) });
         }
 
@@ -64,7 +63,7 @@ impl Gateway {
     pub async fn access(&self) -> Arc<Access> {
         let access = &self.0.config.access;
         self.0.draining.run_until_cancelled(access.started.cancelled()).await;
-        access.shared.load()
+        access.shared().load()
     }
 
     /// Admits a saved MQTT session, without a place in the client table. `saved` comes from
@@ -85,7 +84,7 @@ impl Gateway {
 
     /// Whether logins are checked against an access list.
     pub fn has_access_list(&self) -> bool {
-        !self.0.config.access.shared.load().is_unrestricted()
+        !self.0.config.access.shared().load().is_unrestricted()
     }
 
     /// Whether an HTTP client on this port would be refused without a login.
@@ -94,7 +93,7 @@ impl Gateway {
         self.0
             .config
             .access
-            .shared
+            .shared()
             .load()
             .admit_on(Some(("http", port)), &Login::Anonymous, None, origin, now())
             .is_err()
@@ -184,7 +183,8 @@ impl Gateway {
 
     /// Disconnects the clients whose tokens have ended, and returns their number.
     pub(crate) fn end_tokens(&self) -> usize {
-        let ended = self.0.config.access.tokens.sweep(Instant::now());
+        self.0.config.access.tokens.follow_list();
+        let ended = self.0.token_holders.sweep(Instant::now());
         if ended.iter().any(|client| client.endpoint.protocol == "sinew") {
             self.0.monitor.wake_all();
         }
@@ -193,7 +193,7 @@ impl Gateway {
 
     /// What this node has refused, most recent first, each with the line of the access list that decided it.
     pub fn denials(&self) -> Vec<(DeniedRow, Option<Line>)> {
-        self.0.config.access.denials.explained(&self.0.config.access.shared.load())
+        self.0.config.access.denials.explained(&self.0.config.access.shared().load())
     }
 
     /// Stops accepting, and lets every session deliver its queued messages and send a goodbye. Returns how many

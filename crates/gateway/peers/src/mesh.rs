@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 use sinew_connection::{Channel, Greeting};
 use sinew_link::{Dialer, Listener};
 use sinew_membership::knowledge::Standing;
-use sinew_membership::{Membership, MembershipConfig, NodeInfo, Record, Refused, Signer};
+use sinew_membership::{Membership, MembershipConfig, NodeInfo, Record, Refused, Signer, tags, traits};
 use sinew_observe::{Metrics, Pulse, Readings};
 use sinew_overlay::{Event, Overlay, Unreached};
 use sinew_pubsub::PubSub;
@@ -29,10 +29,8 @@ use crate::realm::config::MeshConfig;
 use crate::realm::context::Context;
 use crate::realm::counters::{MeshCounters, counted, held};
 use crate::realm::driver::{ClientAddresses, Command, Driver};
-use crate::realm::info::{Blocked, LostPeer, PeerInfo, PoolInfo, Settled};
+use crate::realm::info::{Blocked, LostPeer, PeerInfo, PoolInfo, Settled, Tagged};
 use crate::realm::join::{self, JOIN_TIMEOUT, Join};
-use crate::realm::tags::{self, Tagged};
-use crate::realm::traits;
 
 /// Capacity of the membership task's command queue. Senders wait when it is full.
 const COMMANDS: usize = 1_024;

@@ -42,6 +42,8 @@ mod sample;
 #[path = "../../../../tests/harness/size.rs"]
 mod size;
 mod state;
+pub mod tags;
+pub mod traits;
 mod wire;
 
 pub use config::{Ed25519, MembershipConfig, Signer, Verifier, VerifierHandle};

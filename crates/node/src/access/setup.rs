@@ -5,9 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sinew_access::{Invite, JoinFile};
+use sinew_admission::{AccessControl, AccessStore};
 use sinew_link::{Address, Dialer, Identity};
 use sinew_observe::{Health, Readings, Scope};
-use sinew_peers::{AccessControl, AccessParts, AccessService, AccessStore, Gateway};
+use sinew_peers::{AccessParts, AccessService, Gateway};
 
 use super::disk::{SIGNATURE, invalid};
 use super::store::FileStore;

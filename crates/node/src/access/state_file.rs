@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use sinew_access::{Certificate, Version};
-use sinew_peers::{KnownNode, StoredAccess};
+use sinew_admission::{KnownNode, StoredAccess};
 
 use super::disk::{self, invalid};
 

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 use sinew_access::{Access, Head, JoinFile, MAX_CARRIED, Realm, SignedList};
-use sinew_peers::{AccessStore, KnownNode, StoredAccess};
+use sinew_admission::{AccessStore, KnownNode, StoredAccess};
 use sinew_replica::{ListVersion, store_directory};
 use sinew_store::atomic_file::staged;
 

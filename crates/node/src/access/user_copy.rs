@@ -14,7 +14,7 @@ use std::time::Duration;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use sinew_access::{Access, Realm, Spread, Version};
-use sinew_peers::StoredAccess;
+use sinew_admission::StoredAccess;
 use sinew_store::atomic_file;
 use tracing::warn;
 

@@ -2,7 +2,8 @@
 //! in between.
 
 use futures::future::OptionFuture;
-use sinew_peers::{Admission, ClientEntry, ClientEvent, Seat};
+use sinew_admission::{Admission, Seat};
+use sinew_peers::{ClientEntry, ClientEvent};
 
 #[derive(Debug)]
 pub(super) struct Presence {

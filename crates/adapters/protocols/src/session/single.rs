@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use sinew_peers::{Admission, ClientEntry};
+use sinew_admission::Admission;
+use sinew_peers::ClientEntry;
 use sinew_wire::{PeerId, Refusal};
 use tokio_util::sync::CancellationToken;
 

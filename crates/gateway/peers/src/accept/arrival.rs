@@ -3,10 +3,9 @@
 use std::net::SocketAddr;
 
 use sinew_access::{Certificate, Login, Origin};
+use sinew_admission::{origin_of_link, origin_of_socket};
 use sinew_connection::Greeting;
 use sinew_wire::Refusal;
-
-use crate::access::control::{origin_of_link, origin_of_socket};
 
 /// What an HTTP listener knows about a client that speaks Sinew's protocol in a plain WebSocket.
 #[derive(Debug, Clone, Copy)]

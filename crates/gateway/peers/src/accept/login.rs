@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use sinew_access::{Certificate, Login, Refusal};
+use sinew_admission::AccessControl;
+use sinew_admission::denials::Source;
 use sinew_connection::{End, Greeting};
 use sinew_wire::{ACCESS_PREFIX, Control, Features, Hello, Role, SecretLogin, encode_control};
 
 use super::arrival::Arrival;
-use crate::access::control::AccessControl;
-use crate::access::denials::Source;
+use crate::client::context::Context;
 use crate::client::entry::admit;
 use crate::client::table::{Client, Endpoint};
 
@@ -20,12 +21,13 @@ enum Presented {
 
 /// Admits a client whose hello has been accepted.
 pub(crate) async fn login(
-    access: &AccessControl,
+    context: &Context,
     greeting: &mut Greeting,
     hello: Hello,
     (session, protocol): (u64, &'static str),
     arrival: Arrival<'_>,
 ) -> Result<Arc<Client>, sinew_wire::Refusal> {
+    let access = &context.config.access;
     access.started.cancelled().await;
     let presented = exchange_proofs(access, greeting, &hello).await.map_err(|end| end.goodbye())?;
     let login = match &presented {
@@ -34,7 +36,7 @@ pub(crate) async fn login(
             arrival.login_with(Login::Secret { name, secret })
         }
         Presented::Secret(SecretLogin { user: None, secret }) => {
-            arrival.login_with(access.shared.load().token_login(secret))
+            arrival.login_with(access.shared().load().token_login(secret))
         }
     };
 
@@ -51,13 +53,13 @@ pub(crate) async fn login(
 
     let endpoint = Endpoint { protocol, transport: arrival.transport(greeting), remote: greeting.remote.clone() };
     let client = Client::new(session, id, hello.instance, hello.name, endpoint, admission);
-    access.tokens.watch(&client, validity);
+    context.token_holders.watch(&client, validity);
     Ok(client)
 }
 
 /// Proves that this node belongs to the realm, if the client asks for that, and reads the client's answer.
 async fn exchange_proofs(access: &AccessControl, greeting: &mut Greeting, hello: &Hello) -> Result<Presented, End> {
-    if !hello.features.contains(Features::CERTIFICATE) || access.shared.load().is_unrestricted() {
+    if !hello.features.contains(Features::CERTIFICATE) || access.shared().load().is_unrestricted() {
         return Ok(Presented::Certificate(None));
     }
 

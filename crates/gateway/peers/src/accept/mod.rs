@@ -9,6 +9,7 @@ pub(crate) mod web_client;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sinew_admission::message::CHANNEL as ACCESS_CHANNEL;
 use sinew_connection::{End, Greeting};
 use sinew_link::{Incoming, LinkError, Listener};
 use sinew_observe::{Beats, CloseReason};
@@ -19,7 +20,6 @@ use tracing::{debug, warn};
 use self::admission::{Admitted, admit};
 use self::arrival::Arrival;
 use self::limiter::{HandshakeLimiter, HandshakePermit, Queued};
-use crate::access::message::CHANNEL as ACCESS_CHANNEL;
 use crate::client::context::Context;
 use crate::client::entry::ClientEntry;
 use crate::client::session;
@@ -181,7 +181,7 @@ async fn enter(
 ) -> Result<ClientSlot, Refusal> {
     let login = async {
         context.streams_opened().await;
-        login::login(&context.config.access, greeting, hello, session, arrival).await
+        login::login(context, greeting, hello, session, arrival).await
     };
     let client = context.draining.run_until_cancelled(login).await.ok_or(Refusal::Draining)??;
     drop(handshake);

@@ -9,11 +9,11 @@ use hashbrown::HashSet;
 use rand::seq::IndexedRandom;
 use sinew_access::report::{AccessError, NodeReport};
 use sinew_access::request::{Detail, Request};
+use sinew_admission::nodes::UNCONFIRMED_TAG;
 use sinew_wire::PeerId;
 use tokio::time::sleep;
 use tracing::debug;
 
-use super::nodes::UNCONFIRMED_TAG;
 use super::state::State;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

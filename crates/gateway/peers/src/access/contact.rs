@@ -12,17 +12,15 @@ use hashbrown::HashSet;
 use sinew_access::Refusal;
 use sinew_access::report::AccessError;
 use sinew_access::request::{Introduction, JoinAnswer, Request};
+use sinew_admission::message::{failed, printable};
+use sinew_admission::{AccessClient, InviteHosts, Joining, KnownNode};
 use sinew_link::{Address, AddressError, Link, race};
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use super::client::AccessClient;
-use super::joining::{InviteHosts, Joining};
 use super::mesh_port::MeshPort;
-use super::message::{failed, printable};
 use super::state::State;
-use super::store::KnownNode;
 use super::targets::{PER_ROUND, Target, Targets};
 
 /// A starting node admits clients once this many nodes have answered.

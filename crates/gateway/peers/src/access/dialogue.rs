@@ -7,13 +7,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_access::introduction::{Hello, realm_proof};
 use sinew_access::{MAX_MESSAGE_BYTES, Realm};
+use sinew_admission::message::encode;
 use sinew_overlay::Introduction;
 use sinew_wire::PeerId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-
-use super::message::encode;
 
 /// The largest message that needs no permit. Only a list is larger.
 const SMALL_BYTES: usize = 16 << 10;

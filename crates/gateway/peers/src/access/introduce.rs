@@ -7,6 +7,8 @@ use hashbrown::HashSet;
 use sinew_access::introduction::{Hello, Verdict};
 use sinew_access::report::AccessError;
 use sinew_access::{Certificate, Refusal};
+use sinew_admission::denials::now;
+use sinew_admission::message::{TRANSFER_TIMEOUT, failed};
 use sinew_connection::Greeting;
 use sinew_link::Address;
 use sinew_overlay::Introduction;
@@ -17,9 +19,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::contact::ENOUGH_ANSWERS;
-use super::denials::now;
 use super::dialogue;
-use super::message::{TRANSFER_TIMEOUT, failed};
 use super::state::State;
 
 /// Introductions at once. Further ones are dropped and counted, and their dialers try again.

@@ -12,18 +12,17 @@ use serde::de::DeserializeOwned;
 use sinew_access::report::{AccessError, Closing, DeniedRow, NodeReport, NodeState, StoppedNode};
 use sinew_access::request::{Detail, Request};
 use sinew_access::{Access, Entry, FIELDS, SignedList, Verb};
-use sinew_membership::NodeInfo;
+use sinew_admission::KnownNode;
+use sinew_admission::denials::now;
+use sinew_admission::message::failed;
+use sinew_admission::nodes::{REALM_TAG, describe, is_expected};
+use sinew_membership::{NodeInfo, tags};
 use sinew_topic::Topic;
 use sinew_wire::PeerId;
 use tokio::time::timeout;
 
-use super::denials::now;
-use super::message::failed;
-use super::nodes::{REALM_TAG, describe, is_expected};
 use super::state::{State, blocking};
-use super::store::KnownNode;
 use crate::realm::info::LostPeer;
-use crate::realm::tags;
 
 /// How long a member has to answer, and how long if a whole list has to be transferred.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sinew_admission::message::failed;
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::message::failed;
 use super::state::{State, blocking};
 
 /// How often a failed write is retried, and new members are stored.
@@ -18,7 +18,7 @@ pub(super) async fn run(state: Arc<State>) {
     loop {
         // Read first, so that a list from before the confirmation is never stored as confirmed.
         let is_confirmed = state.is_confirmed();
-        let (generation, access) = (state.control.shared.generation(), state.access());
+        let (generation, access) = (state.control.shared().generation(), state.access());
         let is_stored =
             stored_generation == Some((generation, is_confirmed)) && state.control.nodes.knows_exactly(&stored_nodes);
         if !is_stored && access.signed().is_some() {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use hashbrown::HashSet;
 use sinew_access::introduction::Hello;
 use sinew_access::{Certificate, Realm};
+use sinew_admission::message::TRANSFER_TIMEOUT;
 use sinew_link::{Address, Identity, Link};
 use sinew_overlay::{DEFAULT_PORT, Introduction, Overlay, OverlayConfig, OverlayError, PeerFilter, Reserve};
 use sinew_wire::PeerId;
@@ -15,7 +16,6 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::dialogue;
-use super::message::TRANSFER_TIMEOUT;
 
 /// The search ends after this many members.
 const MAX_FOUND: usize = 64;
@@ -23,7 +23,7 @@ const MAX_FOUND: usize = 64;
 /// A node that says that it belongs to the realm. The caller checks that against the list.
 #[derive(Debug)]
 pub struct FoundMember {
-    /// A link for the [access channel](crate::AccessClient), which outlives the search.
+    /// A link for the [access channel](sinew_admission::AccessClient), which outlives the search.
     pub link: Link,
     /// Its unverified certificate.
     pub certificate: Certificate,

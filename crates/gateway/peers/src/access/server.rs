@@ -9,6 +9,8 @@ use serde::Serialize;
 use sinew_access::report::AccessError;
 use sinew_access::request::{Introduction, JoinAnswer, Request};
 use sinew_access::{Head, MAX_LIST_BYTES, Origin, Refusal, Version};
+use sinew_admission::message::{TRANSFER_TIMEOUT, encode, failed};
+use sinew_admission::origin_of_link;
 use sinew_connection::{Channel, Greeting};
 use sinew_wire::{Features, PeerId, TooOld};
 use tokio::sync::{Semaphore, mpsc};
@@ -16,8 +18,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::control::origin_of_link;
-use super::message::{TRANSFER_TIMEOUT, encode, failed};
 use super::report;
 use super::state::{State, blocking};
 
@@ -166,7 +166,7 @@ impl Session {
             self.state.control.is_founder.store(true, Ordering::Release);
         }
         let is_current = self.state.update(move |spread| spread.offer(&head, &String::from_utf8_lossy(&list))).await?;
-        let (generation, mut saved) = (self.state.control.shared.generation(), self.state.saved.subscribe());
+        let (generation, mut saved) = (self.state.control.shared().generation(), self.state.saved.subscribe());
         let _slow_disk = timeout(SAVE_TIMEOUT, saved.wait_for(|saved| *saved >= generation)).await;
         Ok(is_current)
     }

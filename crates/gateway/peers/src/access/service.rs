@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sinew_access::{JoinFile, Name};
+use sinew_admission::Inbox;
+use sinew_admission::denials::now;
+use sinew_admission::tokens::Tokens;
 use sinew_observe::Readings;
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;
@@ -12,10 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::control::Inbox;
-use super::denials::now;
 use super::state::{AccessParts, State, blocking};
-use super::tokens::Tokens;
 use super::{confirm, contact, introduce, restored, save, server, sync};
 
 /// Capacity of the queues of new links and of overlay messages.
@@ -154,7 +154,7 @@ impl AccessStatus {
             status.0.access().carried().len() as u64
         });
         gauge("access_logins", "Logins whose use of this node is counted for quotas", |status| {
-            status.0.control.clients.usages.lock().len() as u64
+            status.0.control.clients.logins() as u64
         });
         gauge("access_nodes", "Other nodes whose admission is remembered", |status| {
             status.0.control.nodes.known().len() as u64

@@ -9,21 +9,19 @@ use parking_lot::Mutex;
 use sinew_access::report::AccessError;
 use sinew_access::request::Introduction;
 use sinew_access::{Access, Certificate, JoinFile, NodeAdmission, Realm, Refusal, Spread, Version};
+use sinew_admission::denials::now;
+use sinew_admission::message::{CHANNEL, failed, printable};
+use sinew_admission::nodes::{CERTIFICATE_TAG, REALM_TAG, UNCONFIRMED_TAG, certify};
+use sinew_admission::{AccessClient, AccessControl, AccessStore, KnownNode};
 use sinew_link::{Address, Dialer};
+use sinew_membership::traits::UNSAVED_TAG;
 use sinew_observe::Counter;
 use sinew_wire::{Control, PeerId};
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
-use super::client::AccessClient;
-use super::control::AccessControl;
-use super::denials::now;
-use super::message::{CHANNEL, failed, printable};
-use super::nodes::{CERTIFICATE_TAG, REALM_TAG, UNCONFIRMED_TAG, certify};
-use super::store::{AccessStore, KnownNode};
 use crate::gateway::Gateway;
 use crate::mesh::Mesh;
-use crate::realm::traits::UNSAVED_TAG;
 
 /// The record's tag for the version of the list in the node's backup, as `SIGNER.VERSION`.
 pub(super) const BACKUP_TAG: &str = "backup";
@@ -156,7 +154,7 @@ impl State {
     }
 
     pub(super) fn access(&self) -> Arc<Access> {
-        self.control.shared.load()
+        self.control.shared().load()
     }
 
     pub(super) fn joined(&self) -> Result<Arc<Joined>, AccessError> {
@@ -340,7 +338,7 @@ impl State {
         let stays_open = (self.parts.started_open || !self.parts.started_invited) && access.is_open(now());
         let is_trusted = self.is_confirmed() || self.parts.trusts_join_file || stays_open;
         let enforced = if is_trusted { enforced } else { enforced.unconfirmed() };
-        self.control.shared.replace(if is_expelled { enforced.expelled() } else { enforced });
+        self.control.shared().replace(if is_expelled { enforced.expelled() } else { enforced });
         self.set_tag(REALM_TAG, joined.realm.root().to_string());
         self.problems.lock().load = None;
         self.closed.store(0, Relaxed);

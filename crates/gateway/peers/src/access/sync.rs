@@ -8,6 +8,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sinew_access::report::AccessError;
 use sinew_access::request::Request;
+use sinew_admission::denials::now;
+use sinew_admission::message::OVERLAY_PREFIX;
+use sinew_admission::nodes::REALM_TAG;
 use sinew_connection::sleep_until;
 use sinew_overlay::MAX_MESSAGE;
 use sinew_wire::PeerId;
@@ -15,9 +18,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
 
-use super::denials::now;
-use super::message::OVERLAY_PREFIX;
-use super::nodes::REALM_TAG;
 use super::state::{State, blocking};
 
 /// Sent in place of an update that is too large for the overlay.

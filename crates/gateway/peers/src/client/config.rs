@@ -1,10 +1,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use sinew_admission::AccessControl;
 use sinew_wire::PeerId;
 use sinew_wire::entry::EntryLimits;
-
-use crate::access::control::AccessControl;
 
 /// Limits and timeouts for listeners and clients.
 #[derive(Debug, Clone)]

@@ -14,6 +14,7 @@ use crate::client::config::GatewayConfig;
 use crate::client::directory::Directory;
 use crate::client::monitor::Monitor;
 use crate::client::table::{Client, ClientSlot, ClientTable};
+use crate::client::tokens::TokenHolders;
 use crate::clocks::Clocks;
 use crate::mesh::Mesh;
 
@@ -50,6 +51,7 @@ pub(crate) struct Context {
     pub(crate) mesh: Option<Mesh>,
     pub(crate) metrics: Metrics,
     pub(crate) clients: Arc<ClientTable>,
+    pub(crate) token_holders: TokenHolders,
     pub(crate) clocks: Clocks,
     pub(crate) monitor: Monitor,
     pub(crate) directory: Directory,
@@ -78,6 +80,7 @@ impl Context {
             clocks: Clocks::new(metrics.known_clocks.clone()),
             metrics,
             clients: ClientTable::new(config.max_clients),
+            token_holders: TokenHolders::default(),
             monitor: Monitor::new(&config),
             directory: Directory::default(),
             tasks: TaskTracker::new(),

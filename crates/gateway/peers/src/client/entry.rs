@@ -4,6 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use sinew_access::{Login, Origin, Permit, Refusal};
+use sinew_admission::denials::Source;
+use sinew_admission::tokens::Validity;
+use sinew_admission::{AccessControl, Admission, origin_of_socket};
 use sinew_observe::CloseReason;
 use sinew_wire::{Limit, MAX_NAME, PeerId};
 use tokio::sync::Semaphore;
@@ -11,10 +14,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::{debug, info};
 
-use crate::access::admission::Admission;
-use crate::access::control::{AccessControl, origin_of_socket};
-use crate::access::denials::Source;
-use crate::access::tokens::Validity;
 use crate::client::context::Context;
 use crate::client::table::{Client, ClientInfo, ClientSlot, Dismissal, Endpoint};
 
@@ -210,7 +209,7 @@ async fn enter(context: &Context, new: &NewClient, login: Login<'_>) -> Result<C
     let name = start.map(|(_, c)| c).filter(|c| !c.is_control()).collect();
     let endpoint = Endpoint { protocol: new.protocol, transport: new.transport, remote: new.remote.to_string() };
     let client = Client::new(context.clients.next_session(), peer, rand::random(), name, endpoint, admission);
-    access.tokens.watch(&client, validity);
+    context.token_holders.watch(&client, validity);
 
     let seat = match new.protocol {
         "mqtt" => client.admission.connect(&new.name)?,
@@ -246,7 +245,7 @@ pub(crate) async fn admit(
     };
 
     let admitted = match login {
-        Login::Secret { name, secret } if access.shared.load().has_password(name) => {
+        Login::Secret { name, secret } if access.shared().load().has_password(name) => {
             let (clients, name, secret) = (Arc::clone(&access.clients), name.to_owned(), secret.to_owned());
             let permit = HASHING.acquire().await;
             let hashing = tokio::task::spawn_blocking(move || {

@@ -14,4 +14,5 @@ mod requests;
 pub(crate) mod session;
 mod subscriptions;
 pub(crate) mod table;
+mod tokens;
 mod views;

@@ -30,7 +30,7 @@ impl Renewal {
         outgoing: &Arc<Outgoing>,
         features: Features,
     ) -> Option<Self> {
-        context.config.access.tokens.time_left(client).filter(|_| features.contains(Features::RENEWAL))?;
+        context.token_holders.time_left(client).filter(|_| features.contains(Features::RENEWAL))?;
 
         let (tokens, offered) = mpsc::channel(1);
         let task = tokio::spawn(run(Arc::clone(context), Arc::clone(client), Arc::clone(outgoing), offered));
@@ -51,7 +51,7 @@ async fn run(
 ) {
     let mut refusal: Option<Refusal> = None;
     loop {
-        let left = context.config.access.tokens.time_left(&client).unwrap_or_default();
+        let left = context.token_holders.time_left(&client).unwrap_or_default();
         outgoing.control(&Control::TokenExpires { in_ms: left.as_millis() as u64, refusal: refusal.map(Into::into) });
 
         tokio::time::sleep(PAUSE).await;
@@ -66,8 +66,7 @@ async fn run(
 }
 
 async fn renew(context: &Context, client: &Arc<Client>, secret: &str) -> Result<(), Refusal> {
-    let tokens = &context.config.access.tokens;
-    let verified = tokens.verify(secret).await.unwrap_or(Err(Refusal::Token("is no JWT")));
+    let verified = context.config.access.tokens.verify(secret).await.unwrap_or(Err(Refusal::Token("is no JWT")));
     let login = match &verified {
         Ok(token) => token.login(),
         Err(refusal) => Login::Rejected(*refusal),
@@ -79,6 +78,6 @@ async fn renew(context: &Context, client: &Arc<Client>, secret: &str) -> Result<
         context.monitor.wake_all();
     }
 
-    tokens.watch(client, Some(verified?.validity));
+    context.token_holders.watch(client, Some(verified?.validity));
     Ok(())
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::Permit;
+use sinew_admission::{Admission, Seat};
 use sinew_connection::clock;
 use sinew_pubsub::{Lagging, Subscription};
 use sinew_topic::Pattern;
@@ -16,9 +17,6 @@ use sinew_wire::{PeerId, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-
-use crate::access::admission::Admission;
-use crate::access::usage::Seat;
 
 /// Locks of the table. Sessions take one only when they start and end, so a few are enough.
 const STRIPES: usize = 16;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use sinew_membership::knowledge::{Knowledge, Memory, MissingMember};
+use sinew_membership::traits;
 use sinew_wire::PeerId;
 use tokio::sync::{oneshot, watch};
 use tracing::info;
@@ -12,7 +13,6 @@ use tracing::info;
 use super::Mesh;
 use crate::ask::{AskError, Effort, Exchange, Subject};
 use crate::realm::driver::Command;
-use crate::realm::traits;
 
 /// The question is a series of public keys. The answer is empty.
 const SUBJECT: Subject = Subject { channel: "forget", step: Duration::from_secs(5), max_answering: 8 };

@@ -1,10 +1,9 @@
 //! The members through which this node spreads something that not every member passes on.
 
-use sinew_membership::neighbours_among;
+use sinew_membership::{neighbours_among, tags};
 use sinew_wire::PeerId;
 
 use super::Mesh;
-use crate::realm::tags;
 
 impl Mesh {
     /// The live members, in the order in which they have started.

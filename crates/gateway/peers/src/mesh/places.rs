@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
-use sinew_membership::NodeInfo;
+use sinew_membership::{NodeInfo, tags};
 use sinew_overlay::Rank;
 use sinew_wire::PeerId;
 
 use super::Mesh;
-use crate::realm::{anchors, tags};
+use crate::realm::anchors;
 
 /// Where a node is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! Channels between members: links outside the pool, each for one named purpose.
 
 use futures::future::BoxFuture;
+use sinew_admission::message::CHANNEL as ACCESS_CHANNEL;
 use sinew_connection::{Channel, End, Greeting};
 use sinew_wire::{Hello, PeerId, Refusal};
 use tokio::time::timeout;
 
-use crate::access::message::CHANNEL as ACCESS_CHANNEL;
 use crate::pool::dial::{Goal, connect};
 use crate::realm::context::Context;
 

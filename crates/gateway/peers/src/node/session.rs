@@ -11,6 +11,7 @@ use sinew_connection::{
     overflow, sleep_until, write_paced,
 };
 use sinew_link::Signs;
+use sinew_membership::tags;
 use sinew_observe::next_tick;
 use sinew_pubsub::{Congestion, Inbound};
 use sinew_wire::forward::ForwardHeader;
@@ -29,8 +30,8 @@ use crate::realm::config::LEAVE_TIME;
 use crate::realm::context::Context;
 use crate::realm::inbound::InboundGuard;
 use crate::realm::info::Path;
+use crate::realm::listings;
 use crate::realm::member::Member;
-use crate::realm::{listings, tags};
 
 /// The longest time between two liveness checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

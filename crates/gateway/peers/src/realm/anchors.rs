@@ -8,13 +8,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use sinew_membership::NodeInfo;
+use sinew_membership::tags::{self, Tags};
+use sinew_membership::{NodeInfo, traits};
 use sinew_overlay::{Approach, Nat, OverlayPeer, Rank, Status, is_public_address, is_websocket};
 use sinew_wire::PeerId;
 
 use crate::realm::context::Context;
-use crate::realm::tags::{self, Tags};
-use crate::realm::traits;
 
 /// Well below the time after which an unused connection is closed.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);

@@ -3,11 +3,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sinew_admission::AccessControl;
 use sinew_membership::MembershipConfig;
 use sinew_membership::knowledge::Memory;
 use sinew_wire::PeerId;
 
-use crate::access::control::AccessControl;
 use crate::pool::PoolConfig;
 
 /// How long a leaving node waits for the overlay to send its leave announcement, before it closes its links.

@@ -12,7 +12,8 @@ use parking_lot::RwLock;
 use sinew_connection::{Channel, Greeting};
 use sinew_link::{Dialer, Link};
 use sinew_membership::knowledge::{Knowledge, Probes, Subscriptions};
-use sinew_membership::{NodeInfo, Record};
+use sinew_membership::tags::{self, Tags};
+use sinew_membership::{NodeInfo, Record, traits};
 use sinew_observe::{Counter, Metrics, Pulse};
 use sinew_overlay::Overlay;
 use sinew_pubsub::{LostNode, PubSub};
@@ -35,8 +36,6 @@ use crate::realm::counters::MeshCounters;
 use crate::realm::info::{LinkInfo, Path};
 use crate::realm::member::Member;
 use crate::realm::members::Members;
-use crate::realm::tags::{self, Tags};
-use crate::realm::traits;
 
 type ChannelHandler = Arc<dyn Fn(Channel) + Send + Sync>;
 

@@ -5,10 +5,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use sinew_membership::NodeInfo;
+use sinew_membership::{NodeInfo, tags};
 use sinew_wire::PeerId;
-
-use crate::realm::tags;
 
 /// The tag in the last record of a node.
 pub(crate) const TAG: &str = "gaps";

@@ -153,3 +153,16 @@ pub struct PoolInfo {
     /// What happened since the start.
     pub counters: crate::pool::Counters,
 }
+
+/// Another node and the value of one of its tags.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tagged {
+    /// The node.
+    pub peer: PeerId,
+    /// Its name.
+    pub name: Option<String>,
+    /// The value of the tag.
+    pub value: String,
+    /// False if the node has failed.
+    pub up: bool,
+}

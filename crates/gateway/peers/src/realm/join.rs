@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_membership::knowledge::{Outlook, Standing, UNKNOWN_TIME};
+use sinew_membership::tags;
 use sinew_pubsub::{PubSub, RealmInterest};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -16,7 +17,6 @@ use crate::realm::context::Context;
 use crate::realm::driver::{Command, FirstMember};
 use crate::realm::reach::{LocalMembers, expects_realm, found_nearby, has_reached_realm};
 use crate::realm::search::Search;
-use crate::realm::tags;
 
 /// After this time a node serves all clients, with the nodes that it has found.
 pub const JOIN_TIMEOUT: Duration = Duration::from_secs(4);

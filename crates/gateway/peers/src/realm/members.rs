@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use hashbrown::{HashMap, HashSet};
 use parking_lot::{Mutex, RwLock};
-use sinew_membership::Record;
+use sinew_membership::{Record, tags};
 use sinew_wire::PeerId;
 use tokio::sync::{Notify, watch};
 
 use crate::realm::member::Member;
-use crate::realm::tags;
 
 /// Up to this many members, watchers learn of each change at once.
 const FEW_MEMBERS: usize = 16;

@@ -20,5 +20,3 @@ mod partners;
 pub(crate) mod questions;
 mod reach;
 mod search;
-pub(crate) mod tags;
-pub(crate) mod traits;

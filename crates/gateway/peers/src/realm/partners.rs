@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use sinew_membership::tags;
 use sinew_wire::PeerId;
 
 use crate::realm::context::Context;
 use crate::realm::member::Member;
-use crate::realm::tags;
 
 /// For how long a member stays a partner after it has come up, and after the last message or call.
 const RECENT: Duration = Duration::from_secs(10);

@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 
 use hashbrown::HashSet;
+use sinew_membership::tags;
 use sinew_wire::PeerId;
 
 use crate::realm::context::Context;
 use crate::realm::member::Member;
 use crate::realm::search::Found;
-use crate::realm::tags;
 
 /// The members that are known to run on this host. A program that leaves is a member for longer than it has a note.
 #[derive(Debug, Default)]

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use sinew_access::*;
+use sinew_admission::AccessClient;
 use sinew_connection::{End, Greeting};
 use sinew_link::{Dialer, Identity, Link, LinkConfig};
 use sinew_node::{Node, Settings};
-use sinew_peers::AccessClient;
 use sinew_wire::{Control, Features, Hello, Role, encode_control};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};

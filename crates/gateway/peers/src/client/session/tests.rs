@@ -72,7 +72,7 @@ async fn a_deadline_passes_also_while_the_client_keeps_talking() {
         features: Features::default(),
     };
     let Ok(Admitted::Client(welcome)) = admit(&hello, 1, &context.config) else { panic!("is not admitted") };
-    let client = crate::accept::login::login(&context.config.access, &mut greeting, hello, (1, "sinew"), Arrival::Link)
+    let client = crate::accept::login::login(&context, &mut greeting, hello, (1, "sinew"), Arrival::Link)
         .await
         .expect("is admitted");
     let slot = context.clients.take(&client).expect("the only client");

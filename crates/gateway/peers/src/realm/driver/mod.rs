@@ -10,9 +10,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
+use sinew_admission::message::OVERLAY_PREFIX;
 use sinew_connection::sleep_until;
 use sinew_membership::knowledge::{Requests, Subscriptions, Traits, USUAL_DELAY};
-use sinew_membership::{DownReason, Event, Interest, Key, Membership, Output, Record, ServiceSummary, Value};
+use sinew_membership::{
+    DownReason, Event, Interest, Key, Membership, Output, Record, ServiceSummary, Value, tags, traits,
+};
 use sinew_overlay::{self as overlay, Purpose, RequestError};
 use sinew_pubsub::{NodeInterest, Overlooked, PubSub};
 use sinew_services::find::{Discovery, LocalChanges};
@@ -22,7 +25,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
-use crate::access::message::OVERLAY_PREFIX;
 use crate::node::{accept, greet};
 use crate::realm::absence::{Absence, DEPARTURES};
 use crate::realm::config::RECONNECT_TIME;
@@ -30,7 +32,7 @@ use crate::realm::context::Context;
 use crate::realm::farewell::Gaps;
 use crate::realm::info::Settled;
 use crate::realm::member::Member;
-use crate::realm::{anchors, departed, tags, traits};
+use crate::realm::{anchors, departed};
 
 /// Local changes published in one go, so that a flood of them does not delay other members' messages.
 const CHANGES: usize = 4_096;

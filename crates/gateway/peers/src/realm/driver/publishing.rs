@@ -2,13 +2,12 @@
 
 use std::time::Instant;
 
-use sinew_membership::{Interest, Key, MAX_GROUPS, ServiceSummary, Value};
+use sinew_membership::{Interest, Key, MAX_GROUPS, ServiceSummary, Value, tags};
 use sinew_pubsub::NodeInterest;
 use tracing::warn;
 
 use super::Driver;
 use crate::realm::partners::REPLICA;
-use crate::realm::tags;
 
 impl Driver {
     pub(super) fn set_addresses(&mut self) {
@@ -66,4 +65,24 @@ fn published(interest: NodeInterest) -> Value {
     let NodeInterest { direct, blocking, groups } = interest;
     let groups = groups.into_iter().map(|(name, members)| (name.as_ref().to_owned(), members)).collect();
     Value::Interest(Interest { direct, blocking, groups })
+}
+
+#[cfg(test)]
+mod tests {
+    use sinew_link::Address;
+    use sinew_membership::tags::{append, initial, split};
+    use sinew_membership::{MAX_ADDRESSES, NodeInfo};
+    use sinew_wire::PeerId;
+
+    #[test]
+    fn a_name_fits_into_any_record_and_is_never_an_address() {
+        let peer = PeerId::from_public_key([1; 32]);
+        for (count, name, kept) in [(0, "a", 0), (2, "", 2), (MAX_ADDRESSES, "quic://b:1", MAX_ADDRESSES - 1)] {
+            let data = append(vec!["quic://10.0.0.1:4400".to_owned(); count], &initial(name));
+            assert_eq!(data.iter().filter(|entry| entry.parse::<Address>().is_ok()).count(), kept);
+            let (found, rest) =
+                split(&NodeInfo { peer, epoch: 1, data, mesh: Vec::new(), region: String::new(), features: 0 });
+            assert_eq!((found.as_deref(), rest.data.len()), (Some(name).filter(|name| !name.is_empty()), kept));
+        }
+    }
 }

@@ -8,12 +8,14 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::report::Closing;
-use sinew_access::{Access, Login, Origin, Permissions, Permit, Preview, Refusal, SharedAccess, Timestamp};
+use sinew_access::{
+    Access, Login, Meter, Name, Origin, Permissions, Permit, Preview, Refusal, SharedAccess, Timestamp,
+};
 use sinew_wire::{OverQuota, PeerId, Quota};
 use tokio::sync::Notify;
 
-use super::denials::{CONNECT, ClientSink, Denial, Denials, Source, now, shortened, shown_name};
-use super::usage::{Seat, Usage, Usages};
+use crate::denials::{CONNECT, ClientSink, Denial, Denials, Source, now, shortened, shown_name};
+use crate::usage::{Seat, Usage, Usages};
 
 /// The first input of a NATS or MQTT client is read at once. So a login this far ahead of its rate cannot connect.
 const MAX_DEBT: Duration = Duration::from_secs(10);
@@ -34,7 +36,7 @@ impl Admission {
     }
 
     /// Gives the client the permissions of a newer token, and returns whether they differ. A refusal changes nothing.
-    pub(crate) fn renew(&self, login: &Login<'_>) -> Result<bool, Refusal> {
+    pub fn renew(&self, login: &Login<'_>) -> Result<bool, Refusal> {
         let Registration { client, table, .. } = &*self.0;
         let _updating = client.updating.lock();
         let before = client.permit.permissions();
@@ -81,7 +83,7 @@ impl Admission {
     }
 
     /// Counts a connection. `client` is the same for one that replaces another.
-    pub(crate) fn connect(&self, client: impl Hash) -> Result<Option<Seat>, OverQuota> {
+    pub fn connect(&self, client: impl Hash) -> Result<Option<Seat>, OverQuota> {
         let now = Instant::now();
         if matches!(self.0.client.source.protocol, "nats" | "mqtt") && self.permit().charge(0, now) > MAX_DEBT {
             self.permit().spend(0, now)?;
@@ -126,10 +128,13 @@ impl Drop for Registration {
     }
 }
 
+/// An admitted client.
 #[derive(Debug)]
-pub(crate) struct Admitted {
-    pub(crate) permit: Permit,
-    pub(crate) changed: Notify,
+pub struct Admitted {
+    /// What the client may do.
+    pub permit: Permit,
+    /// Wakes [`Admission::changed`].
+    pub changed: Notify,
     source: Arc<Source>,
     /// Keeps the result for an older list from overwriting that for a newer one.
     updating: Mutex<()>,
@@ -137,11 +142,11 @@ pub(crate) struct Admitted {
 
 /// Bounded by the connections and kept sessions that hold an [`Admission`].
 #[derive(Debug)]
-pub(crate) struct Admissions {
+pub struct Admissions {
     access: SharedAccess,
     denials: Arc<Denials>,
     clients: Mutex<HashMap<u64, Arc<Admitted>>>,
-    pub(crate) usages: Mutex<Usages>,
+    usages: Mutex<Usages>,
     last_id: AtomicU64,
     /// No permissions expire before this Unix time.
     next_expiry: AtomicU64,
@@ -160,7 +165,7 @@ impl Admissions {
     }
 
     /// The one place where a client of any listener is admitted.
-    pub(crate) fn admit(
+    pub fn admit(
         self: &Arc<Self>,
         login: &Login<'_>,
         client_id: Option<&str>,
@@ -172,7 +177,7 @@ impl Admissions {
     }
 
     /// Registers a client with the permissions that `judge` finds in the current list.
-    pub(crate) fn admit_by(
+    pub fn admit_by(
         self: &Arc<Self>,
         login: &Login<'_>,
         source: Source,
@@ -206,19 +211,29 @@ impl Admissions {
         Ok(Admission(Arc::new(Registration { id, client, table: Arc::clone(self), usage })))
     }
 
+    /// The meter that the clients and schedules of a login share.
+    pub fn meter_of(&self, login: &Name) -> Arc<Meter> {
+        Arc::clone(&self.usages.lock().of(login, Instant::now()).meter)
+    }
+
+    /// The number of logins whose use is counted.
+    pub fn logins(&self) -> usize {
+        self.usages.lock().len()
+    }
+
     /// Whether some client's permissions may have expired.
-    pub(crate) fn has_expired(&self, now: Timestamp) -> bool {
+    pub fn has_expired(&self, now: Timestamp) -> bool {
         self.next_expiry.load(Relaxed) <= now.unix()
     }
 
     /// Admits all clients again, and returns those whose permissions have changed.
-    pub(crate) fn readmit_all(&self) -> Vec<Arc<Admitted>> {
+    pub fn readmit_all(&self) -> Vec<Arc<Admitted>> {
         self.next_expiry.store(u64::MAX, Relaxed);
         self.list().into_iter().filter(|client| self.readmit(client)).collect()
     }
 
     /// The clients that a list would disconnect.
-    pub(crate) fn refused_by(&self, preview: &Preview) -> Vec<Closing> {
+    pub fn refused_by(&self, preview: &Preview) -> Vec<Closing> {
         let closing = |client: Arc<Admitted>| {
             let permissions = client.permit.permissions();
             let reason = preview.refuses_client(&permissions, now())?.to_string();

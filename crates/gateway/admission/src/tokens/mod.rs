@@ -1,4 +1,4 @@
-//! Turns the tokens of identity providers into logins, and ends a connection with its token.
+//! Turns the tokens of identity providers into logins.
 
 mod cache;
 mod fetch;
@@ -8,24 +8,21 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
-use hashbrown::HashMap;
 use parking_lot::Mutex;
 use sinew_access::{Claims, Login, Name, Refusal, SharedAccess, issued_login};
 use tracing::info;
 
 use self::cache::{KeyCache, Signer};
 use self::jwt::Token;
-use crate::client::table::{Client, Dismissal};
 
 /// How far the clock of an operator who signs a list may be ahead. `sinew` refuses to sign beyond it.
 const OPERATOR_AHEAD: Duration = Duration::from_secs(3600);
 
+/// Verifies tokens with the keys of the list's providers.
 #[derive(Debug)]
-pub(crate) struct Tokens {
+pub struct Tokens {
     access: SharedAccess,
     caches: Mutex<Caches>,
-    /// By session. Bounded by the connected clients, and those that have left since the last sweep.
-    holders: Mutex<HashMap<u64, (Weak<Client>, Validity)>>,
 }
 
 /// One for each provider in the list.
@@ -37,38 +34,53 @@ struct Caches {
 
 /// How long a verified token counts.
 #[derive(Debug)]
-pub(crate) struct Validity {
+pub struct Validity {
     until: Instant,
     signer: Weak<Signer>,
 }
 
+impl Validity {
+    /// The time until the token expires.
+    pub fn time_left(&self) -> Duration {
+        self.until.saturating_duration_since(Instant::now())
+    }
+
+    /// Whether the token has expired, or its key is no longer known.
+    pub fn is_over(&self, now: Instant) -> bool {
+        self.until <= now || self.signer.strong_count() == 0
+    }
+}
+
 /// A token that its issuer has signed.
-pub(crate) struct Verified {
+#[derive(Debug)]
+pub struct Verified {
     user: String,
     claims: String,
-    pub(crate) validity: Validity,
+    /// How long it counts.
+    pub validity: Validity,
 }
 
 impl Verified {
-    pub(crate) fn login(&self) -> Login<'_> {
+    /// The login of the token's user.
+    pub fn login(&self) -> Login<'_> {
         Login::Issued(&self.user, Claims::new(&self.claims))
     }
 }
 
 impl Tokens {
     pub(crate) fn new(access: SharedAccess) -> Arc<Self> {
-        Arc::new(Self { access, caches: Mutex::default(), holders: Mutex::default() })
+        Arc::new(Self { access, caches: Mutex::default() })
     }
 
     /// The login of a token's user. `None` if the secret is no JWT, or the list has no provider. Cancel safe.
-    pub(crate) async fn verify(&self, secret: &str) -> Option<Result<Verified, Refusal>> {
+    pub async fn verify(&self, secret: &str) -> Option<Result<Verified, Refusal>> {
         let caches = Some(self.caches()).filter(|caches| !caches.is_empty())?;
         let token = Token::parse(secret)?;
 
         let verdict = self.check(&token, &caches).await;
         if let Err(reason) = &verdict {
             let claim = |name: &str| format!("{:.200}", token.claims[name].to_string());
-            info!(iss = %claim("iss"), aud = %claim("aud"), sub = %claim("sub"), %reason, "token refused");
+            info!(target: crate::LOG_TARGET, iss = %claim("iss"), aud = %claim("aud"), sub = %claim("sub"), %reason, "token refused");
         }
         Some(verdict)
     }
@@ -120,45 +132,23 @@ impl Tokens {
             .max(Duration::from_secs(signed_at).saturating_sub(OPERATOR_AHEAD))
     }
 
-    /// Lets [`Self::sweep`] disconnect a client that has logged in with a token. Replaces its earlier token.
-    pub(crate) fn watch(&self, client: &Arc<Client>, validity: Option<Validity>) {
-        if let Some(validity) = validity {
-            self.holders.lock().insert(client.session, (Arc::downgrade(client), validity));
-        }
-    }
-
-    /// `None` for a client without a token that counts.
-    pub(crate) fn time_left(&self, client: &Client) -> Option<Duration> {
-        let until = self.holders.lock().get(&client.session)?.1.until;
-        Some(until.saturating_duration_since(Instant::now()))
-    }
-
-    /// Dismisses the clients whose tokens have ended, and returns them.
-    pub(crate) fn sweep(&self, now: Instant) -> Vec<Arc<Client>> {
-        // A new provider's keys are fetched before its first user comes, and those of a changed line are dropped.
+    /// Fetches a new provider's keys before its first user comes, and drops those of a changed line.
+    pub fn follow_list(&self) {
         self.caches();
-
-        let is_over = |_: &u64, (client, validity): &mut (Weak<Client>, Validity)| {
-            client.strong_count() == 0 || validity.until <= now || validity.signer.strong_count() == 0
-        };
-        let ended: Vec<_> =
-            self.holders.lock().extract_if(is_over).filter_map(|(_, (client, _))| client.upgrade()).collect();
-        ended.iter().for_each(|client| client.dismiss(Dismissal::TokenEnded));
-        ended
     }
 
     /// The keys of all providers.
-    pub(crate) fn keys(&self) -> usize {
+    pub fn keys(&self) -> usize {
         self.caches.lock().by_name.values().map(|cache| cache.count()).sum()
     }
 
     /// The providers whose last fetch has failed.
-    pub(crate) fn unreachable(&self) -> usize {
+    pub fn unreachable(&self) -> usize {
         self.caches.lock().by_name.values().filter(|cache| cache.has_failed()).count()
     }
 
     /// The lines that admit nobody, because the node has no key of their provider.
-    pub(crate) fn without_keys(&self) -> Vec<Name> {
+    pub fn without_keys(&self) -> Vec<Name> {
         self.caches
             .lock()
             .by_name
@@ -169,7 +159,7 @@ impl Tokens {
     }
 
     /// The lines that admit all customers of a shared issuer.
-    pub(crate) fn without_condition(&self) -> Vec<Name> {
+    pub fn without_condition(&self) -> Vec<Name> {
         let access = self.access.load();
         let lines = access.signed().into_iter().flat_map(|signed| signed.list().issuers());
         lines.filter(|(_, _, line)| line.lacks_condition().is_some()).map(|(_, name, _)| name.clone()).collect()

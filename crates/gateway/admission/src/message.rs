@@ -8,24 +8,26 @@ use serde::Serialize;
 use sinew_access::report::AccessError;
 
 /// The name of the channel. Unlike other channels, it is open to peers that are not members.
-pub(crate) const CHANNEL: &str = "access";
+pub const CHANNEL: &str = "access";
 
 /// Starts each overlay message about the list. Membership messages start with their version, 1.
-pub(crate) const OVERLAY_PREFIX: &[u8] = b"access ";
+pub const OVERLAY_PREFIX: &[u8] = b"access ";
 
 /// Time for one request or answer, which may contain the whole list.
-pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
+pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) fn encode(message: &impl Serialize) -> Bytes {
+/// A message as JSON.
+pub fn encode(message: &impl Serialize) -> Bytes {
     serde_json::to_vec(message).expect("these messages have no maps").into()
 }
 
-pub(crate) fn failed(error: impl Display) -> AccessError {
+/// Any error, as the channel carries it.
+pub fn failed(error: impl Display) -> AccessError {
     AccessError::Failed(error.to_string())
 }
 
 /// Makes a text fit for the log that an unchecked peer has chosen.
-pub(crate) fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(512).collect()
 }
 

@@ -1,31 +1,33 @@
 //! The tag in which a node tells the others what its loss would mean, and how it is reached.
 
-use sinew_membership::NodeInfo;
-use sinew_membership::knowledge::{KeyStorage, Traits};
-
-use crate::realm::tags::{self, Tags};
+use crate::knowledge::{KeyStorage, Traits};
+use crate::record::NodeInfo;
+use crate::tags::{self, Tags};
 
 /// Its value is a list of the words below, each followed by a comma.
-pub(crate) const TAG: &str = "traits";
+pub const TAG: &str = "traits";
 
-pub(crate) const SAVED_KEY: &str = "saved-key,";
-pub(crate) const OWN_CLIENTS: &str = "own-clients,";
-pub(crate) const CUT_OFF: &str = "cut-off,";
+/// The node keeps its identity when it restarts.
+pub const SAVED_KEY: &str = "saved-key,";
+/// Only the program that embeds the node uses it.
+pub const OWN_CLIENTS: &str = "own-clients,";
+/// The node has lost half of its realm.
+pub const CUT_OFF: &str = "cut-off,";
 /// The node is stopping for good, so that no change of the access list has to reach it.
-pub(crate) const RETIRED: &str = "retired,";
+pub const RETIRED: &str = "retired,";
 /// The node has `mesh.relay_server`.
-pub(crate) const RELAY: &str = "relay,";
+pub const RELAY: &str = "relay,";
 /// The node is behind a NAT, and can be dialled through it.
-pub(crate) const PUBLIC: &str = "public,";
+pub const PUBLIC: &str = "public,";
 
 /// The node's link is thin, so that dials and probes of it need more time.
-pub(crate) const THIN: &str = "thin,";
+pub const THIN: &str = "thin,";
 
 /// The tag of a node whose key ends with its process. Only nodes with an access list set it.
-pub(crate) const UNSAVED_TAG: &str = "unsaved";
+pub const UNSAVED_TAG: &str = "unsaved";
 
 /// Adds or removes a word. Returns whether the tag has changed.
-pub(crate) fn set(tags: &mut Tags, word: &str, is_set: bool) -> bool {
+pub fn set(tags: &mut Tags, word: &str, is_set: bool) -> bool {
     let words = tags.entry(TAG).or_default();
     if words.contains(word) == is_set {
         return false;
@@ -35,11 +37,13 @@ pub(crate) fn set(tags: &mut Tags, word: &str, is_set: bool) -> bool {
     true
 }
 
-pub(crate) fn has(info: &NodeInfo, word: &str) -> bool {
+/// Whether a record has this word.
+pub fn has(info: &NodeInfo, word: &str) -> bool {
     tags::get(info, TAG).is_some_and(|words| words.split_inclusive(',').any(|other| other == word))
 }
 
-pub(crate) fn of(info: &NodeInfo, is_local: bool) -> Traits {
+/// What a record says of its node. `is_local` says whether that node runs on this host.
+pub fn of(info: &NodeInfo, is_local: bool) -> Traits {
     let key = if has(info, SAVED_KEY) { KeyStorage::Saved } else { KeyStorage::Unsaved };
 
     Traits {

@@ -7,26 +7,25 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_access::{Access, Certificate, Entry, Invite, MAX_NODES, Name, NodeAdmission, Refusal, SharedAccess};
-use sinew_membership::{NodeInfo, RecordFilter};
+use sinew_membership::traits::{self, UNSAVED_TAG};
+use sinew_membership::{NodeInfo, RecordFilter, tags};
 use sinew_observe::Counter;
 use sinew_overlay::{Introduction, PeerFilter};
 use sinew_wire::{PeerId, TooOld};
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use super::denials::{Denial, Denials, JOIN, Source, now};
-use super::store::KnownNode;
-use crate::realm::tags;
-use crate::realm::traits::{self, UNSAVED_TAG};
+use crate::denials::{Denial, Denials, JOIN, Source, now};
+use crate::store::KnownNode;
 
 /// The record's tag for the node's certificate.
-pub(crate) const CERTIFICATE_TAG: &str = "cert";
+pub const CERTIFICATE_TAG: &str = "cert";
 
 /// The record's tag for the recovery key of the realm whose list the node enforces.
-pub(crate) const REALM_TAG: &str = "realm";
+pub const REALM_TAG: &str = "realm";
 
 /// The record's tag of a node whose list is neither saved nor confirmed.
-pub(crate) const UNCONFIRMED_TAG: &str = "unconfirmed";
+pub const UNCONFIRMED_TAG: &str = "unconfirmed";
 
 /// Introductions that wait for the service, which starts after the overlay. Further ones are dropped and counted.
 const INTRODUCTIONS: usize = 64;
@@ -41,8 +40,9 @@ const REMEMBERED: Duration = Duration::from_secs(900);
 /// The most nodes that the log names as too old in one run. Further ones are only counted.
 const MAX_OUTDATED: usize = 1_024;
 
+/// The filter of the overlay and of the membership.
 #[derive(Debug)]
-pub(crate) struct NodeGate {
+pub struct NodeGate {
     access: SharedAccess,
     denials: Arc<Denials>,
     /// Nodes that the current list admits, and when each was last seen.
@@ -50,9 +50,9 @@ pub(crate) struct NodeGate {
     /// The nodes that the log has named as too old.
     outdated: Mutex<BTreeSet<PeerId>>,
     /// Overlay connections and dials that were refused.
-    pub(crate) refused: Counter,
+    pub refused: Counter,
     /// Whether this node has a certificate to introduce itself with.
-    pub(crate) has_invite: AtomicBool,
+    pub has_invite: AtomicBool,
     introductions: mpsc::Sender<Introduction>,
     arrivals: Mutex<Option<mpsc::Receiver<Introduction>>>,
     dropped: Counter,
@@ -75,12 +75,12 @@ impl NodeGate {
     }
 
     /// The introductions on new connections of the overlay. Only the first call gets them.
-    pub(crate) fn take_introductions(&self) -> Option<mpsc::Receiver<Introduction>> {
+    pub fn take_introductions(&self) -> Option<mpsc::Receiver<Introduction>> {
         self.arrivals.lock().take()
     }
 
     /// Admits a node by its line or certificate, as if the list were not open, and remembers it.
-    pub(crate) fn admit(&self, mut node: KnownNode) -> Result<(), Refusal> {
+    pub fn admit(&self, mut node: KnownNode) -> Result<(), Refusal> {
         // The list is read under the lock, so that `readmit_all` cannot miss this node.
         let mut known = self.known.lock();
         let before = known.get(&node.key).map(|(before, _)| before);
@@ -102,7 +102,7 @@ impl NodeGate {
     }
 
     /// Whether a line or a known certificate admits the node. Only such nodes may read the list.
-    pub(crate) fn is_listed(&self, key: PeerId) -> bool {
+    pub fn is_listed(&self, key: PeerId) -> bool {
         match self.access.load().admit_node(key, None, false, now()) {
             Ok(NodeAdmission::Line(_)) => true,
             Ok(NodeAdmission::Unrestricted) | Err(Refusal::NoList | Refusal::Revoked) => false,
@@ -111,12 +111,12 @@ impl NodeGate {
     }
 
     /// Takes the stored nodes. They are checked when a list is applied.
-    pub(crate) fn restore(&self, nodes: Vec<KnownNode>) {
+    pub fn restore(&self, nodes: Vec<KnownNode>) {
         self.known.lock().extend(nodes.into_iter().take(MAX_KNOWN).map(|node| (node.key, (node, Instant::now()))));
     }
 
     /// Removes and returns the nodes that the list no longer admits.
-    pub(crate) fn readmit_all(&self) -> Vec<KnownNode> {
+    pub fn readmit_all(&self) -> Vec<KnownNode> {
         let (mut refused, access) = (self.known(), self.access.load());
         refused.retain(|node| access.signed().is_some() && check(&access, node, true).is_err());
         let mut known = self.known.lock();
@@ -126,7 +126,7 @@ impl NodeGate {
 
     /// Drops the [transient](Self::is_transient) nodes that have not been members for a while and cannot return, or are
     /// not expected to.
-    pub(crate) fn forget_absent(&self, is_member: impl Fn(PeerId) -> bool) {
+    pub fn forget_absent(&self, is_member: impl Fn(PeerId) -> bool) {
         self.known.lock().retain(|key, (node, seen)| {
             if is_member(*key) {
                 *seen = Instant::now();
@@ -137,7 +137,7 @@ impl NodeGate {
 
     /// The nodes that a change of the list may be expected to reach, by their own names and those of their lines. The
     /// forgotten ones are included, because an operator repeats `sinew forget` for a member that has missed it.
-    pub(crate) fn forgettable(&self) -> Vec<(PeerId, String)> {
+    pub fn forgettable(&self) -> Vec<(PeerId, String)> {
         let known = self.known.lock();
         let mut nodes: Vec<_> = known.values().map(|(node, _)| (node.key, node.name.clone())).collect();
 
@@ -151,7 +151,7 @@ impl NodeGate {
     }
 
     /// Stops expecting a node until it is admitted again.
-    pub(crate) fn forget(&self, key: PeerId) {
+    pub fn forget(&self, key: PeerId) {
         let mut known = self.known.lock();
         let access = self.access.load();
 
@@ -173,7 +173,7 @@ impl NodeGate {
 
     /// Whether a change that only adds rights need not wait for the node once it has left. Either its key has ended
     /// then, or it has no line and will get none, because its invite does not expire.
-    pub(crate) fn is_transient(&self, node: &KnownNode) -> bool {
+    pub fn is_transient(&self, node: &KnownNode) -> bool {
         let access = self.access.load();
         let entry = |key| access.signed()?.list().by_key(key).map(|(_, entry)| entry);
         let invite = node.certificate.as_ref().and_then(|certificate| entry(certificate.issuer));
@@ -181,28 +181,29 @@ impl NodeGate {
     }
 
     /// Sorted by key.
-    pub(crate) fn known(&self) -> Vec<KnownNode> {
+    pub fn known(&self) -> Vec<KnownNode> {
         self.known.lock().values().map(|(node, _)| node.clone()).collect()
     }
 
     /// Whether [`known`](Self::known) would return `nodes`. Does not allocate.
-    pub(crate) fn knows_exactly(&self, nodes: &[KnownNode]) -> bool {
+    pub fn knows_exactly(&self, nodes: &[KnownNode]) -> bool {
         self.known.lock().values().map(|(node, _)| node).eq(nodes)
     }
 
     /// Returns the reason to send to a node that is too old, and logs it once for each node.
-    pub(crate) fn refuse_outdated(&self, peer: PeerId, name: Option<&str>) -> String {
+    pub fn refuse_outdated(&self, peer: PeerId, name: Option<&str>) -> String {
         let mut outdated = self.outdated.lock();
         let is_new = outdated.len() < MAX_OUTDATED && outdated.insert(peer);
         drop(outdated);
 
         if is_new {
-            warn!(peer = %peer.short(), name, "a node is refused, because it is {TooOld}");
+            warn!(target: crate::LOG_TARGET, peer = %peer.short(), name, "a node is refused, because it is {TooOld}");
         }
         format!("the node {} is {TooOld}", peer.short())
     }
 
-    pub(crate) fn record(&self, key: PeerId, address: String, refusal: Refusal, enforced: bool) {
+    /// Enters a node's refusal into the table.
+    pub fn record(&self, key: PeerId, address: String, refusal: Refusal, enforced: bool) {
         let (source, key, reason) =
             (&Source { protocol: "sinew", address, listener: None }, Some(key), refusal.to_string());
         self.denials.record(Denial { key, source, permissions: None, action: JOIN, subject: "", reason, enforced });
@@ -210,7 +211,7 @@ impl NodeGate {
 }
 
 /// Whether the node may start again with the list that it has saved.
-pub(super) const fn is_expected(node: &KnownNode) -> bool {
+pub const fn is_expected(node: &KnownNode) -> bool {
     !node.unsaved_key && !node.is_forgotten
 }
 
@@ -223,14 +224,14 @@ fn check(access: &Access, node: &KnownNode, known: bool) -> Result<(), Refusal> 
 }
 
 /// A node's own certificate. Its name is reduced to what a certificate allows.
-pub(crate) fn certify(invite: &Invite, name: &str, node: PeerId) -> Certificate {
+pub fn certify(invite: &Invite, name: &str, node: PeerId) -> Certificate {
     let allowed = name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' });
     let label: String = allowed.take(Name::MAX_BYTES).collect();
     invite.certify(label.parse().or_else(|_| "node".parse()).expect("\"node\" is a valid name"), node, None)
 }
 
 /// What a record says about its node.
-pub(crate) fn describe(info: &NodeInfo) -> KnownNode {
+pub fn describe(info: &NodeInfo) -> KnownNode {
     let (name, rest) = tags::split(info);
     let certificate = tags::get(info, CERTIFICATE_TAG).and_then(|text| text.parse().ok());
     let unsaved_key = tags::get(info, UNSAVED_TAG).is_some();

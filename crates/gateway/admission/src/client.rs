@@ -13,7 +13,7 @@ use sinew_wire::PeerId;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::message::{CHANNEL, TRANSFER_TIMEOUT, encode, failed};
+use crate::message::{CHANNEL, TRANSFER_TIMEOUT, encode, failed};
 
 const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -22,7 +22,7 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 /// Connect with the realm key or the recovery key, or over the node's Unix socket. The node closes the link after 30 s
 /// without a request, or after 5 s if it does not know the key. No method is cancel safe.
 #[derive(Debug)]
-pub struct AccessClient(pub(crate) Channel);
+pub struct AccessClient(pub Channel);
 
 impl AccessClient {
     /// Opens the access channel on a new link.
@@ -85,7 +85,8 @@ impl AccessClient {
         self.ask(&Request::Report { detail, all: true }).await
     }
 
-    pub(crate) async fn ask<T: DeserializeOwned>(&mut self, request: &Request) -> Result<T, AccessError> {
+    /// Sends any request, and reads its answer.
+    pub async fn ask<T: DeserializeOwned>(&mut self, request: &Request) -> Result<T, AccessError> {
         self.exchange(encode(request)).await
     }
 

@@ -24,7 +24,7 @@ pub(crate) const JOIN: &str = "join";
 const QUOTA: &str = "quota";
 
 /// The wall clock, for the dates in the list.
-pub(crate) fn now() -> Timestamp {
+pub fn now() -> Timestamp {
     Timestamp::from_unix(wall_clock_ms() / 1_000)
 }
 
@@ -41,11 +41,13 @@ pub(crate) fn shown_name(key: Option<PeerId>, permissions: &Permissions) -> Opti
 
 /// Where a peer is connected from.
 #[derive(Debug)]
-pub(crate) struct Source {
-    pub(crate) protocol: &'static str,
-    pub(crate) address: String,
+pub struct Source {
+    /// The name of its protocol.
+    pub protocol: &'static str,
+    /// Its address, for people.
+    pub address: String,
     /// The protocol and port that the field `via` must allow. `None` for a node or a saved session.
-    pub(crate) listener: Option<(&'static str, u16)>,
+    pub listener: Option<(&'static str, u16)>,
 }
 
 /// One refusal.
@@ -82,8 +84,9 @@ struct Table {
     evicted: u64,
 }
 
+/// The most recent refusals, and the totals.
 #[derive(Debug)]
-pub(crate) struct Denials(Mutex<Table>);
+pub struct Denials(Mutex<Table>);
 
 impl Default for Denials {
     fn default() -> Self {
@@ -104,7 +107,7 @@ impl Denials {
         *table.totals.entry((action, enforced)).or_default() += 1;
         let (count, first) = table.rows.pop(&id).map_or((1, last), |row| (row.shown.count + 1, row.shown.first));
         if count == 1 {
-            info!(peer = key.map(|key| key.short()), name, address, action, subject, reason, enforced, "access denied");
+            info!(target: crate::LOG_TARGET, peer = key.map(|key| key.short()), name, address, action, subject, reason, enforced, "access denied");
         }
         let [address, protocol, action, subject] = [address.as_str(), protocol, action, subject].map(str::to_owned);
         let shown = DeniedRow { key, name, address, protocol, action, subject, reason, enforced, count, first, last };
@@ -119,7 +122,7 @@ impl Denials {
     }
 
     /// Removes the rows that a new list allows, so that the table shows what is still missing.
-    pub(crate) fn remove_allowed(&self, access: &Access) {
+    pub fn remove_allowed(&self, access: &Access) {
         // Copied, because a new admission may have to hash a password.
         let rows: Vec<_> = self.0.lock().rows.iter().map(|(id, row)| (id.clone(), row.permissions.clone())).collect();
         for (id, permissions) in rows {
@@ -139,12 +142,12 @@ impl Denials {
     }
 
     /// The rows, most recent first.
-    pub(crate) fn rows(&self) -> Vec<DeniedRow> {
+    pub fn rows(&self) -> Vec<DeniedRow> {
         self.0.lock().rows.iter().map(|(_, row)| row.shown.clone()).collect()
     }
 
     /// The rows with their lines. Reasons and numbers are those of the current list, in which lines may have moved.
-    pub(crate) fn explained(&self, access: &Access) -> Vec<(DeniedRow, Option<Line>)> {
+    pub fn explained(&self, access: &Access) -> Vec<(DeniedRow, Option<Line>)> {
         let rows: Vec<_> =
             self.0.lock().rows.iter().map(|(_, row)| (row.shown.clone(), row.permissions.clone())).collect();
         let list = access.signed().filter(|_| !rows.is_empty()).map(|signed| signed.list().to_string());
@@ -164,12 +167,13 @@ impl Denials {
         rows.into_iter().map(explain).collect()
     }
 
-    pub(crate) fn evicted(&self) -> u64 {
+    /// The number of rows that have made room for newer ones.
+    pub fn evicted(&self) -> u64 {
         self.0.lock().evicted
     }
 
     /// The number of refusals for each action.
-    pub(crate) fn totals(&self, enforced: bool) -> Vec<([String; 1], u64)> {
+    pub fn totals(&self, enforced: bool) -> Vec<([String; 1], u64)> {
         let table = self.0.lock();
         let total =
             |action: &'static str| ([action.to_owned()], table.totals.get(&(action, enforced)).map_or(0, |n| *n));

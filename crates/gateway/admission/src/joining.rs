@@ -31,17 +31,19 @@ pub struct InviteHosts {
 
 /// The introductions on the overlay and at client listeners, which take seconds on a slow link.
 #[derive(Debug, Default)]
-pub(crate) struct Introducing {
+pub struct Introducing {
     /// Each running introduction to a node holds a clone.
-    pub(super) running: Arc<()>,
-    pub(super) last_success: Option<Instant>,
+    pub running: Arc<()>,
+    /// When two nodes last admitted each other.
+    pub last_success: Option<Instant>,
 }
 
 impl Introducing {
     /// The overlay reports the connection of an admitted node within this time.
     const HANDOVER: Duration = Duration::from_secs(1);
 
-    pub(super) fn is_under_way(&self) -> bool {
+    /// Whether one is running, or has just succeeded.
+    pub fn is_under_way(&self) -> bool {
         Arc::strong_count(&self.running) > 1 || self.last_success.is_some_and(|at| at.elapsed() < Self::HANDOVER)
     }
 }

@@ -9,51 +9,63 @@ use parking_lot::Mutex;
 use sinew_access::{Access, Invite, Origin, Refusal, SharedAccess};
 use sinew_connection::Greeting;
 use sinew_link::Transport;
+use sinew_membership::tags::Tags;
 use sinew_observe::{Counter, TrustLoopback};
 use sinew_overlay::PeerFilter;
 use sinew_wire::{Control, Features, PeerId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::admission::Admissions;
-use super::denials::Denials;
-use super::joining::{Introducing, InviteHosts, Joining};
-use super::nodes::{CERTIFICATE_TAG, NodeGate, REALM_TAG, certify};
-use super::tokens::Tokens;
-use crate::realm::tags::Tags;
+use crate::admission::Admissions;
+use crate::denials::Denials;
+use crate::joining::{Introducing, InviteHosts, Joining};
+use crate::nodes::{CERTIFICATE_TAG, NodeGate, REALM_TAG, certify};
+use crate::tokens::Tokens;
 
-/// Admits the clients and nodes of one node. Clones share their state. An [`AccessService`](crate::AccessService)
+/// Admits the clients and nodes of one node. Clones share their state. The `AccessService` of `sinew-peers`
 /// supplies the list.
 #[derive(Debug, Clone)]
 pub struct AccessControl {
-    pub(crate) shared: SharedAccess,
-    pub(crate) denials: Arc<Denials>,
-    pub(crate) clients: Arc<Admissions>,
-    pub(crate) tokens: Arc<Tokens>,
-    pub(crate) nodes: Arc<NodeGate>,
+    shared: SharedAccess,
+    /// What has been refused.
+    pub denials: Arc<Denials>,
+    /// The admitted clients.
+    pub clients: Arc<Admissions>,
+    /// The keys of identity providers.
+    pub tokens: Arc<Tokens>,
+    /// The admitted nodes.
+    pub nodes: Arc<NodeGate>,
     /// This node's [`Control::NodeProof`], or why the list does not admit this node.
-    pub(crate) proof: Arc<Mutex<Result<Control, Refusal>>>,
+    pub proof: Arc<Mutex<Result<Control, Refusal>>>,
     /// Cancelled once a starting node has asked others for a newer list. Clients wait for it.
-    pub(crate) started: CancellationToken,
-    pub(crate) joining: Arc<Mutex<Joining>>,
-    pub(super) introducing: Arc<Mutex<Introducing>>,
-    pub(crate) invite_hosts: Arc<Mutex<InviteHosts>>,
-    pub(super) is_founder: Arc<AtomicBool>,
+    pub started: CancellationToken,
+    /// See [`Self::joining`].
+    pub joining: Arc<Mutex<Joining>>,
+    /// The introductions that are under way.
+    pub introducing: Arc<Mutex<Introducing>>,
+    /// See [`Self::invite_hosts`].
+    pub invite_hosts: Arc<Mutex<InviteHosts>>,
+    /// See [`Self::is_founder`].
+    pub is_founder: Arc<AtomicBool>,
     /// The tags for the node's first record, which other nodes would refuse without them.
-    pub(crate) first_tags: Tags,
-    pub(crate) inbox: Arc<OnceLock<Inbox>>,
+    pub first_tags: Tags,
+    /// Set when the service starts.
+    pub inbox: Arc<OnceLock<Inbox>>,
     /// Links and messages that were dropped because the service was busy. Their senders retry.
-    pub(crate) dropped: Counter,
-    pub(crate) trust_loopback: TrustLoopback,
+    pub dropped: Counter,
+    /// How far connections from loopback are trusted.
+    pub trust_loopback: TrustLoopback,
     /// Whether the node was started with `--open`.
     is_open: bool,
 }
 
 /// The queues of the service.
 #[derive(Debug)]
-pub(crate) struct Inbox {
-    pub(crate) links: mpsc::Sender<(Box<Greeting>, Features)>,
-    pub(crate) messages: mpsc::Sender<(PeerId, Bytes)>,
+pub struct Inbox {
+    /// Links that have requested the access channel.
+    pub links: mpsc::Sender<(Box<Greeting>, Features)>,
+    /// Messages that came over the overlay.
+    pub messages: mpsc::Sender<(PeerId, Bytes)>,
 }
 
 impl AccessControl {
@@ -100,7 +112,7 @@ impl AccessControl {
     }
 
     /// The origin by which a client of any protocol is admitted.
-    pub(crate) fn trusted(&self, origin: Origin) -> Origin {
+    pub fn trusted(&self, origin: Origin) -> Origin {
         match (origin, self.trust_loopback) {
             // Encryption is the proxy's job, so logins still work.
             (Origin::Loopback, TrustLoopback::Never) => Origin::Encrypted,
@@ -110,7 +122,7 @@ impl AccessControl {
 
     /// A node without a list and without `--open` admits everybody because only its own host can reach it. If a proxy
     /// may bring in other hosts unnoticed, only the node's owner remains.
-    pub(crate) fn check_protection(&self, origin: Origin) -> Result<(), Refusal> {
+    pub fn check_protection(&self, origin: Origin) -> Result<(), Refusal> {
         let may_be_stranger = self.trust_loopback == TrustLoopback::Never && origin != Origin::Owner;
         if may_be_stranger && !self.is_open && self.shared.load().is_unrestricted() {
             return Err(Refusal::OnlyUnixSocket);
@@ -129,7 +141,7 @@ impl AccessControl {
     }
 
     /// Whether this node is in contact with a node that may become its first member.
-    pub(crate) fn is_answered(&self) -> bool {
+    pub fn is_answered(&self) -> bool {
         let is_introducing = self.introducing.lock().is_under_way();
         is_introducing || self.joining.lock().answering.is_some()
     }
@@ -151,14 +163,14 @@ impl AccessControl {
     }
 
     /// Passes on a link that has requested the access channel, with the features in its hello.
-    pub(crate) fn accept(&self, greeting: Box<Greeting>, features: Features) {
+    pub fn accept(&self, greeting: Box<Greeting>, features: Features) {
         if self.inbox.get().is_none_or(|inbox| inbox.links.try_send((greeting, features)).is_err()) {
             self.dropped.inc();
         }
     }
 
     /// Passes on a message that came over the overlay.
-    pub(crate) fn receive(&self, from: PeerId, message: Bytes) {
+    pub fn receive(&self, from: PeerId, message: Bytes) {
         if self.nodes.is_listed(from)
             && self.inbox.get().is_some_and(|inbox| inbox.messages.try_send((from, message)).is_err())
         {
@@ -167,7 +179,8 @@ impl AccessControl {
     }
 }
 
-pub(crate) fn origin_of_link(greeting: &Greeting) -> Origin {
+/// Where a Sinew link comes from.
+pub fn origin_of_link(greeting: &Greeting) -> Origin {
     match (greeting.transport, greeting.remote.parse()) {
         (Transport::Unix | Transport::Memory, _) => Origin::Owner,
         (Transport::Quic | Transport::Tls, Ok(remote)) => origin_of_socket(remote, true),
@@ -176,7 +189,8 @@ pub(crate) fn origin_of_link(greeting: &Greeting) -> Origin {
     }
 }
 
-pub(crate) const fn origin_of_socket(remote: SocketAddr, encrypted: bool) -> Origin {
+/// Where a connection of any protocol comes from.
+pub const fn origin_of_socket(remote: SocketAddr, encrypted: bool) -> Origin {
     match (remote.ip().to_canonical().is_loopback(), encrypted) {
         (true, _) => Origin::Loopback,
         (false, true) => Origin::Encrypted,

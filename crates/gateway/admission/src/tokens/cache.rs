@@ -112,8 +112,10 @@ async fn refresh(provider: Arc<Provider>, known: watch::Sender<Known>, wanted: A
         let has_failed = fetched.is_err();
         known.send_modify(|known| {
             match &fetched {
-                Err(error) if !known.has_failed => warn!(issuer, %error, "cannot fetch the keys of an issuer"),
-                Ok(_) if known.has_failed => info!(issuer, "the issuer answers again"),
+                Err(error) if !known.has_failed => {
+                    warn!(target: crate::LOG_TARGET, issuer, %error, "cannot fetch the keys of an issuer")
+                }
+                Ok(_) if known.has_failed => info!(target: crate::LOG_TARGET, issuer, "the issuer answers again"),
                 _ => {}
             }
             if let Ok(keys) = fetched {
