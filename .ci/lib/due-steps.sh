@@ -10,7 +10,7 @@ manual_check='.ci/compatibility tests/compatibility'
 # The slow steps, and the files of their narrow hashes. Paths are git pathspecs.
 declare -A covers=(
   ['system tests']='tests/system tests/harness Dockerfile docker-compose.yml crates/base/link/src crates/base/connection/src
-    crates/mesh/overlay/src crates/mesh/membership/src crates/gateway/admission/src crates/gateway/peers/src crates/client/src crates/storage/store/src crates/storage/replica/src
+    crates/mesh/join/src crates/mesh/overlay/src crates/mesh/membership/src crates/gateway/admission/src crates/gateway/peers/src crates/client/src crates/storage/store/src crates/storage/replica/src
     crates/base/access/src crates/monitoring/observe/src crates/node/src node/src tests/end_to_end/access/stored
     :(glob)crates/messaging/*/src/** crates/base/wire/src crates/base/core/src'
   ['dashboard in a browser']='tests/browser examples/wall typescript/src typescript/compile.js typescript/short-names.js crates/monitoring crates/node/src/live
@@ -22,9 +22,9 @@ declare -A covers=(
   ['OpenAPI description']='.ci/http crates/adapters/protocols/src/http crates/adapters/protocols/src/survey'
   ['alerts fire and clear']='docs/operating/prometheus crates/monitoring/observe/src crates/node/src/metrics.rs crates/node/src/health'
   ['exits of Python programs']='.ci/wheel python/sinew python/src python/tests/test_process.py'
-  ['soak']='benches/soak benches/soak.rs benches/suite crates/messaging/pubsub/src crates/messaging/services/src crates/gateway/admission/src crates/gateway/peers/src'
+  ['soak']='benches/soak benches/soak.rs benches/suite crates/messaging/pubsub/src crates/messaging/services/src crates/mesh/join/src crates/gateway/admission/src crates/gateway/peers/src'
   ['benchmark with embedded nodes']='benches/compare benches/suite node/src/commands/bench crates/base/link/src/memory.rs'
-  ['access under faults']='.ci/access benches/suite crates/base/access/src crates/gateway/admission/src crates/gateway/peers/src/access crates/node/src/access
+  ['access under faults']='.ci/access benches/suite crates/base/access/src crates/mesh/join/src crates/gateway/admission/src crates/gateway/peers/src/access crates/node/src/access
     node/src/operator'
   ['promises']="$product $checker"
   ['field set-up']="$product $checker tests/promises/peers/suspend.c"

@@ -14,7 +14,7 @@ const LAYERS: &[&[&str]] = &[
     &["sinew-topic", "sinew-wire", "sinew-console"],
     &["sinew-core", "sinew-link", "sinew-membership", "sinew-live", "sinew-access", "sinew-search", "sinew-stream"],
     &["sinew-connection", "sinew-overlay", "sinew-observe", "sinew-nats", "sinew-mqtt", "sinew-store", "sinew-uplink"],
-    &["sinew-pubsub", "sinew-services", "sinew-client", "sinew-import"],
+    &["sinew-join", "sinew-pubsub", "sinew-services", "sinew-client", "sinew-import"],
     &["sinew-replica", "sinew-admission", "sinew-ledger"],
     &["sinew-peers", "sinew-jetstream"],
     &["sinew-protocols", "sinew-leaves"],

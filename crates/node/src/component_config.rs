@@ -187,7 +187,6 @@ pub(crate) fn mesh(config: &Settings) -> MeshConfig {
         is_embedded,
         expects_clients: !is_embedded || listeners.iter().any(is_public),
         name: config.node_name(),
-        uses_mdns: overlay(config).mdns,
         pool,
         seed: rand::random(),
         call_dead_after: config.limits.provider_silence,

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
+use sinew_join::direct_ip;
 use sinew_link::Address;
 
-use crate::locations::direct_ip;
 use crate::realm::Others;
 use crate::replicated_log::silent_addresses;
 
@@ -13,7 +13,7 @@ use crate::replicated_log::silent_addresses;
 /// The node itself does not suffer, because it remembers its members. A new node with the same settings finds nobody.
 /// Silence alone does not show that, because an address may be unreachable only from here.
 pub(crate) fn are_outdated(Others { overlay, mesh, access, .. }: &Others) -> bool {
-    let hosts = access.invite_hosts();
+    let hosts = access.invitation.hosts();
     let seeds = overlay.status().bootstrap;
     if mesh.peer_count() == 0 || mesh.is_cut_off() || (hosts.count == 0 && seeds.is_empty()) {
         return false;

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
+use sinew_join::direct_ip;
 use sinew_replica::NodeLocation;
 use sinew_wire::PeerId;
 
@@ -28,12 +29,6 @@ pub(crate) fn of(Others { overlay, mesh, .. }: &Others, own: PeerId) -> Vec<Node
         is_nearby: node == own || is_nearby(&node),
     };
     mesh.places().into_iter().map(location).collect()
-}
-
-/// `None` for a host name, and for an address at a relay.
-pub(crate) fn direct_ip(multiaddress: &str) -> Option<IpAddr> {
-    let host = multiaddress.split('/').nth(2).filter(|_| !multiaddress.contains("/p2p-circuit"))?;
-    host.parse().ok()
 }
 
 const fn is_private(ip: IpAddr) -> bool {

@@ -4,12 +4,13 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sinew_admission::{AccessControl, Joining};
+use sinew_admission::AccessControl;
 use sinew_core::Budget;
+use sinew_join::{JoinConfig, Joining, LocalNodes};
 use sinew_link::{Address, Dialer, Identity, LinkConfig};
 use sinew_observe::{Metrics, wall_clock_ms};
 use sinew_overlay::{Overlay, OverlayError, Started};
-use sinew_peers::{Closing, LocalNodes, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
+use sinew_peers::{Closing, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
@@ -61,7 +62,7 @@ impl Others {
 
     /// What keeps this node from the realm that has invited it.
     pub(crate) fn joining(&self) -> Joining {
-        if self.mesh.peer_count() == 0 { self.access.joining() } else { Joining::default() }
+        if self.mesh.peer_count() == 0 { self.access.invitation.joining() } else { Joining::default() }
     }
 }
 
@@ -103,9 +104,12 @@ impl Realm {
         let (sockets, local_listener) = LinkSockets::open(config, identity, epoch).unzip();
         let mesh_config = MeshConfig {
             access: access.clone(),
-            has_seeds,
-            remembered: former,
-            local_nodes: meeting.clone().map(|meeting| meeting as _),
+            join: JoinConfig {
+                has_seeds,
+                uses_mdns: component_config::overlay(config).mdns,
+                remembered: former,
+                local_nodes: meeting.clone().map(|meeting| meeting as _),
+            },
             local_sockets: sockets.clone().map(|sockets| Arc::new(sockets) as _),
             ..component_config::mesh(config)
         };

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use sinew_join::{FormerMember, LocalNodes};
 use sinew_observe::wall_clock_ms;
-use sinew_peers::{FormerMember, KeyStorage, LocalNodes, Memory, Mesh, NodeInfo, Traits};
+use sinew_peers::{KeyStorage, Memory, Mesh, NodeInfo, Traits};
 use sinew_store::atomic_file;
 use sinew_wire::PeerId;
 use tokio::sync::Mutex;

@@ -195,7 +195,7 @@ impl Network for LogNetwork {
     }
 
     fn has_reached_realm(&self) -> bool {
-        let hosts = self.others.access.invite_hosts();
+        let hosts = self.others.access.invitation.hosts();
         let bootstrap = self.others.overlay.status().bootstrap;
         let members: Vec<_> = self.others.mesh.peers().into_iter().flat_map(|peer| peer.info.mesh).collect();
 
@@ -210,7 +210,7 @@ impl Network for LogNetwork {
         let mut silent = silent_addresses(&self.others.overlay.status().bootstrap, &members);
 
         // A member may be a host that this node cannot dial, so silence counts only while nodes are missing.
-        let hosts = self.others.access.invite_hosts();
+        let hosts = self.others.access.invitation.hosts();
         if self.others.mesh.peer_count() + 1 < hosts.count {
             silent.extend(hosts.silent);
         } else if !hosts.includes_own {
@@ -235,12 +235,12 @@ impl Network for LogNetwork {
             && self.others.mesh.peer_count() == 0;
 
         is_first_on_host
-            || self.others.access.invite_hosts().includes_own
+            || self.others.access.invitation.hosts().includes_own
             || self.others.overlay.status().bootstrap.iter().any(|entry| entry.ourselves)
     }
 
     fn addresses(&self) -> Addresses {
-        let (hosts, bootstrap) = (self.others.access.invite_hosts(), self.others.overlay.status().bootstrap);
+        let (hosts, bootstrap) = (self.others.access.invitation.hosts(), self.others.overlay.status().bootstrap);
         let places: BTreeSet<_> = self.settings.mesh.bootstrap.iter().map(|address| place(address)).collect();
 
         // A member may have dialled this node first.
@@ -262,7 +262,7 @@ impl Network for LogNetwork {
     fn misses_earlier_hosts(&self) -> bool {
         let Others { access, overlay, mesh, .. } = &self.others;
         let (own, others): (Vec<_>, Vec<_>) =
-            access.invite_hosts().answered.into_iter().partition(|host| *host == self.node);
+            access.invitation.hosts().answered.into_iter().partition(|host| *host == self.node);
         let seeds = overlay.status().bootstrap.into_iter().filter_map(|seed| seed.peer);
 
         // One host may be this node although it has not answered, as behind a NAT. And a firewall may let a host answer,

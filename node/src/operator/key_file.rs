@@ -107,7 +107,7 @@ pub(crate) fn hosts_or(given: &[String], default: &[String]) -> Result<Vec<Strin
 pub(crate) fn addresses(hosts: &[String]) -> Result<Vec<Address>> {
     let mut ranked = Vec::new();
     for host in hosts {
-        ranked.extend(sinew_peers::invite_addresses(host).map_err(usage)?.into_iter().enumerate());
+        ranked.extend(sinew_join::invite_addresses(host).map_err(usage)?.into_iter().enumerate());
     }
     ranked.sort_by_key(|(rank, address)| (address.web().is_some(), *rank));
     Ok(ranked.into_iter().map(|(_, address)| address).collect())

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::{Stream, StreamExt, stream};
 use sinew_access::{Access, Certificate, NodeAdmission, Realm, Refusal};
 use sinew_client::PeerId;
+use sinew_join::{FoundMember, MemberSearch, mesh_port_of};
 use sinew_link::{Address, Identity};
-use sinew_peers::{FoundMember, MemberSearch, mesh_port_of};
 use tokio::time::sleep;
 
 use super::clock;

@@ -11,8 +11,8 @@ use sinew_access::{
 };
 use sinew_admission::AccessClient;
 use sinew_client::PeerId;
+use sinew_join::FoundMember;
 use sinew_link::{Address, Dialer, Identity, LinkConfig};
-use sinew_peers::FoundMember;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 

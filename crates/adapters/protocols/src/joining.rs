@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use sinew_peers::{Gateway, JOIN_TIMEOUT, Mesh, Services};
+use sinew_join::JOIN_TIMEOUT;
+use sinew_peers::{Gateway, Mesh, Services};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 

@@ -8,17 +8,16 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sinew_access::{Access, Invite, Origin, Refusal, SharedAccess};
 use sinew_connection::Greeting;
+use sinew_join::Invitation;
 use sinew_link::Transport;
 use sinew_membership::tags::Tags;
 use sinew_observe::{Counter, TrustLoopback};
 use sinew_overlay::PeerFilter;
 use sinew_wire::{Control, Features, PeerId};
 use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 
 use crate::admission::Admissions;
 use crate::denials::Denials;
-use crate::joining::{Introducing, InviteHosts, Joining};
 use crate::nodes::{CERTIFICATE_TAG, NodeGate, REALM_TAG, certify};
 use crate::tokens::Tokens;
 
@@ -37,14 +36,8 @@ pub struct AccessControl {
     pub nodes: Arc<NodeGate>,
     /// This node's [`Control::NodeProof`], or why the list does not admit this node.
     pub proof: Arc<Mutex<Result<Control, Refusal>>>,
-    /// Cancelled once a starting node has asked others for a newer list. Clients wait for it.
-    pub started: CancellationToken,
-    /// See [`Self::joining`].
-    pub joining: Arc<Mutex<Joining>>,
-    /// The introductions that are under way.
-    pub introducing: Arc<Mutex<Introducing>>,
-    /// See [`Self::invite_hosts`].
-    pub invite_hosts: Arc<Mutex<InviteHosts>>,
+    /// What has come of the node's invite.
+    pub invitation: Arc<Invitation>,
     /// See [`Self::is_founder`].
     pub is_founder: Arc<AtomicBool>,
     /// The tags for the node's first record, which other nodes would refuse without them.
@@ -72,7 +65,7 @@ impl AccessControl {
     /// For a node that has not joined a realm with a list. It admits everybody.
     pub fn unrestricted() -> Self {
         let control = Self::new(Access::unrestricted());
-        control.started.cancel();
+        control.invitation.started.cancel();
         control
     }
 
@@ -90,10 +83,7 @@ impl AccessControl {
             tokens: Tokens::new(shared.clone()),
             nodes: NodeGate::new(shared.clone(), Arc::clone(&denials), dropped.clone()),
             proof: Arc::new(Mutex::new(Err(Refusal::NoList))),
-            started: CancellationToken::new(),
-            joining: Arc::default(),
-            introducing: Arc::default(),
-            invite_hosts: Arc::default(),
+            invitation: Arc::default(),
             is_founder: Arc::default(),
             first_tags: Tags::new(),
             inbox: Arc::default(),
@@ -133,22 +123,6 @@ impl AccessControl {
     /// The current list.
     pub const fn shared(&self) -> &SharedAccess {
         &self.shared
-    }
-
-    /// How far the node has come in joining. It lags behind the members by a few seconds.
-    pub fn joining(&self) -> Joining {
-        self.joining.lock().clone()
-    }
-
-    /// Whether this node is in contact with a node that may become its first member.
-    pub fn is_answered(&self) -> bool {
-        let is_introducing = self.introducing.lock().is_under_way();
-        is_introducing || self.joining.lock().answering.is_some()
-    }
-
-    /// The hosts of this node's invite.
-    pub fn invite_hosts(&self) -> InviteHosts {
-        self.invite_hosts.lock().clone()
     }
 
     /// Whether the node has had no list, and has got the first one of its realm from the operator. That realm has stored

@@ -13,7 +13,6 @@ mod admission;
 mod client;
 mod control;
 pub mod denials;
-mod joining;
 pub mod message;
 pub mod nodes;
 mod store;
@@ -23,7 +22,6 @@ mod usage;
 pub use admission::{Admission, Admissions, Admitted};
 pub use client::AccessClient;
 pub use control::{AccessControl, Inbox, origin_of_link, origin_of_socket};
-pub use joining::{Introducing, InviteHosts, Joining};
 pub use store::{AccessStore, KnownNode, StoredAccess};
 pub use usage::Seat;
 

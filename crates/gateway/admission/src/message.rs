@@ -26,11 +26,6 @@ pub fn failed(error: impl Display) -> AccessError {
     AccessError::Failed(error.to_string())
 }
 
-/// Makes a text fit for the log that an unchecked peer has chosen.
-pub fn printable(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(512).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use sinew_access::request::{Detail, Request};

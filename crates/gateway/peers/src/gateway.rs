@@ -62,7 +62,7 @@ impl Gateway {
     /// The access list, once the node has it. Cancel safe.
     pub async fn access(&self) -> Arc<Access> {
         let access = &self.0.config.access;
-        self.0.draining.run_until_cancelled(access.started.cancelled()).await;
+        self.0.draining.run_until_cancelled(access.invitation.started.cancelled()).await;
         access.shared().load()
     }
 

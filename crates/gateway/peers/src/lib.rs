@@ -12,6 +12,7 @@
 //! * `client` and `node` handle the frames of the two roles. Both run on [`sinew_connection::Connection`].
 //! * `realm` runs the membership protocol over the overlay. It publishes this node's subscriptions and services, and
 //!   passes those of the other members to pub/sub and discovery.
+//!   `sinew-join` decides when the node has joined.
 //! * `ask` puts questions to other nodes, and answers theirs.
 //! * `pool` decides which members have a link: it dials on demand, closes idle links and moves to better paths.
 //!
@@ -35,9 +36,6 @@ mod web;
 pub use accept::arrival::WebClient;
 pub use accept::limiter::{HandshakeLimiter, HandshakePermit, Queued, most_pending};
 pub use accept::{OnLeaf, UPLINK_CHANNEL};
-pub use access::contact::invite_addresses;
-pub use access::mesh_port::mesh_port_of;
-pub use access::search::{FoundMember, MemberSearch};
 pub use access::service::{AccessService, AccessStatus};
 pub use access::state::AccessParts;
 pub use ask::{AskError, Effort, Exchange, Subject};
@@ -50,10 +48,9 @@ pub use mesh::closing::Closing;
 pub use mesh::places::Place;
 pub use mesh::{Mesh, MeshParts};
 pub use node::channel::ChannelError;
-pub use realm::config::{FormerMember, LocalNodes, LocalSockets, MeshConfig};
+pub use realm::config::{LocalSockets, MeshConfig};
 pub use realm::driver::ClientAddresses;
 pub use realm::info::{Blocked, LinkInfo, LostPeer, Path, PeerInfo, PoolInfo, Settled, Tagged};
-pub use realm::join::{JOIN_TIMEOUT, LOCAL_JOIN_TIMEOUT};
 pub use sinew_membership::knowledge::{KeyStorage, Memory, MissingMember, Standing, Traits};
 pub use sinew_membership::{NodeInfo, Signer};
 pub use web::{WebEntrance, WebPass, WebRefusal};

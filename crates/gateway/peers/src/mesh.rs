@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use sinew_connection::{Channel, Greeting};
+use sinew_join::Join;
 use sinew_link::{Dialer, Listener};
 use sinew_membership::knowledge::Standing;
 use sinew_membership::{Membership, MembershipConfig, NodeInfo, Record, Refused, Signer, tags, traits};
@@ -19,7 +20,7 @@ use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
 use sinew_services::find::{Discovery, LocalChanges};
 use sinew_wire::{Hello, PeerId};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::node::channel::{self, ChannelError};
@@ -28,9 +29,9 @@ use crate::pool::handle::Pool;
 use crate::realm::config::MeshConfig;
 use crate::realm::context::Context;
 use crate::realm::counters::{MeshCounters, counted, held};
-use crate::realm::driver::{ClientAddresses, Command, Driver};
+use crate::realm::driver::{ClientAddresses, Command, Driver, request};
+use crate::realm::host::start_join;
 use crate::realm::info::{Blocked, LostPeer, PeerInfo, PoolInfo, Settled, Tagged};
-use crate::realm::join::{self, JOIN_TIMEOUT, Join};
 
 /// Capacity of the membership task's command queue. Senders wait when it is full.
 const COMMANDS: usize = 1_024;
@@ -96,10 +97,10 @@ impl Mesh {
         let membership_config = MembershipConfig { can_wait, ..context.config.membership.clone() };
         let mut membership = Membership::new(membership_config, info, signer, context.config.seed, Instant::now());
         membership.set_filter(context.config.access.nodes.clone());
-        membership.remember_former(context.config.remembered.iter().map(|former| former.peer));
+        membership.remember_former(context.config.join.remembered.iter().map(|former| former.peer));
         crate::realm::listings::connect(&context);
         let pubsub = parts.pubsub.clone();
-        let join = Join::start(&context, pubsub.clone(), commands.clone());
+        let join = start_join(&context, pubsub.clone(), commands.clone());
         let services = (parts.pubsub, parts.discovery, parts.changes);
         let driver =
             Driver::new(Arc::clone(&context), membership, services, parts.client_addresses, join.on_first_member());
@@ -107,7 +108,7 @@ impl Mesh {
         context.tasks.spawn(crate::pool::task::run(Arc::clone(&context), requests));
 
         let shared = Arc::clone(&context);
-        context.tasks.spawn(async move { shared.stop.run_until_cancelled(shared.members.signal_watchers()).await });
+        context.spawn(async move { shared.members.signal_watchers().await });
 
         let mesh = Self { context, commands, join, pubsub };
         mesh.answer_requests_to_forget();
@@ -115,17 +116,10 @@ impl Mesh {
     }
 
     /// Waits until this node has the subscriptions and services of the nodes that it expects: those of its seeds, its
-    /// invite, its local network and its last run. It searches for `limit`, or for [`JOIN_TIMEOUT`] if it is just
+    /// invite, its local network and its last run. It searches for `limit`, or a little longer if it is just
     /// meeting its first node, and then only [catches up](Self::catch_up). Cancel safe.
     pub async fn joined(&self, limit: Duration) {
-        self.join.clone().wait(limit).await;
-
-        // On a slow path the greeting takes seconds. Meanwhile messages for streams would be acknowledged and not stored.
-        if (self.peer_count() == 0 || self.standing() == Standing::Searching) && self.is_answered() {
-            self.join.clone().wait(JOIN_TIMEOUT).await;
-        }
-
-        self.catch_up().await;
+        self.join.joined(limit).await;
     }
 
     /// Call it before a client is served. While many nodes join, the news of a node without clients travels slowly. This
@@ -136,26 +130,18 @@ impl Mesh {
 
     /// Like [`Self::settle`], for the start of a node. It is left to [`Self::make_known`] if the node's news can wait.
     pub async fn settle_join(&self, limit: Duration) {
-        let (answer, settled) = oneshot::channel();
-        let asking = async {
-            let _stopped = self.commands.send(Command::SettleJoin { limit, answer }).await;
-            settled.await
-        };
+        let asking = request(&self.commands, |answer| Command::SettleJoin { limit, answer });
         let _late = tokio::time::timeout(limit, asking).await;
-    }
-
-    fn is_answered(&self) -> bool {
-        join::is_greeting(&self.context) || self.context.config.access.is_answered()
     }
 
     /// Waits while this node is in contact with its realm, but has not met it yet. Cancel safe.
     pub(crate) async fn finish_joining(&self) {
-        self.join.finish(&self.context).await;
+        self.join.finish().await;
     }
 
     /// Whether this node is in contact with its realm, but has not met it yet.
     pub fn is_joining(&self) -> bool {
-        self.join.is_under_way(&self.context)
+        self.join.is_under_way()
     }
 
     /// Whether this node has met its realm.
@@ -170,7 +156,7 @@ impl Mesh {
 
     /// Waits while this node is joining, and the state of the nodes that it has found keeps arriving. Cancel safe.
     pub async fn catch_up(&self) {
-        self.join.clone().catch_up(&self.context).await;
+        self.join.catch_up().await;
     }
 
     /// The heartbeat of the membership task.
@@ -284,7 +270,7 @@ impl Mesh {
 
     /// The records of the live members.
     pub(crate) fn records(&self) -> Vec<Arc<Record>> {
-        self.context.members.list().iter().map(|member| member.record.load_full()).collect()
+        self.context.members.records()
     }
 
     pub(crate) fn overlay(&self) -> &Overlay {
@@ -306,12 +292,8 @@ impl Mesh {
     ///
     /// Cancel safe.
     pub async fn settle(&self, deadline: Duration) -> Settled {
-        let (answer, settled) = oneshot::channel();
-        let asking = async {
-            // The membership answers a little earlier, with the number of members that are really missing.
-            self.commands.send(Command::Settle { limit: deadline - deadline / 20, answer }).await.ok()?;
-            settled.await.ok()
-        };
+        // The membership answers a little earlier, with the number of members that are really missing.
+        let asking = request(&self.commands, |answer| Command::Settle { limit: deadline - deadline / 20, answer });
         let unknown = || {
             let nodes = u32::try_from(self.context.members.len()).unwrap_or(u32::MAX);
             Settled { nodes, missing: nodes }

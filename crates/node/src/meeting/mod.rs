@@ -13,10 +13,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use sinew_join::{LOCAL_JOIN_TIMEOUT, LocalNodes};
 use sinew_link::Identity;
 use sinew_observe::wall_clock_ms;
 use sinew_overlay::{Overlay, OverlayConfig, OverlayError, Started};
-use sinew_peers::{LOCAL_JOIN_TIMEOUT, LocalNodes, Mesh, PeerInfo};
+use sinew_peers::{Mesh, PeerInfo};
 use sinew_wire::PeerId;
 use tokio::net::TcpStream;
 use tokio::time::{timeout, timeout_at};

@@ -3,8 +3,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use sinew_join::JOIN_TIMEOUT;
 use sinew_mqtt::saved::Seen;
-use sinew_peers::{AskError, Exchange, JOIN_TIMEOUT, Mesh};
+use sinew_peers::{AskError, Exchange, Mesh};
 use sinew_wire::PeerId;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -28,7 +28,7 @@ pub(crate) async fn login(
     arrival: Arrival<'_>,
 ) -> Result<Arc<Client>, sinew_wire::Refusal> {
     let access = &context.config.access;
-    access.started.cancelled().await;
+    access.invitation.started.cancelled().await;
     let presented = exchange_proofs(access, greeting, &hello).await.map_err(|end| end.goodbye())?;
     let login = match &presented {
         Presented::Certificate(certificate) => arrival.login_without_secret(greeting, certificate.as_deref())?,

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use sinew_admission::message::CHANNEL as ACCESS_CHANNEL;
 use sinew_connection::{End, Greeting};
+use sinew_join::{EMBEDDED_JOIN_TIMEOUT, SDK_JOIN_TIMEOUT};
 use sinew_link::{Incoming, LinkError, Listener};
 use sinew_observe::{Beats, CloseReason};
 use sinew_wire::{Hello, Limit, Refusal, Role};
@@ -24,7 +25,6 @@ use crate::client::context::Context;
 use crate::client::entry::ClientEntry;
 use crate::client::session;
 use crate::client::table::ClientSlot;
-use crate::realm::join::{EMBEDDED_JOIN_TIMEOUT, SDK_JOIN_TIMEOUT};
 
 /// The channel that a leaf realm opens to its hub. It logs in like a client.
 pub const UPLINK_CHANNEL: &str = "uplink";

@@ -10,6 +10,7 @@ use rand::seq::IndexedRandom;
 use sinew_access::report::{AccessError, NodeReport};
 use sinew_access::request::{Detail, Request};
 use sinew_admission::nodes::UNCONFIRMED_TAG;
+use sinew_join::Applicant;
 use sinew_wire::PeerId;
 use tokio::time::sleep;
 use tracing::debug;

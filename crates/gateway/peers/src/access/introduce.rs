@@ -1,7 +1,6 @@
 //! Admits the nodes that meet this one on the overlay, in whichever way. [`sinew_access::introduction`] has the steps.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use hashbrown::HashSet;
 use sinew_access::introduction::{Hello, Verdict};
@@ -10,6 +9,7 @@ use sinew_access::{Certificate, Refusal};
 use sinew_admission::denials::now;
 use sinew_admission::message::{TRANSFER_TIMEOUT, failed};
 use sinew_connection::Greeting;
+use sinew_join::{ENOUGH_ANSWERS, dialogue};
 use sinew_link::Address;
 use sinew_overlay::Introduction;
 use sinew_wire::PeerId;
@@ -18,8 +18,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::contact::ENOUGH_ANSWERS;
-use super::dialogue;
 use super::state::State;
 
 /// Introductions at once. Further ones are dropped and counted, and their dialers try again.
@@ -40,9 +38,9 @@ pub(super) async fn run(state: Arc<State>) {
     loop {
         tokio::select! {
             Some(ended) = running.join_next() => {
-                answered.extend(ended.ok().flatten().filter(|_| !state.control.started.is_cancelled()));
+                answered.extend(ended.ok().flatten().filter(|_| !state.control.invitation.started.is_cancelled()));
                 if answered.len() >= enough {
-                    state.control.started.cancel();
+                    state.control.invitation.started.cancel();
                 }
             }
             Some(with) = arrivals.recv() => {
@@ -67,7 +65,7 @@ impl Session {
     /// Returns the peer if it is a node, and both have admitted each other.
     async fn serve(self) -> Option<PeerId> {
         let peer = self.with.peer;
-        let result = timeout(TRANSFER_TIMEOUT, self.talk()).await.unwrap_or_else(|elapsed| Err(failed(elapsed)));
+        let result = timeout(dialogue::TIMEOUT, self.talk()).await.unwrap_or_else(|elapsed| Err(failed(elapsed)));
         let is_mutual = result.inspect_err(|error| debug!(peer = %peer.short(), %error, "no introduction")).ok()?;
         is_mutual.then_some(peer)
     }
@@ -78,12 +76,12 @@ impl Session {
         let theirs = dialogue::open(&mut self.with, &joined.realm, self.state.node, &ours).await.map_err(failed)?;
         let Hello::Node { certificate, sync } = theirs else { return self.serve_operator().await.map(|()| false) };
 
-        let _running = Arc::clone(&self.state.control.introducing.lock().running);
+        let _running = self.state.control.invitation.begin_introduction();
         let is_mutual = self.meet(&certificate, &sync).await?;
         dialogue::close(&mut self.with).await;
 
         if is_mutual {
-            self.state.control.introducing.lock().last_success = Some(Instant::now());
+            self.state.control.invitation.note_introduced();
         }
         Ok(is_mutual)
     }
@@ -131,7 +129,7 @@ impl Session {
             Ok(true) if ours.is_ok() => state.confirm().await,
             // The opinion of a revoked node is no reason for a warning.
             Err(AccessError::Denied(reason)) if ours != Err(Refusal::Revoked) => {
-                state.note_refusal(&place, reason);
+                state.control.invitation.note_refusal(&place, reason);
             }
             _ => {}
         }

@@ -2,21 +2,16 @@
 //!
 //! * `state` holds the node's copy of the list, and applies each change to the admitted clients and nodes.
 //! * `service` runs the tasks that keep the list current: `sync` with members, `introduce` on new connections of the
-//!   overlay, `contact` with the hosts of the invite, `confirm` after a start without a saved list, `server` for
+//!   overlay, `applicant` at the hosts of the invite, `confirm` after a start without a saved list, `server` for
 //!   requests from operators and nodes, and `save` for the disk.
-//! * `search` serves the operator's commands.
 
+mod applicant;
 mod confirm;
-pub(crate) mod contact;
-mod dialogue;
 mod introduce;
-pub(crate) mod mesh_port;
 mod report;
 mod restored;
 mod save;
-pub(crate) mod search;
 mod server;
 pub(crate) mod service;
 pub(crate) mod state;
 mod sync;
-mod targets;

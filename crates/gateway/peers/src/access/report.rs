@@ -16,6 +16,7 @@ use sinew_admission::KnownNode;
 use sinew_admission::denials::now;
 use sinew_admission::message::failed;
 use sinew_admission::nodes::{REALM_TAG, describe, is_expected};
+use sinew_join::Applicant;
 use sinew_membership::{NodeInfo, tags};
 use sinew_topic::Topic;
 use sinew_wire::PeerId;
@@ -88,8 +89,7 @@ fn own(state: &State, detail: &Detail) -> Result<NodeReport, AccessError> {
     report.unsaved_key = state.parts.unsaved_key;
     report.hosts = hosts(state.mesh.iter().flat_map(|mesh| mesh.overlay().listen_addresses()));
     report.fields = FIELDS.iter().map(ToString::to_string).collect();
-    report.problem =
-        state.problem().or_else(|| state.problems.lock().with_others().cloned().filter(|_| report.head.is_none()));
+    report.problem = state.problem().or_else(|| state.control.invitation.problem().filter(|_| report.head.is_none()));
     report.denied_evicted = state.control.denials.evicted();
 
     let members: HashSet<_> = state.members().into_iter().collect();

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::state::{AccessParts, State, blocking};
-use super::{confirm, contact, introduce, restored, save, server, sync};
+use super::{applicant, confirm, introduce, restored, save, server, sync};
 
 /// Capacity of the queues of new links and of overlay messages.
 const QUEUE: usize = 256;
@@ -54,12 +54,12 @@ impl AccessService {
 
     /// Waits until other nodes have had the chance to supply a newer list, and then lets clients in.
     pub async fn catch_up(&self) {
-        let started = &self.status.0.control.started;
+        let started = &self.status.0.control.invitation.started;
         let _no_answers = timeout(START_TIMEOUT, started.cancelled()).await;
 
         // Without a list the node would refuse even its own program.
         let first_list = async {
-            while self.status.version().is_none() && self.status.0.control.introducing.lock().is_under_way() {
+            while self.status.version().is_none() && self.status.0.control.invitation.is_introducing() {
                 sleep(FIRST_LIST_PAUSE).await;
             }
         };
@@ -82,8 +82,8 @@ async fn run(state: Arc<State>, messages: mpsc::Receiver<(PeerId, Bytes)>) {
             tasks.spawn(sync::run(Arc::clone(&state), messages));
             tasks.spawn(sync::greet_members(Arc::clone(&state)));
             tasks.spawn(sync::expire(Arc::clone(&state)));
-            tasks.spawn(contact::run(Arc::clone(&state)));
-            tasks.spawn(contact::expel(Arc::clone(&state)));
+            tasks.spawn(applicant::run(Arc::clone(&state)));
+            tasks.spawn(applicant::expel(Arc::clone(&state)));
             tasks.spawn(confirm::run(Arc::clone(&state)));
             tasks.spawn(restored::follow(Arc::clone(&state)));
             tasks.spawn(save::run(Arc::clone(&state)));

@@ -10,7 +10,7 @@ use sinew_access::report::AccessError;
 use sinew_access::request::Introduction;
 use sinew_access::{Access, Certificate, JoinFile, NodeAdmission, Realm, Refusal, Spread, Version};
 use sinew_admission::denials::now;
-use sinew_admission::message::{CHANNEL, failed, printable};
+use sinew_admission::message::{CHANNEL, failed};
 use sinew_admission::nodes::{CERTIFICATE_TAG, REALM_TAG, UNCONFIRMED_TAG, certify};
 use sinew_admission::{AccessClient, AccessControl, AccessStore, KnownNode};
 use sinew_link::{Address, Dialer};
@@ -70,15 +70,6 @@ pub(super) struct Problems {
     pub(super) join: Option<String>,
     pub(super) load: Option<String>,
     pub(super) save: Option<String>,
-    pub(super) contact: Option<String>,
-    /// Kept apart, so that a host that is off does not hide why a member has refused this node.
-    pub(super) refusal: Option<String>,
-}
-
-impl Problems {
-    pub(super) fn with_others(&self) -> Option<&String> {
-        self.refusal.as_ref().or(self.contact.as_ref())
-    }
 }
 
 /// The versions that the list had when backups were made, from which the store is now restored.
@@ -184,7 +175,7 @@ impl State {
         }
         self.joined.store(Some(Arc::new(Joined { realm, certificate, addresses: file.invite.addresses().to_vec() })));
         self.apply(spread.access());
-        self.problems.lock().refusal = None;
+        self.control.invitation.forget_refusal();
         self.control.nodes.has_invite.store(true, Relaxed);
         Ok(())
     }
@@ -277,17 +268,6 @@ impl State {
     pub(super) fn is_operator(&self, key: PeerId) -> bool {
         self.joined().is_ok_and(|joined| joined.realm.root() == key)
             || self.access().signed().is_some_and(|signed| signed.head().signer() == key)
-    }
-
-    /// Keeps the reason why the node at `place` has refused this one. Each new reason is logged once.
-    pub(super) fn note_refusal(&self, place: &str, reason: &str) {
-        let reason = printable(reason);
-        let problem = format!("{place}: {reason}");
-
-        let before = self.problems.lock().refusal.replace(problem.clone());
-        if before.is_none_or(|before| !before.ends_with(&reason)) {
-            warn!(problem, "another node refuses this one");
-        }
     }
 
     /// The tag stays when this node has a list that is new enough, because a member may get that list later.
@@ -386,8 +366,8 @@ impl State {
             return problems.join.clone();
         }
         if access.signed().is_none() {
-            let causes: String =
-                problems.load.iter().chain(problems.with_others()).map(|cause| format!("; {cause}")).collect();
+            let with_others = self.control.invitation.problem();
+            let causes: String = problems.load.iter().chain(&with_others).map(|cause| format!("; {cause}")).collect();
             return Some(format!("{} from another node or the operator (sinew realm){causes}", Refusal::NoList));
         }
         match &*self.control.proof.lock() {
@@ -409,16 +389,6 @@ impl State {
     /// The Unix time from which clients refuse this node, unless it gets a line of its own.
     pub(super) fn unconfirmed_until(&self) -> Option<u64> {
         Some(self.access().node_unconfirmed_until(self.node, &self.joined().ok()?.certificate)?.unix())
-    }
-
-    /// The live members that enforce a list.
-    pub(super) fn members(&self) -> Vec<PeerId> {
-        self.mesh.as_ref().map(|mesh| mesh.live_with(REALM_TAG)).unwrap_or_default()
-    }
-
-    /// Whether there are [such members](Self::members).
-    pub(super) fn has_members(&self) -> bool {
-        self.mesh.as_ref().is_some_and(|mesh| mesh.has_live_with(REALM_TAG))
     }
 
     /// Opens the access channel to a member.

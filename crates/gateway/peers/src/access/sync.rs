@@ -12,6 +12,7 @@ use sinew_admission::denials::now;
 use sinew_admission::message::OVERLAY_PREFIX;
 use sinew_admission::nodes::REALM_TAG;
 use sinew_connection::sleep_until;
+use sinew_join::Applicant;
 use sinew_overlay::MAX_MESSAGE;
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;

@@ -229,7 +229,7 @@ pub(crate) async fn admit(
     origin: Origin,
     source: Source,
 ) -> Result<(Admission, Option<Validity>), LoginError> {
-    access.started.cancelled().await;
+    access.invitation.started.cancelled().await;
     access.check_protection(origin).map_err(LoginError::Access)?;
     let origin = access.trusted(origin);
 

@@ -6,13 +6,12 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use sinew_pubsub::Remote;
 use sinew_wire::PeerId;
-use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::Mesh;
 use crate::realm::config::LEAVE_TIME;
-use crate::realm::driver::Command;
+use crate::realm::driver::{Command, request};
 use crate::realm::farewell::{self, Gaps};
 
 /// How often a drain checks whether everything is flushed.
@@ -126,8 +125,7 @@ impl Mesh {
 
     /// Leaves the membership, and then closes the links with a goodbye. Cancel safe.
     pub async fn leave(&self) {
-        let (done, left) = oneshot::channel();
-        if self.commands.send(Command::Leave { done }).await.is_ok() && left.await.is_ok() {
+        if request(&self.commands, |done| Command::Leave { done }).await.is_some() {
             // The announcements are only queued so far.
             sleep(LEAVE_TIME).await;
         }

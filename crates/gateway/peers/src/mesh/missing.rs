@@ -7,12 +7,12 @@ use futures::{StreamExt, stream};
 use sinew_membership::knowledge::{Knowledge, Memory, MissingMember};
 use sinew_membership::traits;
 use sinew_wire::PeerId;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tracing::info;
 
 use super::Mesh;
 use crate::ask::{AskError, Effort, Exchange, Subject};
-use crate::realm::driver::Command;
+use crate::realm::driver::{Command, request};
 
 /// The question is a series of public keys. The answer is empty.
 const SUBJECT: Subject = Subject { channel: "forget", step: Duration::from_secs(5), max_answering: 8 };
@@ -36,7 +36,7 @@ impl Mesh {
     /// Whether another node has answered, and this node has not met its realm yet. Unlike [`Self::is_joining`], a search
     /// that has found nobody so far does not count.
     pub fn is_meeting_realm(&self) -> bool {
-        self.is_joining() && self.is_answered()
+        self.is_joining() && self.join.is_answered()
     }
 
     /// What this node knows of its realm. Release a borrowed value at once, because it blocks the membership.
@@ -114,9 +114,7 @@ impl Mesh {
     async fn forget_here(&self, mut nodes: Vec<PeerId>) {
         nodes.retain(|node| *node != self.context.peer && !self.is_member(node));
 
-        let (done, forgotten) = oneshot::channel();
-        let _stopped = self.commands.send(Command::Forget { nodes: nodes.clone(), done }).await;
-        let _stopped = forgotten.await;
+        request(&self.commands, |done| Command::Forget { nodes: nodes.clone(), done }).await;
 
         for node in nodes {
             info!(peer = %node.short(), "a node is forgotten, as an operator has asked");

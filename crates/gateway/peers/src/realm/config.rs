@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_admission::AccessControl;
+use sinew_join::JoinConfig;
 use sinew_membership::MembershipConfig;
-use sinew_membership::knowledge::Memory;
 use sinew_wire::PeerId;
 
 use crate::pool::PoolConfig;
@@ -15,26 +15,6 @@ pub(crate) const LEAVE_TIME: Duration = Duration::from_millis(200);
 
 /// How long the providers of a node that has crashed may take to return to it. The SDK retries about every 5 s.
 pub(crate) const RECONNECT_TIME: Duration = Duration::from_secs(10);
-
-/// A member from this node's last run.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FormerMember {
-    /// Its identity.
-    pub peer: PeerId,
-    /// Its epoch, if it was unreachable when that run ended. The counts of what it has missed are lost.
-    pub lost_epoch: Option<u64>,
-    /// What that run knew of it.
-    pub memory: Memory,
-}
-
-/// The other programs on this host that share a meeting port with this node.
-pub trait LocalNodes: Debug + Send + Sync {
-    /// The nodes that are running, without the holder of the port.
-    fn list(&self) -> Vec<PeerId>;
-
-    /// Whether one of the nodes that were running at the start has yet to become a member.
-    fn are_awaited(&self) -> bool;
-}
 
 /// Finds the Unix sockets on which the other nodes of this host accept links.
 pub trait LocalSockets: Debug + Send + Sync {
@@ -59,14 +39,8 @@ pub struct MeshConfig {
     pub is_embedded: bool,
     /// Whether the node has a listener at which other programs can expect it.
     pub expects_clients: bool,
-    /// Whether the overlay has bootstrap addresses.
-    pub has_seeds: bool,
-    /// Whether the overlay searches the local network by multicast DNS.
-    pub uses_mdns: bool,
-    /// The members that this node knew in its last run.
-    pub remembered: Vec<FormerMember>,
-    /// Set if this node meets the other programs on its host.
-    pub local_nodes: Option<Arc<dyn LocalNodes>>,
+    /// Where the node expects to find others.
+    pub join: JoinConfig,
     /// Set if this node links to the other nodes on its host through Unix sockets.
     pub local_sockets: Option<Arc<dyn LocalSockets>>,
     /// Limits and times of the membership.
@@ -119,10 +93,7 @@ impl MeshConfig {
             has_saved_key: false,
             is_embedded: false,
             expects_clients: true,
-            has_seeds: false,
-            uses_mdns: false,
-            remembered: Vec::new(),
-            local_nodes: None,
+            join: JoinConfig::default(),
             local_sockets: None,
             pool: PoolConfig::default(),
             handshake_timeout: Duration::from_secs(3),

@@ -10,6 +10,7 @@ use futures::FutureExt;
 use hashbrown::HashMap;
 use parking_lot::RwLock;
 use sinew_connection::{Channel, Greeting};
+use sinew_join::Arrival;
 use sinew_link::{Dialer, Link};
 use sinew_membership::knowledge::{Knowledge, Probes, Subscriptions};
 use sinew_membership::tags::{self, Tags};
@@ -24,13 +25,13 @@ use sinew_wire::PeerId;
 use sinew_wire::round_trip::patience;
 use tokio::net::UnixStream;
 use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clocks::Clocks;
 use crate::pool::Closed;
 use crate::pool::handle::Pool;
-use crate::realm::arrival::Arrival;
 use crate::realm::config::MeshConfig;
 use crate::realm::counters::MeshCounters;
 use crate::realm::info::{LinkInfo, Path};
@@ -111,14 +112,14 @@ impl Context {
     ) -> Self {
         let mut first_tags = tags::initial(&config.name);
         first_tags.extend(config.access.first_tags.clone());
-        if config.uses_mdns || config.local_nodes.is_some() {
+        if config.join.uses_mdns || config.join.local_nodes.is_some() {
             first_tags.insert(tags::JOINING, "1".to_owned());
         }
 
         let now = Instant::now();
         discovery.knowledge().send_modify(|knowledge| {
             knowledge.start(config.membership.forget_down, config.is_embedded);
-            config.remembered.iter().for_each(|former| knowledge.remember(former.peer, &former.memory, now));
+            config.join.remembered.iter().for_each(|former| knowledge.remember(former.peer, &former.memory, now));
             knowledge.review(Probes::default(), now);
             traits::set(&mut first_tags, traits::CUT_OFF, knowledge.lacks_half());
         });
@@ -153,6 +154,12 @@ impl Context {
             pool_pulse: Pulse::new(),
             config,
         }
+    }
+
+    /// Spawns a task that ends when the mesh stops.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        let stop = self.stop.clone();
+        self.tasks.spawn(async move { _ = stop.run_until_cancelled(task).await })
     }
 
     /// What this node knows of its realm. Do not hold it across a call of discovery.

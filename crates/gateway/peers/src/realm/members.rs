@@ -56,6 +56,10 @@ impl Members {
         self.up.read().values().cloned().collect()
     }
 
+    pub(crate) fn records(&self) -> Vec<Arc<Record>> {
+        self.up.read().values().map(|member| member.record.load_full()).collect()
+    }
+
     /// Any members, at most so many.
     pub(crate) fn some(&self, limit: usize) -> Vec<Arc<Member>> {
         self.up.read().values().take(limit).cloned().collect()

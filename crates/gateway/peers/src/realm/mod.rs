@@ -1,8 +1,6 @@
 //! The members of the realm, and the task that keeps track of them. Start with `driver`.
 
-mod absence;
 pub(crate) mod anchors;
-pub(crate) mod arrival;
 pub(crate) mod call_session;
 pub(crate) mod config;
 pub(crate) mod context;
@@ -10,13 +8,11 @@ pub(crate) mod counters;
 mod departed;
 pub(crate) mod driver;
 pub(crate) mod farewell;
+pub(crate) mod host;
 pub(crate) mod inbound;
 pub(crate) mod info;
-pub(crate) mod join;
 pub(crate) mod listings;
 pub(crate) mod member;
 pub(crate) mod members;
 mod partners;
 pub(crate) mod questions;
-mod reach;
-mod search;

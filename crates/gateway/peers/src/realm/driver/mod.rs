@@ -12,6 +12,7 @@ use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 use sinew_admission::message::OVERLAY_PREFIX;
 use sinew_connection::sleep_until;
+use sinew_join::{Absence, DEPARTURES, FirstMember};
 use sinew_membership::knowledge::{Requests, Subscriptions, Traits, USUAL_DELAY};
 use sinew_membership::{
     DownReason, Event, Interest, Key, Membership, Output, Record, ServiceSummary, Value, tags, traits,
@@ -26,7 +27,6 @@ use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
 use crate::node::{accept, greet};
-use crate::realm::absence::{Absence, DEPARTURES};
 use crate::realm::config::RECONNECT_TIME;
 use crate::realm::context::Context;
 use crate::realm::farewell::Gaps;
@@ -62,8 +62,15 @@ pub(crate) enum Command {
 /// Derives the URLs of the client listeners from the overlay's multiaddresses.
 pub type ClientAddresses = Box<dyn Fn(&[String]) -> Vec<String> + Send>;
 
-/// Called before the first member becomes visible to other tasks.
-pub(crate) type FirstMember = Box<dyn FnOnce() + Send>;
+/// Sends a command, and waits for its answer. `None` if the task has stopped, or has dropped the answer.
+pub(crate) async fn request<T>(
+    commands: &mpsc::Sender<Command>,
+    command: impl FnOnce(oneshot::Sender<T>) -> Command,
+) -> Option<T> {
+    let (answer, answered) = oneshot::channel();
+    commands.send(command(answer)).await.ok()?;
+    answered.await.ok()
+}
 
 /// The peer, id and outcome of a request.
 type Response = (PeerId, u64, Result<Bytes, RequestError>);
@@ -108,7 +115,7 @@ impl Driver {
     ) -> Self {
         Self {
             mesh: context.overlay.listen_addresses(),
-            untold: context.config.remembered.iter().filter_map(|one| Some((one.peer, one.lost_epoch?))).collect(),
+            untold: context.config.join.remembered.iter().filter_map(|one| Some((one.peer, one.lost_epoch?))).collect(),
             context,
             membership,
             pubsub,
@@ -118,7 +125,7 @@ impl Driver {
             away: HashMap::new(),
             on_first_member: Some(on_first_member),
             is_review_due: true,
-            absence: Absence::new(),
+            absence: Absence::default(),
             is_thin: false,
             overlooked: Overlooked::default(),
             requests: JoinSet::new(),
@@ -503,8 +510,7 @@ impl Driver {
 
         self.context.config.access.nodes.refuse_outdated(peer, name);
         if is_new && self.context.overlay_path(&peer).is_some() {
-            let explaining = greet::explain_refusal(Arc::clone(&self.context), peer);
-            self.context.tasks.spawn(self.context.stop.clone().run_until_cancelled_owned(explaining));
+            self.context.spawn(greet::explain_refusal(Arc::clone(&self.context), peer));
         }
     }
 

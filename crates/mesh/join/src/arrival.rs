@@ -8,34 +8,36 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// While further nodes keep joining, a settle never completes. NATS clients give up on a node after 2 s.
-pub(crate) const SETTLE_TIME: Duration = Duration::from_millis(1_500);
+pub const SETTLE_TIME: Duration = Duration::from_millis(1_500);
 
+/// Whether the news of this node is wanted, and whether it has spread.
 #[derive(Debug, Default)]
-pub(crate) struct Arrival {
+pub struct Arrival {
     wanted: CancellationToken,
     known: CancellationToken,
 }
 
 impl Arrival {
     /// Lets the news of this node travel at full speed.
-    pub(crate) fn hurry(&self) {
+    pub fn hurry(&self) {
         self.wanted.cancel();
     }
 
     /// Also waits until the members that have held that news back have it. Cancel safe.
-    pub(crate) async fn make_known(&self) {
+    pub async fn make_known(&self) {
         if !self.known.is_cancelled() {
             self.hurry();
             let _busy = timeout(SETTLE_TIME, self.known.cancelled()).await;
         }
     }
 
-    pub(crate) fn is_known(&self) -> bool {
+    /// Whether [`Self::make_known`] would return at once.
+    pub fn is_known(&self) -> bool {
         self.known.is_cancelled()
     }
 
     /// Awaits `spreading` once the news is wanted. The node counts as known when this ends or is dropped.
-    pub(crate) async fn when_wanted(&self, spreading: impl Future<Output = ()>) {
+    pub async fn when_wanted(&self, spreading: impl Future<Output = ()>) {
         let _known = self.known.clone().drop_guard();
         self.wanted.cancelled().await;
         spreading.await;

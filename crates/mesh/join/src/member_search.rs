@@ -8,14 +8,13 @@ use std::sync::Arc;
 use hashbrown::HashSet;
 use sinew_access::introduction::Hello;
 use sinew_access::{Certificate, Realm};
-use sinew_admission::message::TRANSFER_TIMEOUT;
 use sinew_link::{Address, Identity, Link};
 use sinew_overlay::{DEFAULT_PORT, Introduction, Overlay, OverlayConfig, OverlayError, PeerFilter, Reserve};
 use sinew_wire::PeerId;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::dialogue;
+use crate::dialogue;
 
 /// The search ends after this many members.
 const MAX_FOUND: usize = 64;
@@ -23,7 +22,7 @@ const MAX_FOUND: usize = 64;
 /// A node that says that it belongs to the realm. The caller checks that against the list.
 #[derive(Debug)]
 pub struct FoundMember {
-    /// A link for the [access channel](sinew_admission::AccessClient), which outlives the search.
+    /// A link for the access channel, which outlives the search.
     pub link: Link,
     /// Its unverified certificate.
     pub certificate: Certificate,
@@ -99,7 +98,7 @@ impl PeerFilter for Asker {
 
     fn introduce(&self, with: Introduction) {
         // Bounded by the overlay's pending dials.
-        tokio::spawn(timeout(TRANSFER_TIMEOUT, self.clone().ask(with)));
+        tokio::spawn(timeout(dialogue::TIMEOUT, self.clone().ask(with)));
     }
 }
 

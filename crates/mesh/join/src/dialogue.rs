@@ -7,12 +7,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sinew_access::introduction::{Hello, realm_proof};
 use sinew_access::{MAX_MESSAGE_BYTES, Realm};
-use sinew_admission::message::encode;
 use sinew_overlay::Introduction;
 use sinew_wire::PeerId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+
+/// The time for a whole introduction, which may contain the list.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The largest message that needs no permit. Only a list is larger.
 const SMALL_BYTES: usize = 16 << 10;
@@ -21,7 +23,7 @@ const SMALL_BYTES: usize = 16 << 10;
 const SHORT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The first two steps. Returns the other end's hello.
-pub(super) async fn open(with: &mut Introduction, realm: &Realm, own: PeerId, hello: &Hello) -> io::Result<Hello> {
+pub async fn open(with: &mut Introduction, realm: &Realm, own: PeerId, hello: &Hello) -> io::Result<Hello> {
     let peer = with.peer;
     let opening = async {
         let proof: String = exchange(with, &realm_proof(realm, own, peer), None).await?;
@@ -34,7 +36,7 @@ pub(super) async fn open(with: &mut Introduction, realm: &Realm, own: PeerId, he
 }
 
 /// Writes and reads at once, because both ends may send more than the stream buffers.
-pub(super) async fn exchange<T: Serialize + DeserializeOwned>(
+pub async fn exchange<T: Serialize + DeserializeOwned>(
     with: &mut Introduction,
     ours: &T,
     large: Option<&Semaphore>,
@@ -44,8 +46,9 @@ pub(super) async fn exchange<T: Serialize + DeserializeOwned>(
     Ok(theirs)
 }
 
-pub(super) async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
-    let body = encode(message);
+/// Writes one message, after its length.
+pub async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
+    let body = serde_json::to_vec(message)?;
     let length = u32::try_from(body.len()).map_err(io::Error::other)?;
 
     stream.write_all(&[&length.to_be_bytes()[..], &body].concat()).await?;
@@ -53,7 +56,7 @@ pub(super) async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl 
 }
 
 /// A large message waits for a permit of `large`, and is refused without one.
-pub(super) async fn receive<T: DeserializeOwned>(
+pub async fn receive<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     large: Option<&Semaphore>,
 ) -> io::Result<T> {
@@ -70,7 +73,7 @@ pub(super) async fn receive<T: DeserializeOwned>(
 }
 
 /// Waits until the other end has read everything. A refused connection is closed next, and would lose the reason.
-pub(super) async fn close(with: &mut Introduction) {
+pub async fn close(with: &mut Introduction) {
     let closing = async {
         with.stream.shutdown().await?;
         with.stream.read_u8().await

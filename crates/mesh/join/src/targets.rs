@@ -1,13 +1,14 @@
-//! Decides which absent nodes are contacted when, and keeps what came of it. This does no I/O.
+//! Decides which absent nodes are contacted when, and keeps what came of it.
 
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
-use sinew_link::Address;
+use sinew_link::{Address, Dialer, Link, race};
 use sinew_wire::PeerId;
+use tokio::time::timeout;
 
 /// Nodes contacted per round, all at once.
-pub(super) const PER_ROUND: usize = 8;
+pub(crate) const PER_ROUND: usize = 8;
 
 /// The pause before a known node is contacted again is a quarter of its absence, up to this.
 const LONGEST_PAUSE: Duration = Duration::from_secs(90);
@@ -16,12 +17,44 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(90);
 const HOST_PAUSE: Duration = Duration::from_secs(15);
 const RECENT: Duration = Duration::from_secs(120);
 
+pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The delay between the dials to one node's addresses.
+const STAGGER: Duration = Duration::from_millis(100);
+
 /// The addresses of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Target {
-    pub(super) addresses: Vec<Address>,
+pub struct Target {
+    /// Its client listeners.
+    pub addresses: Vec<Address>,
     /// `None` for a host of the invite.
-    pub(super) key: Option<PeerId>,
+    pub key: Option<PeerId>,
+}
+
+impl Target {
+    /// The first link and its address, or why each address has failed.
+    pub async fn dial(&self, dialer: &Dialer) -> Result<(Address, Link), String> {
+        let mut dials = Vec::new();
+        for address in &self.addresses {
+            dials.push(async move {
+                match timeout(DIAL_TIMEOUT, dialer.dial(address)).await {
+                    // The address of a known node's container bridge leads to this host.
+                    Ok(Ok(link)) if self.key.is_some() && link.peer() == dialer.peer_id() => {
+                        Err(format!("{address}: this node answers there"))
+                    }
+                    Ok(Ok(link)) => Ok((address.clone(), link)),
+                    Ok(Err(error)) => Err(error.to_string()),
+                    Err(_) => Err(format!("{address}: no answer")),
+                }
+            });
+        }
+
+        race(dials, STAGGER).await.map_err(|mut problems| {
+            problems.sort();
+            problems.dedup();
+            problems.join("; ")
+        })
+    }
 }
 
 #[derive(Debug)]
@@ -48,11 +81,11 @@ impl History {
 
 /// Has an entry for each host of the invite, and for each known node that is absent.
 #[derive(Debug, Default)]
-pub(super) struct Targets(HashMap<Target, History>);
+pub(crate) struct Targets(HashMap<Target, History>);
 
 impl Targets {
     /// Replaces the targets. Those that stay keep their history.
-    pub(super) fn set(&mut self, targets: impl Iterator<Item = Target>, now: Instant) {
+    pub(crate) fn set(&mut self, targets: impl Iterator<Item = Target>, now: Instant) {
         let mut before = std::mem::take(&mut self.0);
 
         for target in targets.filter(|target| !target.addresses.is_empty()) {
@@ -63,7 +96,7 @@ impl Targets {
     }
 
     /// The targets that have waited longest. A node that has members is in no hurry, and takes one known node at most.
-    pub(super) fn round(&mut self, is_needed: impl Fn(&PeerId) -> bool, is_alone: bool, now: Instant) -> Vec<Target> {
+    pub(crate) fn round(&mut self, is_needed: impl Fn(&PeerId) -> bool, is_alone: bool, now: Instant) -> Vec<Target> {
         let mut due: Vec<_> = self.0.iter_mut().collect();
         due.retain(|(target, history)| match target.key {
             None => history.node.as_ref().is_none_or(&is_needed) && history.has_rested_as_host(now),
@@ -82,7 +115,7 @@ impl Targets {
         round
     }
 
-    pub(super) fn record(&mut self, target: &Target, node: Option<PeerId>, problem: Option<String>) {
+    pub(crate) fn record(&mut self, target: &Target, node: Option<PeerId>, problem: Option<String>) {
         if let Some(history) = self.0.get_mut(target) {
             history.node = node.or(history.node);
             history.problem = problem;
@@ -91,7 +124,7 @@ impl Targets {
     }
 
     /// Why each host of the invite has failed.
-    pub(super) fn problems(&self) -> Vec<String> {
+    pub(crate) fn problems(&self) -> Vec<String> {
         let hosts = self.0.iter().filter(|(target, _)| target.key.is_none());
         let mut problems: Vec<_> = hosts.filter_map(|(_, history)| history.problem.clone()).collect();
         problems.sort();
@@ -100,18 +133,18 @@ impl Targets {
     }
 
     /// An address of each host of the invite at which no node has ever answered.
-    pub(super) fn silent(&self) -> Vec<String> {
+    pub(crate) fn silent(&self) -> Vec<String> {
         let hosts = self.0.iter().filter(|(target, history)| target.key.is_none() && history.node.is_none());
         hosts.filter_map(|(target, _)| target.addresses.first().map(ToString::to_string)).collect()
     }
 
     /// The nodes that have answered at the hosts of the invite.
-    pub(super) fn answered(&self) -> Vec<PeerId> {
+    pub(crate) fn answered(&self) -> Vec<PeerId> {
         self.0.iter().filter(|(target, _)| target.key.is_none()).filter_map(|(_, history)| history.node).collect()
     }
 
     /// Whether this node has answered at a host of the invite.
-    pub(super) fn has_found(&self, node: PeerId) -> bool {
+    pub(crate) fn has_found(&self, node: PeerId) -> bool {
         self.0.values().any(|history| history.node == Some(node))
     }
 }

@@ -17,11 +17,11 @@ const SHORTEST_SUSPEND: Duration = Duration::from_secs(1);
 const VERDICT_DELAY: Duration = Duration::from_secs(30);
 
 /// The tag that counts the members which have left while this node was cut off. The others have missed their goodbyes.
-pub(crate) const DEPARTURES: &str = "departures";
+pub const DEPARTURES: &str = "departures";
 
 /// Watches for the signs of an absence.
 #[derive(Debug)]
-pub(crate) struct Absence {
+pub struct Absence {
     started: Instant,
     /// By how much [`running_time`] was ahead of the time since `started`, at the last suspend or at the start.
     lead: Duration,
@@ -36,8 +36,8 @@ pub(crate) struct Absence {
     departures: u64,
 }
 
-impl Absence {
-    pub(crate) fn new() -> Self {
+impl Default for Absence {
+    fn default() -> Self {
         let started = Instant::now();
         Self {
             started,
@@ -49,9 +49,11 @@ impl Absence {
             departures: 0,
         }
     }
+}
 
+impl Absence {
     /// Whether the machine has been suspended since the last call.
-    pub(crate) fn has_slept(&mut self, forget_time: Duration) -> bool {
+    pub fn has_slept(&mut self, forget_time: Duration) -> bool {
         // In this order, a delay between the two readings can only hide a suspend until the next call.
         let running = running_time();
         self.observe(running.saturating_sub(self.started.elapsed()), forget_time)
@@ -69,29 +71,30 @@ impl Absence {
     }
 
     /// Call it for each message of a member. After `longest_silence` without any, this node was stopped or cut off.
-    pub(crate) fn heard(&mut self, longest_silence: Duration, now: Instant) {
+    pub fn heard(&mut self, longest_silence: Duration, now: Instant) {
         if std::mem::replace(&mut self.heard, now) + longest_silence <= now {
             self.note_cut_off(now);
         }
     }
 
-    pub(crate) const fn note_cut_off(&mut self, now: Instant) {
+    /// This node is out of contact with its realm now.
+    pub const fn note_cut_off(&mut self, now: Instant) {
         self.cut_off = Some(now);
     }
 
     /// Whether this node has been out of contact so recently that it may still be learning what it has missed.
-    pub(crate) fn is_recent(&self, now: Instant) -> bool {
+    pub fn is_recent(&self, now: Instant) -> bool {
         self.cut_off.is_some_and(|at| now < at + VERDICT_DELAY)
     }
 
     /// Returns the new value of [`DEPARTURES`].
-    pub(crate) fn count_departure(&mut self) -> String {
+    pub fn count_departure(&mut self) -> String {
         self.departures += 1;
         self.departures.to_string()
     }
 
     /// Whether the others have declared this node down since the last call, after it had really lost contact.
-    pub(crate) fn was_declared_down(&mut self, life: u32, longest_silence: Duration, now: Instant) -> bool {
+    pub fn was_declared_down(&mut self, life: u32, longest_silence: Duration, now: Instant) -> bool {
         let has_verdict = std::mem::replace(&mut self.life, life) < life;
 
         // The answer to a comparison can bring the verdict before any message has ended the silence.
@@ -100,7 +103,7 @@ impl Absence {
     }
 
     /// Call it for each new connection. Returns whether it ends an absence that the others have forgotten.
-    pub(crate) const fn has_returned(&mut self) -> bool {
+    pub const fn has_returned(&mut self) -> bool {
         std::mem::replace(&mut self.is_forgotten, false)
     }
 }
@@ -114,7 +117,7 @@ mod tests {
 
     #[test]
     fn each_suspend_is_noticed_once_and_a_long_one_again_at_the_return() {
-        let mut absence = Absence::new();
+        let mut absence = Absence::default();
         let start = absence.lead;
         assert!(!absence.has_slept(FORGET_TIME));
 
@@ -129,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_new_epoch_is_no_absence() {
-        let mut absence = Absence::new();
+        let mut absence = Absence::default();
         let now = absence.started;
         absence.note_cut_off(now);
 
@@ -139,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_verdict_counts_only_soon_after_a_loss_of_contact() {
-        let mut absence = Absence::new();
+        let mut absence = Absence::default();
         let start = absence.started;
 
         absence.heard(SILENCE, start + SILENCE / 2);
@@ -157,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_verdict_counts_before_the_first_message_after_a_silence() {
-        let mut absence = Absence::new();
+        let mut absence = Absence::default();
         let resumed = absence.started + 10 * SILENCE;
 
         assert!(absence.was_declared_down(1, SILENCE, resumed));

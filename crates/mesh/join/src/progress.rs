@@ -6,17 +6,14 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use sinew_membership::knowledge::{Outlook, Standing, UNKNOWN_TIME};
 use sinew_membership::tags;
-use sinew_pubsub::{PubSub, RealmInterest};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, sleep_until, timeout};
 use tracing::info;
 
-use crate::realm::arrival;
-use crate::realm::context::Context;
-use crate::realm::driver::{Command, FirstMember};
-use crate::realm::reach::{LocalMembers, expects_realm, found_nearby, has_reached_realm};
-use crate::realm::search::Search;
+use crate::nearby::Search;
+use crate::parts::JoinParts;
+use crate::reach::{LocalMembers, expects_realm, found_nearby, has_reached_realm};
 
 /// After this time a node serves all clients, with the nodes that it has found.
 pub const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
@@ -31,10 +28,10 @@ const ANSWERED_JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The SDK gives up on a node after 5 s, of which the wait for the access list may take 2 s.
-pub(crate) const SDK_JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+pub const SDK_JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the program that embeds a node waits for a join that is under way. The SDK waits for 45 s.
-pub(crate) const EMBEDDED_JOIN_TIMEOUT: Duration = Duration::from_secs(34);
+pub const EMBEDDED_JOIN_TIMEOUT: Duration = Duration::from_secs(34);
 
 /// A node whose invite stays unanswered may be the first of its realm, and NATS clients give up on it after 2 s.
 const SILENT_INVITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -44,9 +41,13 @@ const SILENT_INVITE_TIMEOUT: Duration = Duration::from_secs(1);
 const SHORT_PAUSE: Duration = Duration::from_millis(1);
 const LONG_PAUSE: Duration = Duration::from_millis(200);
 
+/// Called before the first member becomes visible to other tasks.
+pub type FirstMember = Box<dyn FnOnce() + Send>;
+
 /// The progress of the join.
 #[derive(Debug, Clone)]
-pub(crate) struct Join {
+pub struct Join {
+    parts: Arc<JoinParts>,
     /// Holds the time at which the search began, and closes when clients need not wait.
     waiting: watch::Receiver<Option<Instant>>,
     /// Gone once the standing is final.
@@ -55,8 +56,7 @@ pub(crate) struct Join {
 
 /// The task that follows the join.
 struct Follower {
-    context: Arc<Context>,
-    pubsub: PubSub,
+    parts: Arc<JoinParts>,
     /// The task that asks a member about the unreachable nodes, once it has been started.
     briefing: OnceLock<JoinHandle<()>>,
     /// Locked from reading the facts until the standing is set, because the membership task sets it too.
@@ -70,29 +70,24 @@ struct Findings {
 }
 
 impl Join {
-    /// Call it before the membership starts.
-    pub(crate) fn start(context: &Arc<Context>, pubsub: PubSub, commands: mpsc::Sender<Command>) -> Self {
-        context.tell_lost_nodes(&pubsub, Instant::now());
-        pubsub.set_realm_interest(interest(context.knowledge().standing()));
+    /// Call it before the membership starts, and spawn the returned task.
+    pub fn start(parts: JoinParts) -> (Self, impl Future<Output = ()> + Send) {
+        let standing = parts.knowledge.borrow().standing();
+        parts.host.announce(standing);
 
         let (progress, waiting) = watch::channel(None);
-        let search = if context.config.uses_mdns { Search::First(context.started) } else { Search::Over };
+        let search = if parts.config.uses_mdns { Search::First(parts.started) } else { Search::Over };
+        let parts = Arc::new(parts);
         let follower = Arc::new(Follower {
-            context: Arc::clone(context),
-            pubsub,
+            parts: Arc::clone(&parts),
             briefing: OnceLock::new(),
             findings: Mutex::new(Findings { search, local: LocalMembers::default() }),
         });
-        let join = Self { waiting, follower: Arc::downgrade(&follower) };
-
-        let hurrying = hurry_when_wanted(Arc::clone(context), commands.clone());
-        context.tasks.spawn(context.stop.clone().run_until_cancelled_owned(hurrying));
-        context.tasks.spawn(context.stop.clone().run_until_cancelled_owned(follower.run(commands, progress)));
-        join
+        (Self { parts, waiting, follower: Arc::downgrade(&follower) }, follower.run(progress))
     }
 
     /// For the membership task. Whoever sees the first member must also see that the node is catching up.
-    pub(crate) fn on_first_member(&self) -> FirstMember {
+    pub fn on_first_member(&self) -> FirstMember {
         let follower = Weak::clone(&self.follower);
         Box::new(move || {
             if let Some(follower) = follower.upgrade() {
@@ -101,51 +96,63 @@ impl Join {
         })
     }
 
-    /// Waits until the node has joined, or has searched for `limit`.
-    pub(crate) async fn wait(mut self, limit: Duration) {
-        let Some(begun) = self.waiting.wait_for(Option::is_some).await.ok().and_then(|begun| *begun) else { return };
-        let _still_joining = timeout(limit.saturating_sub(begun.elapsed()), self.waiting.changed()).await;
+    /// Searches for `limit`, or for [`JOIN_TIMEOUT`] if the node is just meeting its first member, and then only
+    /// [catches up](Self::catch_up). Cancel safe.
+    pub async fn joined(&self, limit: Duration) {
+        self.wait(limit).await;
+
+        // On a slow path the greeting takes seconds. Meanwhile messages for streams would be acknowledged and not stored.
+        let is_alone = self.parts.host.member_count() == 0;
+        if (is_alone || self.parts.knowledge.borrow().standing() == Standing::Searching) && self.is_answered() {
+            self.wait(JOIN_TIMEOUT).await;
+        }
+
+        self.catch_up().await;
     }
 
-    /// Waits until the node has joined, or gets nothing more from the nodes that it has found.
-    pub(crate) async fn catch_up(mut self, context: &Context) {
+    /// Waits until the node has joined, or has searched for `limit`.
+    async fn wait(&self, limit: Duration) {
+        let mut waiting = self.waiting.clone();
+        let Some(begun) = waiting.wait_for(Option::is_some).await.ok().and_then(|begun| *begun) else { return };
+        let _still_joining = timeout(limit.saturating_sub(begun.elapsed()), waiting.changed()).await;
+    }
+
+    /// Waits until the node has joined, or gets nothing more from the nodes that it has found. Cancel safe.
+    pub async fn catch_up(&self) {
+        let mut waiting = self.waiting.clone();
         tokio::select! {
-            _joined = self.waiting.wait_for(|_| false) => {}
-            () = catch_up(context) => {}
+            _joined = waiting.wait_for(|_| false) => {}
+            () = catch_up(&self.parts) => {}
         }
     }
 
+    /// Whether a node has answered that may become a member.
+    pub fn is_answered(&self) -> bool {
+        is_greeting(&self.parts) || self.parts.invitation.is_answered()
+    }
+
     /// Whether the node has not met its realm yet, but is in contact with it.
-    pub(crate) fn is_under_way(&self, context: &Context) -> bool {
-        let standing = context.knowledge().standing();
+    pub fn is_under_way(&self) -> bool {
+        let parts = &*self.parts;
+        let standing = parts.knowledge.borrow().standing();
         match standing {
             Standing::Searching | Standing::Rejoining => {
-                let age = context.started.elapsed();
-                let has_answer = context.config.access.is_answered();
-                is_greeting(context)
+                let age = parts.started.elapsed();
+                let has_answer = parts.invitation.is_answered();
+                is_greeting(parts)
                     || self.follower.upgrade().is_some_and(|follower| follower.is_searching_nearby())
                     || (has_answer && age < ANSWERED_JOIN_TIMEOUT)
-                    || (awaits_local_node(context) && age < LOCAL_JOIN_TIMEOUT)
+                    || (awaits_local_node(parts) && age < LOCAL_JOIN_TIMEOUT)
             }
             Standing::CatchingUp => true,
             Standing::MayBeCutOff(_) | Standing::Met => false,
         }
     }
 
-    /// Waits while the join [is under way](Self::is_under_way).
-    pub(crate) async fn finish(&self, context: &Context) {
-        wait_while(|| self.is_under_way(context)).await;
+    /// Waits while the join [is under way](Self::is_under_way). Cancel safe.
+    pub async fn finish(&self) {
+        wait_while(|| self.is_under_way()).await;
     }
-}
-
-/// Spreads the news of this node at full speed, once something depends on it.
-async fn hurry_when_wanted(context: Arc<Context>, commands: mpsc::Sender<Command>) {
-    let spreading = async {
-        let (answer, settled) = oneshot::channel();
-        let _stopped = commands.send(Command::Hurry { limit: arrival::SETTLE_TIME, answer }).await;
-        let _needless = settled.await;
-    };
-    context.arrival.when_wanted(spreading).await;
 }
 
 /// The pause grows with the wait. Otherwise, nodes that start together take the CPU from the node that they wait for.
@@ -161,24 +168,24 @@ async fn wait_while(condition: impl Fn() -> bool) {
 }
 
 /// A message that is published before this returns would miss subscribers that can be reached.
-async fn catch_up(context: &Context) {
-    wait_while(|| context.knowledge().expects_state(Instant::now())).await;
+async fn catch_up(parts: &JoinParts) {
+    wait_while(|| parts.knowledge.borrow().expects_state(Instant::now())).await;
 }
 
 impl Follower {
-    async fn run(self: Arc<Self>, commands: mpsc::Sender<Command>, progress: watch::Sender<Option<Instant>>) {
-        let context = &*self.context;
+    async fn run(self: Arc<Self>, progress: watch::Sender<Option<Instant>>) {
+        let parts = &*self.parts;
 
         // Only then is it known whether the invite names other hosts.
-        context.config.access.started.cancelled().await;
+        parts.invitation.started.cancelled().await;
         let begun = Instant::now();
         self.review(begun);
         progress.send_replace(Some(begun));
 
         tokio::select! {
             () = self.keep_reviewing(begun) => {}
-            () = self.meet(commands) => {}
-            () = self.give_up() => info!(found = context.members.len(), "clients no longer wait for the other nodes"),
+            () = self.meet() => {}
+            () = self.give_up() => info!(target: crate::LOG_TARGET, found = parts.host.member_count(), "clients no longer wait for the other nodes"),
         }
         self.review(begun);
         drop(progress);
@@ -186,15 +193,15 @@ impl Follower {
         self.follow_until_met(begun).await;
 
         // A node that has found nobody by multicast DNS works alone, but its realm may still turn up.
-        if context.config.uses_mdns && self.briefing.get().is_none() {
-            let mut knowledge = context.discovery.knowledge().subscribe();
+        if parts.config.uses_mdns && self.briefing.get().is_none() {
+            let mut knowledge = parts.knowledge.subscribe();
             _ = knowledge.wait_for(|knowledge| knowledge.standing() != Standing::Met).await;
             self.follow_until_met(begun).await;
         }
     }
 
     async fn follow_until_met(&self, begun: Instant) {
-        let mut members = self.context.members.watchers.subscribe();
+        let mut members = self.parts.host.members_changed();
         let mut standing = self.standing();
         let mut since = Instant::now();
         while standing != Standing::Met {
@@ -216,11 +223,11 @@ impl Follower {
     }
 
     /// Returns when clients need not wait any longer.
-    async fn meet(&self, commands: mpsc::Sender<Command>) {
-        let context = &*self.context;
+    async fn meet(&self) {
+        let parts = &*self.parts;
         let lacks_former_members = || {
-            let expected = context.knowledge().awaited();
-            context.members.len() < expected.max(usize::from(!context.config.remembered.is_empty()))
+            let expected = parts.knowledge.borrow().awaited();
+            parts.host.member_count() < expected.max(usize::from(!parts.config.remembered.is_empty()))
         };
         let is_meeting = || {
             let is_past_introductions = self.briefing.get().is_some();
@@ -229,36 +236,34 @@ impl Follower {
         };
         wait_while(|| is_meeting() || lacks_former_members()).await;
 
-        catch_up(context).await;
+        catch_up(parts).await;
 
         // The others must know this node before its clients subscribe, or they would report a gap. While further
         // nodes keep joining, a settle never completes, so it must end when the clients stop waiting.
-        let (answer, settled) = oneshot::channel();
-        let _stopped = commands.send(Command::SettleJoin { limit: JOIN_TIMEOUT, answer }).await;
-        let _needless = settled.await;
+        parts.host.settle(JOIN_TIMEOUT).await;
 
         wait_while(|| self.standing() == Standing::CatchingUp).await;
     }
 
     /// Returns when clients have waited long enough.
     async fn give_up(&self) {
-        let context = &*self.context;
+        let parts = &*self.parts;
         let deadline = Instant::now() + JOIN_TIMEOUT;
 
         sleep(SILENT_INVITE_TIMEOUT).await;
         wait_while(|| self.is_searching_nearby() && Instant::now() < deadline).await;
 
-        let config = &context.config;
-        let expects_others = config.has_seeds || !config.remembered.is_empty() || awaits_local_node(context);
-        if expects_others || context.members.len() > 0 || config.access.is_answered() {
+        let config = &parts.config;
+        let expects_others = config.has_seeds || !config.remembered.is_empty() || awaits_local_node(parts);
+        if expects_others || parts.host.member_count() > 0 || parts.invitation.is_answered() {
             sleep_until(deadline.into()).await;
         }
 
-        let _endless = timeout(CATCH_UP_TIMEOUT, catch_up(context)).await;
+        let _endless = timeout(CATCH_UP_TIMEOUT, catch_up(parts)).await;
     }
 
     fn standing(&self) -> Standing {
-        self.context.knowledge().standing()
+        self.parts.knowledge.borrow().standing()
     }
 
     fn is_searching_nearby(&self) -> bool {
@@ -270,7 +275,7 @@ impl Follower {
         let mut findings = self.findings.lock();
         let is_alone = matches!(self.standing(), Standing::Met | Standing::Rejoining);
 
-        if self.context.config.uses_mdns && is_alone {
+        if self.parts.config.uses_mdns && is_alone {
             findings.search = Search::Late(Instant::now());
             self.set(Standing::CatchingUp);
         }
@@ -278,11 +283,11 @@ impl Follower {
 
     fn review(&self, begun: Instant) -> Standing {
         let mut findings = self.findings.lock();
-        let outlook = outlook(&self.context, &mut findings, begun);
-        let judge = |outlook| self.context.knowledge().judge(outlook, Instant::now());
+        let outlook = outlook(&self.parts, &mut findings, begun);
+        let judge = |outlook| self.parts.knowledge.borrow().judge(outlook, Instant::now());
 
         // Counted first, so that a member that comes in between is judged too.
-        let has_members = self.context.members.len() > 0;
+        let has_members = self.parts.host.member_count() > 0;
         let mut standing = judge(outlook);
         if has_members && standing == Standing::Met {
             let awaits_report = !self.briefing.get_or_init(|| self.ask_about_absent_nodes()).is_finished();
@@ -295,70 +300,50 @@ impl Follower {
 
     /// The connected member that has been running longest has seen the most.
     fn ask_about_absent_nodes(&self) -> JoinHandle<()> {
-        let context = Arc::clone(&self.context);
-        let asking = async move {
-            let peers = context.overlay.peers();
-            let connected = peers.iter().filter_map(|peer| context.members.get(&peer.peer));
-
-            if let Some(oldest) = connected.min_by_key(|member| member.epoch) {
-                context.discovery.learn_absent(oldest.peer).await;
-            }
-        };
-
-        let stop = self.context.stop.clone();
-        self.context.tasks.spawn(async move { _ = stop.run_until_cancelled(asking).await })
+        let peers = self.parts.overlay.peers();
+        let connected = peers.iter().filter_map(|peer| self.parts.host.member(&peer.peer));
+        self.parts.host.learn_absent(connected.min_by_key(|member| member.info.epoch).map(|oldest| oldest.peer()))
     }
 
     fn set(&self, standing: Standing) {
         if self.standing() != standing {
-            // A member may just have said what the lost nodes had subscribed to.
-            self.context.tell_lost_nodes(&self.pubsub, Instant::now());
-            self.pubsub.set_realm_interest(interest(standing));
-            self.context.learn(|knowledge| knowledge.set_standing(standing));
+            self.parts.host.announce(standing);
+            self.parts.knowledge.send_modify(|knowledge| knowledge.set_standing(standing));
         }
 
         if standing == Standing::Met {
-            self.context.tags.send_if_modified(|own| own.remove(tags::JOINING).is_some());
+            self.parts.tags.send_if_modified(|own| own.remove(tags::JOINING).is_some());
         }
-    }
-}
-
-/// What the standing means for the reports of publishers.
-const fn interest(standing: Standing) -> RealmInterest {
-    match standing {
-        Standing::Searching | Standing::Rejoining | Standing::MayBeCutOff(_) => RealmInterest::Unknown,
-        Standing::CatchingUp => RealmInterest::Arriving,
-        Standing::Met => RealmInterest::Known,
     }
 }
 
 /// Reads each fact before the facts that it may turn into, so that no change slips through between two readings.
-fn outlook(context: &Context, findings: &mut Findings, begun: Instant) -> Outlook {
+fn outlook(parts: &JoinParts, findings: &mut Findings, begun: Instant) -> Outlook {
     if findings.search != Search::Over {
-        findings.search = findings.search.after(found_nearby(context), Instant::now());
+        findings.search = findings.search.after(found_nearby(parts), Instant::now());
     }
 
     let doubt_until = begun + UNKNOWN_TIME;
-    let has_silent_hosts = !context.config.access.invite_hosts().silent.is_empty();
-    let awaits_local_node = awaits_local_node(context);
-    let lacks_realm = expects_realm(context) && !has_reached_realm(context, &mut findings.local);
-    let has_members = context.members.len() > 0;
+    let has_silent_hosts = !parts.invitation.hosts().silent.is_empty();
+    let awaits_local_node = awaits_local_node(parts);
+    let lacks_realm = expects_realm(parts) && !has_reached_realm(parts, &mut findings.local);
+    let has_members = parts.host.member_count() > 0;
 
     // A program on this host may be stopped, or may have no right to join. The members speak for it then.
-    let lacks_local_node = awaits_local_node && (!has_members || context.started.elapsed() < LOCAL_JOIN_TIMEOUT);
+    let lacks_local_node = awaits_local_node && (!has_members || parts.started.elapsed() < LOCAL_JOIN_TIMEOUT);
     let lacks_nearby_node = lacks_local_node || findings.search != Search::Over;
     let doubt_until = (has_silent_hosts && Instant::now() < doubt_until).then_some(doubt_until);
     Outlook { lacks_realm, lacks_nearby_node, awaits_report: false, doubt_until }
 }
 
-fn awaits_local_node(context: &Context) -> bool {
-    context.config.local_nodes.as_ref().is_some_and(|nodes| nodes.are_awaited())
+fn awaits_local_node(parts: &JoinParts) -> bool {
+    parts.config.local_nodes.as_ref().is_some_and(|nodes| nodes.are_awaited())
 }
 
 /// Whether a connection is open to a node that is neither a member nor refused.
-pub(crate) fn is_greeting(context: &Context) -> bool {
-    let peers = context.overlay.peers();
-    let is_decided = |peer| context.members.get(peer).is_some() || context.knowledge().is_refused(peer);
+fn is_greeting(parts: &JoinParts) -> bool {
+    let peers = parts.overlay.peers();
+    let is_decided = |peer| parts.host.member(peer).is_some() || parts.knowledge.borrow().is_refused(peer);
     let decided = peers.iter().filter(|peer| is_decided(&peer.peer));
-    context.overlay.status().connections > decided.map(|peer| peer.addresses.len()).sum()
+    parts.overlay.status().connections > decided.map(|peer| peer.addresses.len()).sum()
 }

@@ -10,7 +10,7 @@ const DIAL_TIME: Duration = Duration::from_secs(8);
 
 /// What a node is waiting for before it trusts that it knows its local network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Search {
+pub(crate) enum Search {
     /// The search that began with the node, at this time.
     First(Instant),
     /// The node had found nobody, and met its first member at this time.
@@ -20,15 +20,15 @@ pub(super) enum Search {
 
 /// What the search has found so far.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Found {
+pub(crate) struct Found {
     /// A member has finished its own join, or is one that the seeds or the invite name. It knows the other members.
-    pub(super) informed_member: bool,
+    pub(crate) informed_member: bool,
     /// A node has answered, and has neither become a member nor been ruled out.
-    pub(super) candidate: bool,
+    pub(crate) candidate: bool,
 }
 
 impl Search {
-    pub(super) fn after(self, found: Found, now: Instant) -> Self {
+    pub(crate) fn after(self, found: Found, now: Instant) -> Self {
         let awaits_candidate = |begun| found.candidate && now < begun + DIAL_TIME;
         let goes_on = match self {
             Self::First(begun) => !found.informed_member && (now < begun + LISTEN_TIME || awaits_candidate(begun)),
