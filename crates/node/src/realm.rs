@@ -10,12 +10,12 @@ use sinew_join::{JoinConfig, Joining, LocalNodes};
 use sinew_link::{Address, Dialer, Identity, LinkConfig};
 use sinew_observe::{Metrics, wall_clock_ms};
 use sinew_overlay::{Overlay, OverlayError, Started};
-use sinew_peers::{Closing, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
+use sinew_peers::{Closing, Knowledge, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
 use sinew_pubsub::PubSub;
 use sinew_services::calls::Calls;
-use sinew_services::find::Discovery;
+use sinew_services::find::{Discovery, DiscoveryConfig};
 use sinew_wire::{Features, PeerId};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::link_sockets::LinkSockets;
@@ -113,6 +113,8 @@ impl Realm {
             local_sockets: sockets.clone().map(|sockets| Arc::new(sockets) as _),
             ..component_config::mesh(config)
         };
+        let knowledge = watch::Sender::new(Knowledge::new(peer));
+        let discovery = DiscoveryConfig { knowledge: Some(knowledge.subscribe()), ..discovery };
         let (discovery, changes) =
             Discovery::start(discovery, peer, Some(overlay.clone()), Some(asks), metrics.clone());
         let calls = call(&discovery);
@@ -135,6 +137,7 @@ impl Realm {
             overlay: overlay.clone(),
             events,
             pubsub: pubsub.clone(),
+            knowledge,
             discovery: discovery.clone(),
             changes,
             calls: calls.clone(),

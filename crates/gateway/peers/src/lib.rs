@@ -51,6 +51,6 @@ pub use node::channel::ChannelError;
 pub use realm::config::{LocalSockets, MeshConfig};
 pub use realm::driver::ClientAddresses;
 pub use realm::info::{Blocked, LinkInfo, LostPeer, Path, PeerInfo, PoolInfo, Settled, Tagged};
-pub use sinew_membership::knowledge::{KeyStorage, Memory, MissingMember, Standing, Traits};
+pub use sinew_membership::knowledge::{KeyStorage, Knowledge, Memory, MissingMember, Standing, Traits};
 pub use sinew_membership::{NodeInfo, Signer};
 pub use web::{WebEntrance, WebPass, WebRefusal};

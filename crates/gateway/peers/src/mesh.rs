@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 use sinew_connection::{Channel, Greeting};
 use sinew_join::Join;
 use sinew_link::{Dialer, Listener};
-use sinew_membership::knowledge::Standing;
+use sinew_membership::knowledge::{Knowledge, Standing};
 use sinew_membership::{Membership, MembershipConfig, NodeInfo, Record, Refused, Signer, tags, traits};
 use sinew_observe::{Metrics, Pulse, Readings};
 use sinew_overlay::{Event, Overlay, Unreached};
@@ -55,6 +55,8 @@ pub struct MeshParts {
     pub events: mpsc::Receiver<Event>,
     /// Provides the subscriptions to publish and the messages to forward.
     pub pubsub: PubSub,
+    /// What this node knows of its realm. The mesh keeps it up to date, and discovery has a receiver.
+    pub knowledge: watch::Sender<Knowledge>,
     /// Receives the services of other members.
     pub discovery: Discovery,
     /// Changes of this node's services, to publish.
@@ -88,8 +90,15 @@ impl Mesh {
         let MeshParts { config, mut info, signer, overlay, events, calls, dialer, metrics, .. } = parts;
         let (pool, requests) = Pool::new();
         let (commands, receiver) = mpsc::channel(COMMANDS);
-        let context =
-            Arc::new(Context::new(config, &info, pool, overlay, dialer, (calls, parts.discovery.clone()), metrics));
+        let context = Arc::new(Context::new(
+            config,
+            &info,
+            pool,
+            overlay,
+            dialer,
+            (calls, parts.discovery.clone(), parts.knowledge),
+            metrics,
+        ));
         info.data = tags::append(info.data, &context.tags.borrow());
 
         // An embedded node has a client from its start.
@@ -202,8 +211,8 @@ impl Mesh {
     /// The live and failed members that have this tag, sorted by id.
     pub fn tagged(&self, key: &str) -> Vec<Tagged> {
         let live: Vec<_> = self.context.members.with_tag(key).iter().map(|member| member.record.load_full()).collect();
-        let failed = self.context.failed.load();
-        let records = live.iter().map(|record| (record, true)).chain(failed.iter().map(|(record, _)| (record, false)));
+        let failed: Vec<_> = self.context.knowledge().failures().map(|(record, _)| Arc::clone(record)).collect();
+        let records = live.iter().map(|record| (record, true)).chain(failed.iter().map(|record| (record, false)));
         let tagged = records.filter_map(|(record, up)| {
             let (value, name) = (tags::get(&record.info, key)?.to_owned(), tags::name(&record.info).map(str::to_owned));
             Some(Tagged { peer: record.peer(), name, value, up })
@@ -339,14 +348,15 @@ impl Mesh {
         peers
     }
 
-    /// The members that have failed without a goodbye, sorted by id. Up to half a second old.
+    /// The members that have failed without a goodbye, sorted by id.
     pub fn lost_peers(&self) -> Vec<LostPeer> {
-        let failed = self.context.failed.load();
-        // It may have come back since.
-        let lost = failed.iter().filter(|(record, _)| self.context.members.get(&record.info.peer).is_none());
-        let lost = lost.map(|(record, since)| (tags::split(&record.info), *since));
+        let knowledge = self.context.knowledge();
+        let lost = knowledge.failures().map(|(record, since)| (tags::split(&record.info), since));
         let mut lost: Vec<_> = lost.map(|((name, info), since)| LostPeer { name, info, since }).collect();
-        lost.sort_unstable_by_key(|peer| peer.info.peer);
+        drop(knowledge);
+
+        // It may have come back since.
+        lost.retain(|lost| !self.is_member(&lost.info.peer));
         lost
     }
 

@@ -41,7 +41,7 @@ impl Mesh {
 
     /// What this node knows of its realm. Release a borrowed value at once, because it blocks the membership.
     pub(crate) fn watch_knowledge(&self) -> watch::Receiver<Knowledge> {
-        self.context.discovery.knowledge().subscribe()
+        self.context.knowledge.subscribe()
     }
 
     /// What the next run has to know of a member. `None` if it is neither up nor missing.

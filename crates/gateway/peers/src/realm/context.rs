@@ -14,7 +14,7 @@ use sinew_join::Arrival;
 use sinew_link::{Dialer, Link};
 use sinew_membership::knowledge::{Knowledge, Probes, Subscriptions};
 use sinew_membership::tags::{self, Tags};
-use sinew_membership::{NodeInfo, Record, traits};
+use sinew_membership::{NodeInfo, traits};
 use sinew_observe::{Counter, Metrics, Pulse};
 use sinew_overlay::Overlay;
 use sinew_pubsub::{LostNode, PubSub};
@@ -66,6 +66,8 @@ pub(crate) struct Context {
     /// See [`Context::epoch`].
     epoch: AtomicU64,
     pub(crate) members: Members,
+    /// The membership task and the join add the facts. Everybody else only reads it.
+    pub(crate) knowledge: watch::Sender<Knowledge>,
     pub(crate) arrival: Arrival,
     /// Signals when the knowledge has drawn a new conclusion about the lost members.
     pub(crate) conclusions: watch::Sender<()>,
@@ -85,8 +87,6 @@ pub(crate) struct Context {
     pub(crate) counters: MeshCounters,
     /// A recent copy of the membership's counters.
     pub(crate) membership: ArcSwap<sinew_membership::Counters>,
-    /// A recent copy of the failed members, with the time of each failure.
-    pub(crate) failed: ArcSwap<Vec<(Arc<Record>, Instant)>>,
     /// One permit per dial that has not reached its peer yet.
     pub(crate) dials: Semaphore,
     /// One permit per link that waits for the record of its node.
@@ -107,7 +107,7 @@ impl Context {
         pool: Pool,
         overlay: Overlay,
         dialer: Dialer,
-        (calls, discovery): (Calls, Discovery),
+        (calls, discovery, knowledge): (Calls, Discovery, watch::Sender<Knowledge>),
         metrics: Metrics,
     ) -> Self {
         let mut first_tags = tags::initial(&config.name);
@@ -117,7 +117,7 @@ impl Context {
         }
 
         let now = Instant::now();
-        discovery.knowledge().send_modify(|knowledge| {
+        knowledge.send_modify(|knowledge| {
             knowledge.start(config.membership.forget_down, config.is_embedded);
             config.join.remembered.iter().for_each(|former| knowledge.remember(former.peer, &former.memory, now));
             knowledge.review(Probes::default(), now);
@@ -131,6 +131,7 @@ impl Context {
             started: now,
             epoch: AtomicU64::new(info.epoch),
             members: Members::default(),
+            knowledge,
             arrival: Arrival::default(),
             conclusions: watch::Sender::new(()),
             tags: watch::Sender::new(first_tags),
@@ -145,7 +146,6 @@ impl Context {
             metrics,
             counters: MeshCounters::default(),
             membership: ArcSwap::default(),
-            failed: ArcSwap::default(),
             dials: Semaphore::new(config.max_dials),
             strangers: Semaphore::new(config.max_strangers),
             tasks: TaskTracker::new(),
@@ -164,12 +164,12 @@ impl Context {
 
     /// What this node knows of its realm. Do not hold it across a call of discovery.
     pub(crate) fn knowledge(&self) -> watch::Ref<'_, Knowledge> {
-        self.discovery.knowledge().borrow()
+        self.knowledge.borrow()
     }
 
     /// Adds a fact to the knowledge, and wakes the lookups and views that depend on it.
     pub(crate) fn learn(&self, add: impl FnOnce(&mut Knowledge)) {
-        self.discovery.knowledge().send_modify(add);
+        self.knowledge.send_modify(add);
     }
 
     /// Lets the reports of publishers count the subscribers on missing nodes.
@@ -186,7 +186,7 @@ impl Context {
 
     /// Adds a fact that changes no result by itself.
     pub(crate) fn note(&self, add: impl FnOnce(&mut Knowledge)) {
-        self.discovery.knowledge().send_if_modified(|knowledge| {
+        self.knowledge.send_if_modified(|knowledge| {
             add(knowledge);
             false
         });

@@ -21,7 +21,7 @@ pub(crate) fn start_join(context: &Arc<Context>, pubsub: PubSub, commands: mpsc:
         config: context.config.join.clone(),
         invitation: Arc::clone(&context.config.access.invitation),
         overlay: context.overlay.clone(),
-        knowledge: context.discovery.knowledge().clone(),
+        knowledge: context.knowledge.clone(),
         tags: context.tags.clone(),
         started: context.started,
         host: Box::new(MeshHost { context: Arc::clone(context), pubsub, commands: commands.clone() }),
@@ -79,7 +79,9 @@ impl Host for MeshHost {
         let context = Arc::clone(&self.context);
         self.context.spawn(async move {
             let Some(member) = member else { return };
-            context.discovery.learn_absent(member).await;
+            let absent = context.discovery.ask_for_absent(member).await;
+            let now = Instant::now();
+            context.learn(|knowledge| absent.into_iter().for_each(|absent| knowledge.reported(absent, now)));
         })
     }
 }

@@ -1,12 +1,14 @@
 //! What lookups, calls, views and the operator read.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
 
 use super::facts::{Knowledge, Standing};
 use super::member::{AbsentMember, KeyStorage, Loss, Memory, Source, Subscriptions};
+use crate::record::Record;
 
 /// A new subscription takes a moment to reach the other nodes. What it misses within this time is no gap.
 pub const USUAL_DELAY: Duration = Duration::from_secs(1);
@@ -148,6 +150,11 @@ impl Knowledge {
     pub fn missing(&self) -> impl Iterator<Item = MissingMember> {
         let lost = self.lost.iter().filter(|(_, loss)| loss.source != Source::Goodbye);
         lost.map(|(node, loss)| MissingMember { node: *node, name: loss.traits.name.clone(), counts: loss.counts })
+    }
+
+    /// The records of the members that have failed in this run, with the time of each failure, sorted by id.
+    pub fn failures(&self) -> impl Iterator<Item = (&Arc<Record>, Instant)> {
+        self.lost.values().filter_map(|loss| Some((loss.record.as_ref()?, loss.since)))
     }
 
     /// Whether a member that is up or lost runs on this host, and its process is not known to have ended.

@@ -8,6 +8,7 @@ use sinew_wire::PeerId;
 
 use super::member::{AbsentMember, Contact, KeyStorage, Loss, Memory, Source, Subscriptions, Traits};
 use super::unsteady::Unsteady;
+use crate::membership::Membership;
 
 /// For how long an unreachable node whose services are unknown counts as a possible provider of all.
 pub const UNKNOWN_TIME: Duration = Duration::from_secs(60);
@@ -236,6 +237,14 @@ impl Knowledge {
     pub fn had_subscriptions(&mut self, peer: &PeerId, subscriptions: Subscriptions) {
         if let Some(loss) = self.lost.get_mut(peer) {
             loss.subscriptions = Some(subscriptions);
+        }
+    }
+
+    /// Gives the lost members the records that the membership has of them.
+    pub fn take_records(&mut self, membership: &Membership) {
+        for (peer, loss) in &mut self.lost {
+            loss.record =
+                membership.member(peer).filter(|member| member.has_failed()).map(|member| member.record().clone());
         }
     }
 

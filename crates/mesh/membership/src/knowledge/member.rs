@@ -1,9 +1,12 @@
 //! The state of one member that is up, or lost.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sinew_wire::PeerId;
+
+use crate::record::Record;
 
 /// Whether a node keeps its identity when it restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -97,6 +100,8 @@ pub(super) enum Source {
 pub(super) struct Loss {
     pub(super) source: Source,
     pub(super) traits: Traits,
+    /// Its record, while the membership has it as failed.
+    pub(super) record: Option<Arc<Record>>,
     /// When this node learned of the loss.
     pub(super) since: Instant,
     /// For how long the member had been lost by then.
@@ -120,6 +125,7 @@ impl Loss {
     pub(super) const fn new(source: Source, traits: Traits, since: Instant, missing_until: Instant) -> Self {
         Self {
             source,
+            record: None,
             traits,
             since,
             age: Duration::ZERO,

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sinew_connection::clock;
 use sinew_membership::knowledge::{AbsentMember, Subscriptions};
 use sinew_wire::{Features, PeerId};
 use tracing::debug;
@@ -80,24 +79,20 @@ impl DiscoveryState {
         Answer::Absent(absent.into_iter().take(MAX_ABSENT).map(entry).collect()).encode()
     }
 
-    /// See [`crate::find::Discovery::learn_absent`].
-    pub(crate) async fn learn_absent(&self, member: PeerId) {
-        let Some(network) = self.network.as_deref() else { return };
+    /// See [`crate::find::Discovery::ask_for_absent`].
+    pub(crate) async fn ask_for_absent(&self, member: PeerId) -> Option<Vec<AbsentMember>> {
         let limit = self.patience(ANSWER_TIME, &[member]);
-        let Ok(answer) = request_with_retry(network, member, Question::Absent.encode(), limit).await else {
-            return debug!(%member, "a member has not said which nodes are unreachable");
-        };
-        let Ok(absent) = Answer::decode_absent(&answer) else { return self.counts.answers_refused.inc() };
+        let answer = request_with_retry(self.network.as_deref()?, member, Question::Absent.encode(), limit).await;
+        let answer =
+            answer.inspect_err(|_| debug!(%member, "a member has not said which nodes are unreachable")).ok()?;
+        let absent = Answer::decode_absent(&answer).inspect_err(|_| self.counts.answers_refused.inc()).ok()?;
 
-        let now = clock::now();
-        self.knowledge.send_modify(|knowledge| {
-            for Absent { node, mut services, age_ms } in absent {
-                let may_have_any_name = services.as_mut().is_none_or(|names| names.remove(ANY_NAME));
-                let subscriptions = services.as_mut().and_then(take_subscriptions);
-                let age = Duration::from_millis(age_ms.into());
-                knowledge.reported(AbsentMember { node, services, subscriptions, may_have_any_name, age }, now);
-            }
-        });
+        let read = |Absent { node, mut services, age_ms }| {
+            let may_have_any_name = services.as_mut().is_none_or(|names| names.remove(ANY_NAME));
+            let subscriptions = services.as_mut().and_then(take_subscriptions);
+            AbsentMember { node, services, subscriptions, may_have_any_name, age: Duration::from_millis(age_ms.into()) }
+        };
+        Some(absent.into_iter().map(read).collect())
     }
 }
 

@@ -1,5 +1,8 @@
 use std::time::Duration;
 
+use sinew_membership::knowledge::Knowledge;
+use tokio::sync::watch;
+
 use crate::leases::Limits;
 
 /// Settings of a node's discovery. The defaults suit a realm of a few hundred nodes.
@@ -12,6 +15,9 @@ pub struct DiscoveryConfig {
     /// Whether bootstrap addresses or local discovery are configured. If so, a node without peers answers `NoPeers`
     /// rather than `NotFound`: see [`Discovery::lookup`](crate::find::Discovery::lookup). Default false.
     pub expects_peers: bool,
+    /// What the membership knows of the realm, and so what the directory may lack. Default `None`, for a node that is
+    /// alone by design.
+    pub knowledge: Option<watch::Receiver<Knowledge>>,
     /// Bounds of the leases of this node.
     pub limits: Limits,
     /// Maximum (name, remote node) pairs in the directory. Further pairs are counted, and found only through the DHT.
@@ -54,6 +60,7 @@ impl Default for DiscoveryConfig {
     fn default() -> Self {
         Self {
             realm: "default".to_owned(),
+            knowledge: None,
             region: String::new(),
             expects_peers: false,
             limits: Limits::default(),

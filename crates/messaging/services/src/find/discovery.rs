@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -6,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use sinew_access::{Permit, Verb};
 use sinew_connection::clock;
-use sinew_membership::knowledge::Knowledge;
+use sinew_membership::knowledge::AbsentMember;
 use sinew_observe::{Metrics, Pulse};
 use sinew_overlay::{Ask, Overlay};
 use sinew_wire::find::FoundRows;
@@ -576,27 +577,16 @@ impl Discovery {
         self.shared().forget_node(node);
     }
 
-    /// What this node knows of the members, and so what the directory may lack. The mesh adds the facts.
-    pub fn knowledge(&self) -> &watch::Sender<Knowledge> {
-        &self.shared().knowledge
+    /// Asks a member which nodes are unreachable. Empty if it does not say.
+    pub async fn ask_for_absent(&self, member: PeerId) -> Vec<AbsentMember> {
+        self.shared().ask_for_absent(member).await.unwrap_or_default()
     }
 
-    /// Asks a member which nodes are unreachable. Those that are not up here count as [unseen](Self::unseen) for the
-    /// services that they had, until they return, or until the member gives up on them.
-    pub async fn learn_absent(&self, member: PeerId) {
-        self.shared().learn_absent(member).await;
-    }
-
-    /// A node has restarted without a drain. It counts as [unseen](Self::unseen) for its former services until then.
-    /// Call it before these are dropped.
-    pub fn remote_restarted(&self, node: PeerId, until: Instant) {
-        let shared = self.shared();
-        let state = shared.state.lock();
+    /// The services of another node that the directory has.
+    pub fn services_of(&self, node: PeerId) -> BTreeSet<String> {
+        let state = self.shared().state.lock();
         let own = state.directory.by_node().filter(|(other, _)| **other == node);
-        let services = own.flat_map(|(_, names)| names).map(|name| name.to_string()).collect();
-        drop(state);
-
-        shared.knowledge.send_modify(|knowledge| knowledge.restarted(node, services, until, clock::now()));
+        own.flat_map(|(_, names)| names).map(|name| name.to_string()).collect()
     }
 
     /// The nodes that may have instances of this service which the directory lacks.

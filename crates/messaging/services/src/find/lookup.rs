@@ -49,7 +49,7 @@ impl DiscoveryState {
     pub(crate) async fn lookup(self: &Arc<Self>, name: &str, deadline: Duration) -> LookupReport {
         let limit = if deadline.is_zero() { self.config.lookup_timeout } else { deadline.min(MAX_DEADLINE) };
         let until = time::Instant::now() + limit;
-        let mut knowledge = self.knowledge.subscribe();
+        let mut knowledge = self.watch_knowledge();
         let mut lookup =
             Lookup { shared: self, name, since: clock::now(), expected: HashSet::new(), is_learning: true };
 
@@ -60,7 +60,7 @@ impl DiscoveryState {
         while reading.may_improve && time::Instant::now() < until {
             tokio::select! {
                 _ = reading.changes.changed() => {}
-                _ = knowledge.changed() => {}
+                Ok(()) = knowledge.changed() => {}
                 () = sleep_until(until.min(time::Instant::now() + RETRY_PAUSE)) => {}
             }
             reading = lookup.read();

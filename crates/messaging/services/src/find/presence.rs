@@ -92,7 +92,7 @@ impl PresenceView {
     pub(crate) fn new(shared: Arc<DiscoveryState>, permit: Permit, watch: (u64, Arc<Watcher>), by_name: bool) -> Self {
         let (number, watcher) = watch;
         Self {
-            unseen: shared.knowledge.subscribe(),
+            unseen: shared.watch_knowledge(),
             arrivals: 0,
             generation: permit.generation(),
             shared,
@@ -127,7 +127,7 @@ impl PresenceView {
         let due = [self.retry_at, self.reread_at, self.check_away_at, review_at].into_iter().flatten().min();
         tokio::select! {
             () = self.watcher.wake.notified() => {}
-            _ = self.unseen.changed() => {}
+            Ok(()) = self.unseen.changed() => {}
             () = sleep_until(due) => {}
         }
     }

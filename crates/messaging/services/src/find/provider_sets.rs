@@ -51,7 +51,7 @@ impl DiscoveryState {
         let limit = if deadline.is_zero() { self.config.lookup_timeout } else { deadline };
         let since = clock::now();
         let begun = time::Instant::now();
-        let mut knowledge = self.knowledge.subscribe();
+        let mut knowledge = self.watch_knowledge();
 
         loop {
             // Read before the table, to which a member's services are added before it stops arriving.
@@ -67,7 +67,7 @@ impl DiscoveryState {
 
             tokio::select! {
                 _ = reading.changes.changed() => {}
-                _ = knowledge.changed() => {}
+                Ok(()) = knowledge.changed() => {}
                 () = sleep_until(begun + limit.min(begun.elapsed() + REVIEW_INTERVAL)) => {}
             }
         }

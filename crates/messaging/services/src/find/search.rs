@@ -62,7 +62,7 @@ impl DiscoveryState {
 
         // The members that are known already keep half of the time for their answers.
         let arriving = self.knowledge.borrow().arriving();
-        let mut knowledge = self.knowledge.subscribe();
+        let mut knowledge = self.watch_knowledge();
         let arrived = knowledge.wait_for(|knowledge| knowledge.arriving().iter().all(|node| !arriving.contains(node)));
         let _is_late = timeout(until.saturating_duration_since(Instant::now()) / 2, arrived).await.is_err();
 

@@ -50,8 +50,8 @@ pub(crate) struct DiscoveryState {
     pub(crate) network: Option<Arc<dyn Network>>,
     /// Takes the place of `network` for the listings of members.
     pub(crate) links: OnceLock<Arc<dyn Network>>,
-    /// The mesh keeps it up to date.
-    pub(crate) knowledge: watch::Sender<Knowledge>,
+    /// Closed on a node without a mesh.
+    pub(crate) knowledge: watch::Receiver<Knowledge>,
     pub(crate) metrics: Metrics,
     pub(crate) cached: CacheCounters,
     pub(crate) counts: Counts,
@@ -166,12 +166,19 @@ impl DiscoveryState {
             turn: AtomicUsize::new(0),
             network: overlay.clone().map(|overlay| Arc::new(overlay) as _),
             links: OnceLock::new(),
-            knowledge: watch::Sender::new(Knowledge::new(node)),
+            knowledge: config.knowledge.clone().unwrap_or_else(|| watch::channel(Knowledge::new(node)).1),
             config,
             node,
             overlay,
             metrics,
         }
+    }
+
+    /// Signals the changes of the knowledge from now on.
+    pub(crate) fn watch_knowledge(&self) -> watch::Receiver<Knowledge> {
+        let mut knowledge = self.knowledge.clone();
+        knowledge.mark_unchanged();
+        knowledge
     }
 
     /// A rotating start index, so that successive lookups select different nodes and instances.

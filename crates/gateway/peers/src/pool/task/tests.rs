@@ -53,7 +53,8 @@ impl Setup {
         let pubsub = PubSub::start(PubSubConfig::default(), budget, metrics.clone());
         let (pool, requests) = Pool::new();
         let dialer = Dialer::new(ours, LinkConfig::default());
-        let context = Context::new(config, &info(us), pool, overlay, dialer, (calls.clone(), discovery), metrics);
+        let services = (calls.clone(), discovery, tokio::sync::watch::Sender::new(crate::Knowledge::new(us)));
+        let context = Context::new(config, &info(us), pool, overlay, dialer, services, metrics);
 
         let key = Box::new(Key(theirs));
         let membership = Membership::new(MembershipConfig::new("test"), info(peer), key, 0, Instant::now());

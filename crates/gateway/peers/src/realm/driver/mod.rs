@@ -311,7 +311,6 @@ impl Driver {
                     }
                 }
                 self.review();
-                self.snapshot_failed();
                 self.context.members.watchers.send_replace(());
                 let _gave_up = done.send(());
             }
@@ -402,7 +401,7 @@ impl Driver {
             is_asking: !self.requests.is_empty(),
             slowness: self.membership.slowness(),
         };
-        self.discovery.knowledge().send_if_modified(|knowledge| {
+        self.context.knowledge.send_if_modified(|knowledge| {
             let arrived = knowledge.applied(held, requests);
             arrived.iter().for_each(|peer| _ = self.untold.remove(peer));
             !arrived.is_empty()
@@ -418,7 +417,7 @@ impl Driver {
         self.discovery.set_members(self.context.members.len() + self.away.len());
 
         let probes = self.membership.probes();
-        let has_changed = self.discovery.knowledge().send_if_modified(|knowledge| knowledge.review(probes, now));
+        let has_changed = self.context.knowledge.send_if_modified(|knowledge| knowledge.review(probes, now));
 
         let knowledge = self.context.knowledge();
         let (is_cut_off, lacks_half) = (knowledge.is_cut_off(), knowledge.lacks_half());
@@ -591,7 +590,7 @@ impl Driver {
         let known = self.membership.member(&peer);
 
         if known.is_some_and(|now| now.record().info.epoch != member.epoch) {
-            self.discovery.remote_restarted(peer, Instant::now() + RECONNECT_TIME);
+            self.note_restart(peer);
         }
 
         if known.is_some_and(sinew_membership::Member::has_left) {
@@ -603,6 +602,12 @@ impl Driver {
             self.membership.remember_former(unknown);
         }
         self.end(member);
+    }
+
+    /// Call it while discovery still has the services of a member that has restarted without a drain.
+    fn note_restart(&self, peer: PeerId) {
+        let (services, now) = (self.discovery.services_of(peer), Instant::now());
+        self.context.learn(|knowledge| knowledge.restarted(peer, services, now + RECONNECT_TIME, now));
     }
 
     /// Ends an incarnation. Messages that are queued for it are dropped and counted.
@@ -634,8 +639,6 @@ impl Driver {
     fn down(&mut self, peer: PeerId, reason: Option<DownReason>) {
         let Some(member) = self.context.members.get(&peer) else { return };
         info!(peer = %peer.short(), name = tags::name(&member.record.load().info), reason = reason.map(tracing::field::debug), "a node is gone");
-        // Update the list of failed members before the list of live ones, so that a member is always in at least one.
-        self.snapshot_failed();
         // Set before the removal, which makes the pool close the link.
         member.left.store(reason == Some(DownReason::Left), Ordering::Release);
         // Also before it, so that no publish matches a member that is shown as gone.
@@ -647,10 +650,16 @@ impl Driver {
         if matches!(reason, Some(DownReason::Failed | DownReason::Restarted)) {
             self.context.members.faults.fetch_add(1, Ordering::Relaxed);
         }
+        // A failed member is added to the lost ones first, so that it is always in at least one list.
+        if reason == Some(DownReason::Failed) {
+            self.note_failure(&member);
+        }
         self.context.members.remove(&peer);
         member.gone.cancel();
         self.context.overlay.member_down(peer);
-        self.note_down(&member, reason);
+        if reason != Some(DownReason::Failed) {
+            self.note_end(peer, reason);
+        }
         self.discovery.remote_gone(peer);
         self.context.metrics.peers.set(self.context.members.len() as i64);
         if reason == Some(DownReason::Failed) {
@@ -667,23 +676,27 @@ impl Driver {
     }
 
     /// Call it while discovery still has the member's services, so that they are never in neither place.
-    fn note_down(&mut self, member: &Member, reason: Option<DownReason>) {
+    fn note_failure(&mut self, member: &Member) {
         let peer = member.peer;
         self.is_review_due = true;
+        self.look_for_end_of(member);
 
-        if reason == Some(DownReason::Failed) {
-            self.look_for_end_of(member);
-            let services = self.services_of(&peer).map(|(name, _)| name.to_owned()).collect();
-            let subscriptions = self.subscriptions_of(&peer);
-            return self.context.learn(|knowledge| {
-                knowledge.failed(peer, services, Instant::now());
-                knowledge.had_subscriptions(&peer, subscriptions);
-            });
-        }
+        let services = self.services_of(&peer).map(|(name, _)| name.to_owned()).collect();
+        let subscriptions = self.subscriptions_of(&peer);
+        self.context.learn(|knowledge| {
+            knowledge.failed(peer, services, Instant::now());
+            knowledge.had_subscriptions(&peer, subscriptions);
+            knowledge.take_records(&self.membership);
+        });
+    }
+
+    /// The same for an incarnation that has ended.
+    fn note_end(&mut self, peer: PeerId, reason: Option<DownReason>) {
+        self.is_review_due = true;
 
         let has_restarted = reason == Some(DownReason::Restarted);
         if has_restarted {
-            self.discovery.remote_restarted(peer, Instant::now() + RECONNECT_TIME);
+            self.note_restart(peer);
         }
 
         // The new incarnation takes the place of the old one, so that no result is complete in between.

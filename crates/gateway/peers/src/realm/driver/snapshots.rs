@@ -28,7 +28,7 @@ impl Driver {
                 let suspect = suspects.contains(&member.peer);
                 if suspect {
                     let services = || self.services_of(&member.peer).map(|(name, _)| name.to_owned()).collect();
-                    let knowledge = self.context.discovery.knowledge();
+                    let knowledge = &self.context.knowledge;
                     knowledge.send_if_modified(|known| known.suspected(&member.peer, services, self.last_snapshot));
 
                     // The signs of life on its link and a long round trip may speak for it.
@@ -48,17 +48,12 @@ impl Driver {
             self.suspects = suspects;
 
             for (peer, version) in self.membership.overdue(self.last_snapshot) {
-                self.context.discovery.knowledge().send_if_modified(|known| known.fell_behind(peer, version));
+                self.context.knowledge.send_if_modified(|known| known.fell_behind(peer, version));
             }
 
             self.membership.set_partners(partners::of(&self.context, self.last_snapshot));
             self.review();
-            self.snapshot_failed();
+            self.context.note(|knowledge| knowledge.take_records(&self.membership));
         }
-    }
-
-    pub(super) fn snapshot_failed(&self) {
-        let failed = self.membership.failed().map(|member| (Arc::clone(member.record()), member.since()));
-        self.context.failed.store(Arc::new(failed.collect()));
     }
 }

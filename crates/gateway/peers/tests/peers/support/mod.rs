@@ -15,7 +15,7 @@ use sinew_core::Budget;
 use sinew_link::{Address, Dialer, Fill, Identity, LinkConfig, LinkReader, Listener};
 use sinew_observe::{Metrics, Readings, Registry, encode};
 use sinew_overlay::{Overlay, OverlayConfig, Started};
-use sinew_peers::{Mesh, MeshConfig, MeshParts, NodeInfo, PeerInfo, Signer};
+use sinew_peers::{Knowledge, Mesh, MeshConfig, MeshParts, NodeInfo, PeerInfo, Signer};
 use sinew_pubsub::{PubSub, PubSubConfig};
 use sinew_services::calls::{Calls, CallsConfig};
 use sinew_services::find::{Discovery, DiscoveryConfig};
@@ -127,8 +127,13 @@ impl Setup {
         let realm = config.realm.clone();
         let budget = Arc::new(Budget::new(256 << 20));
         let hub = PubSub::start(PubSubConfig::default(), Arc::clone(&budget), metrics.clone());
-        let discovery = DiscoveryConfig { realm: config.realm.clone(), ..DiscoveryConfig::default() };
         let peer = identity.peer_id();
+        let knowledge = tokio::sync::watch::Sender::new(Knowledge::new(peer));
+        let discovery = DiscoveryConfig {
+            realm: config.realm.clone(),
+            knowledge: Some(knowledge.subscribe()),
+            ..DiscoveryConfig::default()
+        };
         let (discovery, changes) =
             Discovery::start(discovery, peer, Some(overlay.clone()), Some(asks), metrics.clone());
         let (mut listeners, mut proxies, mut gates, mut data) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -166,6 +171,7 @@ impl Setup {
             overlay: overlay.clone(),
             events,
             pubsub: hub.clone(),
+            knowledge,
             discovery: discovery.clone(),
             changes,
             calls: calls.clone(),

@@ -1,6 +1,7 @@
 //! Hundreds of nodes with a provider each, on a simulated network.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,12 +10,12 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sinew_connection::clock;
-use sinew_membership::knowledge::{Requests, Standing, Traits};
+use sinew_membership::knowledge::{Knowledge, Requests, Standing, Traits};
 use sinew_observe::{Metrics, Registry};
 use sinew_overlay::RequestError;
 use sinew_services::find::{AnnounceSpec, Discovery, DiscoveryConfig, Network, Owner, ProvidersError};
 use sinew_wire::{LookupOutcome, LookupReport, PeerId, Procedure, ProviderHealth};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use super::alone::UNRESTRICTED;
 
@@ -47,6 +48,29 @@ impl Network for Simulated {
     }
 }
 
+/// A node's discovery, and the knowledge that its membership would keep.
+struct Node {
+    discovery: Discovery,
+    knowledge: watch::Sender<Knowledge>,
+}
+
+impl Node {
+    fn start(number: u16, network: Simulated) -> Self {
+        let knowledge = watch::Sender::new(Knowledge::new(id(number)));
+        let config = DiscoveryConfig { knowledge: Some(knowledge.subscribe()), ..DiscoveryConfig::default() };
+        let metrics = Metrics::new(&mut Registry::default());
+        Self { discovery: Discovery::start_on(Arc::new(network), config, id(number), metrics).0, knowledge }
+    }
+}
+
+impl Deref for Node {
+    type Target = Discovery;
+
+    fn deref(&self) -> &Discovery {
+        &self.discovery
+    }
+}
+
 fn id(number: u16) -> PeerId {
     let mut key = [0; 32];
     key[..2].copy_from_slice(&number.to_le_bytes());
@@ -68,12 +92,12 @@ fn serve(node: &Discovery) {
 }
 
 /// Returns node 0, whose directory lists all nodes.
-fn realm(nodes: u16, cut_off: &[u16]) -> Discovery {
+fn realm(nodes: u16, cut_off: &[u16]) -> Node {
     realm_with_detours(nodes, cut_off, Duration::ZERO)
 }
 
 /// As [`realm`], but the first contact with every second node takes `detour_time`.
-fn realm_with_detours(nodes: u16, cut_off: &[u16], detour_time: Duration) -> Discovery {
+fn realm_with_detours(nodes: u16, cut_off: &[u16], detour_time: Duration) -> Node {
     let metrics = Metrics::new(&mut Registry::default());
     let mut reachable = BTreeMap::new();
     for node in (1..nodes).filter(|number| !cut_off.contains(number)).map(id) {
@@ -83,8 +107,7 @@ fn realm_with_detours(nodes: u16, cut_off: &[u16], detour_time: Duration) -> Dis
     }
 
     let detours_from = tokio::time::Instant::now() + detour_time;
-    let network = Arc::new(Simulated { reachable, dials: Semaphore::new(DIALS), detours_from });
-    let (first, _) = Discovery::start_on(network, DiscoveryConfig::default(), id(0), metrics);
+    let first = Node::start(0, Simulated { reachable, dials: Semaphore::new(DIALS), detours_from });
     serve(&first);
     (1..nodes).for_each(|number| first.remote_changed(id(number), NAME, Some(1)));
     first
@@ -110,10 +133,10 @@ async fn the_nodes_that_do_not_answer_are_named() {
 #[tokio::test(start_paused = true)]
 async fn a_joining_node_does_not_say_that_nobody_provides_a_service() {
     let node = realm(1, &[]);
-    node.knowledge().send_modify(|knowledge| knowledge.set_standing(Standing::Searching));
+    node.knowledge.send_modify(|knowledge| knowledge.set_standing(Standing::Searching));
     assert_eq!(node.providers("other", Duration::ZERO).await, Err(ProvidersError::NoPeers));
 
-    node.knowledge().send_modify(|knowledge| knowledge.set_standing(Standing::Met));
+    node.knowledge.send_modify(|knowledge| knowledge.set_standing(Standing::Met));
     assert_eq!(node.providers("other", Duration::ZERO).await, Err(ProvidersError::NotFound));
 }
 
@@ -125,7 +148,7 @@ async fn a_node_that_is_away_counts_for_the_services_that_it_may_have() {
 
     // This one fails before its services are known.
     come_up(&node, 2);
-    node.knowledge().send_modify(|knowledge| knowledge.failed(id(2), BTreeSet::new(), clock::now()));
+    node.knowledge.send_modify(|knowledge| knowledge.failed(id(2), BTreeSet::new(), clock::now()));
 
     assert_eq!(node.unseen(NAME), [id(1), id(2)]);
     assert_eq!(node.unseen("other"), [id(2)]);
@@ -140,29 +163,30 @@ async fn a_node_that_has_crashed_counts_while_its_providers_may_reconnect() {
     }
 
     for (other, seconds) in [(id(1), 3_600), (id(2), 3_600), (id(3), 0)] {
-        node.remote_restarted(other, clock::now() + Duration::from_secs(seconds));
-        node.knowledge().send_modify(|knowledge| knowledge.left(&other));
+        let (services, until) = (node.services_of(other), clock::now() + Duration::from_secs(seconds));
+        node.knowledge.send_modify(|knowledge| knowledge.restarted(other, services, until, clock::now()));
+        node.knowledge.send_modify(|knowledge| knowledge.left(&other));
     }
 
     assert_eq!(node.unseen(NAME), [id(1), id(2)]);
     assert!(node.unseen("other").is_empty());
 }
 
-fn come_up(node: &Discovery, member: u16) {
-    node.knowledge().send_modify(|knowledge| knowledge.came_up(id(member), Traits::default(), 1, clock::now()));
+fn come_up(node: &Node, member: u16) {
+    node.knowledge.send_modify(|knowledge| knowledge.came_up(id(member), Traits::default(), 1, clock::now()));
 }
 
 /// The services of all members have arrived.
-fn arrive(node: &Discovery) {
-    node.knowledge().send_modify(|knowledge| _ = knowledge.applied(|_| 1, Requests::default()));
+fn arrive(node: &Node) {
+    node.knowledge.send_modify(|knowledge| _ = knowledge.applied(|_| 1, Requests::default()));
 }
 
-fn lose(node: &Discovery, member: u16, services: &[&str]) {
+fn lose(node: &Node, member: u16, services: &[&str]) {
     come_up(node, member);
     arrive(node);
 
     let services = services.iter().map(|name| (*name).to_owned()).collect();
-    node.knowledge().send_modify(|knowledge| knowledge.failed(id(member), services, clock::now()));
+    node.knowledge.send_modify(|knowledge| knowledge.failed(id(member), services, clock::now()));
 }
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -259,18 +283,19 @@ async fn a_lookup_says_if_the_instances_do_not_fit_into_its_answer() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_node_learns_which_providers_were_lost_before_it_came() {
-    let metrics = Metrics::new(&mut Registry::default());
-    let (member, _) = Discovery::start(DiscoveryConfig::default(), id(2), None, None, metrics.clone());
+    let network =
+        |reachable| Simulated { reachable, dials: Semaphore::new(DIALS), detours_from: tokio::time::Instant::now() };
+    let member = Node::start(2, network(BTreeMap::new()));
     lose(&member, 3, &[NAME]);
     lose(&member, 4, &[NAME]);
     lose(&member, 5, &[]);
 
-    let reachable = [(id(2), member)].into();
-    let network = Simulated { reachable, dials: Semaphore::new(DIALS), detours_from: tokio::time::Instant::now() };
-    let (script, _) = Discovery::start_on(Arc::new(network), DiscoveryConfig::default(), id(0), metrics);
+    let script = Node::start(0, network([(id(2), member.discovery)].into()));
     come_up(&script, 4);
     arrive(&script);
-    script.learn_absent(id(2)).await;
+    for absent in script.ask_for_absent(id(2)).await {
+        script.knowledge.send_modify(|knowledge| knowledge.reported(absent, clock::now()));
+    }
     assert_eq!(script.unseen(NAME), [id(3)]);
     assert!(script.unseen("other").is_empty());
 
