@@ -596,7 +596,7 @@ async def open_embedded(style: Style, options: _options.NodeOptions) -> Client:
 
 @opens
 async def connect(servers: str | Sequence[str] | None = None, **options: Unpack[_options.ConnectOptions]) -> Client:
-    """Connects to the first node that answers: `host:port` (QUIC), `tls://host:port`, `wss://host/path` or `unix:///path`.
+    """Connects to the first node that answers: `host:port` (QUIC, then TLS), `tls://host:port`, `wss://host/path` or `unix:///path`.
 
     Without `servers` it does what the `sinew` command does: SINEW_SERVER, the saved context, the servers of the
     identity file, and then this host.

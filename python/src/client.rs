@@ -26,8 +26,8 @@ pub(crate) fn connect(
 ) -> PyResult<Operation> {
     let (servers, context, realm, identity) = destination;
     let invalid = |problem: String| Failure::new("InvalidArgument", problem);
-    let server = servers.iter().map(|url| sinew_client::defaults::parse_server(url)).collect::<Result<_, _>>();
-    let server = server.map_err(|error| invalid(error.to_string()))?;
+    let server = servers.iter().map(|url| sinew_client::defaults::parse_server(url)).collect::<Result<Vec<_>, _>>();
+    let server = server.map_err(|error| invalid(error.to_string()))?.concat();
     let builder = sinew::client_builder(Destination { server, context, realm, identity }, program).map_err(invalid)?;
     let (builder, reconnect) = configure((builder, Reconnect::default()), options, set)?;
     Operation::spawned(async move {

@@ -145,6 +145,13 @@ def test_a_host_with_a_port_is_an_address():
             assert client.connection.node == host.node.id
 
 
+def test_a_host_with_a_port_is_reached_without_udp() -> None:
+    with sinew.blocking.embedded(listen=["tls://127.0.0.1:0"]) as host:
+        url = next(url for url in host.node.addresses if url.startswith("tls://"))
+        with sinew.blocking.connect(url.removeprefix("tls://")) as client:
+            assert client.connection.node == host.node.id
+
+
 def test_the_saved_context_is_used(hub, monkeypatch):
     monkeypatch.delenv("SINEW_SERVER")
     command("context", "add", "hub", "--server", hub.node.addresses[0])

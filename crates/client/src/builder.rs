@@ -100,7 +100,8 @@ impl Builder {
     }
 
     /// Adds a server: `quic://host:port`, `tls://host:port`, `wss://host/path`, `unix:///path`, or `memory://name` for a
-    /// node in the same process; or several, separated by commas. `host:port` means QUIC.
+    /// node in the same process; or several, separated by commas. `host:port` means QUIC, and TLS if that gets no
+    /// answer.
     ///
     /// Servers are tried in the order they were added. If one does not answer within half a second, the next is dialled
     /// too. After a lost connection the client starts with the next server.

@@ -23,19 +23,27 @@ const HEAD_START: Duration = Duration::from_millis(500);
 /// How long a link to a node's slower address is held back, while its best address may still answer.
 const SECOND_CHANCE: Duration = Duration::from_secs(1);
 
-/// Parses a URL, or `host:port` for QUIC. A single word is refused, because it is more often a mistake than a host.
-pub fn parse_server(text: &str) -> Result<Address, AddressError> {
-    text.trim().parse().or_else(|error| match &error {
-        AddressError::NoScheme(bare) if bare.contains(':') => {
-            format!("quic://{bare}").parse().map_err(|_| error.clone())
+/// Parses a URL, or `host:port` for QUIC and then TLS. A single word is refused, because it is more often a mistake than
+/// a host.
+pub fn parse_server(text: &str) -> Result<Vec<Address>, AddressError> {
+    match text.trim().parse() {
+        Err(AddressError::NoScheme(bare)) if bare.contains(':') => {
+            let addresses = ["quic", "tls"].iter().map(|scheme| format!("{scheme}://{bare}").parse());
+            addresses.collect::<Result<_, AddressError>>().map_err(|_| AddressError::NoScheme(bare))
         }
-        _ => Err(error),
-    })
+        parsed => Ok(vec![parsed?]),
+    }
+}
+
+/// Whether these are the two addresses that one `host:port` stands for.
+pub fn is_one_port(servers: &[Address]) -> bool {
+    matches!(servers, [Address::Quic { host, port }, Address::Tls { host: other, port: same }] if host == other && port == same)
 }
 
 /// Parses addresses that are separated by commas.
 pub(crate) fn parse_servers(text: &str) -> Result<Vec<Address>, AddressError> {
-    text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(parse_server).collect()
+    let servers = text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(parse_server);
+    Ok(servers.collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 /// The servers of a client.
@@ -156,9 +164,11 @@ impl Servers {
         Search::new(connector, self.discovered(connector).into(), false)
     }
 
-    /// Moves the first server to the end, unless the client was at the node on its host.
+    /// Moves the first server to the end, unless the client was at the node on its host. Its TLS address goes with it,
+    /// so that a restart of the node does not move the client from QUIC to TLS.
     pub(crate) fn lost(&mut self) {
-        self.rotate(usize::from(self.own_host != OwnHost::Used));
+        let places = if self.list.make_contiguous().get(..2).is_some_and(is_one_port) { 2 } else { 1 };
+        self.rotate(if self.own_host == OwnHost::Used { 0 } else { places });
     }
 
     fn rotate(&mut self, places: usize) {
@@ -334,8 +344,9 @@ mod tests {
     }
 
     #[test]
-    fn a_host_with_a_port_means_quic() {
-        let urls = parse_servers("quic://node1:4400,quic://[::1]:7,tls://node2:1").expect("is valid");
+    fn a_host_with_a_port_means_quic_and_then_tls() {
+        let urls = parse_servers("quic://node1:4400,tls://node1:4400,quic://[::1]:7,tls://[::1]:7,tls://node2:1")
+            .expect("is valid");
         assert_eq!(parse_servers("node1:4400, [::1]:7, tls://node2:1"), Ok(urls));
 
         for text in ["node1", "tls:node1", "unix:/run/sinew.sock"] {
@@ -352,6 +363,13 @@ mod tests {
         servers.lost();
         assert_eq!(order(&servers), ["unix:///c", "unix:///a", "unix:///b"]);
         assert_eq!(servers.others(), 2);
+    }
+
+    #[test]
+    fn quic_stays_ahead_of_tls_after_a_loss() {
+        let mut servers = Servers::new(parse_servers("a:1,b:1").expect("is valid")).expect("some");
+        servers.lost();
+        assert_eq!(order(&servers), ["quic://b:1", "tls://b:1", "quic://a:1", "tls://a:1"]);
     }
 
     #[test]

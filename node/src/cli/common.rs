@@ -13,11 +13,11 @@ use super::values::{parse_server, trimmed};
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Common options")]
 pub(crate) struct Common {
-    /// Node to connect to: host:port (QUIC), tls://host:port, wss://host/path or unix:///path; several, comma
-    /// separated, are tried in turn
+    /// Node to connect to: host:port (QUIC, then TLS), tls://host:port, wss://host/path or unix:///path; several,
+    /// comma separated, are tried in turn
     /// [default: the node on this host]
     #[arg(short, long, global = true, value_name = "URL", value_delimiter = ',', value_parser = parse_server)]
-    pub(crate) server: Vec<Address>,
+    pub(crate) server: Vec<Box<[Address]>>,
     /// Saved connection settings to use, or "none" [default: the one set by `sinew context use`]
     #[arg(long, global = true, value_name = "NAME", value_parser = trimmed::<String>)]
     pub(crate) context: Option<String>,
@@ -57,8 +57,12 @@ pub(crate) struct Common {
 
 impl Common {
     /// The servers that the user named; empty if the default applies.
-    pub(crate) fn named_servers(&self) -> &[Address] {
-        &self.server
+    pub(crate) fn named_servers(&self) -> Vec<Address> {
+        self.server.concat()
+    }
+
+    pub(crate) fn set_servers(&mut self, servers: impl IntoIterator<Item = Address>) {
+        self.server = servers.into_iter().map(|server| [server].into()).collect();
     }
 
     /// How long to wait for the node to answer.
@@ -71,11 +75,11 @@ impl Common {
         self.timeout
     }
 
-    /// The nodes to connect to.
+    /// The nodes to connect to, each with its first address.
     pub(crate) fn servers(&self) -> Vec<Address> {
         match self.server.is_empty() {
             true => vec![Address::Quic { host: "127.0.0.1".to_owned(), port: 4400 }],
-            false => self.server.clone(),
+            false => self.server.iter().filter_map(|addresses| addresses.first().cloned()).collect(),
         }
     }
 }

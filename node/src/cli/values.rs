@@ -22,10 +22,12 @@ pub(super) fn parse_pattern(text: &str) -> Result<String, String> {
 }
 
 /// `--server`. For a bare host, or an address of other clients, the error suggests the right one.
-pub(super) fn parse_server(text: &str) -> Result<Address, String> {
-    sinew_client::defaults::parse_server(text).map_err(|error| match meant_server(text.trim(), &error) {
-        Some(meant) => format!("{error}; did you mean {meant}?"),
-        None => error.to_string(),
+pub(super) fn parse_server(text: &str) -> Result<Box<[Address]>, String> {
+    sinew_client::defaults::parse_server(text).map(Vec::into_boxed_slice).map_err(|error| {
+        match meant_server(text.trim(), &error) {
+            Some(meant) => format!("{error}; did you mean {meant}?"),
+            None => error.to_string(),
+        }
     })
 }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use sinew_client::defaults::contexts::{Contexts, NONE, SavedContext};
+use sinew_client::defaults::is_one_port;
 use sinew_node::Address;
 
 use super::table::Listing;
@@ -14,7 +15,8 @@ use crate::output::Output;
 
 /// Fills in the settings that neither a flag nor a variable gave.
 pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) -> anyhow::Result<()> {
-    let named = common.context.as_deref().filter(|name| !name.is_empty());
+    let context = common.context.clone();
+    let named = context.as_deref().filter(|name| !name.is_empty());
     if named == Some(NONE) {
         return Ok(());
     }
@@ -81,11 +83,12 @@ pub(super) fn apply(common: &mut Common, command: &mut Command, output: Output) 
     let servers = saved.servers(name).map_err(usage)?;
     let exported = std::env::var("SINEW_SERVER").unwrap_or_default();
     let exported: Vec<Address> = exported.split(',').filter_map(|url| url.trim().parse().ok()).collect();
-    let overridden = !exported.is_empty() && common.server == exported && exported != servers;
-    if common.server.is_empty() || common.server == servers {
-        common.server = servers;
+    let overridden = !exported.is_empty() && common.named_servers() == exported && exported != servers;
+    if common.server.is_empty() || common.named_servers() == servers {
+        let is_one_node = servers.len() <= 1 || is_one_port(&servers);
+        common.set_servers(servers);
         fill(&mut admin.admin, &saved.admin);
-        if stops_node && admin.admin.is_none() && common.server.len() > 1 {
+        if stops_node && admin.admin.is_none() && !is_one_node {
             return Err(failure(Code::Usage, format!("context {name} has several servers: choose one with --server")));
         }
     }
@@ -172,7 +175,7 @@ fn from_flags(
         return usage("an admin token needs --admin HOST:PORT, the only address that it will be sent to");
     }
     let identity = common.identity.as_deref().map(identity_path).transpose()?;
-    let server = common.server.iter().map(ToString::to_string).collect();
+    let server = common.named_servers().iter().map(ToString::to_string).collect();
     Ok(SavedContext { server, realm: common.realm.clone(), identity, admin, admin_token })
 }
 

@@ -25,8 +25,8 @@ pub struct Destination {
 /// The context or the identity is unusable.
 pub fn client_builder(destination: Destination, program: &str) -> Result<Builder, String> {
     let mut common = Common::default();
-    Destination { server: common.server, context: common.context, realm: common.realm, identity: common.identity } =
-        destination;
+    (common.context, common.realm, common.identity) = (destination.context, destination.realm, destination.identity);
+    common.set_servers(destination.server);
     common.quiet = true;
     let output = Output::new(&common);
     // Any command that connects to a node will do.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use sinew_access::{InviteFile, Realm};
+use sinew_client::defaults::is_one_port;
 use sinew_client::{Address, Builder, Client, Identity};
 
 use super::local;
@@ -31,7 +32,7 @@ impl Target {
     /// Flags and contexts come first, then the identity file, then the node on this host.
     pub(super) fn of(common: &Common) -> Result<Self> {
         let identity = common.identity.as_deref().map(load_identity).transpose()?;
-        let (mut servers, mut realm) = (common.named_servers().to_vec(), common.realm.clone());
+        let (mut servers, mut realm) = (common.named_servers(), common.realm.clone());
         if common.named_servers().is_empty()
             && identity.as_ref().and_then(Identity::profile).is_none()
             && let Some((joined, socket)) = &*LOCAL_NODE
@@ -57,7 +58,9 @@ impl Target {
     /// Whether all connections lead to the same node.
     pub(super) fn is_one_node(&self) -> bool {
         let profile = self.identity.as_ref().and_then(Identity::profile);
-        self.servers.len() == 1 || (self.servers.is_empty() && profile.is_none_or(|it| it.servers.is_empty()))
+        self.servers.len() == 1
+            || is_one_port(&self.servers)
+            || (self.servers.is_empty() && profile.is_none_or(|it| it.servers.is_empty()))
     }
 
     /// Whether there is an identity file with the addresses of nodes.

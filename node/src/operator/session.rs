@@ -92,7 +92,7 @@ impl Connector {
 
     /// Connects with the realm key, to `--server` or else to the nodes in its file or any member nearby.
     pub(crate) fn with_key(file: &KeyFile, common: &Common) -> Result<Self> {
-        let servers = if common.server.is_empty() { addresses(file.client_hosts())? } else { common.server.clone() };
+        let servers = if common.server.is_empty() { addresses(file.client_hosts())? } else { common.named_servers() };
         let connector = Self::new(file.key.realm().clone(), file.identity()?, servers, common.timeout());
         Ok(Self {
             archive: Some(Archive::of(file)),

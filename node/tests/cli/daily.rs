@@ -241,6 +241,21 @@ async fn flags_and_variables_override_a_context() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn a_host_with_a_port_is_reached_without_udp() -> Result<()> {
+    let mut launch = Launch::new(&[])?;
+    launch.listen.retain(|url| url.starts_with("tls://"));
+    let node = launch.start().await?;
+    let (user, url) = (User::new()?, node.url("tls"));
+    let server = url.trim_start_matches("tls://");
+
+    sinew_client::Client::builder().ignore_environment().server(server).connect().await?.close().await?;
+    user.ok(&format!("pub t x --server {server}")).await?;
+    user.ok(&format!("context add here --server {server}")).await?;
+    user.ok("pub t x --context here").await?;
+    Ok(())
+}
+
 /// Runs a command against a mock admin server and returns the request.
 async fn request(user: &User, line: &str, server: &TcpListener) -> Result<String> {
     let serve = async {

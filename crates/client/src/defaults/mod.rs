@@ -11,8 +11,8 @@ use sinew_link::Address;
 use self::contexts::{Contexts, NONE};
 pub use self::variables::Variables;
 use crate::error::messages::ConnectError;
-pub use crate::search::parse_server;
 use crate::search::parse_servers;
+pub use crate::search::{is_one_port, parse_server};
 
 /// What the environment and the saved context say.
 #[derive(Debug, Default, PartialEq, Eq)]

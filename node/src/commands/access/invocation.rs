@@ -72,7 +72,7 @@ impl Invocation {
     /// The file for a new realm key. It is not written yet.
     pub(super) fn new_key_file(&self, key: RealmKey, at: &[String]) -> Result<KeyFile> {
         let path = KeyFile::path(self.flags.realm_key.as_deref(), key.realm().name())?;
-        let servers = self.common.server.iter().map(ToString::to_string).collect();
+        let servers = self.common.named_servers().iter().map(ToString::to_string).collect();
         Ok(KeyFile { path, key, nodes: hosts_or(at, &[])?, servers })
     }
 

@@ -22,7 +22,7 @@ pub(crate) async fn with_node(
     let config = Loader::new(Settings::embedded("bench")).file(file)?.finish()?.settings();
     common.realm = Some(config.realm.clone());
     let node = Node::start_with(config).await?;
-    common.server = node.client_addresses().iter().take(1).cloned().collect();
+    common.set_servers(node.client_addresses().first().cloned());
     let result = bench(&common).await;
     node.shutdown().await;
     result

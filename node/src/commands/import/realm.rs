@@ -30,7 +30,7 @@ impl NewRealm {
             let path = path.display();
             return Err(usage(format!("realm {name} exists: choose another name with --realm, or delete {path}")));
         }
-        let servers = common.server.iter().map(ToString::to_string).collect();
+        let servers = common.named_servers().iter().map(ToString::to_string).collect();
         let file = KeyFile { path, key, nodes: hosts_or(&import.at, &[])?, servers };
         let pending = PendingInvite::new(None, InviteScope::Nodes, None)?;
         let list = logins.add_to(&pending.add_to(&List::new(file.key.realm()))?, rand::random).map_err(usage)?;
