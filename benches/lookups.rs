@@ -60,7 +60,7 @@ impl Node {
             bootstrap,
             ..OverlayConfig::default()
         };
-        let Started { overlay, mut events, asks } = Overlay::start(&Identity::generate(), overlay).await?;
+        let Started { overlay, mut events, asks, .. } = Overlay::start(&Identity::generate(), overlay).await?;
         // Nobody here cares for the events, and they have to be taken.
         tokio::spawn(async move { while events.recv().await.is_some() {} });
         let metrics = Metrics::new(&mut Registry::default());

@@ -154,7 +154,8 @@ impl Plan {
             } else if random.random_bool(0.3) {
                 (Some(NatKind::Symmetric), vec![Host::new(site, Link::MOBILE)])
             } else {
-                (Some(NatKind::HomeRouter), vec![Host::new(site, Link::WIFI); random.random_range(1..=1 + count / 4)])
+                let host = Host { is_daemon: site % 2 == 1, ..Host::new(site, Link::WIFI) };
+                (Some(NatKind::HomeRouter), vec![host; random.random_range(1..=1 + count / 4)])
             };
 
             plan.sites.push(Site { nat, distance: Duration::from_millis(random.random_range(2..=40)) });

@@ -258,7 +258,8 @@ impl Realm {
         if host.is_daemon {
             let listeners = ["quic://0.0.0.0:4400".parse()?, "tls://0.0.0.0:4400".parse()?];
             settings.listen.get_or_insert_default().extend(listeners);
-            settings.mesh.listen = Some(multiaddresses("0.0.0.0").to_vec());
+            // In a secured realm, these listeners serve the mesh too.
+            settings.mesh.listen = self.operator.is_none().then(|| multiaddresses("0.0.0.0").to_vec());
         } else {
             settings.meet = true;
         }

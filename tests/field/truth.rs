@@ -100,6 +100,8 @@ pub(crate) struct Run {
     pub(crate) last_unlisted: BTreeMap<RunId, Duration>,
     /// The relay of each of its relayed links, by the host at the other end.
     pub(crate) relays: BTreeMap<HostId, HostId>,
+    /// The path of each of its links.
+    pub(crate) paths: BTreeMap<HostId, sinew_peers::Path>,
     /// When it has sent each of its live messages.
     pub(crate) sent: Vec<Duration>,
     pub(crate) feeds: Vec<Feed>,

@@ -96,7 +96,7 @@ async fn nodes_behind_symmetric_nats_work_through_the_relay() -> Result<()> {
 async fn nodes_behind_punchable_nats_find_a_direct_path() -> Result<()> {
     let scene = Scene::new(Nat::Punchable).await?;
     scene.works().await?;
-    scene.path_becomes("overlay direct").await
+    scene.path_becomes("quic").await
 }
 
 /// Two hosts behind one NAT dial each other at their private addresses. Nobody else does.

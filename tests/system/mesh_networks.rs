@@ -104,7 +104,7 @@ impl Kind {
             (_, Self::Only443 | Self::OnlyProxy) | (Self::Home | Self::Symmetric, Self::Symmetric) => {
                 &["relayed", "none, overlay relayed"]
             }
-            (Self::Home, Self::Home) => &["overlay direct", "none, overlay direct"],
+            (Self::Home, Self::Home) => &["quic", "none, overlay direct"],
             _ => &["quic", "tls", "overlay direct", "none, overlay direct"],
         }
     }
@@ -202,8 +202,71 @@ async fn homes_meet_through_a_cloud_machine_and_go_direct_once_they_can() -> Res
     // libp2p gives up after three attempts of 4 s each.
     tokio::time::sleep(Duration::from_secs(13)).await;
     network.part_routers(&home[0], &elsewhere, false)?;
-    second.path_becomes(&far, &["overlay direct"]).await?;
+    second.path_becomes(&far, &["quic"]).await?;
     second.calls(&far).await
+}
+
+/// A public server, a cloud machine and two homes, whose hosts drop all packets but those of port 4400.
+async fn a_realm_on_one_port(protocol: &str, to_server: &str, between_homes: &str) -> Result<()> {
+    let mut network = Network::new()?;
+    let kinds = [Kind::Public, Kind::Mapped, Kind::Home, Kind::Home];
+    let first = network.host()?;
+    let operator = realm(&first, &first.address.to_string()).await?;
+
+    let mut hosts: Vec<Host> = Vec::new();
+    for (index, kind) in kinds.into_iter().enumerate() {
+        let site = if index == 0 { first.clone() } else { kind.site(&mut network, &first)? };
+        let open = format!("iif lo accept; {protocol} dport 4400 accept; {protocol} sport 4400 accept");
+        let chain = format!("chain input {{ type filter hook input priority 0; policy drop; {open}; }}");
+        User::at(&site.place)?.ok(&format!("nft 'table inet one_port {{ {chain}; }}'")).await?;
+
+        let name = format!("host{index}");
+        let new = Host::start(&name, &site, &operator).await?;
+        new.user.ok(&format!("sinew kv put hosts/{name} {name} --timeout 15s")).await?;
+        try_join_all(hosts.iter().flat_map(|old| [new.works_with(old), old.works_with(&new)])).await?;
+        hosts.push(new);
+    }
+
+    hosts[2].path_becomes(&hosts[0], &[to_server]).await?;
+    hosts[2].path_becomes(&hosts[1], &[to_server]).await?;
+    hosts[2].path_becomes(&hosts[3], &[between_homes]).await?;
+    hosts[2].calls(&hosts[3]).await?;
+
+    let said = hosts[1].user.run("sinew doctor --timeout 1s").await?.stdout;
+    ensure!(said.contains("must reach port 4400 of") && said.contains("public: others can dial"), "{said}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secured_realm_needs_only_udp_4400() -> Result<()> {
+    a_realm_on_one_port("udp", "quic", "quic").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secured_realm_needs_only_tcp_4400() -> Result<()> {
+    a_realm_on_one_port("tcp", "tls", "relayed").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_moves_to_tls_if_its_path_drops_large_datagrams() -> Result<()> {
+    let mut network = Network::new()?;
+    let sites = network.hosts(2)?;
+    let operator = realm(&sites[0], &sites[0].address.to_string()).await?;
+    let one = Host::start("one", &sites[0], &operator).await?;
+    let other = Host::start("other", &sites[1], &operator).await?;
+    one.calls(&other).await?;
+    one.path_becomes(&other, &["quic"]).await?;
+
+    // The packets of a handshake have a long header, whose first bit is set.
+    let rule = "udp length > 1000 @th,64,1 0 drop";
+    other
+        .user
+        .ok(&format!("nft 'table inet large {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}'"))
+        .await?;
+    let _publisher = one.user.start("while true; do sinew pub to.other $(printf %04000d 0); sleep 0.2; done")?;
+
+    one.path_becomes(&other, &["tls"]).await?;
+    one.user.ok("sinew call echo.other $(printf %04000d 0)").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -74,8 +74,11 @@ impl Components {
         let peer = identity.peer_id();
         let budget = Arc::new(Budget::new(component_config::bytes(config.limits.queue_memory)));
         let listeners = Listener::bind_all(&config.listeners(), identity, &component_config::link(config)).await?;
-        let listeners: Vec<_> = listeners.into_iter().map(|listener| listener.behind(config.proxies())).collect();
+        let mut listeners: Vec<_> = listeners.into_iter().map(|listener| listener.behind(config.proxies())).collect();
         let addresses: Vec<Address> = listeners.iter().map(Listener::address).collect();
+        let of_mesh: Vec<_> =
+            config.mesh_listeners().iter().filter_map(|text| sinew_overlay::socket_of(text)).collect();
+        let shared_ports = listeners.iter_mut().filter_map(|listener| listener.share(&of_mesh)).collect();
         let protocols = ProtocolListeners::bind(config, identity).await?;
         let console = protocols.console();
 
@@ -84,7 +87,9 @@ impl Components {
             PubSub::start_with(component_config::pubsub(config), forward, Arc::clone(&budget), metrics.clone());
         pubsub.set_node(peer);
         let mut retained = RetainedValues::load(config, &pubsub).await?;
-        let realm = Realm::start(config, identity, &addresses, &pubsub, &access.control, (&budget, metrics)).await?;
+        let realm =
+            Realm::start(config, identity, (&addresses, shared_ports), &pubsub, &access.control, (&budget, metrics))
+                .await?;
         lifetime.owned.realm = Some(realm.clone());
         let log = replicated_log::log(config, peer, &realm, access.control.shared(), access.invite());
         let streams = replicated_log::streams(&log, &pubsub, &budget, &realm);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use sinew_admission::AccessControl;
 use sinew_core::Budget;
 use sinew_join::{JoinConfig, Joining, LocalNodes};
-use sinew_link::{Address, Dialer, Identity, LinkConfig};
+use sinew_link::{Address, Identity, SharedPort};
 use sinew_observe::{Metrics, wall_clock_ms};
 use sinew_overlay::{Overlay, OverlayError, Started};
 use sinew_peers::{Closing, Knowledge, Mesh, MeshConfig, MeshParts, NodeInfo, Signer};
@@ -71,7 +71,7 @@ impl Realm {
     pub(crate) async fn start(
         config: &Settings,
         identity: &Identity,
-        clients: &[Address],
+        (clients, shared_ports): (&[Address], Vec<SharedPort>),
         pubsub: &PubSub,
         access: &AccessControl,
         (budget, metrics): (&Arc<Budget>, &Metrics),
@@ -93,7 +93,8 @@ impl Realm {
         let members = remembered.as_ref().map(Remembered::members).unwrap_or_default();
         let remembers_members = !members.is_empty();
         let former = remembered.as_ref().map(Remembered::former).unwrap_or_default();
-        let (Started { overlay, events, asks }, meeting) = start_overlay(config, identity, access, members).await?;
+        let (Started { overlay, events, asks, links }, meeting) =
+            start_overlay(config, identity, access, members, shared_ports).await?;
 
         let has_seeds = !config.mesh.bootstrap.is_empty();
         let is_guest = meeting.as_ref().is_some_and(|meeting| meeting.holder_host().is_some());
@@ -141,11 +142,11 @@ impl Realm {
             discovery: discovery.clone(),
             changes,
             calls: calls.clone(),
-            dialer: Dialer::new(identity.clone(), link_to_members(config)),
+            links,
             metrics: metrics.clone(),
         });
         if let Some(listener) = local_listener {
-            mesh.serve_local_nodes(listener);
+            mesh.serve_nodes(listener);
         }
 
         let remembered =
@@ -232,9 +233,11 @@ async fn start_overlay(
     identity: &Identity,
     access: &AccessControl,
     remembered: Vec<(PeerId, Vec<String>)>,
+    shared_ports: Vec<SharedPort>,
 ) -> Result<(Started, Option<Arc<Meeting>>), OverlayError> {
     let mut overlay = component_config::overlay(config);
     overlay.remembered = remembered;
+    overlay.shared_ports = shared_ports;
     overlay.filter = Some(access.peer_filter());
     if let Some(port) = Meeting::port_of(config) {
         let (started, meeting) = Meeting::enter(port, identity, overlay).await?;
@@ -258,9 +261,4 @@ impl Signer for Key {
     fn sign(&self, message: &[u8]) -> [u8; 64] {
         self.0.sign(message)
     }
-}
-
-/// The sessions between nodes send their own pings, and the membership notices a restart. So QUIC needs no keep-alive.
-fn link_to_members(config: &Settings) -> LinkConfig {
-    LinkConfig { keep_alive: false, ..component_config::link(config) }
 }

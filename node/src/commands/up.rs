@@ -144,7 +144,10 @@ async fn start_node(mut config: Settings) -> Result<Node, StartError> {
     match Node::start_with(config.clone()).await {
         Err(StartError::Mesh(error)) if config.mesh_listeners() == default && !config.meet => {
             info!(%error, "cannot take the default mesh port: joining the program that has it");
-            (config.meet, config.mesh.listen) = (true, Some(default));
+            config.meet = true;
+            if !config.has_invite() {
+                config.mesh.listen = Some(default);
+            }
             Node::start_with(config).await
         }
         started => started,

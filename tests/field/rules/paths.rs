@@ -19,7 +19,7 @@ const LEAST_GAIN: Duration = Duration::from_millis(10);
 /// What the nodes measure includes the time to send a packet.
 const TOLERANCE: Duration = Duration::from_millis(5);
 
-/// Records the relay of each of a node's relayed links.
+/// Records the path of each of a node's links, and the relay of the relayed ones.
 pub(crate) fn record(truth: &mut Truth, run: RunId, members: &[PeerInfo]) {
     let relayed = members.iter().filter_map(|member| {
         let link = member.link.as_ref().filter(|link| link.path == Path::Relayed)?;
@@ -28,6 +28,9 @@ pub(crate) fn record(truth: &mut Truth, run: RunId, members: &[PeerInfo]) {
         Some((*truth.hosts_by_key.get(&member.info.peer)?, *relay))
     });
     truth.runs[run].relays = relayed.collect();
+
+    let path = |member: &PeerInfo| Some((*truth.hosts_by_key.get(&member.info.peer)?, member.link.as_ref()?.path));
+    truth.runs[run].paths = members.iter().filter_map(path).collect();
 }
 
 /// Describes a pair with traffic that could have a better path. Whether a hole can be punched is left open.

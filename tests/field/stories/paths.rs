@@ -1,6 +1,8 @@
-//! Scripted stories about the relay that traffic takes.
+//! Scripted stories about the path that traffic takes.
 
 use std::time::Duration;
+
+use sinew_peers::Path;
 
 use crate::network::{HostId, NatKind};
 use crate::plan::Plan;
@@ -61,6 +63,24 @@ fn move_to_a_late_server(plan: Plan, early: HostId, late: HostId) -> Realm {
     expect_move(&mut realm, late, 40);
     expect_stay(&mut realm, late, 35);
     realm
+}
+
+/// The first home has a daemon, whose client port serves the mesh. The second has an embedded node.
+#[test]
+fn a_link_between_two_homes_takes_the_punched_hole() {
+    scripted(|| {
+        let mut plan = Plan::behind(&[NatKind::HomeRouter; 3]);
+        plan.hosts[1].is_daemon = true;
+        plan.hosts[3].is_daemon = true;
+        plan.hosts[1].sources = vec![2, 3];
+        plan.has_light_traffic = true;
+
+        let mut realm = Realm::running(plan);
+        realm.wait(30);
+        let paths = truth().members().find(|(_, run)| run.host == 1).map(|(_, run)| run.paths.clone()).unwrap();
+        assert_eq!([paths.get(&2), paths.get(&3)], [Some(&Path::Quic); 2]);
+        realm.finish();
+    });
 }
 
 #[test]

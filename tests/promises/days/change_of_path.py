@@ -12,6 +12,9 @@ from ..rig.host import PATIENCE_SECS, PORTS, Host
 
 CALLS = ["a", "b", "c", "d"]
 
+# A link could also take the UDP path of the overlay, which is left with TCP.
+DIRECT = f"meta l4proto . th dport {{ udp . 0-65535, tcp . {PORTS['tls']} }}"
+
 
 def path(near: Host, far: Host) -> str:
     rows = map(json.loads, near.admin("peers", "--json").stdout.splitlines())
@@ -20,8 +23,8 @@ def path(near: Host, far: Host) -> str:
 
 def change(near: Host, far: Host) -> None:
     near.tell(f"loses its direct path to {far.name}")
-    near.network.drop_packets_from([far.ip], PORTS["quic"])
-    far.network.drop_packets_from([near.ip], PORTS["quic"])
+    near.network.drop_packets_from([far.ip], DIRECT)
+    far.network.drop_packets_from([near.ip], DIRECT)
     until("a link over the overlay", lambda: path(near, far) in ("overlay direct", "relayed"))
 
     near.tell("has it again")

@@ -38,8 +38,7 @@ class Network:
         shell("ip", "link", "set", f"port{number}", "master", BRIDGE, "up")
         shell(*self.inside, "sh", "-ec", f"ip address add {self.ip}/{SUBNET.prefixlen} dev eth0; ip link set eth0 up; ip link set lo up")
 
-    def drop_packets_from(self, ips: Iterable[str], port: int | None = None) -> None:
-        only = f"meta l4proto {{ tcp, udp }} th dport {port}" if port else ""
+    def drop_packets_from(self, ips: Iterable[str], only: str = "") -> None:
         chain = f"chain input {{ type filter hook input priority 0; ip saddr {{ {', '.join(ips)} }} {only} drop; }}"
         shell(*self.inside, "nft", f"table ip faults {{ {chain}; }}")
 

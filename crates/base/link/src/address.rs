@@ -142,7 +142,8 @@ impl Address {
     }
 
     /// Whether this is the IPv6 wildcard and one of `others` uses the same port for IPv4.
-    pub(crate) fn shares_port_with_ipv4(&self, others: &[Self]) -> bool {
+    #[doc(hidden)]
+    pub fn shares_port_with_ipv4(&self, others: &[Self]) -> bool {
         others.iter().any(|other| match (self, other) {
             (Self::Quic { host, port }, Self::Quic { host: other_host, port: other_port })
             | (Self::Tls { host, port }, Self::Tls { host: other_host, port: other_port }) => {

@@ -10,9 +10,11 @@ use sinew_wire::PeerId;
 use sinew_wire::round_trip::patience;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
+use tracing::debug;
 
 use crate::address::WebAddress;
 use crate::carrier::Carrier;
+use crate::quic::Mark;
 use crate::race::{ATTEMPT_DELAY, race};
 use crate::tls::Credentials;
 #[cfg(unix)]
@@ -26,7 +28,26 @@ const QUIC_ROUND_TRIPS: u32 = 4;
 /// A listener closes a TCP connection on which no handshake has started after 1.5 s.
 const LONGEST_HOLD: Duration = Duration::from_secs(1);
 
-/// What the attempts of one [`Dialer::dial_first_noting`] have found out so far.
+/// A way in which a node may be reached.
+#[derive(Debug, Clone)]
+pub enum Candidate {
+    /// Its socket for [the nodes of its host](Dialer::dial_local_node).
+    #[cfg(unix)]
+    LocalNode(std::path::PathBuf),
+    /// One of its listeners for clients.
+    Listener(Address),
+    /// The path of the overlay's connection to it.
+    Mesh(MeshPath),
+}
+
+/// The two UDP sockets of a connection of the overlay. A link between them passes the same holes in NATs and firewalls.
+#[derive(Debug, Clone)]
+pub struct MeshPath {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) peer: SocketAddr,
+}
+
+/// What the attempts of one [`Dialer::dial_first`] have found out so far.
 #[derive(Debug, Default)]
 pub struct DialProgress {
     /// When the first QUIC attempt began, and how many are pending.
@@ -105,37 +126,44 @@ impl Dialer {
         self.dial_boxed(address, Some(peer), &DialProgress::default()).await
     }
 
-    /// Opens a link to a peer with several addresses, some of which may be unreachable.
+    /// Opens a link to a peer that has several candidates, some of which may be unreachable.
     ///
-    /// Dials the addresses in order. Each dial starts `stagger` after the previous one, or as soon as all earlier ones
-    /// have failed. The first link wins and cancels the other dials. Dropping the future cancels them all.
+    /// Dials them in order. Each dial starts `stagger` after the previous one, or as soon as all earlier ones have
+    /// failed. The first link wins and cancels the other dials. Dropping the future cancels them all. `progress` notes
+    /// how slow the path is.
     ///
     /// # Errors
     ///
-    /// The last error if all dials fail, or `None` if `addresses` is empty.
+    /// The last error in the network, because an operator can act on that. `None` if there is none.
     pub async fn dial_first(
         &self,
-        addresses: &[Address],
-        peer: PeerId,
-        stagger: Duration,
-    ) -> Result<Link, Option<DialError>> {
-        self.dial_first_noting(addresses, peer, stagger, &DialProgress::default()).await
-    }
-
-    /// Like [`Dialer::dial_first`], and notes in `progress` how slow the path is.
-    ///
-    /// # Errors
-    ///
-    /// The last error if all dials fail, or `None` if `addresses` is empty.
-    pub async fn dial_first_noting(
-        &self,
-        addresses: &[Address],
+        candidates: &[Candidate],
         peer: PeerId,
         stagger: Duration,
         progress: &DialProgress,
     ) -> Result<Link, Option<DialError>> {
-        let dials: Vec<_> = addresses.iter().map(|address| self.dial_boxed(address, Some(peer), progress)).collect();
-        race(dials, stagger).await.map_err(|mut errors| errors.pop())
+        let dials: Vec<_> = candidates.iter().map(|candidate| self.dial_candidate(candidate, peer, progress)).collect();
+        race(dials, stagger).await.map_err(|errors| errors.into_iter().flatten().last())
+    }
+
+    async fn dial_candidate(
+        &self,
+        candidate: &Candidate,
+        peer: PeerId,
+        progress: &DialProgress,
+    ) -> Result<Link, Option<DialError>> {
+        match candidate {
+            Candidate::Listener(address) => self.dial_boxed(address, Some(peer), progress).await.map_err(Some),
+            Candidate::Mesh(MeshPath { endpoint, peer: at }) => {
+                let address = Address::Quic { host: at.ip().to_string(), port: at.port() };
+                self.dial_quic(endpoint, &address, (*at, Some(Mark::Link)), Some(peer), progress).await.map_err(Some)
+            }
+            #[cfg(unix)]
+            Candidate::LocalNode(path) => self.dial_local_node(path, peer).await.map_err(|error| {
+                debug!(peer = %peer.short(), %error, "no link through the Unix socket");
+                None
+            }),
+        }
     }
 
     /// Opens a link to the node `peer` on a socket of [`Listener::bind_for_nodes`](crate::Listener::bind_for_nodes).
@@ -182,7 +210,10 @@ impl Dialer {
         for at in resolved {
             dials.push(async move {
                 match address {
-                    Address::Quic { .. } => self.dial_quic(address, at, expected, progress).await,
+                    Address::Quic { .. } => {
+                        let endpoint = self.endpoint(at).map_err(|error| DialError::from_io(address, error))?;
+                        self.dial_quic(&endpoint, address, (at, None), expected, progress).await
+                    }
                     _ => self.dial_tls(address, host, at, expected, progress).await,
                 }
             });
@@ -198,19 +229,19 @@ impl Dialer {
 
     async fn dial_quic(
         &self,
+        endpoint: &Endpoint,
         address: &Address,
-        at: SocketAddr,
+        (at, mark): (SocketAddr, Option<Mark>),
         expected: Option<PeerId>,
         progress: &DialProgress,
     ) -> Result<Link, DialError> {
-        let endpoint = self.endpoint(at).map_err(|error| DialError::from_io(address, error))?;
         let failed = |error| DialError::from_link(address, error, expected);
         let credentials = self.credentials().map_err(failed)?;
         let config = &self.0.config;
 
         let begun = Instant::now();
         progress.quic.send_modify(|(first, pending)| (*first, *pending) = (first.or(Some(begun)), *pending + 1));
-        let established = quic::connect(&endpoint, at, &credentials, expected, config).await;
+        let established = quic::connect(endpoint, (at, mark), &credentials, expected, config).await;
         progress.quic.send_modify(|(_, pending)| *pending -= 1);
 
         let established = established.map_err(failed)?;

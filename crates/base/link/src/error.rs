@@ -221,6 +221,9 @@ pub enum LinkError {
     /// The peer did not acknowledge the last bytes in time.
     #[error("the last bytes did not arrive within {0:?}")]
     FinishTimeout(Duration),
+    /// The peer has come for the overlay, which shares the listener's port and now has the connection.
+    #[error("the connection belongs to the overlay")]
+    ForOverlay,
     /// Any other I/O error.
     #[error("{0}")]
     Io(io::Error),

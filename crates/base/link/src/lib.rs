@@ -20,7 +20,8 @@
 //! The dialer must write first. A QUIC listener sees the stream only once it carries data, and [`Incoming::establish`]
 //! waits for that.
 //!
-//! [`MeshQuic`] opens the QUIC connections of the overlay, which carry many streams and no frames.
+//! [`MeshQuic`] opens the QUIC connections of the overlay, which carry many streams and no frames. It may use the port
+//! of a listener, as a [`SharedPort`], and a link may take the [`MeshPath`] of such a connection.
 //!
 //! The API exposes no quinn, rustls or libp2p types, except the key pair that the overlay shares.
 //! `docs/internals/decisions/0003-quic-transport.md` explains the defaults, with measurements.
@@ -58,6 +59,7 @@ mod quic_socket;
 mod race;
 mod reader;
 mod server_tls;
+mod shared_port;
 mod signs;
 mod socket;
 mod tcp;
@@ -81,13 +83,13 @@ pub use carrier::{ByteStream, byte_stream};
 #[cfg(feature = "fuzzing")]
 pub use certificate::fuzz_certificate;
 pub use config::LinkConfig;
-pub use dialer::{DialProgress, Dialer};
+pub use dialer::{Candidate, DialProgress, Dialer, MeshPath};
 pub use error::{AcceptError, BindError, DialError, LinkError};
 pub use identity::{Identity, IdentityError};
 pub use knock::{QUIC_KNOCK_BYTES, TCP_KNOCK_BYTES, knock_quic, knock_tcp};
 pub use link::Link;
 pub use listener::{Incoming, Listener, WebAcceptor};
-pub use mesh::{MeshConnection, MeshEndpoint, MeshQuic, MeshStream};
+pub use mesh::{MESH_STREAMS, MeshConnection, MeshEndpoint, MeshQuic, MeshStream};
 pub use probe::Probe;
 pub use profile::RealmProfile;
 #[cfg(feature = "proxy")]
@@ -95,6 +97,7 @@ pub use proxy::{Proxies, read_proxy_header};
 pub use race::{ATTEMPT_DELAY, head_start, race};
 pub use reader::{Fill, LinkReader};
 pub use server_tls::{ServerTls, listen_tcp};
+pub use shared_port::SharedPort;
 pub use signs::Signs;
 pub use socket::{granted_udp_buffer, resolve};
 #[cfg(unix)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quinn::Endpoint;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -13,13 +13,16 @@ use crate::carrier::{ByteStream, Carrier};
 use crate::memory::Pipe;
 #[cfg(feature = "proxy")]
 use crate::proxy::{Proxies, read_proxy_header};
-use crate::quic::{ListenError, ServerConfigs};
+use crate::quic::{ListenError, Mark, ServerConfigs};
+use crate::shared_port::{Handed, OVERLAY_FIRST_BYTE, SharedPort, TcpArrival, canonical};
 use crate::socket::Families;
 use crate::tls::Credentials;
 #[cfg(unix)]
 use crate::unix_auth::Binding;
 use crate::web::unproven;
-use crate::{AcceptError, Address, BindError, Identity, Link, LinkConfig, LinkError, memory, quic, socket, tcp};
+use crate::{
+    AcceptError, Address, BindError, Identity, Link, LinkConfig, LinkError, Transport, memory, quic, socket, tcp,
+};
 
 /// With more pending handshakes than this, a QUIC peer must first validate its address (a Retry packet).
 const RETRY_ABOVE: usize = 64;
@@ -31,6 +34,7 @@ const RETRY_ABOVE: usize = 64;
 pub struct Listener {
     socket: Socket,
     address: Address,
+    families: Families,
     config: Arc<LinkConfig>,
     /// One permit per pending handshake.
     handshakes: Arc<Semaphore>,
@@ -45,9 +49,15 @@ enum Socket {
         endpoint: Endpoint,
         configs: Arc<ServerConfigs>,
     },
+    /// The links that arrive on the overlay's own sockets.
+    Mesh {
+        attempts: mpsc::Receiver<quinn::Incoming>,
+        configs: Arc<ServerConfigs>,
+    },
     Tls {
         listener: TcpListener,
         tls: Arc<rustls::ServerConfig>,
+        overlay: Option<mpsc::Sender<TcpArrival>>,
     },
     #[cfg(unix)]
     Unix {
@@ -111,7 +121,10 @@ enum Attempt {
     Tls {
         stream: TcpStream,
         tls: Arc<rustls::ServerConfig>,
+        overlay: Option<mpsc::Sender<TcpArrival>>,
     },
+    /// The overlay has taken it.
+    HandedOver,
     #[cfg(unix)]
     Unix {
         stream: tokio::net::UnixStream,
@@ -178,7 +191,36 @@ impl Listener {
                 (Socket::Memory(bound.map_err(|error| BindError::from_io(address, error))?), address.clone())
             }
         };
-        Ok(Self::new(socket, address, config))
+        Ok(Self { families, ..Self::new(socket, address, config) })
+    }
+
+    /// A listener for the attempts that are sent to it. It has no address of its own.
+    pub(crate) fn on_mesh_sockets(
+        configs: ServerConfigs,
+        config: &LinkConfig,
+    ) -> (mpsc::Sender<quinn::Incoming>, Self) {
+        let (sender, attempts) = mpsc::channel(config.max_pending_handshakes.clamp(1, Semaphore::MAX_PERMITS));
+        let socket = Socket::Mesh { attempts, configs: Arc::new(configs) };
+        (sender, Self::new(socket, Address::Quic { host: "mesh".to_owned(), port: 0 }, config))
+    }
+
+    /// Lets the overlay use this port too, if it is the socket for one of these addresses. See [`SharedPort::serves`].
+    pub fn share(&mut self, addresses: &[(Transport, SocketAddr)]) -> Option<SharedPort> {
+        let is_wanted = |port: &SharedPort| addresses.iter().any(|(transport, at)| port.serves(*transport, *at));
+        match &mut self.socket {
+            Socket::Quic { endpoint, configs } => {
+                let (port, sender) = SharedPort::quic(endpoint.clone(), endpoint.local_addr().ok()?, self.families);
+                is_wanted(&port).then_some(())?;
+                *configs = Arc::new(configs.shared_with(sender, &self.config).ok()?);
+                Some(port)
+            }
+            Socket::Tls { listener, overlay, .. } => {
+                let (port, sender) = SharedPort::tcp(listener.local_addr().ok()?, self.families);
+                *overlay = is_wanted(&port).then_some(sender);
+                overlay.as_ref().and(Some(port))
+            }
+            _ => None,
+        }
     }
 
     /// Listens on a Unix socket for [`Dialer::dial_local_node`](crate::Dialer::dial_local_node). The handshake succeeds
@@ -196,6 +238,7 @@ impl Listener {
         Self {
             socket,
             address,
+            families: Families::Both,
             config: Arc::new(config.clone()),
             handshakes,
             #[cfg(feature = "proxy")]
@@ -290,20 +333,26 @@ fn listen_tls(at: SocketAddr, families: Families, identity: &Identity) -> Result
     let tls = credentials.server_config().map_err(|error| ListenError::Setup(error.to_string()))?;
     let listener = socket::tcp_listener(at, families, None)?;
     let at = listener.local_addr()?;
-    Ok((Socket::Tls { listener, tls: Arc::new(tls) }, at))
+    Ok((Socket::Tls { listener, tls: Arc::new(tls), overlay: None }, at))
 }
 
 impl Socket {
     async fn accept(&mut self) -> Result<(Attempt, String), AcceptError> {
         Ok(match self {
-            Self::Quic { endpoint, configs } => {
+            Self::Quic { endpoint, configs } => loop {
                 let incoming = endpoint.accept().await.ok_or(AcceptError::Closed)?;
-                let remote = incoming.remote_address();
-                (Attempt::Quic { incoming, configs: Arc::clone(configs) }, text_of(remote))
+                match configs.overlay.as_ref().filter(|_| Mark::of(&incoming) == Some(Mark::Overlay)) {
+                    // It takes no place among the clients' handshakes, so a crowd of clients cannot keep members out.
+                    Some(overlay) => _ = overlay.try_send(Handed::Unanswered(incoming)),
+                    None => break Attempt::quic(incoming, configs),
+                }
+            },
+            Self::Mesh { attempts, configs } => {
+                Attempt::quic(attempts.recv().await.ok_or(AcceptError::Closed)?, configs)
             }
-            Self::Tls { listener, tls } => {
+            Self::Tls { listener, tls, overlay } => {
                 let (stream, remote) = listener.accept().await?;
-                (Attempt::Tls { stream, tls: Arc::clone(tls) }, text_of(remote))
+                (Attempt::Tls { stream, tls: Arc::clone(tls), overlay: overlay.clone() }, text_of(remote))
             }
             #[cfg(unix)]
             Self::Unix { bound, identity, binding } => {
@@ -321,7 +370,7 @@ impl Socket {
 
 /// Formats an address, with IPv4-mapped addresses as plain IPv4.
 fn text_of(address: SocketAddr) -> String {
-    SocketAddr::new(address.ip().to_canonical(), address.port()).to_string()
+    canonical(address).to_string()
 }
 
 /// Whether the error affects only one attempt, such as a peer that disconnected before it was accepted.
@@ -333,6 +382,11 @@ fn is_transient(error: &io::Error) -> bool {
 }
 
 impl Attempt {
+    fn quic(incoming: quinn::Incoming, configs: &Arc<ServerConfigs>) -> (Self, String) {
+        let remote = text_of(incoming.remote_address());
+        (Self::Quic { incoming, configs: Arc::clone(configs) }, remote)
+    }
+
     fn refuse(self) {
         if let Self::Quic { incoming, .. } = self {
             incoming.refuse();
@@ -370,7 +424,8 @@ impl Incoming {
     }
 
     /// Waits, without a timeout, for the peer's first byte. Call it before giving the peer a handshake slot, so that
-    /// silent peers cannot occupy the slots. Returns `false` if the peer has left without one, as a health check does.
+    /// silent peers cannot occupy the slots. Returns `false` if the peer has left without one, as a health check does,
+    /// or if it has come for the overlay of a [shared port](Listener::share).
     ///
     /// # Errors
     /// The peer is a load balancer, and has sent no valid PROXY header.
@@ -385,7 +440,9 @@ impl Incoming {
                     };
                     self.remote = text_of(client);
                 }
-                Ok(matches!(stream.peek(&mut [0]).await, Ok(1)))
+                let mut first = [0];
+                let has_spoken = matches!(stream.peek(&mut first).await, Ok(1));
+                Ok(has_spoken && !(first == [OVERLAY_FIRST_BYTE] && self.hand_over()))
             }
             #[cfg(unix)]
             Attempt::Unix { stream, .. } => {
@@ -395,6 +452,21 @@ impl Incoming {
             }
             Attempt::Web { stream, .. } => Ok(matches!(stream.fill_buf().await, Ok([_]))),
             Attempt::Quic { .. } | Attempt::Memory(_) => Ok(true),
+            Attempt::HandedOver => Ok(false),
+        }
+    }
+
+    /// Gives a TCP connection to the overlay. Returns whether that shares the port.
+    fn hand_over(&mut self) -> bool {
+        match (std::mem::replace(&mut self.attempt, Attempt::HandedOver), self.remote.parse()) {
+            (Attempt::Tls { stream, overlay: Some(overlay), .. }, Ok(remote)) => {
+                let _refused_if_full = overlay.try_send((stream, remote));
+                true
+            }
+            (attempt, _) => {
+                self.attempt = attempt;
+                false
+            }
         }
     }
 
@@ -410,7 +482,8 @@ impl Incoming {
             Attempt::Quic { incoming, configs } => {
                 Link::quic(quic::accept(incoming, &configs, limit).await?, remote, &config)
             }
-            Attempt::Tls { stream, tls } => {
+            Attempt::HandedOver => return Err(LinkError::ForOverlay),
+            Attempt::Tls { stream, tls, .. } => {
                 let accepted = timeout(limit, tcp::accept(Carrier::Tcp(stream), &tls)).await;
                 Link::tls(accepted.map_err(timed_out)??, remote, &config)
             }

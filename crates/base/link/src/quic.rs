@@ -9,23 +9,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quinn::congestion::CubicConfig;
-use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{
-    AckFrequencyConfig, ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, IdleTimeout,
-    MtuDiscoveryConfig, ReadError, RecvStream, SendStream, ServerConfig, TransportConfig, TransportErrorCode, VarInt,
-    WriteError,
+    AckFrequencyConfig, ClientConfig, Connecting, Connection, ConnectionError, ConnectionId, Endpoint, EndpointConfig,
+    IdleTimeout, MtuDiscoveryConfig, ReadError, RecvStream, SendStream, ServerConfig, TransportConfig,
+    TransportErrorCode, VarInt, WriteError,
 };
 use ring::hmac;
+use ring::rand::{SecureRandom, SystemRandom};
 use rustls::pki_types::CertificateDer;
 use sinew_wire::PeerId;
 use sinew_wire::round_trip::patience;
 use tokio::io::ReadBuf;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::debug;
 
 use crate::connection_id::ConnectionIds;
 use crate::error::BUSY;
 use crate::inline::{self, InlineRuntime};
+use crate::shared_port::Handed;
 use crate::socket::{Families, is_local};
 use crate::tls::{Credentials, SERVER_NAME, peer_of_chain};
 use crate::verifier::PeerVerifier;
@@ -68,6 +71,42 @@ const INITIAL_PAYLOAD: u16 = 1200;
 /// The precision of MTU discovery between hosts, with which it reaches Ethernet's size in two probes. The default needs
 /// four in each direction, which cost twice as much as the handshake.
 const PAYLOAD_STEP: u16 = 126;
+
+/// The application protocol of the overlay.
+pub(crate) const OVERLAY_ALPN: &[u8] = b"libp2p";
+
+/// Says in a node's first packet what its connection is for, by the start of the connection id.
+///
+/// quinn fixes a connection's windows and timeouts before it reveals the ALPN, and has answered by then. With the mark, a
+/// socket that serves both planes picks the right settings, and the right queue. The ALPN still decides what is served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mark {
+    Overlay,
+    /// A link to a socket of the overlay.
+    Link,
+}
+
+impl Mark {
+    const fn prefix(self) -> &'static [u8; 8] {
+        match self {
+            Self::Overlay => b"sinew/ov",
+            Self::Link => b"sinew/ln",
+        }
+    }
+
+    pub(crate) fn of(incoming: &quinn::Incoming) -> Option<Self> {
+        [Self::Overlay, Self::Link].into_iter().find(|mark| incoming.orig_dst_cid().starts_with(mark.prefix()))
+    }
+
+    /// The other 12 bytes are random. QUIC needs at least 8 (RFC 9000, section 7.2).
+    pub(crate) fn put_on(self, client: &mut ClientConfig) {
+        client.initial_dst_cid_provider(Arc::new(move || {
+            let mut random = [0; 12];
+            SystemRandom::new().fill(&mut random).expect("the handshake's keys come from the same source");
+            ConnectionId::new(&[&self.prefix()[..], &random].concat())
+        }));
+    }
+}
 
 /// The QUIC connection that both halves of a link share. It is closed when the second half is dropped.
 #[derive(Debug)]
@@ -144,6 +183,33 @@ pub(crate) struct ServerConfigs {
     local: Arc<ServerConfig>,
     remote: Arc<ServerConfig>,
     windows: Arc<WindowBudget>,
+    tls: rustls::ServerConfig,
+    /// Takes the overlay's connections on a shared port.
+    pub(crate) overlay: Option<mpsc::Sender<Handed>>,
+}
+
+impl ServerConfigs {
+    pub(crate) fn new(tls: rustls::ServerConfig, config: &LinkConfig) -> io::Result<Self> {
+        let crypto = QuicServerConfig::try_from(tls.clone()).map_err(io::Error::other)?;
+        let mut remote = ServerConfig::with_crypto(Arc::new(crypto));
+        remote
+            .max_incoming(MAX_WAITING)
+            .incoming_buffer_size(WAITING_BYTES)
+            .incoming_buffer_size_total(ALL_WAITING_BYTES);
+        let mut local = remote.clone();
+        local.transport_config(Arc::new(transport(config, true, 1)));
+        remote.transport_config(Arc::new(transport(config, false, 1)));
+
+        let windows = WindowBudget::new(config);
+        Ok(Self { local: Arc::new(local), remote: Arc::new(remote), windows, tls, overlay: None })
+    }
+
+    /// The same with the overlay's ALPN, whose connections go to `overlay`.
+    pub(crate) fn shared_with(&self, overlay: mpsc::Sender<Handed>, config: &LinkConfig) -> io::Result<Self> {
+        let mut tls = self.tls.clone();
+        tls.alpn_protocols.push(OVERLAY_ALPN.to_vec());
+        Ok(Self { overlay: Some(overlay), ..Self::new(tls, config)? })
+    }
 }
 
 /// A link that has passed its handshake.
@@ -156,17 +222,9 @@ pub(crate) fn listen(
     config: &LinkConfig,
 ) -> Result<(Endpoint, ServerConfigs), ListenError> {
     let tls = credentials.server_config().map_err(|error| ListenError::Setup(error.to_string()))?;
-    let crypto = QuicServerConfig::try_from(tls).map_err(|error| ListenError::Setup(error.to_string()))?;
-    let mut server = ServerConfig::with_crypto(Arc::new(crypto));
-    server.max_incoming(MAX_WAITING).incoming_buffer_size(WAITING_BYTES).incoming_buffer_size_total(ALL_WAITING_BYTES);
-    let mut local = server.clone();
-    local.transport_config(Arc::new(transport(config, true, 1)));
-    server.transport_config(Arc::new(transport(config, false, 1)));
-    let endpoint = endpoint((address, families), restartable_endpoint(credentials), Some(server.clone()), config)?;
-    Ok((
-        endpoint,
-        ServerConfigs { local: Arc::new(local), remote: Arc::new(server), windows: WindowBudget::new(config) },
-    ))
+    let configs = ServerConfigs::new(tls, config).map_err(|error| ListenError::Setup(error.to_string()))?;
+    let server = Some(ServerConfig::clone(&configs.remote));
+    Ok((endpoint((address, families), restartable_endpoint(credentials), server, config)?, configs))
 }
 
 /// Why an endpoint cannot listen.
@@ -266,7 +324,7 @@ pub(crate) fn rtt(connection: &Connection) -> Duration {
 
 pub(crate) async fn connect(
     endpoint: &Endpoint,
-    address: SocketAddr,
+    (address, mark): (SocketAddr, Option<Mark>),
     credentials: &Credentials,
     expected: Option<PeerId>,
     config: &LinkConfig,
@@ -279,6 +337,7 @@ pub(crate) async fn connect(
     let mut transport = transport(config, is_local(address), 0);
     transport.keep_alive_interval(config.keep_alive.then_some(KEEP_ALIVE));
     client.transport_config(Arc::new(transport));
+    mark.into_iter().for_each(|mark| mark.put_on(&mut client));
     let (connecting, driver) = inline::with_driver(|| endpoint.connect_with(client, address, SERVER_NAME));
     let connecting = connecting.map_err(|error| setup(&error))?;
     let connection = tokio::select! {
@@ -288,7 +347,8 @@ pub(crate) async fn connect(
             Ok(Err(error)) => return Err(verifier.why().map_or_else(|| error_of(error), LinkError::from)),
             Err(_) => return Err(LinkError::HandshakeTimeout(config.handshake_timeout)),
         },
-        error = socket::unreachable(address) => return Err(LinkError::Io(error)),
+        // A NAT calls a punched hole closed, except to the socket that has punched it.
+        error = socket::unreachable(address), if mark.is_none() => return Err(LinkError::Io(error)),
     };
     // This does not wait: the listener granted one stream during the handshake.
     let (send, receive) = connection.open_bi().await.map_err(error_of)?;
@@ -303,8 +363,15 @@ pub(crate) async fn accept(
     limit: Duration,
 ) -> Result<Established, LinkError> {
     let config = if is_local(incoming.remote_address()) { &configs.local } else { &configs.remote };
-    let (begun, connecting) =
+    let (begun, mut connecting) =
         (tokio::time::Instant::now(), incoming.accept_with(Arc::clone(config)).map_err(error_of)?);
+    if let Some(overlay) = &configs.overlay
+        && timeout(limit, wants_overlay(&mut connecting)).await.map_err(|_| LinkError::HandshakeTimeout(limit))??
+    {
+        let _refused_if_full = overlay.try_send(Handed::Answered(connecting));
+        return Err(LinkError::ForOverlay);
+    }
+
     // Only to see the round trip. Nothing is read or written before the handshake has ended.
     let (connection, handshake) =
         connecting.into_0rtt().map_err(|_| LinkError::Handshake("it has not begun".to_owned()))?;
@@ -321,6 +388,12 @@ pub(crate) async fn accept(
         }
     };
     established(connection.clone(), send, receive, Some(Arc::clone(&configs.windows)), configs.windows.share())
+}
+
+/// For a peer whose first packet has no [`Mark`], such as a node of 0.1.7.
+async fn wants_overlay(connecting: &mut Connecting) -> Result<bool, LinkError> {
+    let hello = connecting.handshake_data().await.map_err(error_of)?.downcast::<HandshakeData>();
+    Ok(hello.is_ok_and(|hello| hello.protocol.as_deref() == Some(OVERLAY_ALPN)))
 }
 
 fn established(

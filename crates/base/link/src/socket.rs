@@ -1,5 +1,6 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Once;
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
@@ -87,21 +88,20 @@ impl Families {
     }
 }
 
-/// Binds a UDP socket with the system's buffers.
-pub(crate) fn plain_udp(address: SocketAddr, families: Families) -> io::Result<Socket> {
+/// Binds a UDP socket with large buffers, so that bursts are not dropped.
+pub(crate) fn udp(address: SocketAddr, families: Families, buffer: usize) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     families.apply(SockRef::from(&socket), address)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    Ok(socket)
-}
 
-/// Binds a UDP socket with large buffers, so that bursts are not dropped.
-pub(crate) fn udp(address: SocketAddr, families: Families, buffer: usize) -> io::Result<UdpSocket> {
-    let socket = plain_udp(address, families)?;
     let granted = size_buffers(&socket, buffer)?;
     if granted < buffer {
-        info!(wanted = buffer, granted, "UDP buffers are smaller than wanted: raise {BUFFER_LIMITS}");
+        // The limit is the host's, and each test of AutoNAT opens a socket.
+        static LOGGED: Once = Once::new();
+        LOGGED.call_once(|| {
+            info!(wanted = buffer, granted, "UDP buffers are smaller than wanted: raise {BUFFER_LIMITS}")
+        });
     }
     Ok(socket.into())
 }

@@ -14,7 +14,7 @@
 //!   passes those of the other members to pub/sub and discovery.
 //!   `sinew-join` decides when the node has joined.
 //! * `ask` puts questions to other nodes, and answers theirs.
-//! * `pool` decides which members have a link: it dials on demand, closes idle links and moves to better paths.
+//! * `pool` decides which members have a link: it has the overlay dial on demand or for a better path, and closes idle links.
 //!
 //! [`Gateway`] is the handle for listeners and clients, [`Mesh`] the one for the realm.
 //! `docs/internals/paths/peer-links.md` follows a link between two nodes from the dial to its end.
@@ -50,7 +50,8 @@ pub use mesh::{Mesh, MeshParts};
 pub use node::channel::ChannelError;
 pub use realm::config::{LocalSockets, MeshConfig};
 pub use realm::driver::ClientAddresses;
-pub use realm::info::{Blocked, LinkInfo, LostPeer, Path, PeerInfo, PoolInfo, Settled, Tagged};
+pub use realm::info::{Blocked, LinkInfo, LostPeer, PeerInfo, PoolInfo, Settled, Tagged};
 pub use sinew_membership::knowledge::{KeyStorage, Knowledge, Memory, MissingMember, Standing, Traits};
 pub use sinew_membership::{NodeInfo, Signer};
+pub use sinew_overlay::Path;
 pub use web::{WebEntrance, WebPass, WebRefusal};

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use sinew_connection::{Channel, Greeting};
 use sinew_join::Join;
-use sinew_link::{Dialer, Listener};
+use sinew_link::Listener;
 use sinew_membership::knowledge::{Knowledge, Standing};
 use sinew_membership::{Membership, MembershipConfig, NodeInfo, Record, Refused, Signer, tags, traits};
 use sinew_observe::{Metrics, Pulse, Readings};
@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::node::channel::{self, ChannelError};
-use crate::node::{accept, local};
+use crate::node::{accept, members_only};
 use crate::pool::handle::Pool;
 use crate::realm::config::MeshConfig;
 use crate::realm::context::Context;
@@ -63,8 +63,8 @@ pub struct MeshParts {
     pub changes: LocalChanges,
     /// Sends and receives calls over the links.
     pub calls: Calls,
-    /// Dials the other nodes' listeners.
-    pub dialer: Dialer,
+    /// The links that arrive on the overlay's sockets.
+    pub links: Listener,
     /// Where links are counted.
     pub metrics: Metrics,
 }
@@ -87,7 +87,7 @@ pub struct Mesh {
 impl Mesh {
     /// Starts the tasks of the mesh, which run until [`Mesh::drain`] or [`Mesh::stop`]. Needs a tokio runtime.
     pub fn start(parts: MeshParts) -> Self {
-        let MeshParts { config, mut info, signer, overlay, events, calls, dialer, metrics, .. } = parts;
+        let MeshParts { config, mut info, signer, overlay, events, calls, metrics, .. } = parts;
         let (pool, requests) = Pool::new();
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let context = Arc::new(Context::new(
@@ -95,7 +95,6 @@ impl Mesh {
             &info,
             pool,
             overlay,
-            dialer,
             (calls, parts.discovery.clone(), parts.knowledge),
             metrics,
         ));
@@ -120,6 +119,7 @@ impl Mesh {
         context.spawn(async move { shared.members.signal_watchers().await });
 
         let mesh = Self { context, commands, join, pubsub };
+        mesh.serve_nodes(parts.links);
         mesh.answer_requests_to_forget();
         mesh
     }
@@ -184,10 +184,10 @@ impl Mesh {
         self.context.tasks.spawn(accept::serve(Arc::clone(&self.context), greeting, hello))
     }
 
-    /// Accepts the links of other nodes, and nothing else, on a listener of [`Listener::bind_for_nodes`] until the mesh
-    /// stops. They are admitted like those of [`Mesh::accept`].
-    pub fn serve_local_nodes(&self, listener: Listener) {
-        self.context.tasks.spawn(local::listen(Arc::clone(&self.context), listener));
+    /// Accepts the links of other nodes, and nothing else, on a listener such as that of
+    /// [`Listener::bind_for_nodes`], until the mesh stops. They are admitted like those of [`Mesh::accept`].
+    pub fn serve_nodes(&self, listener: Listener) {
+        self.context.tasks.spawn(members_only::listen(Arc::clone(&self.context), listener));
     }
 
     /// Opens a channel to a member, on a link of its own. The channel fails when the member goes down or is expelled.

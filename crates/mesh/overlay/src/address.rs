@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
-use sinew_link::{Address, AddressError};
+use sinew_link::{Address, AddressError, Transport};
 
 use crate::peer_id;
 
@@ -190,6 +190,32 @@ pub(crate) fn quic_socket(address: &Multiaddr) -> Option<SocketAddr> {
     match (parts.next()?, parts.next()?) {
         (Protocol::Udp(port), Protocol::QuicV1) => Some(SocketAddr::new(ip(address)?, port)),
         _ => None,
+    }
+}
+
+/// The socket of an address that has only an IP address and a port. [`Transport::Tls`] stands for TCP.
+pub(crate) fn socket(address: &Multiaddr) -> Option<(Transport, SocketAddr)> {
+    let parts: Vec<_> = address.iter().skip(1).collect();
+    let (transport, port) = match parts[..] {
+        [Protocol::Udp(port), Protocol::QuicV1] | [Protocol::Udp(port), Protocol::QuicV1, Protocol::P2p(_)] => {
+            (Transport::Quic, port)
+        }
+        [Protocol::Tcp(port)] | [Protocol::Tcp(port), Protocol::P2p(_)] => (Transport::Tls, port),
+        _ => return None,
+    };
+    Some((transport, SocketAddr::new(ip(address)?, port)))
+}
+
+/// The transport and socket of a multiaddress that is direct and has an IP address. [`Transport::Tls`] stands for TCP.
+pub fn socket_of(text: &str) -> Option<(Transport, SocketAddr)> {
+    socket(&text.parse().ok()?)
+}
+
+pub(crate) fn of_socket(transport: Transport, socket: SocketAddr) -> Multiaddr {
+    let host = Multiaddr::from(socket.ip());
+    match transport {
+        Transport::Quic => host.with(Protocol::Udp(socket.port())).with(Protocol::QuicV1),
+        _ => host.with(Protocol::Tcp(socket.port())),
     }
 }
 

@@ -1,16 +1,8 @@
 //! Backoff for peers whose dials failed.
 
-use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
-use lru::LruCache;
 use rand::RngExt;
-use sinew_wire::PeerId;
-
-use crate::status::Unreached;
-
-/// Maximum number of tracked peers. The oldest failure is forgotten first.
-const PEERS: usize = 4096;
 
 /// The first delay. It doubles with each failure.
 const FIRST: Duration = Duration::from_millis(250);
@@ -38,63 +30,47 @@ struct Failed {
     until: Instant,
 }
 
-/// The peers that must not be dialled yet.
-pub(crate) struct Backoff {
-    failed: LruCache<PeerId, Failed>,
-}
+/// When one peer may be dialled again.
+#[derive(Default)]
+pub(crate) struct Backoff(Option<Failed>);
 
 impl Backoff {
-    pub(crate) fn new() -> Self {
-        Self { failed: LruCache::new(const { NonZeroUsize::new(PEERS).unwrap() }) }
+    pub(crate) fn may_dial(&self, now: Instant) -> bool {
+        self.0.as_ref().is_none_or(|failed| failed.until <= now)
     }
 
-    pub(crate) fn may_dial(&mut self, peer: &PeerId, now: Instant) -> bool {
-        self.failed.peek(peer).is_none_or(|failed| failed.until <= now)
+    pub(crate) fn has_failed(&self, now: Instant) -> bool {
+        self.0.as_ref().is_some_and(|failed| now < failed.last + KEPT)
     }
 
-    pub(crate) fn has_failed(&self, peer: &PeerId) -> bool {
-        self.failed.contains(peer)
+    pub(crate) fn failed(&mut self, now: Instant) {
+        let before = self.0.take().filter(|failed| now < failed.last + KEPT);
+        let (since, times) = before.map_or((now, 1), |failed| (failed.since, failed.times.saturating_add(1)));
+        let max = if now < since + RECENT { LONGEST_IF_RECENT } else { LONGEST };
+        self.0 = Some(Failed { since, last: now, times, until: now + jittered(FIRST, times, max) });
     }
 
-    pub(crate) fn failed(&mut self, peer: PeerId, now: Instant) {
-        let failed = self.failed.get_or_insert_mut(peer, || Failed { since: now, last: now, times: 0, until: now });
-        failed.last = now;
-        failed.times = failed.times.saturating_add(1);
-        let max = if now.saturating_duration_since(failed.since) < RECENT { LONGEST_IF_RECENT } else { LONGEST };
-        failed.until = now + jittered(FIRST, failed.times, max);
-    }
-
-    /// Makes the pause after the last failure of this peer as long as it can get.
-    pub(crate) fn pause_longest(&mut self, peer: &PeerId) {
-        if let Some(failed) = self.failed.peek_mut(peer) {
+    /// Makes the pause after the last failure as long as it can get.
+    pub(crate) fn pause_longest(&mut self) {
+        if let Some(failed) = &mut self.0 {
             failed.until = failed.last + jittered(LONGEST, 1, LONGEST);
         }
     }
 
-    /// The peers whose latest failure is recent.
-    pub(crate) fn recent(&self, now: Instant) -> impl Iterator<Item = Unreached> {
-        let latest_first =
-            self.failed.iter().take_while(move |(_, failed)| now.saturating_duration_since(failed.last) < REPORTED);
-        latest_first.map(|(peer, failed)| Unreached { peer: *peer, since: failed.since, last: failed.last })
+    /// The times of the first and of the latest failure, if that is recent.
+    pub(crate) fn recent(&self, now: Instant) -> Option<(Instant, Instant)> {
+        self.0.as_ref().filter(|failed| now < failed.last + REPORTED).map(|failed| (failed.since, failed.last))
     }
 
-    /// Forgets the peers that are no longer dialled.
-    pub(crate) fn expire(&mut self, now: Instant) {
-        while self.failed.peek_lru().is_some_and(|(_, failed)| now.saturating_duration_since(failed.last) >= KEPT) {
-            self.failed.pop_lru();
+    /// Ends the pause, and lets it grow from the start.
+    pub(crate) const fn retry_now(&mut self, now: Instant) {
+        if let Some(failed) = &mut self.0 {
+            (failed.times, failed.until) = (0, now);
         }
     }
 
-    /// Ends all pauses, and lets them grow from the start.
-    pub(crate) fn retry_now(&mut self, now: Instant) {
-        for (_, failed) in &mut self.failed {
-            failed.times = 0;
-            failed.until = now;
-        }
-    }
-
-    pub(crate) fn succeeded(&mut self, peer: &PeerId) {
-        self.failed.pop(peer);
+    pub(crate) const fn reset(&mut self) {
+        self.0 = None;
     }
 }
 
@@ -142,41 +118,34 @@ mod tests {
 
     #[test]
     fn a_peer_that_is_no_longer_dialled_is_forgotten() {
-        let mut backoff = Backoff::new();
-        let [wanted, departed] = [1, 2].map(|key| PeerId::from_public_key([key; 32]));
-        let start = Instant::now();
-        backoff.failed(wanted, start);
-        backoff.failed(departed, start);
-        backoff.failed(wanted, start + KEPT / 2);
+        let ([mut wanted, mut departed], start) = (<[Backoff; 2]>::default(), Instant::now());
+        wanted.failed(start);
+        departed.failed(start);
+        wanted.failed(start + KEPT / 2);
 
-        backoff.expire(start + KEPT);
-        assert!(backoff.has_failed(&wanted) && !backoff.has_failed(&departed));
+        assert!(wanted.has_failed(start + KEPT) && !departed.has_failed(start + KEPT));
     }
 
     #[test]
     fn grows_to_its_bound_and_is_forgotten() {
-        let (mut backoff, start) = (Backoff::new(), Instant::now());
-        let peer = PeerId::from_public_key([7; 32]);
+        let (mut backoff, start) = (Backoff::default(), Instant::now());
         let mut now = start;
         let mut dials = 0;
         while now < start + Duration::from_secs(60) {
-            if backoff.may_dial(&peer, now) {
+            if backoff.may_dial(now) {
                 dials += 1;
-                backoff.failed(peer, now);
-                assert!(
-                    !backoff.may_dial(&peer, now + Duration::from_millis(150)),
-                    "at least three quarters of 250 ms"
-                );
-                assert!(backoff.may_dial(&peer, now + LONGEST_IF_RECENT));
+                backoff.failed(now);
+                assert!(!backoff.may_dial(now + Duration::from_millis(150)), "at least three quarters of 250 ms");
+                assert!(backoff.may_dial(now + LONGEST_IF_RECENT));
             }
             now += Duration::from_millis(50);
         }
         assert!((30..=45).contains(&dials), "{dials} dials in a minute");
         now = start + Duration::from_secs(600);
-        backoff.failed(peer, now);
-        assert!(!backoff.may_dial(&peer, now + Duration::from_secs(11)));
-        backoff.succeeded(&peer);
-        assert!(backoff.may_dial(&peer, now));
+        backoff.failed(now);
+        assert!(!backoff.may_dial(now + Duration::from_secs(11)));
+        backoff.reset();
+        assert!(backoff.may_dial(now));
     }
 
     #[test]
@@ -187,16 +156,5 @@ mod tests {
         assert_eq!((0..100).filter(|_| budget.has_spare(start) && budget.take(start)).count(), 8);
         assert_eq!((0..100).filter(|_| budget.take(start)).count(), 8);
         assert_eq!((0..=600).filter(|tick| budget.take(start + Duration::from_millis(100 * tick))).count(), 30);
-    }
-
-    #[test]
-    fn remembers_a_bounded_number() {
-        let (mut backoff, now) = (Backoff::new(), Instant::now());
-        for index in 0..2 * PEERS {
-            let mut key = [0; 32];
-            key[..8].copy_from_slice(&index.to_le_bytes());
-            backoff.failed(PeerId::from_public_key(key), now);
-        }
-        assert_eq!(backoff.failed.len(), PEERS);
     }
 }

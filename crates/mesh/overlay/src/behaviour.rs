@@ -8,12 +8,11 @@ use libp2p::identity::Keypair;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::swarm::{NetworkBehaviour, StreamProtocol};
 use libp2p::{PeerId, autonat, dcutr, identify, kad, mdns, ping, relay, request_response};
-use parking_lot::Mutex;
 
-use crate::book::AddressBook;
 use crate::codec::Codec;
 use crate::kademlia::Kademlia;
 use crate::nat_tests::NatTests;
+use crate::shared::Shared;
 use crate::shortlist::{Addresses, Shortlisted};
 use crate::status::AtomicCounters;
 use crate::store::{Quotas, Store};
@@ -107,15 +106,14 @@ impl Behaviour {
         names: &ProtocolNames,
         config: &OverlayConfig,
         relay_client: relay::client::Behaviour,
-        book: Arc<Mutex<AddressBook>>,
-        counters: &Arc<AtomicCounters>,
+        shared: &Arc<Shared>,
     ) -> Result<Self, OverlayError> {
-        let public = keypair.public();
+        let (public, counters) = (keypair.public(), &shared.counters);
         let peer = public.to_peer_id();
         let mdns = config.mdns.then(|| mdns::tokio::Behaviour::new(mdns::Config::default(), peer)).transpose();
         let mdns = mdns.map_err(|source| OverlayError::Setup { what: "multicast DNS", source })?;
         Ok(Self {
-            gate: gate::Behaviour::new(book, Arc::clone(counters), config.filter.clone()),
+            gate: gate::Behaviour::new(Arc::clone(shared), config.filter.clone()),
             limits: limits::Behaviour::new(config.max_connections as usize),
             identify: Shortlisted::new(identify::Behaviour::new(
                 identify::Config::new(names.version.clone(), public)
@@ -131,7 +129,7 @@ impl Behaviour {
             relay_client,
             relay_server: Shortlisted::new(config.relay_server.then(|| relay_server(peer)).into()),
             dcutr: dcutr::Behaviour::new(peer),
-            autonat_client: NatTests::new(),
+            autonat_client: NatTests::new(&config.shared_ports),
             autonat_server: autonat::v2::server::Behaviour::default(),
             mdns: mdns.into(),
         })

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sinew_link::LinkConfig;
+use sinew_link::{LinkConfig, SharedPort};
 use sinew_wire::PeerId;
 
 use crate::filter::PeerFilter;
@@ -28,6 +28,8 @@ pub struct OverlayConfig {
     /// free port. `<relay>/p2p/ID/p2p-circuit` requests a reservation at that relay and retries until it is granted.
     /// Default none: the node can dial but cannot be dialled.
     pub listen: Vec<String>,
+    /// The listeners for clients that serve some of the addresses in [`OverlayConfig::listen`]. Default none.
+    pub shared_ports: Vec<SharedPort>,
     /// Multiaddresses of the first nodes to contact. They are dialled in parallel and redialled whenever they are
     /// disconnected. Names (`/dns`, `/dns4`, `/dns6`) are resolved for each dial. `/p2p/ID` is optional.
     pub bootstrap: Vec<String>,
@@ -58,8 +60,10 @@ pub struct OverlayConfig {
     /// The program name that peers see as [`OverlayPeer::agent`](crate::OverlayPeer::agent), cut to 64 characters.
     /// Default `sinew/<version>`.
     pub agent: String,
-    /// Limits of links over the overlay.
+    /// Limits of the links between nodes.
     pub link: LinkConfig,
+    /// How these links are dialled.
+    pub dials: DialConfig,
     /// An idle overlay wakes at whole seconds from this moment, together with the other timers of its process. Default
     /// none: it counts from its last work.
     pub tick_origin: Option<Instant>,
@@ -72,6 +76,7 @@ impl Default for OverlayConfig {
         Self {
             realm: "default".into(),
             listen: Vec::new(),
+            shared_ports: Vec::new(),
             bootstrap: Vec::new(),
             meeting_port: Vec::new(),
             remembered: Vec::new(),
@@ -85,8 +90,47 @@ impl Default for OverlayConfig {
             provider_interval: Duration::from_secs(6 * 60),
             agent: concat!("sinew/", env!("CARGO_PKG_VERSION")).into(),
             link: LinkConfig::default(),
+            dials: DialConfig::default(),
             tick_origin: None,
             filter: None,
+        }
+    }
+}
+
+/// Limits and times of the dials of links.
+#[derive(Debug, Clone)]
+pub struct DialConfig {
+    /// Dials under way at once. Default 64.
+    pub max: usize,
+    /// Time for a whole dial, all addresses and the overlay together. Default 10 s.
+    pub timeout: Duration,
+    /// How long the addresses of a peer are tried before the overlay is asked for a stream as well. Default 1 s.
+    pub direct_first: Duration,
+    /// Pause between the first tries of a peer's addresses. Default 250 ms.
+    pub stagger: Duration,
+    /// Pause after the first failed dial; it doubles with each further one. Default 250 ms.
+    pub backoff_min: Duration,
+    /// Longest pause between dials. Default 30 s.
+    pub backoff_max: Duration,
+    /// A link that breaks or is closed by the peer within this time counts as a failed dial, so that a flapping path
+    /// gets a backoff. Default 5 s.
+    pub stable: Duration,
+    /// How often a link over the overlay or TLS tries a better path. Unless it is relayed, the interval doubles after
+    /// each failure, up to 16 times this value. Default 30 s.
+    pub upgrade_interval: Duration,
+}
+
+impl Default for DialConfig {
+    fn default() -> Self {
+        Self {
+            max: 64,
+            timeout: Duration::from_secs(10),
+            direct_first: Duration::from_secs(1),
+            stagger: Duration::from_millis(250),
+            backoff_min: Duration::from_millis(250),
+            backoff_max: Duration::from_secs(30),
+            stable: Duration::from_secs(5),
+            upgrade_interval: Duration::from_secs(30),
         }
     }
 }

@@ -15,13 +15,11 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId};
 use lru::LruCache;
-use parking_lot::Mutex;
 
-use crate::book::AddressBook;
 use crate::filter::PeerFilter;
 use crate::peer_id;
 use crate::rank::Rank;
-use crate::status::AtomicCounters;
+use crate::shared::Shared;
 
 /// How many peers of other realms are remembered. The oldest is evicted.
 const REMEMBERED: usize = 1024;
@@ -50,13 +48,12 @@ impl DenyReason {
 }
 
 /// Denies peers without an Ed25519 key, those that the filter refuses and, for a while, peers of other realms. Adds the
-/// entries of the address book to the dials of every protocol.
+/// peer's known addresses to the dials of every protocol.
 ///
 /// The DHT may dial only while one of our queries is running. Otherwise it would crawl the realm whenever a node joins
 /// and connect all nodes to each other at once. Existing connections fill its routing table instead.
 pub(crate) struct Behaviour {
-    book: Arc<Mutex<AddressBook>>,
-    counters: Arc<AtomicCounters>,
+    shared: Arc<Shared>,
     filter: Option<Arc<dyn PeerFilter>>,
     foreign: LruCache<PeerId, (Instant, DenyReason)>,
     /// The dial that the overlay task is about to start.
@@ -68,13 +65,9 @@ pub(crate) struct Behaviour {
 }
 
 impl Behaviour {
-    pub(crate) fn new(
-        book: Arc<Mutex<AddressBook>>,
-        counters: Arc<AtomicCounters>,
-        filter: Option<Arc<dyn PeerFilter>>,
-    ) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, filter: Option<Arc<dyn PeerFilter>>) -> Self {
         let foreign = LruCache::new(const { NonZeroUsize::new(REMEMBERED).unwrap() });
-        Self { book, counters, filter, foreign, expected: None, querying: false, is_thin: false }
+        Self { shared, filter, foreign, expected: None, querying: false, is_thin: false }
     }
 
     pub(crate) const fn expect(&mut self, dial: ConnectionId) {
@@ -105,7 +98,7 @@ impl Behaviour {
     fn check_realm(&mut self, peer: &PeerId) -> Result<(), ConnectionDenied> {
         match self.foreign.peek(peer) {
             Some((until, why)) if *until > Instant::now() => {
-                self.counters.refused_remembered.fetch_add(1, Ordering::Relaxed);
+                self.shared.counters.refused_remembered.fetch_add(1, Ordering::Relaxed);
                 return Err(ConnectionDenied::new(why.clone()));
             }
             Some(_) => {
@@ -114,7 +107,7 @@ impl Behaviour {
             None => {}
         }
         if peer_id::from_libp2p(peer).is_none() {
-            self.counters.refused_key.fetch_add(1, Ordering::Relaxed);
+            self.shared.counters.refused_key.fetch_add(1, Ordering::Relaxed);
             return Err(ConnectionDenied::new(DenyReason::Key));
         }
         Ok(())
@@ -162,13 +155,13 @@ impl NetworkBehaviour for Behaviour {
         let Some(peer) = peer_id::from_libp2p(&libp2p_id) else { return Ok(Vec::new()) };
 
         // DCUtR punches holes for all relayed connections at once. The task does that too, for one link at a time.
-        if !is_ours && self.is_thin && self.book.lock().rank(&peer) == Rank::Hidden {
+        if !is_ours && self.is_thin && self.shared.remote(&peer).approach().rank == Rank::Hidden {
             return Err(ConnectionDenied::new(DenyReason::Needless));
         }
 
         // Append the peer id, as the other protocols do. Otherwise the swarm would dial both forms of the address.
-        let known = self.book.lock().get(&peer);
-        Ok(known.into_iter().filter_map(|address| address.with_p2p(libp2p_id).ok()).collect())
+        let known = self.shared.remote(&peer);
+        Ok(known.addresses.iter().filter_map(|address| address.clone().with_p2p(libp2p_id).ok()).collect())
     }
 
     fn handle_established_outbound_connection(

@@ -6,16 +6,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use sinew_link::{ByteStream, Identity, Link};
+use sinew_link::{ByteStream, Identity, Listener, MeshQuic};
 use sinew_wire::PeerId;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 
 use crate::shared::{COMMANDS, Command, Key, Shared};
 use crate::task::Task;
 use crate::{
-    Approach, Ask, Beat, DhtError, Event, MAX_MESSAGE, MAX_REQUEST, OverlayConfig, OverlayError, OverlayPeer, Purpose,
-    RequestError, SendError, Status, address,
+    Approach, Ask, Beat, DhtError, Event, Links, MAX_MESSAGE, MAX_REQUEST, OverlayConfig, OverlayError, OverlayPeer,
+    Path, Purpose, RequestError, SendError, Status, address,
 };
 
 /// Capacity of the event queue.
@@ -36,6 +35,8 @@ pub struct Started {
     pub events: mpsc::Receiver<Event>,
     /// Requests of [`Purpose::Discovery`].
     pub asks: mpsc::Receiver<Ask>,
+    /// The links that come on the paths of the overlay, with a connection of their own. No filter has judged their peers.
+    pub links: Listener,
 }
 
 /// Handle of the overlay. Cheap to clone. The overlay ends on [`Overlay::shutdown`], or when the last handle is dropped.
@@ -43,6 +44,7 @@ pub struct Started {
 pub struct Overlay {
     shared: Arc<Shared>,
     commands: mpsc::Sender<Command>,
+    links: Arc<Links>,
     is_relay: bool,
 }
 
@@ -71,10 +73,17 @@ impl Overlay {
             let (event_sender, events) = mpsc::channel(EVENTS);
             let (ask_sender, asks) = mpsc::channel(ASKS);
             let is_relay = config.relay_server;
-            let mut task = Task::new(identity, config, Arc::clone(&shared), receiver, event_sender, ask_sender)?;
+            let sockets = MeshQuic::new(identity, &config.link);
+            let (quic, listener) = sockets.map_err(|source| OverlayError::Setup { what: "QUIC", source })?;
+            let quic = Arc::new(quic);
+            let links =
+                Arc::new(Links::new(identity, &config, (Arc::clone(&shared), commands.clone()), Arc::clone(&quic)));
+
+            let queues = (receiver, event_sender, ask_sender);
+            let mut task = Task::new(identity, config, Arc::clone(&shared), quic, queues)?;
             task.listen().await?;
             tokio::spawn(task.run());
-            Ok(Started { overlay: Self { shared, commands, is_relay }, events, asks })
+            Ok(Started { overlay: Self { shared, commands, links, is_relay }, events, asks, links: listener })
         })
     }
 
@@ -104,10 +113,14 @@ impl Overlay {
         *self.shared.router.lock()
     }
 
-    /// Names the peers that have a relayed link without traffic. Such a link starts no search for a better path.
-    pub fn set_idle_links(&self, peers: impl IntoIterator<Item = PeerId>) {
-        let peers = peers.into_iter().collect();
-        *self.shared.idle_links.lock() = peers;
+    /// Dials the links of the data plane.
+    pub fn links(&self) -> &Links {
+        &self.links
+    }
+
+    /// The path that a new link over the overlay would take, if the peer is connected.
+    pub fn path(&self, peer: &PeerId) -> Option<Path> {
+        self.shared.remote(peer).path()
     }
 
     /// A recent snapshot of the connected peers of the realm.
@@ -117,7 +130,7 @@ impl Overlay {
 
     /// A recent snapshot of the overlay's state, with current counters.
     pub fn status(&self) -> Status {
-        let address_book = self.shared.book.lock().len();
+        let address_book = self.shared.remotes.lock().len();
 
         Status {
             address_book,
@@ -178,29 +191,29 @@ impl Overlay {
         }
     }
 
-    /// Replaces a peer's addresses with those from its signed record. The address book holds 16 addresses each for the
-    /// 4096 most recently used peers. Invalid addresses are counted and skipped.
+    /// Replaces a peer's addresses with those from its signed record. The overlay holds 16 addresses each for the
+    /// members and for 4096 other peers. Invalid addresses are counted and skipped.
     pub fn add_addresses(&self, peer: PeerId, addresses: &[String]) {
         if peer != self.shared.peer {
-            let refused = self.shared.book.lock().set(peer, addresses);
+            let refused = self.shared.remote_mut(peer).set_addresses(peer, addresses);
             self.shared.counters.refused_addresses.fetch_add(refused, Ordering::Relaxed);
         }
     }
 
     /// Reports that a member is up, or that its record has changed.
     pub fn member_up(&self, peer: PeerId, approach: Approach) {
-        self.shared.book.lock().set_member(peer, Some(approach));
+        self.shared.remotes.lock().set_member(peer, Some(approach));
     }
 
     /// Reports that a member is down, for whatever reason.
     pub fn member_down(&self, peer: PeerId) {
-        self.shared.book.lock().set_member(peer, None);
+        self.shared.remotes.lock().set_member(peer, None);
     }
 
     /// Drops the addresses of the members that are [down](Overlay::member_down), unless `is_remembered` says that they may
     /// be dialled again. `is_remembered` must not call the overlay.
     pub fn forget_departed(&self, is_remembered: impl Fn(&PeerId) -> bool) {
-        self.shared.book.lock().forget_departed(is_remembered);
+        self.shared.remotes.lock().forget_departed(is_remembered, Instant::now());
     }
 
     /// Names the members that this node stays in contact with, or `None` if the realm is so small that these are all.
@@ -221,22 +234,6 @@ impl Overlay {
         &self.shared.dials.budget
     }
 
-    /// How long a link to a member has to wait, so that all `members` of the realm do not dial it at once.
-    pub fn pause_before_link(&self, peer: PeerId, members: u32) -> Duration {
-        let is_large = self.shared.neighbours.load().is_some();
-        self.shared.dials.crowds.lock().pause(peer, members, is_large, Instant::now())
-    }
-
-    /// Reports how the dial of a link has ended. `was_slow` means that the member has answered, but slowly.
-    pub fn link_dialled(&self, peer: PeerId, has_opened: bool, was_slow: bool, members: u32) {
-        let mut crowds = self.shared.dials.crowds.lock();
-        if has_opened {
-            crowds.linked(peer, was_slow, Instant::now());
-        } else {
-            crowds.dial_failed(peer, was_slow, members, Instant::now());
-        }
-    }
-
     /// Whether this node's first connections have shown that its link is thin. The other nodes should learn that, as
     /// [`Approach::is_thin`].
     pub fn is_link_thin(&self) -> bool {
@@ -250,12 +247,7 @@ impl Overlay {
 
     /// Whether the path to a member is thin, or the member has recently answered a dial slowly.
     pub fn is_congested(&self, peer: PeerId) -> bool {
-        self.is_path_thin(peer) || self.has_answered_slowly(peer)
-    }
-
-    /// Whether a member has recently answered a dial slowly.
-    pub fn has_answered_slowly(&self, peer: PeerId) -> bool {
-        self.shared.dials.crowds.lock().is_congested(&peer, Instant::now())
+        self.shared.is_congested(&peer)
     }
 
     /// Runs a dial of these addresses outside the overlay, once it has a turn in the budget of handshakes.
@@ -271,7 +263,7 @@ impl Overlay {
         addresses: &[sinew_link::Address],
         dial: impl Future<Output = Result<T, String>>,
     ) -> Result<T, String> {
-        let is_lost = peer.is_some_and(|peer| self.shared.book.lock().is_gone(&peer));
+        let is_lost = peer.is_some_and(|peer| self.shared.remote(&peer).is_gone());
         self.shared.dials.within_budgets(addresses, is_lost, dial).await
     }
 
@@ -284,20 +276,20 @@ impl Overlay {
     /// it is. Call it after [`Overlay::add_addresses`], whose ports are tried at that IP address from then on.
     pub fn add_answered(&self, peer: PeerId, at: &str) {
         if let Ok(socket) = at.parse::<SocketAddr>() {
-            self.shared.book.lock().host_answered(peer, socket.ip().to_canonical());
+            self.shared.remote_mut(peer).addresses.host_answered(socket.ip().to_canonical());
         } else if let Ok(at) = address::parse(at) {
-            self.shared.book.lock().answered(peer, at);
+            self.shared.remote_mut(peer).addresses.answered(at);
         }
     }
 
     /// The IP address at which a peer last answered a dial.
     pub fn answering_host(&self, peer: PeerId) -> Option<IpAddr> {
-        self.shared.book.lock().host(&peer)
+        self.shared.remote(&peer).addresses.host()
     }
 
     /// A line for each address at which a peer was tried in vain since its last direct connection, with the reason.
     pub fn tried(&self, peer: PeerId) -> Vec<String> {
-        self.shared.book.lock().failures(&peer)
+        self.shared.remote(&peer).addresses.failures()
     }
 
     /// Publishes in the DHT that this node provides a 32-byte key, and republishes it periodically. Returns after the
@@ -341,23 +333,6 @@ impl Overlay {
         }
     }
 
-    /// Opens a link over a stream of an overlay connection, preferring a direct one. Dials the peer if necessary.
-    ///
-    /// # Errors
-    ///
-    /// [`OverlayError::Unreachable`], [`OverlayError::Unsupported`], [`OverlayError::Broken`], [`OverlayError::TimedOut`],
-    /// [`OverlayError::Busy`], [`OverlayError::Closed`].
-    pub async fn open_link(&self, peer: PeerId, timeout_after: Duration) -> Result<Link, OverlayError> {
-        if peer == self.shared.peer {
-            return Err(OverlayError::Unreachable(peer));
-        }
-        let (reply, answer) = oneshot::channel();
-        self.command(Command::OpenLink { peer, reply }, OverlayError::Busy, OverlayError::Closed)?;
-        let answered = timeout(timeout_after, answer).await;
-        let answered = answered.map_err(|_| OverlayError::TimedOut { peer, timeout: timeout_after })?;
-        answered.unwrap_or(Err(OverlayError::Closed))
-    }
-
     /// Makes the payload of a WebSocket an incoming connection. If too many wait, it is closed and counted.
     pub fn accept_websocket(&self, stream: Box<dyn ByteStream>, remote: SocketAddr) {
         if self.shared.websockets.get().is_none_or(|arrivals| arrivals.try_send((stream, remote)).is_err()) {
@@ -368,7 +343,7 @@ impl Overlay {
 
     /// Dials a node that may belong to the realm, unless it is connected or its last dial has just failed.
     pub fn dial(&self, peer: PeerId, addresses: &[String]) {
-        if self.shared.book.lock().get(&peer).is_empty() {
+        if self.shared.remote(&peer).addresses.iter().next().is_none() {
             self.add_addresses(peer, addresses);
         }
 
@@ -394,7 +369,7 @@ impl Overlay {
     /// Closes the connections to a peer that is considered dead. Messages for it dial again, within the budget that all
     /// such peers share until [`Overlay::add_addresses`] is called for them.
     pub fn disconnect(&self, peer: PeerId) {
-        self.shared.book.lock().set_gone(peer);
+        self.shared.remote_mut(peer).set_gone();
         let _busy = self.commands.try_send(Command::Doubt { peer, gone: true });
     }
 

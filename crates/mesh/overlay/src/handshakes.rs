@@ -4,7 +4,6 @@
 //! rest wait in the bounded backlogs of QUIC and TCP, and a node that is trying to join waits for its turn.
 
 pub(crate) mod circuits;
-pub(crate) mod crowds;
 pub(crate) mod dials;
 pub(crate) mod retries;
 

@@ -145,7 +145,7 @@ impl Introductions {
 
     /// A peer that is no live member may have restarted, and forgotten this node.
     fn is_known_to(&self, peer: PeerId) -> bool {
-        let is_live = self.shared.book.lock().is_live(&peer);
+        let is_live = self.shared.remote(&peer).is_live();
         is_live && self.introduced.lock().get(&peer).is_some()
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! The overlay is the control plane of a realm. It finds the other nodes and keeps connections to them. It carries
 //! small messages, requests, and the records of the DHT. Between two nodes without a direct path, it also carries the
-//! frames of the data plane.
+//! frames of the data plane. One state machine for each peer (`remote`) has its addresses, its best path and the times of
+//! its dials, for both planes. [`Links`] dials the data plane's links by it.
 //!
 //! ```text
 //!  Overlay (handle, Clone) ──commands (bounded)──► task: owns the Swarm ──events (bounded)──► membership
@@ -20,7 +21,6 @@ mod address;
 mod agent;
 mod backoff;
 mod behaviour;
-mod book;
 mod codec;
 mod config;
 mod detour;
@@ -35,15 +35,20 @@ mod introductions;
 mod kademlia;
 mod lazy;
 mod limits;
+mod links;
+mod listener;
 mod mailbox;
 mod names;
 mod nat_tests;
+mod path;
 mod peer_id;
 mod quic;
 mod quic_first;
 mod rank;
 mod reach;
+mod remote;
 mod shared;
+mod shared_tcp;
 mod shortlist;
 mod status;
 mod store;
@@ -53,12 +58,14 @@ mod task;
 mod thinness;
 mod web;
 
-pub use address::{is_public_address, is_websocket, relay_in, websocket_url};
-pub use config::{OverlayConfig, Reserve};
+pub use address::{is_public_address, is_websocket, relay_in, socket_of, websocket_url};
+pub use config::{DialConfig, OverlayConfig, Reserve};
 pub use error::{DhtError, OverlayError, RequestError, SendError};
 pub use event::{Ask, Event, Purpose};
 pub use filter::{Introduction, PeerFilter};
 pub use handle::{Overlay, Started};
+pub use links::Links;
+pub use path::{Goal, LinkNews, Path, SIMULTANEOUS, client_addresses};
 pub use rank::{Approach, Rank};
 pub use shared::Beat;
 pub use status::{BootstrapStatus, Counters, Nat, OverlayPeer, Status, Unreached};

@@ -1,6 +1,7 @@
 //! AutoNAT's client, which tests whether peers can dial this node.
 
 use std::collections::{HashSet, VecDeque};
+use std::net::SocketAddr;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
 use libp2p::swarm::derive_prelude::Either;
 use libp2p::swarm::{
-    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler, THandlerInEvent,
-    THandlerOutEvent, ToSwarm,
+    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NewExternalAddrCandidate, NotifyHandler, THandler,
+    THandlerInEvent, THandlerOutEvent, ToSwarm,
 };
 use libp2p::{Multiaddr, PeerId};
+use sinew_link::{SharedPort, Transport};
 
 use crate::address;
 
@@ -56,13 +58,14 @@ pub(crate) struct NatTests {
     waiting: VecDeque<(ConnectionId, Test)>,
     forwarded: HashSet<Multiaddr>,
     listening: HashSet<Multiaddr>,
+    shared_ports: Vec<(Transport, u16)>,
     tests_left: usize,
     /// Whether this node's link is thin.
     pub(crate) is_thin: bool,
 }
 
 impl NatTests {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(shared_ports: &[SharedPort]) -> Self {
         let config = client::Config::default().with_probe_interval(Duration::from_secs(2));
         Self {
             inner: client::Behaviour::new(rand::make_rng(), config),
@@ -70,6 +73,7 @@ impl NatTests {
             waiting: VecDeque::new(),
             forwarded: HashSet::new(),
             listening: HashSet::new(),
+            shared_ports: shared_ports.iter().map(|port| (port.transport(), port.number())).collect(),
             tests_left: 0,
             is_thin: false,
         }
@@ -93,6 +97,36 @@ impl NatTests {
             handler: NotifyHandler::One(tester.connection),
             event: test,
         })
+    }
+
+    /// A firewall may let in only the port that the overlay shares with the clients. So that port is tested in place of
+    /// the mesh port, from which libp2p dials over TCP.
+    fn at_shared_port(&self, observed: &Multiaddr) -> Option<Multiaddr> {
+        let (transport, at) = address::socket(observed).filter(|(_, at)| at.port() == crate::DEFAULT_PORT)?;
+        let (_, port) = self.shared_ports.iter().find(|(shared, _)| *shared == transport)?;
+        Some(address::of_socket(transport, SocketAddr::new(at.ip(), *port)))
+    }
+
+    fn add_candidate(&mut self, addr: &Multiaddr) {
+        let Some(ip) = address::ip(addr).filter(|ip| !ip.is_loopback()) else { return };
+
+        // The verdict is by IP address, and a test for a second transport would upload up to 100 KB.
+        let is_second = |other: &Multiaddr| other != addr && address::ip(other) == Some(ip);
+        if self.listening.contains(&address::split_peer(addr.clone()).0)
+            && !address::is_quic(addr)
+            && self.forwarded.iter().any(is_second)
+        {
+            return;
+        }
+
+        if !self.forwarded.contains(addr) {
+            if self.forwarded.len() >= CANDIDATES {
+                return;
+            }
+            self.forwarded.insert(addr.clone());
+            self.tests_left += TESTS_PER_CANDIDATE;
+        }
+        self.inner.on_swarm_event(FromSwarm::NewExternalAddrCandidate(NewExternalAddrCandidate { addr }));
     }
 
     /// Behind a NAT, most tests upload 30 to 100 KB, which would fill a thin link for many seconds each.
@@ -130,27 +164,7 @@ impl NetworkBehaviour for NatTests {
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         match &event {
             FromSwarm::NewExternalAddrCandidate(candidate) => {
-                if address::ip(candidate.addr).is_none_or(|ip| ip.is_loopback()) {
-                    return;
-                }
-
-                // The verdict is by IP address, and a test for a second transport would upload up to 100 KB.
-                let ip = address::ip(candidate.addr);
-                let is_second = |other: &Multiaddr| other != candidate.addr && address::ip(other) == ip;
-                if self.listening.contains(&address::split_peer(candidate.addr.clone()).0)
-                    && !address::is_quic(candidate.addr)
-                    && self.forwarded.iter().any(is_second)
-                {
-                    return;
-                }
-
-                if !self.forwarded.contains(candidate.addr) {
-                    if self.forwarded.len() >= CANDIDATES {
-                        return;
-                    }
-                    self.forwarded.insert(candidate.addr.clone());
-                    self.tests_left += TESTS_PER_CANDIDATE;
-                }
+                return self.add_candidate(self.at_shared_port(candidate.addr).as_ref().unwrap_or(candidate.addr));
             }
             FromSwarm::NewListenAddr(new) => {
                 self.listening.insert(new.addr.clone());

@@ -155,10 +155,30 @@ impl<T> QuicFirst<T> {
         let is_silent = self.shared.dials.port(at).is_silent;
         let Some(peer) = peer_of(address) else { return is_silent };
 
-        let is_connected = self.shared.peers.load().iter().any(|connected| connected.peer == peer);
-        let book = self.shared.book.lock();
-        !is_connected && !book.is_live(&peer) && (is_silent || book.is_gone(&peer))
+        let remote = self.shared.remote(&peer);
+        remote.path().is_none() && !remote.is_live() && (is_silent || remote.is_gone())
     }
+}
+
+/// A node that shares its client port with the overlay also listens on the mesh port. That is dialled only if the shared
+/// port has not led to the node in time.
+async fn follow_shared_port(address: &Multiaddr, shared: &Shared) -> io::Result<()> {
+    let at = address::socket(address).map(|(_, at)| at).filter(|at| at.port() == crate::DEFAULT_PORT);
+    let Some((at, peer)) = at.zip(peer_of(address)) else { return Ok(()) };
+
+    let first = address::of_socket(sinew_link::Transport::Quic, SocketAddr::new(at.ip(), sinew_link::DEFAULT_PORT));
+    let target =
+        address::host_and_port(&first).filter(|_| shared.remote(&peer).addresses.iter().any(|one| *one == first));
+    let Some(stage) = target.and_then(|target| shared.dials.follow(&target)) else { return Ok(()) };
+
+    // Its silence says nothing about this port.
+    let followed = follow(stage, time_for_quic(address, shared)).await;
+    followed.or_else(|error| if error.kind() == io::ErrorKind::TimedOut { Ok(()) } else { Err(error) })
+}
+
+fn time_for_quic(address: &Multiaddr, shared: &Shared) -> Duration {
+    let is_thin = peer_of(address).is_some_and(|peer| shared.is_path_thin(&peer));
+    shared.dials.budget.head_start(if is_thin { TIMEOUT } else { HEAD_START })
 }
 
 fn peer_of(address: &Multiaddr) -> Option<PeerId> {
@@ -201,42 +221,45 @@ where
         let is_retry = port.is_some_and(|at| self.is_retry(&address, at));
         let shared = Arc::clone(&self.shared);
 
-        if address::is_quic(&address) {
-            let dial = self.inner.lock().dial(address, options)?;
-            let earlier = shared.dials.pending.lock().get(&target).map(watch::Sender::subscribe);
-            if let Some(answered) = earlier.filter(|stage| *stage.borrow() == Stage::Answered) {
-                return Ok(async move {
-                    follow(answered, Duration::ZERO).await?;
-                    dial.await
-                }
-                .boxed());
-            }
-
-            let first = if is_retry { Stage::Knocking } else { Stage::Dialling };
-            return Ok(PendingDial::new(target, first, &shared).run(dial, port).boxed());
-        }
-
-        // The swarm delays this future, and a QUIC dial may begin or end meanwhile.
-        let earlier = shared.dials.pending.lock().get(&target).map(watch::Sender::subscribe);
-        let inner = Arc::clone(&self.inner);
-        Ok(async move {
-            let quic = shared.dials.pending.lock().get(&target).map(watch::Sender::subscribe).or(earlier);
-            if let Some(stage) = quic {
-                let is_thin = peer_of(&address).is_some_and(|peer| shared.is_path_thin(&peer));
-                let least = if is_thin { TIMEOUT } else { HEAD_START };
-                follow(stage, shared.dials.budget.head_start(least)).await?;
-            }
-            if is_retry {
-                shared.dials.retries.lock().charge(TCP_KNOCK_BYTES, Instant::now());
-            }
-
-            // Created only now, because its timeouts start with it.
+        // Created only when it is due, because its timeouts start with it.
+        let (inner, earlier) = (Arc::clone(&self.inner), shared.dials.follow(&target));
+        let dial = async move |address| {
             let dial = inner.lock().dial(address, options);
             match dial {
                 Ok(dial) => dial.await,
                 Err(TransportError::Other(error)) => Err(error),
                 Err(unsupported) => Err(io::Error::other(unsupported.to_string())),
             }
+        };
+
+        if address::is_quic(&address) {
+            if let Some(answered) = earlier.filter(|stage| *stage.borrow() == Stage::Answered) {
+                return Ok(async move {
+                    follow(answered, Duration::ZERO).await?;
+                    dial(address).await
+                }
+                .boxed());
+            }
+
+            let pending = PendingDial::new(target, if is_retry { Stage::Knocking } else { Stage::Dialling }, &shared);
+            return Ok(async move {
+                follow_shared_port(&address, &shared).await?;
+                pending.run(dial(address), port).await
+            }
+            .boxed());
+        }
+
+        Ok(async move {
+            follow_shared_port(&address, &shared).await?;
+
+            // The swarm delays this future, and a QUIC dial may begin or end meanwhile.
+            if let Some(stage) = shared.dials.follow(&target).or(earlier) {
+                follow(stage, time_for_quic(&address, &shared)).await?;
+            }
+            if is_retry {
+                shared.dials.retries.lock().charge(TCP_KNOCK_BYTES, Instant::now());
+            }
+            dial(address).await
         }
         .boxed())
     }

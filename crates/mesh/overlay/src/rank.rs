@@ -1,5 +1,6 @@
 //! How well a member is suited to carry the traffic of others.
 
+use sinew_link::Address;
 use sinew_wire::PeerId;
 
 /// The ranks of carriers, from the best to the worst. Among equals, the round trip decides.
@@ -25,4 +26,8 @@ pub struct Approach {
     pub anchors: Vec<PeerId>,
     /// Whether it has said that [its link is thin](crate::Overlay::is_link_thin).
     pub is_thin: bool,
+    /// Its [listeners for clients](crate::client_addresses), which also take links.
+    pub clients: Vec<Address>,
+    /// Whether the sockets of its overlay take links too. Those of 0.1.7 don't.
+    pub takes_mesh_links: bool,
 }

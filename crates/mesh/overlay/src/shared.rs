@@ -1,6 +1,7 @@
 //! State and commands shared by the handles and the task.
 
 use std::net::IpAddr;
+use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -8,15 +9,16 @@ use std::time::Instant;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use hashbrown::{HashMap, HashSet};
-use parking_lot::Mutex;
+use hashbrown::HashMap;
+use parking_lot::{Mutex, MutexGuard};
 use sinew_link::Link;
 use sinew_wire::PeerId;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::book::AddressBook;
 use crate::handshakes::dials::Dials;
 use crate::mailbox::{Budget, Outgoing};
+use crate::remote::Remote;
+use crate::remote::table::Remotes;
 use crate::status::AtomicCounters;
 use crate::web::Arrival;
 use crate::{DhtError, KEY_LEN, OverlayError, OverlayPeer, Purpose, RequestError, Status};
@@ -55,7 +57,7 @@ pub type Beat = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 pub(crate) struct Shared {
     pub(crate) peer: PeerId,
     pub(crate) counters: Arc<AtomicCounters>,
-    pub(crate) book: Arc<Mutex<AddressBook>>,
+    pub(crate) remotes: Mutex<Remotes>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) links: Arc<AtomicUsize>,
     /// Detours that this node carries or is setting up.
@@ -67,8 +69,6 @@ pub(crate) struct Shared {
     pub(crate) addresses: ArcSwap<Vec<String>>,
     /// The public address of the NAT that this node is behind.
     pub(crate) router: Mutex<Option<IpAddr>>,
-    /// The peers that have a relayed link without traffic.
-    pub(crate) idle_links: Mutex<HashSet<PeerId>>,
     /// `None` in a small realm.
     pub(crate) neighbours: ArcSwapOption<Vec<PeerId>>,
     pub(crate) slowness: AtomicU32,
@@ -86,7 +86,7 @@ impl Shared {
         Arc::new(Self {
             peer,
             counters: Arc::default(),
-            book: Arc::new(Mutex::new(AddressBook::new())),
+            remotes: Mutex::new(Remotes::new()),
             budget: Budget::new(MESSAGE_MEMORY),
             carried: Arc::default(),
             links: Arc::default(),
@@ -95,7 +95,6 @@ impl Shared {
             status: ArcSwap::default(),
             addresses: ArcSwap::default(),
             router: Mutex::default(),
-            idle_links: Mutex::default(),
             neighbours: ArcSwapOption::empty(),
             slowness: AtomicU32::new(1),
             is_thin: AtomicBool::new(false),
@@ -106,9 +105,27 @@ impl Shared {
         })
     }
 
-    /// Whether the link of this node or that of the peer is thin. It locks the address book.
+    /// The state of a peer, to read. Like the methods below, it locks that of all peers.
+    pub(crate) fn remote(&self, peer: &PeerId) -> impl Deref<Target = Remote> + use<'_> {
+        MutexGuard::map(self.remotes.lock(), |remotes| remotes.peek(peer))
+    }
+
+    pub(crate) fn remote_mut(&self, peer: PeerId) -> impl DerefMut<Target = Remote> + use<'_> {
+        MutexGuard::map(self.remotes.lock(), |remotes| remotes.entry(peer))
+    }
+
+    /// Whether the link of this node or that of the peer is thin.
     pub(crate) fn is_path_thin(&self, peer: &PeerId) -> bool {
-        self.is_thin.load(Ordering::Relaxed) || self.book.lock().is_thin(peer)
+        self.is_thin.load(Ordering::Relaxed) || self.remote(peer).approach().is_thin
+    }
+
+    /// Whether the path to a member is thin, or the member has recently answered a dial slowly.
+    pub(crate) fn is_congested(&self, peer: &PeerId) -> bool {
+        self.is_path_thin(peer) || self.remote(peer).is_congested(Instant::now())
+    }
+
+    pub(crate) fn is_neighbour(&self, peer: &PeerId) -> bool {
+        self.neighbours.load().as_ref().is_none_or(|neighbours| neighbours.contains(peer))
     }
 }
 

@@ -11,7 +11,7 @@ use libp2p::core::transport::timeout::TransportTimeout;
 use libp2p::core::transport::{Boxed, Transport};
 use libp2p::core::upgrade::Version;
 use libp2p::{PeerId, Swarm, noise, relay, swarm, tcp, yamux};
-use sinew_link::{Identity, MeshQuic};
+use sinew_link::{Identity, MESH_STREAMS, MeshQuic};
 
 use crate::behaviour::{Behaviour, ProtocolNames};
 use crate::detour::DetourTransport;
@@ -22,29 +22,27 @@ use crate::names::DnsTransport;
 use crate::quic::Quic;
 use crate::quic_first::QuicFirst;
 use crate::shared::Shared;
+use crate::shared_tcp::SharedTcp;
 use crate::web::WebTransport;
 use crate::{OverlayConfig, OverlayError, address, ended_streams};
 
 /// Timeout of a whole connection. Over TCP it takes four round trips, and through a relay twice as many.
 const CONNECT: Duration = Duration::from_secs(20);
 
-/// Streams a peer may have open on one connection.
-const STREAMS: u32 = 256;
-
 pub(crate) fn build(
     identity: &Identity,
     names: &ProtocolNames,
     config: &OverlayConfig,
     shared: &Arc<Shared>,
-    detours: DetourTransport,
-    web: WebTransport,
+    (quic, detours, web): (Arc<MeshQuic>, DetourTransport, WebTransport),
 ) -> Result<Swarm<Behaviour>, OverlayError> {
     let keypair = identity.keypair();
     let peer = keypair.public().to_peer_id();
     let (relay_transport, relay_client) = relay::client::new(peer);
     let introductions = Introductions::new(config.filter.clone(), Arc::clone(shared));
-    let transport = transport(identity, shared, &introductions, relay_transport, detours, web)?;
-    let behaviour = Behaviour::new(keypair, names, config, relay_client, Arc::clone(&shared.book), &shared.counters)?;
+    let own = (Quic::new(quic, config.shared_ports.clone()), SharedTcp::new(config.shared_ports.clone()));
+    let transport = transport(identity, shared, &introductions, own, relay_transport, detours, web)?;
+    let behaviour = Behaviour::new(keypair, names, config, relay_client, shared)?;
     let settings = swarm::Config::with_tokio_executor()
         .with_smart_dial()
         .with_max_negotiating_inbound_streams(64)
@@ -56,6 +54,7 @@ fn transport(
     identity: &Identity,
     shared: &Arc<Shared>,
     introductions: &Arc<Introductions>,
+    (quic, shared_tcp): (Quic, SharedTcp),
     relay: relay::client::Transport,
     detours: DetourTransport,
     web: WebTransport,
@@ -63,12 +62,12 @@ fn transport(
     let noise = noise::Config::new(identity.keypair())
         .map_err(|error| OverlayError::Setup { what: "noise", source: io::Error::other(error) })?;
     let mut muxer = yamux::Config::default();
-    muxer.set_max_num_streams(STREAMS as usize);
+    muxer.set_max_num_streams(MESH_STREAMS as usize);
 
-    let quic = MeshQuic::new(identity, STREAMS).map_err(|source| OverlayError::Setup { what: "QUIC", source })?;
-    let quic = Quic::new(quic).map(|(peer, muxer), _| (peer, ended_streams::boxed(muxer)));
+    let quic = quic.map(|(peer, muxer), _| (peer, ended_streams::boxed(muxer)));
 
-    let tcp = TransportTimeout::new(tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)), handshakes::TIMEOUT)
+    let tcp = shared_tcp.or_transport(tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)));
+    let tcp = TransportTimeout::new(tcp.map(|either, _| either.into_inner()), handshakes::TIMEOUT)
         .upgrade(Version::V1Lazy)
         .authenticate(noise.clone())
         .multiplex(muxer.clone())

@@ -1,6 +1,6 @@
 //! The settings of a node that has joined a realm with an access list.
 
-use std::net::{Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 
 use sinew_access::JoinFile;
@@ -42,7 +42,8 @@ impl Settings {
         self.open || self.has_invite()
     }
 
-    /// A node that has joined listens on all interfaces by default, with IPv4 and IPv6.
+    /// A node that has joined listens on all interfaces by default, with IPv4 and IPv6. Its ports for clients then
+    /// serve the mesh too, so that a firewall has to open only these.
     pub(crate) fn with_joined_defaults(&self) -> Self {
         if self.has_invite() { self.on_all_interfaces(has_ipv6()) } else { self.clone() }
     }
@@ -68,10 +69,36 @@ impl Settings {
                 let host = format!("{family}/{any}");
                 self.mesh.listeners().into_iter().map(move |address| address.replace("ip4/127.0.0.1", &host))
             };
-            settings.mesh.listen = Some(families.iter().flat_map(of_family).collect());
+            let mut listen: Vec<_> = families.iter().flat_map(of_family).collect();
+            let clients = settings.listeners();
+            for address in clients.iter().flat_map(|listener| as_multiaddresses(listener, &clients)) {
+                if !listen.contains(&address) {
+                    listen.push(address);
+                }
+            }
+            settings.mesh.listen = Some(listen);
         }
         settings
     }
+}
+
+/// Nothing for a listener that other hosts cannot reach, or whose address is not known before it is bound.
+fn as_multiaddresses(listener: &Address, all: &[Address]) -> Vec<String> {
+    let (host, port, tail) = match listener {
+        Address::Quic { host, port: port @ 1.. } => (host, port, "udp/PORT/quic-v1"),
+        Address::Tls { host, port: port @ 1.. } => (host, port, "tcp/PORT"),
+        _ => return Vec::new(),
+    };
+    let hosts = match host.parse() {
+        _ if listener.is_loopback() => Vec::new(),
+        Ok(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) if !listener.shares_port_with_ipv4(all) => {
+            vec!["ip4/0.0.0.0".to_owned(), "ip6/::".to_owned()]
+        }
+        Ok(IpAddr::V6(ip)) => vec![format!("ip6/{ip}")],
+        Ok(IpAddr::V4(ip)) => vec![format!("ip4/{ip}")],
+        Err(_) => Vec::new(),
+    };
+    hosts.iter().map(|host| format!("/{host}/{}", tail.replace("PORT", &port.to_string()))).collect()
 }
 
 /// Whether the host has IPv6. Where it is only switched off, `[::]` can still be bound, but not `[::1]`.
@@ -92,7 +119,8 @@ mod tests {
     fn every_default_listener_has_both_families_if_the_host_has() {
         let (quic, tls) = ("quic://0.0.0.0:4400", "tls://0.0.0.0:4400");
         let (udp, tcp) = ("/ip4/0.0.0.0/udp/4500/quic-v1", "/ip4/0.0.0.0/tcp/4500");
-        assert_eq!(listeners(false), [quic, tls, udp, tcp]);
+        let (shared_udp, shared_tcp) = ("/ip4/0.0.0.0/udp/4400/quic-v1", "/ip4/0.0.0.0/tcp/4400");
+        assert_eq!(listeners(false), [quic, tls, udp, tcp, shared_udp, shared_tcp]);
         let both = [
             quic,
             tls,
@@ -102,7 +130,24 @@ mod tests {
             tcp,
             "/ip6/::/udp/4500/quic-v1",
             "/ip6/::/tcp/4500",
+            shared_udp,
+            shared_tcp,
+            "/ip6/::/udp/4400/quic-v1",
+            "/ip6/::/tcp/4400",
         ];
         assert_eq!(listeners(true), both);
+    }
+
+    #[test]
+    fn only_public_listeners_with_a_fixed_address_serve_the_mesh_and_only_by_default() {
+        let listen = ["quic://127.0.0.1:1", "tls://0.0.0.0:0", "tls://host.example:2", "quic://10.0.0.5:3"];
+        let mut settings =
+            Settings { listen: Some(listen.map(|text| text.parse().unwrap()).into()), ..Settings::default() };
+        assert_eq!(settings.on_all_interfaces(false).mesh_listeners()[2..], ["/ip4/10.0.0.5/udp/3/quic-v1"]);
+
+        for explicit in [vec![], vec!["/ip4/0.0.0.0/tcp/4500".to_owned()]] {
+            settings.mesh.listen = Some(explicit.clone());
+            assert_eq!(settings.on_all_interfaces(false).mesh_listeners(), explicit);
+        }
     }
 }

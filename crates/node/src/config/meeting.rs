@@ -24,6 +24,12 @@ impl Settings {
             return self;
         }
 
+        // A daemon that has joined a realm keeps its own defaults, which share its ports for clients.
+        let is_embedded = self.listeners().iter().any(|address| matches!(address, Address::Memory(_)));
+        if !is_embedded && self.with_joined_defaults().mesh.listen.is_some() {
+            return self;
+        }
+
         let hosts: &[_] = match self.may_be_public() {
             true if has_ipv6() => &[("ip4", "0.0.0.0"), ("ip6", "::")],
             true => &[("ip4", "0.0.0.0")],

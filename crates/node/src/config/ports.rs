@@ -46,7 +46,8 @@ impl Socket {
 }
 
 impl Settings {
-    /// Compares only listeners of different keys, because those of one key may share a port across interfaces.
+    /// Compares only listeners of different keys, because those of one key may share a port across interfaces. An
+    /// address that is in both `listen` and `mesh.listen` is one socket.
     pub(super) fn validate_ports(&self) -> Result<(), Invalid> {
         let mut sockets = Vec::new();
         sockets.extend(self.admin.and_then(|at| Socket::new("admin", &at, false, &at.ip().to_string(), at.port())));
@@ -55,9 +56,14 @@ impl Settings {
         let protocols = self.protocol_listeners.iter();
         sockets.extend(protocols.filter_map(|at| Socket::new("protocols.listen", at, false, at.host(), at.port())));
         for (index, socket) in sockets.iter().enumerate() {
-            let mut earlier = sockets[..index].iter().filter(|other| other.key != socket.key);
-            if let Some(Socket { key, text, .. }) = earlier.find(|other| other.conflicts_with(socket)) {
-                let problem = format!("{} needs the same port as {key} ({text}); change one of them", socket.text);
+            let may_share =
+                |other: &Socket| self.mesh.listen.is_some() && (other.key, socket.key) == ("mesh.listen", "listen");
+            let is_same =
+                |other: &Socket| other.key == socket.key || (may_share(other) && other.address == socket.address);
+            let mut earlier = sockets[..index].iter().filter(|other| !is_same(other));
+            if let Some(other @ Socket { key, text, .. }) = earlier.find(|other| other.conflicts_with(socket)) {
+                let or = if may_share(other) { ", or give both the same host" } else { "" };
+                let problem = format!("{} needs the same port as {key} ({text}); change one of them{or}", socket.text);
                 return Err(Invalid { key: socket.key, problem });
             }
         }

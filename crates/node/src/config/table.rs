@@ -233,8 +233,9 @@ declare! {
 
     /// How the node finds and links to the other nodes of its realm.
     mesh: pub struct Mesh {
-        /// Where other nodes find this one. If unset, QUIC and TCP on loopback. `off`, or an empty list, makes a
-        /// standalone node.
+        /// Where other nodes find this one. If unset, QUIC and TCP on port 4500 of the loopback address. A node that
+        /// has joined a realm then uses all interfaces, and also its ports for clients. An address that is in `listen`
+        /// too is one socket. `off`, or an empty list, makes a standalone node.
         listen: Option<Vec<String>> = None, MESH_LISTENERS, alias "mesh",
             effective |c: &Settings| Some(c.with_joined_defaults().mesh.listeners());
         /// Nodes to contact first, retried indefinitely. `HOST:PORT` stands for QUIC and TCP, and `HOST` for port 4500.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sinew_join::{LOCAL_JOIN_TIMEOUT, LocalNodes};
-use sinew_link::Identity;
+use sinew_link::{Identity, SharedPort};
 use sinew_observe::wall_clock_ms;
 use sinew_overlay::{Overlay, OverlayConfig, OverlayError, Started};
 use sinew_peers::{Mesh, PeerInfo};
@@ -85,10 +85,13 @@ impl Meeting {
 
         config.listen = config.listen.iter().map(|address| on_any_port(address, port.port())).collect();
         config.meeting_port = multiaddresses(port).to_vec();
+        let shared: Vec<u16> = config.shared_ports.iter().map(SharedPort::number).collect();
         let started = Overlay::start(identity, config).await?;
 
+        // A port for clients may not be open on the loopback address.
         let addresses = started.overlay.listen_addresses();
-        let own_port = addresses.iter().filter(|address| address.contains("/tcp/")).find_map(|tcp| socket_of(tcp));
+        let mut ports = addresses.iter().filter(|address| address.contains("/tcp/")).filter_map(|tcp| socket_of(tcp));
+        let own_port = ports.find(|own| !shared.contains(&own.port()));
         let note = own_port.map(|own| notes.write(own.port(), identity.peer_id())).transpose();
         let note = note.inspect_err(|error| {
             warn!(%error, "other programs on this host will find this node only while port {} is held", port.port());

@@ -139,9 +139,7 @@ async fn wait(file: KeyFile, invocation: &Invocation) -> Result<Code> {
         {
             attempts += 1;
             if attempts == EXPLAIN_AFTER {
-                output.say(
-                    "the nodes have not found each other: open ports 4400 and 4500, and run on a host: sinew doctor",
-                );
+                output.say("the nodes have not found each other: open port 4400, and run on a host: sinew doctor");
             }
             sleep(RETRY_INTERVAL).await;
             operator.session.refresh().await?;

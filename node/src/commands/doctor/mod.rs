@@ -5,6 +5,7 @@
 mod health;
 mod host;
 mod peer;
+mod ports;
 mod probe;
 mod realm;
 mod report;
@@ -95,7 +96,7 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
         None => config.listeners(),
     };
     // Only the program that embeds the node can reach such a listener.
-    clients.retain(|address| !matches!(address, Address::Memory(_)));
+    let is_embedded = clients.extract_if(.., |address| matches!(address, Address::Memory(_))).count() > 0;
     let mesh = match &node {
         Some(node) => texts(&node.status["mesh"]["addresses"]).map(str::to_owned).collect(),
         None if named => Vec::new(),
@@ -112,6 +113,7 @@ async fn examine(doctor: &Doctor, config: &Settings, common: &Common) -> Vec<Lin
     let mesh: Vec<_> = mesh.iter().filter_map(|text| of_multiaddress(text)).collect();
     lines.extend(join_all(mesh.iter().map(|address| mesh_listener(address, !named && node.is_some(), limit))).await);
     if let Some(node) = &node {
+        lines.extend(ports::line(&clients, &mesh, is_embedded));
         let own = &node.status["mesh"];
         lines.extend(join_all(node.peers.iter().take(MAX_PEERS).map(|row| peer::line_of(row, own, limit))).await);
         lines.extend(realm::nat(own));

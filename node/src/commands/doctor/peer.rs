@@ -98,7 +98,9 @@ fn why_no_hole(own: &Value) -> String {
     } else {
         "no hole could be punched: a firewall drops UDP, or a NAT takes a new port for each destination"
     };
-    format!("{why}. For a direct path, open or forward the mesh port (4500) of either node")
+    format!(
+        "{why}. For a direct path, open or forward the mesh port of either node, which its own `sinew doctor` names"
+    )
 }
 
 /// The version of IP that all the direct addresses in a list have. A name may stand for both versions.

@@ -79,7 +79,7 @@ pub(super) fn invite(readiness: &Value) -> Option<Line> {
         "start that node, and make one of these addresses reachable. \
          For wss://, check HTTPS_PROXY in this node's environment, the certificate and the reverse proxy"
     } else {
-        "start that node, and open its client port (4400) and its mesh port (4500) to this host. \
+        "start that node, and open port 4400 to this host, and any other port that `sinew doctor` names there. \
          Where only HTTPS gets out, join with an invite that has a wss:// address"
     };
     Some(Line::failed("invite", problem, mend))

@@ -21,7 +21,7 @@ async fn link() -> (Established, Established) {
     let accepting =
         async { accept(server.accept().await.expect("somebody"), &configs, config.handshake_timeout).await };
     let dialling = async {
-        let mut link = connect(&client, address, &credentials, None, &config).await?;
+        let mut link = connect(&client, (address, None), &credentials, None, &config).await?;
         link.2.send(&mut [Bytes::from_static(b"ping")]).await?;
         Ok::<_, LinkError>(link)
     };

@@ -12,7 +12,9 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use sinew_link::{Address, BindError, DialError, Dialer, Identity, LinkConfig, LinkError, Listener};
+use sinew_link::{
+    Address, BindError, Candidate, DialError, DialProgress, Dialer, Identity, LinkConfig, LinkError, Listener,
+};
 use sinew_wire::FrameKind;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
@@ -514,7 +516,8 @@ async fn of_several_addresses_the_first_that_works_wins() {
     let dialling = async {
         let started = Instant::now();
         let stagger = Duration::from_millis(20);
-        let first = dialer.dial_first(&addresses, server.peer_id(), stagger);
+        let (candidates, progress) = (addresses.clone().map(Candidate::Listener), DialProgress::default());
+        let first = dialer.dial_first(&candidates, server.peer_id(), stagger, &progress);
         let link = tokio::time::timeout(Duration::from_secs(20), first).await.expect("skips the mute one").unwrap();
         aim("a mute address does not delay the others", started.elapsed(), Duration::from_secs(2));
         let (reader, mut writer) = link.split();
@@ -525,8 +528,8 @@ async fn of_several_addresses_the_first_that_works_wins() {
     assert_eq!(accepted.peer(), client.peer_id());
     assert!(refused.is_err());
 
-    let gone = [format!("tls://{dead}").parse().unwrap()];
-    let error = dialer.dial_first(&gone, server.peer_id(), Duration::ZERO).await.unwrap_err();
+    let (gone, progress) = ([Candidate::Listener(format!("tls://{dead}").parse().unwrap())], DialProgress::default());
+    let error = dialer.dial_first(&gone, server.peer_id(), Duration::ZERO, &progress).await.unwrap_err();
     assert!(matches!(error, Some(DialError::Refused(_))), "{error:?}");
-    assert!(dialer.dial_first(&[], server.peer_id(), Duration::ZERO).await.unwrap_err().is_none());
+    assert!(dialer.dial_first(&[], server.peer_id(), Duration::ZERO, &progress).await.unwrap_err().is_none());
 }

@@ -151,6 +151,9 @@ async fn greet(
 }
 
 fn count_failure(error: &LinkError, remote: &str, context: &Context) {
+    if matches!(error, LinkError::ForOverlay) {
+        return;
+    }
     context.metrics.handshakes_failed.inc();
     if matches!(error, LinkError::HandshakeTimeout(_)) {
         context.metrics.limit_refused(Limit::HandshakeTime).inc();

@@ -92,7 +92,7 @@ impl Applicant for State {
 }
 
 fn target_of(node: &KnownNode) -> Target {
-    Target { addresses: crate::pool::dial::addresses(&node.addresses), key: Some(node.key) }
+    Target { addresses: sinew_overlay::client_addresses(&node.addresses), key: Some(node.key) }
 }
 
 /// After each change, removes the members that are no longer admitted.

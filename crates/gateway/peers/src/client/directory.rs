@@ -13,7 +13,6 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::mesh::Mesh;
-use crate::pool::dial;
 use crate::realm::anchors::cannot_be_dialled;
 
 /// The least time between two lists. In a large realm some member changes all the time.
@@ -99,7 +98,7 @@ fn choose(mesh: &Mesh, own: PeerId, is_in_contact: bool) -> Vec<NodeAddresses> {
 
 /// `None` for a node that takes no clients from the network.
 fn addresses_of(info: &NodeInfo) -> Option<NodeAddresses> {
-    let (mut quic, mut tls): (Vec<_>, Vec<_>) = (dial::addresses(&info.data).iter())
+    let (mut quic, mut tls): (Vec<_>, Vec<_>) = (sinew_overlay::client_addresses(&info.data).iter())
         .filter(|address| address.web().is_none())
         .map(ToString::to_string)
         .filter(|address| address.len() <= NodeAddresses::MAX_ADDRESS_BYTES)

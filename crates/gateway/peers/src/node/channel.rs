@@ -4,9 +4,7 @@ use futures::future::BoxFuture;
 use sinew_admission::message::CHANNEL as ACCESS_CHANNEL;
 use sinew_connection::{Channel, End, Greeting};
 use sinew_wire::{Hello, PeerId, Refusal};
-use tokio::time::timeout;
 
-use crate::pool::dial::{Goal, connect};
 use crate::realm::context::Context;
 
 /// Why a channel could not be opened.
@@ -31,9 +29,9 @@ pub(crate) fn open<'a>(
     // Boxed so that it is compiled here, and not again in every crate that awaits it.
     Box::pin(async move {
         let (member, config) = (context.members.get(&peer).ok_or(ChannelError::NotMember)?, &context.config);
-        let socket = context.socket_of(&member).filter(|_| may_use_unix_socket(name));
-        let link = timeout(config.dial_timeout, Box::pin(connect(context, &member, socket, Goal::Any))).await;
-        let link = link.unwrap_or_else(|_| Err("no answer".to_owned())).map_err(ChannelError::Unreachable)?;
+        context.make_known_to(&peer).await;
+        let link = context.overlay.links().dial_channel(peer, context.socket_of(&member), needs_listener(name)).await;
+        let link = link.map_err(ChannelError::Unreachable)?;
         let greeting = Greeting::new(link, config.handshake_timeout);
         Channel::open(greeting, &config.realm, name, member.gone.child_token()).await.map_err(|end| match end {
             End::Goodbye(Refusal::Unavailable(_)) => ChannelError::Unsupported,
@@ -42,9 +40,9 @@ pub(crate) fn open<'a>(
     })
 }
 
-/// Whether a channel of this name may use the Unix socket between the nodes of one host.
-pub(crate) fn may_use_unix_socket(name: &str) -> bool {
-    name != ACCESS_CHANNEL
+/// Whether a channel of this name is refused on the sockets that serve only members.
+pub(crate) fn needs_listener(name: &str) -> bool {
+    name == ACCESS_CHANNEL
 }
 
 /// Passes a link that requests a channel to its handler, or refuses it.

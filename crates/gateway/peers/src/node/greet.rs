@@ -45,7 +45,7 @@ pub(crate) async fn say_hello(greeting: &mut Greeting, context: &Context) -> Res
 
 /// Tells a connected node that it is too old. The membership's messages can't say so, but a node logs why a link ends.
 pub(crate) async fn explain_refusal(context: Arc<Context>, peer: PeerId) {
-    let Ok(link) = context.overlay.open_link(peer, context.config.dial_timeout).await else { return };
+    let Ok(link) = context.overlay.links().over_overlay(peer).await else { return };
     let mut greeting = context.greeting(link);
 
     if let Err(End::Refused(refusal)) = say_hello(&mut greeting, &context).await {

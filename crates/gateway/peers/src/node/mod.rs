@@ -3,6 +3,6 @@
 pub(crate) mod accept;
 pub(crate) mod channel;
 pub(crate) mod greet;
-pub(crate) mod local;
+pub(crate) mod members_only;
 mod outage;
 pub(crate) mod session;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use sinew_connection::End;
 use sinew_link::LinkError;
+use sinew_overlay::Path;
 use sinew_wire::Refusal;
 use tracing::info;
 
 use crate::realm::call_session::CallSession;
 use crate::realm::context::Context;
-use crate::realm::info::Path;
 use crate::realm::member::Member;
 
 /// How long calls wait for a new link. The membership gives up much sooner, but also on a node whose relay restarts.

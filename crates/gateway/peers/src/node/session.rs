@@ -13,6 +13,7 @@ use sinew_connection::{
 use sinew_link::Signs;
 use sinew_membership::tags;
 use sinew_observe::next_tick;
+use sinew_overlay::Path;
 use sinew_pubsub::{Congestion, Inbound};
 use sinew_wire::forward::ForwardHeader;
 use sinew_wire::round_trip::{RoundTrip, patience};
@@ -29,7 +30,6 @@ use crate::realm::call_session::CallSession;
 use crate::realm::config::LEAVE_TIME;
 use crate::realm::context::Context;
 use crate::realm::inbound::InboundGuard;
-use crate::realm::info::Path;
 use crate::realm::listings;
 use crate::realm::member::Member;
 

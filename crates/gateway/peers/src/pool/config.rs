@@ -12,26 +12,11 @@ pub struct PoolConfig {
     pub idle: Duration,
     /// How often idle links are looked for. Default 60 s.
     pub sweep: Duration,
-    /// Pause after the first failed dial; it doubles with each further one. Default 250 ms.
-    pub backoff_min: Duration,
-    /// Longest pause between dials. Default 30 s.
-    pub backoff_max: Duration,
-    /// A link that breaks or is closed by the peer within this time counts as a failed dial, so that a flapping path
-    /// gets a backoff. Default 5 s.
-    pub stable: Duration,
 }
 
 impl Default for PoolConfig {
     fn default() -> Self {
-        Self {
-            max: 1_000,
-            min: 5,
-            idle: Duration::from_secs(300),
-            sweep: Duration::from_secs(60),
-            backoff_min: Duration::from_millis(250),
-            backoff_max: Duration::from_secs(30),
-            stable: Duration::from_secs(5),
-        }
+        Self { max: 1_000, min: 5, idle: Duration::from_secs(300), sweep: Duration::from_secs(60) }
     }
 }
 
@@ -73,12 +58,6 @@ impl Closed {
             Self::Refused => "refused",
             Self::Draining => "draining",
         }
-    }
-
-    /// Whether the path or the peer caused it. Without a backoff, a peer that hangs up at once would be redialled in a
-    /// tight loop.
-    pub(super) const fn is_failure(self) -> bool {
-        matches!(self, Self::Lost | Self::Refused | Self::Peer)
     }
 }
 

@@ -41,6 +41,8 @@ pub(super) enum Failure {
     Full(String),
     /// The peer was unreachable or refused, for this reason.
     Failed(String),
+    /// A direct link has ended before the hello was answered.
+    CutShort(String),
 }
 
 /// A link that the pool has admitted.

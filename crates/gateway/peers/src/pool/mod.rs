@@ -1,11 +1,10 @@
 //! The links to other nodes, opened on demand and bounded in number.
 //!
-//! [`Table`] holds the rules and is pure: it takes the time as an argument, and its jitter is seeded. The pool task
-//! dials and closes links as the table says.
+//! [`Table`] holds the rules and is pure: it takes the time as an argument. The pool task asks for and closes links as
+//! the table says. [The overlay](sinew_overlay::Links) finds their paths, and says when a member may be dialled again.
 
-mod backoff;
 mod config;
-pub(crate) mod dial;
+mod dial;
 pub(crate) mod handle;
 mod rules;
 mod table;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use sinew_overlay::SIMULTANEOUS;
 use sinew_wire::PeerId;
 
 /// What this node already has when the peer's hello arrives.
@@ -19,9 +20,6 @@ pub(super) enum Present {
         age: Duration,
     },
 }
-
-/// Two dials count as simultaneous within this time. A peer that dials later has lost the link or found a better path.
-pub(super) const SIMULTANEOUS: Duration = Duration::from_secs(2);
 
 /// Whether the peer's new link replaces what is present. Of two simultaneous dials, the one from the smaller peer id
 /// wins.

@@ -1,11 +1,9 @@
 use std::fmt;
 use std::hash::Hash;
-use std::num::NonZeroUsize;
 use std::time::Instant;
 
 use lru::LruCache;
 
-use super::backoff::Backoff;
 use super::{Closed, Counters, PoolConfig};
 
 /// Identifies a link. Never reused, so an event of an old link can't be mistaken for one of its successor.
@@ -33,8 +31,6 @@ pub enum Dial<K> {
     },
     /// A dial is under way already, or there is a link: nothing to do.
     Known(State),
-    /// The peer is in backoff until this time.
-    Wait(Instant),
 }
 
 /// Answer to [`Table::up`].
@@ -65,7 +61,7 @@ struct Entry {
 #[derive(Debug, Clone, Copy)]
 enum Phase {
     Dialling,
-    Up { link: LinkId, since: Instant, busy: bool },
+    Up { link: LinkId, busy: bool },
 }
 
 /// Open links and running dials by peer, ordered by last use.
@@ -74,7 +70,6 @@ enum Phase {
 pub struct Table<K: Hash + Eq> {
     config: PoolConfig,
     entries: LruCache<K, Entry>,
-    backoff: Backoff<K>,
     next: u64,
     next_sweep: Option<Instant>,
     counters: Counters,
@@ -82,14 +77,12 @@ pub struct Table<K: Hash + Eq> {
 }
 
 impl<K: Hash + Eq + Clone> Table<K> {
-    /// An empty table. `seed` determines the jitter of the backoff.
-    pub fn new(config: PoolConfig, seed: u64) -> Self {
-        let bound = NonZeroUsize::new(config.max).unwrap_or(NonZeroUsize::MIN);
+    /// An empty table.
+    pub fn new(config: PoolConfig) -> Self {
         // `make_room` enforces the bound, because the cache would evict busy links too.
         let entries = LruCache::unbounded();
-        let backoff = Backoff::new(bound, config.backoff_min, config.backoff_max, seed);
-        let config = PoolConfig { max: bound.get(), ..config };
-        Self { config, entries, backoff, next: 0, next_sweep: None, counters: Counters::default(), links: 0 }
+        let config = PoolConfig { max: config.max.max(1), ..config };
+        Self { config, entries, next: 0, next_sweep: None, counters: Counters::default(), links: 0 }
     }
 
     /// Decides whether to dial a peer that has work. [`Dial::Go`] must be followed by [`Table::up`],
@@ -98,23 +91,19 @@ impl<K: Hash + Eq + Clone> Table<K> {
         if let Some(state) = self.state(key) {
             return Ok(Dial::Known(state));
         }
-        if let Some(until) = self.backoff.until(key, now) {
-            return Ok(Dial::Wait(until));
-        }
         let evicted = self.make_room()?;
         self.entries.put(key.clone(), Entry { phase: Phase::Dialling, last: now });
         Ok(Dial::Go { evicted })
     }
 
-    /// Records a failed dial, and returns when the backoff ends. Does nothing if a link has come up meanwhile.
-    pub fn dial_failed(&mut self, key: &K, now: Instant) -> Option<Instant> {
-        self.dial_dropped(key).then(|| {
-            self.counters.failed += 1;
-            self.backoff.failed(key, now)
-        })
+    /// Removes and counts a failed dial. Returns whether one was running.
+    pub fn dial_failed(&mut self, key: &K) -> bool {
+        let dialling = self.dial_dropped(key);
+        self.counters.failed += u64::from(dialling);
+        dialling
     }
 
-    /// Cancels a dial without a backoff. Returns whether one was running.
+    /// Cancels a dial. Returns whether one was running.
     pub fn dial_dropped(&mut self, key: &K) -> bool {
         let dialling = self.state(key) == Some(State::Dialling);
         if dialling {
@@ -135,7 +124,7 @@ impl<K: Hash + Eq + Clone> Table<K> {
         };
         self.next += 1;
         let link = LinkId(self.next);
-        self.entries.put(key.clone(), Entry { phase: Phase::Up { link, since: now, busy: false }, last: now });
+        self.entries.put(key.clone(), Entry { phase: Phase::Up { link, busy: false }, last: now });
         self.links += 1;
         self.counters.opened += 1;
         self.next_sweep.get_or_insert(now + self.config.sweep);
@@ -143,16 +132,13 @@ impl<K: Hash + Eq + Clone> Table<K> {
     }
 
     /// Removes a link. Returns `false` if it is not the peer's current one.
-    pub fn down(&mut self, key: &K, link: LinkId, reason: Closed, now: Instant) -> bool {
-        let Some(since) = self.up_since(key, link) else { return false };
-        self.entries.pop(key);
-        self.closed(reason);
-        if !reason.is_failure() || now.saturating_duration_since(since) >= self.config.stable {
-            self.backoff.forget(key);
-        } else {
-            self.backoff.failed(key, now);
+    pub fn down(&mut self, key: &K, link: LinkId, reason: Closed) -> bool {
+        let is_current = self.link(key) == Some(link);
+        if is_current {
+            self.entries.pop(key);
+            self.closed(reason);
         }
-        true
+        is_current
     }
 
     /// Marks a link as the most recently used one. Calls must come in order of time; [`Table::refresh`] sorts a batch.
@@ -216,22 +202,12 @@ impl<K: Hash + Eq + Clone> Table<K> {
         })
     }
 
-    /// The peer's present link, and since when it is up.
-    pub fn link(&self, key: &K) -> Option<(LinkId, Instant)> {
+    /// The peer's present link.
+    pub fn link(&self, key: &K) -> Option<LinkId> {
         match self.entries.peek(key)?.phase {
-            Phase::Up { link, since, .. } => Some((link, since)),
+            Phase::Up { link, .. } => Some(link),
             Phase::Dialling => None,
         }
-    }
-
-    /// When a peer's backoff ends, if it has one.
-    pub fn backoff(&self, key: &K, now: Instant) -> Option<Instant> {
-        self.backoff.until(key, now)
-    }
-
-    /// Ends a peer's backoff, for example because it has new addresses.
-    pub fn forgive(&mut self, key: &K) {
-        self.backoff.forget(key);
     }
 
     /// Peers with a link or a dial under way, the most recently used first.
@@ -276,10 +252,6 @@ impl<K: Hash + Eq + Clone> Table<K> {
         self.entries.pop(&key);
         self.closed(Closed::Evicted);
         Ok(Some((key, link)))
-    }
-
-    fn up_since(&self, key: &K, link: LinkId) -> Option<Instant> {
-        self.link(key).filter(|(present, _)| *present == link).map(|(_, since)| since)
     }
 
     fn closed(&mut self, reason: Closed) {

@@ -10,18 +10,18 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use hashbrown::HashMap;
 use sinew_connection::sleep_until;
-use sinew_overlay::relay_in;
+use sinew_overlay::{Goal, LinkNews, Links, Path, relay_in};
 use sinew_wire::{Limit, PeerId, Refusal};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 
-use super::dial::{self, Goal};
+use super::dial;
 use super::handle::{Admission, Close, Failure, PoolRequest, PoolRequests};
 use super::rules::{self, Present};
 use crate::pool::{Closed, Counters, Dial, LinkId, State, Table};
 use crate::realm::context::Context;
-use crate::realm::info::{LinkInfo, Path, PoolInfo};
+use crate::realm::info::{LinkInfo, PoolInfo};
 use crate::realm::member::Member;
 
 /// How long to wait before dialling again when both nodes dialled at once and the peer's dial won, or its pool was full.
@@ -39,14 +39,8 @@ const TICK: Duration = Duration::from_secs(1);
 /// Most concurrent dials for a better path, so that they don't delay dials with waiting work.
 const MAX_UPGRADES: usize = 8;
 
-/// How many times the upgrade interval may double, unless the link is relayed. A firewall rarely changes.
-const MAX_DOUBLINGS: u32 = 4;
-
 /// A relayed link counts as in use for this long after its last message or call.
 const IN_USE: Duration = Duration::from_secs(120);
-
-/// The time between two attempts to move a link to another carrier.
-const MOVE_PAUSE: Duration = Duration::from_secs(4);
 
 /// What the pool knows of one node.
 struct Slot {
@@ -60,46 +54,31 @@ struct Slot {
     wait: Option<DropGuard>,
     /// Whether the latest wait is still pending.
     waiting: bool,
-    /// When to try a better path next, and how many tries have failed.
-    upgrade: Instant,
-    failed_upgrades: u32,
-    /// When its link may next be moved to another carrier.
-    next_move: Instant,
 }
 
 impl Slot {
-    fn new(member: Arc<Member>) -> Self {
-        Self {
-            member,
-            dial: None,
-            link: None,
-            round: 0,
-            wait: None,
-            waiting: false,
-            upgrade: Instant::now(),
-            failed_upgrades: 0,
-            next_move: Instant::now(),
-        }
+    const fn new(member: Arc<Member>) -> Self {
+        Self { member, dial: None, link: None, round: 0, wait: None, waiting: false }
     }
 
     /// Removes the link and cancels any dial that was meant to upgrade it, because the next dial should accept any
     /// path. A dial that has sent its hello continues, because the peer may have accepted it.
-    fn unlink(&mut self) -> Option<Up> {
+    fn unlink(&mut self, links: &Links, news: LinkNews) -> Option<Up> {
         if let Some(search) = self.dial.take_if(|dialling| !dialling.said_hello) {
             search.given_up.cancel();
         }
         *self.member.link.lock() = None;
-        self.link.take()
+        self.link.take().inspect(|_| links.note(self.member.peer, news))
     }
 
     /// Cancels its dial and closes its link.
-    fn shut(&mut self, table: &mut Table<PeerId>, reason: Closed) {
+    fn shut(&mut self, table: &mut Table<PeerId>, links: &Links, reason: Closed) {
         if let Some(dialling) = self.dial.take() {
             dialling.given_up.cancel();
         }
         table.dial_dropped(&self.member.peer);
-        if let Some(up) = self.unlink() {
-            table.down(&self.member.peer, up.id, reason, Instant::now());
+        if let Some(up) = self.unlink(links, LinkNews::Closed) {
+            table.down(&self.member.peer, up.id, reason);
             up.close.now(reason);
         }
     }
@@ -114,43 +93,14 @@ impl Slot {
         self.member.traffic.received_bytes.load(Ordering::Relaxed)
     }
 
-    fn relayed_link(&self) -> Option<&LinkInfo> {
-        self.link.as_ref().map(|up| &up.info).filter(|link| link.path == Path::Relayed)
-    }
-
     fn is_in_use(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.member.activity.last()) < IN_USE || self.member.is_busy()
     }
 
-    /// Whether the overlay now prefers another carrier than that of its link, and the link can move there.
-    fn wants_move(&self, context: &Context, now: Instant) -> bool {
-        // Only one end moves the link, so that it cannot go back and forth.
-        let Some(link) = self.relayed_link().filter(|_| context.peer < self.member.peer) else { return false };
-        let is_settled = now.saturating_duration_since(link.since) >= rules::SIMULTANEOUS;
-        if !is_settled || now < self.next_move || self.dial.as_ref().is_some_and(|dialling| dialling.said_hello) {
-            return false;
-        }
-
-        let peers = context.overlay.peers();
-        let connected = peers.iter().find(|connected| connected.peer == self.member.peer);
-        let best = connected.and_then(|connected| connected.addresses.first()).filter(|best| **best != link.remote);
-        let carrier = best.and_then(|best| relay_in(best));
-        carrier.is_some() && carrier != relay_in(&link.remote)
-    }
-
-    /// The path of its link, if it is time to look for a better one.
-    fn wants_better(&self, now: Instant) -> Option<Path> {
-        let up = self.link.as_ref()?;
-        let may_be = match up.info.path {
-            Path::Unix | Path::Quic => false,
-            Path::Tls => dial::has_quic(&self.member),
-            Path::Overlay | Path::Wss => true,
-            Path::Relayed => self.failed_upgrades == 0 || self.is_in_use(now),
-        };
-        let due = self.dial.is_none()
-            && self.upgrade <= now
-            && now.saturating_duration_since(up.info.since) >= rules::SIMULTANEOUS;
-        (may_be && due).then_some(up.info.path)
+    /// Whether it has a link that is not on the best kind of path, and no dial is about to replace that.
+    fn may_improve(&self) -> bool {
+        self.link.as_ref().is_some_and(|up| !matches!(up.info.path, Path::Unix | Path::Quic))
+            && !self.dial.as_ref().is_some_and(|dialling| dialling.said_hello)
     }
 }
 
@@ -216,7 +166,7 @@ pub(crate) async fn run(context: Arc<Context>, PoolRequests(mut requests): PoolR
 impl Task {
     fn new(context: Arc<Context>) -> Self {
         Self {
-            table: Table::new(context.config.pool.clone(), context.config.seed),
+            table: Table::new(context.config.pool.clone()),
             slots: HashMap::new(),
             work: FuturesUnordered::new(),
             queue: VecDeque::new(),
@@ -250,7 +200,8 @@ impl Task {
             }
             PoolRequest::Failed { peer, dial, failure } => self.failed(peer, dial, failure),
             PoolRequest::Ended { peer, link, reason } => self.ended(peer, link, reason),
-            PoolRequest::Displaced { peer, link } => self.displaced(peer, link),
+            // A link that had to make room has not failed, however short its life was.
+            PoolRequest::Displaced { peer, link } => self.unlink(peer, link, Closed::Peer, LinkNews::Closed),
             PoolRequest::Info { answer } => {
                 let _gone = answer.send(self.info());
             }
@@ -313,7 +264,6 @@ impl Task {
         })?;
         self.close_evicted(admitted.evicted);
         self.queue.retain(|waiting| *waiting != peer);
-        let interval = self.context.config.upgrade_interval;
         let slot = self.slots.get_mut(&peer).expect("every caller has checked the slot");
         if let Some(replaced) = slot.link.take() {
             replaced.close.now(Closed::Replaced);
@@ -322,13 +272,8 @@ impl Task {
         debug!(peer = %peer.short(), path = %info.path, dialled = info.dialled, "link to a node");
         *slot.member.link.lock() = Some(info.clone());
         *slot.member.failed.lock() = None;
-        // Staggered, so that the two nodes don't try to upgrade at the same time.
-        let delay = if info.dialled { rules::SIMULTANEOUS * 2 } else { rules::SIMULTANEOUS * 4 };
-        // The members of a node on a thin link have got their links at about the same time.
-        let is_thin = self.context.overlay.is_path_thin(peer);
-        let spread = if is_thin { interval.mul_f64(rand::random_range(1.0..4.0)) } else { Duration::ZERO };
-        slot.upgrade = Instant::now() + delay.min(interval) + spread;
-        slot.failed_upgrades = 0;
+        let carrier = relay_in(&info.remote);
+        self.context.overlay.links().note(peer, LinkNews::Opened { path: info.path, carrier, dialled: info.dialled });
         slot.link = Some(Up { id: admitted.link, close: close.clone(), info: info.clone(), received: slot.received() });
         Ok(Admission { link: admitted.link, close, info })
     }
@@ -342,30 +287,27 @@ impl Task {
     /// Closes a link that is out of the table already.
     fn close(&mut self, peer: PeerId, reason: Closed) {
         let Some(slot) = self.slots.get_mut(&peer) else { return };
-        if let Some(up) = slot.unlink() {
+        if let Some(up) = slot.unlink(self.context.overlay.links(), LinkNews::Closed) {
             up.close.now(reason);
         }
         self.arm(peer, None);
     }
 
     fn ended(&mut self, peer: PeerId, link: LinkId, reason: Closed) {
-        if self.table.down(&peer, link, reason, Instant::now()) {
-            self.unlink(peer);
-        }
-    }
-
-    /// A link that had to make room has not failed, however short its life was.
-    fn displaced(&mut self, peer: PeerId, link: LinkId) {
-        if self.table.down(&peer, link, Closed::Peer, Instant::now()) {
-            self.table.forgive(&peer);
-            self.unlink(peer);
-        }
+        let news = match reason {
+            Closed::Lost => LinkNews::Lost,
+            Closed::Peer | Closed::Refused => LinkNews::HungUp,
+            _ => LinkNews::Closed,
+        };
+        self.unlink(peer, link, reason, news);
     }
 
     /// Forgets a link that has ended, and waits for more work.
-    fn unlink(&mut self, peer: PeerId) {
-        if let Some(slot) = self.slots.get_mut(&peer) {
-            slot.unlink();
+    fn unlink(&mut self, peer: PeerId, link: LinkId, reason: Closed, news: LinkNews) {
+        if self.table.down(&peer, link, reason)
+            && let Some(slot) = self.slots.get_mut(&peer)
+        {
+            slot.unlink(self.context.overlay.links(), news);
             // Calls may have arrived while the link was ending.
             if slot.member.take_waiting_calls() {
                 self.wanted(peer);
@@ -378,22 +320,26 @@ impl Task {
         if self.dialling(peer, dial).is_none() {
             return;
         }
-        let now = Instant::now();
+        let news = match failure {
+            Failure::Failed(_) => LinkNews::Failed,
+            Failure::CutShort(_) => LinkNews::CutShort,
+            Failure::Full(_) | Failure::Yielded => LinkNews::Yielded,
+        };
+        self.context.overlay.links().note(peer, news);
+
         let slot = self.slots.get_mut(&peer).expect("it has the dial");
-        let goal = slot.dial.take().map(|dialling| dialling.goal);
+        slot.dial = None;
         if slot.link.is_some() {
             // An upgrade has failed. The old link stays.
-            let doubled =
-                if goal == Some(Goal::BetterThan(Path::Relayed)) { 0 } else { slot.failed_upgrades.min(MAX_DOUBLINGS) };
-            slot.upgrade = now + self.context.config.upgrade_interval * 2u32.pow(doubled);
-            slot.failed_upgrades += 1;
             return;
         }
+        let now = Instant::now();
         let next = match failure {
-            Failure::Failed(problem) => {
+            Failure::Failed(problem) | Failure::CutShort(problem) => {
                 slot.member.dial_failed(problem, now);
                 self.fail_waiting_calls(peer);
-                self.table.dial_failed(&peer, now)
+                self.table.dial_failed(&peer);
+                self.context.overlay.links().backoff(peer)
             }
             Failure::Full(problem) => {
                 slot.member.dial_failed(problem, now);
@@ -443,7 +389,7 @@ impl Task {
         if slot.member.gone.is_cancelled() || slot.link.is_some() || slot.dial.is_some() || self.draining {
             return;
         }
-        match self.table.backoff(&peer, Instant::now()) {
+        match self.context.overlay.links().backoff(peer) {
             Some(until) => self.arm(peer, Some(until)),
             None => self.dial_in_turn(peer),
         }
@@ -460,7 +406,7 @@ impl Task {
             return;
         }
         // Unlike messages, calls don't wait out a backoff.
-        match self.table.backoff(&peer, Instant::now()) {
+        match self.context.overlay.links().backoff(peer) {
             Some(_) => self.fail_waiting_calls(peer),
             None => self.dial_in_turn(peer),
         }
@@ -489,13 +435,9 @@ impl Task {
             let Ok(outcome) = self.table.dial(&peer, now) else { break };
 
             self.queue.pop_front();
-            match outcome {
-                Dial::Go { evicted } => {
-                    self.close_evicted(evicted);
-                    self.dial(peer, Goal::Any);
-                }
-                Dial::Wait(until) => self.arm(peer, Some(until)),
-                Dial::Known(_) => {}
+            if let Dial::Go { evicted } = outcome {
+                self.close_evicted(evicted);
+                self.dial(peer, Goal::Any);
             }
         }
 
@@ -532,30 +474,20 @@ impl Task {
                 _ => false,
             };
             if same {
-                // It may have new addresses.
-                self.end_backoff(peer);
+                self.look_again(peer);
                 continue;
             }
             self.forget(peer);
             if let Some(member) = member {
-                self.table.forgive(&peer);
                 self.slots.insert(peer, Slot::new(member));
                 self.arm(peer, None);
             }
         }
-        for peer in pending.paths {
-            self.end_backoff(peer);
-            if let Some(slot) = self.slots.get_mut(&peer)
-                && slot.link.as_ref().is_some_and(|up| up.info.path == Path::Relayed)
-            {
-                slot.upgrade = Instant::now();
-                slot.failed_upgrades = 0;
-            }
-        }
+        pending.paths.into_iter().for_each(|peer| self.look_again(peer));
     }
 
-    fn end_backoff(&mut self, peer: PeerId) {
-        self.table.forgive(&peer);
+    /// News of a member may have ended its backoff.
+    fn look_again(&mut self, peer: PeerId) {
         if let Some(slot) = self.slots.get_mut(&peer) {
             slot.waiting = false;
             if slot.link.is_none() && slot.dial.is_none() {
@@ -568,45 +500,32 @@ impl Task {
         self.fail_waiting_calls(peer);
         self.queue.retain(|waiting| *waiting != peer);
         if let Some(mut slot) = self.slots.remove(&peer) {
-            slot.shut(&mut self.table, Closed::Gone);
+            slot.shut(&mut self.table, self.context.overlay.links(), Closed::Gone);
         }
     }
 
     /// Dials for a better path to the members whose current link uses the overlay or TCP.
     fn upgrade(&mut self) {
         let now = Instant::now();
-        self.review_relayed(now);
-
         let is_upgrade = |slot: &&Slot| slot.dial.as_ref().is_some_and(|dialling| dialling.goal != Goal::Any);
-        let room = MAX_UPGRADES.saturating_sub(self.slots.values().filter(is_upgrade).count());
-        let due = self.slots.iter().filter_map(|(peer, slot)| Some((*peer, slot.wants_better(now)?)));
-        for (peer, path) in due.take(room).collect::<Vec<_>>() {
-            if !self.draining {
-                self.dial(peer, Goal::BetterThan(path));
+        let mut room = 0..MAX_UPGRADES.saturating_sub(self.slots.values().filter(is_upgrade).count());
+        let mut moves = 0..MAX_UPGRADES;
+
+        let mut due = Vec::new();
+        for (peer, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.may_improve()) {
+            match self.context.overlay.links().review(*peer, slot.is_in_use(now)) {
+                Some(Goal::Any) if moves.next().is_some() => {
+                    // A search for a direct path may take longer than the old connection stays open.
+                    slot.dial.take().into_iter().for_each(|search| search.given_up.cancel());
+                    due.push((*peer, Goal::Any));
+                }
+                Some(goal @ Goal::BetterThan(_)) if slot.dial.is_none() && room.next().is_some() => {
+                    due.push((*peer, goal))
+                }
+                _ => {}
             }
         }
-    }
-
-    /// Tells the overlay which relayed links are idle, and moves links to the carriers that it has chosen.
-    fn review_relayed(&mut self, now: Instant) {
-        let idle = self.slots.values().filter(|slot| slot.relayed_link().is_some() && !slot.is_in_use(now));
-        self.context.overlay.set_idle_links(idle.map(|slot| slot.member.peer));
-
-        let moving = self.slots.values_mut().filter(|slot| !self.draining && slot.wants_move(&self.context, now));
-        let mut peers = Vec::new();
-        for slot in moving.take(MAX_UPGRADES) {
-            // A search for a direct path may take longer than the old connection stays open.
-            if let Some(search) = slot.dial.take() {
-                search.given_up.cancel();
-            }
-            slot.next_move = now + MOVE_PAUSE;
-            peers.push(slot.member.peer);
-        }
-
-        // Every path that a new link can take is better.
-        for peer in peers {
-            self.dial(peer, Goal::Any);
-        }
+        due.into_iter().for_each(|(peer, goal)| self.dial(peer, goal));
     }
 
     fn sweep(&mut self) {
@@ -635,7 +554,7 @@ impl Task {
             self.fail_waiting_calls(peer);
         }
         for slot in self.slots.values_mut() {
-            slot.shut(&mut self.table, Closed::Draining);
+            slot.shut(&mut self.table, self.context.overlay.links(), Closed::Draining);
         }
     }
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use sinew_membership::tags::{self, Tags};
 use sinew_membership::{NodeInfo, traits};
-use sinew_overlay::{Approach, Nat, OverlayPeer, Rank, Status, is_public_address, is_websocket};
-use sinew_wire::PeerId;
+use sinew_overlay::{Approach, Nat, OverlayPeer, Rank, Status, client_addresses, is_public_address, is_websocket};
+use sinew_wire::{Features, PeerId};
 
 use crate::realm::context::Context;
 
@@ -25,12 +25,18 @@ const ROUTER: &str = "router";
 
 const ANCHORS: usize = 2;
 
-/// The rank and the anchors in a record.
+/// What a record says about the ways to its node.
 pub(super) fn of(info: &NodeInfo) -> Approach {
     let named = tags::get(info, TAG).into_iter().flat_map(|list| list.split(','));
     let anchors = named.take(ANCHORS).filter_map(|id| id.parse().ok()).collect();
 
-    Approach { rank: rank(info), anchors, is_thin: traits::has(info, traits::THIN) }
+    Approach {
+        rank: rank(info),
+        anchors,
+        is_thin: traits::has(info, traits::THIN),
+        clients: client_addresses(&info.data),
+        takes_mesh_links: Features(info.features).contains(Features::RELEASE_0_2_0),
+    }
 }
 
 pub(crate) fn rank(info: &NodeInfo) -> Rank {

@@ -53,14 +53,6 @@ pub struct MeshConfig {
     pub stranger_timeout: Duration,
     /// How many such links may wait at once. Default 64.
     pub max_strangers: usize,
-    /// Dials under way at once. Default 64.
-    pub max_dials: usize,
-    /// Time for a whole dial, all addresses and the overlay together. Default 10 s.
-    pub dial_timeout: Duration,
-    /// How long the addresses of a peer are tried before the overlay is asked for a stream as well. Default 1 s.
-    pub direct_first: Duration,
-    /// Pause between the first tries of a peer's addresses. Default 250 ms.
-    pub stagger: Duration,
     /// While messages to a peer are in flight, it is pinged after this much silence. Default 500 ms.
     pub ping_after: Duration,
     /// The link is dropped and redialled after this much silence, not counting time in which this process was stopped.
@@ -74,10 +66,7 @@ pub struct MeshConfig {
     pub call_queue: usize,
     /// An idle link is pinged after this much silence, and dropped after twice as much. Default 15 s.
     pub keep_alive: Duration,
-    /// How often a link over the overlay or TLS tries a better path. Unless it is relayed, the interval doubles after
-    /// each failure, up to 16 times this value. Default 30 s.
-    pub upgrade_interval: Duration,
-    /// Seeds the jitter. Equal seeds on two nodes are harmless, but make simultaneous dials more likely.
+    /// Seeds the membership's random choices.
     pub seed: u64,
 }
 
@@ -99,17 +88,12 @@ impl MeshConfig {
             handshake_timeout: Duration::from_secs(3),
             stranger_timeout: Duration::from_secs(3),
             max_strangers: 64,
-            max_dials: 64,
-            dial_timeout: Duration::from_secs(10),
-            direct_first: Duration::from_secs(1),
-            stagger: Duration::from_millis(250),
             ping_after: Duration::from_millis(500),
             dead_after: Duration::from_millis(2_750),
             call_ping_after: Duration::from_millis(400),
             call_dead_after: Duration::from_secs(2),
             call_queue: 16 << 20,
             keep_alive: Duration::from_secs(15),
-            upgrade_interval: Duration::from_secs(30),
             seed: 0,
         }
     }

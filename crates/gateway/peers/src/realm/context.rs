@@ -11,12 +11,12 @@ use hashbrown::HashMap;
 use parking_lot::RwLock;
 use sinew_connection::{Channel, Greeting};
 use sinew_join::Arrival;
-use sinew_link::{Dialer, Link};
+use sinew_link::Link;
 use sinew_membership::knowledge::{Knowledge, Probes, Subscriptions};
 use sinew_membership::tags::{self, Tags};
 use sinew_membership::{NodeInfo, traits};
 use sinew_observe::{Counter, Metrics, Pulse};
-use sinew_overlay::Overlay;
+use sinew_overlay::{Overlay, Path};
 use sinew_pubsub::{LostNode, PubSub};
 use sinew_services::calls::Calls;
 use sinew_services::find::Discovery;
@@ -34,7 +34,7 @@ use crate::pool::Closed;
 use crate::pool::handle::Pool;
 use crate::realm::config::MeshConfig;
 use crate::realm::counters::MeshCounters;
-use crate::realm::info::{LinkInfo, Path};
+use crate::realm::info::LinkInfo;
 use crate::realm::member::Member;
 use crate::realm::members::Members;
 
@@ -77,7 +77,6 @@ pub(crate) struct Context {
     pub(crate) clocks: Clocks,
     pub(crate) pool: Pool,
     pub(crate) overlay: Overlay,
-    pub(crate) dialer: Dialer,
     pub(crate) calls: Calls,
     /// Answers the questions that arrive on links.
     pub(crate) discovery: Discovery,
@@ -87,8 +86,6 @@ pub(crate) struct Context {
     pub(crate) counters: MeshCounters,
     /// A recent copy of the membership's counters.
     pub(crate) membership: ArcSwap<sinew_membership::Counters>,
-    /// One permit per dial that has not reached its peer yet.
-    pub(crate) dials: Semaphore,
     /// One permit per link that waits for the record of its node.
     pub(crate) strangers: Semaphore,
     pub(crate) tasks: TaskTracker,
@@ -106,7 +103,6 @@ impl Context {
         info: &NodeInfo,
         pool: Pool,
         overlay: Overlay,
-        dialer: Dialer,
         (calls, discovery, knowledge): (Calls, Discovery, watch::Sender<Knowledge>),
         metrics: Metrics,
     ) -> Self {
@@ -139,14 +135,12 @@ impl Context {
             clocks: Clocks::new(metrics.known_clocks.clone()),
             pool,
             overlay,
-            dialer,
             calls,
             discovery,
             closed: Closed::ALL.map(|reason| metrics.pool_closed(reason.as_str())),
             metrics,
             counters: MeshCounters::default(),
             membership: ArcSwap::default(),
-            dials: Semaphore::new(config.max_dials),
             strangers: Semaphore::new(config.max_strangers),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
@@ -207,23 +201,11 @@ impl Context {
         self.epoch.store(epoch, Ordering::Release);
     }
 
-    /// Whether the overlay has a direct connection to a node.
-    pub(crate) fn is_direct(&self, peer: &PeerId) -> bool {
-        self.overlay.peers().iter().any(|known| known.peer == *peer && known.direct)
-    }
-
     /// Call it before a dial, because a member admits only the nodes that it knows. A connected member knows this node.
     pub(crate) async fn make_known_to(&self, peer: &PeerId) {
-        if !self.arrival.is_known() && self.overlay_path(peer).is_none() {
+        if !self.arrival.is_known() && self.overlay.path(peer).is_none() {
             self.arrival.make_known().await;
         }
-    }
-
-    /// The path that a new link over the overlay would take, if the node is connected.
-    pub(crate) fn overlay_path(&self, peer: &PeerId) -> Option<Path> {
-        let peers = self.overlay.peers();
-        let best = peers.iter().find(|known| known.peer == *peer)?.addresses.first()?;
-        Some(Path::new(sinew_link::Transport::Overlay, best))
     }
 
     /// The round trip that the timeouts of a link allow for in any case. A thin path fills up from one moment to the next.

@@ -1,63 +1,8 @@
-use std::fmt;
 use std::time::{Duration, Instant};
 
-use sinew_link::Transport;
 use sinew_membership::NodeInfo;
+use sinew_overlay::Path;
 use sinew_wire::PeerId;
-
-/// The kind of path that a link takes, from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Path {
-    /// The Unix socket of a node on the same host.
-    Unix,
-    /// Our own QUIC, straight to the node.
-    Quic,
-    /// Our own TLS over TCP, straight to the node.
-    Tls,
-    /// A stream of the overlay, straight to the node.
-    Overlay,
-    /// A stream of the overlay, in a WebSocket to the HTTP listener of one of the two.
-    Wss,
-    /// A stream of the overlay, through a relay.
-    Relayed,
-}
-
-impl Path {
-    pub(crate) fn new(transport: Transport, remote: &str) -> Self {
-        match transport {
-            Transport::Quic => Self::Quic,
-            Transport::Unix => Self::Unix,
-            Transport::Tls | Transport::Memory => Self::Tls,
-            Transport::Overlay if remote.contains("/p2p-circuit") => Self::Relayed,
-            Transport::Overlay if sinew_overlay::is_websocket(remote) => Self::Wss,
-            Transport::Overlay => Self::Overlay,
-            Transport::Wss => Self::Wss,
-        }
-    }
-
-    /// Whether the link goes to one of the node's listeners, without the overlay.
-    pub(crate) const fn is_direct(self) -> bool {
-        matches!(self, Self::Unix | Self::Quic | Self::Tls)
-    }
-
-    /// The name in listings.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Unix => "unix",
-            Self::Quic => "quic",
-            Self::Tls => "tls",
-            Self::Overlay => "overlay",
-            Self::Wss => "wss",
-            Self::Relayed => "relayed",
-        }
-    }
-}
-
-impl fmt::Display for Path {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
 
 /// A link to another node.
 #[derive(Debug, Clone, PartialEq, Eq)]

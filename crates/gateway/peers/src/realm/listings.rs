@@ -42,12 +42,12 @@ fn prefers_link(context: &Context, member: &Member) -> bool {
     let has_link = member.link.lock().is_some();
     has_link
         || would_congest(context, member)
-        || (context.overlay_path(&member.peer).is_none() && member.blocked().is_none())
+        || (context.overlay.path(&member.peer).is_none() && member.blocked().is_none())
 }
 
 /// Whether asking over the overlay would add a second handshake to a congested link. All nodes with a view ask at once.
 fn would_congest(context: &Context, member: &Member) -> bool {
-    context.overlay.is_congested(member.peer) && context.overlay_path(&member.peer).is_none()
+    context.overlay.is_congested(member.peer) && context.overlay.path(&member.peer).is_none()
 }
 
 impl Network for Links {

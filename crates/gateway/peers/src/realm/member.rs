@@ -1,5 +1,5 @@
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -44,8 +44,6 @@ pub(crate) struct Member {
     pub(crate) traffic: Traffic,
     /// The current link, for listings.
     pub(crate) link: Mutex<Option<LinkInfo>>,
-    /// How many direct links in a row ended before our hello was answered.
-    pub(crate) cut_short: AtomicU32,
     /// The dials since the last link, all of which failed.
     pub(crate) failed: Mutex<Option<FailedDials>>,
     inbound: Arc<InboundLock>,
@@ -207,7 +205,6 @@ impl Member {
             alarm: Alarm::default(),
             traffic: Traffic::default(),
             link: Mutex::default(),
-            cut_short: AtomicU32::new(0),
             failed: Mutex::default(),
             inbound,
         })

@@ -39,8 +39,8 @@ async fn nothing_is_lost_repeated_or_reordered_when_links_are_cut() {
         setup.schemes = &["tls"];
         setup.proxied = true;
         // A link is lost with each cut: don't wait for the next one as long as in the field.
-        setup.mesh.pool.backoff_min = Duration::from_millis(5);
-        setup.mesh.pool.backoff_max = Duration::from_millis(20);
+        setup.overlay.dials.backoff_min = Duration::from_millis(5);
+        setup.overlay.dials.backoff_max = Duration::from_millis(20);
     })
     .await;
     let (mut here, mut there) = (one.client(1), other.client(1));
@@ -179,9 +179,9 @@ async fn a_link_that_carries_nothing_any_more_is_noticed_and_replaced() {
         setup.proxied = true;
         setup.mesh.ping_after = Duration::from_millis(500);
         setup.mesh.dead_after = Duration::from_millis(1500);
-        setup.mesh.stagger = Duration::from_millis(50);
-        setup.mesh.direct_first = PATIENCE;
-        setup.mesh.pool.backoff_min = Duration::from_millis(10);
+        setup.overlay.dials.stagger = Duration::from_millis(50);
+        setup.overlay.dials.direct_first = PATIENCE;
+        setup.overlay.dials.backoff_min = Duration::from_millis(10);
     })
     .await;
     let [first, second] = &other.proxies[..] else { panic!("each listener has one") };
@@ -247,8 +247,8 @@ async fn a_better_path_takes_the_place_of_the_overlay_without_a_gap() {
     let [one, other] = nodes(|setup| {
         setup.schemes = &["tls"];
         setup.proxied = true;
-        setup.mesh.direct_first = Duration::from_millis(50);
-        setup.mesh.upgrade_interval = Duration::from_millis(100);
+        setup.overlay.dials.direct_first = Duration::from_millis(50);
+        setup.overlay.dials.upgrade_interval = Duration::from_millis(100);
     })
     .await;
     // At first only the overlay works.
@@ -266,8 +266,8 @@ async fn a_better_path_takes_the_place_of_the_overlay_without_a_gap() {
 async fn quic_takes_the_place_of_tls_without_a_gap_once_datagrams_pass() {
     let [one, other] = nodes(|setup| {
         setup.gated = true;
-        setup.mesh.stagger = Duration::from_millis(50);
-        setup.mesh.upgrade_interval = Duration::from_millis(100);
+        setup.overlay.dials.stagger = Duration::from_millis(50);
+        setup.overlay.dials.upgrade_interval = Duration::from_millis(100);
     })
     .await;
     let open = || one.gates.iter().chain(&other.gates).for_each(Gate::open);
@@ -313,7 +313,7 @@ async fn a_node_that_cannot_be_reached_costs_few_dials() {
     let [one, other] = nodes(|setup| {
         setup.schemes = &["tls"];
         setup.proxied = true;
-        setup.mesh.pool.backoff_min = Duration::from_millis(100);
+        setup.overlay.dials.backoff_min = Duration::from_millis(100);
     })
     .await;
     let mut subscriber = other.client(1);

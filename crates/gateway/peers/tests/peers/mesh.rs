@@ -12,8 +12,8 @@ use sinew_wire::Policy;
 async fn a_message_reaches_the_subscriber_on_another_node_and_no_node_without_one() {
     let [publishing, listening, idle] = nodes(|setup| {
         // However long the first handshake takes, no other way is tried meanwhile.
-        setup.mesh.stagger = PATIENCE;
-        setup.mesh.direct_first = PATIENCE;
+        setup.overlay.dials.stagger = PATIENCE;
+        setup.overlay.dials.direct_first = PATIENCE;
     })
     .await;
     let mut subscriber = listening.client(1);

@@ -62,7 +62,7 @@ async fn start(crowd: &Crowd, realm: &str, former: Option<PeerId>, change: impl 
         // What is tested is who holds a link, not how soon a slow machine has done a hundred handshakes.
         setup.link.handshake_timeout = PATIENCE;
         setup.mesh.handshake_timeout = PATIENCE;
-        setup.mesh.dial_timeout = PATIENCE;
+        setup.overlay.dials.timeout = PATIENCE;
         // The peers share a process, so during those handshakes a busy one may answer its ping late.
         setup.mesh.dead_after = PATIENCE;
     });

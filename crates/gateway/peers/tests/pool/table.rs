@@ -82,8 +82,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(size(32, 256)))]
 
     #[test]
-    fn does_what_the_naive_list_does(steps in steps(24), max in 1_usize..12, seed: u64) {
-        let mut table = Table::new(config(max), seed);
+    fn does_what_the_naive_list_does(steps in steps(24), max in 1_usize..12) {
+        let mut table = Table::new(config(max));
         let mut model = Model { max, ..Model::default() };
         let mut now = Instant::now();
         for step in steps {
@@ -91,7 +91,7 @@ proptest! {
                 Step::Dial(peer) => dial(&mut table, &mut model, peer, now)?,
                 Step::Failed(peer) => {
                     let dialling = model.row(peer).is_some_and(|row| row.link.is_none());
-                    prop_assert_eq!(table.dial_failed(&peer, now).is_some(), dialling);
+                    prop_assert_eq!(table.dial_failed(&peer), dialling);
                     if dialling {
                         model.remove(peer);
                     }
@@ -107,8 +107,8 @@ proptest! {
                 Step::Down(peer, lost) => {
                     let reason = if lost { Closed::Lost } else { Closed::Peer };
                     if let Some(link) = model.row(peer).and_then(|row| row.link) {
-                        prop_assert!(table.down(&peer, link, reason, now));
-                        prop_assert!(!table.down(&peer, link, reason, now), "only once");
+                        prop_assert!(table.down(&peer, link, reason));
+                        prop_assert!(!table.down(&peer, link, reason), "only once");
                         model.remove(peer);
                     }
                 }
@@ -153,9 +153,6 @@ fn dial(table: &mut Table<u16>, model: &mut Model, peer: u16, now: Instant) -> R
     let known = table.state(&peer);
     match table.dial(&peer, now) {
         Ok(Dial::Known(state)) => prop_assert_eq!(Some(state), known),
-        Ok(Dial::Wait(until)) => {
-            prop_assert!(known.is_none() && until > now && until <= now + Duration::from_secs(30));
-        }
         Ok(Dial::Go { evicted }) => {
             prop_assert!(known.is_none(), "one dial per peer");
             prop_assert_eq!(model.room(), Ok(evicted));
@@ -187,7 +184,7 @@ fn up(table: &mut Table<u16>, model: &mut Model, peer: u16, now: Instant) -> Res
 
 #[test]
 fn twelve_hundred_peers_share_a_thousand_links() {
-    let mut table = Table::new(config(1_000), 7);
+    let mut table = Table::new(config(1_000));
     let start = Instant::now();
     let mut evicted = Vec::new();
     for peer in 0..1_200_u32 {
@@ -217,7 +214,7 @@ fn twelve_hundred_peers_share_a_thousand_links() {
 
 #[test]
 fn busy_links_are_never_evicted() {
-    let mut table = Table::new(config(3), 1);
+    let mut table = Table::new(config(3));
     let now = Instant::now();
     for peer in 0..3 {
         table.up(&peer, now).expect("there is room");
@@ -233,57 +230,20 @@ fn busy_links_are_never_evicted() {
 }
 
 #[test]
-fn pauses_between_dials_grow_with_jitter_and_end() {
-    let pauses = |seed: u64| {
-        let mut table = Table::new(config(10), seed);
-        let mut now = Instant::now();
-        let mut pauses = Vec::new();
-        for _ in 0..12 {
-            assert!(matches!(table.dial(&1, now), Ok(Dial::Go { .. })));
-            let until = table.dial_failed(&1, now).expect("it was under way");
-            assert_eq!(table.dial(&1, now), Ok(Dial::Wait(until)));
-            pauses.push(until - now);
-            now = until;
-        }
-        pauses
-    };
-    let some = pauses(1);
-    for (nth, pause) in some.iter().enumerate() {
-        let full = Duration::from_millis(250 << nth.min(10)).min(Duration::from_secs(30));
-        assert!(*pause >= full / 2 && *pause <= full, "{nth}: {pause:?}");
-    }
-    assert_eq!(some, pauses(1), "the same seed, the same pauses");
-    assert_ne!(some, pauses(2));
-}
-
-#[test]
-fn a_flapping_path_is_not_dialled_without_end_and_a_good_one_is_at_once() {
-    let mut table = Table::new(config(10), 1);
-    let now = Instant::now();
-    let link = table.up(&1, now).unwrap().link;
-    table.down(&1, link, Closed::Lost, now + Duration::from_secs(1));
-    assert!(matches!(table.dial(&1, now + Duration::from_secs(1)), Ok(Dial::Wait(_))));
-    table.forgive(&1);
-    let link = table.up(&1, now).unwrap().link;
-    table.down(&1, link, Closed::Lost, now + Duration::from_secs(20));
-    assert!(matches!(table.dial(&1, now + Duration::from_secs(20)), Ok(Dial::Go { .. })));
-}
-
-#[test]
 fn news_of_a_former_link_changes_nothing() {
-    let mut table = Table::new(config(10), 1);
+    let mut table = Table::new(config(10));
     let now = Instant::now();
     let first = table.up(&1, now).unwrap().link;
     let second = table.up(&1, now).unwrap();
     assert_eq!(second.replaced, Some(first));
-    assert!(!table.down(&1, first, Closed::Lost, now));
-    assert_eq!(table.link(&1), Some((second.link, now)));
+    assert!(!table.down(&1, first, Closed::Lost));
+    assert_eq!(table.link(&1), Some(second.link));
     assert_eq!(table.counters().closed(Closed::Replaced), 1);
 }
 
 #[test]
 fn the_most_recently_used_links_stay_open() {
-    let mut table = Table::new(PoolConfig::default(), 7);
+    let mut table = Table::new(PoolConfig::default());
     let start = Instant::now();
     for peer in 0..8_u32 {
         table.up(&peer, start).expect("there is room");

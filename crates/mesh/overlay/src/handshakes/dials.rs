@@ -14,7 +14,6 @@ use sinew_link::{Address, HandshakeBudget, TCP_KNOCK_BYTES, knock_quic, knock_tc
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::crowds::Crowds;
 use super::retries::{Rank, Retries};
 
 /// The overlay may exceed the budget by this many dials, so that the data plane cannot hold up the membership.
@@ -51,7 +50,6 @@ pub(crate) struct Port {
 pub(crate) struct Dials {
     pub(crate) budget: HandshakeBudget,
     pub(crate) retries: Mutex<Retries>,
-    pub(crate) crowds: Mutex<Crowds>,
     /// The latest pending QUIC dial to each host and port.
     pub(crate) pending: Mutex<HashMap<Multiaddr, watch::Sender<Stage>>>,
     ports: Mutex<LruCache<SocketAddr, Port>>,
@@ -70,7 +68,6 @@ impl Default for Dials {
         Self {
             budget: HandshakeBudget::default(),
             retries: Mutex::new(Retries::new(Instant::now())),
-            crowds: Mutex::default(),
             pending: Mutex::default(),
             ports: Mutex::new(cache()),
             problems: Mutex::new(cache()),
@@ -89,6 +86,11 @@ impl Dials {
 
     pub(crate) fn take_longest_handshake(&self) -> Duration {
         std::mem::take(&mut self.longest_handshake.lock())
+    }
+
+    /// The stages of the pending QUIC dial to a host and port.
+    pub(crate) fn follow(&self, target: &Multiaddr) -> Option<watch::Receiver<Stage>> {
+        self.pending.lock().get(target).map(watch::Sender::subscribe)
     }
 
     pub(crate) fn port(&self, at: SocketAddr) -> Port {

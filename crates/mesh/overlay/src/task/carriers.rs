@@ -38,7 +38,7 @@ const SCOUTED: usize = 4;
 impl Task {
     /// Whether a link to the peer carries traffic. Only that is worth a search for a better path.
     pub(super) fn is_in_use(&self, peer: &Peer) -> bool {
-        peer.links() > usize::from(self.shared.idle_links.lock().contains(&peer.id))
+        peer.links() > usize::from(self.shared.remote(&peer.id).has_idle_link())
     }
 
     /// Starts the comparisons that are due, and closes the connections that a better one has replaced.
@@ -111,8 +111,8 @@ impl Task {
     }
 
     fn scout(&mut self, peer: PeerId, now: Instant) {
-        let mut carriers = self.shared.book.lock().best_carriers(SCOUTED);
-        carriers.extend(self.shared.book.lock().anchors(&peer));
+        let mut carriers = self.shared.remotes.lock().best_carriers(SCOUTED);
+        carriers.extend(self.shared.remote(&peer).approach().anchors.clone());
         self.connect_carriers(carriers, now);
     }
 

@@ -22,7 +22,8 @@ impl Task {
     /// Closes all connections and listeners, and waits until their ports are free.
     pub(super) async fn end(mut self) {
         self.close().await;
-        let sockets: Vec<SocketAddr> = self.swarm.listeners().filter_map(address::quic_socket).collect();
+        let mut sockets: Vec<SocketAddr> = self.swarm.listeners().filter_map(address::quic_socket).collect();
+        sockets.retain(|socket| self.config.shared_ports.iter().all(|shared| shared.number() != socket.port()));
         drop(self);
         wait_until_free(&sockets).await;
     }

@@ -13,9 +13,9 @@ use super::messages::State;
 use super::peer::{Connection, Peer, Rival};
 use super::{Task, count};
 use crate::behaviour::BehaviourEvent;
-use crate::book::PER_PEER;
 use crate::gate::DenyReason;
 use crate::limits::Exceeded;
+use crate::remote::addresses::PER_PEER;
 use crate::{Purpose, address, agent, peer_id};
 
 /// How long a peer of another realm is denied before it may identify itself again.
@@ -161,7 +161,6 @@ impl Task {
         if entry.connections.is_empty() {
             entry.since = now;
             entry.used = now;
-            entry.upgrade = (0, now);
         }
         let unaided = point.is_listener() && entry.connections.is_empty() && !entry.dialling;
         entry.dialling = false;
@@ -204,8 +203,10 @@ impl Task {
         // A peer whose access list refuses this node closes the connection right after the handshake, before it
         // identifies itself. That counts as a failed dial, so that this node does not redial in a tight loop. A peer
         // that has dialled also hangs up if it meant another node, such as one with this address at another site.
-        if entry.member.take().is_none() && was_dialled {
-            self.backoff.failed(peer, now);
+        match entry.member.take() {
+            Some(_) => self.shared.remote_mut(peer).set_path(None),
+            None if was_dialled => self.shared.remote_mut(peer).dials.failed(now),
+            None => {}
         }
         entry.foreign = None;
         entry.early.clear();
@@ -291,7 +292,7 @@ impl Task {
             self.close_previous_incarnation(peer, &former);
         }
         if new {
-            self.backoff.succeeded(&peer);
+            self.shared.remote_mut(peer).dials.reset();
             self.bootstrap.member(peer);
             self.bootstrap.retry_now(now);
             self.event_queue.peer_changed(peer);

@@ -30,18 +30,14 @@ impl Task {
         self.shared.slowness.load(Ordering::Relaxed)
     }
 
-    pub(super) fn is_neighbour(&self, peer: &PeerId) -> bool {
-        self.shared.neighbours.load().as_ref().is_none_or(|neighbours| neighbours.contains(peer))
-    }
-
     /// Whether the membership watches this peer without needing a connection from here.
     pub(super) fn is_on_demand(&self, peer: &PeerId) -> bool {
-        self.is_large() && self.shared.book.lock().is_live(peer)
+        self.is_large() && self.shared.remote(peer).is_live()
     }
 
     pub(super) fn idle_timeout(&self, peer: &PeerId) -> Duration {
         let longest = self.config.idle_timeout;
-        if self.is_neighbour(peer) { longest } else { longest.min(IDLE) }
+        if self.shared.is_neighbour(peer) { longest } else { longest.min(IDLE) }
     }
 
     pub(super) fn handshakes(&self) -> u32 {
@@ -67,7 +63,8 @@ impl Task {
 
     /// Whether the dial of a peer has to wait for a later tick.
     pub(super) fn must_wait(&self, peer: &Peer, now: Instant) -> bool {
-        let yields = self.is_large() && self.own > peer.id && peer.waiting.is_empty() && self.is_neighbour(&peer.id);
+        let yields =
+            self.is_large() && self.own > peer.id && peer.waiting.is_empty() && self.shared.is_neighbour(&peer.id);
         (yields && now < peer.since + HEAD_START * self.slowness())
             || self.awaits_dial_of(peer, now)
             || !self.has_room_for_dial()
@@ -88,7 +85,8 @@ impl Task {
     /// Starts the dials that have waited, those of neighbours first.
     pub(super) fn dial_waiting(&mut self, now: Instant) {
         let waiting = self.peers.values().filter(|peer| peer.awaits_dial());
-        let mut waiting: Vec<_> = waiting.map(|peer| (!self.is_neighbour(&peer.id), peer.since, peer.id)).collect();
+        let mut waiting: Vec<_> =
+            waiting.map(|peer| (!self.shared.is_neighbour(&peer.id), peer.since, peer.id)).collect();
         waiting.sort_unstable();
 
         for (_, _, peer) in waiting {
@@ -118,7 +116,7 @@ impl Task {
 
     /// Keeps the live members in the DHT's routing table, which connections alone fill only in a small realm.
     pub(super) fn update_routes(&mut self) {
-        let changed = self.shared.book.lock().take_changed(ROUTES_PER_SWEEP / self.slowness() as usize);
+        let changed = self.shared.remotes.lock().take_changed(ROUTES_PER_SWEEP / self.slowness() as usize);
         for peer in changed {
             let libp2p_id = peer_id::to_libp2p(&peer);
             if self.swarm.is_connected(&libp2p_id) {
@@ -126,8 +124,8 @@ impl Task {
             }
 
             if self.is_on_demand(&peer) {
-                // One is enough, because each dial also gets those of the address book.
-                let first = self.shared.book.lock().get(&peer).into_iter().take(1).collect();
+                // One is enough, because each dial also gets the peer's known addresses.
+                let first = self.shared.remote(&peer).addresses.iter().take(1).cloned().collect();
                 self.set_routes(&libp2p_id, first);
             } else {
                 self.forget_route(&libp2p_id);

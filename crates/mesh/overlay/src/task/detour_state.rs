@@ -7,15 +7,12 @@ use libp2p::swarm::Stream;
 use sinew_wire::PeerId;
 
 use super::messages::Slot;
-use crate::backoff::Backoff;
 use crate::detour::offers::Offers;
 use crate::detour::{Entrance, Header};
 
 pub(super) struct Detours {
     pub(super) entrance: Entrance,
     pub(super) searches: HashMap<PeerId, Search>,
-    /// Spaces out the searches for a peer that nobody reaches.
-    pub(super) backoff: Backoff,
 }
 
 pub(super) struct Search {
@@ -77,6 +74,6 @@ pub(super) enum Step {
 
 impl Detours {
     pub(super) fn new(entrance: Entrance) -> Self {
-        Self { entrance, searches: HashMap::new(), backoff: Backoff::new() }
+        Self { entrance, searches: HashMap::new() }
     }
 }

@@ -52,7 +52,7 @@ impl Task {
     pub(super) fn seek_detour(&mut self, to: PeerId, start: Instant) {
         // From behind a NAT, a member without a public address answers at once or not at all.
         let is_doubtful = self.reach.router().is_some()
-            && self.shared.book.lock().rank(&to) > Rank::Public
+            && self.shared.remote(&to).approach().rank > Rank::Public
             && !self.may_dial_through_relay(&to);
         let start =
             if is_doubtful { start.min(Instant::now() + NEIGHBOUR_FIRST * self.slowness_towards(&to)) } else { start };
@@ -61,11 +61,11 @@ impl Task {
             search.start = search.start.min(start);
         } else if self.takes_detours()
             && self.detours.searches.len() < SEARCHES
-            && self.detours.backoff.may_dial(&to, start)
+            && self.shared.remote(&to).detours.may_dial(start)
         {
             self.detours.searches.insert(to, Search { start, candidates: None, paused_until: None });
 
-            let anchors = self.shared.book.lock().anchors(&to);
+            let anchors = self.shared.remote(&to).approach().anchors.clone();
             self.connect_carriers(anchors, Instant::now());
         }
     }
@@ -103,7 +103,7 @@ impl Task {
         let mut searches = std::mem::take(&mut self.detours.searches);
         searches.retain(|to, search| {
             if self.peers.get(to).is_some_and(Peer::answers) {
-                self.detours.backoff.succeeded(to);
+                self.shared.remote_mut(*to).detours.reset();
                 return false;
             }
             if now < search.start || search.paused_until.is_some_and(|until| now < until) {
@@ -112,14 +112,14 @@ impl Task {
             if self.slowness() > 1 && !self.has_spare_handshakes() {
                 return true;
             }
-            let anchors = self.shared.book.lock().anchors(to);
+            let anchors = self.shared.remote(to).approach().anchors.clone();
             let is_connecting = |anchor: &PeerId| self.peers.get(anchor).is_some_and(|peer| !peer.is_member());
             if !anchors.is_empty() && anchors.iter().all(is_connecting) && now < search.start + DIRECT_FIRST {
                 return true;
             }
 
             let Some(carrier) = search.candidates.get_or_insert_with(|| self.carriers(to)).pop() else {
-                self.detours.backoff.failed(*to, now);
+                self.shared.remote_mut(*to).detours.failed(now);
                 return false;
             };
             self.open_stream(carrier, Kind::Detour, Opening::Detour { carrier, to: *to });
@@ -133,7 +133,7 @@ impl Task {
     /// They include the anchors of `to`, and the oldest peer, because this node probably joined through it, and others may
     /// reach nobody else. Some are picked at random, so that repeated searches find any member that can help.
     fn carriers(&self, to: &PeerId) -> Vec<PeerId> {
-        let anchors = self.shared.book.lock().anchors(to);
+        let anchors = self.shared.remote(to).approach().anchors.clone();
         let is_near =
             |peer: &&Peer| peer.is_member() && peer.answers() && (peer.is_direct() || anchors.contains(&peer.id));
         let mut near: Vec<&Peer> = self.peers.values().filter(is_near).collect();
@@ -156,7 +156,7 @@ impl Task {
 
     /// A relay says that it is one when it identifies itself, which may be before its record arrives.
     pub(super) fn rank(&self, peer: &Peer) -> Rank {
-        if peer.relays { Rank::Relay } else { self.shared.book.lock().rank(&peer.id) }
+        if peer.relays { Rank::Relay } else { self.shared.remote(&peer.id).approach().rank }
     }
 
     pub(super) fn ask_for_detour(&mut self, carrier: PeerId, to: PeerId, stream: Stream) {

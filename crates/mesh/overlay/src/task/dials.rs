@@ -12,24 +12,17 @@ use sinew_wire::PeerId;
 use super::detours::DIRECT_FIRST;
 use super::peer::{Connection, Peer};
 use super::{Task, count};
-use crate::backoff::{Backoff, jittered};
 use crate::gate::DenyReason;
 use crate::handshakes::retries::Rank;
 use crate::limits::Exceeded;
 use crate::quic_first::SUPERSEDED;
-use crate::{address, peer_id};
-
-/// First delay before retrying a better path to a peer that is relayed or connected over TCP. It doubles each time.
-const UPGRADE_DELAY: Duration = Duration::from_secs(10);
+use crate::{Nat, address, peer_id};
 
 /// A suspected peer is redialled after this much silence. Also the minimum time between two such dials.
 const DOUBTFUL: Duration = Duration::from_millis(600);
 
 /// A peer that is considered dead is disconnected after this much silence.
 const SILENT: Duration = Duration::from_secs(4);
-
-/// Maximum delay before retrying a better path.
-const MAX_UPGRADE_DELAY: Duration = Duration::from_secs(300);
 
 /// How long after its start a node that has peers still dials remembered members. Its peers may have restarted too.
 const REMEMBERED: Duration = Duration::from_secs(60);
@@ -102,16 +95,17 @@ impl Task {
     pub(super) fn connect(&mut self, peer: PeerId, now: Instant) {
         let Some(entry) = self.peers.get(&peer).filter(|entry| entry.awaits_dial()) else { return };
         let libp2p_id = entry.libp2p_id;
-        let is_gone = self.shared.book.lock().is_gone(&peer);
+        let is_gone = self.shared.remote(&peer).is_gone();
         self.stirred = now;
         if !is_gone && self.must_wait(entry, now) {
             return;
         }
 
-        let may_dial = self.backoff.may_dial(&peer, now) && (!is_gone || self.take_retry(peer, now));
+        let may_dial = self.shared.remote(&peer).dials.may_dial(now) && (!is_gone || self.take_retry(peer, now));
         if may_dial || !is_gone {
             // A peer with anchors has said that a dial will probably fail.
-            let has_anchors = !self.shared.book.lock().anchors(&peer).is_empty() && !self.may_dial_through_relay(&peer);
+            let has_anchors =
+                !self.shared.remote(&peer).approach().anchors.is_empty() && !self.may_dial_through_relay(&peer);
             self.seek_detour(peer, if has_anchors { now } else { now + DIRECT_FIRST * self.slowness_towards(&peer) });
         }
         if !may_dial {
@@ -119,7 +113,7 @@ impl Task {
             self.give_up(peer);
             return;
         }
-        // The addresses come from the address book, identify and the routing table.
+        // The addresses come from the peer's state machine, identify and the routing table.
         let options = DialOpts::peer_id(libp2p_id).build();
         match self.dial(options) {
             Ok(()) | Err(DialError::DialPeerConditionFalse(_)) => {
@@ -131,7 +125,7 @@ impl Task {
             Err(error) => {
                 tracing::debug!(%peer, %error, "cannot dial");
                 if !matches!(error, DialError::NoAddresses) {
-                    self.backoff.failed(peer, now);
+                    self.shared.remote_mut(peer).dials.failed(now);
                 }
                 self.give_up(peer);
             }
@@ -155,10 +149,14 @@ impl Task {
     pub(super) fn dial_last_neighbours(&mut self, now: Instant) {
         let neighbours = self.shared.dials.retries.lock().last_neighbours();
         for peer in neighbours {
-            let is_gone = self.shared.book.lock().is_gone(&peer);
+            let is_gone = self.shared.remote(&peer).is_gone();
             let is_admitted = !self.swarm.behaviour().gate.is_filtered(&peer_id::to_libp2p(&peer));
 
-            if is_gone && is_admitted && !self.peers.contains_key(&peer) && self.backoff.may_dial(&peer, now) {
+            if is_gone
+                && is_admitted
+                && !self.peers.contains_key(&peer)
+                && self.shared.remote(&peer).dials.may_dial(now)
+            {
                 self.peer_mut(peer, now);
                 self.connect(peer, now);
             }
@@ -169,7 +167,7 @@ impl Task {
     pub(super) fn on_network_changed(&mut self, now: Instant) {
         self.shared.dials.retries.lock().network_changed(now);
         self.shared.dials.budget.restart();
-        self.backoff.retry_now(now);
+        self.shared.remotes.lock().iter_mut().for_each(|remote| remote.dials.retry_now(now));
         self.bootstrap.retry_now(now);
         self.dial_last_neighbours(now);
     }
@@ -183,7 +181,6 @@ impl Task {
         if gone {
             let was_neighbour = self.peers.get(&peer).is_some_and(|entry| entry.is_member() && entry.is_direct());
             self.shared.dials.retries.lock().member_failed(peer, was_neighbour, now);
-            self.shared.dials.crowds.lock().member_failed(peer);
         }
         if gone && !self.peers.values().any(|other| other.id != peer && other.is_member() && other.answers()) {
             self.shared.dials.budget.restart();
@@ -210,7 +207,7 @@ impl Task {
 
     pub(super) fn apply_filter(&mut self) {
         // Dials that failed under the previous filter may succeed now.
-        self.backoff = Backoff::new();
+        self.shared.remotes.lock().iter_mut().for_each(|remote| remote.dials.reset());
         let refused = self.swarm.connected_peers().filter(|peer| self.swarm.behaviour().gate.is_filtered(peer));
         for peer in refused.copied().collect::<Vec<_>>() {
             self.forget_route(&peer);
@@ -236,8 +233,7 @@ impl Task {
         let is_meeting = link.last_answer().is_some_and(|at| now < at.into_std() + link.usual_time() * MEETING);
         let is_dialling = self.shared.dials.last_candidate.lock().is_some_and(|at| now < at + CANDIDATE_FIRST);
 
-        let book = self.shared.book.lock();
-        (is_meeting || is_dialling) && !self.peers.keys().any(|peer| book.is_live(peer))
+        (is_meeting || is_dialling) && !self.peers.keys().any(|peer| self.shared.remote(peer).is_live())
     }
 
     /// Dials an address once, unless a connection leads there already.
@@ -253,13 +249,13 @@ impl Task {
 
         libp2p_id != self.libp2p_id
             && !self.swarm.is_connected(&libp2p_id)
-            && self.backoff.may_dial(&peer, now)
+            && self.shared.remote(&peer).dials.may_dial(now)
             && self.dial(DialOpts::peer_id(libp2p_id).build()).is_ok()
     }
 
     /// Multicast DNS lists a node for minutes after its goodbye. By then its port may belong to the next program.
     pub(super) fn nearby_nodes(&self) -> impl Iterator<Item = PeerId> {
-        self.nearby.keys().filter_map(peer_id::from_libp2p).filter(|peer| !self.shared.book.lock().has_left(peer))
+        self.nearby.keys().filter_map(peer_id::from_libp2p).filter(|peer| !self.shared.remote(peer).has_left())
     }
 
     /// Dials the nodes that multicast DNS has found, and the members of an earlier run that have not answered yet.
@@ -292,7 +288,7 @@ impl Task {
                 break;
             }
 
-            let is_retry = self.backoff.has_failed(&peer);
+            let is_retry = self.shared.remote(&peer).dials.has_failed(now);
             if is_retry && !(self.has_spare_handshakes() && self.shared.dials.retries.lock().allows(Rank::Other, now)) {
                 continue;
             }
@@ -306,9 +302,8 @@ impl Task {
 
     /// All members in a local network hear of a stranger at once. Each takes the chance that lets one of them dial it.
     fn nearby_candidates_to_dial(&self) -> Vec<PeerId> {
-        let nearby: Vec<_> = self.nearby_nodes().collect();
-        let book = self.shared.book.lock();
-        let (mut members, mut strangers): (Vec<_>, Vec<_>) = nearby.into_iter().partition(|peer| book.is_live(peer));
+        let is_member = |peer: &PeerId| self.shared.remote(peer).is_live();
+        let (mut members, mut strangers): (Vec<_>, Vec<_>) = self.nearby_nodes().partition(is_member);
 
         strangers.retain(|_| rand::random_range(0..=members.len()) == 0);
         members.append(&mut strangers);
@@ -344,9 +339,9 @@ impl Task {
         }
         tracing::debug!(%peer, %error, "dial failed");
         if !refused {
-            self.backoff.failed(peer, now);
+            self.shared.remote_mut(peer).dials.failed(now);
             if self.leaves_return_to(&peer) {
-                self.backoff.pause_longest(&peer);
+                self.shared.remote_mut(peer).dials.pause_longest();
             }
             if !self.is_on_demand(&peer) {
                 self.forget_route(&libp2p_id);
@@ -365,29 +360,22 @@ impl Task {
             return;
         }
 
-        let mut book = self.shared.book.lock();
+        let mut remote = self.shared.remote_mut(peer);
         for (at, error) in errors.iter().filter(|(at, _)| !address::is_relayed(at)) {
-            book.failed(&peer, address::split_peer(at.clone()).0, transport_problem(error));
+            remote.addresses.failed(address::split_peer(at.clone()).0, transport_problem(error));
         }
     }
 
     /// Dials the direct addresses of relayed peers, and the QUIC addresses of peers that are connected over TCP.
     pub(super) fn upgrade_paths(&mut self, now: Instant) {
+        // The test of its address may end without a verdict.
+        let is_behind_nat = self.nat == Nat::Private || (self.nat == Nat::Unknown && self.reach.router().is_some());
+
         let mut dials = Vec::new();
-        for peer in self.peers.values_mut() {
-            if peer.has_direct_quic() {
-                peer.upgrade = (0, now);
-                continue;
-            }
-            if !peer.is_member() || peer.upgrade.1 > now {
-                continue;
-            }
-            let ((times, _), direct) = (peer.upgrade, peer.is_direct());
-            let is_better = |one: &Multiaddr| !address::is_relayed(one) && (!direct || address::is_quic(one));
-            peer.upgrade = (times.saturating_add(1), now + jittered(UPGRADE_DELAY, times, MAX_UPGRADE_DELAY));
-            let known = self.shared.book.lock().get(&peer.id);
-            let better: Vec<Multiaddr> = known.into_iter().filter(is_better).collect();
-            if times > 0 && !better.is_empty() {
+        for peer in self.peers.values().filter(|peer| peer.is_member()) {
+            let is_idle = is_behind_nat && !self.is_in_use(peer);
+            let better = self.shared.remote_mut(peer.id).take_upgrade(is_idle, now);
+            if !better.is_empty() {
                 dials.push(
                     DialOpts::peer_id(peer.libp2p_id).condition(PeerCondition::NotDialing).addresses(better).build(),
                 );

@@ -38,7 +38,7 @@ use libp2p::core::transport::ListenerId;
 use libp2p::request_response::OutboundRequestId;
 use libp2p::swarm::{ConnectionId, Stream};
 use libp2p::{Multiaddr, PeerId as Libp2pId, Swarm};
-use sinew_link::{Identity, Link};
+use sinew_link::{Identity, Link, MeshQuic};
 use sinew_wire::PeerId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -51,7 +51,7 @@ use self::own_addresses::OwnAddresses;
 use self::peer::Peer;
 use self::queries::Dht;
 use self::relays::Relays;
-use crate::backoff::{Backoff, DialBudget};
+use crate::backoff::DialBudget;
 use crate::behaviour::{Behaviour, ProtocolNames};
 use crate::detour::DetourTransport;
 use crate::event::Reply;
@@ -123,6 +123,7 @@ pub(crate) struct Task {
     names: ProtocolNames,
     config: OverlayConfig,
     shared: Arc<Shared>,
+    quic: Arc<MeshQuic>,
     own: PeerId,
     libp2p_id: Libp2pId,
 
@@ -135,7 +136,6 @@ pub(crate) struct Task {
     event_queue: EventQueue,
 
     peers: HashMap<PeerId, Peer>,
-    backoff: Backoff,
     budget: DialBudget,
     /// Its first entries are those of the meeting port.
     bootstrap: Bootstrap,
@@ -188,18 +188,17 @@ impl Task {
         identity: &Identity,
         config: OverlayConfig,
         shared: Arc<Shared>,
-        commands: mpsc::Receiver<Command>,
-        events: mpsc::Sender<Event>,
-        asks: mpsc::Sender<Ask>,
+        quic: Arc<MeshQuic>,
+        (commands, events, asks): (mpsc::Receiver<Command>, mpsc::Sender<Event>, mpsc::Sender<Ask>),
     ) -> Result<Self, OverlayError> {
         let names = ProtocolNames::new(&config.realm)?;
         for (peer, addresses) in &config.remembered {
-            shared.book.lock().set(*peer, addresses);
+            shared.remote_mut(*peer).set_addresses(*peer, addresses);
         }
         let (detours, entrance) = DetourTransport::new();
         let (web, arrivals) = WebTransport::new();
         shared.websockets.get_or_init(|| arrivals);
-        let swarm = swarm::build(identity, &names, &config, &shared, detours, web)?;
+        let swarm = swarm::build(identity, &names, &config, &shared, (Arc::clone(&quic), detours, web))?;
         let (libp2p_id, own, now) = (*swarm.local_peer_id(), shared.peer, Instant::now());
         let mut bootstrap = Bootstrap::new(libp2p_id);
         for text in config.meeting_port.iter().chain(&config.bootstrap) {
@@ -209,6 +208,7 @@ impl Task {
             swarm: Lazy::new(swarm),
             names,
             shared,
+            quic,
             own,
             libp2p_id,
             commands,
@@ -219,7 +219,6 @@ impl Task {
             tasks: JoinSet::new(),
             event_queue: EventQueue::default(),
             peers: HashMap::new(),
-            backoff: Backoff::new(),
             budget: DialBudget::new(now),
             bootstrap,
             is_meeting_port_foreign: false,

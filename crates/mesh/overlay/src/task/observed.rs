@@ -22,9 +22,9 @@ impl Task {
         let connection = self.peers.get_mut(&peer).and_then(|peer| peer.connection(id));
         let Some(connection) = connection.filter(|connection| !connection.relayed) else { return };
 
-        self.shared.book.lock().clear_failures(&peer);
+        self.shared.remote_mut(peer).addresses.clear_failures();
         if connection.dialled && address::ip(&connection.remote).is_some_and(|ip| !ip.is_loopback()) {
-            self.shared.book.lock().answered(peer, connection.remote.clone());
+            self.shared.remote_mut(peer).addresses.answered(connection.remote.clone());
         }
 
         let observed = address::split_peer(observed.clone()).0;
@@ -49,6 +49,12 @@ impl Task {
 
         let socket = address::quic_socket(&observed).filter(|socket| !socket.ip().is_loopback());
         if socket.is_none() || !connection.from_listener {
+            return;
+        }
+
+        // A hole opens only for the port from which this node dials.
+        let from = address::quic_socket(&connection.remote).and_then(|peer| self.quic.towards(peer).ok());
+        if connection.accepted_at.zip(from).is_some_and(|(at, from)| at.port() != from.address().port()) {
             return;
         }
         connection.observed = Some(observed.clone());

@@ -1,6 +1,6 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use super::detour_state::Review;
 use super::messages::{MessageStream, State};
 use crate::codec::Body;
+use crate::path::{BestPath, Path, Sockets};
 use crate::streams::Kind;
 use crate::{OverlayError, Purpose, RequestError, address, detour, peer_id};
 
@@ -103,6 +104,8 @@ pub(super) struct Connection {
     pub(super) quic: bool,
     /// We dialled it.
     pub(super) dialled: bool,
+    /// The socket at which it was accepted, if it is direct and uses QUIC.
+    pub(super) accepted_at: Option<SocketAddr>,
     /// The peer dialled it while there was no other connection, over which a hole could have been arranged.
     pub(super) unaided: bool,
     /// It uses the port on which we listen. Those for AutoNAT's tests don't.
@@ -156,6 +159,7 @@ impl Connection {
             quic: address::is_quic(&remote),
             remote,
             dialled: point.is_dialer(),
+            accepted_at: address::quic_socket(through).filter(|_| point.is_listener() && !point.is_relayed()),
             unaided: false,
             from_listener: !matches!(point, ConnectedPoint::Dialer { port_use: PortUse::New, .. }),
             opened: now,
@@ -221,25 +225,15 @@ pub(super) struct Peer {
     pub(super) messages: MessageStream,
     pub(super) waiting: VecDeque<Operation>,
     pub(super) early: Vec<Early>,
-    /// The number of attempts to find a better path, and the time of the next one.
-    pub(super) upgrade: (u32, Instant),
     /// The carrier that relayed traffic should take.
     pub(super) carrier: Option<Libp2pId>,
     pub(super) review: Review,
-    /// Since when its links have had no direct connection.
-    pub(super) relayed_since: Instant,
-    /// When we last asked it to punch a hole.
-    pub(super) punch_asked: Instant,
-    /// When it last asked us to.
-    pub(super) punch_answered: Instant,
     /// Number of outgoing requests in flight.
     pub(super) asked: usize,
     /// A dial is pending, started by the task or by a protocol.
     pub(super) dialling: bool,
     /// Its dial has failed, and its work waits for a detour until then.
     pub(super) detour_until: Option<Instant>,
-    /// When it may be dialled again while all its connections are stalled.
-    pub(super) redial: Instant,
     /// When a second process with its key was last logged.
     pub(super) cloned: Option<Instant>,
 }
@@ -263,16 +257,11 @@ impl Peer {
             messages: MessageStream::new(now),
             waiting: VecDeque::new(),
             early: Vec::new(),
-            upgrade: (0, now),
             carrier: None,
             review: Review::new(now),
-            relayed_since: now,
-            punch_asked: now,
-            punch_answered: now,
             asked: 0,
             dialling: false,
             detour_until: None,
-            redial: now,
             cloned: None,
         }
     }
@@ -344,6 +333,29 @@ impl Peer {
                 )
             })
             .or_else(|| self.connections.first())
+    }
+
+    /// What the peer's state machine needs to know of its connections. `None` unless it is a member.
+    pub(super) fn best_path(&self, own: PeerId) -> Option<BestPath> {
+        let best = self.best(own).filter(|_| self.is_member())?;
+
+        // A peer that has got in by itself can dial the link too. That link then survives a change of the peer's address,
+        // which QUIC allows only for the end that has dialled.
+        let takes_links = best.works() && best.from_listener && !best.relayed && !best.unaided;
+        let peer = address::quic_socket(&best.remote).filter(|_| takes_links);
+        Some(BestPath {
+            kind: match (best.relayed, best.is_web()) {
+                (true, _) => Path::Relayed,
+                (false, true) => Path::Wss,
+                (false, false) => Path::Overlay,
+            },
+            carrier: best.relay.as_ref().and_then(peer_id::from_libp2p),
+            sockets: peer.map(|peer| Sockets { peer, accepted_at: best.accepted_at }),
+            is_direct: self.is_direct(),
+            has_direct_quic: self.has_direct_quic(),
+            since: self.since,
+            opened: self.connections.iter().map(|one| one.opened).min()?,
+        })
     }
 
     pub(super) fn connection(&mut self, id: ConnectionId) -> Option<&mut Connection> {

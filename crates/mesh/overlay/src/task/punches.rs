@@ -7,7 +7,6 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use futures::{AsyncReadExt, AsyncWriteExt};
-use hashbrown::HashSet;
 use libp2p::Multiaddr;
 use libp2p::swarm::Stream;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
@@ -15,14 +14,9 @@ use sinew_wire::PeerId;
 use tokio::time::timeout;
 
 use super::observed::HOLES;
-use super::peer::Peer;
 use super::{Opening, Task, TaskResult, count};
 use crate::address;
 use crate::streams::Kind;
-
-/// The pause between two attempts is a quarter of the time for which the peer has been relayed, within these limits.
-const SHORTEST_PAUSE: Duration = Duration::from_secs(8);
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
 /// The time for the exchange. A peer gets one exchange in this time.
 const EXCHANGE: Duration = Duration::from_secs(4);
@@ -33,33 +27,23 @@ const MAX_BYTES: u64 = 512;
 impl Task {
     /// Starts the attempt to punch a hole that has been due longest.
     pub(super) fn punch_again(&mut self, now: Instant) {
-        let moved = self.holes_changed;
-        let relayed = self.peers.values().filter(|peer| !peer.is_direct());
-        let in_use: HashSet<PeerId> = relayed.filter(|peer| self.is_in_use(peer)).map(|peer| peer.id).collect();
-        let due = self.peers.values_mut().filter_map(|peer| {
-            let is_in_use = in_use.contains(&peer.id);
-            if !is_in_use {
-                peer.relayed_since = now;
-            }
-            Some((next_attempt(peer, is_in_use, moved).filter(|due| *due <= now)?, peer))
+        let due = self.peers.values().filter(|peer| peer.is_member()).filter_map(|peer| {
+            let is_in_use = self.is_in_use(peer);
+            Some((self.shared.remote_mut(peer.id).next_punch(is_in_use, self.holes_changed, now)?, peer.id))
         });
-        let Some((_, peer)) = due.min_by_key(|(due, _)| *due) else { return };
+        let Some((_, peer)) = due.min().filter(|(due, _)| *due <= now) else { return };
 
-        peer.punch_asked = now;
-        let peer = peer.id;
+        self.shared.remote_mut(peer).punch_asked(now);
         if !self.holes().is_empty() {
             self.open_stream(peer, Kind::Punch, Opening::Punch(peer));
         }
     }
 
     pub(super) fn on_punch_stream(&mut self, id: PeerId, stream: Stream, now: Instant) {
-        let Some(peer) = self.peers.get_mut(&id) else { return };
-        if now.saturating_duration_since(peer.punch_answered) < EXCHANGE {
+        if !self.shared.remote_mut(id).answer_punch(EXCHANGE, now) {
             tracing::debug!(peer = %id, "refused to punch a hole again so soon");
             return count!(self, refused_streams);
         }
-
-        peer.punch_answered = now;
         self.exchange_holes(id, stream);
     }
 
@@ -89,23 +73,6 @@ impl Task {
             }
             Err(error) => tracing::debug!(peer = %id, %error, "got no addresses to punch a hole at"),
         }
-    }
-}
-
-/// `moved` is when our own addresses last changed. Only that is worth another attempt for a peer without traffic.
-fn next_attempt(peer: &Peer, is_in_use: bool, moved: Instant) -> Option<Instant> {
-    if peer.is_direct() || !peer.is_member() {
-        return None;
-    }
-
-    let opened = peer.connections.iter().map(|connection| connection.opened).min()?;
-    let last = opened.max(peer.punch_asked).max(peer.punch_answered);
-    let pause = last.saturating_duration_since(peer.relayed_since) / 4;
-
-    if last < moved {
-        Some(last + SHORTEST_PAUSE)
-    } else {
-        is_in_use.then(|| last + pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE))
     }
 }
 

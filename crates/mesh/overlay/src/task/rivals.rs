@@ -71,7 +71,7 @@ impl Task {
             tracing::error!(%by, "this node is refused, because {REMEDY}");
         }
         self.refused = Some((by, now));
-        self.backoff.failed(by, now);
+        self.shared.remote_mut(by).dials.failed(now);
         self.dirty = true;
     }
 }

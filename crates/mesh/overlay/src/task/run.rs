@@ -200,7 +200,6 @@ impl Task {
         self.maintain_relays(now);
         self.maintain_dht(now);
         if self.next_sweep <= now {
-            self.postpone_idle_upgrades(now);
             self.sweep(now);
         }
         if std::mem::take(&mut self.addresses_dirty) {

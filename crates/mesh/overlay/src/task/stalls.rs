@@ -14,7 +14,6 @@ use super::detours::DIRECT_FIRST;
 use super::peer::{Connection, Operation, Peer};
 use super::sweep::SWEEP;
 use super::{Opening, Task, count, pings};
-use crate::Nat;
 use crate::limits::PER_PEER;
 use crate::streams::Kind;
 
@@ -24,33 +23,10 @@ const FRESH: Duration = Duration::from_millis(500);
 /// The time that a probe gets, besides four round trips.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The time between two dials of a peer whose connections are all stalled.
-const REDIAL: Duration = Duration::from_secs(2);
-
 /// How long a detour stays open beside a direct connection, so that links can move without a break.
 const HANDOVER: Duration = Duration::from_secs(15);
 
-/// Behind a NAT, the time between two dials of a relayed peer without traffic.
-const IDLE_UPGRADE: Duration = Duration::from_secs(600);
-
 impl Task {
-    /// Behind a NAT, most dials for a direct path go to private addresses of other networks, and each costs 8 kB. So after
-    /// the first dial, a relayed peer gets the next ones soon only if it has traffic.
-    pub(super) fn postpone_idle_upgrades(&mut self, now: Instant) {
-        let is_early = |peer: &&Peer| now < peer.since + IDLE_UPGRADE * peer.upgrade.0.saturating_sub(1);
-
-        // The test of its address may end without a verdict.
-        let is_behind_nat = self.nat == Nat::Private || (self.nat == Nat::Unknown && self.reach.router().is_some());
-        let relayed = self.peers.values().filter(|peer| is_behind_nat && !peer.is_direct());
-        let idle: Vec<_> = relayed.filter(is_early).filter(|peer| !self.is_in_use(peer)).map(|peer| peer.id).collect();
-
-        for id in idle {
-            if let Some(peer) = self.peers.get_mut(&id) {
-                peer.upgrade.1 = peer.upgrade.1.max(now + SWEEP);
-            }
-        }
-    }
-
     /// Probes the connections to a peer that have been silent for a moment.
     pub(super) fn probe(&mut self, peer: PeerId, now: Instant) {
         self.probe_if(peer, now, |connection| now.saturating_duration_since(connection.heard) > FRESH);
@@ -151,8 +127,7 @@ impl Task {
                 self.swarm.close_connection(connection);
             }
 
-            if peer.redial <= now && may_dial {
-                peer.redial = now + REDIAL * slowness;
+            if may_dial && self.shared.remote_mut(id).take_redial(slowness, now) {
                 let options = DialOpts::peer_id(peer.libp2p_id).condition(PeerCondition::Always).build();
                 let _tried_again = self.dial(options);
                 self.seek_detour(id, now + DIRECT_FIRST / 2 * slowness);

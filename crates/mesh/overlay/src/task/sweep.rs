@@ -56,7 +56,6 @@ impl Task {
         self.sweep_peers(now);
         self.close_duplicates(now);
         self.sweep_requests();
-        self.backoff.expire(now);
         self.disconnect_idle(now);
         self.start_pings(now);
         self.review_resting(now);
@@ -279,18 +278,21 @@ impl Task {
             })
         });
         let is_connected = |peer: &PeerId| self.peers.get(peer).is_some_and(Peer::is_member);
-        self.backoff.recent(now).filter(|one| !is_connected(&one.peer)).chain(stalled).collect()
+        self.shared.remotes.lock().unreached(now).filter(|one| !is_connected(&one.peer)).chain(stalled).collect()
     }
 
-    fn nearby_candidates(&self) -> Vec<PeerId> {
+    fn nearby_candidates(&self, now: Instant) -> Vec<PeerId> {
         let is_foreign = |peer: &PeerId| self.peers.get(peer).is_some_and(|entry| entry.foreign.is_some());
-        self.nearby_nodes().filter(|peer| !self.backoff.has_failed(peer) && !is_foreign(peer)).collect()
+        self.nearby_nodes()
+            .filter(|peer| !self.shared.remote(peer).dials.has_failed(now) && !is_foreign(peer))
+            .collect()
     }
 
     pub(super) fn publish_snapshots(&mut self) {
         let now = Instant::now();
         let records = self.swarm.behaviour_mut().kad.store_mut().len();
         let members = self.peers.values().filter(|peer| peer.is_member());
+        members.clone().for_each(|peer| self.shared.remote_mut(peer.id).set_path(peer.best_path(self.own)));
         let mut peers: Vec<OverlayPeer> = members.map(|peer| snapshot(peer, self.own)).collect();
         peers.sort_unstable_by_key(|peer| peer.peer);
         let mut meeting_port = self.bootstrap.status();
@@ -302,7 +304,7 @@ impl Task {
             bootstrap,
             meeting_port,
             is_meeting_port_foreign: self.is_meeting_port_foreign,
-            nearby: self.nearby_candidates(),
+            nearby: self.nearby_candidates(now),
             peers: peers.len(),
             connections: self.peers.values().map(|peer| peer.connections.len()).sum(),
             dials_waiting: self.peers.values().filter(|peer| peer.awaits_dial()).count(),

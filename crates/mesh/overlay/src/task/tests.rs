@@ -11,7 +11,9 @@ use crate::behaviour::BehaviourEvent;
 fn task() -> (Task, Libp2pId) {
     let identity = Identity::generate();
     let (commands, events, asks) = (mpsc::channel(1).1, mpsc::channel(1).0, mpsc::channel(1).0);
-    let task = Task::new(&identity, OverlayConfig::default(), Shared::new(identity.peer_id()), commands, events, asks);
+    let (config, shared) = (OverlayConfig::default(), Shared::new(identity.peer_id()));
+    let quic = Arc::new(MeshQuic::new(&identity, &config.link).unwrap().0);
+    let task = Task::new(&identity, config, shared, quic, (commands, events, asks));
     (task.unwrap(), Identity::generate().keypair().public().to_peer_id())
 }
 
@@ -66,9 +68,9 @@ async fn an_mdns_peer_is_dialled_again_if_it_has_failed_but_not_if_it_has_left()
     task.on_swarm(SwarmEvent::Behaviour(BehaviourEvent::Mdns(mdns::Event::Discovered(vec![(libp2p_id, address(1))]))));
     let peer = task.nearby_nodes().next().unwrap();
 
-    task.shared.book.lock().set_member(peer, None);
+    task.shared.remotes.lock().set_member(peer, None);
     assert_eq!(task.nearby_nodes().count(), 0);
 
-    task.shared.book.lock().set_gone(peer);
+    task.shared.remote_mut(peer).set_gone();
     assert_eq!(task.nearby_nodes().count(), 1);
 }

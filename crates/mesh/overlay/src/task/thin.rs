@@ -33,7 +33,7 @@ impl Task {
         if !self.peers.values().any(|other| other.id != peer && other.is_member() && other.answers()) {
             self.thinness.begin(now);
         }
-        if !self.is_public && !self.shared.book.lock().is_thin(&peer) {
+        if !self.is_public && !self.shared.remote(&peer).approach().is_thin {
             self.thinness.connected(times, now);
         }
 
@@ -57,13 +57,13 @@ impl Task {
 
     /// Whether an early detour would only double the dial through the peer's relay, which a thin link cannot afford.
     pub(super) fn may_dial_through_relay(&self, peer: &PeerId) -> bool {
-        self.thinness.is_thin() && self.shared.book.lock().get(peer).iter().any(address::is_relayed)
+        self.thinness.is_thin() && self.shared.remote(peer).addresses.iter().any(address::is_relayed)
     }
 
     /// Whether the peer was lost on a thin link. It dials its neighbours when it returns, so retries can be rare.
     pub(super) fn leaves_return_to(&self, peer: &PeerId) -> bool {
-        let book = self.shared.book.lock();
-        !self.thinness.is_thin() && book.is_thin(peer) && book.is_gone(peer)
+        let remote = self.shared.remote(peer);
+        !self.thinness.is_thin() && remote.approach().is_thin && remote.is_gone()
     }
 
     /// Whether the peer is a neighbour on a thin link, and may still get round to dialling this node.
@@ -74,7 +74,7 @@ impl Task {
 
         is_its_turn
             && now < peer.since + TIME_TO_DIAL
-            && self.is_neighbour(&peer.id)
-            && self.shared.book.lock().is_thin(&peer.id)
+            && self.shared.is_neighbour(&peer.id)
+            && self.shared.remote(&peer.id).approach().is_thin
     }
 }

@@ -1,6 +1,6 @@
 //! Nodes that only reach each other through a third one.
 
-use crate::common::{Node, TIMEOUT, carries, config, start, until};
+use crate::common::{Node, carries, config, start, until};
 use sinew_link::Identity;
 use sinew_overlay::{Event, Nat, OverlayConfig, Reserve};
 
@@ -25,7 +25,7 @@ async fn a_node_that_listens_at_a_relay_only() {
 
         let mut dialler = start(&Identity::generate(), OverlayConfig { listen: Vec::new(), ..config() }).await;
         dialler.overlay.add_addresses(hidden.id(), &circuits(&hidden));
-        let ours = dialler.overlay.open_link(hidden.id(), TIMEOUT).await.unwrap();
+        let ours = dialler.overlay.links().over_overlay(hidden.id()).await.unwrap();
         assert!(ours.remote().contains("/p2p-circuit"), "{}", ours.remote());
         assert!(!dialler.connected(hidden.id()).await, "not directly");
         assert!(!hidden.connected(dialler.id()).await, "not directly");
@@ -68,7 +68,7 @@ async fn the_path_becomes_direct_where_it_can() {
     })
     .await;
     // Links run over the direct one from now on.
-    let link = dialler.overlay.open_link(hidden.id(), TIMEOUT).await.unwrap();
+    let link = dialler.overlay.links().over_overlay(hidden.id()).await.unwrap();
     assert!(!link.remote().contains("/p2p-circuit"), "{}", link.remote());
     assert_eq!(hidden.link().await.peer(), dialler.id());
 }

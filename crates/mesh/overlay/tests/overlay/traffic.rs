@@ -141,7 +141,7 @@ async fn unknown_and_dead_peers_fail_fast() {
     let asked = first.overlay.request(unknown, Purpose::Membership, "a".into(), TIMEOUT).await;
     assert_eq!(asked, Err(RequestError::Unreachable));
     assert!(
-        matches!(first.overlay.open_link(unknown, TIMEOUT).await, Err(OverlayError::Unreachable(peer)) if peer == unknown)
+        matches!(first.overlay.links().over_overlay(unknown).await, Err(OverlayError::Unreachable(peer)) if peer == unknown)
     );
     aim("requests to an unknown peer fail", start.elapsed(), Duration::from_secs(2));
     first.overlay.send(unknown, "lost".into()).unwrap();
@@ -191,7 +191,7 @@ async fn a_receiver_that_does_not_read_costs_the_oldest() {
 #[tokio::test]
 async fn links_carry_frames() {
     let (first, mut second) = pair().await;
-    let ours = first.overlay.open_link(second.id(), TIMEOUT).await.unwrap();
+    let ours = first.overlay.links().over_overlay(second.id()).await.unwrap();
     assert_eq!((ours.peer(), ours.transport()), (second.id(), Transport::Overlay));
     assert!(ours.remote().contains("127.0.0.1"), "{}", ours.remote());
     let theirs = second.link().await;

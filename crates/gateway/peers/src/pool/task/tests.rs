@@ -1,7 +1,7 @@
 //! Tests of rare orderings of link, dial and call events. The member in these tests is unreachable.
 
 use sinew_core::Budget;
-use sinew_link::{Dialer, Identity, LinkConfig};
+use sinew_link::Identity;
 use sinew_membership::{Membership, MembershipConfig, NodeInfo, Signer};
 use sinew_observe::{Metrics, Registry};
 use sinew_overlay::{Overlay, OverlayConfig};
@@ -42,19 +42,18 @@ impl Setup {
             features: 0,
         };
         let (us, peer) = (ours.peer_id(), theirs.peer_id());
-        let mut config = MeshConfig::new("test");
+        let (config, mut overlay) = (MeshConfig::new("test"), OverlayConfig::default());
         // A link that the peer closes never counts as a failed dial, however short its life.
-        config.pool.stable = Duration::ZERO;
-        let overlay = Overlay::start(&ours, OverlayConfig::default()).await.expect("it starts").overlay;
+        overlay.dials.stable = Duration::ZERO;
+        let overlay = Overlay::start(&ours, overlay).await.expect("it starts").overlay;
         let metrics = Metrics::new(&mut Registry::default());
         let budget = Arc::new(Budget::new(1 << 20));
         let (discovery, _) = Discovery::start(DiscoveryConfig::default(), us, None, None, metrics.clone());
         let calls = Calls::start(CallsConfig::default(), us, discovery.clone(), Arc::clone(&budget), metrics.clone());
         let pubsub = PubSub::start(PubSubConfig::default(), budget, metrics.clone());
         let (pool, requests) = Pool::new();
-        let dialer = Dialer::new(ours, LinkConfig::default());
         let services = (calls.clone(), discovery, tokio::sync::watch::Sender::new(crate::Knowledge::new(us)));
-        let context = Context::new(config, &info(us), pool, overlay, dialer, services, metrics);
+        let context = Context::new(config, &info(us), pool, overlay, services, metrics);
 
         let key = Box::new(Key(theirs));
         let membership = Membership::new(MembershipConfig::new("test"), info(peer), key, 0, Instant::now());

@@ -337,7 +337,7 @@ impl Driver {
 
     /// Whether a connection to this peer may show that the link is thin, so that the record should wait for it.
     fn may_find_link_thin(&self, peer: PeerId) -> bool {
-        self.context.members.len() == 0 && self.context.overlay_path(&peer).is_none()
+        self.context.members.len() == 0 && self.context.overlay.path(&peer).is_none()
     }
 
     fn take_response(&mut self, (from, id, answer): Response) {
@@ -508,7 +508,7 @@ impl Driver {
         self.is_review_due = true;
 
         self.context.config.access.nodes.refuse_outdated(peer, name);
-        if is_new && self.context.overlay_path(&peer).is_some() {
+        if is_new && self.context.overlay.path(&peer).is_some() {
             self.context.spawn(greet::explain_refusal(Arc::clone(&self.context), peer));
         }
     }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use sinew_connection::Greeting;
 use sinew_core::Budget;
-use sinew_link::{Address, Dialer, Fill, Identity, LinkConfig, LinkReader, Listener};
+use sinew_link::{Address, Fill, Identity, LinkConfig, LinkReader, Listener};
 use sinew_observe::{Metrics, Readings, Registry, encode};
 use sinew_overlay::{Overlay, OverlayConfig, Started};
 use sinew_peers::{Knowledge, Mesh, MeshConfig, MeshParts, NodeInfo, PeerInfo, Signer};
@@ -120,7 +120,9 @@ impl Setup {
 
     pub(crate) async fn start(self) -> Node {
         let Self { identity, mesh: config, overlay, link, clock: epoch, schemes, proxied, gated, features } = self;
-        let Started { overlay, events, asks } = Overlay::start(&identity, overlay).await.expect("the overlay starts");
+        let overlay = OverlayConfig { link: link.clone(), ..overlay };
+        let Started { overlay, events, asks, links } =
+            Overlay::start(&identity, overlay).await.expect("the overlay starts");
         let mut registry = Registry::default();
         let metrics = Metrics::new(&mut registry);
         let readings = Readings::new(&mut registry);
@@ -162,7 +164,6 @@ impl Setup {
             features: features.0,
         };
         let calls = Calls::start(CallsConfig::default(), peer, discovery.clone(), Arc::clone(&budget), metrics.clone());
-        let dialer = Dialer::new(identity.clone(), link);
         let mesh = Mesh::start(MeshParts {
             config,
             info,
@@ -175,7 +176,7 @@ impl Setup {
             discovery: discovery.clone(),
             changes,
             calls: calls.clone(),
-            dialer,
+            links,
             metrics: metrics.clone(),
         });
         mesh.export(&readings);

@@ -36,7 +36,7 @@ pub(crate) async fn node(bootstrap: &[String]) -> Node {
 }
 
 pub(crate) async fn start(identity: &Identity, config: OverlayConfig) -> Node {
-    let Started { overlay, events, asks } = Overlay::start(identity, config).await.unwrap();
+    let Started { overlay, events, asks, .. } = Overlay::start(identity, config).await.unwrap();
     Node { overlay, events, asks, passed: VecDeque::new() }
 }
 

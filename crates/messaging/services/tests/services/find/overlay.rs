@@ -32,7 +32,7 @@ impl Bare {
             bootstrap: bootstrap.to_vec(),
             ..OverlayConfig::default()
         };
-        let Started { overlay, mut events, asks } =
+        let Started { overlay, mut events, asks, .. } =
             Overlay::start(&Identity::generate(), config).await.expect("starts");
         // Nobody here cares for the events, and they have to be taken.
         tokio::spawn(async move { while events.recv().await.is_some() {} });

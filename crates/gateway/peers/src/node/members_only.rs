@@ -1,10 +1,10 @@
-//! Accepts the links of the other nodes on this host, on a Unix socket that serves nobody else.
+//! Accepts links on the sockets that serve only members: the Unix socket for the nodes of this host, and the overlay's.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use sinew_connection::Greeting;
-use sinew_link::{Incoming, Listener};
+use sinew_link::{AcceptError, Incoming, Listener};
 use sinew_wire::{Hello, Refusal, Role};
 use tracing::{debug, warn};
 
@@ -19,6 +19,7 @@ pub(crate) async fn listen(context: Arc<Context>, mut listener: Listener) {
     while let Some(accepted) = context.stop.run_until_cancelled(listener.accept()).await {
         match accepted {
             Ok(incoming) => drop(context.tasks.spawn(serve(Arc::clone(&context), incoming))),
+            Err(AcceptError::Closed) => return,
             Err(error) => {
                 warn!(listener = %listener.address(), %error, "accepting a link failed");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -38,7 +39,7 @@ async fn serve(context: Arc<Context>, incoming: Incoming) {
 
 async fn greet(context: &Context, incoming: Incoming) -> Option<(Greeting, Hello)> {
     // Not counted as a failure, because other nodes connect and hang up to learn whether this one is running.
-    let link = incoming.establish().await.inspect_err(|error| debug!(%error, "no link on the Unix socket")).ok()?;
+    let link = incoming.establish().await.inspect_err(|error| debug!(%error, "no link on a socket for nodes")).ok()?;
     let (greeting, hello) = accept::read_hello(context, link).await?;
 
     if is_for_nodes(&hello) {
@@ -50,7 +51,8 @@ async fn greet(context: &Context, incoming: Incoming) -> Option<(Greeting, Hello
     None
 }
 
-/// A client or a request about the access list would have the rights of the node's owner, as on the clients' socket.
+/// A client or a request about the access list would have the rights of the node's owner on a Unix socket. And the
+/// overlay's sockets may be public while the listeners for clients are not.
 fn is_for_nodes(hello: &Hello) -> bool {
-    hello.role == Role::Node || (hello.role == Role::Channel && channel::may_use_unix_socket(&hello.name))
+    hello.role == Role::Node || (hello.role == Role::Channel && !channel::needs_listener(&hello.name))
 }
